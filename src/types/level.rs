@@ -14,6 +14,7 @@
 //! | 4 | sums of `INCRBYFLOAT` in floats of 80 bits; rules that remove the password of a node |
 //! | 5 | lists, hashes, sets and sorted sets, in the log and in snapshots |
 //! | 6 | databases other than 0, also in eventual writes; effects and texts of scripts; groups |
+//! | 7 | streams; deadlines of fields; functions; sorting, places and counts; ranges of keys |
 //!
 //! Whoever adds a tag, a field or a kind of message adds a row here, lets
 //! [`Command::level`](super::Command::level) or the place that writes it ask for the level, and
@@ -50,8 +51,11 @@ impl Level {
     /// Several groups.
     pub const GROUPS: Level = Level(6);
 
+    /// Streams, and the other families of commands that came with them.
+    pub const STREAMS: Level = Level(7);
+
     /// The newest level that this program knows.
-    pub const NEWEST: Level = Level::DATABASES;
+    pub const NEWEST: Level = Level::STREAMS;
 }
 
 impl Default for Level {
