@@ -59,6 +59,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
         Question::LatencyHistory { event } => statistics.history(event),
         Question::ResetLatency { events } => statistics.reset_events(events),
         Question::LatencyDoctor => statistics.doctor(),
+        Question::HotKeys(question) => statistics.hot_keys.answer(*question, processor_seconds),
         Question::MemoryStats => memory_stats(shared),
         Question::MemoryDoctor => memory_doctor(shared),
         Question::Publish(_) => shared.pubsub.answer(shared, question),

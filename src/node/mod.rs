@@ -77,7 +77,7 @@
 //! `startup` builds the [`Node`] of this file.)
 //!
 //! ```text
-//!   files   supervisor   timeline
+//!   files   hot_keys   supervisor   timeline
 //!   clients/{memory pushes registry pool waiter watched descriptors}   peers/{contacts cuts}
 //!   folds   logging   samples   stages   statistics   stop   watchers   wishes   newcomer
 //!   clients/mailbox   groups/mailbox   peers/{output relay}   events   recovery
@@ -108,6 +108,7 @@ mod farewell;
 mod files;
 mod folds;
 mod groups;
+mod hot_keys;
 mod info;
 mod logging;
 mod members;

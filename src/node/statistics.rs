@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
+use super::hot_keys::HotKeys;
 use super::timeline::Stops;
 use crate::clock::wall_micros;
 use crate::protocol::{Answered, CallCount, Parameters, Profile, Reply, SlowCall};
@@ -46,6 +47,8 @@ pub struct Statistics {
     is_untracked: AtomicBool,
     /// The time of the latest scheduled backup, in seconds since 1970. 0 if there is none.
     pub last_backup: AtomicU64,
+    /// The counts of HOTKEYS.
+    pub hot_keys: HotKeys,
 }
 
 /// The calls of one command.
@@ -132,6 +135,9 @@ impl Statistics {
                 }
             }
         }
+        if !answered.uses.is_empty() {
+            self.hot_keys.record(&answered.uses);
+        }
         if !answered.slow.is_empty() {
             self.slow.lock().add(&answered.slow, address, &profile.name, stops);
         }
@@ -157,6 +163,7 @@ impl Statistics {
 
     /// Measures the commands per second, if at least a second has passed. Called at each heartbeat.
     pub fn sample(&self) {
+        self.hot_keys.end_if_due();
         let mut rate = self.rate.lock();
         let elapsed = rate.sampled.map(|(at, _)| at.elapsed());
         if elapsed.is_some_and(|elapsed| elapsed < Duration::from_secs(1)) {

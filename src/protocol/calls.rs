@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::protocol::args::{Args, Span};
 use crate::protocol::conn_state::Protocol;
+use crate::protocol::hot_keys::KeyUse;
 use crate::protocol::line::Lines;
 use crate::protocol::reply::ReplyShape;
 use crate::protocol::resp::{Bounds, Parser};
@@ -58,6 +59,8 @@ pub struct Answered {
     pub slow: Vec<SlowCall>,
     /// All requests as MONITOR shows them, with their databases, while any client uses MONITOR.
     pub shown: Vec<(Database, String)>,
+    /// All requests, while the node counts hot keys.
+    pub uses: Vec<KeyUse>,
     /// Keys that were read and existed.
     pub hits: u64,
     /// Keys that were read and did not exist.
@@ -68,7 +71,7 @@ impl Answered {
     /// True if enough entries have gathered for the node to count them together.
     pub fn is_due(&self) -> bool {
         let is_awaited = !self.errors.is_empty() || !self.slow.is_empty() || !self.shown.is_empty();
-        is_awaited || self.calls.len() >= GATHERED_MAX
+        is_awaited || !self.uses.is_empty() || self.calls.len() >= GATHERED_MAX
     }
 
     pub(super) fn clear(&mut self) {
@@ -76,6 +79,7 @@ impl Answered {
         self.errors.clear();
         self.slow.clear();
         self.shown.clear();
+        self.uses.clear();
         (self.hits, self.misses) = (0, 0);
     }
 }
@@ -91,6 +95,10 @@ pub(super) struct Calls {
     /// The length of the current requests, which stay in the buffer before the unread bytes.
     bytes: usize,
     took: Duration,
+    /// True while the node counts hot keys.
+    pub(super) counts_keys: bool,
+    /// Then the length of each reply to the current commands.
+    pub(super) reply_lens: Vec<usize>,
 }
 
 impl Calls {
@@ -172,6 +180,8 @@ impl Calls {
     pub(super) fn settle(&mut self) -> Option<(Duration, usize)> {
         let took = std::mem::take(&mut self.took);
         if self.under_way.is_empty() {
+            // They are the replies to refused requests.
+            self.reply_lens.clear();
             return None;
         }
         for entry in &mut self.under_way {
@@ -184,7 +194,19 @@ impl Calls {
 
     pub(super) fn own_bytes(&self) -> usize {
         let counts = self.answered.calls.capacity() + self.under_way.capacity();
-        counts * size_of::<CallCount>()
+        let uses = self.answered.uses.capacity() * size_of::<KeyUse>();
+        counts * size_of::<CallCount>() + uses + self.reply_lens.capacity() * size_of::<usize>()
+    }
+
+    /// Notes the keys of the settled `requests`, which have taken this long together.
+    pub(super) fn note_uses(&mut self, requests: &[u8], protocol: Protocol, took: Duration) {
+        let mut count = 0;
+        for_each_request(requests, protocol, |_| count += 1);
+        let mut reply_lens = self.reply_lens.drain(..);
+        for_each_request(requests, protocol, |request| {
+            let reply_len = reply_lens.next().unwrap_or(0);
+            self.answered.uses.extend(KeyUse::new(request, took / count, reply_len));
+        });
     }
 }
 

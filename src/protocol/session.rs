@@ -772,8 +772,11 @@ impl Session {
         }
         let bytes_max = self.output_max();
         let protocol = self.conn.profile.protocol;
-        let shares = self.output.shares_added();
+        let (shares, len) = (self.output.shares_added(), self.output.len());
         self.parts.begin(&mut self.output, protocol, (shape, reply), bytes_max);
+        if self.conn.calls.counts_keys {
+            self.conn.calls.reply_lens.push(self.output.len() - len);
+        }
         if !self.parts.is_empty() || self.output.shares_added() != shares {
             self.held_revision += 1;
         }

@@ -286,6 +286,8 @@ pub enum Question {
         /// The wanted commands in lower case; none stands for all.
         names: Vec<String>,
     },
+    /// HOTKEYS. The answer is that of Redis 8.8.
+    HotKeys(super::HotKeysQuestion),
     /// LATENCY LATEST. The answer is an `Array` of events.
     LatencyLatest,
     /// LATENCY HISTORY. The answer is an `Array` of times and latencies.

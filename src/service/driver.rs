@@ -549,6 +549,7 @@ impl SessionDriver {
         self.session.set_level(view.level(), view.awaits_level() || may_rise);
         self.session.set_clock(view.clock());
         self.session.set_is_monitored(view.is_monitored());
+        self.session.set_counts_keys(view.counts_keys());
         let before = self.session.refused_for_memory();
         let work = self.session.next();
         let refused = self.session.refused_for_memory() - before;

@@ -194,6 +194,11 @@ pub trait NodeView {
         false
     }
 
+    /// True from HOTKEYS START to the end of that count.
+    fn counts_keys(&self) -> bool {
+        false
+    }
+
     /// True while this node, or another live one, has no memory for more data.
     fn memory_is_full(&self) -> bool {
         false

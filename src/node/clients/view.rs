@@ -226,6 +226,10 @@ impl NodeView for ClientView<'_> {
         self.shared.pubsub.is_monitored()
     }
 
+    fn counts_keys(&self) -> bool {
+        self.shared.statistics.hot_keys.is_on()
+    }
+
     fn track(&self, run: &RunKeys) {
         self.shared.core.caches.note(self.client, run);
     }

@@ -23,6 +23,7 @@ mod databases;
 mod errors;
 mod expiry;
 mod hashes;
+mod hot_keys;
 mod key_spec;
 mod keys;
 mod lists;

@@ -217,6 +217,16 @@ impl CommandSpec {
         }
     }
 
+    /// True if the command may wait for another client's write.
+    pub fn may_block(&self) -> bool {
+        self.has_flag("blocking")
+    }
+
+    /// True if the command sends or listens to channels.
+    pub fn names_channels(&self) -> bool {
+        self.channels.is_some()
+    }
+
     /// True if a client may call the command before AUTH.
     pub fn needs_no_auth(&self) -> bool {
         self.has_flag("no_auth")

@@ -20,6 +20,11 @@ impl Session {
         self.conn.is_monitored = is_monitored;
     }
 
+    /// Sets whether the node counts hot keys.
+    pub fn set_counts_keys(&mut self, counts_keys: bool) {
+        self.conn.calls.counts_keys = counts_keys;
+    }
+
     /// Clears the answered commands, after the node has counted them.
     pub fn forget_answered(&mut self) {
         self.conn.calls.answered.clear();
@@ -51,6 +56,9 @@ impl Session {
             for_each_request(requests, protocol, |request| {
                 answered.shown.extend(shown(request).map(|text| (database, text)));
             });
+        }
+        if self.conn.calls.counts_keys {
+            self.conn.calls.note_uses(requests, protocol, took);
         }
     }
 

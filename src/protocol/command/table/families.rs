@@ -1,9 +1,9 @@
-//! Rows of the families COMMAND, CONFIG, LATENCY, MEMORY and SLOWLOG.
+//! Rows of the families COMMAND, CONFIG, HOTKEYS, LATENCY, MEMORY and SLOWLOG.
 
 use super::{ABOUT, ADMIN, NO_KEY};
 use crate::protocol::command::key_spec::key;
-use crate::protocol::command::spec::{CommandSpec, Handler, spec};
-use crate::protocol::command::{admin, catalog as cat};
+use crate::protocol::command::spec::{CommandSpec, Handler, Shown, spec};
+use crate::protocol::command::{admin, catalog as cat, hot_keys};
 use Handler::{Catalog, Session, Store};
 
 const HELP: &str = "Returns helpful text about the different subcommands.";
@@ -43,6 +43,21 @@ pub static CONFIG: &[CommandSpec] = &[
         "Is refused: a node never writes its settings."),
     spec("config|set", -4, ADMIN, NO_KEY, Session(admin::config_set), "server",
         "Sets configuration parameters while the node runs.").syntax("(parameter value)..."),
+];
+
+#[rustfmt::skip]
+pub static HOTKEYS: &[CommandSpec] = &[
+    spec("hotkeys|get", 2, "admin noscript", NO_KEY, Session(hot_keys::get), "server",
+        "Returns the keys that this node's clients use most.").shows(Shown::All),
+    spec("hotkeys|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "server", HELP),
+    spec("hotkeys|reset", 2, "admin noscript", NO_KEY, Session(hot_keys::reset), "server",
+        "Forgets the hot keys, once their tracking has stopped."),
+    spec("hotkeys|start", -2, "admin noscript", NO_KEY, Session(hot_keys::start), "server",
+        "Starts to track hot keys at this node.")
+        .syntax("[METRICS count [CPU] [NET]] [COUNT k=integer] [DURATION seconds] \
+            [SAMPLE ratio=integer]"),
+    spec("hotkeys|stop", 2, "admin noscript", NO_KEY, Session(hot_keys::stop), "server",
+        "Stops tracking hot keys. HOTKEYS GET still returns them."),
 ];
 
 #[rustfmt::skip]

@@ -1,7 +1,7 @@
 //! Rows of the commands on the node.
 
 use super::acl::ACL;
-use super::families::{COMMAND, CONFIG, LATENCY, MEMORY, SLOWLOG};
+use super::families::{COMMAND, CONFIG, HOTKEYS, LATENCY, MEMORY, SLOWLOG};
 use super::{ADMIN, LOCAL, NO_KEY, READ};
 use crate::protocol::command::spec::{CommandSpec, Handler, Shown, spec};
 use crate::protocol::command::{admin, catalog as cat, connection as con, databases, keys};
@@ -31,6 +31,8 @@ pub static SERVER: &[CommandSpec] = &[
     spec("flushdb", -1, "write", NO_KEY, Store(databases::flushdb), "server",
         "Removes all keys from the current database.")
         .categories("@keyspace @dangerous").syntax("[ASYNC|SYNC]"),
+    spec("hotkeys", -2, "", NO_KEY, Catalog(cat::help), "server",
+        "Groups the commands about the most used keys.").family(HOTKEYS),
     spec("info", -1, "loading stale", NO_KEY, Session(con::info), "server",
         "Returns information and statistics about the node.").categories("@dangerous")
         .syntax("[section...]"),

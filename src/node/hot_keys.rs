@@ -1,0 +1,247 @@
+//! HOTKEYS: the keys on which this node's clients spend the most time and bytes.
+//!
+//! A ranking keeps a bounded number of keys, by the algorithm of Misra and Gries with weights: when
+//! it is full, every key loses the median weight, and those without a rest go. So it keeps each key
+//! that has more than 1/512 of the whole, and reports no more than a key has had.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::clock::wall_micros;
+use crate::protocol::{HotKeysOptions, HotKeysQuestion, KeyUse, Reply};
+use crate::rng::Rng;
+
+/// The most keys in a ranking.
+const KEYS_MAX: usize = 1024;
+
+/// Reads the processor time of the process in user and in system mode, in seconds.
+type ProcessorClock = fn() -> (f64, f64);
+
+/// The latest count of a node.
+#[derive(Default)]
+pub struct HotKeys {
+    /// True while it goes on. It is all that a command reads otherwise.
+    is_on: AtomicBool,
+    count: Mutex<Option<Count>>,
+}
+
+struct Count {
+    options: HotKeysOptions,
+    processor: ProcessorClock,
+    begun_ms: u64,
+    begun: Moment,
+    ended: Option<Moment>,
+    rng: Rng,
+    /// The time and the bytes of all commands, also of those that were not sampled.
+    micros: u64,
+    bytes: u64,
+    by_time: Ranking,
+    by_bytes: Ranking,
+}
+
+#[derive(Clone, Copy)]
+struct Moment {
+    at: Instant,
+    processor: (f64, f64),
+}
+
+#[derive(Default)]
+struct Ranking {
+    keys: HashMap<Box<[u8]>, Weights>,
+    total: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Weights {
+    /// The weight since the key has entered the ranking.
+    counted: u64,
+    /// The same, less its losses.
+    left: u64,
+}
+
+impl HotKeys {
+    /// True while sessions must report the keys of their commands.
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Relaxed)
+    }
+
+    /// Counts answered requests.
+    pub fn record(&self, uses: &[KeyUse]) {
+        if let Some(count) = self.count.lock().as_mut().filter(|count| count.ended.is_none()) {
+            uses.iter().for_each(|used| count.add(used));
+        }
+    }
+
+    /// Ends the count if its DURATION is over.
+    pub fn end_if_due(&self) {
+        let is_due = |count: &&mut Count| {
+            count.options.duration.is_some_and(|duration| count.begun.at.elapsed() >= duration)
+        };
+        if self.is_on() {
+            self.count.lock().as_mut().filter(is_due).into_iter().for_each(|it| self.end(it));
+        }
+    }
+
+    fn end(&self, count: &mut Count) {
+        count.ended.get_or_insert(Moment::now(count.processor));
+        self.is_on.store(false, Ordering::Relaxed);
+    }
+
+    /// Answers a subcommand.
+    pub fn answer(&self, question: HotKeysQuestion, processor: ProcessorClock) -> Reply {
+        self.end_if_due();
+        let mut count = self.count.lock();
+        match (question, count.as_mut().filter(|count| count.ended.is_none())) {
+            (HotKeysQuestion::Start(_), Some(_)) => {
+                return Reply::error("ERR hotkey tracking session already in progress");
+            }
+            (HotKeysQuestion::Reset, Some(_)) => {
+                return Reply::error(
+                    "ERR hotkey tracking session in progress, stop tracking first",
+                );
+            }
+            (HotKeysQuestion::Get, _) => return count.as_ref().map_or(Reply::Null, Count::report),
+            (HotKeysQuestion::Stop, None) => return Reply::Null,
+            (HotKeysQuestion::Stop, Some(count)) => self.end(count),
+            (HotKeysQuestion::Reset, None) => *count = None,
+            (HotKeysQuestion::Start(options), None) => {
+                *count = Some(Count::new(options, processor));
+                self.is_on.store(true, Ordering::Relaxed);
+            }
+        }
+        Reply::OK
+    }
+}
+
+impl Moment {
+    fn now(processor: ProcessorClock) -> Moment {
+        Moment { at: Instant::now(), processor: processor() }
+    }
+}
+
+impl Count {
+    fn new(options: HotKeysOptions, processor: ProcessorClock) -> Count {
+        let (ended, micros, bytes, by_time, by_bytes) = Default::default();
+        let (begun_ms, begun) = (wall_micros() / 1000, Moment::now(processor));
+        let rng = Rng::new(begun_ms);
+        Count { options, processor, begun_ms, begun, ended, rng, micros, bytes, by_time, by_bytes }
+    }
+
+    fn add(&mut self, KeyUse { keys, micros, bytes }: &KeyUse) {
+        self.micros += micros;
+        self.bytes += bytes;
+        if self.rng.below(self.options.ratio.into()) > 0 {
+            return;
+        }
+        // As in Redis, the keys of a command share its cost.
+        let shares = keys.len() as u64;
+        for key in keys {
+            if self.options.by_time {
+                self.by_time.add(key, micros.div_ceil(shares));
+            }
+            if self.options.by_bytes {
+                self.by_bytes.add(key, bytes / shares);
+            }
+        }
+    }
+
+    /// The reply to HOTKEYS GET.
+    fn report(&self) -> Reply {
+        let HotKeysOptions { by_time, by_bytes, count, ratio, .. } = self.options;
+        let (begun, end) = (self.begun, self.ended.unwrap_or(Moment::now(self.processor)));
+        let number = |number: u64| Reply::Integer(number.cast_signed());
+        let millis = |time: Duration| number(time.as_millis() as u64);
+        let since = |begun: f64, end: f64| number(((end - begun) * 1000.0) as u64);
+        let all_slots = Reply::Array(vec![Reply::Array(vec![number(0), number(16_383)])]);
+        let fields = [
+            (true, "tracking-active", number(self.ended.is_none().into())),
+            (true, "sample-ratio", number(ratio.into())),
+            (true, "selected-slots", all_slots),
+            (true, "all-commands-all-slots-us", number(self.micros)),
+            (true, "net-bytes-all-commands-all-slots", number(self.bytes)),
+            (true, "collection-start-time-unix-ms", number(self.begun_ms)),
+            (true, "collection-duration-ms", millis(end.at - begun.at)),
+            (by_time, "total-cpu-time-user-ms", since(begun.processor.0, end.processor.0)),
+            (by_time, "total-cpu-time-sys-ms", since(begun.processor.1, end.processor.1)),
+            (by_bytes, "total-net-bytes", number(self.by_bytes.total)),
+            (by_time, "by-cpu-time-us", self.by_time.top(count)),
+            (by_bytes, "by-net-bytes", self.by_bytes.top(count)),
+        ];
+        let shown = fields.into_iter().filter(|(is_shown, ..)| *is_shown);
+        let fields = shown.map(|(_, name, value)| (Reply::text(name), value));
+        Reply::Array(vec![Reply::Map(fields.collect())])
+    }
+}
+
+impl Ranking {
+    fn add(&mut self, key: &[u8], weight: u64) {
+        self.total += weight;
+        if let Some(Weights { counted, left }) = self.keys.get_mut(key) {
+            (*counted, *left) = (*counted + weight, *left + weight);
+            return;
+        }
+        if self.keys.len() >= KEYS_MAX {
+            let mut weights: Vec<u64> = self.keys.values().map(|weights| weights.left).collect();
+            let median = *weights.select_nth_unstable(KEYS_MAX / 2).1;
+            self.keys.retain(|_, weights| {
+                weights.left = weights.left.saturating_sub(median);
+                weights.left > 0
+            });
+        }
+        self.keys.insert(key.into(), Weights { counted: weight, left: weight });
+    }
+
+    /// The heaviest keys, each with its weight behind it.
+    fn top(&self, count: usize) -> Reply {
+        let mut keys: Vec<_> =
+            self.keys.iter().map(|(key, it)| (Reverse(it.counted), key)).collect();
+        keys.sort_unstable();
+        let pairs = keys
+            .into_iter()
+            .take(count)
+            .map(|(Reverse(weight), key)| [Reply::bulk(key), Reply::Integer(weight.cast_signed())]);
+        Reply::Array(pairs.flatten().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_gets_hot_late_is_found_among_many_others() {
+        let mut ranking = Ranking::default();
+        for number in 0..100_000_u32 {
+            ranking.add(&number.to_le_bytes(), 10);
+            if number >= 50_000 && number % 100 == 0 {
+                ranking.add(b"hot", 10);
+            }
+            assert!(ranking.keys.len() <= KEYS_MAX);
+        }
+        let Reply::Array(top) = ranking.top(1) else { panic!("it is a list") };
+        assert_eq!(top[0], Reply::bulk(b"hot"));
+        assert!(matches!(top[1], Reply::Integer(4_500..=5_000)), "{top:?}");
+    }
+
+    #[test]
+    fn a_count_ends_with_its_duration_and_keeps_its_results() {
+        let (hot_keys, duration) = (HotKeys::default(), Some(Duration::ZERO));
+        let options =
+            HotKeysOptions { by_time: true, by_bytes: true, count: 1, duration, ratio: 1 };
+        let answer = |question| hot_keys.answer(question, || (0.0, 0.0));
+        let uses = [KeyUse { keys: vec![b"a"[..].into(), b"b"[..].into()], micros: 4, bytes: 20 }];
+        assert_eq!(answer(HotKeysQuestion::Start(options)), Reply::OK);
+        hot_keys.record(&uses);
+        assert_eq!(answer(HotKeysQuestion::Stop), Reply::Null, "it has ended by itself");
+        assert!(!hot_keys.is_on());
+        hot_keys.record(&uses);
+        let top = hot_keys.count.lock().as_ref().map(|count| count.by_bytes.top(1));
+        assert_eq!(top, Some(Reply::Array(vec![Reply::bulk(b"a"), Reply::Integer(10)])));
+        assert_eq!(answer(HotKeysQuestion::Reset), Reply::OK);
+        assert_eq!(answer(HotKeysQuestion::Get), Reply::Null);
+    }
+}
