@@ -202,6 +202,12 @@ impl TimeLeft {
         let millis = i64::try_from(deadline.0.saturating_sub(from)).unwrap_or(i64::MAX);
         if self.in_seconds { millis.saturating_add(500) / 1000 } else { millis }
     }
+
+    /// The same for a field, whose seconds Redis rounds up.
+    fn of_field(self, deadline: UnixTime, now: UnixTime) -> i64 {
+        let millis = TimeLeft { in_seconds: false, ..self }.of(deadline, now);
+        if self.in_seconds { millis.saturating_add(999) / 1000 } else { millis }
+    }
 }
 
 /// How the outcome of a command becomes its reply. Most commands use `Plain`. The others are
@@ -251,6 +257,8 @@ pub(super) enum ReplyShape {
     Script,
     /// TTL and its relatives: -2 without a key, -1 without an expiry.
     Lifetime(TimeLeft),
+    /// HTTL and its relatives: the same for each field.
+    FieldLifetime(TimeLeft),
     /// LEADER; on a line `LEADER 5002`.
     Leader,
     /// PING, AUTH, QUIT; on a line that ends with CRLF they have RESP's form, `+PONG` and CRLF.
@@ -306,13 +314,18 @@ impl ReplyShape {
             (ReplyShape::Acknowledged, Outcome::Integer(_)) => Reply::OK,
             (ReplyShape::Listed | ReplyShape::Popped, Outcome::Nil) => Reply::NullArray,
             (ReplyShape::Popped, Outcome::All(parts)) => popped(parts),
-            (ReplyShape::Lifetime(_), Outcome::Nil) => Reply::Integer(-2),
+            (ReplyShape::Lifetime(_) | ReplyShape::FieldLifetime(_), Outcome::Nil) => {
+                Reply::Integer(-2)
+            }
             (ReplyShape::IdleTime, Outcome::Lifetime(times)) => {
                 Reply::Integer((times.now.0.saturating_sub(times.written.0) / 1000) as i64)
             }
             (ReplyShape::Frequency, Outcome::Lifetime(_)) => Reply::error(NO_FREQUENCY),
             (ReplyShape::Lifetime(form), Outcome::Lifetime(Lifetime { deadline, now, .. })) => {
                 Reply::Integer(deadline.map_or(-1, |deadline| form.of(deadline, now)))
+            }
+            (ReplyShape::FieldLifetime(form), Outcome::Lifetime(times)) => {
+                Reply::Integer(times.deadline.map_or(-1, |end| form.of_field(end, times.now)))
             }
             (_, Outcome::Lifetime(_)) => Reply::Integer(1),
             (ReplyShape::Lcs, Outcome::All(parts)) => {
@@ -404,6 +417,7 @@ fn encoding(value: &Value) -> &'static str {
         return match held.kind() {
             Kind::List if held.len() + held.count() > PACKED_LIST_LEN_MAX => "quicklist",
             Kind::Hash | Kind::Set if held.is_indexed() => "hashtable",
+            Kind::Hash if held.has_deadlines() => "listpackex",
             Kind::SortedSet if held.is_indexed() => "skiplist",
             Kind::Set if held.are_integers() => "intset",
             _ => "listpack",

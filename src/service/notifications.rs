@@ -53,6 +53,7 @@ fn names(event: Event) -> (Named, Named) {
         Event::SetRange => one(b'$', "setrange"),
         Event::SetBit => one(b'$', "setbit"),
         Event::Collection(Kind::List, name) => one(b'l', name),
+        Event::Collection(Kind::Hash, "hsetex") => (Some((b'h', "hset")), Some((b'h', "hexpire"))),
         Event::Collection(Kind::Hash, name) => one(b'h', name),
         Event::Collection(Kind::Set, name) => one(b's', name),
         Event::Collection(Kind::SortedSet, name) => one(b'z', name),

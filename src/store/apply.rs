@@ -78,6 +78,10 @@ impl Records for Batch<'_> {
         self.ledger.time()
     }
 
+    fn time_of_fields(&self) -> UnixTime {
+        self.ledger.time_of_fields()
+    }
+
     fn see<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T {
         see(self.find(key).as_ref())
     }
@@ -299,7 +303,7 @@ impl<'a> Batch<'a> {
         let forgotten = replaced.iter().filter(|replaced| replaced.overlay.is_some()).count();
         self.store.count_forgotten(forgotten);
         for record in &records {
-            self.store.due.note(slot_of(record.key()), record.deadline());
+            self.store.due.note(slot_of(record.key()), record.first_deadline());
         }
     }
 
@@ -329,7 +333,7 @@ impl<'a> Batch<'a> {
         }
         let replaced = slot.put(record.clone());
         drop(slot);
-        self.store.due.note(place, record.deadline());
+        self.store.due.note(place, record.first_deadline());
         self.event = Event::of_merged(&record);
         self.settle(&record, replaced);
         Merged::Taken
@@ -350,7 +354,7 @@ impl<'a> Batch<'a> {
 
     /// The record of a key that exists.
     pub fn find(&self, key: &[u8]) -> Option<Record> {
-        self.raw(key).filter(|record| record.is_live(self.now()))
+        self.raw(key).filter(|record| record.is_live_at(self.now(), self.time_of_fields()))
     }
 
     /// The record of a new value. A deadline in the past makes it a deletion.
@@ -526,7 +530,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Makes tombstones of records whose deadlines have passed. They keep their versions: a write
-    /// that was newer than such a record still is.
+    /// that was newer than such a record still is. Of a hash that stays, expired fields go.
     fn sweep(&mut self, keys: &[&[u8]]) -> Outcome {
         let mut removed = 0;
         for key in keys {
@@ -534,6 +538,8 @@ impl<'a> Batch<'a> {
             if let Some(record) = self.raw(key).filter(is_over) {
                 self.put(Record::new(record.version(), key, None));
                 removed += 1;
+            } else {
+                self.sweep_fields(key, keys.len());
             }
         }
         Outcome::Integer(removed)
@@ -621,7 +627,7 @@ impl<'a> Batch<'a> {
         } else {
             let place = slot_of(record.key());
             let replaced = self.store.slots[place].write().put(record.clone());
-            self.store.due.note(place, record.deadline());
+            self.store.due.note(place, record.first_deadline());
             replaced
         };
         self.settle(&record, replaced)
@@ -642,12 +648,19 @@ impl<'a> Batch<'a> {
         }
         self.ledger.add(record);
         let old = base.filter(Record::has_value);
-        let has_expired = old.as_ref().is_some_and(|old| !old.is_live(self.now()));
+        let (now, of_fields) = (self.now(), self.time_of_fields());
+        let is_gone = old.as_ref().is_some_and(|old| !old.is_live_at(now, of_fields));
+        // Otherwise it was a hash whose fields have all expired.
+        let has_expired =
+            is_gone && old.as_ref().and_then(Record::deadline).is_some_and(|end| end < now);
         if has_expired && self.trial_writes.is_none() {
             self.store.expired.fetch_add(1, Ordering::Relaxed);
         }
-        let old = old.filter(|_| !has_expired);
+        let old = old.filter(|_| !is_gone);
         if self.changes.are_wanted {
+            if is_gone && !has_expired {
+                self.changes.end_hash(record.key());
+            }
             self.changes.note(self.event, record, old.is_some(), has_expired);
         }
         old

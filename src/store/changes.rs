@@ -219,6 +219,12 @@ impl Changes {
         }
     }
 
+    /// Notes that all fields of a hash have turned out to be expired.
+    pub fn end_hash(&mut self, key: &[u8]) {
+        self.push(Event::Collection(Kind::Hash, "hexpired"), key.into());
+        self.push(Event::Delete, key.into());
+    }
+
     /// The key of a record, with its value or with the edits that have made it.
     fn news(&self, event: Event, record: &Record) -> (Key, Option<Value>, Option<Value>) {
         let is_new = self.edits.is_empty() && !matches!(event, Event::Expire | Event::Persist);

@@ -3,7 +3,7 @@
 //! A list of all records by deadline would take as much memory for a key as its record's head. The
 //! leader needs no order and no hurry: a key is gone when its deadline has passed, and its record
 //! only takes memory until it is removed. So each slot has a bound below its earliest deadline, and
-//! only slots whose bounds have passed are searched.
+//! only slots whose bounds have passed are searched. A hash is due when one of its fields is.
 //!
 //! Bounds are a node's own and may be too low, never too high: a write lowers them, a search that
 //! finds nothing due raises them.
@@ -53,7 +53,7 @@ impl Due {
 
     /// The same for a record whose slot is not at hand.
     pub fn note_record(&self, record: &Record) {
-        if let deadline @ Some(_) = record.deadline() {
+        if let deadline @ Some(_) = record.first_deadline() {
             self.note(slot_of(record.key()), deadline);
         }
     }
@@ -61,7 +61,7 @@ impl Due {
     /// Notes the deadlines of restored records.
     pub fn note_all(&self, slots: &Maps) {
         for (slot, map) in slots.iter().flat_map(|(database, maps)| slots_of(*database).zip(maps)) {
-            self.note(slot, map.iter().filter_map(Record::deadline).min());
+            self.note(slot, map.iter().filter_map(Record::first_deadline).min());
         }
     }
 }
@@ -128,7 +128,7 @@ impl Store {
         // A record of the base that the delta replaces may be among them. The log removes only
         // records whose own deadlines have passed.
         for record in base.iter().chain(&delta) {
-            let Some(deadline) = record.deadline() else { continue };
+            let Some(deadline) = record.first_deadline() else { continue };
             earliest = earliest.min(deadline.0);
             if deadline < time && keys.len() < keys_max {
                 keys.push(record.share_key());

@@ -124,6 +124,7 @@ mod swap;
 mod tests;
 mod totals;
 mod trial;
+mod trial_fields;
 mod walk;
 mod writer;
 

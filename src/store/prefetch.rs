@@ -107,6 +107,7 @@ fn aim<'a>(command: &Command<'a>) -> Aim<'a> {
                 Some(if *end == End::Left { Aim::Front } else { Aim::Back })
             }
             SetFields { fields, .. } => fields.first().map(|(name, _)| Aim::Name(name)),
+            CollectionEdit::Fields(edit) => edit.names.first().map(|name| Aim::Name(name)),
             Increment { field, .. } => Some(Aim::Name(field)),
             Add { members: names } | Remove { names, .. } => names.first().map(|it| Aim::Name(it)),
             SetScores { members, .. } => members.first().map(|(to, name)| Aim::Scored(name, *to)),

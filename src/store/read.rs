@@ -10,14 +10,19 @@ use super::walk::Walk;
 use super::{bits, collections, lcs::lcs};
 use crate::clock::HybridClock;
 use crate::types::{
-    Aspect, Command, Content, Database, Failure, KeyState, LcsForm, Lifetime, Outcome, Record,
-    UnixTime, Value, Version,
+    Aspect, Command, Content, Database, Failure, KeyState, LcsForm, Lifetime, Outcome, Query,
+    Record, UnixTime, Value, Version,
 };
+use crate::values::Kind;
 
 /// The records that a command reads.
 pub(super) trait Records {
     /// Keys whose deadlines lie before this are gone.
     fn now(&self) -> UnixTime;
+
+    /// Fields whose deadlines lie before this are gone. A reader beside the writer must ask while
+    /// it sees the record, so that both are of one moment.
+    fn time_of_fields(&self) -> UnixTime;
 
     /// Calls `see` with the record of `key`, if the key exists.
     fn see<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T;
@@ -32,12 +37,7 @@ pub(super) trait Records {
 /// The outcome of a command that reads keys which it names, or counts them.
 pub(super) fn answer(records: &impl Records, command: &Command<'_>) -> Outcome {
     match command {
-        Command::Get { key } => records.see(key, |held| {
-            let Some(held) = held else { return Outcome::Nil };
-            let text = held.share_value().map(Outcome::Value);
-            text.or_else(|| held.share_collection().map(Outcome::Collection))
-                .unwrap_or(Outcome::Nil)
-        }),
+        Command::Get { key } => records.see(key, collections::whole),
         Command::GetMany { keys } => {
             let mut values = Vec::with_capacity(keys.len());
             records.see_all(keys, |held| values.push(held.and_then(Record::share_value)));
@@ -78,13 +78,7 @@ pub(super) fn answer(records: &impl Records, command: &Command<'_>) -> Outcome {
                 held => inspect(held.as_ref().and_then(Record::content), aspect),
             }
         }
-        Command::Query { key, kind, query } => {
-            let ask = |held: Option<&Record>| collections::query(held, *kind, query, random);
-            match query.may_take_long() {
-                false => records.see(key, ask),
-                true => ask(records.see(key, |held| held.cloned()).as_ref()),
-            }
-        }
+        Command::Query { key, kind, query } => ask(records, key, *kind, query),
         Command::Across(across) => {
             let (mut keys, mut held) = (Vec::new(), Vec::new());
             across.for_each_key(&mut |key| keys.push(key));
@@ -95,6 +89,28 @@ pub(super) fn answer(records: &impl Records, command: &Command<'_>) -> Outcome {
         Command::Count | Command::InDatabase { .. } => count(records, command),
         _ => unreachable!("other commands write, or walk the store"),
     }
+}
+
+/// The outcome of a question about a collection.
+fn ask(records: &impl Records, key: &[u8], kind: Kind, query: &Query<'_>) -> Outcome {
+    let plain =
+        |held: Option<&Record>| collections::query(held, kind, query, records.now(), random);
+    // Long work is done with a share of the record, so that no lock is held.
+    let answered = records.see(key, |held| {
+        let time = held.and_then(Record::timed_hash).and_then(|hash| {
+            Some(records.time_of_fields()).filter(|time| hash.has_expired(time.0))
+        });
+        match time.is_some() || query.may_take_long() {
+            false => Ok(plain(held)),
+            true => Err((held.cloned(), time)),
+        }
+    });
+    answered.unwrap_or_else(|(held, time)| match held.as_ref().zip(time) {
+        Some((held, time)) => {
+            collections::query_at(held, kind, query, (time, records.now()), random())
+        }
+        None => plain(held.as_ref()),
+    })
 }
 
 fn common_subsequence(records: &impl Records, keys: &[&[u8]; 2], form: LcsForm) -> Outcome {
@@ -164,6 +180,10 @@ impl Records for View<'_> {
         self.clock.max(self.store.time())
     }
 
+    fn time_of_fields(&self) -> UnixTime {
+        if self.is_newest { self.now() } else { self.store.time() }
+    }
+
     fn see<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T {
         let slot = self.store.slots[slot_of(key)].read();
         see(self.live(&slot, key))
@@ -204,7 +224,7 @@ impl View<'_> {
     /// time alone, so that no strong reader sees a key vanish and come back; an eventual reader,
     /// who may be alone with this node, also goes by its clock. Under a slot's lock.
     pub(super) fn is_live(&self, record: &Record) -> bool {
-        record.is_live(if self.is_newest { self.now() } else { self.store.time() })
+        record.is_live(self.time_of_fields())
     }
 }
 
@@ -302,7 +322,10 @@ impl View<'_> {
         // Read the latest version before the records: later writes have a higher one.
         let latest = self.store.latest();
         let mut states = Vec::with_capacity(keys.len());
+        // Also before the records: a field that expires meanwhile counts as a change.
+        let time = self.store.time();
         self.see_all(keys, |held| {
+            let end = held.and_then(Record::timed_hash).and_then(|hash| hash.next_deadline(time.0));
             states.push(match held.map(Record::version) {
                 None => KeyState::Absent(latest),
                 // The record is of a batch under way, which may write the key again with the same
@@ -310,6 +333,9 @@ impl View<'_> {
                 // client tries again.
                 Some(version) if version > self.store.latest() => {
                     KeyState::Present(Version::default())
+                }
+                Some(version) if let Some(end) = end => {
+                    KeyState::PresentUntil(version, UnixTime(end))
                 }
                 Some(version) => KeyState::Present(version),
             });

@@ -17,6 +17,7 @@
 //! - A deadline that has passed in the trial is logged as 0, which has passed everywhere. Another
 //!   one stays ahead while its entry is applied ([`keep_ahead`]).
 //! - A condition on deadlines (`EXPIRE … GT`) is logged as its result.
+//! - The entry holds only as long as the fields that the trial has seen (`trial_fields.rs`).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use super::groups::Verdict;
 use super::ledger::Ledger;
 use super::slot::slot_of;
 use super::stage::Stage;
+use super::trial_fields::{TimedHashes, settle_condition};
 use crate::types::{
     Command, Database, ExpireWhen, Expiry, Failure, Key, KeyState, Outcome, Record, Scripted,
     UnixTime, Value, Version,
@@ -57,6 +59,7 @@ pub struct Trial {
     horizon: Version,
     watched: Vec<(Key, KeyState)>,
     watched_bytes: usize,
+    timed: TimedHashes,
     /// The eventual writes that it has seen.
     merged: Vec<Record>,
     /// The encoded writes.
@@ -96,7 +99,8 @@ impl Trial {
     /// eventual session sees.
     pub fn new(store: Arc<Store>, clock: UnixTime, is_newest: bool) -> Trial {
         let mut ledger = Ledger::default();
-        ledger.totals.time = clock.max(store.time());
+        let time = store.time();
+        (ledger.totals.time, ledger.trial_time) = (clock.max(time), Some(time));
         let horizon = store.latest();
         // For OBJECT IDLETIME of its own writes.
         ledger.version = Version::at(ledger.time());
@@ -111,6 +115,7 @@ impl Trial {
             horizon,
             watched: Vec::new(),
             watched_bytes: 0,
+            timed: TimedHashes::default(),
             merged: Vec::new(),
             commands: Vec::new(),
             written: Vec::new(),
@@ -143,6 +148,9 @@ impl Trial {
             }
         });
         touched?;
+        if !self.timed.is_empty() {
+            command.for_each_key(&mut |key| self.meet_fields(&command, key));
+        }
         if let Some(Expiry::At(deadline)) = command.expiry_mut()
             && *deadline <= self.ledger.time()
         {
@@ -161,9 +169,31 @@ impl Trial {
             return Ok(Outcome::Integer(staged + self.others(database)));
         }
         if has_effect {
+            if let Command::Restore { key, .. } = command {
+                self.meet_restored(key);
+            }
+            settle_condition(&mut command, &outcome);
             self.note_write(command);
         }
         Ok(outcome)
+    }
+
+    /// Notes the deadlines of the fields that a command concerns in the hash at `key`.
+    fn meet_fields(&mut self, command: &Command<'_>, key: &[u8]) {
+        let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
+        let time = self.ledger.time_of_fields();
+        if let Some(end) = staged.and_then(|staged| self.timed.meet(command, staged, time)) {
+            self.note_state(key, KeyState::Until(end));
+        }
+    }
+
+    /// The same for a hash that RESTORE has made: the log must not drop other fields of it.
+    fn meet_restored(&mut self, key: &[u8]) {
+        let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
+        let first = staged.and_then(Record::timed_hash).and_then(|hash| hash.first_deadline());
+        if let Some(end) = first.and_then(|first| self.timed.rely_on(first)) {
+            self.note_state(key, KeyState::Until(end));
+        }
     }
 
     /// The number of a database's keys that are not in the stage.
@@ -231,9 +261,17 @@ impl Trial {
         let record = self.copy(key).inspect_err(|_| self.note_state(key, changed))?;
         let record = record.filter(|record| record.is_live(self.store.time()));
         let (record, now) = (record.as_ref(), self.ledger.time());
+        if let Some(hash) = record.filter(|record| record.timed_hash().is_some()) {
+            self.timed.add(hash);
+            // Fields go by the log's latest time, unless a field that was seen would vanish.
+            let time = self.store.time().min(now);
+            if self.timed.end.is_none_or(|end| time <= end) {
+                self.ledger.trial_time = Some(time);
+            }
+        }
         let staged = match record {
             // Only the log's time ends a key, and this node's clock may be ahead of it.
-            Some(held) if !held.is_live(now) => {
+            Some(held) if held.deadline().is_some_and(|deadline| deadline < now) => {
                 Record::with_value_of(held, held.version(), key, Some(now))
             }
             Some(held) => held.clone(),

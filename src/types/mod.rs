@@ -24,9 +24,9 @@ mod version;
 pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use command::{
     Across, Aggregate, Aspect, BITS_MAX, BitAction, BitOperation, BitSpan, CollectionEdit, Combine,
-    Command, Edit, Elements, End, ExpireWhen, Expiry, Failure, Joined, KeyState, LcsForm, Lifetime,
-    Limit, NameBound, Outcome, Overflow, Query, ScoredWhen, Scripted, Shown, Span, VALUE_LEN_MAX,
-    Value, ValueType, When,
+    Command, Edit, Elements, End, ExpireWhen, Expiry, Failure, FieldAction, FieldEdit, Joined,
+    KeyState, LcsForm, Lifetime, Limit, NameBound, Outcome, Overflow, Query, ScoredWhen, Scripted,
+    Shown, Span, VALUE_LEN_MAX, Value, ValueType, When,
 };
 pub use database::Database;
 pub use endpoints::{Endpoint, EndpointKind, Endpoints};

@@ -491,10 +491,38 @@ impl Record {
         }
     }
 
-    /// True if there is a value whose deadline, if it has one, has not passed at `now`.
+    /// True if there is a value whose deadline, if it has one, has not passed at `now`. A hash
+    /// also needs a field of which that is true.
     pub fn is_live(&self, now: UnixTime) -> bool {
+        self.is_live_at(now, now)
+    }
+
+    /// The same, with another time for the deadlines of fields.
+    pub fn is_live_at(&self, now: UnixTime, of_fields: UnixTime) -> bool {
         // Most records have no deadline, and then the bytes behind the value are not touched.
-        self.has_value() && self.deadline().is_none_or(|deadline| now <= deadline)
+        self.has_value()
+            && self.deadline().is_none_or(|deadline| now <= deadline)
+            && !self.timed_hash().is_some_and(|hash| hash.has_ended(of_fields.0))
+    }
+
+    /// The value, if it is a hash in which a field has a deadline.
+    #[inline]
+    pub fn timed_hash(&self) -> Option<CollectionRef<'_>> {
+        match self.head() {
+            Head::Flat { form: Form::Hash | Form::ExpiringHash, .. } | Head::Apart(_) => {
+                self.collection().filter(|hash| hash.has_deadlines())
+            }
+            Head::Flat { .. } => None,
+        }
+    }
+
+    /// The earliest deadline of the key or of one of its fields.
+    #[inline]
+    pub fn first_deadline(&self) -> Option<UnixTime> {
+        match self.timed_hash().and_then(CollectionRef::first_deadline).map(UnixTime) {
+            None => self.deadline(),
+            Some(of_field) => Some(self.deadline().map_or(of_field, |own| own.min(of_field))),
+        }
     }
 
     fn head(&self) -> &Head {

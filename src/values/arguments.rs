@@ -45,4 +45,23 @@ impl<'a> CollectionRef<'a> {
         }
         (arguments, number)
     }
+
+    /// The arguments of HPEXPIREAT behind the key, for the deadline with this number and for equal
+    /// ones, but no more after `bytes_max` bytes. Also the number of its fields. `None` behind the
+    /// last deadline.
+    pub fn expiring_arguments(
+        self,
+        from: usize,
+        bytes_max: usize,
+    ) -> Option<(Vec<Cow<'a, [u8]>>, usize)> {
+        let mut timed = self.deadlines_from(from).peekable();
+        let (deadline, mut fields, mut bytes) = (timed.peek()?.1, Vec::new(), 0);
+        while let Some((field, _)) = timed.next_if(|it| it.1 == deadline && bytes <= bytes_max) {
+            bytes += field.len() + 1;
+            fields.push(Cow::from(field));
+        }
+        let count = fields.len();
+        let head = [deadline.to_string(), "FIELDS".into(), count.to_string()];
+        Some((head.map(|word| word.into_bytes().into()).into_iter().chain(fields).collect(), count))
+    }
 }

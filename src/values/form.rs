@@ -6,9 +6,14 @@
 //! On disk, on the wire and in DUMP: 0 for a small collection and for any list, 1 for a large one,
 //! then the packed entries in order. Digest and trees are made anew, and all that the order
 //! promises is checked.
+//!
+//! A hash with deadlines has the same form of their sorted set before its entries, behind a length:
+//! u32 in the flat form, where the highest bit of the number of entries says so, and u64 in the
+//! other one, which then begins with 2 or 3.
 
 use bytes::BufMut;
 
+use super::deadlines::Deadlines;
 use super::page::{Entries, Page, PageRef};
 use super::pages::Pages;
 use super::tree::{Order, Tree};
@@ -18,35 +23,50 @@ use crate::codec::{Malformed, Reader};
 /// The length of what stands before the entries of a flat form.
 const FLAT_HEAD_LEN: usize = 8 + 4;
 
+/// Stands in the number of entries of a flat form that has deadlines.
+const FLAT_DEADLINES: u32 = 1 << 31;
+
+/// Stands in the first byte of a byte form that has deadlines.
+const DEADLINES: u8 = 2;
+
 impl<'a> CollectionRef<'a> {
     /// Reads a flat form, which this process has written.
     pub fn from_flat(kind: Kind, flat: &'a [u8]) -> CollectionRef<'a> {
         let mut reader = Reader::new(flat);
         let head = (reader.u64("digest"), reader.u32("number of entries"));
         let (Ok(digest), Ok(count)) = head else { unreachable!("a flat form has a head") };
-        let page = PageRef { bytes: reader.rest(), count: count as usize };
+        let deadlines = Deadlines::Flat(match count & FLAT_DEADLINES {
+            0 => &[],
+            _ => reader.bytes("deadlines").expect("the head announces them"),
+        });
+        let page = PageRef { bytes: reader.rest(), count: (count & !FLAT_DEADLINES) as usize };
         let entries = Pages::One { page, width: kind.width(), order: kind.first_order() };
-        CollectionRef { kind, digest, len: page.bytes.len(), entries, members: None }
+        CollectionRef { kind, digest, len: page.bytes.len(), entries, members: None, deadlines }
     }
 
     /// A copy that may be changed. One of a large collection shares its tree.
     pub fn to_owned(self) -> Collection {
-        let CollectionRef { kind, digest, len, entries, members } = self;
+        let CollectionRef { kind, digest, len, entries, members, deadlines } = self;
         let entries = match entries {
             Pages::One { page, width, order } => Tree::of_page(Page::copy_of(page), width, order),
             Pages::Tree(tree) => tree.clone(),
         };
-        Collection { kind, digest, len, entries, members: members.cloned() }
+        let deadlines = deadlines.get().map(|set| Box::new(set.to_owned()));
+        Collection { kind, digest, len, entries, members: members.cloned(), deadlines }
     }
 
     /// The length of the byte form.
     pub fn encoded_len(self) -> usize {
-        1 + self.len
+        1 + self.len + self.deadlines.get().map_or(0, |set| 8 + set.encoded_len())
     }
 
     /// Calls `put` with the byte form in pieces.
     pub fn encode(self, put: &mut dyn FnMut(&[u8])) {
-        put(&[u8::from(self.is_indexed())]);
+        put(&[u8::from(self.is_indexed()) | if self.has_deadlines() { DEADLINES } else { 0 }]);
+        if let Some(set) = self.deadlines.get() {
+            put(&(set.encoded_len() as u64).to_le_bytes());
+            set.encode(put);
+        }
         let mut number = 0;
         while number < self.count() {
             let page = self.entries.at(number).page;
@@ -59,19 +79,31 @@ impl<'a> CollectionRef<'a> {
 impl Collection {
     /// The length of the flat form. `None` for a large collection, which has none.
     pub fn flat_len(&self) -> Option<usize> {
-        (!self.is_large()).then_some(FLAT_HEAD_LEN + self.len)
+        let deadlines = self.deadlines.as_ref().map_or(0, |set| 4 + FLAT_HEAD_LEN + set.len);
+        (!self.is_large()).then_some(FLAT_HEAD_LEN + deadlines + self.len)
     }
 
     /// Writes the flat form.
     pub fn write_flat(&self, mut to: &mut [u8]) {
         let page = self.entries.as_page().expect("a small collection is one page");
         to.put_u64_le(self.digest);
-        to.put_u32_le(page.count as u32);
+        if let Some(set) = &self.deadlines {
+            let len = FLAT_HEAD_LEN + set.len;
+            to.put_u32_le(page.count as u32 | FLAT_DEADLINES);
+            to.put_u32_le(len as u32);
+            set.write_flat(to);
+            to = &mut to[len..];
+        } else {
+            to.put_u32_le(page.count as u32);
+        }
         to.put_slice(page.bytes);
     }
 
     /// Reads the byte form, which must fill `bytes`.
     pub fn decode(kind: Kind, bytes: &[u8]) -> Result<Collection, Malformed> {
+        if Collection::has_deadlines_in(kind, bytes) {
+            return Collection::decode_with_deadlines(bytes, false);
+        }
         let mut reader = Reader::new(bytes);
         let is_large = reader.bool("size class of a collection")?;
         Collection::decode_entries(kind, reader.rest(), is_large)
@@ -79,9 +111,31 @@ impl Collection {
 
     /// The same for RESTORE: a large collection whose entries fit into a small one becomes small.
     pub fn decode_anew(kind: Kind, bytes: &[u8]) -> Result<Collection, Malformed> {
+        if Collection::has_deadlines_in(kind, bytes) {
+            return Collection::decode_with_deadlines(bytes, true);
+        }
         let entries = bytes.get(1..).unwrap_or_default();
         Collection::decode_entries(kind, entries, false)
             .or_else(|_| Collection::decode(kind, bytes))
+    }
+
+    /// True if a byte form says that it is of a hash with deadlines.
+    pub fn has_deadlines_in(kind: Kind, bytes: &[u8]) -> bool {
+        kind == Kind::Hash && bytes.first().is_some_and(|first| first & !1 == DEADLINES)
+    }
+
+    fn decode_with_deadlines(bytes: &[u8], is_anew: bool) -> Result<Collection, Malformed> {
+        let mut reader = Reader::new(bytes);
+        let is_large = reader.u8("size class of a collection")? & 1 > 0;
+        let len = usize::try_from(reader.u64("deadlines")?).unwrap_or(usize::MAX);
+        let decode = if is_anew { Collection::decode_anew } else { Collection::decode };
+        let set = decode(Kind::SortedSet, reader.take(len, "deadlines")?)?;
+        let entries = |is_large| Collection::decode_entries(Kind::Hash, reader.rest(), is_large);
+        let hash = match is_anew {
+            true => entries(false).or_else(|_| entries(is_large)),
+            false => entries(is_large),
+        };
+        hash?.with_deadlines(set)
     }
 
     fn decode_entries(kind: Kind, bytes: &[u8], is_large: bool) -> Result<Collection, Malformed> {
@@ -120,6 +174,7 @@ impl Collection {
                 false => Tree::of_page(Page::copy_of(page), width, order),
             },
             members: None,
+            deadlines: None,
         };
         if has_scores && is_large {
             collection.index();

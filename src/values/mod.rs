@@ -7,6 +7,7 @@
 //! | `tree` | pages under a tree that counts entries; versions share it |
 //! | `pages` | both, for reading |
 //! | `list`, `names`, `sorted_set` | the operations of lists; of hashes and sets; of sorted sets |
+//! | `deadlines` | the deadlines of the fields of a hash |
 //! | `prefetch` | the pages of several collections into the cache |
 //! | `form` | the byte form |
 //! | `arguments` | the commands that make a collection |
@@ -31,6 +32,7 @@
 //! alone. It does not depend on how entries are laid out in memory.
 
 mod arguments;
+mod deadlines;
 mod form;
 mod list;
 mod names;
@@ -45,11 +47,13 @@ mod tree;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+pub use deadlines::DEADLINE_MAX;
 pub use page::Entry;
 pub use pages::{Backward, Forward};
 pub use prefetch::{Aim, prefetch, touch};
 pub use score::{PackedScore, Score};
 
+use deadlines::Deadlines;
 use page::{Page, Width};
 use pages::Pages;
 use tree::{Order, Tree};
@@ -102,6 +106,8 @@ pub struct Collection {
     entries: Tree,
     /// The entries of a large sorted set by the hashes of their members.
     members: Option<Tree>,
+    /// The fields of a hash that have a deadline, if there are any.
+    deadlines: Option<Box<Collection>>,
 }
 
 /// A collection for reading.
@@ -112,6 +118,7 @@ pub struct CollectionRef<'a> {
     len: usize,
     entries: Pages<'a>,
     members: Option<&'a Tree>,
+    deadlines: Deadlines<'a>,
 }
 
 /// The fixed hash that orders the entries of large hashes and sets. It is a part of the formats,
@@ -129,7 +136,7 @@ impl Collection {
     /// An empty collection.
     pub fn new(kind: Kind) -> Collection {
         let entries = Tree::of_page(Page::default(), kind.width(), kind.first_order());
-        Collection { kind, digest: 0, len: 0, entries, members: None }
+        Collection { kind, digest: 0, len: 0, entries, members: None, deadlines: None }
     }
 
     /// Entries in this order, which may repeat: for a reply, and not to be changed.
@@ -137,12 +144,12 @@ impl Collection {
         let (width, mut len) = (kind.width(), 0);
         let mut entries = entries.inspect(|entry| len += entry.packed_len(width));
         let entries = Tree::build(&mut entries, width, Order::Place);
-        Collection { kind, digest: 0, len, entries, members: None }
+        Collection { kind, digest: 0, len, entries, members: None, deadlines: None }
     }
 
     /// The collection, to read it.
     pub fn as_ref(&self) -> CollectionRef<'_> {
-        let Collection { kind, digest, len, entries, members } = self;
+        let Collection { kind, digest, len, entries, members, deadlines } = self;
         let entries = Pages::Tree(entries);
         CollectionRef {
             kind: *kind,
@@ -150,6 +157,7 @@ impl Collection {
             len: *len,
             entries,
             members: members.as_ref(),
+            deadlines: Deadlines::of(deadlines.as_deref()),
         }
     }
 
@@ -160,7 +168,9 @@ impl Collection {
 
     /// True if it is a tree, which versions share, and not a few bytes.
     pub fn is_large(&self) -> bool {
-        self.as_ref().is_indexed() || self.entries.as_page().is_none()
+        self.as_ref().is_indexed()
+            || self.entries.as_page().is_none()
+            || self.deadlines.as_ref().is_some_and(|set| set.is_large())
     }
 }
 
@@ -188,16 +198,20 @@ impl<'a> CollectionRef<'a> {
     /// About the memory that the entries take: pages of large ones are three quarters full, and a
     /// sorted set has them twice.
     pub fn weight(self) -> usize {
-        match self.is_indexed() {
+        let entries = match self.is_indexed() {
             true if self.kind == Kind::SortedSet => self.len * 3,
             true => self.len / 2 * 3,
             false => self.len,
-        }
+        };
+        entries + self.deadlines.get().map_or(0, CollectionRef::weight)
     }
 
-    /// The digest of its entries, and of their order if it is a list.
+    /// The digest of its entries, of their order if it is a list, and of their deadlines.
     pub fn digest(self) -> u64 {
-        self.digest
+        match self.deadlines.get() {
+            None => self.digest,
+            Some(set) => xxh3_64_with_seed(&set.digest.to_le_bytes(), self.digest),
+        }
     }
 
     /// The entry with this number.
@@ -228,6 +242,7 @@ impl PartialEq for CollectionRef<'_> {
             == (other.kind, other.digest, other.len, other.count())
             && self.is_indexed() == other.is_indexed()
             && self.from(0).eq(other.from(0))
+            && self.deadlines.get() == other.deadlines.get()
     }
 }
 

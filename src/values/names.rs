@@ -41,7 +41,8 @@ impl Collection {
         set
     }
 
-    /// Puts a field with its value, or a member, in. True if its name is new.
+    /// Puts a field with its value, or a member, in. True if its name is new. A field keeps its
+    /// deadline.
     pub fn put(&mut self, entry: Entry<'_>) -> bool {
         let held = Pages::Tree(&self.entries).find(entry.first);
         let is_new = held.is_none();
@@ -74,6 +75,7 @@ impl Collection {
         self.digest = self.digest.wrapping_sub(digest(entry));
         self.len -= place.len();
         self.entries.splice(&path, place, 1, None);
+        self.set_deadline(name, None);
         true
     }
 

@@ -80,7 +80,7 @@ impl Collection {
 
     /// Removes members by their numbers in the order of scores, and shows them.
     pub fn remove_ranks(&mut self, range: Range<usize>, see: &mut dyn FnMut(Entry<'_>)) {
-        let Collection { kind, digest: sum, len, entries, members } = self;
+        let Collection { kind, digest: sum, len, entries, members, .. } = self;
         entries.remove(range.start, range.len(), &mut |entry| {
             *sum = sum.wrapping_sub(digest(entry));
             *len -= entry.packed_len(kind.width());

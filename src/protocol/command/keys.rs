@@ -7,7 +7,8 @@ use crate::protocol::command::expiry::{moment, unix_millis};
 use crate::protocol::command::spec::{Parsed, parsed};
 use crate::protocol::reply::{Reply, ReplyShape, TimeLeft};
 use crate::types::dump::{Dumped, unpack};
-use crate::types::{Command, ExpireWhen, Expiry, ValueType, When, parse_integer};
+use crate::types::{Command, ExpireWhen, Expiry, Query, ValueType, When, parse_integer};
+use crate::values::Kind;
 
 /// `EXISTS key …`
 pub fn exists(args: Args<'_>) -> Parsed<'_> {
@@ -206,7 +207,8 @@ pub fn object_freq(args: Args<'_>) -> Parsed<'_> {
 
 /// `DUMP key`
 pub fn dump(args: Args<'_>) -> Parsed<'_> {
-    parsed(Command::Get { key: args.at(1) }, ReplyShape::Dump)
+    let (kind, query) = (Kind::Hash, Query::Whole);
+    parsed(Command::Query { key: args.at(1), kind, query }, ReplyShape::Dump)
 }
 
 /// `RESTORE key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`

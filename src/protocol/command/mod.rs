@@ -22,6 +22,7 @@ mod connection;
 mod databases;
 mod errors;
 mod expiry;
+mod fields;
 mod hashes;
 mod hot_keys;
 mod key_spec;

@@ -20,8 +20,8 @@ const TYPES: &[(&str, &[&str])] = &[
     ("integer", &[
         "bit", "client-id", "count", "cursor", "decrement", "destination-db", "end", "frequency",
         "increment", "index", "len", "limit", "milliseconds", "num-matches", "numkeys",
-        "numreplicas", "offset", "protover", "rank", "seconds", "start", "stop", "timeout", "ttl",
-        "version", "weight",
+        "numfields", "numreplicas", "offset", "protover", "rank", "seconds", "start", "stop",
+        "timeout", "ttl", "version", "weight",
     ]),
     ("unix-time", &["unix-time-seconds", "unix-time-milliseconds"]),
     ("pattern", &["pattern"]),

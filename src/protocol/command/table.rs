@@ -10,6 +10,7 @@ mod client;
 mod cluster;
 mod connection;
 mod families;
+mod fields;
 mod generic;
 mod hash;
 mod list;
@@ -33,6 +34,7 @@ const GROUPS: &[&[CommandSpec]] = &[
     connection::CONNECTION,
     generic::GENERIC,
     hash::HASH,
+    fields::HASH_FIELDS,
     list::LIST,
     pubsub::PUBSUB,
     scripting::SCRIPTING,

@@ -9,7 +9,10 @@ use std::borrow::Cow;
 use crate::codec::Reader;
 use crate::protocol::Reply;
 use crate::store::{Change, Event};
-use crate::types::{CollectionEdit, Database, End, Key, NameBound, SharedBytes, Span};
+use crate::types::{
+    CollectionEdit, Database, End, Expiry, FieldAction, FieldEdit, Key, NameBound, SharedBytes,
+    Span,
+};
 use crate::values::{CollectionRef, Kind, Score};
 
 /// A part of a reply ends behind the command or the entry that brings it to this many bytes.
@@ -113,7 +116,21 @@ impl Commands {
         if !arguments.is_empty() {
             self.add(collection.kind().adding_command(), key, arguments);
         }
-        (end < collection.count()).then_some(end as u64)
+        if end < collection.count() {
+            return Some(end as u64);
+        }
+        // The deadlines of fields follow the entries, and their places count on.
+        let mut next = end.max(from);
+        while let Some((words, count)) =
+            collection.expiring_arguments(next - collection.count(), PART_BYTES)
+        {
+            if self.is_full() && next > from {
+                return Some(next as u64);
+            }
+            self.add("HPEXPIREAT", key, words);
+            next += count;
+        }
+        None
     }
 
     /// Changes of elements, from a byte of their form on.
@@ -159,6 +176,7 @@ fn words<'w>(edit: &CollectionEdit<'w>) -> Option<(&'static str, Vec<Cow<'w, [u8
             let words = fields.iter().flat_map(|(field, value)| [*field, *value]);
             ("HSET", words.map(Cow::from).collect())
         }
+        CollectionEdit::Fields(edit) => deadline_words(edit)?,
         CollectionEdit::Add { members } => ("SADD", names(members)),
         CollectionEdit::Remove { kind: Kind::Hash, names: fields } => ("HDEL", names(fields)),
         CollectionEdit::Remove { kind: Kind::SortedSet, names: members } => {
@@ -175,6 +193,17 @@ fn words<'w>(edit: &CollectionEdit<'w>) -> Option<(&'static str, Vec<Cow<'w, [u8
         | CollectionEdit::PopRandom { .. }
         | CollectionEdit::PopScored { .. } => return None,
     })
+}
+
+fn deadline_words<'w>(edit: &FieldEdit<'w>) -> Option<(&'static str, Vec<Cow<'w, [u8]>>)> {
+    let number = |number: u64| Cow::from(number.to_string().into_bytes());
+    let (name, deadline) = match (&edit.action, edit.expiry) {
+        (FieldAction::Expire(_), Expiry::At(deadline)) => ("HPEXPIREAT", Some(number(deadline.0))),
+        (FieldAction::Expire(_), Expiry::Never) => ("HPERSIST", None),
+        _ => return None,
+    };
+    let head = deadline.into_iter().chain([b"FIELDS"[..].into(), number(edit.names.len() as u64)]);
+    Some((name, head.chain(edit.names.iter().copied().map(Cow::from)).collect()))
 }
 
 fn span_words<'w>(span: &Span<'w>) -> (&'static str, Vec<Cow<'w, [u8]>>) {

@@ -1,18 +1,57 @@
 //! Changes of collections in the base, by the one writer.
 
+use super::edit::Edited;
+use super::fields::{self, Times};
 use super::{across, edit, range_of, repeat, text};
 use crate::store::apply::Batch;
 use crate::store::changes::Event;
 use crate::store::slot::slot_of;
 use crate::types::{
-    Across, CollectionEdit, Database, Elements, End, Expiry, Failure, Outcome, Record, Shown,
+    Across, CollectionEdit, Database, Elements, End, Expiry, Failure, FieldAction, Outcome, Record,
+    Shown,
 };
 use crate::values::{Collection, CollectionRef, Kind, Score};
+
+/// Changes a collection at these times.
+fn edit_at(
+    collection: &mut Collection,
+    change: &CollectionEdit<'_>,
+    times: Times,
+) -> Result<Edited, Failure> {
+    match change {
+        CollectionEdit::Fields(change) => fields::edit(collection, change, times),
+        _ => edit(collection, change),
+    }
+}
+
+/// True if a change only removes expired fields. Nothing is written, so the key keeps its version.
+fn is_sweep(change: &CollectionEdit<'_>) -> bool {
+    matches!(change, CollectionEdit::Fields(change) if change.action == FieldAction::Sweep)
+}
 
 impl Batch<'_> {
     /// Changes one collection.
     pub fn edit_collection(&mut self, key: &[u8], change: &CollectionEdit<'_>) -> Outcome {
-        let (kind, held) = (change.kind(), self.find(key));
+        let (mut held, time) = (self.find(key), self.ledger.time_of_fields());
+        let has_expired = |hash: CollectionRef<'_>| hash.has_expired(time.0);
+        if change.kind() == Kind::Hash
+            && held.as_ref().and_then(Record::timed_hash).is_some_and(has_expired)
+        {
+            drop(held);
+            self.sweep_before(key, change);
+            held = self.find(key);
+        }
+        self.edit_found(key, held, change)
+    }
+
+    /// The same for the record that the key has, without a look at expired fields.
+    pub(super) fn edit_found(
+        &mut self,
+        key: &[u8],
+        held: Option<Record>,
+        change: &CollectionEdit<'_>,
+    ) -> Outcome {
+        let kind = change.kind();
         match held.as_ref().map(Record::collection) {
             Some(held) if held.is_none_or(|held| held.kind() != kind) => {
                 return Outcome::Failed(Failure::WrongType);
@@ -25,15 +64,17 @@ impl Batch<'_> {
             return self.edit_large(key, change);
         }
         let deadline = held.as_ref().and_then(Record::deadline);
+        let kept = held.as_ref().filter(|_| is_sweep(change)).map(Record::version);
         let held = held.as_ref().and_then(Record::collection).map(CollectionRef::to_owned);
         let mut collection = held.unwrap_or_else(|| Collection::new(kind));
-        let edited = match edit(&mut collection, change) {
+        let edited = match edit_at(&mut collection, change, self.times()) {
             Ok(edited) => edited,
             Err(failure) => return Outcome::Failed(failure),
         };
         if let Some(event) = edited.event {
             self.describe(event, change, collection.as_ref(), &edited.outcome);
-            self.put(Record::of_collection(self.ledger.version, key, collection, deadline));
+            let version = kept.unwrap_or(self.ledger.version);
+            self.put(Record::of_collection(version, key, collection, deadline));
         }
         edited.outcome
     }
@@ -51,13 +92,14 @@ impl Batch<'_> {
         // In a transaction the first change of a key leaves the base alone.
         let mut held = taken.or_else(|| self.raw(key)).expect("the caller has found it");
         self.ledger.remove(&held);
-        let edited = held.change_collection(|collection| edit(collection, change));
+        let edited = held.change_collection(|collection| edit_at(collection, change, self.times()));
         let event = edited.as_ref().ok().and_then(|edited| Some((edited.event?, &edited.outcome)));
         if let Some(((event, outcome), collection)) = event.zip(held.collection()) {
             self.describe(event, change, collection, outcome);
         }
         let is_changed = event.is_some();
-        let changed = if is_changed { held.changed(self.ledger.version) } else { held };
+        let version = if is_sweep(change) { held.version() } else { self.ledger.version };
+        let changed = if is_changed { held.changed(version) } else { held };
         let overlay = if let Some(stage) = &mut self.stage {
             stage.put(changed.clone());
             None
@@ -65,6 +107,7 @@ impl Batch<'_> {
             let mut slot = slot.unwrap_or_else(|| store.slots[place].write());
             let replaced = slot.put(changed.clone());
             drop(slot);
+            store.due.note(place, changed.first_deadline());
             freed.extend(replaced.freed);
             // The former version is freed here. What it does not share with the new one is what the
             // change has touched, so that costs less than the change. Other threads may be late,
@@ -105,9 +148,10 @@ impl Batch<'_> {
         if !replace && held.is_some() {
             return Outcome::Nil;
         }
-        let Ok(collection) = Collection::decode_anew(kind, value) else {
+        let Ok(mut collection) = Collection::decode_anew(kind, value) else {
             return Outcome::Failed(Failure::Malformed);
         };
+        collection.remove_expired(self.ledger.time_of_fields().0);
         let deadline =
             expiry.deadline(self.ledger.time(), held.as_ref().and_then(Record::deadline));
         let is_over = deadline.is_some_and(|deadline| deadline < self.ledger.time());

@@ -46,8 +46,10 @@ pub fn edit(collection: &mut Collection, edit: &CollectionEdit<'_>) -> Result<Ed
             if *only_new && fields.iter().any(|(field, _)| collection.as_ref().has(field)) {
                 return Ok(Edited::nothing(Outcome::Integer(0)));
             }
-            let mut put =
-                |(field, value): &(&[u8], &[u8])| collection.put(Entry::two(field, value));
+            let mut put = |(field, value): &(&[u8], &[u8])| {
+                collection.set_deadline(field, None);
+                collection.put(Entry::two(field, value))
+            };
             let new = fields.iter().filter(|pair| put(pair)).count();
             Ok(Edited::new("hset", Outcome::Integer(new as i64)))
         }
@@ -69,6 +71,7 @@ pub fn edit(collection: &mut Collection, edit: &CollectionEdit<'_>) -> Result<Ed
             collection.put(Entry::two(field, new.as_bytes()));
             Ok(Edited::new("hincrbyfloat", text(new.as_bytes())))
         }
+        CollectionEdit::Fields(_) => unreachable!("it depends on the time: see `fields`"),
         CollectionEdit::Add { members } => {
             let new = members.iter().filter(|member| collection.put(Entry::one(member))).count();
             Ok(Edited::count("sadd", new))

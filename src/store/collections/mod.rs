@@ -1,5 +1,5 @@
 //! Commands on collections: `query` reads one, `edit` changes one, `across` joins several, and
-//! `apply` brings changes into the base.
+//! `apply` brings changes into the base. `fields` has the deadlines of the fields of hashes.
 //!
 //! A small collection is copied for a change, like a text. A large one is changed in place, under
 //! the lock of its slot: a change of one entry takes about a microsecond. A change of many entries
@@ -9,13 +9,15 @@
 mod across;
 mod apply;
 mod edit;
+mod fields;
 mod query;
 mod repeat;
 
 use crate::types::{Across, Elements, Failure, Outcome, Record, Shown, Value, Version};
 use crate::values::{Collection, CollectionRef, Entry, Kind};
 
-pub(super) use query::query;
+pub(super) use fields::{for_each_field, query_at};
+pub(super) use query::{query, whole};
 
 use edit::edit;
 use query::range_of;

@@ -1,11 +1,14 @@
 //! Questions about one collection.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::{listed, of_kind, text};
 use crate::rng::Rng;
 use crate::types::glob::Glob;
-use crate::types::{Elements, NameBound, Outcome, Query, Record, Shown, Span};
+use crate::types::{
+    Elements, Failure, Lifetime, NameBound, Outcome, Query, Record, Shown, Span, UnixTime,
+};
 use crate::values::{CollectionRef, Entry, Kind};
 
 /// The most entries of one call of HSCAN and its relatives, whatever its COUNT: about a
@@ -13,15 +16,40 @@ use crate::values::{CollectionRef, Entry, Kind};
 const SCAN_COUNT_MAX: u64 = 10_000;
 
 /// The most random entries of one reply that may repeat.
-const REPEATED_MAX: u64 = 1 << 20;
+pub(super) const REPEATED_MAX: u64 = 1 << 20;
 
-/// The outcome of a question about the collection in `held`; `random` is any number.
+/// The most bytes by which such a reply may be longer than its collection.
+const REPEATED_BYTES_MAX: usize = 64 << 20;
+
+/// A reply has one copy of a longer value, however often its field is named.
+const COPIED_LEN_MAX: usize = 64;
+
+/// The long values of one reply, by their fields.
+#[derive(Default)]
+pub(super) struct Copies<'n>(BTreeMap<&'n [u8], Outcome>);
+
+impl<'n> Copies<'n> {
+    /// The value of a field as an outcome.
+    pub fn of(&mut self, field: &'n [u8], value: &[u8]) -> Outcome {
+        match value.len() {
+            ..=COPIED_LEN_MAX => text(value),
+            _ => self.0.entry(field).or_insert_with(|| text(value)).clone(),
+        }
+    }
+}
+
+/// The outcome of a question about the collection in `held`, in which no field has expired. The
+/// rest of a deadline counts from `now`; `random` is any number.
 pub fn query(
     held: Option<&Record>,
     kind: Kind,
     query: &Query<'_>,
+    now: UnixTime,
     random: impl FnOnce() -> u64,
 ) -> Outcome {
+    if matches!(query, Query::Whole) {
+        return whole(held);
+    }
     let collection = match of_kind(held, kind) {
         Ok(collection) => collection,
         Err(failure) => return Outcome::Failed(failure),
@@ -41,7 +69,7 @@ pub fn query(
         Query::Range { start, end, shown } => part(collection.range(*start, *end), *shown, false),
         Query::Random { count, shown } => some_of(collection, *count, *shown, Rng::new(random())),
         Query::Scan { cursor, pattern, count, shown } => {
-            scan(collection, *cursor, *pattern, (*count).min(SCAN_COUNT_MAX) as usize, *shown)
+            scan(collection, (*cursor, *pattern), *count, *shown, UnixTime(0))
         }
         Query::Element { index } => {
             let element = collection.place(*index).and_then(|number| collection.get(number));
@@ -51,9 +79,9 @@ pub fn query(
             places(collection, element, *rank, *count, *len_max)
         }
         Query::Get { name } => value(collection, name),
-        Query::GetMany { names } => {
-            Outcome::All(names.iter().map(|name| value(collection, name)).collect())
-        }
+        Query::GetMany { names } => values(collection, names),
+        Query::Deadlines { fields } => deadlines(collection, fields, UnixTime(0), now),
+        Query::Whole => unreachable!("it is answered above"),
         Query::Has { name } => integer(usize::from(collection.has(name))),
         Query::HasMany { names } => {
             let has = |name: &&[u8]| integer(usize::from(collection.has(name)));
@@ -91,8 +119,11 @@ fn of_none(kind: Kind, query: &Query<'_>) -> Outcome {
         | Query::Places { .. }
         | Query::Element { .. }
         | Query::Get { .. }
+        | Query::Whole
         | Query::Rank { .. } => Outcome::Nil,
-        Query::GetMany { names } => Outcome::All(vec![Outcome::Nil; names.len()]),
+        Query::GetMany { names } | Query::Deadlines { fields: names } => {
+            Outcome::All(vec![Outcome::Nil; names.len()])
+        }
         Query::HasMany { names } => {
             debug_assert_ne!(kind, Kind::List);
             Outcome::All(vec![Outcome::Integer(0); names.len()])
@@ -110,6 +141,38 @@ fn value(collection: CollectionRef<'_>, name: &[u8]) -> Outcome {
         Kind::SortedSet => collection.score(name).map_or(Outcome::Nil, Outcome::Score),
         _ => collection.value(name).map_or(Outcome::Nil, text),
     }
+}
+
+/// The same for several names.
+fn values(collection: CollectionRef<'_>, names: &[&[u8]]) -> Outcome {
+    let mut copies = Copies::default();
+    let values = names.iter().map(|name| match collection.kind() {
+        Kind::Hash => collection.value(name).map_or(Outcome::Nil, |value| copies.of(name, value)),
+        _ => value(collection, name),
+    });
+    Outcome::All(values.collect())
+}
+
+/// A share of the value of a key, of any type.
+pub fn whole(held: Option<&Record>) -> Outcome {
+    let Some(held) = held else { return Outcome::Nil };
+    let text = held.share_value().map(Outcome::Value);
+    text.or_else(|| held.share_collection().map(Outcome::Collection)).unwrap_or(Outcome::Nil)
+}
+
+/// The deadlines of the fields that exist at `time`.
+pub(super) fn deadlines(
+    hash: CollectionRef<'_>,
+    fields: &[&[u8]],
+    time: UnixTime,
+    now: UnixTime,
+) -> Outcome {
+    let lifetime = |field: &&[u8]| match hash.deadline(field).map(UnixTime) {
+        Some(deadline) if deadline < time => Outcome::Nil,
+        None if !hash.has(field) => Outcome::Nil,
+        deadline => Outcome::Lifetime(Lifetime { written: UnixTime::default(), deadline, now }),
+    };
+    Outcome::All(fields.iter().map(lifetime).collect())
 }
 
 /// The numbers of the members within a span. Places are counted from the highest score if
@@ -162,6 +225,23 @@ fn some_of(
             entries.extend(collection.get(number));
         }
     }
+    drawn(collection, entries, shown)
+}
+
+/// Random entries of a collection as a reply, which copies them.
+pub(super) fn drawn(
+    collection: CollectionRef<'_>,
+    mut entries: Vec<Entry<'_>>,
+    shown: Shown,
+) -> Outcome {
+    if (collection.kind(), shown) == (Kind::Hash, Shown::Names) {
+        entries.iter_mut().for_each(|entry| entry.second = &[]);
+    }
+    // A short request may draw one long entry a million times.
+    let bytes: usize = entries.iter().map(|entry| entry.first.len() + entry.second.len()).sum();
+    if bytes > collection.len() + REPEATED_BYTES_MAX {
+        return Outcome::Failed(Failure::TooManyRepeats);
+    }
     listed(collection.kind(), &mut entries.into_iter(), (shown, false))
 }
 
@@ -185,17 +265,19 @@ fn page(cursor: u64, entries: Outcome) -> Outcome {
     Outcome::All(vec![text(cursor.to_string().as_bytes()), entries])
 }
 
-fn scan(
+/// A part of a walk, without the fields that have expired at `time`.
+pub(super) fn scan(
     collection: CollectionRef<'_>,
-    cursor: u64,
-    pattern: Option<&[u8]>,
-    count: usize,
+    (cursor, pattern): (u64, Option<&[u8]>),
+    count: u64,
     shown: Shown,
+    time: UnixTime,
 ) -> Outcome {
     let glob = pattern.map(Glob::new);
     let mut entries = Vec::new();
-    let next = collection.scan(cursor, count, &mut |entry| {
-        if glob.as_ref().is_none_or(|glob| glob.matches(entry.first)) {
+    let next = collection.scan(cursor, count.min(SCAN_COUNT_MAX) as usize, &mut |entry| {
+        let is_wanted = glob.as_ref().is_none_or(|glob| glob.matches(entry.first));
+        if is_wanted && !collection.is_expired(entry.first, time.0) {
             entries.push(entry);
         }
     });

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::fields;
 use crate::types::{CollectionEdit, Outcome, ScoredWhen};
 use crate::values::CollectionRef;
 
@@ -38,7 +39,12 @@ pub fn repeat(
         CollectionEdit::Increment { field, .. } | CollectionEdit::IncrementFloat { field, .. } => {
             let fields = vec![(*field, changed.value(field).unwrap_or_default())];
             CollectionEdit::SetFields { fields, only_new: false }.encode(out);
+            // A sum keeps the deadline, which that change removes.
+            if changed.deadline(field).is_some() {
+                fields::repeat_deadlines(&[field], changed, out);
+            }
         }
+        CollectionEdit::Fields(edit) => fields::repeat(edit, changed, outcome, out),
         CollectionEdit::Add { members } => in_parts(members, len, |members| {
             CollectionEdit::Add { members }.encode(out);
         }),
@@ -80,7 +86,11 @@ pub fn repeat(
 }
 
 /// Calls `put` with all items, in parts of [`PART_BYTES`] or one item.
-fn in_parts<T: Clone>(items: &[T], len: impl Fn(&T) -> usize, mut put: impl FnMut(Vec<T>)) {
+pub(super) fn in_parts<T: Clone>(
+    items: &[T],
+    len: impl Fn(&T) -> usize,
+    mut put: impl FnMut(Vec<T>),
+) {
     let mut rest = items;
     while !rest.is_empty() {
         let mut bytes = 0;

@@ -276,7 +276,7 @@ impl Batch<'_> {
     fn take_slots(&mut self, arrived: Arrived) {
         for (place, map) in arrived.copy.into_maps() {
             map.iter().for_each(|record| self.ledger.add(record));
-            self.store.due.note(place, map.iter().filter_map(Record::deadline).min());
+            self.store.due.note(place, map.iter().filter_map(Record::first_deadline).min());
             self.store.slots[place].write().base = map.into();
         }
     }

@@ -394,17 +394,33 @@ fn take_expire<'a>(reader: &mut Reader<'a>) -> Result<Command<'a>, Malformed> {
     Ok(Command::Expire { key, expiry, when, get: flags & 4 != 0 })
 }
 
+impl ByteForm for KeyState {
+    fn put(&self, out: &mut Vec<u8>) {
+        match *self {
+            KeyState::Absent(version) => (0_u8, version).put(out),
+            KeyState::Present(version) => (1_u8, version).put(out),
+            KeyState::PresentUntil(version, end) => (2_u8, (version, end)).put(out),
+            KeyState::Until(end) => (3_u8, end).put(out),
+        }
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<KeyState, Malformed> {
+        Ok(match reader.u8("state of a watched key")? {
+            0 => KeyState::Absent(Version::take(reader)?),
+            1 => KeyState::Present(Version::take(reader)?),
+            2 => KeyState::PresentUntil(Version::take(reader)?, UnixTime::take(reader)?),
+            3 => KeyState::Until(UnixTime::take(reader)?),
+            _ => return Err(Malformed("state of a watched key")),
+        })
+    }
+}
+
 /// Appends keys with their states behind their number.
 pub(super) fn put_watched(out: &mut Vec<u8>, watched: &[(&[u8], KeyState)]) {
     out.put_u32_le(watched.len() as u32);
     for (key, state) in watched {
         put_bytes(out, key);
-        let (existed, version) = match state {
-            KeyState::Present(version) => (true, version),
-            KeyState::Absent(version) => (false, version),
-        };
-        out.put_u8(u8::from(existed));
-        out.put_u64_le(version.0);
+        state.put(out);
     }
 }
 
@@ -414,11 +430,7 @@ pub(super) fn take_watched<'a>(
     let count = reader.count(4 + 8 + 1, "watched keys")?;
     let mut watched = Vec::with_capacity(count);
     for _ in 0..count {
-        let key = reader.bytes("key")?;
-        let existed = reader.bool("existence of a watched key")?;
-        let version = Version(reader.u64("version")?);
-        let state = if existed { KeyState::Present(version) } else { KeyState::Absent(version) };
-        watched.push((key, state));
+        watched.push((reader.bytes("key")?, KeyState::take(reader)?));
     }
     Ok(watched)
 }

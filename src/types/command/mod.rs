@@ -20,8 +20,8 @@ mod outcome_form;
 mod scripted;
 
 pub use collection::{
-    Across, Aggregate, CollectionEdit, Elements, End, Joined, Limit, NameBound, Query, ScoredWhen,
-    Shown, Span,
+    Across, Aggregate, CollectionEdit, Elements, End, FieldAction, FieldEdit, Joined, Limit,
+    NameBound, Query, ScoredWhen, Shown, Span,
 };
 pub use edit::{
     Aspect, BITS_MAX, BitAction, BitOperation, BitSpan, Combine, Edit, LcsForm, Overflow,
@@ -35,7 +35,7 @@ use super::{
     is_removal_at_node,
 };
 use crate::rng::Rng;
-use crate::values::Kind;
+use crate::values::{Collection, Kind};
 
 /// A stored value: cheap to share with a snapshot or a reply.
 pub type Value = SharedBytes;
@@ -104,6 +104,10 @@ pub enum KeyState {
     Present(Version),
     /// It did not exist when the log had held this version.
     Absent(Version),
+    /// It had a hash of this version, whose next field expires after this time.
+    PresentUntil(Version, UnixTime),
+    /// Whatever it had, a script has relied on a field that expires after this time.
+    Until(UnixTime),
 }
 
 /// One operation, with its outcome. It borrows keys and values from a client's buffer or from the
@@ -362,6 +366,9 @@ impl<'a> Command<'a> {
             Command::Set { expiry, .. }
             | Command::Expire { expiry, .. }
             | Command::Restore { expiry, .. } => Some(expiry),
+            Command::EditCollection { edit: CollectionEdit::Fields(edit), .. } => {
+                Some(&mut edit.expiry)
+            }
             _ => None,
         }
     }
@@ -379,6 +386,10 @@ impl<'a> Command<'a> {
         match self {
             Command::Edit { edit: Edit::IncrementFloat { is_long, .. }, .. } => {
                 *is_long &= log >= Level::SECOND_RELEASE;
+            }
+            // No field has a deadline.
+            Command::Query { key, query: Query::Whole, .. } if log < Level::STREAMS => {
+                *self = Command::Get { key };
             }
             // There are only texts.
             Command::Scan { only: only @ Some(ValueType::Text), .. }
@@ -398,14 +409,20 @@ impl<'a> Command<'a> {
     /// The feature level from which on the log may hold it.
     pub fn level(&self) -> Level {
         match self {
+            Command::Query { query: Query::Deadlines { .. } | Query::Whole, .. }
+            | Command::EditCollection { edit: CollectionEdit::Fields(_), .. } => Level::STREAMS,
+            Command::Restore { kind, value, .. } if Collection::has_deadlines_in(*kind, value) => {
+                Level::STREAMS
+            }
             Command::InDatabase { .. } | Command::ClearDatabase { .. } | Command::Swap { .. } => {
                 Level::DATABASES
             }
-            _ if self.names_other_database() => Level::DATABASES,
             Command::Transaction { commands, .. } => {
                 let commands = Command::decode_all(commands).map_while(Result::ok);
-                commands.map(|command| command.level()).max().unwrap_or_default()
+                let own = self.names_other_database().then_some(Level::DATABASES);
+                commands.map(|command| command.level()).chain(own).max().unwrap_or_default()
             }
+            _ if self.names_other_database() => Level::DATABASES,
             Command::Scripted(_) => Level::SCRIPTS,
             Command::Foreign { .. } | Command::Group(_) => Level::GROUPS,
             Command::Members { .. } => Level::MEMBERS,
@@ -532,6 +549,9 @@ impl KeyState {
             KeyState::Present(found) => exists && version == Some(found),
             // A newer tombstone: the key was made and deleted meanwhile.
             KeyState::Absent(found) => !exists && version.is_none_or(|version| version <= found),
+            // A field that expires changes the hash, but not its version.
+            KeyState::PresentUntil(found, end) => exists && version == Some(found) && now <= end,
+            KeyState::Until(end) => now <= end,
         }
     }
 }

@@ -110,6 +110,12 @@ pub enum Failure {
     /// SWAPDB beside a script, which would have to watch every key.
     #[error("SWAPDB is not allowed in a script, or in a transaction with one")]
     SwapInTrial,
+    /// The deadline of a field lies beyond Redis's latest one.
+    #[error("invalid expire time: a field must expire before the year 4199")]
+    DeadlineTooLate,
+    /// Random entries that may repeat would take much more memory than their collection.
+    #[error("the reply would repeat too many bytes: use a lower count")]
+    TooManyRepeats,
     /// RENAME of a key that does not exist.
     #[error("no such key")]
     NoSuchKey,

@@ -1,6 +1,6 @@
 //! The byte form of outcomes, in which they return from another group. No disk holds it.
 
-use super::{Elements, Failure, KeyState, Lifetime, Outcome, Shown, Value};
+use super::{Elements, Failure, Lifetime, Outcome, Shown, Value};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
 use crate::types::{Publication, Record, Rejected, RuleError, Unknown, Unserved, Version};
 use crate::values::{Collection, Entry, Kind, Score};
@@ -10,7 +10,6 @@ const DEPTH_MAX: usize = 8;
 
 byte_form!(enum Kind { 0 List, 1 Hash, 2 Set, 3 SortedSet });
 byte_form!(enum Shown { 0 Names, 1 Values, 2 Set, 3 Map, 4 Pairs, 5 Nested, 6 Flat, 7 Texts });
-byte_form!(enum KeyState { 0 Absent(version), 1 Present(version) });
 byte_form!(struct Lifetime { written, deadline, now });
 byte_form!(struct Publication { is_sharded, channel, message });
 byte_form!(enum Unserved { 0 Rejected(reason), 1 Unknown(reason) });
@@ -30,6 +29,7 @@ byte_form!(enum Failure {
     11 NotFinite, 12 TooLongForLcs, 13 TooManyNames, 14 TooMuchWork, 15 TooLargeToSwap,
     16 SwapBesideEventual, 17 SwapInTrial, 18 NoSuchKey, 19 Rule(error), 20 SeveralGroups,
     21 AllGroups, 22 NoSuchGroup, 23 MoveUnderWay, 24 TooLongToForward, 25 Unserved(unserved),
+    60 DeadlineTooLate, 61 TooManyRepeats,
 });
 
 impl ByteForm for Value {

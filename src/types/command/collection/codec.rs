@@ -3,8 +3,8 @@
 use bytes::BufMut;
 
 use super::{
-    Across, Aggregate, CollectionEdit, End, Joined, Limit, NameBound, Query, ScoredWhen, Shown,
-    Span,
+    Across, Aggregate, CollectionEdit, End, FieldEdit, Joined, Limit, NameBound, Query, ScoredWhen,
+    Shown, Span,
 };
 use crate::codec::{Malformed, Reader, put_bytes};
 use crate::types::command::codec::{put_names, take_list};
@@ -167,6 +167,11 @@ impl<'a> Query<'a> {
                 put_names(out, names);
             }
             Query::ValueLength { field } => put_name(out, 10, field),
+            Query::Deadlines { fields } => {
+                out.put_u8(60);
+                put_names(out, fields);
+            }
+            Query::Whole => out.put_u8(61),
             Query::Rank { member, is_reversed, with_score } => {
                 put_name(out, 11, member);
                 out.put_u8(u8::from(*is_reversed) | u8::from(*with_score) << 1);
@@ -234,6 +239,8 @@ impl<'a> Query<'a> {
                 limit: Limit::decode(reader)?,
                 shown: take_of(reader, &SHOWN)?,
             },
+            60 => Query::Deadlines { fields: take_list(reader)? },
+            61 => Query::Whole,
             _ => return Err(Malformed("kind of a query")),
         })
     }
@@ -264,6 +271,10 @@ impl<'a> CollectionEdit<'a> {
             CollectionEdit::IncrementFloat { field, by } => {
                 put_name(out, 8, field);
                 put_bytes(out, by);
+            }
+            CollectionEdit::Fields(edit) => {
+                out.put_u8(60);
+                edit.encode(out);
             }
             CollectionEdit::Add { members } => {
                 out.put_u8(9);
@@ -377,6 +388,7 @@ impl<'a> CollectionEdit<'a> {
                 field: reader.bytes("field")?,
                 by: reader.bytes("increment")?,
             },
+            60 => FieldEdit::decode(reader)?.into(),
             9 => CollectionEdit::Add { members: take_list(reader)? },
             10 => CollectionEdit::Remove {
                 kind: take_of(reader, &Kind::ALL)?,

@@ -3,11 +3,14 @@
 //! commands on several keys.
 
 mod codec;
+mod fields;
 
 use std::ops::Range;
 
 use crate::types::SharedBytes;
 use crate::values::{Entry, Kind, Score};
+
+pub use fields::{FieldAction, FieldEdit};
 
 /// An end of a list, or of a sorted set: the lowest score is left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +115,10 @@ pub enum Query<'a> {
     HasMany { names: Vec<&'a [u8]> },
     /// → `Integer`, the length of a field's value
     ValueLength { field: &'a [u8] },
+    /// → `All` of `Lifetime` or `Nil`, the deadlines of fields
+    Deadlines { fields: Vec<&'a [u8]> },
+    /// → what `Command::Get` does, for a key of any type, but a hash without its expired fields
+    Whole,
     /// → `Integer` or `Nil`; with `with_score` `All`: place and score
     Rank { member: &'a [u8], is_reversed: bool, with_score: bool },
     /// → `Integer`, the members within a span
@@ -149,12 +156,14 @@ pub enum CollectionEdit<'a> {
     RemoveEqual { count: i64, element: &'a [u8] },
     /// → `Done`; only this range stays
     Trim { start: i64, end: i64 },
-    /// → `Integer`, the number of new fields
+    /// → `Integer`, the number of new fields. The fields lose their deadlines
     SetFields { fields: Vec<(&'a [u8], &'a [u8])>, only_new: bool },
     /// → `Integer`, the new number; `Failure::{HashValueNotAnInteger, Overflow}`
     Increment { field: &'a [u8], by: i64 },
     /// → `Value`, the new number; `Failure::{HashValueNotAFloat, NotFinite}`
     IncrementFloat { field: &'a [u8], by: &'a [u8] },
+    /// → what its action says
+    Fields(Box<FieldEdit<'a>>),
     /// → `Integer`, the number of new members of a set
     Add { members: Vec<&'a [u8]> },
     /// → `Integer`, the number of removed fields or members
@@ -280,7 +289,7 @@ impl CollectionEdit<'_> {
             | InsertBeside { .. }
             | RemoveEqual { .. }
             | Trim { .. } => Kind::List,
-            SetFields { .. } | Increment { .. } | IncrementFloat { .. } => Kind::Hash,
+            SetFields { .. } | Increment { .. } | IncrementFloat { .. } | Fields(_) => Kind::Hash,
             Add { .. } | PopRandom { .. } => Kind::Set,
             Remove { kind, .. } => *kind,
             SetScores { .. } | PopScored { .. } | RemoveSpan { .. } => Kind::SortedSet,
@@ -299,6 +308,8 @@ impl CollectionEdit<'_> {
                 names.len() > ENTRIES_MAX
             }
             SetFields { fields, .. } => fields.len() > ENTRIES_MAX,
+            // A field with a deadline stands in three trees.
+            Fields(edit) => edit.names.len() > ENTRIES_MAX / 3,
             SetScores { members, .. } => members.len() > ENTRIES_MAX,
             Pop { count, .. } | PopRandom { count, .. } | PopScored { count, .. } => {
                 count.is_some_and(|count| count > ENTRIES_MAX as u64)
@@ -319,6 +330,7 @@ impl CollectionEdit<'_> {
             | IncrementFloat { .. }
             | Add { .. }
             | SetScores { .. } => true,
+            Fields(edit) => matches!(edit.action, FieldAction::Set { .. }),
             Pop { .. }
             | RemoveEqual { .. }
             | Trim { .. }
