@@ -73,10 +73,10 @@ proc resume {} {
     catch { reconnect }
 }
 
-# What NodeSync does not have: streams, places, HyperLogLogs, SORT, functions, replicas by command.
+# What NodeSync does not have: streams, places, HyperLogLogs, SORT, replicas by command.
 set foreign [join {
     {x(?:ack|add|autoclaim|claim|del|group|info|len|pending|range|read|readgroup|revrange|setid|trim)} {geo\w+} {pf\w+} {sort\w*}
-    {fcall\w*} {function\s+load} {replicaof} {slaveof} {migrate}
+    {replicaof} {slaveof} {migrate}
 } "|"]
 
 # `r` and variables such as `$rd` are clients, and a script calls by `redis.call`.
@@ -91,10 +91,7 @@ set spoilers {
 # A test that needs such a command is not run: what it leaves half done would spoil the tests behind it.
 rename test run_test
 proc test {name code {okpattern undefined} {tags {}}} {
-    # unit/scripting runs most tests twice: as a function, and by EVAL.
-    if {[info exists ::is_eval] && !$::is_eval} {
-        report foreign $name "uses FCALL"
-    } elseif {[regexp -nocase $::uses_foreign $code _ command]} {
+    if {[regexp -nocase $::uses_foreign $code _ command]} {
         report foreign $name "uses [string toupper $command]"
         # The next test relies on an empty database.
         if {[regexp {r flushdb\s*$} $code]} { r flushdb }

@@ -32,7 +32,10 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
     let (clients, statistics) = (&shared.clients, &shared.statistics);
     match question {
         Question::Role => role(shared),
-        Question::KillScript => shared.scripts.kill(),
+        Question::KillScript { is_function } => shared.scripts.kill(*is_function),
+        Question::FunctionStats => {
+            shared.scripts.function_stats(shared.clock.now(), &shared.store.libraries())
+        }
         Question::ClientList { .. }
         | Question::ClientInfo
         | Question::Kill { .. }
@@ -410,6 +413,9 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "used_memory_feed", parts.feed);
     line(out, "used_memory_tracking", parts.tracking);
     line(out, "number_of_cached_scripts", shared.store.scripts());
+    let libraries = shared.store.libraries();
+    line(out, "number_of_functions", libraries.functions());
+    line(out, "number_of_libraries", libraries.iter().len());
     line(out, "mem_clients_normal", parts.clients);
     line(out, "mem_clients_peak", clients.peak());
     line(out, "pending_bytes", status.pending.1);

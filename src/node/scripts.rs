@@ -19,9 +19,10 @@ use crate::clock::Now;
 use crate::protocol::{Job, JobEnd, Question, Reply};
 use crate::service::groups::GroupInput;
 use crate::service::{
-    Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, Ticket,
+    Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, Task, Ticket,
 };
 use crate::store::Store;
+use crate::types::libraries::Libraries;
 use crate::types::{Rejected, UnixTime, Version};
 
 /// The most bytes of a script's message in the node's log.
@@ -30,7 +31,11 @@ const MESSAGE_BYTES_MAX: usize = 1 << 10;
 /// The states of the interpreter.
 const IDLE: u8 = 0;
 const RUNNING: u8 = 1;
-const KILLED: u8 = 2;
+const RUNNING_FUNCTION: u8 = 2;
+const KILLED: u8 = 3;
+
+/// FUNCTION STATS shows this many words of a call, and this many bytes of each.
+const SHOWN_MAX: (usize, usize) = (16, 256);
 
 /// Who waits for the end of a job.
 pub enum JobOwner {
@@ -62,6 +67,8 @@ pub struct ScriptMailbox {
     mail: Mutex<Mail>,
     has_come: Condvar,
     state: AtomicU8,
+    /// The function that runs: when it has begun, and the first words of its call.
+    function: Mutex<Option<(Now, Vec<Vec<u8>>)>>,
     /// See [`Scripts::conflicts`].
     pub conflicts: AtomicU64,
 }
@@ -107,12 +114,32 @@ impl ScriptMailbox {
         }
     }
 
-    /// Answers SCRIPT KILL.
-    pub fn kill(&self) -> Reply {
-        match self.state.compare_exchange(RUNNING, KILLED, Ordering::Relaxed, Ordering::Relaxed) {
-            Err(IDLE) => Reply::NOT_BUSY,
-            _ => Reply::OK,
+    /// Answers SCRIPT KILL, or FUNCTION KILL.
+    pub fn kill(&self, is_function: bool) -> Reply {
+        let running = if is_function { RUNNING_FUNCTION } else { RUNNING };
+        match self.state.compare_exchange(running, KILLED, Ordering::Relaxed, Ordering::Relaxed) {
+            Ok(_) | Err(KILLED) => Reply::OK,
+            Err(_) => Reply::NOT_BUSY,
         }
+    }
+
+    /// Answers FUNCTION STATS.
+    pub fn function_stats(&self, now: Now, libraries: &Libraries) -> Reply {
+        let map = |fields: Vec<(&'static str, Reply)>| {
+            Reply::Map(fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())
+        };
+        let running = self.function.lock().as_ref().map_or(Reply::Null, |(begun, words)| {
+            map(vec![
+                ("name", Reply::bulk(&words[1])),
+                ("command", Reply::Array(words.iter().map(|word| Reply::bulk(word)).collect())),
+                ("duration_ms", Reply::Integer(now.since(*begun).as_millis() as i64)),
+            ])
+        });
+        let counts = map(vec![
+            ("libraries_count", Reply::Integer(libraries.iter().len() as i64)),
+            ("functions_count", Reply::Integer(libraries.functions() as i64)),
+        ]);
+        map(vec![("running_script", running), ("engines", map(vec![("LUA", counts)]))])
     }
 
     /// Ends the thread. It answers all jobs that it has.
@@ -199,8 +226,19 @@ impl ScriptNode for Node {
         Duration::from_millis(millis.expect("CONFIG SET takes only numbers"))
     }
 
-    fn set_is_running(&self, is_running: bool) {
-        self.0.scripts.state.store(if is_running { RUNNING } else { IDLE }, Ordering::Relaxed);
+    fn set_task(&self, task: Option<Task<'_>>) {
+        let (state, function) = match task {
+            None => (IDLE, None),
+            Some(Task::Script) => (RUNNING, None),
+            Some(Task::Load) => (RUNNING_FUNCTION, None),
+            Some(Task::Function(call)) => {
+                let cut = |word: &[u8]| word[..word.len().min(SHOWN_MAX.1)].to_vec();
+                let words = call.words().take(SHOWN_MAX.0).map(cut).collect();
+                (RUNNING_FUNCTION, Some((self.now(), words)))
+            }
+        };
+        self.0.scripts.state.store(state, Ordering::Relaxed);
+        *self.0.scripts.function.lock() = function;
     }
 
     fn is_killed(&self) -> bool {

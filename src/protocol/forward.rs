@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::args::Args;
 use super::caller::Caller;
-use super::job::{Job, JobEnd, Queued, ScriptCall, Sight, Step};
+use super::job::{Job, JobEnd, LibraryStep, Queued, ScriptCall, Sight, Step};
 use super::reply::ReplyShape;
 use super::{Reply, ServerInfo};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
@@ -44,6 +44,8 @@ enum ForwardedStep {
     Flush,
     Store(Vec<u8>),
     Failed(Reply),
+    Function { words: Vec<Bytes>, keys: u32, database: u8, is_read_only: bool },
+    Library(LibraryStep),
 }
 
 byte_form!(enum ForwardedEnd { 0 Done(replies), 1 Discarded, 2 Elsewhere(slot) });
@@ -56,6 +58,8 @@ byte_form!(enum ForwardedStep {
     3 Flush,
     4 Store(command),
     5 Failed(reply),
+    50 Function { words, keys, database, is_read_only },
+    51 Library(step),
 });
 
 impl Job {
@@ -85,10 +89,22 @@ impl Job {
         !self.forwarded_steps().iter().all(Step::is_read_only)
     }
 
+    /// True if a travelling step can change the libraries, which only the first group may.
+    pub fn forwarded_changes_libraries(&self) -> bool {
+        self.forwarded_steps().iter().any(Step::changes_libraries)
+    }
+
     /// The byte form. Only a job that `stays` on its node may see that node's eventual writes.
     /// `text_of` finds a script by its SHA-1.
     pub fn forward(&self, stays: bool, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Bytes {
         let step = |step: &Step| match step {
+            Step::Run(call) if call.is_function => ForwardedStep::Function {
+                words: call.words().map(Bytes::copy_from_slice).collect(),
+                keys: call.keys().count() as u32,
+                database: call.database.0,
+                is_read_only: call.is_read_only,
+            },
+            Step::Library(step) => ForwardedStep::Library(step.clone()),
             Step::Run(call) => {
                 let mut words: Vec<Bytes> = call.words().map(Bytes::copy_from_slice).collect();
                 let is_needed = call.is_by_sha && !stays;
@@ -137,6 +153,14 @@ impl Job {
                 call.database = Database(database);
                 Some(Step::Run(call))
             }
+            ForwardedStep::Function { words, keys, database, is_read_only } => {
+                let (request, spans) = Args::join(&words).filter(|_| words.len() > 2)?;
+                let args = Args::new(&request, &spans);
+                let mut call = ScriptCall::of_function(args, keys as usize, is_read_only);
+                call.database = Database(database);
+                Some(Step::Run(call))
+            }
+            ForwardedStep::Library(step) => Some(Step::Library(step)),
             ForwardedStep::Load(text) => Some(Step::Load(text)),
             ForwardedStep::Exists(names) => Some(Step::Exists(names)),
             ForwardedStep::Flush => Some(Step::Flush),

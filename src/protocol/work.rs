@@ -256,8 +256,13 @@ pub enum Question {
     },
     /// CLIENT UNBLOCK. The answer is the `Integer` 1 if the client with this number has waited.
     Unblock(u64, Unblocked),
-    /// SCRIPT KILL. The answer is `OK`, or [`Reply::NOT_BUSY`].
-    KillScript,
+    /// SCRIPT KILL and FUNCTION KILL. The answer is `OK`, or [`Reply::NOT_BUSY`].
+    KillScript {
+        /// True if it is for a function. Each of the two ends only its own kind.
+        is_function: bool,
+    },
+    /// FUNCTION STATS. The answer is a `Map`.
+    FunctionStats,
     /// SHUTDOWN.
     Stop,
     /// CONFIG SET.

@@ -9,6 +9,7 @@
 //! | `run` | what belongs to one run: its host, and its bounds of time and memory |
 //! | `source`, `shebang` | the text of a script to bytecode and flags |
 //! | `prelude.lua` | the globals that a script sees, and how it sees errors |
+//! | `functions`, `functions.lua` | libraries of functions, for FUNCTION LOAD and FCALL |
 //! | `convert`, `number` | values between Lua and the Redis protocol |
 //! | `library` | functions in Rust: `redis`, `cjson`, `cmsgpack`, `bit`, `struct` |
 //!
@@ -21,6 +22,7 @@
 
 mod convert;
 mod engine;
+mod functions;
 mod library;
 mod number;
 mod run;
@@ -32,6 +34,7 @@ mod tests;
 use sha1::{Digest, Sha1};
 
 pub use engine::Engine;
+pub use functions::{Declared, split_library};
 
 /// The stack that a thread needs to run any script. Luau, its compiler and the libraries recurse.
 pub const STACK_BYTES_MIN: usize = 8 << 20;

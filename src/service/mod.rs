@@ -76,7 +76,7 @@ pub use notifications::notify;
 pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;
 pub use pops::{Place, PopState, Popped, Served, WaitingPops};
-pub use scripts::{ScriptNode, ScriptShell, Scripts};
+pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
 pub use subscriptions::{Heard, Listeners, Subscriptions};
 pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};

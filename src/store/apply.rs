@@ -257,10 +257,19 @@ impl<'a> Batch<'a> {
             Scripted::Effects { .. } if self.stage.is_some() => {
                 return Err(Malformed("effects of scripts within a transaction"));
             }
-            Scripted::Effects { watched, commands } => {
-                if !watched.iter().all(|(key, state)| self.is_unchanged(key, *state)) {
+            Scripted::Effects { watched, commands, libraries } => {
+                let store = self.store;
+                if !watched.iter().all(|(key, state)| self.is_unchanged(key, *state))
+                    || libraries.as_ref().is_some_and(|it| it.found != store.libraries().digest())
+                {
                     return Ok(Outcome::Nil);
                 }
+                // Locked until the keys have changed too: no function sees half of the entry.
+                let _locked = libraries.as_ref().filter(|it| !it.changes.is_empty()).map(|it| {
+                    let mut locked = store.libraries.write();
+                    it.changes.iter().for_each(|change| Arc::make_mut(&mut locked).change(change));
+                    locked
+                });
                 self.at_once(|batch| {
                     Command::decode_all(commands).try_for_each(|command| {
                         let mut command = command?;

@@ -50,7 +50,7 @@
 //! # Users and scripts
 //! Who may do what ([`Users`](crate::types::Users)) is a part of the state, in snapshots and in the
 //! digest, but no key. Sessions read it from [`Store::users`]. So are the texts of scripts
-//! (`scripts.rs`). A script itself runs beside the writer, in a [`Trial`].
+//! (`scripts.rs`) and the libraries of functions. Both run beside the writer, in a [`Trial`].
 //!
 //! # Groups
 //! In a cluster of several groups a store holds only the slots that its group owns. A command for
@@ -134,6 +134,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
+use crate::types::libraries::Libraries;
 use crate::types::{Database, Index, Record, SharedUsers, UnixTime, Value, Version};
 use databases::{BySlot, Published};
 use due::Due;
@@ -184,6 +185,8 @@ pub struct Store {
     users: SharedUsers,
     /// Snapshots share them.
     scripts: RwLock<Arc<Scripts>>,
+    /// The writer holds this lock for all of an entry that changes them. Readers hold no other.
+    libraries: RwLock<Arc<Libraries>>,
     groups: Groups,
 }
 
@@ -243,6 +246,7 @@ impl Store {
             late: AtomicU64::new(0),
             users: SharedUsers::default(),
             scripts: RwLock::default(),
+            libraries: RwLock::default(),
             groups: Groups::default(),
         }
     }
@@ -268,9 +272,15 @@ impl Store {
         self.scripts.read().get(sha)
     }
 
-    /// About the memory of the records, of the scripts' texts, and of what other groups have sent.
+    /// The libraries of functions.
+    pub fn libraries(&self) -> Arc<Libraries> {
+        Arc::clone(&self.libraries.read())
+    }
+
+    /// About the memory of the records, of scripts and libraries, and of what other groups have sent.
     pub fn memory(&self) -> u64 {
-        self.stats().memory() + self.scripts.read().bytes() as u64 + self.groups.memory()
+        let texts = self.libraries().bytes() + self.scripts.read().bytes();
+        self.stats().memory() + texts as u64 + self.groups.memory()
     }
 
     /// The size of all databases as of the last applied entry. Takes no lock.

@@ -10,6 +10,8 @@
 //! moves the horizon, if all keys so far are unchanged. Otherwise the trial is [`Outdated`]. The
 //! names of the store (KEYS, DBSIZE) are not watched: any new key would be a conflict.
 //!
+//! **Libraries** of functions count as one more key, whose state is their digest.
+//!
 //! **Time.** The trial has the node's clock, its entry will have the leader's. No decision may
 //! depend on the difference:
 //!
@@ -30,6 +32,7 @@ use super::ledger::Ledger;
 use super::slot::slot_of;
 use super::stage::Stage;
 use super::trial_fields::{TimedHashes, settle_condition};
+use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
 use crate::types::{
     Command, Database, ExpireWhen, Expiry, Failure, Key, KeyState, Outcome, Record, Scripted,
     UnixTime, Value, Version,
@@ -70,6 +73,8 @@ pub struct Trial {
     loaded: Vec<(Key, Value)>,
     /// True if it has forgotten the scripts of the store.
     has_flushed: bool,
+    /// From their first use on: the libraries with its own changes, and what the log needs.
+    libraries: Option<(Arc<Libraries>, LibraryEffects)>,
 }
 
 /// A moment of a trial, see [`Trial::cut`].
@@ -79,6 +84,7 @@ pub struct Mark {
     merged: usize,
     commands: usize,
     written: usize,
+    library_changes: usize,
 }
 
 /// What a trial has found and done.
@@ -92,6 +98,8 @@ pub struct Tried {
     pub effects: Vec<u8>,
     /// The highest version of the eventual writes among them.
     pub newest: Option<Version>,
+    /// The digest of the libraries that it has found, if it has used them.
+    pub libraries: Option<u64>,
 }
 
 impl Trial {
@@ -121,6 +129,7 @@ impl Trial {
             written: Vec::new(),
             loaded: Vec::new(),
             has_flushed: false,
+            libraries: None,
         }
     }
 
@@ -239,6 +248,38 @@ impl Trial {
         }
     }
 
+    /// The libraries of functions. From now on the trial depends on them.
+    pub fn libraries(&mut self) -> Arc<Libraries> {
+        Arc::clone(&self.use_libraries().0)
+    }
+
+    fn use_libraries(&mut self) -> &mut (Arc<Libraries>, LibraryEffects) {
+        self.libraries.get_or_insert_with(|| {
+            let libraries = self.store.libraries();
+            let found = libraries.digest();
+            (libraries, LibraryEffects { found, changes: Vec::new(), allows_oom: false })
+        })
+    }
+
+    /// Logs changes of the libraries, which have this result.
+    pub fn change_libraries(&mut self, changes: Vec<LibraryChange>, result: Libraries) {
+        let (libraries, effects) = self.use_libraries();
+        // Many programs load their library at each start. That needs no entry.
+        if result.digest() != libraries.digest() {
+            *libraries = Arc::new(result);
+            effects.changes.extend(changes);
+        }
+    }
+
+    /// Lets its entry add data although memory is full.
+    pub fn allow_oom(&mut self) {
+        self.use_libraries().1.allows_oom = true;
+    }
+
+    fn library_changes(&self) -> &[LibraryChange] {
+        self.libraries.as_ref().map_or(&[], |(_, effects)| &effects.changes)
+    }
+
     /// True if a key is as WATCH has found it. Then the trial depends on that.
     pub fn watch(&mut self, key: &Key, state: KeyState) -> bool {
         let is_written = self.has_cleared(Database::of(key)) || self.written.contains(key);
@@ -339,7 +380,12 @@ impl Trial {
     /// About the memory that the trial has taken.
     pub fn bytes(&self) -> usize {
         let made = self.ledger.totals.stats.bytes.saturating_sub(self.copied_bytes);
-        made as usize + self.commands.len() + self.watched_bytes + self.written.len() * KEY_BYTES
+        let loaded = self.library_changes().iter().map(|change| match change {
+            LibraryChange::Put(library) => library.bytes(),
+            LibraryChange::Delete(_) | LibraryChange::Flush => 0,
+        });
+        let logged = self.commands.len() + loaded.sum::<usize>();
+        made as usize + logged + self.watched_bytes + self.written.len() * KEY_BYTES
     }
 
     /// The keys that it has touched, with their states.
@@ -350,12 +396,13 @@ impl Trial {
     /// The present moment.
     pub fn mark(&self) -> Mark {
         let (watched, merged) = (self.watched.len(), self.merged.len());
-        Mark { watched, merged, commands: self.commands.len(), written: self.written.len() }
+        let (commands, written) = (self.commands.len(), self.written.len());
+        Mark { watched, merged, commands, written, library_changes: self.library_changes().len() }
     }
 
     /// True if it has written anything since `mark`.
     pub fn has_written_since(&self, mark: Mark) -> bool {
-        self.commands.len() > mark.commands
+        self.commands.len() > mark.commands || self.library_changes().len() > mark.library_changes
     }
 
     /// Ends the trial as if it had ended at `mark`.
@@ -365,13 +412,17 @@ impl Trial {
         self.written.truncate(mark.written);
         let (commands, mut effects) = (&self.commands[..mark.commands], Vec::new());
         let newest = self.merged.iter().map(Record::version).max();
+        let mut libraries = self.libraries.map(|(_, effects)| Box::new(effects));
+        libraries.iter_mut().for_each(|effects| effects.changes.truncate(mark.library_changes));
+        let found = libraries.as_ref().map(|effects| effects.found);
         // What a script has seen of eventual writes must come true, also if it has not written.
-        if !commands.is_empty() || newest.is_some() {
+        if !commands.is_empty() || mark.library_changes > 0 || newest.is_some() {
             self.merged.into_iter().for_each(|write| Command::Merge { write }.encode(&mut effects));
             let watched = self.watched.iter().map(|(key, state)| (&key[..], *state)).collect();
-            Command::Scripted(Scripted::Effects { watched, commands }).encode(&mut effects);
+            Command::Scripted(Scripted::Effects { watched, commands, libraries })
+                .encode(&mut effects);
         }
-        Tried { watched: self.watched, written: self.written, effects, newest }
+        Tried { watched: self.watched, written: self.written, effects, newest, libraries: found }
     }
 }
 

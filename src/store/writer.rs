@@ -133,6 +133,7 @@ impl Writer {
         let users = &self.store.users;
         let users = (!users.get().are_none()).then(|| users.digest());
         let scripts = self.store.scripts.read().digest() ^ self.store.groups.digest();
+        let scripts = scripts ^ self.store.libraries().digest();
         StateDigest { users, scripts, ..self.ledger.totals.digest(self.ledger.unread()) }
     }
 
@@ -320,6 +321,7 @@ impl Writer {
             members,
             users,
             scripts,
+            libraries: self.store.libraries(),
             groups: self.store.groups.snapshot(),
             requests,
             slots,
@@ -345,6 +347,7 @@ impl Writer {
             members,
             users,
             scripts,
+            libraries,
             groups,
             requests,
             mut slots,
@@ -364,6 +367,7 @@ impl Writer {
         // Before the locks are released: no reader takes a restored key for a live one.
         let publish = || {
             *self.store.scripts.write() = scripts;
+            *self.store.libraries.write() = libraries;
             self.store.users.set(users);
             self.store.users.applied(meta.index);
             self.store.publish(&self.ledger, meta.index);

@@ -4,7 +4,7 @@
 //! | part | |
 //! |---|---|
 //! | value | a text; or the type of a collection, u8, and its byte form |
-//! | format u8 | 1 for a text, 2 for a collection |
+//! | format u8 | 1 for a text, 2 for a collection, 50 for the libraries of FUNCTION DUMP |
 //! | checksum u32 | CRC32 (IEEE) of all before it, little-endian |
 
 use bytes::BufMut;
@@ -15,6 +15,7 @@ use crate::values::Kind;
 /// The format of a collection.
 const FORMAT: u8 = 2;
 const FORMAT_OF_TEXT: u8 = 1;
+const FORMAT_OF_LIBRARIES: u8 = 50;
 const CHECKSUM_LEN: usize = 4;
 
 /// A value in a payload.
@@ -64,6 +65,20 @@ pub fn unpack(bytes: &[u8]) -> Option<Dumped<'_>> {
         }
         _ => None,
     }
+}
+
+/// The payload with the encoded texts of libraries.
+pub(super) fn pack_libraries(codes: &[u8]) -> Value {
+    let mut payload = [codes, &[FORMAT_OF_LIBRARIES]].concat();
+    payload.put_u32_le(crc32fast::hash(&payload));
+    payload.into()
+}
+
+/// The reverse. `None` if the payload is damaged.
+pub(super) fn unpack_libraries(bytes: &[u8]) -> Option<&[u8]> {
+    let (content, checksum) = bytes.split_last_chunk::<CHECKSUM_LEN>()?;
+    let is_sound = u32::from_le_bytes(*checksum) == crc32fast::hash(content);
+    content.strip_suffix(&[FORMAT_OF_LIBRARIES]).filter(|_| is_sound)
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ pub mod glob;
 pub mod groups;
 mod integer;
 mod level;
+pub mod libraries;
 mod members;
 pub mod patterns;
 mod program;

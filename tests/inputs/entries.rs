@@ -8,6 +8,7 @@
 use bytes::Bytes;
 use nodesync::codec::Reader;
 use nodesync::store::Writer;
+use nodesync::types::libraries::{Function, Library, LibraryChange, LibraryEffects};
 use nodesync::types::{
     Across, Aggregate, CollectionEdit, Command, Database, Edit, End, Entry, ExpireWhen, Expiry,
     Joined, KeyState, Limit, NameBound, NodeId, Payload, Proposal, Query, RequestId, ScoredWhen,
@@ -159,6 +160,12 @@ fn commands() -> Vec<u8> {
         Command::Scripted(Scripted::Effects {
             watched: vec![(b"q", KeyState::Absent(Version(u64::MAX)))],
             commands: &inner,
+            libraries: None,
+        }),
+        Command::Scripted(Scripted::Effects {
+            watched: Vec::new(),
+            commands: &inner,
+            libraries: Some(Box::new(library_effects())),
         }),
         Command::Scripted(Scripted::Claim { keys: vec![b"a"] }),
         Command::Scripted(Scripted::Publish { is_sharded: false, channel: b"c", message: b"m" }),
@@ -286,4 +293,14 @@ pub fn seeds() -> Seeds {
         ("writes", writes),
     ];
     all.map(|(name, bytes)| (name.to_owned(), bytes)).to_vec()
+}
+
+/// Each change of the libraries, in a store that has none.
+fn library_effects() -> LibraryEffects {
+    let (description, flags) = (Some("text".into()), vec!["no-writes".into()]);
+    let functions = vec![Function { name: "f".into(), description, flags }];
+    let library = Library { name: "l".into(), code: "code".into(), sha: "sha".into(), functions };
+    let changes =
+        vec![LibraryChange::Flush, LibraryChange::Delete("l".into()), LibraryChange::Put(library)];
+    LibraryEffects { found: 0, changes, allows_oom: false }
 }

@@ -19,6 +19,7 @@ use nodesync::service::{
 };
 use nodesync::store::{Applied, Change, Event, Writer};
 use nodesync::types::groups::{SlotRange, SlotSet};
+use nodesync::types::libraries::LibraryChange;
 use nodesync::types::{
     Command, Consistency, Database, Edit, Endpoint, Endpoints, Entry, Expiry, GroupId, Index, Key,
     Level, NodeId, Outcome, Payload, Proposal, Record, Rejected, RequestId, Scripted, Stamp,
@@ -586,11 +587,14 @@ pub fn show(command: &Command<'_>) -> String {
         }
         Command::States { ref keys } => format!("states {}", list(keys)),
         Command::Lifetime { key } => format!("lifetime {}", list(&[key])),
-        Command::Scripted(Scripted::Effects { ref watched, commands }) => {
-            format!(
-                "effects of {}",
-                show(&Command::Transaction { watched: watched.clone(), commands })
-            )
+        Command::Scripted(Scripted::Effects { ref watched, commands, ref libraries }) => {
+            let changes = libraries.iter().flat_map(|it| &it.changes).map(|change| match change {
+                LibraryChange::Put(library) => format!(", put {}", library.name),
+                LibraryChange::Delete(name) => format!(", delete {name}"),
+                LibraryChange::Flush => ", flush".into(),
+            });
+            let transaction = show(&Command::Transaction { watched: watched.clone(), commands });
+            format!("effects of {transaction}{}", changes.collect::<String>())
         }
         Command::Scripted(Scripted::Load { is_kept, .. }) => format!("load kept={is_kept}"),
         Command::Scripted(Scripted::Publish { .. }) => "publish".into(),

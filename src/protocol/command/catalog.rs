@@ -148,8 +148,7 @@ fn words(text: &'static str) -> Reply {
 /// A command as `COMMAND INFO` describes it: name, arity, flags, first key, last key, step, access
 /// categories, tips, key specifications, subcommands.
 fn description(spec: &'static CommandSpec) -> Reply {
-    // Scripts are refused, so nobody needs to know where their keys are.
-    let keys = if spec.group == "scripting" { &[] } else { spec.keys };
+    let keys = spec.keys;
     let (first, last, step) = key_range(keys);
     Reply::Array(vec![
         Reply::text(spec.name),

@@ -23,6 +23,7 @@ mod databases;
 mod errors;
 mod expiry;
 mod fields;
+mod functions;
 mod hashes;
 mod hot_keys;
 mod key_spec;
@@ -45,8 +46,9 @@ mod tracking;
 pub(super) use blocking::question;
 pub(super) use connection::{authenticate, parse_consistency};
 pub(super) use databases::{destination, existing, named as database_named};
+pub use errors::not_allowed_yet;
 pub(super) use errors::{
-    level_is_unknown, not_allowed_yet, not_in_transactions_yet, unknown_command, users_are_unknown,
+    level_is_unknown, not_in_transactions_yet, unknown_command, users_are_unknown,
 };
 pub(super) use pubsub::check_listener;
 pub use reach::Reach;

@@ -1,9 +1,8 @@
-//! EVAL, its relatives and SCRIPT: from arguments to the [`Step`] of a job. Also the family
-//! FUNCTION, which only returns errors or empty lists.
+//! EVAL, its relatives and SCRIPT: from arguments to the [`Step`] of a job.
 
 use crate::protocol::args::Args;
-use crate::protocol::command::connection::{ask, now};
-use crate::protocol::command::errors::{excerpt, misused, not_an_integer};
+use crate::protocol::command::connection::ask;
+use crate::protocol::command::errors::{misused, not_an_integer};
 use crate::protocol::command::spec::Handled;
 use crate::protocol::conn_state::ConnState;
 use crate::protocol::job::{ScriptCall, Step};
@@ -32,7 +31,7 @@ pub fn evalsha_ro(args: Args<'_>) -> Result<Step, Reply> {
 }
 
 /// The number of keys of a call.
-fn keys(args: Args<'_>) -> Result<usize, Reply> {
+pub(super) fn keys(args: Args<'_>) -> Result<usize, Reply> {
     match usize::try_from(parse_integer(args.at(2)).ok_or_else(not_an_integer)?) {
         Ok(keys) if keys <= args.rest(3).len() => Ok(keys),
         Ok(_) => Err(Reply::error("ERR Number of keys can't be greater than number of args")),
@@ -55,7 +54,7 @@ pub fn flush(args: Args<'_>) -> Result<Step, Reply> {
     check_flush(args, "ERR SCRIPT FLUSH only support SYNC|ASYNC option").map(|()| Step::Flush)
 }
 
-fn check_flush(args: Args<'_>, complaint: &'static str) -> Result<(), Reply> {
+pub(super) fn check_flush(args: Args<'_>, complaint: &'static str) -> Result<(), Reply> {
     match args.count() {
         2 => Ok(()),
         3 if args.is(2, "sync") || args.is(2, "async") => Ok(()),
@@ -66,37 +65,5 @@ fn check_flush(args: Args<'_>, complaint: &'static str) -> Result<(), Reply> {
 
 /// `SCRIPT KILL`
 pub fn kill(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::KillScript)
-}
-
-/// `FCALL`, `FUNCTION LOAD`
-pub fn no_functions(_: Args<'_>, _: &mut ConnState) -> Handled {
-    Err(Reply::error("ERR functions are not supported: use a script (EVAL)"))
-}
-
-/// `FUNCTION FLUSH`: OK, because there are no functions to remove.
-pub fn function_flush(args: Args<'_>, _: &mut ConnState) -> Handled {
-    check_flush(args, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")?;
-    now(Reply::OK)
-}
-
-/// `FUNCTION KILL`
-pub fn function_kill(_: Args<'_>, _: &mut ConnState) -> Handled {
-    Err(Reply::NOT_BUSY)
-}
-
-/// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
-pub fn function_list(args: Args<'_>, _: &mut ConnState) -> Handled {
-    let mut index = 2;
-    while index < args.count() {
-        index += match args.count() - index {
-            _ if args.is(index, "withcode") => 1,
-            2.. if args.is(index, "libraryname") => 2,
-            _ => {
-                let word = excerpt(args.at(index));
-                return Err(Reply::error(format!("ERR Unknown argument {word}")));
-            }
-        };
-    }
-    now(Reply::Array(Vec::new()))
+    ask(Question::KillScript { is_function: false })
 }

@@ -108,6 +108,7 @@ impl Gateway {
             Call::Survey { slots, command } => {
                 self.ask(cx, origin, Request::Read, Then::Survey(slots, command))
             }
+            Call::Common => self.ask(cx, origin, Request::Read, Then::Describe),
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
             Call::Watch { keys, kind, millis } => {
                 // Before the look at the keys, so that no element comes unnoticed in between.

@@ -1,7 +1,7 @@
 //! Groups describe themselves to each other. Each node asks each other group now and then, and a
 //! leader does so at once when its layout or its users have changed. A node that hears what its log
 //! does not say yet proposes it. That is how a destination learns of `give`, a source of `own`, all
-//! groups of the users, and a restored group whether its slots are still its own.
+//! groups of users and libraries, and a restored group whether its slots are still its own.
 //!
 //! A new group has no layout. Its leader asks the first group for a number, and proposes the layout
 //! that comes back.
@@ -63,21 +63,15 @@ struct Entry {
 }
 
 /// This node's description of its group; `None` without a layout. The first group adds its users
-/// unless they have this digest.
+/// and libraries unless they have this digest.
 pub(super) fn describe(cx: &Context<'_>, users_digest: Option<u64>) -> Option<Description> {
     let (store, facts) = (cx.node.store(), cx.node.facts());
     // The index first: the layout must be at least as new.
     let (applied, layout) = (store.applied(), Layout::clone(&*store.layout()?));
-    let (users, own_digest) = (store.users().get(), store.users().digest());
+    let (common, own_digest) = (store.common(), store.common_digest());
     let is_wanted = layout.own == GroupId::FIRST && users_digest != Some(own_digest);
     // Users of a later index would let an older copy replace a newer one.
-    let users = (is_wanted && store.applied() == applied).then(|| {
-        let mut encoded = Vec::new();
-        if !users.are_none() {
-            users.encode(&mut encoded);
-        }
-        encoded.into()
-    });
+    let users = (is_wanted && store.applied() == applied).then(|| common.encode());
     let group = facts.group.filter(|group| Some(group.founding.id) == layout.id_of(layout.own))?;
     Some(Description {
         told: Testimony { layout, applied, group, users },
@@ -138,7 +132,7 @@ impl Gossip {
         for group in self.unread.extract_if(.., is_free).collect::<Vec<_>>() {
             let Some((_, heard)) = cx.hints.heard(group) else { continue };
             let mut told = heard.told.clone();
-            if heard.users_digest == cx.node.store().users().digest() {
+            if heard.users_digest == cx.node.store().common_digest() {
                 told.users = None;
             }
             if layout.after(&told) != *layout {

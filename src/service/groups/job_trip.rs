@@ -1,12 +1,18 @@
 //! A job whose keys another group may own. A script runs where its keys are, so the job goes there:
 //! a transaction whole, and of a pipeline of scripts the first one.
+//!
+//! A job that changes the libraries of functions goes to the first group. Its client gets the reply
+//! only when all other groups have the new copy: then every node can call the new functions.
+
+use bytes::Bytes;
 
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Body, Call};
 use crate::clock::Now;
-use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply};
+use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply, not_allowed_yet};
 use crate::store::slot::slot_number;
-use crate::types::{Failure, GroupId, Unknown};
+use crate::types::groups::GroupStep;
+use crate::types::{Failure, GroupId, Level, Rejected, Unknown};
 
 /// A job on its way.
 #[derive(Debug)]
@@ -16,18 +22,61 @@ pub(super) struct JobTrip {
     /// the script was refused.
     anchor: Option<u16>,
     asked: GroupId,
+    /// Set once the first group has done a change of the libraries.
+    spreading: Option<Spreading>,
+}
+
+/// The first group's libraries on their way to the other groups.
+#[derive(Debug)]
+struct Spreading {
+    /// The replies of the job.
+    replies: Vec<Reply>,
+    /// The command by which a group takes its copy, once the first group has described itself.
+    learn: Option<Bytes>,
+    /// The groups that have not taken it yet.
+    groups: Vec<GroupId>,
 }
 
 impl JobTrip {
     /// The trip of a job.
     pub fn new(job: Box<Job>) -> JobTrip {
         let anchor = job.forwarded_keys().first().map(|key| slot_number(key));
-        JobTrip { job, anchor, asked: GroupId::FIRST }
+        JobTrip { job, anchor, asked: GroupId::FIRST, spreading: None }
+    }
+
+    /// The end of a job that must not set out: a group may be too old to read libraries.
+    pub fn refusal(&mut self, cx: &Context<'_>) -> Option<JobEnd> {
+        let layout = cx.hints.layout().filter(|_| self.job.forwarded_changes_libraries())?;
+        let others = layout.groups.keys().filter(|group| **group != layout.own);
+        match others.map(|group| cx.hints.heard(*group).map(|(_, heard)| heard.level)).min()? {
+            None => Some(JobEnd::Unserved(Rejected::NoOwner.into())),
+            Some(level) if level >= Level::STREAMS => None,
+            Some(_) if self.job.is_transaction => Some(JobEnd::Unserved(Rejected::Loading.into())),
+            Some(_) => Some(self.job.done_elsewhere(vec![not_allowed_yet()])),
+        }
+    }
+
+    /// The end of a job whose time is over.
+    pub fn overdue(&self) -> JobEnd {
+        JobEnd::Unserved(match self.spreading {
+            Some(_) => Unknown::Partly.into(),
+            None => Rejected::NoOwner.into(),
+        })
     }
 
     /// Sends the job.
     pub fn call(&mut self, cx: &mut Context<'_>, purpose: Purpose, deadline: Now) {
-        self.asked = self.anchor.map_or(cx.hints.own(), |slot| cx.hints.owner(slot));
+        match &self.spreading {
+            Some(Spreading { learn: Some(learn), groups, .. }) => {
+                return cx.write(groups[0], learn.clone(), purpose, deadline);
+            }
+            Some(_) => return cx.call(GroupId::FIRST, Call::Common, purpose, deadline),
+            None => {}
+        }
+        self.asked = match self.job.forwarded_changes_libraries() {
+            true => GroupId::FIRST,
+            false => self.anchor.map_or(cx.hints.own(), |slot| cx.hints.owner(slot)),
+        };
         let is_own = self.asked == cx.hints.own();
         // The script may have been loaded in this group alone.
         let job = self.job.forward(is_own, &|sha| cx.node.store().script(sha));
@@ -37,18 +86,28 @@ impl JobTrip {
 
     /// Takes the end of its call. `None` if the job is not done, and must go again.
     pub fn ended(&mut self, cx: &Context<'_>, ended: Ended) -> Option<JobEnd> {
+        if let Some(spreading) = &mut self.spreading {
+            let replies = spreading.ended(ended)?;
+            return Some(self.job.done_elsewhere(replies));
+        }
+        let changes_libraries = self.job.forwarded_changes_libraries();
         let end = match ended {
             Ok(Body::Job(bytes)) => self.job.take_forwarded_end(&bytes),
             Ok(_) => None,
             Err(unserved) => return Some(JobEnd::Unserved(unserved)),
         };
         match end {
+            Some(ForwardedEnd::Done(replies)) if changes_libraries => {
+                self.spreading = Some(Spreading { replies, learn: None, groups: Vec::new() });
+                None
+            }
             Some(ForwardedEnd::Done(replies)) => Some(self.job.done_elsewhere(replies)),
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),
             Some(ForwardedEnd::Elsewhere(slot)) => {
                 let anchor = *self.anchor.get_or_insert(slot);
                 let owners = [anchor, slot].map(|slot| cx.hints.owner(slot));
-                let is_crossed = owners[0] == self.asked && owners[1] != self.asked;
+                let is_bound = changes_libraries || owners[0] == self.asked;
+                let is_crossed = is_bound && owners[1] != self.asked;
                 is_crossed.then(|| match self.job.is_transaction {
                     true => JobEnd::Failed(Failure::SeveralGroups),
                     false => {
@@ -58,5 +117,22 @@ impl JobTrip {
             }
             None => Some(JobEnd::Unserved(Unknown::Forgotten.into())),
         }
+    }
+}
+
+impl Spreading {
+    /// Takes the end of a call. Returns the replies once all groups have the copy. After any other
+    /// end the same call goes again, which does no harm.
+    fn ended(&mut self, ended: Ended) -> Option<Vec<Reply>> {
+        match ended {
+            Ok(Body::Description(first)) if first.told.users.is_some() => {
+                let groups = first.told.layout.groups.keys().copied();
+                self.groups = groups.filter(|group| *group != GroupId::FIRST).collect();
+                self.learn = Some(GroupStep::Learn(Box::new(first.told)).command());
+            }
+            Ok(Body::Outcomes(_)) if !self.groups.is_empty() => _ = self.groups.remove(0),
+            _ => return None,
+        }
+        self.groups.is_empty().then(|| std::mem::take(&mut self.replies))
     }
 }

@@ -41,6 +41,8 @@ pub enum Call {
     Enter { id: u64, told: Box<Testimony> },
     /// → `Done`, with true once this very member has drained the slots of this `freeze`
     Drain { freeze: Index, slots: SlotRange },
+    /// → `Description` after a ReadIndex, with the first group's users and libraries
+    Common,
 }
 
 /// The response to a call.
@@ -88,7 +90,7 @@ pub struct Description {
     pub room: u64,
     /// The number of its keys.
     pub keys: u64,
-    /// The digest of its users.
+    /// The digest of its users and libraries.
     pub users_digest: u64,
     /// From its leader: what its order waits for; else empty.
     pub waits_for: String,
@@ -106,6 +108,7 @@ byte_form!(enum Call {
     7 Admit(newcomer),
     8 Enter { id, told },
     9 Drain { freeze, slots },
+    50 Common,
 });
 byte_form!(struct Response { body, owners });
 byte_form!(enum Body {

@@ -13,7 +13,7 @@ use super::job_trip::JobTrip;
 use super::message::{Body, Call};
 use super::trip::{Piece, Trip};
 use crate::clock::Now;
-use crate::protocol::{BlockingPop, Job, JobEnd};
+use crate::protocol::{BlockingPop, Job};
 use crate::rng::Rng;
 use crate::service::{Answer, Answers, ReplyTo};
 use crate::store::slot::slot_number;
@@ -132,7 +132,13 @@ impl Router {
                 Ok(trip) => Task::Commands(trip, Form::Stamp),
                 Err(reason) => return cx.answers.push(reply_to, Answer::Unserved(reason.into())),
             },
-            Errand::Job(job) => Task::Job(JobTrip::new(job)),
+            Errand::Job(job) => {
+                let mut trip = JobTrip::new(job);
+                match trip.refusal(cx) {
+                    Some(end) => return cx.answers.push(reply_to, Answer::Job(Box::new(end))),
+                    None => Task::Job(trip),
+                }
+            }
             Errand::Watch(pop, patience) => Task::Watch(pop, patience),
         };
         let (number, deadline) = (self.next_number(), cx.deadline());
@@ -284,8 +290,8 @@ impl Router {
                     return self.finish(cx, number);
                 }
             }
-            _ if is_overdue => {
-                let end = JobEnd::Unserved(Rejected::NoOwner.into());
+            Task::Job(job) if is_overdue => {
+                let end = job.overdue();
                 return self.answer(cx, number, Answer::Job(Box::new(end)));
             }
             _ => {}

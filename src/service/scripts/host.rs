@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Now;
-use crate::protocol::{Permits, Question, Reply, ScriptConn, Target, result_bytes};
+use crate::protocol::{Permits, Question, Reply, ScriptCall, ScriptConn, Target, result_bytes};
 use crate::script::{Host, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::store::slot::slot_number;
@@ -20,6 +20,20 @@ pub(super) const BYTES_MAX: usize = 128 << 20;
 /// The longest list that a command returns to a script, in bytes of RESP. Short items take several
 /// times their bytes as values.
 const LIST_BYTES_MAX: usize = BYTES_MAX / 4;
+
+/// The longest time of a library's top level when it is loaded, as in Redis.
+const LOAD_TIME: Duration = Duration::from_millis(500);
+
+/// What the interpreter runs.
+#[derive(Clone, Copy)]
+pub enum Task<'a> {
+    /// A script.
+    Script,
+    /// The function of this call.
+    Function(&'a ScriptCall),
+    /// The top level of a library that is loaded.
+    Load,
+}
 
 /// The node as its scripts see it.
 pub trait ScriptNode {
@@ -35,8 +49,8 @@ pub trait ScriptNode {
     /// The longest time of one script.
     fn time_limit(&self) -> Duration;
 
-    /// Reports that a script begins or ends. Only in between can it be killed.
-    fn set_is_running(&self, _: bool) {}
+    /// Reports that a task begins, or with `None` that it ends. Only in between can it be killed.
+    fn set_task(&self, _: Option<Task<'_>>) {}
 
     /// True if the running script must end: by SCRIPT KILL, or because the node ends.
     fn is_killed(&self) -> bool {
@@ -171,8 +185,13 @@ impl Workspace {
 
     /// Counts the result of a script, which waits for the entry of its round.
     pub fn keep_result(&mut self, result: Resp) -> Result<Reply, Interrupted> {
-        self.result_bytes += result_bytes(&result);
-        self.check_size().map(|()| Reply::of_script(result))
+        self.count_result(result_bytes(&result)).map(|()| Reply::of_script(result))
+    }
+
+    /// Counts a result of this size.
+    pub fn count_result(&mut self, bytes: usize) -> Result<(), Interrupted> {
+        self.result_bytes += bytes;
+        self.check_size()
     }
 
     /// About the memory that the round has taken.
@@ -236,6 +255,7 @@ pub(super) struct ScriptHost {
 struct Running {
     conn: ScriptConn,
     permits: Permits,
+    is_load: bool,
     begun: Now,
     /// The trial when it began.
     mark: Mark,
@@ -247,17 +267,18 @@ impl ScriptHost {
     }
 
     /// Begins a script.
-    pub fn begin(&mut self, conn: ScriptConn, permits: Permits) {
+    pub fn begin(&mut self, task: Task<'_>, conn: ScriptConn, permits: Permits) {
         let Workspace { node, trial, time, .. } = &mut self.workspace;
         *time = None;
-        node.set_is_running(true);
-        self.running = Some(Running { conn, permits, begun: node.now(), mark: trial.mark() });
+        node.set_task(Some(task));
+        let (is_load, begun) = (matches!(task, Task::Load), node.now());
+        self.running = Some(Running { conn, permits, is_load, begun, mark: trial.mark() });
     }
 
     /// Ends the script. Returns the reason if the host has stopped it.
     pub fn end(&mut self) -> Option<Interrupted> {
         self.running = None;
-        self.workspace.node.set_is_running(false);
+        self.workspace.node.set_task(None);
         self.workspace.interrupted.take()
     }
 }
@@ -289,12 +310,16 @@ impl Host for ScriptHost {
 
     fn go_on(&mut self) -> Result<(), Stopped> {
         let Workspace { node, time_limit, slice_end, .. } = &self.workspace;
-        let (now, begun) = (node.now(), self.running.as_ref().ok_or(Stopped)?.begun);
+        let (now, &Running { begun, is_load, .. }) =
+            (node.now(), self.running.as_ref().ok_or(Stopped)?);
         let interrupted = if node.is_killed() {
             // Clients know Redis's words.
             Interrupted::Failed(Reply::error("ERR Script killed by user with SCRIPT KILL..."))
         } else if slice_end.is_some_and(|end| now > end) {
             Interrupted::Slow
+        } else if is_load && now.since(begun) > LOAD_TIME {
+            let text = "ERR Error registering functions: ERR FUNCTION LOAD timeout";
+            Interrupted::Failed(Reply::error(text))
         } else if now.since(begun) > *time_limit {
             let millis = time_limit.as_millis();
             Interrupted::failed(&format!("has run for more than {millis} ms (script-time-limit)"))

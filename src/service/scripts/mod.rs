@@ -11,6 +11,9 @@
 //! time it is applied; then the job runs again. So a run may use a store that is behind. A run
 //! without writes needs no entry: the node compares the states after a ReadIndex.
 //!
+//! **Functions** run as scripts do. Their libraries count like one more key, and FUNCTION LOAD
+//! leaves a library with the names of its functions in the log.
+//!
 //! **Busy keys.** Jobs that wait together run in one [`Round`], and share an entry. A job that
 //! needs a key of an entry under way waits for that entry. If other nodes or plain writes keep
 //! changing a key, the node [claims](crate::replica::raft::claims) it before each round.
@@ -37,7 +40,7 @@ mod contention;
 mod host;
 mod round;
 
-pub use host::ScriptNode;
+pub use host::{ScriptNode, Task};
 
 use std::collections::VecDeque;
 use std::mem;
@@ -125,8 +128,9 @@ struct UnderWay<L> {
 enum Purpose {
     /// The effects of runs that have found these states.
     Commit(Vec<(Key, KeyState)>),
-    /// A ReadIndex, after which runs that have only read must still find these states.
-    Confirm(Vec<(Key, KeyState)>),
+    /// A ReadIndex, after which runs that have only read must still find these states, and
+    /// libraries with this digest.
+    Confirm(Vec<(Key, KeyState)>, Option<u64>),
     /// A ReadIndex before the jobs run, or the end of a claim.
     Wait,
     /// A claim before the jobs run.
@@ -315,7 +319,7 @@ impl<L> Scripts<L> {
         let is_local = jobs.first().is_some_and(|pending| pending.job.sight == Sight::Local);
         let are_fresh = jobs.iter().all(|pending| pending.is_fresh);
         let is_current = is_local && round.is_current();
-        let Tried { watched, mut written, effects, newest } = round.end();
+        let Tried { watched, mut written, effects, newest, libraries } = round.end();
         if is_local && is_current {
             self.end(jobs);
         } else if is_local {
@@ -331,10 +335,11 @@ impl<L> Scripts<L> {
             written.dedup();
             let request = (Request::Write(commands.into()), Purpose::Commit(watched));
             self.ask(now, shell, request, jobs, written.into());
-        } else if are_fresh || watched.is_empty() {
-            self.confirm(now, &node.store(), &watched, mem::take(&mut jobs));
+        } else if are_fresh || watched.is_empty() && libraries.is_none() {
+            self.confirm(now, &node.store(), (&watched, libraries), mem::take(&mut jobs));
         } else {
-            self.ask(now, shell, (Request::Read, Purpose::Confirm(watched)), jobs, Rc::default());
+            let request = (Request::Read, Purpose::Confirm(watched, libraries));
+            self.ask(now, shell, request, jobs, Rc::default());
         }
         if mem::take(&mut self.has_claim) {
             let request = (Request::Write(claim(&[]).into()), Purpose::Wait);
@@ -386,7 +391,9 @@ impl<L> Scripts<L> {
                 self.note_conflict(now, store, &watched, &mut jobs);
                 self.run_again(jobs);
             }
-            (Purpose::Confirm(watched), _) => self.confirm(now, store, &watched, jobs),
+            (Purpose::Confirm(watched, libraries), _) => {
+                self.confirm(now, store, (&watched, libraries), jobs)
+            }
             (purpose @ (Purpose::Wait | Purpose::Claim), _) => {
                 self.has_claim |= matches!(purpose, Purpose::Claim);
                 self.run_again(jobs);
@@ -399,10 +406,12 @@ impl<L> Scripts<L> {
         &mut self,
         now: Now,
         store: &Store,
-        watched: &[(Key, KeyState)],
+        (watched, libraries): (&[(Key, KeyState)], Option<u64>),
         mut jobs: Vec<Pending<L>>,
     ) {
-        if watched.iter().all(|(key, state)| store.is_unchanged(key, *state)) {
+        if watched.iter().all(|(key, state)| store.is_unchanged(key, *state))
+            && libraries.is_none_or(|found| found == store.libraries().digest())
+        {
             return self.end(jobs);
         }
         self.note_conflict(now, store, watched, &mut jobs);

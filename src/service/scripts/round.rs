@@ -1,14 +1,18 @@
 //! A round: jobs that run one after the other in the same [`Trial`], and so share an entry of the
 //! log. A later job sees the writes of the earlier ones.
 
+mod functions;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::host::{Busy, Interrupted, ScriptHost, ScriptNode, Workspace};
+use super::host::{Busy, Interrupted, ScriptHost, ScriptNode, Task, Workspace};
 use crate::clock::Now;
 use crate::codec::ByteForm;
-use crate::protocol::{Caller, ForwardedEnd, Job, JobEnd, Permits, Reply, ScriptCall, Sight, Step};
+use crate::protocol::{
+    Caller, ForwardedEnd, Job, JobEnd, Permits, Reply, ScriptCall, ScriptConn, Sight, Step,
+};
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
 use crate::store::slot::slot_number;
 use crate::store::{Mark, Trial, Tried};
@@ -110,6 +114,13 @@ impl Round {
     }
 
     fn run_steps(&mut self, engine: &mut Engine, job: &mut Job) -> Result<JobEnd, Interrupted> {
+        // Among groups a change of libraries is a trip: to the first one, then to all others.
+        if job.forwarded.is_none()
+            && job.steps.iter().any(Step::changes_libraries)
+            && self.node.store().layout_revision() > 0
+        {
+            return Err(Interrupted::Elsewhere(0));
+        }
         // A job that waits for its named keys need not begin.
         for step in &job.steps {
             if let Step::Run(call) = step {
@@ -155,6 +166,8 @@ impl Round {
     ) -> Result<Reply, Interrupted> {
         let Job { steps, caller, .. } = job;
         Ok(match &steps[at] {
+            Step::Run(call) if call.is_function => return self.call_function(engine, call, caller),
+            Step::Library(step) => return self.library_step(engine, step, caller),
             Step::Run(call) => return self.call(engine, call, caller),
             Step::Load(_) if caller.memory_is_full => Reply::Unserved(Rejected::OutOfMemory.into()),
             Step::Load(text) => {
@@ -217,14 +230,27 @@ impl Round {
         let permits =
             Permits { may_write: !call.is_read_only && !flags.no_writes, may_grow: !is_full };
         let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
-        let conn = caller.connect(call.database);
+        let result =
+            self.hosted(Task::Script, caller.connect(call.database), permits, |seed, host| {
+                engine.run(&Call { sha: &sha, text, keys: &keys, args: &args, seed }, host)
+            })?;
+        self.with(|it| it.keep_result(result))
+    }
+
+    /// Lets the engine `run` a task, with its seed and its host.
+    fn hosted<T>(
+        &self,
+        task: Task<'_>,
+        conn: ScriptConn,
+        permits: Permits,
+        run: impl FnOnce(u64, &Rc<RefCell<dyn Host>>) -> Result<T, Aborted>,
+    ) -> Result<T, Interrupted> {
         let seed = conn.lot();
-        self.host.borrow_mut().begin(conn, permits);
-        let host = Rc::clone(&self.host) as Rc<RefCell<dyn Host>>;
-        let result = engine.run(&Call { sha: &sha, text, keys: &keys, args: &args, seed }, &host);
+        self.host.borrow_mut().begin(task, conn, permits);
+        let result = run(seed, &(Rc::clone(&self.host) as Rc<RefCell<dyn Host>>));
         let interrupted = self.host.borrow_mut().end();
         match (result, interrupted) {
-            (Ok(result), None) => self.with(|it| it.keep_result(result)),
+            (Ok(result), None) => Ok(result),
             (_, Some(interrupted)) => Err(interrupted),
             (Err(Aborted::OutOfMemory | Aborted::Stopped), None) => Err(Interrupted::too_large()),
         }

@@ -7,12 +7,14 @@
 //! | `verdict` | whether a command is done here |
 //! | `steps` | applies the steps of groups, and moves records when the layout changes |
 //! | `copy` | the records of a portion: at the source, as bytes, and at the destination |
+//! | `common` | the copy of the first group's users and libraries |
 //! | `foreign` | the requests of other groups, each done once |
 //!
 //! Records enter and leave the keyspace under the write lock of the layout. So a reader that holds
 //! the read lock ([`Store::hold_layout`]) finds every record of each slot that the layout serves.
 //! That lock comes before those of slots.
 
+mod common;
 mod copy;
 mod foreign;
 mod steps;

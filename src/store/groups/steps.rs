@@ -13,7 +13,7 @@ use crate::types::groups::{
     Arriving, ForeignId, GroupStep, Layout, Leaving, Order, Owner, Receipt, SlotRange, SlotSet,
     Stage, Testimony, Title,
 };
-use crate::types::{Command, Failure, Outcome, Record, Scripted, Users, Value};
+use crate::types::{Command, Failure, Outcome, Record, Scripted, Value};
 
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
@@ -117,9 +117,7 @@ impl Batch<'_> {
     fn learn(&mut self, layout: &Layout, told: &Testimony) -> Result<Layout, Malformed> {
         let next = layout.after(told);
         if let Some(users) = told.users.as_ref().filter(|_| next.users_from > layout.users_from) {
-            let decode = || Users::decode(&mut Reader::new(users));
-            let users = if users.is_empty() { Users::default() } else { decode()? };
-            self.store.users.set(Arc::new(users));
+            self.store.take_common(users)?;
         }
         Ok(next)
     }

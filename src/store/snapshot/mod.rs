@@ -13,7 +13,7 @@
 //!
 //! | section | |
 //! |---|---|
-//! | kind u8 | 1 requests, 2 records, 3 end, 4 members, 5 users, 6 script, 7 databases, 8, 9 |
+//! | kind u8 | 1 requests, 2 records, 3 end, 4 members, 5 users, 6 script, 7 databases, 8, 9, 50 |
 //! | length u32 | of the content, in bytes |
 //! | content checksum u32 | |
 //! | checksum u32 | of the three fields before it, so that no length is believed unproved |
@@ -21,7 +21,8 @@
 //!
 //! The sections: one of *requests* (layout: `requests.rs`); one of *members* ([`Members::encode`]),
 //! if they have changed since the founding; one of *users* ([`Users::encode`]), if any has ever
-//! been changed; one for each *script* (layout: `scripts.rs`); as many of *records* as it takes,
+//! been changed; one for each *script* (layout: `scripts.rs`); one of *libraries* (50, layout:
+//! `types/libraries.rs`), if there are any; as many of *records* as it takes,
 //! each at most 256 KiB long unless a single text or element is longer; one of *databases*, if any
 //! but 0 has records or FLUSHDB has raised a floor: number u8 and floor u64 of each with such a
 //! floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a *copy*
@@ -74,7 +75,9 @@ use super::requests::AppliedRequests;
 use super::scripts::Scripts;
 use super::slot::Maps;
 use super::totals::Totals;
+use crate::codec::{ByteForm, Malformed, Reader};
 use crate::types::groups::Layout;
+use crate::types::libraries::Libraries;
 use crate::types::{Founding, Index, Members, Record, SnapshotMeta, UnixTime, Users};
 
 use records::SlotsBuilder;
@@ -93,6 +96,7 @@ const SCRIPT: u8 = 6;
 const DATABASES: u8 = 7;
 const GROUPS: u8 = 8;
 const COPY: u8 = 9;
+const LIBRARIES: u8 = 50;
 
 /// A section of records is closed before it would become longer than this.
 const SECTION_LEN: usize = 256 << 10;
@@ -107,6 +111,7 @@ pub struct Snapshot {
     pub(super) members: Option<Members>,
     pub(super) users: Arc<Users>,
     pub(super) scripts: Arc<Scripts>,
+    pub(super) libraries: Arc<Libraries>,
     pub(super) groups: Option<GroupsSnapshot>,
     pub(super) requests: AppliedRequests,
     pub(super) slots: Maps,
@@ -131,6 +136,8 @@ pub struct Summary {
     pub stats: Stats,
     /// The time of the latest write.
     pub written: UnixTime,
+    /// The libraries of functions.
+    pub libraries: Arc<Libraries>,
 }
 
 /// Why bytes hold no snapshot that this program can use.
@@ -231,6 +238,10 @@ impl Snapshot {
         for mut script in self.scripts.encoded() {
             sink.section(SCRIPT, &mut script)?;
         }
+        if !self.libraries.is_empty() {
+            self.libraries.put(&mut content);
+            sink.section(LIBRARIES, &mut content)?;
+        }
         // Each slot's map is released as soon as it is written: from then on the store changes it
         // in place again.
         for slot in slots.into_values().flatten() {
@@ -276,8 +287,8 @@ impl Snapshot {
     ) -> Result<Summary, SnapshotError> {
         let snapshot = Snapshot::read_into(SlotsBuilder::that_shows(see), input)?;
         let written = snapshot.written();
-        let Snapshot { meta, founding, members, totals, .. } = snapshot;
-        Ok(Summary { members, meta, founding, stats: totals.stats, written })
+        let Snapshot { meta, founding, members, totals, libraries, .. } = snapshot;
+        Ok(Summary { members, meta, founding, stats: totals.stats, written, libraries })
     }
 
     fn read_into(
@@ -290,22 +301,15 @@ impl Snapshot {
             return Err(source.corrupt("the requests do not come first"));
         }
         let requests = source.sound(decode_whole(&source.content, AppliedRequests::decode))?;
-        let mut members = None;
         let mut section = source.section()?;
-        if section == MEMBERS {
-            members = Some(source.sound(decode_whole(&source.content, Members::decode))?);
-            section = source.section()?;
-        }
-        let mut users = Users::default();
-        if section == USERS {
-            users = source.sound(decode_whole(&source.content, Users::decode))?;
-            section = source.section()?;
-        }
+        let members = source.optional(&mut section, MEMBERS, Members::decode)?;
+        let users = source.optional(&mut section, USERS, Users::decode)?.unwrap_or_default();
         let mut scripts = Scripts::default();
         while section == SCRIPT {
             source.sound(decode_whole(&source.content, |reader| scripts.decode(reader)))?;
             section = source.section()?;
         }
+        let libraries = source.optional(&mut section, LIBRARIES, Libraries::take)?;
         while section == RECORDS {
             source.sound(decode_whole(&source.content, |reader| builder.push_all(reader)))?;
             section = source.section()?;
@@ -339,6 +343,7 @@ impl Snapshot {
             members,
             users,
             scripts: Arc::new(scripts),
+            libraries: Arc::new(libraries.unwrap_or_default()),
             groups,
             requests,
             slots,
@@ -347,6 +352,23 @@ impl Snapshot {
             unread,
             freed,
         })
+    }
+}
+
+impl SectionReader<'_> {
+    /// Decodes the current `section` if it is of this `kind`, and then goes on to the next one.
+    fn optional<T>(
+        &mut self,
+        section: &mut u8,
+        kind: u8,
+        decode: impl FnOnce(&mut Reader<'_>) -> Result<T, Malformed>,
+    ) -> Result<Option<T>, SnapshotError> {
+        if *section != kind {
+            return Ok(None);
+        }
+        let content = self.sound(decode_whole(&self.content, decode))?;
+        *section = self.section()?;
+        Ok(Some(content))
     }
 }
 

@@ -414,6 +414,7 @@ impl<'a> Command<'a> {
             Command::Restore { kind, value, .. } if Collection::has_deadlines_in(*kind, value) => {
                 Level::STREAMS
             }
+            Command::Scripted(Scripted::Effects { libraries: Some(_), .. }) => Level::STREAMS,
             Command::InDatabase { .. } | Command::ClearDatabase { .. } | Command::Swap { .. } => {
                 Level::DATABASES
             }

@@ -5,15 +5,21 @@ use bytes::BufMut;
 
 use super::codec::{put_names, put_watched, take_list, take_watched};
 use super::{Command, KeyState};
-use crate::codec::{Malformed, Reader, put_bytes};
+use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
+use crate::types::libraries::LibraryEffects;
 
 /// An operation of the store on behalf of scripts.
 #[expect(missing_docs, reason = "the fields are what their names say")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scripted<'a> {
     /// → `Done`, or `Nil` and nothing is done if a key that the scripts have touched has changed
-    /// since. The encoded commands are one moment for every reader
-    Effects { watched: Vec<(&'a [u8], KeyState)>, commands: &'a [u8] },
+    /// since. The encoded commands are one moment for every reader. The same holds for
+    /// the `libraries`, if functions were among the scripts
+    Effects {
+        watched: Vec<(&'a [u8], KeyState)>,
+        commands: &'a [u8],
+        libraries: Option<Box<LibraryEffects>>,
+    },
     /// → `Done`, and no change. At the head of a batch it asks the leader to hold back other writes
     /// to these keys for a moment. Without keys it ends that moment
     Claim { keys: Vec<&'a [u8]> },
@@ -31,12 +37,15 @@ mod tag {
     pub const PUBLISH: u8 = 2;
     pub const LOAD: u8 = 3;
     pub const FLUSH: u8 = 4;
+    pub const EFFECTS_OF_FUNCTIONS: u8 = 50;
 }
 
 impl<'a> Scripted<'a> {
     /// See [`Command::grows`].
     pub fn grows(&self) -> bool {
         match self {
+            Scripted::Effects { libraries: Some(it), .. } if it.allows_oom => false,
+            Scripted::Effects { libraries: Some(it), .. } if it.adds_library() => true,
             Scripted::Effects { commands, .. } => Command::any_grows(commands),
             Scripted::Load { .. } => true,
             Scripted::Claim { .. } | Scripted::Publish { .. } | Scripted::Flush => false,
@@ -55,10 +64,11 @@ impl<'a> Scripted<'a> {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Scripted::Effects { watched, commands } => {
-                out.put_u8(tag::EFFECTS);
+            Scripted::Effects { watched, commands, libraries } => {
+                out.put_u8(libraries.as_ref().map_or(tag::EFFECTS, |_| tag::EFFECTS_OF_FUNCTIONS));
                 put_watched(out, watched);
                 put_bytes(out, commands);
+                libraries.iter().for_each(|libraries| libraries.put(out));
             }
             Scripted::Claim { keys } => {
                 out.put_u8(tag::CLAIM);
@@ -80,9 +90,11 @@ impl<'a> Scripted<'a> {
 
     pub(super) fn decode(reader: &mut Reader<'a>) -> Result<Scripted<'a>, Malformed> {
         Ok(match reader.u8("tag of a script's command")? {
-            tag::EFFECTS => {
-                let watched = take_watched(reader)?;
-                Scripted::Effects { watched, commands: reader.bytes("commands")? }
+            tag @ (tag::EFFECTS | tag::EFFECTS_OF_FUNCTIONS) => {
+                let (watched, commands) = (take_watched(reader)?, reader.bytes("commands")?);
+                let libraries =
+                    (tag != tag::EFFECTS).then(|| ByteForm::take(reader)).transpose()?;
+                Scripted::Effects { watched, commands, libraries }
             }
             tag::CLAIM => Scripted::Claim { keys: take_list(reader)? },
             tag::PUBLISH => Scripted::Publish {

@@ -37,8 +37,8 @@ pub struct Testimony {
     pub applied: Index,
     /// The group with its present members.
     pub group: Group,
-    /// From the first group to one whose copy differs: the encoded users as of `applied`. No bytes
-    /// if none was ever changed.
+    /// From the first group to one whose copy differs: the encoded users and libraries as of
+    /// `applied`: see `store/groups/common.rs`.
     pub users: Option<Bytes>,
 }
 

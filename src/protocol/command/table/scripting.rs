@@ -1,14 +1,13 @@
-//! Rows of the commands on scripts. Functions are not supported: commands that run or load one
-//! return an error, and the command that removes them returns OK.
+//! Rows of the commands on scripts and functions.
 
 use super::{ABOUT, NO_KEY};
 use crate::protocol::command::key_spec::{KeySpec, counted};
 use crate::protocol::command::spec::{CommandSpec, Handler, spec};
-use crate::protocol::command::{catalog as cat, scripting as scr};
+use crate::protocol::command::{catalog as cat, functions as fun, scripting as scr};
 use Handler::{Catalog, Script, Session};
 
 const HELP: &str = "Returns helpful text about the different subcommands.";
-const REFUSED: &str = "Is refused: there are no functions.";
+const LOAD: &str = "write denyoom noscript";
 const SCRIPT: &str = "noscript stale skip_monitor no_mandatory_keys movablekeys";
 const KEYS: &[KeySpec] = &[counted(2, "RW access update")];
 const READ_KEYS: &[KeySpec] = &[counted(2, "RO access")];
@@ -23,10 +22,10 @@ pub static SCRIPTING: &[CommandSpec] = &[
         "Runs a known script by its SHA-1.").syntax("sha1 numkeys [key...] [arg...]"),
     spec("evalsha_ro", -3, SCRIPT, READ_KEYS, Script(scr::evalsha_ro), "scripting",
         "Runs a known script that only reads.").syntax("sha1 numkeys [key...] [arg...]"),
-    spec("fcall", -3, SCRIPT, KEYS, Session(scr::no_functions), "scripting", REFUSED)
-        .syntax("function numkeys [key...] [arg...]"),
-    spec("fcall_ro", -3, SCRIPT, READ_KEYS, Session(scr::no_functions), "scripting", REFUSED)
-        .syntax("function numkeys [key...] [arg...]"),
+    spec("fcall", -3, SCRIPT, KEYS, Script(fun::fcall), "scripting",
+        "Runs a function.").syntax("function numkeys [key...] [arg...]"),
+    spec("fcall_ro", -3, SCRIPT, READ_KEYS, Script(fun::fcall_ro), "scripting",
+        "Runs a function that only reads.").syntax("function numkeys [key...] [arg...]"),
     spec("function", -2, "", NO_KEY, Catalog(cat::help), "scripting",
         "Groups the commands about functions.").categories("").family(FUNCTION),
     spec("script", -2, "", NO_KEY, Catalog(cat::help), "scripting",
@@ -35,15 +34,25 @@ pub static SCRIPTING: &[CommandSpec] = &[
 
 #[rustfmt::skip]
 static FUNCTION: &[CommandSpec] = &[
-    spec("function|flush", -2, "noscript", NO_KEY, Session(scr::function_flush), "scripting",
-        "Has no effect: there are no functions.").syntax("[ASYNC|SYNC]"),
+    spec("function|delete", 3, "write noscript", NO_KEY, Script(fun::delete), "scripting",
+        "Deletes a library and its functions.").syntax("library-name"),
+    spec("function|dump", 2, "noscript", NO_KEY, Script(fun::dump), "scripting",
+        "Returns all libraries as a payload for FUNCTION RESTORE."),
+    spec("function|flush", -2, "write noscript", NO_KEY, Script(fun::flush), "scripting",
+        "Deletes all libraries.").syntax("[ASYNC|SYNC]"),
     spec("function|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "scripting", HELP),
-    spec("function|kill", 2, "noscript allow_busy", NO_KEY, Session(scr::function_kill),
-        "scripting", "Is refused: no function is running."),
-    spec("function|list", -2, "noscript", NO_KEY, Session(scr::function_list), "scripting",
-        "Returns an empty list.").syntax("[LIBRARYNAME library-name-pattern] [WITHCODE]"),
-    spec("function|load", -3, "noscript", NO_KEY, Session(scr::no_functions), "scripting", REFUSED)
-        .syntax("[REPLACE] function-code"),
+    spec("function|kill", 2, "noscript allow_busy", NO_KEY, Session(fun::kill), "scripting",
+        "Ends the function that runs at this node, without any effect."),
+    spec("function|list", -2, "noscript", NO_KEY, Script(fun::list), "scripting",
+        "Returns the libraries and their functions.")
+        .syntax("[LIBRARYNAME library-name-pattern] [WITHCODE]"),
+    spec("function|load", -3, LOAD, NO_KEY, Script(fun::load), "scripting",
+        "Gives all nodes a library, and returns its name.").syntax("[REPLACE] function-code"),
+    spec("function|restore", -3, LOAD, NO_KEY, Script(fun::restore), "scripting",
+        "Loads the libraries in a payload of FUNCTION DUMP.")
+        .syntax("serialized-value [FLUSH|APPEND|REPLACE]"),
+    spec("function|stats", 2, "noscript allow_busy", NO_KEY, Session(fun::stats), "scripting",
+        "Returns the function that runs at this node, and the number of functions."),
 ];
 
 #[rustfmt::skip]

@@ -1,0 +1,115 @@
+//! FCALL and the family FUNCTION: from arguments to the [`Step`] of a job, or to a question.
+
+use bytes::Bytes;
+
+use crate::protocol::args::Args;
+use crate::protocol::command::connection::ask;
+use crate::protocol::command::errors::{excerpt, misused};
+use crate::protocol::command::scripting::{check_flush, keys};
+use crate::protocol::command::spec::Handled;
+use crate::protocol::conn_state::ConnState;
+use crate::protocol::job::{LibraryStep, ScriptCall, Step};
+use crate::protocol::reply::Reply;
+use crate::protocol::work::Question;
+use crate::types::libraries::Libraries;
+use crate::types::parse_integer;
+
+/// The longest pattern of FUNCTION LIST, which is matched against thousands of names.
+const PATTERN_BYTES_MAX: usize = 1 << 10;
+
+/// `FCALL function numkeys [key …] [arg …]`
+pub fn fcall(args: Args<'_>) -> Result<Step, Reply> {
+    call(args, false)
+}
+
+/// `FCALL_RO function numkeys [key …] [arg …]`
+pub fn fcall_ro(args: Args<'_>) -> Result<Step, Reply> {
+    call(args, true)
+}
+
+fn call(args: Args<'_>, is_read_only: bool) -> Result<Step, Reply> {
+    parse_integer(args.at(2)).ok_or(Reply::error("ERR Bad number of keys provided"))?;
+    Ok(Step::Run(ScriptCall::of_function(args, keys(args)?, is_read_only)))
+}
+
+/// `FUNCTION LOAD [REPLACE] function-code`
+pub fn load(args: Args<'_>) -> Result<Step, Reply> {
+    let last = args.count() - 1;
+    if let Some(index) = (2..last).find(|index| !args.is(*index, "replace")) {
+        return Err(Reply::error(format!("ERR Unknown option given: {}", one_line(args, index))));
+    }
+    let code = Bytes::copy_from_slice(args.at(last));
+    Ok(Step::Library(LibraryStep::Load { code, replaces: last > 2 }))
+}
+
+/// `FUNCTION RESTORE serialized-value [FLUSH|APPEND|REPLACE]`
+pub fn restore(args: Args<'_>) -> Result<Step, Reply> {
+    let (replaces, flushes) = match args.count() {
+        3 => (false, false),
+        4 if ["flush", "append", "replace"].iter().any(|policy| args.is(3, policy)) => {
+            (args.is(3, "replace"), args.is(3, "flush"))
+        }
+        4 => {
+            return Err(Reply::error(
+                "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
+            ));
+        }
+        _ => return Err(misused(args)),
+    };
+    let codes = Libraries::codes_in(args.at(2));
+    let codes = codes.ok_or(Reply::error("ERR DUMP payload version or checksum are wrong"))?;
+    Ok(Step::Library(LibraryStep::Restore { codes, replaces, flushes }))
+}
+
+/// `FUNCTION DELETE library-name`
+pub fn delete(args: Args<'_>) -> Result<Step, Reply> {
+    Ok(Step::Library(LibraryStep::Delete(Bytes::copy_from_slice(args.at(2)))))
+}
+
+/// `FUNCTION FLUSH [ASYNC|SYNC]`
+pub fn flush(args: Args<'_>) -> Result<Step, Reply> {
+    check_flush(args, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")?;
+    Ok(Step::Library(LibraryStep::Flush))
+}
+
+/// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
+pub fn list(args: Args<'_>) -> Result<Step, Reply> {
+    let (mut pattern, mut with_code, mut index) = (None, false, 2);
+    while index < args.count() {
+        if !with_code && args.is(index, "withcode") {
+            with_code = true;
+        } else if pattern.is_none() && args.is(index, "libraryname") {
+            index += 1;
+            let word = args.rest(index).next();
+            pattern = Some(word.ok_or(Reply::error("ERR library name argument was not given"))?);
+        } else {
+            return Err(Reply::error(format!("ERR Unknown argument {}", one_line(args, index))));
+        }
+        index += 1;
+    }
+    if let Some(bytes) = pattern.map(<[u8]>::len).filter(|bytes| *bytes > PATTERN_BYTES_MAX) {
+        let text = format!("ERR pattern of {bytes} bytes is longer than {PATTERN_BYTES_MAX}");
+        return Err(Reply::error(text));
+    }
+    Ok(Step::Library(LibraryStep::List { pattern: pattern.map(Bytes::copy_from_slice), with_code }))
+}
+
+/// A word as an error quotes it. It may well be a library, of several lines.
+fn one_line(args: Args<'_>, index: usize) -> String {
+    excerpt(args.at(index)).replace(['\r', '\n'], " ")
+}
+
+/// `FUNCTION DUMP`
+pub fn dump(_: Args<'_>) -> Result<Step, Reply> {
+    Ok(Step::Library(LibraryStep::Dump))
+}
+
+/// `FUNCTION KILL`
+pub fn kill(_: Args<'_>, _: &mut ConnState) -> Handled {
+    ask(Question::KillScript { is_function: true })
+}
+
+/// `FUNCTION STATS`. It is no step, because it must not wait for the function that runs.
+pub fn stats(_: Args<'_>, _: &mut ConnState) -> Handled {
+    ask(Question::FunctionStats)
+}
