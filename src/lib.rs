@@ -37,7 +37,7 @@
 //! | `node` | threads, channels, sockets: the only room that waits |
 //! | `testing` | the simulator, the linearizability checker, a disk in memory |
 //! | `admin` | `nodesync backup`, `restore`, `check`, `recover` |
-//! | `tools` | `nodesync status`, `member`, `slots`, `cluster`, `bench`, `verify`, `sim`, `lab` |
+//! | `tools` | `nodesync up`, `status`, `member`, `slots`, `bench`, `verify`, `sim`, `lab`, … |
 //! | `config` | command line and environment to the settings of a node |
 //! | `client` | a blocking client of a whole cluster, and a connection to one node |
 //! | `tls` | certificates, and TLS over a socket |

@@ -68,7 +68,13 @@ fn run_command(command: Command) -> u8 {
     match command {
         Command::Admin(command) => command.run(),
         #[cfg(feature = "console")]
-        Command::Tool(tool) => tool.run(),
+        Command::Tool(tool) => {
+            // Under `nohup`, the cluster of `nodesync up` outlives its terminal.
+            if is_ignored(Signal::SIGHUP) {
+                let _ = SigSet::from(Signal::SIGHUP).thread_block();
+            }
+            tool.run()
+        }
         #[cfg(feature = "tools")]
         Command::Completions { shell } => {
             command_line::print_completions(shell);

@@ -1,5 +1,5 @@
-//! The tools beside a node: `nodesync status`, `member` and `cluster` look after a cluster; `sim`,
-//! `verify` and `bench` test and measure; `lab` teaches.
+//! The tools beside a node: `nodesync up` runs a cluster; `status`, `member` and `cluster` look
+//! after one; `sim`, `verify` and `bench` test and measure; `lab` teaches.
 //!
 //! `nodesync PORT PEERS…` starts a node (see [`crate::config`]); each tool is a command with flags
 //! and exit codes of its own. A tool knows nodes only as processes and as servers that answer
@@ -26,6 +26,7 @@ pub mod slots;
 pub mod status;
 mod table;
 pub mod top;
+pub mod up;
 mod wrap;
 
 // The load generator waits by epoll.
@@ -56,6 +57,8 @@ pub use port::Port;
 /// The tools.
 #[derive(Debug, Subcommand)]
 pub enum Tool {
+    /// Runs a cluster on this machine until Ctrl-C, to try things out
+    Up(up::UpArgs),
     /// Sends commands: those that follow, or what you type
     Cli(cli::CliArgs),
     /// Shows the members of a cluster and their state
@@ -89,6 +92,7 @@ impl Tool {
     /// Runs the tool and returns the exit code of the process.
     pub fn run(self) -> u8 {
         match self {
+            Tool::Up(args) => up::run(&args),
             Tool::Cli(args) => cli::run(args),
             Tool::Status(args) => status::run(&args),
             Tool::Doctor(args) => doctor::run(&args),

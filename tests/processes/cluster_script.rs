@@ -1,6 +1,6 @@
 //! `run_cluster.sh` as the README uses it: a node is killed and started by hand, and Ctrl-C stops
 //! every node of the directory. What is in the way of a start is named. The script does not build
-//! here: a `cargo` that does nothing stands in front of the real one.
+//! here: a `cargo` that does nothing stands in front of the real one. `nodesync up` does its work.
 
 use std::fs::{self, File, Permissions};
 use std::net::TcpListener;
@@ -11,7 +11,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::common::client::{Line, Reply, Resp};
-use crate::common::tool::{run, wait};
+use crate::common::tool::{command, run, wait};
 use crate::common::{Port, SOON, binary, eventually, shared};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tempfile::TempDir;
@@ -198,6 +198,33 @@ fn nodes_are_listed_killed_and_paused_by_their_ids() {
     assert_eq!(code, Some(74), "{refused}");
     assert!(refused.contains("it has ended with exit status: 65"), "{refused}");
     assert!(script.end(Signal::INT).success(), "{}", place.said());
+}
+
+#[test]
+fn the_program_runs_a_cluster_without_the_script() {
+    let _shared = shared();
+    let place = Place::new();
+    let (port, dir) = (place.ports[0].number, place.path("elsewhere"));
+    let up = |flags: &str| format!("up --port {port} --dir {} {flags}", dir.display());
+    for (flags, value) in [("", None), ("", Some("v")), ("--clean -- --databases 2", None)] {
+        let said = File::create(place.path("said")).unwrap();
+        let mut cluster = Running(command(&up(flags)).stdout(said).spawn().unwrap());
+        let page = format!("browser: http://127.0.0.1:{port}/");
+        eventually("it names its page", SOON, || place.said().contains(&page).then_some(()));
+        let mut client = Resp::connect(port).unwrap();
+        assert_eq!(client.get("k").as_deref(), value, "{flags}");
+        client.set("k", "v");
+        // A paused node stops, too.
+        assert_eq!(run(&format!("cluster --dir {} pause {port}", dir.display())).0, Some(0));
+        assert!(cluster.end(Signal::INT).success(), "{}", place.said());
+        assert!(place.said().contains(&format!("\n[{port}] ")), "{}", place.said());
+    }
+    let (code, lines, said) = run(&up("-- --no-such-flag"));
+    assert_eq!((code, &*said), (Some(1), "nodesync up: a node has failed, see above\n"));
+    assert!(lines.contains("--no-such-flag"), "{lines}");
+    for flags in ["--nodes 0", "--groups 10", "--port 65534"] {
+        assert_eq!(run(&format!("up --dir {} {flags}", dir.display())).0, Some(2), "{flags}");
+    }
 }
 
 #[test]

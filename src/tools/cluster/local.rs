@@ -99,7 +99,7 @@ impl LocalNode {
     }
 }
 
-/// The directories of the clusters that `run_cluster.sh` runs on this machine, as far as this user
+/// The directories of the clusters that `nodesync up` runs on this machine, as far as this user
 /// may see them. Clusters that do real work are left out: to kill their leader, name the directory.
 pub fn clusters_to_try() -> io::Result<Vec<PathBuf>> {
     let mut dirs = BTreeSet::new();
@@ -120,7 +120,7 @@ fn is_nodesync(process: i32) -> bool {
     program.trim_end_matches(" (deleted)") == "nodesync"
 }
 
-/// True if a process has the setting that `run_cluster.sh` gives to its nodes.
+/// True if a process has the setting that `nodesync up` gives to its nodes.
 fn is_for_trying(process: i32) -> bool {
     let settings = fs::read(format!("/proc/{process}/environ")).unwrap_or_default();
     settings.split(|byte| *byte == 0).any(|setting| setting == b"NODESYNC_LAB=yes")

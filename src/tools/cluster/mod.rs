@@ -1,9 +1,9 @@
 //! `nodesync cluster`: lists, kills, stops and pauses the nodes of a cluster on this machine, and
 //! cuts the links between them.
 //!
-//! The cluster is a directory such as `run_cluster.sh` makes: it holds the data directory of each
+//! The cluster is a directory such as `nodesync up` makes: it holds the data directory of each
 //! node, named after the node's port. Without `--dir` it is `nodesync-data` in the current
-//! directory, or else that of the only `run_cluster.sh` on this machine. `local` finds the process
+//! directory, or else that of the only `nodesync up` on this machine. `local` finds the process
 //! that uses a data directory, and sends signals to no other.
 
 mod local;
@@ -27,7 +27,7 @@ use local::{LocalNode, Process, clusters_to_try};
 
 /// Longest time for an orderly stop.
 const STOP_MAX: Duration = Duration::from_secs(30);
-/// The directory that `run_cluster.sh` makes.
+/// The directory that `nodesync up` makes.
 const USUAL_DIR: &str = "nodesync-data";
 /// Time between two looks at a node that stops.
 const POLL: Duration = Duration::from_millis(20);
@@ -39,8 +39,8 @@ Exit codes: 0 done; 1 there is no leader, or a node does not run; 2 usage; 74 I/
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXIT_CODES)]
 pub struct ClusterArgs {
-    /// Directory of the cluster, as run_cluster.sh takes it [default: nodesync-data, or else that
-    /// of the cluster that run_cluster.sh runs on this machine]
+    /// Directory of the cluster, as `nodesync up` takes it [default: nodesync-data, or else that
+    /// of the cluster that `nodesync up` runs on this machine]
     #[arg(long, global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
 
@@ -72,7 +72,7 @@ enum Action {
     /// Lets paused nodes go on (SIGCONT)
     Resume(Chosen),
     /// Parts the first node from the others that are named, or from all nodes. The nodes must run
-    /// with --lab yes, as those of run_cluster.sh do
+    /// with --lab yes, as those of `nodesync up` do
     Cut(Chosen),
     /// Heals the links of these nodes, or all links
     Heal {

@@ -1,0 +1,252 @@
+//! `nodesync up`: runs a cluster on this machine until Ctrl-C. `run_cluster.sh` builds the program
+//! and calls this command.
+//!
+//! `obstacles` names what is in the way of a start, `nodes` starts and stops the processes, and
+//! `processes` finds those that this command has not started.
+
+mod nodes;
+mod obstacles;
+mod processes;
+
+use std::ffi::OsString;
+use std::io::{self, BufRead, BufReader, ErrorKind, Write};
+use std::net::TcpStream;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{env, fs};
+
+use clap::value_parser;
+use crossbeam_channel::Receiver;
+
+use crate::tools::exit::{IO, ToolError, VIOLATION};
+use nodes::Nodes;
+
+/// Time between two looks at the nodes.
+const POLL: Duration = Duration::from_millis(50);
+/// Time between two searches for nodes that were started by hand: a search reads all of `/proc`.
+const SEARCH: Duration = Duration::from_millis(500);
+/// Longest time until a node answers, before it is asked again.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+const ABOUT: &str = "\
+Nodes listen on 127.0.0.1, and the one with the highest port leads. Ctrl-C stops every node of \
+DIR, also one that was started by hand.
+
+Exit codes: 0 stopped; 1 a port or a directory is in use, or no node is left; 2 usage; 74 I/O; or \
+that of the first node that has failed";
+
+/// The flags of `nodesync up`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = ABOUT)]
+pub struct UpArgs {
+    /// Nodes of a group
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(value_parser = value_parser!(u16).range(1..=99))]
+    nodes: u16,
+
+    /// Groups, each on the next ports; `nodesync slots move` gives them slots
+    #[arg(long, value_name = "G", default_value_t = 1)]
+    #[arg(value_parser = value_parser!(u16).range(1..=9))]
+    groups: u16,
+
+    /// Port of the first node
+    #[arg(long, value_name = "BASE", default_value_t = 5000)]
+    #[arg(value_parser = value_parser!(u16).range(1..))]
+    port: u16,
+
+    /// Directory that holds the data directory of each node
+    #[arg(long, value_name = "DIR", default_value = "nodesync-data")]
+    dir: PathBuf,
+
+    /// Deletes the data of these nodes first
+    #[arg(long)]
+    clean: bool,
+
+    /// Only names what is in the way of a start
+    #[arg(long, hide = true)]
+    check: bool,
+
+    /// The name at the beginning of each message
+    #[arg(long, hide = true, default_value = "nodesync up")]
+    called: String,
+
+    /// Further flags for each node
+    #[arg(last = true, value_name = "NODE FLAGS")]
+    flags: Vec<OsString>,
+}
+
+impl UpArgs {
+    /// The ports of a group. The first group has the number 0.
+    fn ports_of(&self, group: u16) -> RangeInclusive<u16> {
+        let first = self.port + group * self.nodes;
+        first..=first + (self.nodes - 1)
+    }
+
+    fn ports(&self) -> RangeInclusive<u16> {
+        self.port..=*self.ports_of(self.groups - 1).end()
+    }
+
+    fn dir_of(&self, port: u16) -> PathBuf {
+        self.dir.join(port.to_string())
+    }
+
+    /// The file that holds the number of groups, if there are several.
+    fn groups_file(&self) -> PathBuf {
+        self.dir.join(format!("groups-{}", self.port))
+    }
+
+    /// Writes a message. It never fails: the nodes must be stopped after their terminal has gone.
+    fn say(&self, text: &str) {
+        for line in text.lines() {
+            let _ = writeln!(io::stderr(), "{}: {line}", self.called);
+        }
+    }
+}
+
+/// Runs the command and returns its exit code.
+pub fn run(args: &UpArgs) -> u8 {
+    let mut nodes = Nodes::new(args);
+    let ended = match obstacles::check(args) {
+        Ok(()) if !args.check => prepare(args).and_then(|()| serve(args, &mut nodes)),
+        checked => checked,
+    };
+    let code = ended.map_or_else(
+        |(code, text)| {
+            args.say(&text);
+            code
+        },
+        |()| 0,
+    );
+    let stopped = nodes.stop();
+    if code == 0 { stopped } else { code }
+}
+
+/// Makes the directory of the nodes ready.
+fn prepare(args: &UpArgs) -> Result<(), ToolError> {
+    let failed =
+        |path: &Path, error: io::Error| (VIOLATION, format!("{}: {error}", path.display()));
+    fs::create_dir_all(&args.dir).map_err(|error| failed(&args.dir, error))?;
+    for dir in args.ports().filter(|_| args.clean).map(|port| args.dir_of(port)) {
+        match fs::remove_dir_all(&dir) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(&dir, error)),
+            _ => {}
+        }
+    }
+    if args.groups > 1 {
+        let file = args.groups_file();
+        fs::write(&file, format!("{}\n", args.groups)).map_err(|error| failed(&file, error))?;
+    }
+    Ok(())
+}
+
+/// Starts the nodes, and waits for a signal.
+fn serve(args: &UpArgs, nodes: &mut Nodes<'_>) -> Result<(), ToolError> {
+    let (sender, signals) = crossbeam_channel::bounded(1);
+    ctrlc::set_handler(move || _ = sender.try_send(()))
+        .map_err(|error| (IO, format!("cannot handle signals: {error}")))?;
+    for group in 0..args.groups {
+        // New groups enter one after the other, so that their numbers follow their ports. A group
+        // that has run before may own the key that `is_ready` reads, so it starts at once.
+        let is_new = !args.dir_of(*args.ports_of(group).start()).is_dir();
+        if is_new && !wait_until_ready(args, group, nodes, &signals)? {
+            return Ok(());
+        }
+        nodes.start(group).map_err(|error| (IO, format!("cannot start a node: {error}")))?;
+    }
+    if !wait_until_ready(args, args.groups, nodes, &signals)? {
+        return Ok(());
+    }
+    let _ = io::stdout().write_all(welcome(args, nodes).as_bytes());
+    loop {
+        let pause = match nodes.count_running() {
+            0 if nodes.by_hand().is_empty() => return Err((VIOLATION, "no node is left".into())),
+            0 => SEARCH,
+            _ => POLL,
+        };
+        if signals.recv_timeout(pause).is_ok() {
+            return Ok(());
+        }
+    }
+}
+
+/// Waits until the first `groups` groups serve. False after a signal.
+fn wait_until_ready(
+    args: &UpArgs,
+    groups: u16,
+    nodes: &mut Nodes<'_>,
+    signals: &Receiver<()>,
+) -> Result<bool, ToolError> {
+    let serves =
+        |ports: RangeInclusive<u16>| ports.clone().all(|port| is_ready(port, *ports.end()));
+    while !(0..groups).all(|group| serves(args.ports_of(group))) {
+        if nodes.count_running() < usize::from(groups * args.nodes) {
+            return Err((VIOLATION, "a node has failed, see above".into()));
+        }
+        if signals.recv_timeout(POLL).is_ok() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// True if a node follows the highest node of its group, and has the latest data. That leader may
+/// be one that has joined by hand.
+fn is_ready(port: u16, highest: u16) -> bool {
+    let Ok(answer) = ask(port, "LEADER") else { return false };
+    // Such a node tells its state only to clients with a password or with TLS.
+    if answer.contains("uthentication") || answer.contains("TLS") {
+        return true;
+    }
+    let leader = answer.strip_prefix("LEADER ").and_then(|id| id.parse::<u32>().ok());
+    leader.is_some_and(|leader| leader >= u32::from(highest))
+        && ask(port, "GET hello").is_ok_and(|answer| !answer.starts_with("FAIL:"))
+}
+
+/// Asks a node over the line protocol.
+fn ask(port: u16, line: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.set_read_timeout(Some(ANSWER_MAX))?;
+    stream.write_all(format!("{line}\n").as_bytes())?;
+    let answer = BufReader::new(stream).lines().next();
+    answer.unwrap_or_else(|| Err(ErrorKind::UnexpectedEof.into()))
+}
+
+/// The text for a cluster that is ready: what to try, and the address of the page.
+fn welcome(args: &UpArgs, nodes: &Nodes<'_>) -> String {
+    let UpArgs { nodes: count, groups, port: base, .. } = args;
+    let (leader, last) = (*args.ports_of(0).end(), *args.ports().end());
+    let (summary, moves) = match groups {
+        1 => {
+            (format!("{count} node(s) on 127.0.0.1:{base}-{leader}, {leader} leads"), String::new())
+        }
+        _ => (
+            format!("{groups} groups of {count} node(s) on 127.0.0.1:{base}-{last}"),
+            format!("\n  nodesync slots move 0-8191 --to 2 --at 127.0.0.1:{base}"),
+        ),
+    };
+    let path = missing_path().map(|dir| format!("  PATH=\"{}:$PATH\"\n", dir.display()));
+    let (path, process) = (path.unwrap_or_default(), nodes.process(usize::from(count - 1)));
+    format!(
+        "Ready: {summary}. Try in another terminal:
+
+{path}  nodesync cli -p {base} set hello world{moves}
+  nodesync cli -p {leader} get hello
+  nodesync cluster kill leader      # process {process}; the others go on
+  nodesync cli -p {base} get hello
+
+Watch it in a browser: http://127.0.0.1:{base}/    Any Redis client works, too: redis-cli -p {base}
+
+Ctrl-C stops all nodes of {}.
+",
+        args.dir.display()
+    )
+}
+
+/// The directory of this program, unless a shell finds this program by the name `nodesync`.
+fn missing_path() -> Option<PathBuf> {
+    let program = env::current_exe().ok()?;
+    let path = env::var_os("PATH").unwrap_or_default();
+    let found = env::split_paths(&path).find_map(|dir| dir.join("nodesync").canonicalize().ok());
+    program.parent().filter(|_| found.as_ref() != Some(&program)).map(Path::to_owned)
+}

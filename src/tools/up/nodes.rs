@@ -1,0 +1,161 @@
+//! The processes that `nodesync up` starts: their start, their output, and their end.
+
+use std::io::{self, BufRead, BufReader, IsTerminal, PipeReader, Write};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::{POLL, UpArgs, processes};
+use crate::tools::exit::VIOLATION;
+
+/// Settings of the nodes, unless the environment has them: `nodesync cluster cut` may part these
+/// nodes, and `CHANGES` works.
+const SETTINGS: [(&str, &str); 2] = [("NODESYNC_LAB", "yes"), ("NODESYNC_FEED_MEMORY", "16mb")];
+
+/// Longest time for the stop of a node that was started by hand.
+const STOP_MAX: Duration = Duration::from_secs(15);
+/// Longest time until the last lines of an ended node are shown.
+const LAST_LINES_MAX: Duration = Duration::from_secs(1);
+
+/// The nodes that were started, in the order of their ports.
+pub struct Nodes<'a> {
+    args: &'a UpArgs,
+    started: Vec<Started>,
+}
+
+struct Started {
+    child: Child,
+    /// The thread that shows its lines, until the node has ended.
+    output: Option<JoinHandle<()>>,
+}
+
+impl Started {
+    fn runs(&mut self) -> bool {
+        let runs = matches!(self.child.try_wait(), Ok(None));
+        // Its last lines come before a message about its end. The wait has a limit, because nobody
+        // may be reading them.
+        if !runs && let Some(output) = self.output.take() {
+            wait_for(LAST_LINES_MAX, || output.is_finished());
+        }
+        runs
+    }
+}
+
+impl<'a> Nodes<'a> {
+    /// Without any node.
+    pub fn new(args: &'a UpArgs) -> Nodes<'a> {
+        Nodes { args, started: Vec::new() }
+    }
+
+    /// Starts the nodes of a group.
+    pub fn start(&mut self, group: u16) -> io::Result<()> {
+        let (args, address) = (self.args, |port| format!("127.0.0.1:{port}"));
+        let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
+        for port in args.ports_of(group) {
+            let mut command = Command::new(env::current_exe()?);
+            command.arg(port.to_string());
+            command.args(args.ports_of(group).filter(|other| *other != port).map(address));
+            command.arg("--dir").arg(args.dir_of(port));
+            if group > 0 {
+                command.arg("--extend").arg(address(args.port));
+            }
+            command.args(&args.flags).envs(SETTINGS.into_iter().filter(|(name, _)| !is_set(*name)));
+            // The node writes into a pipe, so it cannot see that its lines end at a terminal.
+            if io::stdout().is_terminal() && !is_set("NO_COLOR") {
+                command.env("CLICOLOR_FORCE", "1");
+            }
+            // With a process group for each node, Ctrl-C reaches this process alone. It sends each
+            // node exactly one signal: a second one would end the node without an orderly stop.
+            command.process_group(0);
+            let (reader, writer) = io::pipe()?;
+            command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+            let output = Some(thread::Builder::new().spawn(move || show(port, reader))?);
+            self.started.push(Started { child: command.spawn()?, output });
+        }
+        Ok(())
+    }
+
+    /// The process of the node that was started at this position.
+    pub fn process(&self, at: usize) -> u32 {
+        self.started[at].child.id()
+    }
+
+    /// The number of started nodes that still run.
+    pub fn count_running(&mut self) -> usize {
+        self.started.iter_mut().map(Started::runs).filter(|runs| *runs).count()
+    }
+
+    /// The other processes that run nodes of the directory, also nodes that have joined.
+    pub fn by_hand(&mut self) -> Vec<u32> {
+        let entries = fs::read_dir(&self.args.dir).into_iter().flatten().flatten();
+        let ports = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        let nodes = processes::nodes_in(&self.args.dir, &ports.collect::<Vec<_>>());
+        let own = self.running();
+        nodes.into_iter().map(|(_, id)| id).filter(|id| !own.contains(id)).collect()
+    }
+
+    /// The processes of the started nodes that still run. The system may have given the number of
+    /// an ended one to another process.
+    fn running(&mut self) -> Vec<u32> {
+        self.started.iter_mut().filter_map(|node| node.runs().then(|| node.child.id())).collect()
+    }
+
+    /// Stops all nodes of the directory. Returns the exit code of the first one that has failed.
+    pub fn stop(&mut self) -> u8 {
+        // A start that was refused must leave alone the nodes that were in its way.
+        if self.started.is_empty() {
+            return 0;
+        }
+        let others = self.by_hand();
+        for id in self.running().iter().chain(&others) {
+            let Some(pid) = i32::try_from(*id).ok().and_then(Pid::from_raw) else { continue };
+            // A paused process takes no notice before it goes on.
+            let _ = kill_process(pid, Signal::TERM).and_then(|()| kill_process(pid, Signal::CONT));
+        }
+        let mut code = None;
+        for node in &mut self.started {
+            let status = node.child.wait();
+            node.runs();
+            code = code.or(status.map_or(Some(VIOLATION), failure));
+        }
+        for id in others {
+            if !wait_for(STOP_MAX, || !processes::lives(id)) {
+                let dir = self.args.dir.display();
+                self.args.say(&format!("process {id}, a node of {dir}, does not stop"));
+                code = Some(VIOLATION);
+            }
+        }
+        code.unwrap_or(0)
+    }
+}
+
+/// The exit code of a node that has failed, as a shell reports it. A killed node has not failed:
+/// killing nodes is what this cluster is for.
+fn failure(status: ExitStatus) -> Option<u8> {
+    let signal = status.signal().filter(|signal| *signal != Signal::KILL.as_raw());
+    let code = status.code().or(signal.map(|signal| 128 + signal))?;
+    u8::try_from(code).ok().filter(|code| *code != 0)
+}
+
+/// Shows the lines of a node, each with the node's port. It reads on if nobody takes them.
+fn show(port: u16, output: PipeReader) {
+    for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
+        let _ = io::stdout().write_all(&[format!("[{port}] ").as_bytes(), &line, b"\n"].concat());
+    }
+}
+
+/// Waits until a condition holds. False if it does not within this time.
+fn wait_for(time: Duration, holds: impl Fn() -> bool) -> bool {
+    let end = Instant::now() + time;
+    while !holds() {
+        if Instant::now() > end {
+            return false;
+        }
+        thread::sleep(POLL);
+    }
+    true
+}
