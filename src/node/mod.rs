@@ -8,7 +8,7 @@
 //! | `http` | a connection | the same for `--http ADDRESS` | `clients/listener.rs` |
 //! | `poll-i` | clients, answers | serves many (`--io poll`), or listeners | `clients/loops.rs` |
 //! | `client-i` | its client, its answer | serves one (`--io threads`) | `clients/threads.rs` |
-//! | `client-i` | a browser, a scraper | speaks HTTP with one | `web/mod.rs` |
+//! | `client-i` | a browser, a scraper | speaks HTTP, or relays a session | `web/mod.rs` |
 //! | `reader-p` | frames of peer p | decodes them, steps the core | `peers/receiver.rs` |
 //! | `replicate-p` | notes of its link | owns the stream to peer p | `peers/sender.rs` |
 //! | `detector` | signs, silence | says which peers are alive | `peers/detector.rs` |

@@ -8,8 +8,14 @@ use parking_lot::Mutex;
 
 use crate::types::{Index, NodeId, Term};
 
-/// The number of moments that a node keeps, one a second. The live page shows these five minutes.
-const MOMENTS_MAX: usize = 300;
+/// The number of recent moments that a node keeps, one a second: five minutes.
+const RECENT_MAX: usize = 300;
+
+/// The time between two older moments. A chart of an hour has no room for more.
+const OLDER_STEP: Duration = Duration::from_secs(10);
+
+/// The number of older moments: with the recent ones, an hour.
+const OLDER_MAX: usize = 330;
 
 /// The sampled figures.
 #[derive(Debug)]
@@ -20,7 +26,7 @@ pub struct Samples {
     pub lag: LagWatch,
     /// The size of the data directory, measured every second.
     pub dir_bytes: AtomicU64,
-    /// The last minutes, for a live page that is opened now.
+    /// The last hour, for a live page that is opened now.
     pub history: History,
 }
 
@@ -36,9 +42,15 @@ impl Samples {
     }
 }
 
-/// The last minutes of a node, a moment for each second.
+/// The last hour of a node.
 #[derive(Debug, Default)]
-pub struct History(Mutex<VecDeque<Moment>>);
+pub struct History(Mutex<Moments>);
+
+#[derive(Debug, Default)]
+struct Moments {
+    older: VecDeque<Moment>,
+    recent: VecDeque<Moment>,
+}
 
 /// The figures of one moment for the charts. Sums count from the start of the process, as pairs of
 /// a number and its microseconds.
@@ -56,21 +68,29 @@ pub struct Moment {
 impl History {
     /// Adds a moment, if the last one is at least a second old.
     pub fn note(&self, now: Instant, moment: impl FnOnce() -> Moment) {
-        let mut moments = self.0.lock();
+        let Moments { older, recent } = &mut *self.0.lock();
         let second = Duration::from_secs(1);
-        if moments.back().is_some_and(|last| now.saturating_duration_since(last.at) < second) {
+        if recent.back().is_some_and(|last| now.saturating_duration_since(last.at) < second) {
             return;
         }
-        if moments.len() == MOMENTS_MAX {
-            moments.pop_front();
+        // Moments hold sums since the start, so no work is lost with a moment that is left out.
+        if recent.len() == RECENT_MAX
+            && let Some(aged) = recent.pop_front()
+            && older.back().is_none_or(|last| last.at + OLDER_STEP <= aged.at)
+        {
+            if older.len() == OLDER_MAX {
+                older.pop_front();
+            }
+            older.push_back(aged);
         }
-        moments.push_back(moment());
+        recent.push_back(moment());
     }
 
     /// The moments of this age or younger, the oldest first.
     pub fn latest(&self, now: Instant, age: Duration) -> Vec<Moment> {
         let is_wanted = |moment: &&Moment| now.saturating_duration_since(moment.at) <= age;
-        self.0.lock().iter().filter(is_wanted).copied().collect()
+        let Moments { older, recent } = &*self.0.lock();
+        older.iter().chain(recent).filter(is_wanted).copied().collect()
     }
 }
 
@@ -122,12 +142,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_history_has_one_moment_a_second_and_an_end() {
+    fn the_history_has_an_hour_whose_last_minutes_have_a_moment_a_second() {
         let begin = Instant::now();
         let at = |ms| begin + Duration::from_millis(ms);
         let history = History::default();
         let pair = (0, 0);
-        for tenth in 0..3300 {
+        for tenth in 0..40_000 {
             let at = at(tenth * 100);
             let (last, term, leader) = (tenth, 1, None);
             history.note(at, || Moment {
@@ -141,11 +161,12 @@ mod tests {
             });
         }
         let latest = |seconds| -> Vec<Index> {
-            let moments = history.latest(at(330_000), Duration::from_secs(seconds));
+            let moments = history.latest(at(4_000_000), Duration::from_secs(seconds));
             moments.iter().map(|moment| moment.last).collect()
         };
-        assert_eq!(latest(u64::MAX), (30..330).map(|second| second * 10).collect::<Vec<_>>());
-        assert_eq!(latest(2), [3280, 3290]);
+        let seconds = (400..3700).step_by(10).chain(3700..4000);
+        assert_eq!(latest(u64::MAX), seconds.map(|second| second * 10).collect::<Vec<_>>());
+        assert_eq!(latest(2), [39_980, 39_990]);
     }
 
     #[test]

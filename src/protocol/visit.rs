@@ -26,6 +26,16 @@ pub enum Visit {
 }
 
 impl Visit {
+    /// Checks whether a new session is logged in without a password.
+    pub fn without_login(server_info: &Arc<ServerInfo>) -> Visit {
+        let conn = ConnState::new(0, Arc::clone(server_info));
+        match (conn.knows_users, conn.profile.is_authenticated) {
+            (false, _) => Visit::Loading,
+            (true, false) => Visit::Unknown,
+            (true, true) => Visit::Welcome,
+        }
+    }
+
     /// Checks whether the user with this name and password may call `command`, which must need no
     /// arguments. Without a name, the user is `default`.
     pub fn judge(

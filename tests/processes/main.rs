@@ -6,6 +6,7 @@
 mod backup;
 mod bad_input;
 mod bench_command;
+mod browser;
 mod caches;
 mod changes;
 mod cli;
@@ -23,6 +24,8 @@ mod groups_tools;
 mod lab;
 mod last_words;
 mod libraries;
+mod page_data;
+mod page_socket;
 mod pubsub;
 mod queues;
 mod redis_client;

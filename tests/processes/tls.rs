@@ -16,6 +16,7 @@ use crate::common::cluster::{Cluster, run_to_end};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
+use crate::page_socket::open_over;
 
 /// An authority, with its certificate in a file.
 struct Authority {
@@ -175,6 +176,30 @@ fn the_client_library_uses_tls_and_logs_in() {
 
     cluster.nodes[0].kill();
     assert_eq!(client.get("k"), Ok(Some("v".to_owned())));
+}
+
+#[test]
+fn the_session_of_the_live_page_uses_tls_and_refuses_a_page_in_clear_text() {
+    let _shared = shared();
+    let scratch = tempfile::tempdir().unwrap();
+    let files = Authority::new(scratch.path(), "ca").issue(scratch.path(), "node");
+    let mut cluster = cluster(1, &files, &[]);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let certificates = Certificates::load(files, Demand::No).unwrap();
+    for origin in ["http://127.0.0.1", "https://127.0.0.1"] {
+        let stream = TcpStream::connect(("127.0.0.1", cluster.nodes[0].port)).unwrap();
+        stream.set_read_timeout(Some(SOON)).unwrap();
+        let mut tls = Some(Tls::dial(certificates.client().unwrap(), "localhost").unwrap());
+        match open_over(Wire::new(&stream, &mut tls), &[("origin", origin)]) {
+            Err(status) => assert_eq!((origin, status), ("http://127.0.0.1", 403)),
+            Ok(mut session) => {
+                let long = "v".repeat(1 << 20) + "end";
+                session.send(&["ECHO", &long]);
+                assert!(session.expect("end\r\n").contains(&long) && origin.starts_with("https"));
+            }
+        }
+    }
 }
 
 /// What a node answers to these bytes, until it closes.

@@ -2,14 +2,14 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use crate::browser::Browser;
 use crate::cluster::users::set_user;
 use crate::common::client::{Reply, Resp};
-use crate::common::cluster::{Cluster, KillOnDrop};
+use crate::common::cluster::Cluster;
 use crate::common::{Port, SOON, eventually, shared};
 
 /// Sends a request on a connection of its own. Returns the status and the body.
@@ -260,67 +260,16 @@ fn a_log_in_json_has_names_and_numbers() {
     assert!(leader["time"].as_str().unwrap().ends_with('Z'));
 }
 
-/// A browser without a window.
-struct Browser {
-    process: KillOnDrop,
-    profile: tempfile::TempDir,
-}
-
-impl Browser {
-    /// Starts Chromium; `None` if there is none.
-    fn start() -> Option<Browser> {
-        let profile = tempfile::tempdir().unwrap();
-        let start = |name| {
-            let mut command = Command::new(name);
-            command.args(["--headless", "--no-sandbox", "--disable-gpu"]);
-            command.arg("--remote-debugging-port=0");
-            command.arg(format!("--user-data-dir={}", profile.path().display()));
-            command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
-        };
-        let process = ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(start);
-        Some(Browser { process: KillOnDrop(process?), profile })
-    }
-
-    /// Opens a page. What is returned runs a script there, and tells the text that it ends with.
-    fn open(&mut self, url: &str) -> impl FnMut(&str) -> String + use<> {
-        let file = self.profile.path().join("DevToolsActivePort");
-        let port: u16 = eventually("the browser has started", SOON, || {
-            assert!(self.process.0.try_wait().unwrap().is_none(), "the browser has ended");
-            std::fs::read_to_string(&file).ok()?.lines().next()?.parse().ok()
-        });
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        let request = format!("PUT /json/new?{url} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\n\r\n");
-        stream.write_all(request.as_bytes()).unwrap();
-        let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
-        let socket = lines.find(|line| line.contains("webSocketDebuggerUrl")).unwrap();
-        let (mut page, _) = tungstenite::connect(socket.split('"').nth(3).unwrap()).unwrap();
-        move |script: &str| {
-            let question = json!({"id": 1, "method": "Runtime.evaluate",
-                "params": {"expression": script}});
-            page.send(question.to_string().into()).unwrap();
-            let answer: Value =
-                serde_json::from_str(page.read().unwrap().to_text().unwrap()).unwrap();
-            answer["result"]["result"]["value"].as_str().unwrap_or_default().to_owned()
-        }
-    }
-}
-
 /// The page's own script draws what the nodes tell, also after the one that served it is gone. A
 /// node that is cut off keeps its own vote alone, whatever it had in the election before.
 #[test]
 fn a_browser_shows_elections() {
     let _shared = shared();
-    let Some(mut browser) = Browser::start() else {
-        eprintln!("SKIPPED: the live page was not opened, because there is no Chromium");
-        return;
-    };
+    let Some(mut browser) = Browser::start() else { return };
     let mut cluster = Cluster::start(3, &["--lab", "yes"]);
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
     let mut page = browser.open(&format!("http://127.0.0.1:{}/", ports[1]));
-    let mut shows = |what: &str| {
-        let limit = Duration::from_secs(60);
-        eventually(what, limit, || page("document.body.innerText").contains(what).then_some(()));
-    };
+    let mut shows = |what: &str| page.shows("body", what);
     shows(&format!("{} leads", ports[2]));
     cluster.nodes[2].kill();
     shows(&format!("{} leads", ports[1]));
@@ -333,4 +282,5 @@ fn a_browser_shows_elections() {
     shows("1 pre-vote\nneeds 2 of 3");
     cluster.nodes[1].kill();
     shows(&format!("{cut} is down"));
+    assert!(page.errors.is_empty(), "{:?}", page.errors);
 }

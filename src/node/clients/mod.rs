@@ -14,6 +14,7 @@
 //! | `pushes` | the messages that wait for one client |
 //! | `pool` | the threads that serve connections |
 //! | `external` | clients of a front end outside this crate |
+//! | `relayed` | the session of a live page, which a loop serves like any other |
 //! | `memory` | the memory of all clients, its limit, and which clients are closed above it |
 //! | `descriptors` | how many connections there is room for |
 //! | `strangers` | connections that have not authenticated yet |
@@ -37,6 +38,7 @@ mod memory;
 mod pool;
 mod pushes;
 mod registry;
+mod relayed;
 mod strangers;
 #[cfg(test)]
 mod tests;
@@ -54,5 +56,6 @@ pub use memory::ClientMemory;
 pub use pool::Pool;
 pub use pushes::Said;
 pub use registry::{BackupState, Clients, ConnectedClient};
+pub use relayed::Relayed;
 pub use strangers::{PATIENCE, Place, Stranger, Strangers};
 pub use waiter::Waiter;

@@ -1,6 +1,6 @@
 //! `/events`: a stream of server-sent events. It begins with `state`, this node's view of the
 //! cluster (`report`), and repeats that several times a second. In between it sends elections,
-//! votes and failures as they happen. With `?history=SECONDS`, the node's last minutes come first.
+//! votes and failures as they happen. With `?history=SECONDS`, the node's past comes first.
 
 use std::io::{self, Write};
 use std::sync::Arc;

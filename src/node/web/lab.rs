@@ -6,7 +6,6 @@
 //! that `report` shows, and only pages of members can read that. If a foreign host name leads to
 //! this node (DNS rebinding), `report` does not show the token.
 
-use std::net::IpAddr;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
@@ -22,9 +21,8 @@ const LOAD_SECONDS: &str = "10";
 /// address.
 pub fn token(shared: &Shared, request: &Request) -> Option<&'static str> {
     static TOKEN: OnceLock<Option<String>> = OnceLock::new();
-    let is_direct = request.host == "localhost" || request.host.parse::<IpAddr>().is_ok();
     let random = || getrandom::u64().ok().map(|random| format!("{random:016x}"));
-    TOKEN.get_or_init(random).as_deref().filter(|_| shared.config.is_lab && is_direct)
+    TOKEN.get_or_init(random).as_deref().filter(|_| shared.config.is_lab && request.is_direct())
 }
 
 /// Executes the action of a button.

@@ -3,12 +3,13 @@
 //!
 //! If the first line of a connection is `GET … HTTP/1.x`, the connection moves from its front end
 //! to a thread of the pool, because such requests are rare and short. From then on it only speaks
-//! HTTP: nothing that it sends is ever a command.
+//! HTTP: nothing that it sends is a command, except in the frames of `/socket`.
 //!
 //! | path | file | content |
 //! |---|---|---|
 //! | `/` | `page` | the live page of the cluster |
 //! | `/events` | `events` | what happens on this node, as server-sent events |
+//! | `/socket` | `socket`, `relay`, `frames` | a client's session for the page, as a WebSocket |
 //! | `/api/status` | `report` | this node's view of the cluster, as JSON |
 //! | `/metrics` | `metrics` | figures for Prometheus |
 //! | `/livez`, `/readyz` | `health` | whether the node works, and whether it serves |
@@ -16,7 +17,8 @@
 //!
 //! All pages but the health checks show the content of INFO, so they need a user with the right to
 //! INFO (Basic, or Bearer with the password of `default`). Pages of other sites cannot read the
-//! responses, because only the pages of members get a CORS header.
+//! responses, because only the pages of members get a CORS header. A session of `/socket` logs in
+//! as any client does, and has the rights of its user.
 //!
 //! A connection that waits for a request uses a thread without having shown any right. So their
 //! number is limited ([`WAITING_MAX`]), and the oldest one is closed for a new one.
@@ -24,13 +26,16 @@
 //! Not supported: all methods but GET and HEAD, and bodies of requests.
 
 mod events;
+mod frames;
 mod health;
 mod lab;
 mod metrics;
 mod page;
 mod receive;
+mod relay;
 mod report;
 mod request;
+mod socket;
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -64,11 +69,13 @@ struct Response {
     status: &'static str,
     kind: &'static str,
     body: Vec<u8>,
+    /// The Content Security Policy.
+    policy: &'static str,
 }
 
 impl Response {
     fn new(status: &'static str, kind: &'static str, body: impl Into<Vec<u8>>) -> Response {
-        Response { status, kind, body: body.into() }
+        Response { status, kind, body: body.into(), policy: NOTHING }
     }
 
     fn text(status: &'static str, text: impl Into<Vec<u8>>) -> Response {
@@ -151,6 +158,7 @@ impl Visitor<'_> {
         let response = match request.path.as_str() {
             "/livez" => health::live(),
             "/readyz" => health::ready(shared, request.has("verbose")),
+            "/socket" => return socket::serve(self, request).map(|()| false),
             path if let Some(refusal) = self.refuse(path, request) => refusal,
             _ if !self.takes_place() => {
                 Response::text("503 Service Unavailable", "too many pages are open\n")
@@ -212,11 +220,11 @@ impl Visitor<'_> {
         response: &Response,
         stays: bool,
     ) -> io::Result<()> {
-        let Response { status, kind, body } = response;
+        let Response { status, kind, body, policy } = response;
         let connection = if stays { "keep-alive" } else { "close" };
         let mut out = format!(
             "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\
-             Connection: {connection}\r\n{COMMON}",
+             Connection: {connection}\r\nContent-Security-Policy: {policy}\r\n{COMMON}",
             body.len()
         );
         if status.starts_with("401") {
@@ -240,10 +248,11 @@ impl Visitor<'_> {
 /// The text while a node does not know its users.
 const LOADING: &str = "the node does not know the cluster's users yet\n";
 
-/// Headers of every response: the page runs no foreign script, and no other site can embed it.
-const COMMON: &str = "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\n\
-    Content-Security-Policy: default-src 'none'; style-src 'unsafe-inline'; \
-    script-src 'unsafe-inline'; connect-src *; img-src data:; frame-ancestors 'none'\r\n";
+/// Headers of every response.
+const COMMON: &str = "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\n";
+
+/// The policy of every response but the page: it runs no script, and no other site can embed it.
+const NOTHING: &str = "default-src 'none'; frame-ancestors 'none'";
 
 /// The headers that let the page of another member read a response.
 fn allow(origin: &str) -> String {

@@ -3,6 +3,8 @@
 //! A proxy in front of the node may interpret a head in another way. Where the standard warns of
 //! that, the request is refused: two lengths, two hosts, or a transfer coding beside a length.
 
+use std::net::IpAddr;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use httparse::Header;
@@ -32,6 +34,10 @@ pub struct Request {
     pub origin: Option<String>,
     /// The name or IP address by which the client knows this node, without a port.
     pub host: String,
+    /// The same with the port, as the client has written it.
+    pub authority: String,
+    /// The key of a handshake for a WebSocket.
+    pub socket_key: Option<String>,
 }
 
 /// The response to an invalid or unsupported request.
@@ -76,6 +82,10 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
     let (host, target) = place(host, target)?;
     let header = |name: &str| values(head.headers, name).next();
     let connection = text(header("connection")).to_ascii_lowercase();
+    // RFC 6455 §4.2.1.
+    let is_socket = (method == "GET" && is_newest && connection.contains("upgrade"))
+        && text(header("upgrade")).eq_ignore_ascii_case("websocket")
+        && text(header("sec-websocket-version")) == "13";
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let request = Request {
         path: if path.is_empty() { "/".into() } else { path.to_owned() },
@@ -85,6 +95,8 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
         login: header("authorization").and_then(login),
         origin: header("origin").map(|origin| text(Some(origin))),
         host: host_of(host).to_owned(),
+        authority: host.to_owned(),
+        socket_key: header("sec-websocket-key").filter(|_| is_socket).map(|key| text(Some(key))),
     };
     Ok(Some((request, len)))
 }
@@ -194,6 +206,11 @@ fn login(value: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 }
 
 impl Request {
+    /// True if the client knows this node by a name that no other site can have.
+    pub fn is_direct(&self) -> bool {
+        self.host == "localhost" || self.host.parse::<IpAddr>().is_ok()
+    }
+
     /// True if the query has this parameter, with or without a value.
     pub fn has(&self, name: &str) -> bool {
         self.query.iter().any(|part| part == name) || self.value(name).is_some()

@@ -1,0 +1,103 @@
+// ---------------------------------------------------------------------------------------------------- Activity
+//
+// What the clients of this node do: slow commands, hot keys, connections and channels. Each panel asks by itself, so
+// a user with the right to one of them sees that one.
+
+const ACTIVITY_ROWS = 100;
+/** A measurement of hot keys ends by itself, because it slows down the node. */
+const HOT_SECONDS = 60;
+
+async function slowCommands(content, tools) {
+  const entries = await session.call("SLOWLOG", "GET", ACTIVITY_ROWS);
+  panelButton(tools, "Reset", () => session.call("SLOWLOG", "RESET")).disabled = entries.length === 0;
+  if (entries.length === 0) return "No command was slow.";
+  const body = addTable(content, ["#At", "#Took", "Command", "Client"]);
+  for (const [, at, us, words, address, name] of entries) {
+    const line = words.join(" "), command = line.length > 100 ? beginning(line, 100) + encode("…") : line;
+    addRow(body, [clock(at * 1000), duration(us), command, name || address]);
+  }
+}
+
+async function hotKeys(content, tools) {
+  const [report] = await session.call("HOTKEYS", "GET") ?? [];
+  const begin = ["HOTKEYS", "START", "METRICS", 2, "CPU", "NET", "COUNT", 20, "DURATION", HOT_SECONDS];
+  const isActive = report?.get("tracking-active") === 1, time = timeSpan(report?.get("collection-duration-ms"));
+  if (report) add(tools, "small", {}, isActive ? `measuring for ${time}` : `measured for ${time}`);
+  const [text, words] = isActive ? ["Stop", ["HOTKEYS", "STOP"]] : [`Measure for ${HOT_SECONDS} s`, begin];
+  panelButton(tools, text, () => session.call(...words), { "data-name": "measure" });
+  panelButton(tools, "Reset", () => session.call("HOTKEYS", "RESET")).disabled = !report || isActive;
+  if (!report) return "Nothing was measured yet.";
+  const [us, traffic] = ["by-cpu-time-us", "by-net-bytes"].map(name => new Map(pairsOf(report.get(name) ?? [])));
+  const keys = new Set([...us.keys(), ...traffic.keys()]);
+  if (keys.size === 0) return "No key was used.";
+  const body = addTable(content, ["Key", "#Time", "#Traffic"]);
+  const figure = (value, unit) => (value === undefined ? "–" : unit(value));
+  for (const key of keys) addRow(body, [key, figure(us.get(key), duration), figure(traffic.get(key), bytes)]);
+}
+
+async function connectedClients(content, tools) {
+  const lines = (await session.call("CLIENT", "LIST")).trim().split("\n");
+  add(tools, "small", {}, lines.length > ACTIVITY_ROWS ? `the newest ${ACTIVITY_ROWS} of ${number(lines.length)}` : "");
+  const body = addTable(content, ["Client", "User", "Last command", "#Db", "#Idle", "#Memory", ""]);
+  for (const line of lines.slice(-ACTIVITY_ROWS)) {
+    const facts = new Map(line.split(" ").map(field => field.split(/=(.*)/s))), of = name => facts.get(name) ?? "";
+    const who = `${of("addr")} ${of("name") || of("lib-name")}`.trim();
+    const figures = [of("db"), timeSpan(of("idle") * 1000), bytes(Number(of("tot-mem")))];
+    const row = addRow(body, [who, of("user"), of("cmd"), ...figures]);
+    const close = () => session.call("CLIENT", "KILL", "ID", of("id")).then(() => loadActivity);
+    const ask = () => confirmThen(`Close the connection of ${label(who)}?`, "Close it", close);
+    const names = { "aria-label": `Close ${label(who)}`, "data-name": `close ${of("id")}` };
+    addButton(add(row, "td", { class: "row-tools" }), "Close", ask, names);
+  }
+}
+
+async function activeChannels(content) {
+  const rows = [];
+  for (const [kind, listen] of [["", "subscribe"], ["SHARD", "ssubscribe"]]) {
+    const names = (await session.call("PUBSUB", `${kind}CHANNELS`)).sort(collator.compare).slice(0, ACTIVITY_ROWS);
+    const counts = names.length ? await session.call("PUBSUB", `${kind}NUMSUB`, ...names) : [];
+    for (const pair of counts instanceof Map ? counts : pairsOf(counts)) rows.push([...pair, listen]);
+  }
+  if (rows.length === 0) return "No client of this node listens to a channel by its name.";
+  const body = addTable(content, ["Channel", "#Listeners", ""]);
+  for (const [name, listeners, listen] of rows) {
+    const cell = add(addRow(body, [name, number(listeners)]), "td", { class: "row-tools" });
+    const action = () => {
+      location.hash = "#/console";
+      return runLine(`${listen} ${quoted(name)}`);
+    };
+    addButton(cell, "Listen", action, { "aria-label": `Listen to ${label(name)}`, "data-name": label(name) });
+  }
+}
+
+function panelButton(tools, text, action, attributes) {
+  return addButton(tools, text, () => action().then(loadActivity), attributes);
+}
+
+/** The panels. Each fills its content and its tools, or returns a sentence if it has nothing to show. */
+const PANELS = { slow: slowCommands, hot: hotKeys, connected: connectedClients, channels: activeChannels };
+
+/** The panels to which the user has no right. Each further question would add to ACL LOG. */
+const deniedPanels = new Set();
+
+function enterActivity() {
+  deniedPanels.clear();
+  return loadActivity();
+}
+
+async function loadActivity() {
+  await session.open();
+  await Promise.all(Object.entries(PANELS).map(async ([id, fill]) => {
+    if (deniedPanels.has(id)) return;
+    const parts = [new DocumentFragment(), new DocumentFragment()];
+    const sentence = await fill(...parts).catch(error => error.message);
+    if (sentence?.startsWith("NOPERM")) deniedPanels.add(id);
+    if (sentence) add(parts[0], "p", { class: "hollow" }, sentence);
+    for (const [at, element] of [byId(id), byId(`${id}-tools`)].entries()) {
+      // An unchanged panel keeps the user's selection of text.
+      const isSame = [...parts[at].childNodes].every((node, at) => node.isEqualNode(element.childNodes[at]));
+      if (!isSame || parts[at].childNodes.length !== element.childNodes.length) replace(element, parts[at]);
+    }
+  }));
+}
+

@@ -1,0 +1,320 @@
+//! The live page's views of the data, in a real browser and by keyboard alone. One browser goes
+//! through all of them, because its start costs more than any of its steps.
+
+use serde_json::json;
+
+use crate::browser::{Browser, Page};
+use crate::cluster::users::set_user;
+use crate::common::client::{Reply, Resp};
+use crate::common::cluster::Cluster;
+use crate::common::{SOON, eventually, shared};
+
+/// A text that would run a script if it became markup.
+const MARKUP: &str = "</pre></td><img src=x onerror=window.hit=1><script>window.hit=1</script>";
+
+const CLOSED: &str = "!document.querySelector('dialog').open";
+
+/// The page, and a client beside it.
+struct Visit {
+    page: Page,
+    client: Resp,
+}
+
+#[test]
+fn a_browser_shows_and_changes_the_data() {
+    let _shared = shared();
+    let Some(mut browser) = Browser::start() else { return };
+    let cluster = Cluster::start(1, &[]);
+    let address = format!("127.0.0.1:{}/", cluster.nodes[0].port);
+    let mut page = browser.open(&format!("http://{address}"));
+    page.shows("#health", "works alone");
+    page.choose("#period");
+    page.shows("#charts", "1 h ago");
+    assert!(!page.addresses.iter().any(|url| url.ends_with("/socket")), "nobody has looked yet");
+    let mut visit = Visit { page, client: cluster.nodes[0].resp() };
+    visit.walks_the_tree();
+    visit.edits_keep_every_byte();
+    visit.pages_and_edits_a_list();
+    visit.makes_and_edits_each_type();
+    visit.renames_and_deletes();
+    visit.shows_markup_as_text();
+    visit.types_commands();
+    visit.watches_the_activity();
+    visit.has_the_rights_of_its_user();
+    visit.logs_in_once(&address);
+    let Page { errors, addresses, .. } = visit.page;
+    assert!(errors.is_empty(), "{errors:?}");
+    let is_own = |url: &String| url.contains(&address) || url.starts_with("data:");
+    assert!(addresses.iter().all(is_own), "{addresses:?}");
+}
+
+impl Visit {
+    #[track_caller]
+    fn call(&mut self, words: &[&str]) -> Reply {
+        let reply = self.client.call(words).unwrap();
+        assert!(reply.error().is_none(), "{words:?}: {reply:?}");
+        reply
+    }
+
+    /// Finds the only key with this text in its name, and shows it.
+    #[track_caller]
+    fn open(&mut self, text: &str) {
+        self.page.focus("#filter");
+        self.page.press("Ctrl-a");
+        self.page.write(text);
+        self.page.press("Enter");
+        let (tree, text) = ("document.querySelector('#tree')", json!(text));
+        self.page
+            .until(&format!("{tree}.children.length == 1 && {tree}.innerText.includes({text})"));
+        self.page.press("ArrowDown Enter");
+        self.page.until(&format!("document.querySelector('#value h2').innerText.includes({text})"));
+    }
+
+    fn button(&mut self, name: &str) {
+        self.page.choose(&format!("#value [data-name='{name}']"));
+    }
+
+    /// Replaces the text of the field that has the focus, and submits the dialog.
+    #[track_caller]
+    fn submit(&mut self, text: &str) {
+        self.page.press("Ctrl-a");
+        self.page.write(text);
+        self.page.press("Ctrl-Enter");
+    }
+
+    /// The same, and waits until the value shows the text.
+    #[track_caller]
+    fn save(&mut self, text: &str) {
+        self.submit(text);
+        self.page.until(CLOSED);
+        self.page.shows("#value", text);
+    }
+
+    fn walks_the_tree(&mut self) {
+        let json = r#"{"id":12345678901234567890,"tags":["a,b",[]]}"#;
+        self.call(&["SET", "user:1:profile", json, "EX", "7200"]);
+        self.call(&["MSET", "user:1:name", "Ann", "user:2", "Bob"]);
+        self.page.choose("#views a[href='#/keys']");
+        self.page.shows("#tree", "user:\n3 keys");
+        self.page.press("/ ArrowDown ArrowRight ArrowDown ArrowRight ArrowDown ArrowDown Enter");
+        let shown =
+            "{\n  \"id\": 12345678901234567890,\n  \"tags\": [\n    \"a,b\",\n    []\n  ]\n}";
+        self.page.shows("#value", shown);
+        self.page.shows("#tree [aria-selected=true]", "min\n45 B\nstring");
+        for (scheme, ground) in [("dark", "rgb(26, 32, 39)"), ("light", "rgb(255, 255, 255)")] {
+            let features = json!([{"name": "prefers-color-scheme", "value": scheme}]);
+            self.page.call("Emulation.setEmulatedMedia", json!({"features": features}));
+            let colour = "getComputedStyle(document.querySelector('#value')).backgroundColor";
+            self.page.until(&format!("{colour} == '{ground}'"));
+        }
+        self.page.press("ArrowLeft ArrowLeft");
+        self.page.until("!document.querySelector('#tree').innerText.includes('profile')");
+    }
+
+    fn edits_keep_every_byte(&mut self) {
+        let all: Vec<u8> = (0..=255).collect();
+        let values =
+            [&all[..], b"a\r\nb\\x41", b"\xef\xbb\xbfmark", b"\n\\n \xc3\xa4\t", b"\xed\xa0\x80"];
+        for (at, value) in values.into_iter().enumerate() {
+            let key = [format!("bytes{at}").as_bytes(), b"\xff\0\r\n"].concat();
+            self.client.call(&[b"SET", &key[..], value, b"EX", b"900"]).unwrap();
+            self.open(&format!("bytes{at}"));
+            self.page.shows("#value h2", r"\xff\x00\r\n");
+            self.button("Edit");
+            self.page.press("Ctrl-End");
+            self.page.write("!");
+            self.page.press("Ctrl-Enter");
+            self.page.until(CLOSED);
+            let stored = self.client.call(&[b"GET", &key[..]]).unwrap();
+            assert_eq!(stored, Reply::Bulk([value, b"!"].concat()));
+            assert!(self.client.call(&[b"TTL", &key[..]]).unwrap().number() > Some(0));
+        }
+        // An edit does not overwrite what another client has written meanwhile.
+        self.open("user:2");
+        self.button("Edit");
+        self.call(&["SET", "user:2", "Eve"]);
+        self.submit("Bobby");
+        self.page.shows("dialog", "Nothing was written");
+        self.page.press("Escape");
+        assert_eq!(self.client.get("user:2").as_deref(), Some("Eve"));
+    }
+
+    fn pages_and_edits_a_list(&mut self) {
+        let words = ["RPUSH", "queue"].map(String::from).into_iter();
+        let words: Vec<_> = words.chain((0..20_050).map(|at| format!("job {}", at % 7))).collect();
+        self.client.call(&words).unwrap();
+        self.open("queue");
+        self.page.shows("#value", "0–99 of 20,050");
+        self.button("Last");
+        self.page.shows("#value", "20,000–20,049 of");
+        self.button("Edit 1");
+        self.save("changed");
+        // Of many equal elements, only the chosen one is deleted.
+        self.button("Delete 0");
+        self.page.press("Tab Enter");
+        self.page.shows("#value", "of 20,049");
+        assert_eq!(self.call(&["LINDEX", "queue", "20000"]).text(), "changed");
+        assert_eq!(self.call(&["LINDEX", "queue", "1"]).text(), "job 1");
+        // The elements have moved since they were shown.
+        self.button("Edit 0");
+        self.call(&["LPOP", "queue"]);
+        self.submit("wrong");
+        self.page.shows("dialog", "Nothing was written");
+        self.page.press("Escape");
+    }
+
+    fn makes_and_edits_each_type(&mut self) {
+        for (kind, downs, fields, read, expected) in [
+            ("hash", 1, &["f", "v"][..], "HGET hash f", "42"),
+            ("set", 3, &["m"], "SRANDMEMBER set", "42"),
+            ("zset", 4, &["m", "1.5"], "ZSCORE zset m", "42"),
+        ] {
+            self.make(kind, downs, fields);
+            self.button("Edit 0");
+            self.save("42");
+            assert_eq!(self.call(&read.split(' ').collect::<Vec<_>>()).text(), expected);
+            self.button("Delete 0");
+            self.page.press("Tab Enter");
+            self.page.shows("#value", "does not exist");
+        }
+    }
+
+    /// Makes a key whose name is its type. That is so many places down in the choice of types.
+    fn make(&mut self, kind: &str, downs: usize, fields: &[&str]) {
+        self.page.choose("#new-key");
+        self.page.write(kind);
+        self.page.press(&format!("Tab Tab{} Tab", " ArrowDown".repeat(downs)));
+        for field in fields {
+            self.page.press("Ctrl-a");
+            self.page.write(field);
+            self.page.press("Tab Tab");
+        }
+        self.page.press("Ctrl-Enter");
+        self.page.shows("#value h2", kind);
+    }
+
+    fn renames_and_deletes(&mut self) {
+        self.open("user:2");
+        self.button("Rename");
+        self.submit("queue");
+        self.page.shows("dialog", "exists already");
+        self.save("renamed");
+        self.button("Deadline");
+        self.submit("600");
+        self.page.shows("#value", "deadline: 10 min");
+        // Enter alone chooses Cancel.
+        self.button("Delete");
+        self.page.press("Enter");
+        self.page.until(CLOSED);
+        assert_eq!(self.client.get("renamed").as_deref(), Some("Eve"));
+        self.button("Delete");
+        self.page.press("Tab Enter");
+        self.page.shows("#value", "Choose a key");
+        assert_eq!(self.client.get("renamed"), None);
+    }
+
+    fn shows_markup_as_text(&mut self) {
+        let json = json!({MARKUP: MARKUP}).to_string();
+        for words in [&["SET", &json][..], &["HSET", MARKUP, MARKUP], &["ZADD", "1", MARKUP]] {
+            let key = format!("{}{MARKUP}\u{202e}", words[0]);
+            self.call(&[&[words[0], &key], &words[1..]].concat());
+            self.open(&format!("{}<", words[0]));
+            self.page.shows("#value h2", &format!(r"{MARKUP}\xe2\x80\xae"));
+            self.page.shows("#value .sheet", MARKUP);
+            assert_eq!(self.page.run("document.querySelectorAll('img, script').length"), 1);
+        }
+        // Even a mistake in the page's script could not make markup.
+        let mistake = "try { document.body.innerHTML = '<b>'; false } catch { !window.hit }";
+        assert!(self.page.errors.is_empty(), "{:?}", self.page.errors);
+        assert_eq!(self.page.run(mistake), true);
+        self.page.run("0");
+        self.page.errors.retain(|error| !error.to_string().contains("TrustedHTML"));
+    }
+
+    #[track_caller]
+    fn enter(&mut self, line: &str, reply: &str) {
+        self.page.write(line);
+        self.page.press("Enter");
+        self.page.shows("#transcript", reply);
+    }
+
+    fn types_commands(&mut self) {
+        self.page.choose("#views a[href='#/console']");
+        self.page.focus("#line");
+        self.page.write("hgeta");
+        self.page.shows("#completions", "hgetall");
+        self.page.press("Tab");
+        self.page.shows("#hint", "HGETALL key");
+        self.enter("none", "hgetall none\n(empty hash)");
+        self.enter(r#"hset h "a\xff b" 'it\'s' n """#, "(integer) 2");
+        self.enter("hmget h \"a\\xff b\" n x", "1) \"it's\"\n2) \"\"\n3) (nil)");
+        self.enter("get \"open", "Invalid argument(s)");
+        self.enter("multi", "multi\nOK");
+        self.page.shows("#prompt", "(TX)");
+        self.enter("zadd z 1.5 m", "QUEUED");
+        self.enter("zrange z 0 -1 withscores", "withscores\nQUEUED");
+        self.enter("exec", "1) (integer) 1\n2) 1) 1) \"m\"\n      2) (double) 1.5");
+        self.enter("auth nobody hidden", "auth …\n(error) WRONGPASS");
+        self.enter("blpop never 0", "blpop never 0");
+        self.page.press("Ctrl-c");
+        self.enter("subscribe news", "1) \"subscribe\"");
+        self.call(&["PUBLISH", "news", MARKUP]);
+        self.page.shows("#transcript", MARKUP);
+    }
+
+    fn watches_the_activity(&mut self) {
+        self.call(&["CLIENT", "SETNAME", "<b>tester</b>"]);
+        self.call(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
+        self.call(&["SET", "slow", MARKUP]);
+        self.call(&["CONFIG", "SET", "slowlog-log-slower-than", "60000000"]);
+        self.page.choose("#views a[href='#/activity']");
+        for (panel, text) in [("#slow", MARKUP), ("#connected", "<b>tester"), ("#channels", "news")]
+        {
+            self.page.shows(panel, text);
+        }
+        self.page.choose("#hot-tools button");
+        self.page.shows("#hot-tools", "Stop");
+        self.call(&["GET", "slow"]);
+        self.page.shows("#hot", "slow");
+        // The view of the cluster needs no session.
+        self.page.choose("#views a[href='#/']");
+        eventually("only the console's session is left", SOON, || {
+            (self.call(&["CLIENT", "LIST"]).text().matches("live-page").count() == 1).then_some(())
+        });
+    }
+
+    fn has_the_rights_of_its_user(&mut self) {
+        set_user(&mut self.client, &["reader", "on", ">secret", "~app:*", "+@read", "+select"]);
+        self.call(&["SELECT", "1"]);
+        self.call(&["MSET", "app:shown", "open", "hidden", "closed"]);
+        self.page.choose("#views a[href='#/keys']");
+        self.page.shows("#database", "Database 1 (2)");
+        self.page.focus("#database");
+        self.page.press("ArrowDown");
+        self.page.choose("#user");
+        self.page.write("reader");
+        self.page.press("Tab");
+        self.submit("guess");
+        self.page.shows("dialog", "WRONGPASS");
+        self.submit("secret");
+        self.page.shows("#user", "reader");
+        self.open("hidden");
+        self.page.shows("#value", "NOPERM");
+        self.open("app:shown");
+        self.page.shows("#value", "open");
+        self.button("Edit");
+        self.submit("changed");
+        self.page.shows("dialog", "NOPERM");
+        assert_eq!(self.page.run("window.hit ?? document.querySelectorAll('img, b').length"), 0);
+    }
+
+    /// The password that the browser knows for the page also logs in the session.
+    fn logs_in_once(&mut self, address: &str) {
+        set_user(&mut self.client, &["reader", "+info", "+acl|whoami"]);
+        set_user(&mut self.client, &["default", ">other"]);
+        let url = format!("http://reader:secret@{address}index.html#/keys");
+        self.page.call("Page.navigate", json!({"url": url}));
+        self.page.shows("#tree", "queue");
+        self.page.shows("#user", "reader");
+    }
+}
