@@ -103,11 +103,22 @@ proc test {name code {okpattern undefined} {tags {}}} {
 }
 
 # Redis's tests of these units run well on a server that runs already, though Redis itself leaves them out.
-if {$unit in {unit/info unit/pubsubshard}} {
+if {$unit in {unit/info unit/pubsubshard unit/type/hash-field-expire}} {
     rename tags_acceptable all_tags_acceptable
     proc tags_acceptable {tags err_return} {
         upvar $err_return err
         all_tags_acceptable [lsearch -all -inline -not -exact $tags external:skip] err
+    }
+}
+
+# All blocks of this unit want DEBUG, which only some of their tests call, and then mostly to stop the removal of
+# expired fields. The last block starts servers and replicas.
+if {$unit eq "unit/type/hash-field-expire"} {
+    set ::denytags [lsearch -all -inline -not -exact $::denytags needs:debug]
+    rename start_server start_any_server
+    proc start_server {options code} {
+        if {[string match *appendonly* $code]} { return [report skipped "(a block of tests)" "needs replicas and an AOF"] }
+        uplevel 1 [list start_any_server $options $code]
     }
 }
 

@@ -11,7 +11,10 @@
 //! `redis-cli --pipe`. `SET key value [PXAT ms]` for a string, and for the others `DEL key`, then
 //! `RPUSH`, `HSET`, `SADD` or `ZADD`, once or several times, and `PEXPIREAT key ms`. `SELECT n`
 //! stands before the keys of each database but 0.
+//!
+//! `fields` has the deadlines of the fields of a hash in both forms.
 
+mod fields;
 mod json;
 mod read;
 
@@ -25,6 +28,7 @@ use crate::types::dump::pack;
 use crate::types::{Database, Record, UnixTime, Version};
 use crate::values::{Collection, CollectionRef, Entry, Kind, Score};
 
+pub use fields::{expire, expiring};
 pub use read::Items;
 
 /// A line or a command holds about this many bytes of a collection.
@@ -161,6 +165,9 @@ fn write_commands(
         let words: Vec<&[u8]> =
             [name, key].into_iter().chain(arguments.iter().map(|argument| &**argument)).collect();
         out.write_all(&encoded(&words))?;
+        for words in expiring(key, elements, elements.from(next).take(end - next)) {
+            out.write_all(&encoded(&words))?;
+        }
         next = end;
     }
     match deadline {

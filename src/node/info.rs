@@ -489,6 +489,7 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     line(out, "rejected_connections", clients.refused.load(Ordering::Relaxed));
     line(out, "oom_refused_commands", clients.refused_for_memory.load(Ordering::Relaxed));
     line(out, "expired_keys", shared.store.expired());
+    line(out, "expired_subkeys", shared.store.expired_fields());
     line(out, "evicted_clients", clients.memory.evicted.load(Ordering::Relaxed));
     line(out, "total_commands_processed", shared.statistics.calls());
     line(out, "instantaneous_ops_per_sec", shared.statistics.per_second());

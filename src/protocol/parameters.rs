@@ -88,6 +88,8 @@ static CHANGEABLE: &[(&str, Kind, &str)] = &[
     ("rdb-save-incremental-fsync", YesNo, "yes"),
     ("rdbcompression", YesNo, "yes"),
     ("repl-backlog-size", Bytes, "1048576"),
+    // RESTORE always checks its payload.
+    ("sanitize-dump-payload", OneOf(&["no", "yes", "clients"]), "yes"),
     ("save", Text, ""),
     ("set-max-intset-entries", COUNT, "512"),
     ("set-max-listpack-entries", COUNT, "128"),

@@ -665,11 +665,11 @@ impl<'a> Batch<'a> {
         if has_expired && self.trial_writes.is_none() {
             self.store.expired.fetch_add(1, Ordering::Relaxed);
         }
+        if let Some(hash) = old.as_ref().filter(|_| is_gone && !has_expired) {
+            self.end_hash(hash);
+        }
         let old = old.filter(|_| !is_gone);
         if self.changes.are_wanted {
-            if is_gone && !has_expired {
-                self.changes.end_hash(record.key());
-            }
             self.changes.note(self.event, record, old.is_some(), has_expired);
         }
         old

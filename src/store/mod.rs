@@ -24,7 +24,8 @@
 //! and on all replicas alike, whether or not its record is still there. The leader finds such
 //! records (`due`) and has them removed by the log, which makes tombstones of them. The tombstone
 //! keeps the record's version: nothing was written, so writes win and lose against it as before.
-//! Eventual reads and the remaining time of TTL also look at the node's own clock.
+//! Eventual reads and the remaining time of TTL also look at the node's own clock. Fields of a hash
+//! expire in the same way (`collections/fields`).
 //!
 //! # The overlay
 //! It holds the writes of eventual sessions on this node that the log has not applied yet. Any
@@ -171,6 +172,8 @@ pub struct Store {
     time: AtomicU64,
     /// Keys removed because of their deadlines since the process started.
     expired: AtomicU64,
+    /// The same for fields of hashes.
+    expired_fields: AtomicU64,
     /// Writes that were performed since the process started.
     changes: AtomicU64,
     /// See [`Store::take_effort`].
@@ -238,6 +241,7 @@ impl Store {
             latest: AtomicU64::new(0),
             time: AtomicU64::new(0),
             expired: AtomicU64::new(0),
+            expired_fields: AtomicU64::new(0),
             changes: AtomicU64::new(0),
             effort: AtomicU64::new(0),
             due: Due::default(),
@@ -307,6 +311,11 @@ impl Store {
     /// The number of keys removed since the process started because their deadlines had passed.
     pub fn expired(&self) -> u64 {
         self.expired.load(Ordering::Relaxed)
+    }
+
+    /// The same for fields of hashes.
+    pub fn expired_fields(&self) -> u64 {
+        self.expired_fields.load(Ordering::Relaxed)
     }
 
     /// The number of writes to keys since the process started. A command that leaves a key as it is

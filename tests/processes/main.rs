@@ -18,6 +18,7 @@ mod command_line;
 mod common;
 mod databases;
 mod examples;
+mod fields;
 mod figures;
 mod groups;
 mod groups_tools;

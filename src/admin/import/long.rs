@@ -9,9 +9,11 @@ use std::time::{Duration, Instant};
 
 use super::{PATIENCE, PAUSE};
 use crate::admin::Failure;
+use crate::admin::transfer::{adding, expiring};
 use crate::client::{Client, ClientError, Command, Transaction};
 use crate::clock::wall_micros;
 use crate::types::UnixTime;
+use crate::values::CollectionRef;
 
 /// What an interrupted import leaves behind is gone after this time.
 const LEFT_FOR: Duration = Duration::from_secs(24 * 60 * 60);
@@ -30,6 +32,8 @@ pub struct LongValue {
     keeps: bool,
     /// True if there is one: then nothing is written.
     is_kept: bool,
+    /// True if it is a hash in which a field has a deadline.
+    has_deadlines: bool,
 }
 
 impl LongValue {
@@ -39,25 +43,29 @@ impl LongValue {
         let name =
             |what: &str| [key, format!(":import:{}:{what}", wall_micros()).as_bytes()].concat();
         let (built, count, key) = (name("value"), name("parts"), key.to_vec());
-        let mut value = LongValue { client, key, built, count, parts: 0, keeps, is_kept: false };
+        let (parts, is_kept, has_deadlines) = Default::default();
+        let mut value =
+            LongValue { client, key, built, count, parts, keeps, is_kept, has_deadlines };
         value.is_kept = keeps && value.exists(&value.key)?;
         Ok(value)
     }
 
-    /// Adds a part: `adding` makes the command for the key that it gets.
-    pub fn add(&mut self, adding: impl Fn(&[u8]) -> Vec<Vec<u8>>) -> Result<(), Failure> {
+    /// Adds a part.
+    pub fn add(&mut self, part: CollectionRef<'_>) -> Result<(), Failure> {
         if self.is_kept {
             return Ok(());
         }
         let (built, count, parts) = (&self.built, &self.count, self.parts + 1);
-        let adding = Command::default().args(adding(built));
+        let commands = [adding(built, part)].into_iter().chain(expiring(built, part, part.from(0)));
+        let commands: Vec<_> = commands.map(|words| Command::default().args(words)).collect();
         let millis = LEFT_FOR.as_millis() as u64;
         self.once(&|tx| {
-            tx.add(&adding);
+            commands.iter().for_each(|command| _ = tx.add(command));
             tx.add(&Command::new("PEXPIRE").arg(built).arg(millis));
             tx.add(&Command::new("SET").arg(count).arg(parts).arg("PX").arg(millis));
         })?;
         self.parts = parts;
+        self.has_deadlines |= part.has_deadlines();
         Ok(())
     }
 
@@ -72,12 +80,19 @@ impl LongValue {
             None => Command::new("PERSIST").arg(key),
         };
         self.once(&|tx| {
+            // All fields may have expired meanwhile, and RENAME needs a key.
+            if self.has_deadlines {
+                tx.add(&Command::new("HSET").arg(built).arg(count).arg(""));
+            }
             if self.keeps {
                 tx.add(&expire(built));
                 tx.add(&Command::new("RENAMENX").arg(built).arg(key));
             } else {
                 tx.add(&Command::new("RENAME").arg(built).arg(key));
                 tx.add(&expire(key));
+            }
+            if self.has_deadlines {
+                tx.add(&Command::new("HDEL").arg(key).arg(count));
             }
             tx.del(count);
         })?;

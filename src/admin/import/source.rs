@@ -8,11 +8,11 @@ use std::fmt;
 
 use super::target::Target;
 use crate::admin::Failure;
-use crate::admin::transfer::{Content, Item, PART_BYTES, add};
+use crate::admin::transfer::{Content, Item, PART_BYTES, add, expire};
 use crate::client::{Connection, Options, Reply};
 use crate::clock::wall_micros;
 use crate::types::UnixTime;
-use crate::values::{Collection, Kind};
+use crate::values::{Collection, DEADLINE_MAX, Kind};
 
 /// A collection of up to this many elements is short. The server needs some milliseconds for it.
 const SHORT_MAX: i64 = 20_000;
@@ -57,6 +57,8 @@ pub struct Copying<'a> {
     address: &'a str,
     source: Connection,
     target: &'a mut Target,
+    /// False once the server has turned out not to know deadlines of fields.
+    knows_field_deadlines: bool,
     /// The number of keys that were copied.
     pub found: u64,
     pub skipped: Skipped,
@@ -81,7 +83,7 @@ impl<'a> Copying<'a> {
         let source = Connection::connect(address, &options)
             .map_err(|error| Failure::io(format!("{address}: {error}")))?;
         let skipped = Skipped::default();
-        Ok(Copying { address, source, target, found: 0, skipped })
+        Ok(Copying { address, source, target, knows_field_deadlines: true, found: 0, skipped })
     }
 
     /// Copies each database into the one with its number.
@@ -186,19 +188,71 @@ impl<'a> Copying<'a> {
             [all, words("PTTL", key)]
         };
         let replies = self.ask_all(&keys.iter().flat_map(all).collect::<Vec<_>>())?;
-        let mut replies = replies.into_iter();
+        let (mut replies, mut found, mut lefts) = (replies.into_iter(), Vec::new(), Vec::new());
         for (key, kind) in keys {
             match (replies.next(), replies.next()) {
                 // The key was deleted or has expired meanwhile.
                 (Some(Reply::Array(items)), _) if items.is_empty() => {}
                 (Some(Reply::Array(items)), Some(left)) => {
-                    let value = Content::Elements(self.elements(*kind, items)?);
-                    let (key, deadline) = (key.to_vec(), deadline(&left));
-                    self.target.add(&Item { key, value, deadline, has_more: false })?;
-                    self.found += 1;
+                    found.push((*key, self.elements(*kind, items)?));
+                    lefts.push(deadline(&left));
                 }
                 // It has got another type.
                 _ => self.copy_long(key)?,
+            }
+        }
+        self.add_field_deadlines(&mut found)?;
+        for ((key, elements), deadline) in found.into_iter().zip(lefts) {
+            if !elements.is_empty() {
+                let (key, value) = (key.clone(), Content::Elements(elements));
+                self.target.add(&Item { key, value, deadline, has_more: false })?;
+                self.found += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks for the deadlines of the fields of the hashes among these values. Removes the fields
+    /// that have gone meanwhile: they may have expired, and must not stay for ever.
+    fn add_field_deadlines(&mut self, values: &mut [(&Key, Collection)]) -> Result<(), Failure> {
+        let is_hash = |value: &&mut (&Key, Collection)| value.1.as_ref().kind() == Kind::Hash;
+        let hashes: Vec<_> = values.iter_mut().filter(is_hash).collect();
+        if hashes.is_empty() || !self.knows_field_deadlines {
+            return Ok(());
+        }
+        let ask = |(key, hash): &(&Key, Collection)| {
+            let mut ask = words("HPEXPIRETIME", key);
+            ask.extend(["FIELDS".into(), hash.as_ref().count().to_string().into()]);
+            ask.extend(hash.as_ref().from(0).map(|entry| entry.first.to_vec()));
+            ask
+        };
+        let asked: Vec<_> = hashes.iter().map(|hash| ask(hash)).collect();
+        for (((_, hash), words), reply) in hashes.into_iter().zip(&asked).zip(self.ask_all(&asked)?)
+        {
+            let times = match reply {
+                Reply::Array(times) if times.len() == words.len() - 4 => times,
+                // It has got another type since it was read.
+                Reply::Error(text) if text.starts_with("WRONGTYPE") => continue,
+                // Redis before 7.4, Valkey before 9, and a cluster that is not upgraded yet.
+                Reply::Error(text)
+                    if text.contains("unknown command") || text.contains("upgraded") =>
+                {
+                    self.knows_field_deadlines = false;
+                    continue;
+                }
+                Reply::Error(text) => return Err(self.refused(&text)),
+                _ => return Err(self.strange()),
+            };
+            for (field, time) in words[4..].iter().zip(times) {
+                match time {
+                    Reply::Integer(-1) => {}
+                    Reply::Integer(-2) => _ = hash.remove(field),
+                    // Valkey takes later deadlines than Redis does.
+                    Reply::Integer(at @ 0..) => {
+                        expire(hash, field, at.cast_unsigned().min(DEADLINE_MAX));
+                    }
+                    _ => return Err(self.strange()),
+                }
             }
         }
         Ok(())
@@ -234,10 +288,14 @@ impl<'a> Copying<'a> {
         loop {
             let (next, items) = self.part(kind, key, &place, count)?;
             if !items.is_empty() {
-                let part = self.elements(kind, items)?;
+                let mut parts = [(key, self.elements(kind, items)?)];
+                self.add_field_deadlines(&mut parts)?;
+                let [(_, part)] = parts;
                 let held = part.as_ref();
                 count = (PART_BYTES * held.count() / held.len().max(1)).clamp(1, PART_COUNT_MAX);
-                self.target.add_part(key, &part)?;
+                if !part.is_empty() {
+                    self.target.add_part(key, &part)?;
+                }
             }
             if next == b"0" {
                 break;

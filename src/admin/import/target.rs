@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::long::LongValue;
 use super::{PATIENCE, PAUSE};
 use crate::admin::Failure;
-use crate::admin::transfer::{Content, Item, adding};
+use crate::admin::transfer::{Content, Item};
 use crate::client::{Client, Connection, Error, Options, Reply};
 use crate::types::UnixTime;
 use crate::values::Collection;
@@ -118,7 +118,7 @@ impl Target {
                 LongValue::begin(client, key, self.keeps)?
             }
         };
-        long.add(|key| adding(key, elements.as_ref()))?;
+        long.add(elements.as_ref())?;
         self.long = Some(long);
         self.report();
         Ok(())

@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Map, Number, Value, json};
 
-use super::{Content, Item, PART_BYTES, add};
+use super::{Content, Item, PART_BYTES, add, expire};
 use crate::types::{Database, UnixTime};
 use crate::values::{Collection, CollectionRef, Entry, Kind, Score};
 
@@ -51,6 +51,14 @@ pub fn write_elements(
             [entry.first, second].iter().all(|bytes| std::str::from_utf8(bytes).is_ok())
         });
         fields.insert(name("value", is_text), value_of(kind, &part, is_text));
+        let timed = part.iter().filter_map(|entry| {
+            let deadline = elements.deadline(entry.first)?;
+            Some((text(entry.first, is_text).as_str()?.to_owned(), deadline.into()))
+        });
+        let timed: Map<String, Value> = timed.collect();
+        if !timed.is_empty() {
+            fields.insert(FIELD_DEADLINES.into(), timed.into());
+        }
         if next < count {
             fields.insert("more".into(), true.into());
         }
@@ -120,9 +128,15 @@ fn number(packed: &[u8]) -> Value {
     }
 }
 
+/// The deadlines of the fields of a hash, whose names are written as in the value.
+const FIELD_DEADLINES: &str = "fields_expire_at_ms";
+
 /// The fields of an object.
-const FIELDS: [&str; 8] =
-    ["key", "key_base64", "type", "value", "value_base64", "expires_at_ms", "more", "db"];
+#[rustfmt::skip]
+const FIELDS: [&str; 9] = [
+    "key", "key_base64", "type", "value", "value_base64", "expires_at_ms", "more", "db",
+    FIELD_DEADLINES,
+];
 
 /// A smaller deadline (before 1973) is in seconds, not in milliseconds.
 const DEADLINE_MS_MIN: u64 = 100_000_000_000;
@@ -160,17 +174,38 @@ pub fn item_of(object: &Map<String, Value>) -> Result<Item, String> {
     let (key, is_base64) = field(object, "key")?;
     let key = bytes_of("key", key, is_base64)?;
     let (value, is_base64) = field(object, "value")?;
-    let value = match kind {
+    let mut value = match kind {
         None if value.is_array() || value.is_object() => {
             return Err("`value` must be a text, unless a `type` says what it is".into());
         }
         None => Content::Text(bytes_of("value", value, is_base64)?),
         Some(kind) => Content::Elements(elements_of(kind, value, is_base64)?),
     };
+    if let Some(deadlines) = object.get(FIELD_DEADLINES).filter(|it| !it.is_null()) {
+        expire_fields(&mut value, deadlines, is_base64)?;
+    }
     match value {
         Content::Text(_) if has_more => Err("a string is whole: it has no `more`".into()),
         value => Ok(Item { key, value, deadline, has_more }),
     }
+}
+
+/// Gives the fields of a hash their deadlines. The error says what to write.
+fn expire_fields(value: &mut Content, deadlines: &Value, is_base64: bool) -> Result<(), String> {
+    let wrong = || {
+        format!("`{FIELD_DEADLINES}` maps fields of this line's hash to milliseconds since 1970")
+    };
+    let (Content::Elements(hash), Some(deadlines)) = (value, deadlines.as_object()) else {
+        return Err(wrong());
+    };
+    for (name, at) in deadlines {
+        let field = bytes_of("value", &name.as_str().into(), is_base64)?;
+        let is_hash = hash.as_ref().kind() == Kind::Hash;
+        if !is_hash || !deadline_of(at).is_ok_and(|at| expire(hash, &field, at.0)) {
+            return Err(wrong());
+        }
+    }
+    Ok(())
 }
 
 /// The database of an object. The error says what to write.

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, ErrorKind, Read};
 
 use serde_json::{Deserializer, Map, Value};
 
-use super::{Content, Item, add, json};
+use super::{Content, Item, add, fields, json};
 use crate::types::UnixTime;
 use crate::values::{Collection, Kind};
 
@@ -244,7 +244,7 @@ impl<R: BufRead> Items<R> {
             }
         }
         // More elements may follow, or the deadline.
-        let next = if self.next_byte()? == Some(b'*') { Some(self.words()?) } else { None };
+        let next = self.after_deadlines(&words[1], &mut elements)?;
         let is_next = |name: &str| {
             next.as_ref().is_some_and(|next| {
                 next[0].eq_ignore_ascii_case(name.as_bytes()) && next.get(1) == words.get(1)
@@ -261,6 +261,26 @@ impl<R: BufRead> Items<R> {
         }
         let (key, value) = (words[1].clone(), Content::Elements(elements));
         Ok(Some(Item { key, value, deadline: deadline.transpose()?, has_more }))
+    }
+
+    /// Reads the commands that give fields of this part of a value their deadlines. Returns the
+    /// command behind them.
+    fn after_deadlines(
+        &mut self,
+        key: &Vec<u8>,
+        part: &mut Collection,
+    ) -> io::Result<Option<Vec<Vec<u8>>>> {
+        while self.next_byte()? == Some(b'*') {
+            let words = self.words()?;
+            let expires = words[0].eq_ignore_ascii_case(b"hpexpireat") && words.get(1) == Some(key);
+            if !expires || part.as_ref().kind() != Kind::Hash {
+                return Ok(Some(words));
+            }
+            if !fields::expire_as_told(part, &words[2..]) {
+                return Err(invalid("HPEXPIREAT takes a time and fields of the HSET before it"));
+            }
+        }
+        Ok(None)
     }
 
     fn words(&mut self) -> io::Result<Vec<Vec<u8>>> {
@@ -391,6 +411,36 @@ mod tests {
         }
         let line = written(&[record(all[2])], Form::Json);
         assert_eq!(line, b"{\"key_base64\":\"/wA=\",\"value\":\"*3\\r\\n\"}\n");
+    }
+
+    #[test]
+    fn deadlines_of_fields_read_back_in_both_forms_and_in_parts() {
+        for (count, first) in [(3_u64, &b"text"[..]), (3, b"\xff"), (3_000, b"text")] {
+            let mut hash = collection(Kind::Hash, &[(first, b"stays")]);
+            for number in 0..count {
+                let name = [first, number.to_string().as_bytes()].concat();
+                add(&mut hash, &name, &vec![b'v'; count.min(200) as usize]);
+                hash.set_deadline(&name, Some(1_800_000_000_000 + number / 2));
+            }
+            let records = [Record::of_collection(Version::default(), b"h", hash.clone(), DEADLINE)];
+            for form in [Form::Json, Form::Resp] {
+                let (read, mut joined) =
+                    (items(&written(&records, form)).unwrap(), Collection::new(Kind::Hash));
+                assert_eq!((read.len() > 1, read[read.len() - 1].deadline), (count > 3, DEADLINE));
+                for item in &read {
+                    let Content::Elements(part) = &item.value else { panic!("{item:?}") };
+                    for entry in part.as_ref().from(0) {
+                        joined.put(entry);
+                        joined.set_deadline(entry.first, part.as_ref().deadline(entry.first));
+                    }
+                }
+                assert_eq!(joined.as_ref().digest(), hash.as_ref().digest());
+            }
+        }
+        let line = r#"{"key":"h","type":"hash","value":{"a":"1"},"fields_expire_at_ms":"#;
+        for wrong in [r#"{"b":1800000000000}"#, r#"{"a":1800000000}"#, "[]"] {
+            assert!(items(format!("{line}{wrong}}}").as_bytes()).is_err(), "{wrong}");
+        }
     }
 
     #[test]

@@ -19,6 +19,13 @@ type Error = Cow<'static, str>;
 
 const MISMATCH: &str = "ERR The `numfields` parameter must match the number of arguments";
 
+/// The error of a command for a time beyond the latest deadline.
+macro_rules! too_late {
+    ($name:literal) => {
+        concat!("ERR invalid expire time in '", $name, "' command")
+    };
+}
+
 /// A unit of time: its milliseconds, and whether the time is relative.
 type Unit = (u64, bool);
 
@@ -35,22 +42,22 @@ const CONDITIONS: [(&str, ExpireWhen); 4] = [
 
 /// `HEXPIRE key seconds [NX|XX|GT|LT] FIELDS numfields field …`
 pub fn hexpire(args: Args<'_>) -> Parsed<'_> {
-    change(args, expire(args, (1000, true), "hexpire"))
+    change(args, expire(args, (1000, true), too_late!("hexpire")))
 }
 
 /// `HPEXPIRE key milliseconds [NX|XX|GT|LT] FIELDS numfields field …`
 pub fn hpexpire(args: Args<'_>) -> Parsed<'_> {
-    change(args, expire(args, (1, true), "hpexpire"))
+    change(args, expire(args, (1, true), too_late!("hpexpire")))
 }
 
 /// `HEXPIREAT key unix-time-seconds [NX|XX|GT|LT] FIELDS numfields field …`
 pub fn hexpireat(args: Args<'_>) -> Parsed<'_> {
-    change(args, expire(args, (1000, false), "hexpireat"))
+    change(args, expire(args, (1000, false), too_late!("hexpireat")))
 }
 
 /// `HPEXPIREAT key unix-time-milliseconds [NX|XX|GT|LT] FIELDS numfields field …`
 pub fn hpexpireat(args: Args<'_>) -> Parsed<'_> {
-    change(args, expire(args, (1, false), "hpexpireat"))
+    change(args, expire(args, (1, false), too_late!("hpexpireat")))
 }
 
 /// `HPERSIST key FIELDS numfields field …`
@@ -118,7 +125,7 @@ fn change<'a>(args: Args<'a>, change: Result<FieldEdit<'a>, Error>) -> Parsed<'a
 }
 
 /// Redis looks at the type of the key before it reads the arguments. Here an error that quotes an
-/// argument or the command comes first.
+/// argument comes first.
 fn refuse(args: Args<'_>, error: Error) -> Parsed<'_> {
     match error {
         Cow::Borrowed(error) => late(Kind::Hash, args.at(1), error, Keyless::Same),
@@ -135,8 +142,8 @@ fn only_fields(args: Args<'_>) -> Result<Vec<&[u8]>, Error> {
     if count == args.count() - 4 { Ok(args.rest(4).collect()) } else { Err(MISMATCH.into()) }
 }
 
-fn expire<'a>(args: Args<'a>, unit: Unit, name: &str) -> Result<FieldEdit<'a>, Error> {
-    let expiry = moment(args.at(2), unit, name)?;
+fn expire<'a>(args: Args<'a>, unit: Unit, too_late: &'static str) -> Result<FieldEdit<'a>, Error> {
+    let expiry = moment(args.at(2), unit, too_late)?;
     let (mut when, mut names, mut index) = (None, Vec::new(), 3);
     while index < args.count() {
         if args.is(index, "fields") {
@@ -234,7 +241,7 @@ impl<'a> Options<'a> {
         self.expiry = Some(match unit {
             Some((_, unit)) => {
                 let time = args.rest(index + 1).next().ok_or("ERR missing expire time")?;
-                moment(time, *unit, if sets { "hsetex" } else { "hgetex" })?
+                moment(time, *unit, if sets { too_late!("hsetex") } else { too_late!("hgetex") })?
             }
             None if sets => Expiry::Keep,
             None => Expiry::Never,
@@ -243,15 +250,17 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The expiry for a time argument of the command `name`. The store checks a relative one again,
-/// when it knows the present time.
-fn moment(time: &[u8], (millis, is_relative): Unit, name: &str) -> Result<Expiry, Error> {
+/// The expiry for a time argument. The store checks a relative one again, when it knows the
+/// present time.
+fn moment(
+    time: &[u8],
+    (millis, is_relative): Unit,
+    too_late: &'static str,
+) -> Result<Expiry, Error> {
     let time = parse_integer(time).ok_or(NOT_AN_INTEGER)?;
     let time = u64::try_from(time).map_err(|_| "ERR invalid expire time, must be >= 0")?;
     match time.saturating_mul(millis) {
-        time if time > DEADLINE_MAX => {
-            Err(format!("ERR invalid expire time in '{name}' command").into())
-        }
+        time if time > DEADLINE_MAX => Err(too_late.into()),
         time if is_relative => Ok(Expiry::After(time)),
         time => Ok(Expiry::At(UnixTime(time))),
     }

@@ -7,6 +7,8 @@ mod collections;
 mod crowd;
 mod databases;
 mod entries;
+mod fields;
+mod fields_model;
 mod long_values;
 mod merge;
 mod model;

@@ -39,6 +39,7 @@
 
 mod deadlines;
 mod explain;
+pub mod fields;
 mod history;
 mod model;
 pub mod queue;
@@ -232,7 +233,8 @@ impl Action {
     }
 
     /// The words of a request for it. A key `hash/field` is a field of a hash, which is a register
-    /// as any key is: GET, INCRBY and DEL have their counterparts there.
+    /// as any key is: GET, INCRBY and DEL have their counterparts there, and so have the actions
+    /// on deadlines ([`fields`]).
     pub fn words(&self, key: &[u8]) -> Vec<Vec<u8>> {
         if let Action::Queue(kind, step) = self {
             let mut commands = queue::commands(*kind, step, key);
@@ -242,6 +244,9 @@ impl Action {
         let (name, rest) = self.command();
         let hash = key.iter().position(|byte| *byte == b'/');
         let head = match hash {
+            Some(at) if let Some(words) = fields::words(self, &key[..at], &key[at + 1..]) => {
+                return words;
+            }
             Some(at) => {
                 vec![[b"H", name.as_bytes()].concat(), key[..at].into(), key[at + 1..].into()]
             }

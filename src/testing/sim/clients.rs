@@ -47,6 +47,7 @@ impl World {
             0..4 => return self.use_time_or_transactions(client),
             4..8 => return self.use_collections(client),
             8..10 if self.has_scripts() => return self.move_money(client),
+            10..12 if self.plan.second_repertoire => return self.use_fields(client),
             _ => {}
         }
         let length = if self.rng.chance(1, 5) { 1 + self.rng.below(3) } else { 1 };

@@ -54,6 +54,7 @@
 //! | | `network` | messages travel, links break and come back |
 //! | | `clients` | clients send commands and read replies |
 //! | | `queues` | clients use queues, and other collections |
+//! | | `fields` | clients use fields that expire |
 //! | | `pops` | the thread of a node that pops for clients that wait |
 //! | | `scripts` | the thread of a node that runs scripts |
 //! | | `group_turns` | the thread of a node that works for its groups |
@@ -145,6 +146,7 @@ mod eventual;
 mod faults;
 mod feed_readers;
 mod feeds;
+mod fields;
 mod fresh;
 mod group_mutants;
 mod group_turns;

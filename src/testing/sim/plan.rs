@@ -12,6 +12,12 @@ use crate::testing::sim::link::Travel;
 use crate::testing::sim::options::Options;
 use crate::types::NodeId;
 
+/// True if the clients of this seed also use the commands of feature level 7. Tests and documents
+/// name lower seeds, whose runs must stay as they are.
+pub fn has_second_repertoire(seed: u64) -> bool {
+    seed >= 1_000_000 && seed % 4 == 3
+}
+
 /// The world that a seed draws.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -60,6 +66,8 @@ pub struct Plan {
     pub fault_every_micros: u64,
     /// The kinds that are on, one entry for each unit of weight.
     pub faults: Vec<Fault>,
+    /// See [`has_second_repertoire`]. The number of the seed decides it, not a draw.
+    pub second_repertoire: bool,
 }
 
 impl Plan {
@@ -148,6 +156,7 @@ impl Plan {
             change_every: any(&[0, 0, 0, 3, 20]),
             old_programs: any(&[0, 0, 0, 1]) == 1,
             faults: faults::draw(rng),
+            second_repertoire: false,
         }
     }
 

@@ -7,7 +7,7 @@ use crate::testing::sim::cluster::World;
 use crate::testing::sim::groups;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::options::{Options, TraceDetail};
-use crate::testing::sim::plan::Plan;
+use crate::testing::sim::plan::{Plan, has_second_repertoire};
 use crate::testing::sim::report::{Report, Violation, failure_of};
 use crate::testing::sim::trace::Trace;
 
@@ -34,7 +34,8 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
         return groups::attempt(seed, options, &trace);
     }
     let mut rng = Rng::new(seed);
-    let plan = Plan::draw(&mut rng, options);
+    let second_repertoire = has_second_repertoire(seed);
+    let plan = Plan { second_repertoire, ..Plan::draw(&mut rng, options) };
     let mut world = World::new(rng, plan, trace, options, None);
     // A panic may leave the world in any state. That is sound: only its trace is read afterwards.
     let report = catch_unwind(AssertUnwindSafe(|| world.live(options))).unwrap_or_else(|panic| {

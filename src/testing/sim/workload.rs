@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::rng::Rng;
 use crate::testing::linearizability::queue::{self, QueueKind, QueueStep};
-use crate::testing::linearizability::{Action, Condition, Operation, Seen};
+use crate::testing::linearizability::{Action, Condition, Operation, Seen, fields};
 use crate::testing::sim::plan::Plan;
 use crate::types::Database;
 
@@ -95,6 +95,7 @@ impl SimRequest {
     pub fn result(&self, reply: Seen) -> Option<Seen> {
         match (&self.action, reply) {
             (Action::Queue(kind, step), reply) => queue::result(*kind, step, &reply),
+            (action, reply) if self.key.contains(&b'/') => fields::result(action, reply),
             // Only the command for the type of the value finds it.
             (Action::Get, Seen::List(items)) if self.key.starts_with(TYPED) => {
                 let is_empty = |item: &Seen| matches!(item, Seen::List(items) if items.is_empty());

@@ -7,7 +7,7 @@
 use crate::client::{Connection, Error, Reply, encode};
 use crate::testing::linearizability::queue::QueueKind::List;
 use crate::testing::linearizability::queue::{self, QueueStep};
-use crate::testing::linearizability::{Action, Seen};
+use crate::testing::linearizability::{Action, Seen, fields};
 
 /// The end of the name of each pair.
 pub const PAIR: &str = "pair";
@@ -17,6 +17,9 @@ pub const QUEUE: &str = "queue";
 
 /// The end of the name of each hash with counters, in front of the field.
 pub const COUNTERS: &str = "counters/";
+
+/// The same for each hash whose fields have deadlines.
+pub const TIMED: &str = "timed/";
 
 /// Reads each key. One key gives a value, several give a list, as with GET and MGET.
 const READ_SCRIPT: &str = "local values = {} \
@@ -34,7 +37,7 @@ const INCREMENT_SCRIPT: &str = "local sums = {} \
 
 /// True for a queue, and for a field of a hash.
 pub fn is_collection(key: &str) -> bool {
-    key.ends_with(QUEUE) || key.contains(COUNTERS)
+    key.ends_with(QUEUE) || key.contains(COUNTERS) || key.contains(TIMED)
 }
 
 /// The command that reads a key of the history.
@@ -117,6 +120,8 @@ pub fn receive(client: &mut Connection, commands: usize) -> Result<Reply, Error>
 pub fn seen(key: &str, action: &Action, reply: &Reply) -> Option<Seen> {
     match (action, reply) {
         (Action::Queue(kind, step), reply) => queue::result(*kind, step, &plain(reply)?),
+        (Action::Get, reply) if key.contains(TIMED) => seen_alone(action, reply),
+        (action, reply) if key.contains(TIMED) => fields::result(action, plain(reply)?),
         // A watched key has changed.
         (Action::Exchange { .. }, Reply::Nil) => Some(Seen::Nil),
         (Action::Exchange { .. }, Reply::Array(items)) => {

@@ -6,6 +6,7 @@
 //! request. Some keys expire, some are a pair that transactions write, and any key may be replaced
 //! by a transaction behind WATCH. A queue has workers that wait for its elements, and a hash has
 //! counters. Some reads and increments are scripts, beside plain commands on the same keys.
+//! The fields of another hash expire as keys do.
 //!
 //! One in four clients is an eventual session. Each of its connections has keys of its own, on
 //! which it must read its own writes; all eventual sessions share further keys, on which the nodes
@@ -27,7 +28,7 @@ use crate::tools::verify::history::{
     self, EventualAction, EventualRecord, Fate, History, StrongRecord, Tickets,
 };
 use crate::tools::verify::requests::{
-    COUNTERS, PAIR, QUEUE, encode_request, encode_script, receive, seen,
+    COUNTERS, PAIR, QUEUE, TIMED, encode_request, encode_script, receive, seen,
 };
 
 /// Number of short-lived keys in use, and the operations on them before new ones replace them.
@@ -186,7 +187,9 @@ impl Board {
                 COUNTERS => [Action::Increment(1), Action::Get][rng.below(2) as usize].clone(),
                 _ => lease(self, kind, rng),
             };
-            return (format!("{generation}.{kind}{field}"), action);
+            // Every other value with a deadline is that of a field.
+            let hash = if may_expire(kind) && rng.chance(1, 2) { TIMED } else { "" };
+            return (format!("{generation}.{hash}{kind}{field}"), action);
         }
         (self.key(rng), action(self, rng))
     }

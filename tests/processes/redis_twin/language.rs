@@ -19,9 +19,10 @@ impl Language {
     pub fn new(version: &str) -> Language {
         let mut choices: HashMap<_, Vec<_>> = HashMap::new();
         let mut add = |name, choice: &'static str| {
-            let is_new = choice.strip_prefix("7.2: ");
-            if is_new.is_none() || !version.starts_with("7.0.") {
-                choices.entry(name).or_default().push(is_new.unwrap_or(choice));
+            // A choice such as `7.4: HTTL …` needs that version. Their numbers have one digit.
+            let (since, choice) = choice.split_once(": ").unwrap_or(("", choice));
+            if version >= since {
+                choices.entry(name).or_default().push(choice);
             }
         };
         let mut group = "";
@@ -66,6 +67,8 @@ impl<'a> Speaker<'a> {
         // A word fewer would bring chance into the reply; and with a false number of words Redis
         // 7.0 answers commands on bits and ranks otherwise than 7.2.
         let is_fixed = ["BIT", "SPOP", "RAN"].iter().any(|part| name(&words).contains(part));
+        // For a false number of fields the errors of Redis 7.4 and 8 differ.
+        let is_fixed = is_fixed || words.iter().any(|word| word.eq_ignore_ascii_case(b"fields"));
         match self.rng.below(40) {
             0 if !is_fixed && words.len() > 1 => _ = words.pop(),
             1 if !is_fixed => self.say("<key>", &mut words),

@@ -134,11 +134,16 @@ fn in_order(command: &Words, reply: &Reply) -> Reply {
 
 /// True if the reply depends on the moment at which a server got this command, or an earlier one.
 fn tells_time(command: &Words) -> bool {
-    ["TTL", "EXPIRETIME", "PEXPIRETIME"].contains(&&name(command)[..])
+    ["TTL", "EXPIRETIME", "PEXPIRETIME"].contains(&name(command).trim_start_matches('H'))
 }
 
 /// True if two times differ by less than this test may take.
 fn differ_in_time(own: &Reply, redis: &Reply) -> bool {
+    // One for each field.
+    if let (Reply::Many(_, own), Reply::Many(_, redis)) = (own, redis) {
+        let is_near = |(own, redis)| own == redis || differ_in_time(own, redis);
+        return own.len() == redis.len() && own.iter().zip(redis).all(is_near);
+    }
     let number = |reply: &Reply| match reply {
         Reply::One(':', digits) => str::from_utf8(digits).ok()?.parse::<u64>().ok(),
         _ => None,
@@ -149,7 +154,8 @@ fn differ_in_time(own: &Reply, redis: &Reply) -> bool {
 }
 
 /// True if Redis's encoding differs from ours by the history of the value: it tells how a text was
-/// made, how long a list of 4 to 8 KB has been, and that a set of integers had other members.
+/// made, how long a list of 4 to 8 KB has been, that a set of integers had other members, and
+/// that a hash had deadlines.
 fn is_same_encoding(own: &Reply, redis: &Reply) -> bool {
     let is_one_of = |encodings: &[&str], reply: &Reply| {
         let text = reply.texts();
@@ -158,5 +164,6 @@ fn is_same_encoding(own: &Reply, redis: &Reply) -> bool {
     let both = |encodings| is_one_of(encodings, own) && is_one_of(encodings, redis);
     both(&["int", "embstr", "raw"])
         || both(&["listpack", "quicklist"])
+        || is_one_of(&["listpack"], own) && is_one_of(&["listpackex"], redis)
         || is_one_of(&["intset"], own) && is_one_of(&["listpack"], redis)
 }

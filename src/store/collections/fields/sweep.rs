@@ -1,6 +1,7 @@
 //! The removal of expired fields, by the one writer.
 
 use std::borrow::Cow;
+use std::sync::atomic::Ordering;
 
 use super::{Times, for_each_field};
 use crate::store::apply::Batch;
@@ -26,6 +27,20 @@ impl Batch<'_> {
         // The copy of a slot that is being handed over must stay equal to the slot.
         if self.layout.as_ref().is_none_or(|layout| layout.serves(slot_number(key))) {
             self.remove_expired(key, Vec::new(), (FIELDS_MAX / count).max(1));
+        }
+    }
+
+    /// Notes that a write has replaced a hash whose fields had all expired.
+    pub fn end_hash(&mut self, old: &Record) {
+        self.count_expired_fields(old.collection().map_or(0, |hash| hash.count()));
+        if self.changes.are_wanted {
+            self.changes.end_hash(old.key());
+        }
+    }
+
+    fn count_expired_fields(&self, count: usize) {
+        if self.trial_writes.is_none() {
+            self.store.expired_fields.fetch_add(count as u64, Ordering::Relaxed);
         }
     }
 
@@ -61,6 +76,7 @@ impl Batch<'_> {
             let mut names: Vec<&[u8]> = names.iter().map(|name| &**name).collect();
             names.sort_unstable();
             names.dedup();
+            self.count_expired_fields(names.len());
             let sweep = FieldEdit { names, expiry: Expiry::Keep, action: FieldAction::Sweep };
             // In a trial it is no reason to log the command: no reader sees a change.
             let writes = self.trial_writes;

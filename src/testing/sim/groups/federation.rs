@@ -15,7 +15,7 @@ use crate::store::Snapshot;
 use crate::testing::sim::cluster::{BEGINNING, World};
 use crate::testing::sim::membership::{Address, Membership};
 use crate::testing::sim::options::Options;
-use crate::testing::sim::plan::Plan;
+use crate::testing::sim::plan::{Plan, has_second_repertoire};
 use crate::testing::sim::report::GroupCoverage;
 use crate::testing::sim::trace::Trace;
 
@@ -63,7 +63,8 @@ impl Federation {
             coverage: GroupCoverage::default(),
         };
         for place in 0..groups {
-            let plan = cluster.plan.draw_group(&mut cluster.rng, options);
+            let mut plan = cluster.plan.draw_group(&mut cluster.rng, options);
+            plan.second_repertoire = has_second_repertoire(seed);
             let world = cluster.found(place, plan, trace.clone(), None);
             cluster.worlds.push(world);
         }
