@@ -73,9 +73,9 @@ proc resume {} {
     catch { reconnect }
 }
 
-# What NodeSync does not have: streams, places, HyperLogLogs, SORT, replicas by command.
+# What NodeSync does not have: streams, replicas by command.
 set foreign [join {
-    {x(?:ack|add|autoclaim|claim|del|group|info|len|pending|range|read|readgroup|revrange|setid|trim)} {geo\w+} {pf\w+} {sort\w*}
+    {x(?:ack|add|autoclaim|claim|del|group|info|len|pending|range|read|readgroup|revrange|setid|trim)}
     {replicaof} {slaveof} {migrate}
 } "|"]
 

@@ -14,7 +14,9 @@ use crate::protocol::line;
 use crate::protocol::reply::Reply;
 use crate::protocol::resp::TooLong;
 use crate::protocol::server_info::Limits;
-use crate::types::{Command, Consistency, Database, Failure, Level, Query, Rejected};
+use crate::types::{
+    Command, Computed, Consistency, Database, Failure, Formula, Level, Query, Rejected,
+};
 
 /// A command that the client may call.
 pub(super) struct Call<'a> {
@@ -176,7 +178,8 @@ fn check_values(args: Args<'_>, limits: &Limits) -> Result<(), Reply> {
 pub(super) fn check_level(command: &Command<'_>, conn: &ConnState) -> Result<(), Reply> {
     match conn.standing(command) {
         Standing::Known => Ok(()),
-        _ if command.seeks_names() => Ok(()),
+        // An older node of another group could not read KEYRANGE.
+        _ if command.seeks_names() && command.level() < Level::STREAMS => Ok(()),
         Standing::Awaited => Err(command::level_is_unknown()),
         Standing::Refused => Err(command::not_allowed_yet()),
     }
@@ -198,8 +201,29 @@ pub(super) fn read<'a>(
     let mut parsed = read_in(spec, args, scope, names);
     if let Ok(parsed) = &mut parsed {
         parsed.command.draw(|| conn.lot());
+        if let Command::Computed(computed) = &mut parsed.command {
+            fit_formula(computed, (spec, args), conn)?;
+        }
     }
     parsed
+}
+
+/// Checks the rights that the patterns of SORT need, and gives a HyperLogLog this node's limit.
+fn fit_formula(
+    computed: &mut Computed<'_>,
+    request: (&CommandSpec, Args<'_>),
+    conn: &ConnState,
+) -> Result<(), Reply> {
+    match &mut computed.formula {
+        Formula::Sort(sort) if conn.is_limited => {
+            command::check_patterns(conn.profile.user.rights(), request, sort)?;
+        }
+        Formula::AddDistinct { sparse_len_max, .. } | Formula::MergeDistinct { sparse_len_max } => {
+            *sparse_len_max = conn.server_info.config.sparse_len_max();
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 /// The same for any client: the command with the stored names of its keys. `names` is an empty
@@ -254,6 +278,7 @@ fn fit(command: &mut Command<'_>, limits: &Limits, log: Level) -> Result<(), Rep
     }
     let pattern = match command {
         Command::Keys { pattern } => pattern.len(),
+        Command::Range(range) => range.prefix.len(),
         Command::Scan { pattern, .. }
         | Command::Query { query: Query::Scan { pattern, .. }, .. } => {
             pattern.map_or(0, <[u8]>::len)

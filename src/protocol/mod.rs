@@ -99,6 +99,7 @@ mod number;
 mod output;
 mod parameters;
 mod parts;
+mod places;
 mod position;
 mod push;
 mod reply;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -41,6 +41,7 @@ const COUNT: Kind = Number(0, i64::MAX);
 #[rustfmt::skip]
 static CHANGEABLE: &[(&str, Kind, &str)] = &[
     // Settings that the node or its sessions apply.
+    ("hll-sparse-max-bytes", Bytes, "3000"),
     ("latency-monitor-threshold", COUNT, "0"),
     ("latency-tracking", YesNo, "yes"),
     ("latency-tracking-info-percentiles", Percentiles, "50 99 99.9"),
@@ -122,11 +123,14 @@ struct Shared {
     values: Mutex<BTreeMap<&'static str, String>>,
     /// `slowlog-log-slower-than` and `slowlog-max-len`, cached because each run reads them.
     slow: (AtomicI64, AtomicUsize),
+    /// `hll-sparse-max-bytes`, cached because each PFADD reads it.
+    sparse_len_max: AtomicU32,
 }
 
 impl Default for Shared {
     fn default() -> Shared {
-        Shared { values: Mutex::default(), slow: (AtomicI64::new(-1), AtomicUsize::new(0)) }
+        let slow = (AtomicI64::new(-1), AtomicUsize::new(0));
+        Shared { values: Mutex::default(), slow, sparse_len_max: AtomicU32::new(3000) }
     }
 }
 
@@ -153,6 +157,14 @@ impl Parameters {
         self.0.slow.0.store(slower_than.unwrap_or(-1), Ordering::Relaxed);
         let len = len.and_then(|len| usize::try_from(len).ok());
         self.0.slow.1.store(len.unwrap_or(0), Ordering::Relaxed);
+        if let Some(len) = number("hll-sparse-max-bytes") {
+            self.0.sparse_len_max.store(len.try_into().unwrap_or(u32::MAX), Ordering::Relaxed);
+        }
+    }
+
+    /// The length beyond which a HyperLogLog becomes dense.
+    pub(super) fn sparse_len_max(&self) -> u32 {
+        self.0.sparse_len_max.load(Ordering::Relaxed)
     }
 
     /// The settings whose name fulfils the condition.

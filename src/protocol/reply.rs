@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use crate::protocol::places::PlaceForm;
 use crate::types::{
     Consistency, Elements, Failure, Lifetime, NodeId, Outcome, Rejected, Shown, UnixTime, Unknown,
     Unserved, Value, dump, parse_integer,
@@ -91,8 +92,11 @@ impl Reply {
     pub fn of_failure(failure: Failure) -> Reply {
         let code = match failure {
             Failure::Unserved(unserved) => return Reply::Unserved(unserved),
-            Failure::WrongType => "WRONGTYPE",
-            Failure::SeveralGroups | Failure::AllGroups => "CROSSSLOT",
+            Failure::WrongType | Failure::NotAHyperLogLog => "WRONGTYPE",
+            Failure::CorruptHyperLogLog => "INVALIDOBJ",
+            Failure::SeveralGroups | Failure::AllGroups | Failure::PatternAcrossGroups => {
+                "CROSSSLOT"
+            }
             _ => "ERR",
         };
         Reply::error(format!("{code} {failure}"))
@@ -242,6 +246,8 @@ pub(super) enum ReplyShape {
     Encoding,
     /// LCS IDX: a map of the matches and the length.
     Lcs,
+    /// GEOPOS, GEOHASH and GEODIST: scores as places.
+    Places(PlaceForm),
     /// DUMP: the value with a version and a checksum.
     Dump,
     /// RESTORE without REPLACE: an error if the key exists.
@@ -339,6 +345,7 @@ impl ReplyShape {
             (ReplyShape::Dump, Outcome::Value(value) | Outcome::Collection(value)) => {
                 Reply::Bulk(dump::pack(&value))
             }
+            (ReplyShape::Places(form), Outcome::All(scores)) => form.reply(&scores),
             (ReplyShape::Restored, Outcome::Nil) => Reply::error(BUSYKEY),
             (ReplyShape::Unrestored(error), Outcome::Integer(0)) => Reply::error(error),
             (ReplyShape::Unrestored(_), Outcome::Integer(_)) => Reply::error(BUSYKEY),

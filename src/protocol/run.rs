@@ -124,6 +124,7 @@ enum UnloggedRead {
     States { keys: Vec<Vec<u8>> },
     RandomKey,
     Keys { pattern: Vec<u8> },
+    Range { encoded: Vec<u8> },
     Scan { cursor: u64, pattern: Option<Vec<u8>>, count: u64, only: Option<ValueType> },
 }
 
@@ -135,6 +136,10 @@ impl UnloggedRead {
             }
             UnloggedRead::RandomKey => Command::RandomKey.in_database(database),
             UnloggedRead::Keys { pattern } => Command::Keys { pattern }.in_database(database),
+            UnloggedRead::Range { encoded } => {
+                let range = Command::decode(&mut Reader::new(encoded));
+                range.expect("the run has encoded it").in_database(database)
+            }
             UnloggedRead::Scan { cursor, pattern, count, only } => {
                 let (cursor, pattern, count, only) = (*cursor, pattern.as_deref(), *count, *only);
                 Command::Scan { cursor, pattern, count, only }.in_database(database)
@@ -211,6 +216,9 @@ impl Run {
                 self.unlogged = Some(UnloggedRead::States { keys });
             }
             Command::RandomKey => self.unlogged = Some(UnloggedRead::RandomKey),
+            Command::Range(_) => {
+                self.unlogged = Some(UnloggedRead::Range { encoded: command.to_vec() })
+            }
             Command::Keys { pattern } => {
                 self.unlogged = Some(UnloggedRead::Keys { pattern: pattern.to_vec() });
             }

@@ -20,8 +20,8 @@ use bytes::Bytes;
 use super::node_view::EffortPermit;
 use crate::clock::Now;
 use crate::codec::Reader;
-use crate::store::{CLEAR_EFFORT, Store};
-use crate::types::{Aspect, Command, Edit, Failure, Outcome, Unknown, Unserved};
+use crate::store::{CLEAR_EFFORT, ELEMENT_EFFORT, HYPERLOGLOG_EFFORT, Store};
+use crate::types::{Aspect, Command, Computed, Edit, Failure, Formula, Outcome, Unknown, Unserved};
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
@@ -128,14 +128,33 @@ fn effort(command: &Command<'_>, len_of: &mut dyn FnMut(&[u8]) -> u64) -> u64 {
         Command::Lcs { keys: [a, b], .. } => {
             len_of(a).saturating_mul(len_of(b)).saturating_mul(COMPARISON_BYTES).min(EFFORT_MAX)
         }
+        Command::Computed(computed) => effort_to_compute(computed, len_of),
         _ => 0,
     }
 }
 
-/// The length of a key's value in a store.
+/// The work of SORT, of a search for places, or on HyperLogLogs.
+fn effort_to_compute(computed: &Computed<'_>, len_of: &mut dyn FnMut(&[u8]) -> u64) -> u64 {
+    match &computed.formula {
+        // The store bounds its work. Here a long one only gets a portion of its own.
+        Formula::Sort(sort) => {
+            let all = len_of(computed.from[0]);
+            let taken = all.min(sort.limit.take.unwrap_or(all));
+            let sorted = if sort.keeps_order() { taken } else { all };
+            let steps = sorted.saturating_add(taken.saturating_mul(sort.gets.len() as u64));
+            steps.saturating_mul(ELEMENT_EFFORT).min(EFFORT_MAX)
+        }
+        // Most searches visit a small part of a large set.
+        Formula::Search(_) => (len_of(computed.from[0]) * ELEMENT_EFFORT / 8).min(EFFORT_MAX / 8),
+        _ => computed.from.len() as u64 * HYPERLOGLOG_EFFORT,
+    }
+}
+
+/// The length of a key's value in a store: the bytes of a text, or the entries of a collection.
 pub(super) fn own_len(store: Option<&Store>, key: &[u8]) -> u64 {
-    match store.map(|store| store.read(&Command::Length { key })) {
-        Some(Outcome::Integer(len)) => len.cast_unsigned(),
+    match store.map(|store| store.read(&Command::Get { key })) {
+        Some(Outcome::Value(text)) => text.len() as u64,
+        Some(Outcome::Collection(held)) => held.collection().map_or(0, |it| it.count() as u64),
         _ => 0,
     }
 }

@@ -52,6 +52,7 @@ fn names(event: Event) -> (Named, Named) {
         Event::IncrementFloat => one(b'$', "incrbyfloat"),
         Event::SetRange => one(b'$', "setrange"),
         Event::SetBit => one(b'$', "setbit"),
+        Event::AddDistinct => one(b'$', "pfadd"),
         Event::Collection(Kind::List, name) => one(b'l', name),
         Event::Collection(Kind::Hash, "hsetex") => (Some((b'h', "hset")), Some((b'h', "hexpire"))),
         Event::Collection(Kind::Hash, name) => one(b'h', name),

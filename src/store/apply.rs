@@ -174,6 +174,7 @@ impl<'a> Batch<'a> {
             Command::Edit { key, edit } => self.edit(key, edit),
             Command::EditCollection { key, edit } => self.edit_collection(key, edit),
             Command::Across(across) => self.across(across),
+            Command::Computed(computed) => self.compute(computed).unwrap_or_else(Outcome::Failed),
             Command::Restore { key, kind, value, replace, expiry } => {
                 self.restore(key, (*kind, value), *replace, *expiry)
             }

@@ -57,6 +57,8 @@ pub enum Event {
     SetRange,
     /// SETBIT and BITFIELD.
     SetBit,
+    /// PFADD and PFMERGE.
+    AddDistinct,
     /// It got a deadline.
     Expire,
     /// It lost its deadline.

@@ -93,7 +93,7 @@
 //! costs as much as an empty value, and its place in the order of age. An overlay that is empty or
 //! holds one record takes no memory beside its slot's 16 bytes.
 //!
-//! Left out: an index over key names (KEYS visits every key; so
+//! Left out: an index over key names (KEYS and KEYRANGE visit every key; so
 //! does SCAN within one slot, which matters where one hash tag holds very many).
 
 mod apply;
@@ -101,6 +101,7 @@ mod base;
 mod bits;
 mod changes;
 mod collections;
+mod computed;
 mod databases;
 mod digest;
 mod due;
@@ -114,6 +115,7 @@ mod long_float;
 mod map;
 mod overlay;
 mod prefetch;
+mod ranges;
 mod read;
 mod requests;
 mod scripts;
@@ -146,6 +148,7 @@ use slot::{SLOTS, Slot};
 
 pub use apply::CLEAR_EFFORT;
 pub use changes::{Change, Event};
+pub use computed::{ELEMENT_EFFORT, HYPERLOGLOG_EFFORT};
 pub use digest::StateDigest;
 pub use garbage::Garbage;
 pub use groups::{SlotCopy, Verdict, put_record, serves_all, verdict};
@@ -153,7 +156,7 @@ pub use read::View;
 pub use requests::{Admission, AppliedRequests};
 pub use snapshot::{Snapshot, SnapshotError, Summary};
 pub use trial::{Mark, Outdated, Trial, Tried};
-pub use walk::Walk;
+pub use walk::{Walk, slots_of_range};
 pub use writer::{Applied, ApplyError, Writer};
 
 /// The stored data, for reading. [`Writer::store`] returns it.

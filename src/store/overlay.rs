@@ -8,7 +8,7 @@
 //!
 //! Left out: bounds. The replica that stamps writes counts those that are not in the log yet.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::mem;
 use std::sync::atomic::Ordering;
 
@@ -17,7 +17,7 @@ use super::databases::slots_of;
 use super::map::Map;
 use super::slot::slot_of;
 use super::{Slot, Store};
-use crate::types::{Command, Database, Record, Version, Write};
+use crate::types::{Command, Database, KeyPattern, Record, Version, Write};
 
 /// The overlay of one slot. Empty most of the time, or one record for the moment between an answer
 /// and the log: neither takes memory of its own.
@@ -120,6 +120,26 @@ impl Overlay {
     }
 }
 
+/// The most patterns of SORT with which the keys of the overlay are compared.
+const PATTERNS_MAX: usize = 64;
+
+/// Adds the patterns of a SORT, or of those in a transaction, to those of their databases.
+fn add_patterns<'a>(command: &Command<'a>, all: &mut BTreeMap<Database, Vec<KeyPattern<'a>>>) {
+    let mut add = |command: &Command<'a>| {
+        if let Command::Computed(computed) = command
+            && let Some((key, sort)) = computed.with_patterns()
+        {
+            all.entry(Database::of(key)).or_default().extend(sort.patterns());
+        }
+    };
+    match command {
+        Command::Transaction { commands, .. } => {
+            Command::decode_all(commands).flatten().for_each(|command| add(&command));
+        }
+        command => add(command),
+    }
+}
+
 impl Store {
     /// Puts stamped writes into the overlay, one after the other, each only if it is newer than its
     /// key's newest record: a copy of a write that the log has applied leaves nothing behind.
@@ -155,9 +175,9 @@ impl Store {
     }
 
     /// Encoded merges to be put in front of encoded commands that go through the log, so that these
-    /// commands see what eventual reads see on this node: one merge for each key that they name and
-    /// whose newest write the log has not applied yet. Also the highest version among them. Cheap
-    /// while the overlay is empty.
+    /// commands see what eventual reads see on this node: one merge for each key that they name, or
+    /// may name by a pattern of SORT, and whose newest write the log has not applied yet. Also the
+    /// highest version among them. Cheap while the overlay is empty.
     pub fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
         let (mut merges, mut newest) = (Vec::new(), Version::default());
         // A session's own writes are counted before their answer, so a session that looks for its
@@ -165,7 +185,7 @@ impl Store {
         if self.overlaid() == 0 {
             return (merges, newest);
         }
-        let mut met = HashSet::new();
+        let (mut met, mut patterns) = (HashSet::new(), BTreeMap::new());
         // A malformed command is reported where it is applied.
         for command in Command::decode_all(commands).map_while(Result::ok) {
             command.for_each_key(&mut |key| {
@@ -173,8 +193,30 @@ impl Store {
                     newest = newest.max(self.push_undrained(key, &mut merges));
                 }
             });
+            add_patterns(&command, &mut patterns);
+        }
+        for (database, patterns) in patterns {
+            for write in self.overlaid_by(database, &patterns) {
+                if !met.contains(write.key()) {
+                    newest = newest.max(self.push_undrained(write.key(), &mut merges));
+                }
+            }
         }
         (merges, newest)
+    }
+
+    /// The writes in the overlay whose keys one of these patterns of SORT may name.
+    fn overlaid_by(&self, database: Database, patterns: &[KeyPattern<'_>]) -> Vec<Record> {
+        let mut writes = Vec::new();
+        for place in slots_of(database) {
+            writes.extend(self.slots[place].read().overlay.iter().cloned());
+        }
+        // With very many patterns it takes less time to send all writes along.
+        if patterns.len() <= PATTERNS_MAX {
+            writes
+                .retain(|it| patterns.iter().any(|own| own.may_name(Database::split(it.key()).1)));
+        }
+        writes
     }
 
     fn push_undrained(&self, key: &[u8], merges: &mut Vec<u8>) -> Version {

@@ -7,7 +7,7 @@ use super::databases::slots_of;
 use super::slot::{LockOrder, SLOTS, Slot, slot_of};
 use super::stage::Stage;
 use super::walk::Walk;
-use super::{bits, collections, lcs::lcs};
+use super::{bits, collections, computed, lcs::lcs};
 use crate::clock::HybridClock;
 use crate::types::{
     Aspect, Command, Content, Database, Failure, KeyState, LcsForm, Lifetime, Outcome, Query,
@@ -85,6 +85,7 @@ pub(super) fn answer(records: &impl Records, command: &Command<'_>) -> Outcome {
             records.see_all(&keys, |record| held.push(record.cloned()));
             collections::read_across(across, &held)
         }
+        Command::Computed(command) => computed::read(records, command),
         Command::Lcs { keys, form } => common_subsequence(records, keys, *form),
         Command::Count | Command::InDatabase { .. } => count(records, command),
         _ => unreachable!("other commands write, or walk the store"),
@@ -275,9 +276,10 @@ impl View<'_> {
     /// | command | sees |
     /// |---|---|
     /// | `Get` `Length` `Lifetime` `Inspect` | the key's latest value |
-    /// | `GetMany` `Exists` `Lcs` | all keys at one moment |
+    /// | `GetMany` `Exists` `Lcs` `Computed` | all keys at one moment |
     /// | `Count` | the store after the last applied entry; no lock, no walk |
     /// | `Keys` | each slot at a moment of its own: every key that is there the whole time, once |
+    /// | `Range` | the same, of the keys up to the end of its page |
     /// | `Scan` | the same over all its pages |
     ///
     /// Names come by slot, then by key. A page of `Scan` ends at the first boundary of slots where
@@ -291,7 +293,12 @@ impl View<'_> {
     pub fn read(&self, command: &Command<'_>) -> Outcome {
         match command {
             Command::Keys { .. } | Command::Scan { .. } | Command::RandomKey => self.seek(command),
-            Command::InDatabase { .. } if command.seeks_names() => self.seek(command),
+            Command::InDatabase { .. } | Command::Range(_) if command.seeks_names() => {
+                self.seek(command)
+            }
+            Command::Computed(it) if let Some((key, sort)) = it.with_patterns() => {
+                self.sort(key, sort)
+            }
             Command::States { keys } => self.states(keys),
             command => answer(self, command),
         }

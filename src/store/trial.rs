@@ -27,6 +27,7 @@ use std::sync::Arc;
 use super::Store;
 use super::apply::Batch;
 use super::changes::Changes;
+use super::computed::{sort, unless_expired};
 use super::groups::Verdict;
 use super::ledger::Ledger;
 use super::slot::slot_of;
@@ -34,12 +35,16 @@ use super::stage::Stage;
 use super::trial_fields::{TimedHashes, settle_condition};
 use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
 use crate::types::{
-    Command, Database, ExpireWhen, Expiry, Failure, Key, KeyState, Outcome, Record, Scripted,
-    UnixTime, Value, Version,
+    Command, Database, ExpireWhen, Expiry, Failure, Key, KeyState, Outcome, Query, Record,
+    Scripted, Sort, UnixTime, Value, Version,
 };
+use crate::values::Kind;
 
 /// About the memory of a touched key beside its name: its state and its place in the stage.
 const KEY_BYTES: usize = 200;
+
+/// A SORT stops once the touched keys take this much memory. No script may take more.
+const WATCHED_BYTES_MAX: usize = 128 << 20;
 
 /// The store has changed a key of the trial, or is changing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,7 +152,9 @@ impl Trial {
             return Ok(Outcome::Failed(Failure::SwapInTrial));
         }
         if command.concerns_all_keys() && self.store.verdict(&command) != Verdict::Here {
-            return Ok(Outcome::Failed(Failure::AllGroups));
+            let is_sort = matches!(command, Command::Computed(_));
+            let failure = if is_sort { Failure::PatternAcrossGroups } else { Failure::AllGroups };
+            return Ok(Outcome::Failed(failure));
         }
         let (mut touched, mut names_keys) = (Ok(()), false);
         command.for_each_key(&mut |key| {
@@ -159,6 +166,14 @@ impl Trial {
         touched?;
         if !self.timed.is_empty() {
             command.for_each_key(&mut |key| self.meet_fields(&command, key));
+        }
+        if let Command::Computed(computed) = &command
+            && let Some((key, options)) = computed.with_patterns()
+        {
+            let sorted = self.sort(key, options)?;
+            if !command.is_write() || matches!(sorted, Outcome::Failed(_)) {
+                return Ok(sorted);
+            }
         }
         if let Some(Expiry::At(deadline)) = command.expiry_mut()
             && *deadline <= self.ledger.time()
@@ -203,6 +218,25 @@ impl Trial {
         if let Some(end) = first.and_then(|first| self.timed.rely_on(first)) {
             self.note_state(key, KeyState::Until(end));
         }
+    }
+
+    /// The outcome of a SORT without its STORE. It touches the keys that the patterns name.
+    fn sort(&mut self, key: &[u8], options: &Sort<'_>) -> Result<Outcome, Outdated> {
+        let mut touched = Ok(());
+        let sorted = sort(key, options, &mut |name, field| {
+            touched = self.touch(name);
+            if touched.is_err() || self.watched_bytes > WATCHED_BYTES_MAX {
+                return Err(Failure::TooMuchToSort);
+            }
+            if let Some(field) = field.filter(|_| !self.timed.is_empty()) {
+                let query = Query::Get { name: field };
+                self.meet_fields(&Command::Query { key: name, kind: Kind::Hash, query }, name);
+            }
+            let (now, of_fields) = (self.ledger.time(), self.ledger.time_of_fields());
+            let staged = self.stage.as_ref().and_then(|stage| stage.get(name));
+            Ok(unless_expired(staged.filter(|it| it.is_live_at(now, of_fields)), field, of_fields))
+        });
+        touched.map(|()| sorted.unwrap_or_else(Outcome::Failed))
     }
 
     /// The number of a database's keys that are not in the stage.

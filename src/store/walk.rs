@@ -1,15 +1,18 @@
-//! KEYS and SCAN: walks over the names of the store, in parts. A store may have millions of names,
-//! and one long name may take a second to match, so other clients are served between the parts.
+//! KEYS, SCAN and KEYRANGE: walks over the names of the store, in parts. A store may have millions
+//! of names, and one long name may take a second to match, so other clients are served between the
+//! parts.
 
 use std::mem;
 
 use super::Store;
 use super::databases::{database_of, slots_of};
 use super::map::Map;
+use super::ranges::Page;
 use super::read::View;
-use super::slot::SLOTS;
+use super::slot::{SLOTS, Slot, slot_number};
 use crate::types::glob::{Glob, Place};
-use crate::types::{Command, Database, Outcome, Record, UnixTime, Value, ValueType};
+use crate::types::groups::{SlotRange, SlotSet};
+use crate::types::{Command, Database, KeyRange, Outcome, Record, UnixTime, Value, ValueType};
 
 /// The cost of a name beside its match, in steps of a match: mostly the way to its record.
 const NAME_STEPS: u64 = 200;
@@ -32,6 +35,8 @@ pub struct Walk {
     seen: u64,
     under_way: Option<SlotWalk>,
     names: Vec<Value>,
+    /// For KEYRANGE: its page, and the slots whose keys may be on it.
+    page: Option<(Page, SlotSet)>,
 }
 
 /// The records of a slot at one moment.
@@ -52,7 +57,12 @@ impl Walk {
     /// [`Store::newest_view`] sees if `is_newest`, and else what [`Store::applied_view`] sees.
     pub fn new(command: &Command<'_>, is_newest: bool, clock: UnixTime) -> Option<Walk> {
         let (database, read) = command.without_database();
+        let mut page = None;
         let (pattern, only, slot, count) = match read {
+            Command::Range(range) => {
+                page = Some((Page::new(range), slots_of_range(range)));
+                (None, None, 0, None)
+            }
             Command::Keys { pattern } => (Some(*pattern), None, 0, None),
             Command::Scan { cursor, pattern, count, only } => {
                 let slot = usize::try_from(*cursor).map_or(SLOTS, |cursor| cursor.min(SLOTS));
@@ -71,7 +81,15 @@ impl Walk {
             seen: 0,
             under_way: None,
             names: Vec::new(),
+            page,
         })
+    }
+
+    /// Keeps the keys of other slots off a page of KEYRANGE, where they would take the room of
+    /// wanted ones.
+    pub fn within(mut self, wanted: &SlotSet) -> Walk {
+        self.page.iter_mut().for_each(|(_, slots)| *slots = slots.and(wanted));
+        self
     }
 
     /// True if the page is full. Empty slots cost little, so a page goes on until it has seen a
@@ -81,6 +99,9 @@ impl Walk {
     }
 
     fn outcome(&mut self) -> Outcome {
+        if let Some((page, _)) = self.page.take() {
+            return page.outcome();
+        }
         let names = mem::take(&mut self.names);
         match self.count {
             None => Outcome::Names(names),
@@ -121,6 +142,14 @@ impl SlotWalk {
         names[self.found_before..].sort_unstable();
         true
     }
+}
+
+/// The slots that may hold keys of a range.
+pub fn slots_of_range(range: &KeyRange<'_>) -> SlotSet {
+    // As a stored name, because a client's prefix could be taken for one.
+    let slot = slot_number(&Database(1).qualify(range.prefix));
+    let one = SlotRange::new(slot, slot).filter(|_| range.has_one_slot());
+    SlotSet::of(one.unwrap_or(SlotRange::ALL))
 }
 
 /// True if the value of a record has the wanted type.
@@ -164,11 +193,30 @@ impl View<'_> {
             if steps == 0 {
                 return None;
             }
+            if walk.page.is_some() {
+                steps = steps.saturating_sub(self.fill_page(walk));
+                continue;
+            }
             let slot = self.slot_walk(slots_of(walk.database).start + walk.slot, walk.names.len());
             walk.seen += (slot.base.len() + slot.over.len()) as u64;
             walk.slot += 1;
             walk.under_way = Some(slot);
         }
+    }
+
+    /// Offers the keys of the next wanted slot to the page of a walk. Returns the steps.
+    fn fill_page(self, walk: &mut Walk) -> u64 {
+        let Some((page, slots)) = &mut walk.page else { return 0 };
+        let is_ahead = |slots: &SlotRange| usize::from(slots.last) >= walk.slot;
+        let Some(ahead) = slots.ranges().find(is_ahead) else {
+            walk.slot = SLOTS;
+            return 0;
+        };
+        let slot = walk.slot.max(ahead.first.into());
+        let SlotWalk { base, over, .. } = self.slot_walk(slots_of(walk.database).start + slot, 0);
+        page.offer(self, base.iter().filter(|it| !over.contains(it.key())).chain(over.iter()));
+        walk.slot = slot + 1;
+        (base.len() + over.len()) as u64 * NAME_STEPS
     }
 
     /// The names in a slot, in ascending order.
@@ -192,7 +240,12 @@ impl View<'_> {
     /// The records of a slot now. The lock is held only while some pointers are copied, so that a
     /// long walk makes no writer wait.
     fn slot_walk(self, place: usize, found_before: usize) -> SlotWalk {
-        let slot = self.store.slots[place].read();
+        let (base, over) = self.maps(place, &self.store.slots[place].read());
+        SlotWalk { base, over, done: 0, place: Place::default(), found_before }
+    }
+
+    /// A share of a slot's map, and the records that replace those of the same keys in it.
+    pub(super) fn maps(self, place: usize, slot: &Slot) -> (Map, Map) {
         let (mut base, delta) = slot.base.parts();
         let mut over: Map = delta.cloned().collect();
         if let Some(stage) = self.stage {
@@ -207,7 +260,7 @@ impl View<'_> {
             let counting = overlaid.filter_map(|record| slot.undrained(record.key(), floor));
             counting.for_each(|record| drop(over.put(record.clone())));
         }
-        SlotWalk { base, over, done: 0, place: Place::default(), found_before }
+        (base, over)
     }
 }
 

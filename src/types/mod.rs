@@ -29,6 +29,9 @@ pub use command::{
     KeyState, LcsForm, Lifetime, Limit, NameBound, Outcome, Overflow, Query, ScoredWhen, Scripted,
     Shown, Span, VALUE_LEN_MAX, Value, ValueType, When,
 };
+pub use command::{
+    Centre, Computed, Formula, GeoOptions, GeoSearch, KeyPattern, KeyRange, Probe, Sort,
+};
 pub use database::Database;
 pub use endpoints::{Endpoint, EndpointKind, Endpoints};
 pub use entry::{Entry, Payload, Proposal, SnapshotMeta};

@@ -10,6 +10,7 @@
 //! | `deadlines` | the deadlines of the fields of a hash |
 //! | `prefetch` | the pages of several collections into the cache |
 //! | `form` | the byte form |
+//! | `geo`, `hyperloglog` | places as scores; counts of distinct elements as texts |
 //! | `arguments` | the commands that make a collection |
 //!
 //! # Small and large
@@ -34,6 +35,8 @@
 mod arguments;
 mod deadlines;
 mod form;
+pub mod geo;
+pub mod hyperloglog;
 mod list;
 mod names;
 mod page;

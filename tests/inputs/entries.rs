@@ -15,6 +15,8 @@ use nodesync::types::{
     Scripted, Shown, Span, Stamp, UnixTime, ValueType, Version, When, Write, decode_writes,
     encode_writes,
 };
+use nodesync::types::{Centre, Computed, Formula, GeoOptions, GeoSearch, KeyRange, Probe, Sort};
+use nodesync::values::geo::{Area, Unit};
 use nodesync::values::{Kind, Score};
 
 use super::{Case, Seeds};
@@ -254,8 +256,36 @@ pub fn collections() -> Vec<u8> {
         Command::Scan { cursor: 0, pattern: Some(b"*"), count: 3, only },
     ];
     let mut bytes = Vec::new();
-    commands.iter().for_each(|command| command.encode(&mut bytes));
+    commands.iter().chain(&computed()).for_each(|command| command.encode(&mut bytes));
     bytes
+}
+
+/// SORT, searches for places, HyperLogLogs and a range, behind the commands on collections.
+fn computed() -> Vec<Command<'static>> {
+    let computed = |from: &[&'static str], to: Option<&'static str>, formula| {
+        let (from, to) = (from.iter().map(|key| key.as_bytes()).collect(), to.map(str::as_bytes));
+        Command::Computed(Computed { from, to, formula }.into())
+    };
+    let (gets, limit) = (vec![&b"#"[..], b"*->f"], Limit { skip: 1, take: Some(2) });
+    let sort = Sort { by: Some(b"*"), gets, limit, is_alpha: true, is_reversed: true };
+    let (far, unit) = (Score::new(9e3).unwrap(), Unit::Miles);
+    let options = GeoOptions { count: Some(2), with_distance: true, ..GeoOptions::default() };
+    let search = |centre, area| Formula::Search(GeoSearch { centre, area, unit, options });
+    let (rectangle, zero) = (Area::Rectangle { width: far, height: far }, Score::default());
+    let (min, max) = (NameBound::At(b"a", true), NameBound::Highest);
+    let range = KeyRange { min, max, prefix: b"", limit: 3, is_reversed: true, with_values: true };
+    vec![
+        computed(&["s"], Some("sorted"), Formula::Sort(sort.clone())),
+        computed(&["y"], None, Formula::Sort(sort)),
+        computed(&["y"], Some("near"), search(Centre::Member(b"2"), Area::Circle { radius: far })),
+        computed(&["y"], None, search(Centre::At(zero, zero), rectangle)),
+        computed(&[], Some("p"), Formula::AddDistinct { elements: vec![b"a"], sparse_len_max: 30 }),
+        computed(&["p"], Some("q"), Formula::MergeDistinct { sparse_len_max: 30 }),
+        computed(&["p", "q"], None, Formula::CountDistinct),
+        computed(&["q"], None, Formula::Probe(Probe::Runs)),
+        Command::Range(range.into()),
+        Command::Range(range.into()).in_database(Database(1)),
+    ]
 }
 
 /// Write to a key of one letter.

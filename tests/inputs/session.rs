@@ -440,7 +440,9 @@ fn outcome(command: &Command<'_>) -> Outcome {
         Command::User { rules: Some(_), .. } | Command::Restore { .. } => Outcome::Done,
         Command::User { .. } | Command::EditCollection { .. } => Outcome::Integer(1),
         Command::Across(across) if across.is_write() => Outcome::Nil,
+        Command::Computed(_) if command.is_write() => Outcome::Integer(0),
         // Of an empty store.
+        Command::Computed(_) | Command::Range(_) => Writer::new().store().read(command),
         Command::Query { .. } | Command::Across(_) => Writer::new().store().read(command),
         Command::Merge { .. }
         | Command::Sweep { .. }

@@ -53,6 +53,8 @@ pub fn start_redis(options: &[&str]) -> Result<(KillOnDrop, Port), String> {
     let mut command = Command::new("redis-server");
     command.args(["--port", &port.number.to_string(), "--bind", "127.0.0.1"]);
     command.args(["--save", "", "--appendonly", "no"]).args(options).stdout(Stdio::null());
+    // SORT … ALPHA follows the locale there.
+    command.env("LC_ALL", "C");
     let redis = KillOnDrop(command.spawn().unwrap());
     eventually("redis-server answers", SOON, || Connection::to(port.number).ok());
     Ok((redis, port))

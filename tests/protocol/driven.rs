@@ -552,6 +552,11 @@ pub fn show(command: &Command<'_>) -> String {
         Command::Length { key } => format!("length {}", list(&[key])),
         Command::Exists { ref keys } => format!("exists {}", list(keys)),
         Command::Count => "count".into(),
+        Command::Range(_) => "range".into(),
+        Command::Computed(ref computed) => {
+            let to = computed.to.map(|to| format!(" to {}", show_name(to))).unwrap_or_default();
+            format!("compute {}", list(&computed.from)).trim_end().to_owned() + &to
+        }
         Command::Keys { pattern } => format!("keys {}", list(&[pattern])),
         Command::Scan { cursor, pattern, count, .. } => {
             format!("scan {cursor} {} {count}", list(&[pattern.unwrap_or(b"-")]))

@@ -82,6 +82,11 @@ pub const fn counted(at: usize, flags: &'static str) -> KeySpec {
     group(Begin::At(at), Find::Counted, flags)
 }
 
+/// One key, which is the value of an option.
+pub const fn behind(option: OptionValue, flags: &'static str) -> KeySpec {
+    group(Begin::Behind(option), Find::Range { last: 0, step: 1 }, flags)
+}
+
 const fn group(begin: Begin, find: Find, flags: &'static str) -> KeySpec {
     KeySpec { usage: usage(flags), by_option: (0, &[]), begin, find }
 }
@@ -170,6 +175,10 @@ impl KeySpec {
     /// the request is wrong, because it has fewer words than it says.
     pub fn words(&self, args: Args<'_>, count: usize) -> Option<StepBy<Range<usize>>> {
         let Some(first) = self.begin.word(args) else { return Some((0..0).step_by(1)) };
+        // The sources of PFMERGE may be missing.
+        if first == count && matches!(self.find, Find::Range { last: -1, .. }) {
+            return Some((0..0).step_by(1));
+        }
         let (words, step) = match self.find {
             Find::Range { last, step } => {
                 let last = if last < 0 { count } else { first }.checked_add_signed(last)?;

@@ -24,8 +24,11 @@ mod errors;
 mod expiry;
 mod fields;
 mod functions;
+mod geo;
 mod hashes;
 mod hot_keys;
+mod hyperloglog;
+mod key_range;
 mod key_spec;
 mod keys;
 mod lists;
@@ -36,6 +39,7 @@ mod rights;
 mod scripting;
 mod sets;
 mod slots;
+mod sort;
 mod sorted_sets;
 mod spec;
 mod strings;
@@ -52,7 +56,7 @@ pub(super) use errors::{
 };
 pub(super) use pubsub::check_listener;
 pub use reach::Reach;
-pub(super) use rights::{Denied, check};
+pub(super) use rights::{Denied, check, check_patterns};
 pub(super) use spec::{CommandSpec, Handler, ParsedCommand, Response, TransactionStep, WITH_WORDS};
 pub(super) use table::{TABLE, find};
 

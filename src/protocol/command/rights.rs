@@ -9,8 +9,10 @@ use std::ops::Range;
 use crate::protocol::access::Reason;
 use crate::protocol::args::Args;
 use crate::protocol::command::catalog::is_in;
+use crate::protocol::command::key_range;
 use crate::protocol::command::spec::{Channels, CommandSpec, Shown};
-use crate::types::{Grants, User};
+use crate::protocol::reply::Reply;
+use crate::types::{Grants, KeyRange, Sort, User};
 
 /// A missing right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +66,7 @@ pub fn check<'a>(
 /// The error is the position of the refused word, and the missing right.
 fn check_grants<'a>(
     grants: &Grants,
-    spec: &'static CommandSpec,
+    spec: &CommandSpec,
     args: Args<'a>,
 ) -> Result<(), (usize, Denied<'a>)> {
     if !spec.needs_no_auth() && !allows_command(grants, spec) {
@@ -87,7 +89,11 @@ fn check_grants<'a>(
             allowed.into_iter().flatten().any(|access| access.reads)
         };
         let pattern = match shown {
-            Shown::All => None,
+            // A wrong request shows nothing, and gets its own error.
+            Shown::Range if key_range::range(args).iter().all(|it| allows_range(grants, it)) => {
+                return Ok(());
+            }
+            Shown::All | Shown::Range => None,
             Shown::Matching(place) => place.word(args).and_then(|at| args.rest(at).next()),
         };
         return match may_read(pattern.unwrap_or(b"*")) {
@@ -101,6 +107,38 @@ fn check_grants<'a>(
         }
     }
     Ok(())
+}
+
+/// Checks that a user may call SORT with these options. Patterns can name any key, so a selector
+/// that allows the command must also let the user read all keys.
+///
+/// # Errors
+/// Redis's reply.
+pub fn check_patterns(
+    user: &User,
+    (spec, args): (&CommandSpec, Args<'_>),
+    sort: &Sort<'_>,
+) -> Result<(), Reply> {
+    let option = match sort.by.is_some() && !sort.keeps_order() {
+        true => "BY",
+        false if sort.gets.is_empty() => return Ok(()),
+        false => "GET",
+    };
+    let allows = |grants: &Grants| {
+        let reads_all = grants.keys.of_all_names().is_some_and(|access| access.reads);
+        reads_all && check_grants(grants, spec, args).is_ok()
+    };
+    let text =
+        || format!("ERR {option} option of SORT denied due to insufficient ACL permissions.");
+    user.grants.iter().any(allows).then_some(()).ok_or_else(|| Reply::error(text()))
+}
+
+/// True if one pattern such as `app:*` lets the user read each key that a range can hold.
+fn allows_range(grants: &Grants, range: &KeyRange<'_>) -> bool {
+    grants.keys.iter().filter(|(_, access)| access.reads).any(|(pattern, _)| {
+        let is_plain = |start: &&[u8]| !start.iter().any(|byte| b"*?[\\".contains(byte));
+        pattern.strip_suffix(b"*").filter(is_plain).is_some_and(|start| range.is_within(start))
+    })
 }
 
 /// True if a command is allowed, without regard to its arguments.

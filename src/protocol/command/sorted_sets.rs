@@ -14,7 +14,8 @@ use crate::values::Score;
 
 pub use join::{zdiff, zdiffstore, zinter, zintercard, zinterstore, zunion, zunionstore};
 pub use range::{
-    zrange, zrangebylex, zrangebyscore, zrangestore, zrevrange, zrevrangebylex, zrevrangebyscore,
+    name_bound, zrange, zrangebylex, zrangebyscore, zrangestore, zrevrange, zrevrangebylex,
+    zrevrangebyscore,
 };
 
 use range::{between_names, between_scores};

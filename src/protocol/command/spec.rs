@@ -93,6 +93,8 @@ pub enum Shown {
     All,
     /// Those that match the pattern at this word. All if there is none.
     Matching(Begin),
+    /// Those in the range of KEYRANGE.
+    Range,
 }
 
 /// One row of the table: a command, or a subcommand such as `client|id`.

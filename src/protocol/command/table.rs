@@ -12,7 +12,9 @@ mod connection;
 mod families;
 mod fields;
 mod generic;
+mod geo;
 mod hash;
+mod hyperloglog;
 mod list;
 mod pubsub;
 mod scripting;
@@ -33,8 +35,10 @@ const GROUPS: &[&[CommandSpec]] = &[
     cluster::CLUSTER,
     connection::CONNECTION,
     generic::GENERIC,
+    geo::GEO,
     hash::HASH,
     fields::HASH_FIELDS,
+    hyperloglog::HYPERLOGLOG,
     list::LIST,
     pubsub::PUBSUB,
     scripting::SCRIPTING,

@@ -50,7 +50,9 @@ impl Survey {
                 }
                 match slots.is_empty() {
                     true => Stage::Done(Outcome::Nil),
-                    false => Stage::Walk(Box::new(Walk::new(command, false, clock)?)),
+                    false => {
+                        Stage::Walk(Box::new(Walk::new(command, false, clock)?.within(&slots)))
+                    }
                 }
             }
         };
@@ -80,7 +82,9 @@ impl Survey {
                 let next = if cursor == 0 { end } else { cursor.min(end) };
                 Outcome::Page(next % SlotRange::ALL.slots().len() as u64, names)
             }
-            Outcome::Page(..) => {
+            // A page of KEYRANGE has only keys of its slots.
+            page @ Outcome::All(_) if slots == self.slots => page,
+            Outcome::Page(..) | Outcome::All(_) => {
                 slots = SlotSet::default();
                 Outcome::Nil
             }

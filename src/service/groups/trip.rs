@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::hints::Hints;
 use crate::codec::{ByteForm, Reader};
 use crate::store::slot::slot_number;
+use crate::store::slots_of_range;
 use crate::types::groups::{GroupStep, SlotRange, SlotSet};
 use crate::types::{Command, Failure, GroupId, KeyState, Outcome, Rejected, Unknown, Unserved};
 
@@ -128,6 +129,7 @@ fn spread(command: &Command<'_>) -> Option<(SlotSet, Outcome)> {
         Command::Count => (all(), Outcome::Integer(0)),
         Command::Keys { .. } => (all(), Outcome::Names(Vec::new())),
         Command::RandomKey => (all(), Outcome::Nil),
+        Command::Range(range) => (slots_of_range(range), Outcome::All(Vec::new())),
         Command::Scan { cursor, .. } => {
             let first = u16::try_from(*cursor).ok();
             let rest = first.and_then(|first| SlotRange::new(first, SlotRange::ALL.last));
@@ -295,6 +297,11 @@ impl Trip {
             (Some(Outcome::Names(mut names)), Outcome::Names(more)) => {
                 names.extend(more);
                 Outcome::Names(names)
+            }
+            (Some(Outcome::All(page)), Outcome::All(more))
+                if let (_, Command::Range(range)) = piece.decoded().without_database() =>
+            {
+                Outcome::All(range.join(page, more))
             }
             (whole, Outcome::Values(values)) => {
                 let all = if let Some(Outcome::Values(all)) = whole { all } else { Vec::new() };

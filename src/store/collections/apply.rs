@@ -269,7 +269,7 @@ impl Batch<'_> {
     }
 
     /// Puts a new collection in the place of a key; returns the number of its entries.
-    fn store_at(&mut self, key: &[u8], collection: Collection, event: &'static str) -> Outcome {
+    pub fn store_at(&mut self, key: &[u8], collection: Collection, event: &'static str) -> Outcome {
         let count = collection.as_ref().count();
         // Without entries the key is deleted, and that is all there is to tell.
         self.event = match count {

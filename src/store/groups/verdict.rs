@@ -46,6 +46,7 @@ pub fn verdict(layout: &Layout, command: &Command<'_>) -> Verdict {
     match command {
         _ if is_served => Verdict::Here,
         _ if !is_crossed || command.is_divisible() => Verdict::Elsewhere,
+        Command::Computed(_) if needs_all => Verdict::Refused(Failure::PatternAcrossGroups),
         _ if needs_all => Verdict::Refused(Failure::AllGroups),
         _ => Verdict::Refused(Failure::SeveralGroups),
     }

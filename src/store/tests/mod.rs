@@ -4,6 +4,7 @@
 
 mod changes;
 mod collections;
+mod computed;
 mod crowd;
 mod databases;
 mod entries;

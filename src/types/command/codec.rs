@@ -8,7 +8,7 @@ use super::{
     Query, Scripted, VALUE_LEN_MAX, ValueType, When,
 };
 use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
-use crate::types::{Database, Members, UnixTime, Version, Write};
+use crate::types::{Computed, Database, KeyRange, Members, UnixTime, Version, Write};
 use crate::values::Kind;
 
 mod tag {
@@ -64,6 +64,8 @@ mod tag {
     pub const STATES: u8 = 51;
     /// Only between groups.
     pub const TYPE_OF: u8 = 52;
+    pub const COMPUTED: u8 = 60;
+    pub const RANGE: u8 = 61;
 }
 
 /// A condition in the two lowest bits of a byte, and a third one if it compares values.
@@ -136,7 +138,22 @@ impl<'a> Command<'a> {
                 out.put_u8(*kind as u8 | u8::from(*replace) << 2 | expiry << 3);
                 millis.into_iter().for_each(|millis| out.put_u64_le(millis));
             }
+            Command::Computed(_) | Command::Range(_) => self.encode_boxed(out),
             _ => self.encode_write(out),
+        }
+    }
+
+    fn encode_boxed(&self, out: &mut Vec<u8>) {
+        match self {
+            Command::Computed(computed) => {
+                out.put_u8(tag::COMPUTED);
+                computed.encode(out);
+            }
+            Command::Range(range) => {
+                out.put_u8(tag::RANGE);
+                range.encode(out);
+            }
+            _ => unreachable!("`encode` has the other commands"),
         }
     }
 
@@ -257,6 +274,8 @@ impl<'a> Command<'a> {
                 Command::Query { key, kind, query: Query::decode(reader)? }
             }
             tag::ACROSS => Command::Across(Across::decode(reader)?),
+            tag::COMPUTED => Command::Computed(Computed::decode(reader)?.into()),
+            tag::RANGE => Command::Range(KeyRange::decode(reader)?.into()),
             tag::EDIT_COLLECTION => {
                 let key = reader.bytes("key")?;
                 Command::EditCollection { key, edit: CollectionEdit::decode(reader)? }
@@ -503,11 +522,11 @@ fn take_database(reader: &mut Reader<'_>) -> Result<Database, Malformed> {
 }
 
 fn take_in_database<'a>(reader: &mut Reader<'a>) -> Result<Command<'a>, Malformed> {
-    use tag::{COUNT, KEYS, RANDOM_KEY, SCAN, SCAN_MATCHING, SCAN_TYPE};
+    use tag::{COUNT, KEYS, RANDOM_KEY, RANGE, SCAN, SCAN_MATCHING, SCAN_TYPE};
     match (take_database(reader)?, reader.u8("command tag")?) {
         (
             database @ Database(1..),
-            tag @ (COUNT | RANDOM_KEY | KEYS | SCAN | SCAN_MATCHING | SCAN_TYPE),
+            tag @ (COUNT | RANDOM_KEY | KEYS | SCAN | SCAN_MATCHING | SCAN_TYPE | RANGE),
         ) => Ok(Command::decode_read(tag, reader)?.in_database(database)),
         _ => Err(Malformed("read of a database")),
     }

@@ -16,7 +16,7 @@ impl<'a> Command<'a> {
     /// [`Command::InDatabase`] holds it.
     pub fn reads_database(&self) -> bool {
         use Command::*;
-        matches!(self, Count | RandomKey | Keys { .. } | Scan { .. })
+        matches!(self, Count | RandomKey | Keys { .. } | Scan { .. } | Range(_))
     }
 
     /// The same read of all names, for another database.
@@ -71,6 +71,7 @@ impl<'a> Command<'a> {
             Command::Across(
                 Across::JoinSets { keys, to, .. } | Across::JoinSorted { keys, to, .. },
             ) => keys.iter_mut().chain(to).for_each(change),
+            Command::Computed(it) => it.from.iter_mut().chain(&mut it.to).for_each(change),
             // A key that stayed as it is would be one of database 0.
             other => other.for_each_key(&mut |_| unreachable!("no request is read into {other:?}")),
         }

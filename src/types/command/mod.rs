@@ -5,16 +5,20 @@
 //! |---|---|
 //! | `codec` | the byte form, which is a part of the log's format |
 //! | `collection` | commands on lists, hashes, sets and sorted sets |
+//! | `computed` | SORT, searches for places, HyperLogLogs |
 //! | `databases` | the stored names of a command's keys |
 //! | `edit` | changes of a value that depend on the value: APPEND, INCR, … |
+//! | `key_range` | keys in order |
 //! | `outcome` | results |
 //! | `outcome_form` | their byte form between groups |
 //! | `scripted` | the effects and texts of scripts |
 
 mod codec;
 mod collection;
+mod computed;
 mod databases;
 mod edit;
+mod key_range;
 mod outcome;
 mod outcome_form;
 mod scripted;
@@ -23,9 +27,11 @@ pub use collection::{
     Across, Aggregate, CollectionEdit, Elements, End, FieldAction, FieldEdit, Joined, Limit,
     NameBound, Query, ScoredWhen, Shown, Span,
 };
+pub use computed::{Centre, Computed, Formula, GeoOptions, GeoSearch, KeyPattern, Probe, Sort};
 pub use edit::{
     Aspect, BITS_MAX, BitAction, BitOperation, BitSpan, Combine, Edit, LcsForm, Overflow,
 };
+pub use key_range::KeyRange;
 pub use outcome::{Failure, Lifetime, Outcome};
 pub use scripted::Scripted;
 
@@ -142,13 +148,17 @@ pub enum Command<'a> {
     /// → `Page`; the cursor is the number of the slot to go on from. With `only` names of keys of
     /// this type
     Scan { cursor: u64, pattern: Option<&'a [u8]>, count: u64, only: Option<ValueType> },
-    /// → what `read` says, which is `Count`, `RandomKey`, `Keys` or `Scan`, of a database other
-    /// than 0. Like all outcomes, it has keys as clients know them, not their stored names
+    /// → `All`, the keys in order
+    Range(Box<KeyRange<'a>>),
+    /// → what `read` says, which is `Count`, `RandomKey`, `Keys`, `Scan` or `Range`, of a database
+    /// other than 0. Like all outcomes, it has keys as clients know them, not their stored names
     InDatabase { database: Database, read: Box<Command<'a>> },
     /// → what the query says; `Failure::WrongType`
     Query { key: &'a [u8], kind: Kind, query: Query<'a> },
     /// → what it says; `Failure::WrongType`
     Across(Across<'a>),
+    /// → what its formula says
+    Computed(Box<Computed<'a>>),
     /// → `Done`, or `Nil` if `when` did not hold; with `get` the old `Value` or `Nil` in any case
     Set { key: &'a [u8], value: &'a [u8], when: When<'a>, get: bool, expiry: Expiry },
     /// → `Integer` 1; all pairs at once. With `only_new` 0 and nothing is done if one of the keys
@@ -240,9 +250,11 @@ impl<'a> Command<'a> {
             | States { .. }
             | Keys { .. }
             | Scan { .. }
+            | Range(_)
             | InDatabase { .. }
             | Query { .. } => false,
             Across(across) => across.is_write(),
+            Computed(computed) => computed.to.is_some(),
             Set { .. }
             | SetMany { .. }
             | Edit { .. }
@@ -278,6 +290,7 @@ impl<'a> Command<'a> {
             }
             Command::CombineBits { .. } | Command::Lcs { .. } | Command::Clear => true,
             Command::ClearDatabase { .. } | Command::Swap { .. } => true,
+            Command::Computed(computed) => !computed.from.is_empty(),
             Command::Transaction { commands, .. } => Command::any_takes_long(commands),
             _ => false,
         }
@@ -312,6 +325,7 @@ impl<'a> Command<'a> {
             | CombineBits { .. } => true,
             EditCollection { edit, .. } => edit.grows(),
             Across(across) => across.grows(),
+            Computed(computed) => computed.to.is_some(),
             Scripted(scripted) => scripted.grows(),
             Transaction { commands, .. } | Foreign { commands, .. } => Command::any_grows(commands),
             Group(step) => step.grows(),
@@ -415,6 +429,10 @@ impl<'a> Command<'a> {
                 Level::STREAMS
             }
             Command::Scripted(Scripted::Effects { libraries: Some(_), .. }) => Level::STREAMS,
+            Command::Computed(_) | Command::Range(_) => Level::STREAMS,
+            Command::InDatabase { read, .. } if matches!(**read, Command::Range(_)) => {
+                Level::STREAMS
+            }
             Command::InDatabase { .. } | Command::ClearDatabase { .. } | Command::Swap { .. } => {
                 Level::DATABASES
             }
@@ -450,8 +468,9 @@ impl<'a> Command<'a> {
     /// True if it goes through the names of the store. Such a read enters the log only as a part of
     /// a transaction, because no other entry is applied meanwhile.
     pub fn seeks_names(&self) -> bool {
+        use Command::*;
         let (_, read) = self.without_database();
-        matches!(read, Command::RandomKey | Command::Keys { .. } | Command::Scan { .. })
+        matches!(read, RandomKey | Keys { .. } | Scan { .. } | Range(_))
     }
 
     /// True if it concerns all keys of a database, or holds a command that does.
@@ -462,6 +481,7 @@ impl<'a> Command<'a> {
             | Command::Scripted(Scripted::Effects { commands, .. }) => {
                 Command::decode_all(commands).flatten().any(|it| it.concerns_all_keys())
             }
+            Command::Computed(computed) => computed.reaches_all_slots(),
             command => command.without_database().1.reads_database(),
         }
     }
@@ -511,6 +531,7 @@ impl<'a> Command<'a> {
             }
             Command::Move { from, to, .. } => [from, to].into_iter().for_each(|key| see(key)),
             Command::Across(across) => across.for_each_key(see),
+            Command::Computed(it) => it.from.iter().chain(&it.to).for_each(|key| see(key)),
             Command::Scripted(scripted) => scripted.for_each_key(see),
             Command::Transaction { watched, commands } => {
                 watched.iter().for_each(|(key, _)| see(key));
@@ -530,6 +551,7 @@ impl<'a> Command<'a> {
             | Command::RandomKey
             | Command::Keys { .. }
             | Command::Scan { .. }
+            | Command::Range(_)
             | Command::InDatabase { .. }
             | Command::ClearDatabase { .. }
             | Command::Swap { .. }

@@ -95,6 +95,30 @@ pub enum Failure {
     /// The values are too long to be compared.
     #[error("Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")]
     TooLongForLcs,
+    /// SORT without ALPHA has met a weight that is no number.
+    #[error("One or more scores can't be converted into double")]
+    WeightNotANumber,
+    /// SORT would take seconds, or much memory.
+    #[error("not done: SORT takes up to 5 million elements and look-ups, and 512 MB")]
+    TooMuchToSort,
+    /// A pattern of SORT may name keys of another group.
+    #[error("Several groups own slots: patterns of BY and GET need the hash tag of the sorted key")]
+    PatternAcrossGroups,
+    /// The member at the centre of a search is missing.
+    #[error("could not decode requested zset member")]
+    NoSuchPlace,
+    /// The text has not the head of a HyperLogLog.
+    #[error("Key is not a valid HyperLogLog string value.")]
+    NotAHyperLogLog,
+    /// It has the head, but not the registers.
+    #[error("Corrupted HLL object detected")]
+    CorruptHyperLogLog,
+    /// PFDEBUG of a key that does not exist.
+    #[error("The specified key does not exist")]
+    NoSuchHyperLogLog,
+    /// PFDEBUG DECODE of a dense HyperLogLog.
+    #[error("HLL encoding is not sparse")]
+    NotSparse,
     /// KEYS or SCAN in a transaction would take too long.
     #[error("too many names for a transaction: use SCAN with a lower COUNT, or outside of it")]
     TooManyNames,

@@ -101,6 +101,7 @@ fn assert_whole(client: &mut Resp, keys: &BTreeSet<String>) {
     listed.sort();
     assert_eq!(listed, sorted, "KEYS");
     assert_eq!(scan(client), sorted, "SCAN");
+    expect(client, "KEYRANGE - + LIMIT 30", &format!("{:?}", &sorted[..sorted.len().min(30)]));
     expect(client, "DBSIZE", &format!(":{}", keys.len()));
     expect(client, &format!("EXISTS {}", sorted.join(" ")), &format!(":{}", keys.len()));
     assert!(keys.contains(&ask(client, "RANDOMKEY").text()));

@@ -8,7 +8,7 @@ use nodesync::rng::Rng;
 pub type Words = Vec<Vec<u8>>;
 
 /// The groups from which most commands come, and that of transactions and of the connection itself.
-const GROUPS: [&str; 6] = ["strings", "lists", "hashes", "sets", "sorted-sets", "keys"];
+const GROUPS: [&str; 7] = ["computed", "strings", "lists", "hashes", "sets", "sorted-sets", "keys"];
 const CONNECTION: &str = "connection";
 
 /// Names with their choices.
@@ -65,8 +65,9 @@ impl<'a> Speaker<'a> {
         };
         let mut words = self.command_of(group);
         // A word fewer would bring chance into the reply; and with a false number of words Redis
-        // 7.0 answers commands on bits and ranks otherwise than 7.2.
-        let is_fixed = ["BIT", "SPOP", "RAN"].iter().any(|part| name(&words).contains(part));
+        // 7.0 answers commands on bits and ranks otherwise than 7.2. Commands on places find a
+        // wrong key or member before a wrong word there.
+        let is_fixed = ["BIT", "SPOP", "RAN", "GEO"].iter().any(|part| name(&words).contains(part));
         // For a false number of fields the errors of Redis 7.4 and 8 differ.
         let is_fixed = is_fixed || words.iter().any(|word| word.eq_ignore_ascii_case(b"fields"));
         match self.rng.below(40) {

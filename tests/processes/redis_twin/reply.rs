@@ -103,6 +103,23 @@ pub fn are_alike(command: &Words, own: &Reply, redis: &Reply) -> bool {
         || in_order(command, own) == in_order(command, redis)
         || tells_time(command) && differ_in_time(own, redis)
         || name(command) == "OBJECT" && is_same_encoding(own, redis)
+        || name(command).starts_with("GEO") && differ_in_digits(own, redis)
+        || name(command) == "GET" && differ_in_cached_count(own, redis)
+}
+
+/// True if both have the same coordinates, which Redis prints with 17 decimals before version 8.
+fn differ_in_digits(own: &Reply, redis: &Reply) -> bool {
+    let number = |text: &[u8]| str::from_utf8(text).ok()?.parse::<f64>().ok();
+    let is_same = |(own, redis): (&[u8], &[u8])| {
+        own == redis || number(own).zip(number(redis)).is_some_and(|(a, b)| (a - b).abs() < 1e-16)
+    };
+    own.form() == redis.form() && own.texts().into_iter().zip(redis.texts()).all(is_same)
+}
+
+/// True if both are the same HyperLogLog, in which only Redis's PFCOUNT leaves its result.
+fn differ_in_cached_count(own: &Reply, redis: &Reply) -> bool {
+    let (Reply::One('$', own), Reply::One('$', redis)) = (own, redis) else { return false };
+    own.starts_with(b"HYLL") && own.get(..8) == redis.get(..8) && own.get(16..) == redis.get(16..)
 }
 
 /// The reply with its items sorted if Redis gives them in any order.

@@ -189,6 +189,23 @@ const ACCESS: &[(&str, &str)] = &[
     ("ZSCORE k m", "k: RO access"),
     ("ZUNION 1 a", "a: RO access"),
     ("ZUNIONSTORE d 2 a b", "d: OW update, a: RO access, b: RO access"),
+    ("SORT k BY store STORE c STORE d", "k: RO access, d: OW update"),
+    ("SORT_RO k GET w*", "k: RO access"),
+    ("GEOADD k 1 2 m", "k: RW update"),
+    ("GEODIST k m n", "k: RO access"),
+    ("GEOHASH k m", "k: RO access"),
+    ("GEOPOS k m", "k: RO access"),
+    ("GEORADIUS k 1 2 3 m STORE d", "k: RO access, d: OW update"),
+    ("GEORADIUS_RO k 1 2 3 m", "k: RO access"),
+    ("GEORADIUSBYMEMBER k store 3 m STOREDIST d", "k: RO access, d: OW update"),
+    ("GEORADIUSBYMEMBER_RO k m 3 m", "k: RO access"),
+    ("GEOSEARCH k FROMMEMBER m BYRADIUS 3 m", "k: RO access"),
+    ("GEOSEARCHSTORE d k FROMMEMBER m BYRADIUS 3 m", "d: OW update, k: RO access"),
+    ("PFADD k a", "k: RW insert"),
+    ("PFCOUNT k l", "k: RW access, l: RW access"),
+    ("PFDEBUG TODENSE k", "k: RW access"),
+    ("PFMERGE d", "d: RW access insert"),
+    ("PFMERGE d k l", "d: RW access insert, k: RO access, l: RO access"),
     ("EVAL s 1 k a", "k: RW access update"),
     ("EVAL_RO s 1 k a", "k: RO access"),
     ("EVALSHA s 2 k l a", "k: RW access update, l: RW access update"),
@@ -271,7 +288,7 @@ fn one_range_covers_the_keys_of_all_groups_as_in_redis() {
 #[test]
 fn the_flags_write_and_readonly_follow_the_command() {
     let others = ["DBSIZE", "FLUSHALL", "FLUSHDB", "KEYS *", "RANDOMKEY", "SCAN 0", "SWAPDB 0 1"];
-    let calls = || ACCESS.iter().map(|(call, _)| *call).chain(others);
+    let calls = || ACCESS.iter().map(|(call, _)| *call).chain(others).chain(["KEYRANGE - +"]);
     // True if the store gets a write.
     let writes = |spec: &'static CommandSpec, call: &str| {
         with_words(call, |args| match spec.handler {

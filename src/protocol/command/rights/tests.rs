@@ -63,7 +63,9 @@ fn commands_without_keys_are_known() {
     let is_whole =
         |spec: &&CommandSpec| matches!(spec.handler, Handler::Store(_)) && spec.keys.is_empty();
     let names: Vec<_> = specs().filter(is_whole).map(|spec| spec.name).collect();
-    assert_eq!(names, ["dbsize", "flushall", "flushdb", "keys", "randomkey", "scan", "swapdb"]);
+    let known =
+        ["dbsize", "flushall", "flushdb", "keyrange", "keys", "randomkey", "scan", "swapdb"];
+    assert_eq!(names, known);
 }
 
 #[test]

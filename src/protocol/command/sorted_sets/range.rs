@@ -146,15 +146,16 @@ pub fn between_scores<'a>(min: &[u8], max: &[u8]) -> Result<Span<'a>, Reply> {
 
 /// The span between two members: `[` before one includes it, `(` leaves it out.
 pub fn between_names<'a>(min: &'a [u8], max: &'a [u8]) -> Result<Span<'a>, Reply> {
-    let bound = |word: &'a [u8]| match word {
-        b"-" => Some(NameBound::Lowest),
-        b"+" => Some(NameBound::Highest),
-        [b'[', name @ ..] => Some(NameBound::At(name, false)),
-        [b'(', name @ ..] => Some(NameBound::At(name, true)),
-        _ => None,
-    };
-    match (bound(min), bound(max)) {
-        (Some(min), Some(max)) => Ok(Span::Names(min, max)),
+    Ok(Span::Names(name_bound(min)?, name_bound(max)?))
+}
+
+/// One bound of such a span.
+pub fn name_bound(word: &[u8]) -> Result<NameBound<'_>, Reply> {
+    match word {
+        b"-" => Ok(NameBound::Lowest),
+        b"+" => Ok(NameBound::Highest),
+        [b'[', name @ ..] => Ok(NameBound::At(name, false)),
+        [b'(', name @ ..] => Ok(NameBound::At(name, true)),
         _ => Err(Reply::error("ERR min or max not valid string range item")),
     }
 }

@@ -1,10 +1,20 @@
 //! Rows of the commands on keys of any type.
 
 use super::{LOCAL, NO_KEY, READ};
-use crate::protocol::command::key_spec::{key, keys_from};
-use crate::protocol::command::spec::{CommandSpec, Handler, spec};
-use crate::protocol::command::{catalog as cat, connection as con, databases, keys};
+use crate::protocol::command::key_spec::{OptionValue, behind, key, keys_from};
+use crate::protocol::command::spec::{CommandSpec, Handler, Shown, spec};
+use crate::protocol::command::{
+    catalog as cat, connection as con, databases, key_range, keys, sort,
+};
 use Handler::{Catalog, Session, Store, With};
+
+const SORTS: &str = "@set @sortedset @list @dangerous";
+
+const STORE: OptionValue = OptionValue {
+    name: "store",
+    from: 2,
+    values: &[("by", 1), ("get", 1), ("limit", 2), ("store", 1)],
+};
 
 #[rustfmt::skip]
 pub static GENERIC: &[CommandSpec] = &[
@@ -30,6 +40,20 @@ pub static GENERIC: &[CommandSpec] = &[
     spec("expiretime", 2, READ, &[key(1, "RO access")], Store(keys::expiretime), "generic",
         "Returns the expiration time of a key as a Unix timestamp.")
         .syntax("key"),
+    spec("keyrange", -3, "readonly", NO_KEY, Store(key_range::keyrange), "generic",
+        "Returns a page of the keys between two bounds, in order.")
+        .categories("@keyspace @dangerous").shows(Shown::Range)
+        .syntax("min max [PREFIX prefix] [REV] [LIMIT count] [WITHVALUES]"),
+    spec("sort", -2, "write denyoom movablekeys",
+        &[key(1, "RO access"), behind(STORE, "OW update")], Store(sort::sort), "generic",
+        "Sorts the elements of a list, a set or a sorted set.")
+        .categories(SORTS)
+        .syntax("key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA] \
+            [STORE destination]"),
+    spec("sort_ro", -2, "readonly movablekeys", &[key(1, "RO access")], Store(sort::sort_ro),
+        "generic", "Returns the sorted elements of a list, a set or a sorted set.")
+        .categories(SORTS)
+        .syntax("key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA]"),
     spec("keys", 2, "readonly", NO_KEY, Store(keys::keys), "generic",
         "Returns all key names that match a pattern.")
         .categories("@keyspace @dangerous").syntax("pattern"),

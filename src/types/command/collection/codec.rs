@@ -39,11 +39,11 @@ fn take_number(reader: &mut Reader<'_>) -> Result<Option<u64>, Malformed> {
     Ok(if reader.bool("presence")? { Some(reader.u64("number")?) } else { None })
 }
 
-fn put_score(out: &mut Vec<u8>, score: Score) {
+pub(in crate::types::command) fn put_score(out: &mut Vec<u8>, score: Score) {
     out.put_f64_le(score.get());
 }
 
-fn take_score(reader: &mut Reader<'_>) -> Result<Score, Malformed> {
+pub(in crate::types::command) fn take_score(reader: &mut Reader<'_>) -> Result<Score, Malformed> {
     let bits = reader.u64("score")?;
     // Each score has one form, and none is a negative zero.
     let score = Score::new(f64::from_bits(bits)).filter(|score| score.get().to_bits() == bits);
@@ -55,7 +55,7 @@ fn take_signed(reader: &mut Reader<'_>) -> Result<i64, Malformed> {
 }
 
 impl NameBound<'_> {
-    fn encode(self, out: &mut Vec<u8>) {
+    pub(in crate::types::command) fn encode(self, out: &mut Vec<u8>) {
         match self {
             NameBound::Lowest => out.put_u8(0),
             NameBound::Highest => out.put_u8(1),
@@ -66,7 +66,9 @@ impl NameBound<'_> {
         }
     }
 
-    fn decode<'a>(reader: &mut Reader<'a>) -> Result<NameBound<'a>, Malformed> {
+    pub(in crate::types::command) fn decode<'a>(
+        reader: &mut Reader<'a>,
+    ) -> Result<NameBound<'a>, Malformed> {
         Ok(match reader.u8("bound")? {
             0 => NameBound::Lowest,
             1 => NameBound::Highest,
@@ -531,7 +533,9 @@ impl<'a> Across<'a> {
 }
 
 /// A key that may be missing.
-fn take_one<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
+pub(in crate::types::command) fn take_one<'a>(
+    reader: &mut Reader<'a>,
+) -> Result<Option<&'a [u8]>, Malformed> {
     match take_list(reader)?[..] {
         [] => Ok(None),
         [key] => Ok(Some(key)),

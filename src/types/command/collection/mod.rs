@@ -2,7 +2,7 @@
 //! one key, and its type decides whether it fits: [`Query`], [`CollectionEdit`]. [`Across`] has the
 //! commands on several keys.
 
-mod codec;
+pub(super) mod codec;
 mod fields;
 
 use std::ops::Range;

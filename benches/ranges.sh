@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+# Times a page of KEYRANGE with 1,000 keys among a million, at the leader of three nodes, and the
+# slowest SET of another client meanwhile. Prints a Markdown table. Needs python3.
+#
+#   benches/ranges.sh [KEYS] [ROUNDS]
+set -euo pipefail
+# shellcheck source=benches/cluster.sh
+. "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
+keys=${1:-1000000}
+rounds=${2:-21}
+
+# shellcheck disable=SC2119 # the nodes need no flags
+up
+row "a page of 1,000 among $keys keys" 'median, ms' 'slowest SET meanwhile, ms'
+echo '|---|---:|---:|'
+python3 - "${ports[-1]}" "$keys" "$rounds" <<'PYTHON'
+import socket, statistics, sys, threading, time
+port, keys, rounds = map(int, sys.argv[1:])
+
+def connect():
+    return socket.create_connection(("127.0.0.1", port)).makefile("rwb")
+
+def read(link):
+    line = link.readline()
+    assert line[:1] in (b"+", b"$", b"*"), line
+    if line[:1] == b"*":
+        return [read(link) for _ in range(int(line[1:]))]
+    return link.read(int(line[1:]) + 2) if line[:1] == b"$" else line
+
+def timed(link, words):
+    request = "".join([f"*{len(words)}\r\n"] + [f"${len(word)}\r\n{word}\r\n" for word in words])
+    start = time.perf_counter()
+    link.write(request.encode())
+    link.flush()
+    return read(link), 1000 * (time.perf_counter() - start)
+
+def measure(name, work):
+    is_over, sets = threading.Event(), []
+    def write():
+        link = connect()
+        while not is_over.wait(0.001) or not sets:
+            sets.append(timed(link, ["SET", "other", "1"])[1])
+    writer = threading.Thread(target=write, daemon=True)
+    writer.start()
+    times = [work() for _ in range(rounds)]
+    is_over.set()
+    writer.join()
+    median = f"{statistics.median(times):.1f}" if times[0] else ""
+    print(f"| {name} | {median} | {max(sets):.1f} |")
+
+def page(options):
+    items, took = timed(reader, f"KEYRANGE {options} LIMIT 1000".split())
+    assert len(items) == 1000, len(items)
+    return took
+
+reader = connect()
+names = [f"key:{number:012}" for number in range(keys)] + [f"{{tag}}:{number}" for number in range(2000)]
+for first in range(0, len(names), 1000):
+    timed(reader, ["MSET"] + [word for name in names[first:first + 1000] for word in (name, "v" * 64)])
+measure("no reader", lambda: time.sleep(0.1))
+measure("the first keys", lambda: page("- +"))
+measure("from the middle, with values", lambda: page(f"(key:{keys // 2:012} + WITHVALUES"))
+measure("a prefix, reversed", lambda: page("- + PREFIX key: REV"))
+measure("a prefix with a hash tag", lambda: page("- + PREFIX {tag}:"))
+PYTHON

@@ -1,0 +1,110 @@
+//! Commands that compute a result from the values of keys: `sort`, `geo` and `distinct`
+//! (HyperLogLogs) have the formulas, and `moment` shows SORT its keys at one moment.
+
+mod distinct;
+mod geo;
+mod moment;
+mod sort;
+
+use super::apply::Batch;
+use super::changes::Event;
+use super::read::Records;
+use crate::types::{Computed, Failure, Formula, Outcome, Record};
+
+pub(super) use sort::{sort, unless_expired};
+
+/// The work for each element that is sorted or stored, in bytes of a value that take as long to
+/// read.
+pub const ELEMENT_EFFORT: u64 = 2 << 10;
+
+/// The work for each HyperLogLog that is read, in the same unit.
+pub const HYPERLOGLOG_EFFORT: u64 = 64 << 10;
+
+/// The records of the keys that a command reads, of one moment.
+fn sources(records: &impl Records, computed: &Computed<'_>) -> Vec<Option<Record>> {
+    let mut held = Vec::with_capacity(computed.from.len());
+    records.see_all(&computed.from, |record| held.push(record.cloned()));
+    held
+}
+
+/// The record of a key as SORT wants it, see [`sort::Find`].
+fn find(records: &impl Records, key: &[u8], field: Option<&[u8]>) -> Option<Record> {
+    records.see(key, |held| unless_expired(held, field, records.time_of_fields()))
+}
+
+/// The outcome of a command that stores nothing.
+pub(super) fn read(records: &impl Records, computed: &Computed<'_>) -> Outcome {
+    let held = || sources(records, computed);
+    let outcome = match &computed.formula {
+        Formula::Sort(options) => {
+            sort(computed.from[0], options, &mut |key, field| Ok(find(records, key, field)))
+        }
+        Formula::Search(search) => geo::reply(held()[0].as_ref(), search),
+        Formula::CountDistinct => distinct::count(&held()),
+        Formula::Probe(probe) => distinct::probe(held()[0].as_ref(), *probe),
+        Formula::AddDistinct { .. } | Formula::MergeDistinct { .. } => unreachable!("these write"),
+    };
+    outcome.unwrap_or_else(Outcome::Failed)
+}
+
+impl Batch<'_> {
+    /// A command that stores its result.
+    pub fn compute(&mut self, computed: &Computed<'_>) -> Result<Outcome, Failure> {
+        let to = computed.to.expect("only a command with a destination writes");
+        let (collection, event) = match &computed.formula {
+            Formula::Sort(options) => {
+                let list = sort::list(computed.from[0], options, &mut |key, field| {
+                    Ok(find(self, key, field))
+                });
+                (list?, "sortstore")
+            }
+            Formula::Search(search) => {
+                let event =
+                    if search.options.is_older_form { "georadiusstore" } else { "geosearchstore" };
+                (geo::sorted_set(self.find(computed.from[0]).as_ref(), search)?, event)
+            }
+            _ => return self.change_hyperloglog(to, computed),
+        };
+        // The source may hold many more elements than the result.
+        let source = self.find(computed.from[0]);
+        let read = source.as_ref().and_then(Record::collection).map_or(0, |held| held.count());
+        let count = match computed.formula {
+            Formula::Sort(_) => read.max(collection.as_ref().count()),
+            _ => collection.as_ref().count(),
+        };
+        self.store.count_effort(count as u64 * ELEMENT_EFFORT);
+        Ok(self.store_at(to, collection, event))
+    }
+
+    fn change_hyperloglog(
+        &mut self,
+        key: &[u8],
+        change: &Computed<'_>,
+    ) -> Result<Outcome, Failure> {
+        let held = self.find(key);
+        let (text, outcome) = match &change.formula {
+            Formula::AddDistinct { elements, sparse_len_max } => {
+                let text = distinct::add(held.as_ref(), elements, *sparse_len_max as usize)?;
+                let has_changed = text.is_some();
+                (text, Outcome::Integer(has_changed.into()))
+            }
+            Formula::MergeDistinct { sparse_len_max } => {
+                let others = sources(self, change);
+                self.store.count_effort(others.len() as u64 * HYPERLOGLOG_EFFORT);
+                let text = distinct::merge(held.as_ref(), &others, *sparse_len_max as usize)?;
+                (Some(text), Outcome::Done)
+            }
+            _ => {
+                let text = distinct::make_dense(held.as_ref())?;
+                let has_changed = text.is_some();
+                (text, Outcome::Integer(has_changed.into()))
+            }
+        };
+        if let Some(text) = text {
+            let deadline = held.as_ref().and_then(Record::deadline);
+            self.event = Event::AddDistinct;
+            self.put(Record::expiring(self.ledger.version, key, Some(&text), deadline));
+        }
+        Ok(outcome)
+    }
+}

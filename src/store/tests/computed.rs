@@ -1,0 +1,117 @@
+//! SORT with keys that it does not name: beside the writer, in trials and in the overlay. Also
+//! pages of KEYRANGE against a sorted model.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::{apply, rounds, set, value, write};
+use crate::store::{Trial, Writer};
+use crate::types::{
+    CollectionEdit, Command, Computed, Database, End, Failure, Formula, KeyRange, NameBound,
+    Outcome, Sort, UnixTime,
+};
+
+fn push<'a>(key: &'a [u8], elements: Vec<&'a [u8]>) -> Command<'a> {
+    let edit = CollectionEdit::Push { elements, end: End::Right, only_existing: false };
+    Command::EditCollection { key, edit }
+}
+
+/// `SORT list BY nosort GET pattern`
+fn get_each<'a>(pattern: &'a [u8], to: Option<&'a [u8]>) -> Command<'a> {
+    let sort = Sort { by: Some(b"nosort"), gets: vec![pattern], ..Sort::default() };
+    Command::Computed(Computed { from: vec![b"list"], to, formula: Formula::Sort(sort) }.into())
+}
+
+#[test]
+fn a_short_and_a_long_sort_see_one_moment() {
+    for len in [50, 5_000] {
+        let mut writer = Writer::new();
+        apply(&mut writer, push(b"list", [&b"a"[..], b"b"].repeat(len)));
+        let (store, is_over) = (writer.store(), AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                for number in (0_u64..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                    let number = number.to_le_bytes();
+                    let pairs = vec![(&b"w:a"[..], &number[..]), (b"w:b", &number)];
+                    apply(&mut writer, Command::SetMany { pairs, only_new: false });
+                }
+            });
+            let is_one_moment = |_| match store.read(&get_each(b"w:*", None)) {
+                Outcome::Values(all) => all.len() == 2 * len && all.iter().all(|it| *it == all[0]),
+                _ => false,
+            };
+            let are_moments = (0..rounds(40)).all(is_one_moment);
+            is_over.store(true, Ordering::Relaxed);
+            assert!(are_moments);
+        });
+    }
+}
+
+#[test]
+fn a_trial_depends_on_the_keys_that_patterns_name() {
+    for (change, is_current) in [(b"w:a", false), (b"w:b", false), (b"w:c", true)] {
+        for to in [None, Some(&b"to"[..])] {
+            let mut writer = Writer::new();
+            apply(&mut writer, push(b"list", vec![b"a", b"b"]));
+            apply(&mut writer, set(b"w:a", b"1"));
+            let mut trial = Trial::new(writer.store(), UnixTime(0), false);
+            trial.run(get_each(b"w:*", to)).unwrap();
+            apply(&mut writer, set(change, b"2"));
+            assert_eq!(trial.is_current(), is_current);
+        }
+    }
+}
+
+#[test]
+fn an_eventual_sort_sees_the_overlay_and_takes_it_to_the_log() {
+    let mut writer = Writer::new();
+    apply(&mut writer, push(b"list", vec![b"a"]));
+    let (store, weight) = (writer.store(), write(b"w:a", Some(b"1"), 1 << 40));
+    store.put_overlay(&[weight.clone(), write(b"other", Some(b"1"), 1 << 40)]);
+    let sort = get_each(b"w:*", None);
+    assert_eq!(store.read(&sort), Outcome::Values(vec![None]));
+    assert_eq!(store.read_newest(&sort), Outcome::Values(vec![Some(b"1"[..].into())]));
+    let (merges, _) = store.undrained(&get_each(b"w:*", Some(b"to")).to_vec());
+    assert_eq!(merges, Command::Merge { write: weight }.to_vec());
+}
+
+#[test]
+fn no_pattern_reaches_another_database() {
+    let (mut writer, secret) = (Writer::new(), Database(1).qualify(b"secret"));
+    apply(&mut writer, set(&secret, b"1"));
+    apply(&mut writer, push(b"list", vec![&secret]));
+    assert_eq!(writer.store().read(&get_each(b"*", None)), Outcome::Values(vec![None]));
+}
+
+#[test]
+fn many_gets_of_a_long_value_are_refused() {
+    let mut writer = Writer::new();
+    apply(&mut writer, set(b"long", &vec![b'x'; 1 << 20]));
+    apply(&mut writer, push(b"list", vec![b"long"; 600]));
+    let refused = Outcome::Failed(Failure::TooMuchToSort);
+    assert_eq!(writer.store().read(&get_each(b"*", None)), refused);
+    assert_eq!(apply(&mut writer, get_each(b"*", Some(b"to"))), refused);
+}
+
+#[test]
+fn pages_of_a_range_have_each_key_once_and_in_order() {
+    let mut writer = Writer::new();
+    let mut keys: Vec<_> = (0..90).map(|n| format!("{}{n}", ["a", "b", "{t}"][n % 3])).collect();
+    keys.iter().for_each(|key| _ = apply(&mut writer, set(key.as_bytes(), b"v")));
+    apply(&mut writer, Command::Delete { keys: vec![keys.remove(0).as_bytes()] });
+    keys.sort();
+    for (prefix, is_reversed) in [("", false), ("a", true), ("{t}", false), ("{t}2", true)] {
+        let wanted = keys.iter().filter(|key| key.starts_with(prefix));
+        let mut wanted: Vec<_> = wanted.map(String::as_bytes).collect();
+        if is_reversed {
+            wanted.reverse();
+        }
+        let (min, max, prefix) = (NameBound::Lowest, NameBound::Highest, prefix.as_bytes());
+        let mut range = KeyRange { min, max, prefix, limit: 20, is_reversed, with_values: false };
+        for page in wanted.chunks(20).chain([&[][..]]) {
+            let names = page.iter().map(|key| value(key)).collect();
+            assert_eq!(writer.store().read(&Command::Range(range.into())), Outcome::All(names));
+            let bound = if is_reversed { &mut range.max } else { &mut range.min };
+            *bound = NameBound::At(page.last().copied().unwrap_or_default(), true);
+        }
+    }
+}
