@@ -60,7 +60,7 @@ redis_units() {
         source=$(echo "$scratch"/redis-*/)
     fi
     [ ${#units[@]} -gt 0 ] || units=(unit/type/{string,incr,hash,list,list-2,list-3,set,zset}
-        unit/keyspace unit/expire unit/scan unit/multi unit/other unit/scripting unit/pubsub unit/pubsubshard
+        unit/keyspace unit/expire unit/scan unit/multi unit/other unit/scripting unit/functions unit/pubsub unit/pubsubshard
         unit/bitops unit/bitfield unit/introspection unit/introspection-2 unit/tracking unit/querybuf
         unit/protocol unit/info unit/info-command unit/quit unit/sort unit/geo unit/hyperloglog)
     printf '%-22s %7s %7s %7s %7s\n' unit passed failed foreign skipped

@@ -84,6 +84,9 @@ set uses_foreign [format {(?:\mr\s+|\$\w+\s+|redis\.p?call\(['"])(%s)\M} $foreig
 
 # These fail on NodeSync by design, and would leave replies behind that fail the rest of their unit.
 set spoilers {
+    "FUNCTION - test function kill" "nobody gets BUSY"
+    "FUNCTION - test script kill not working on function" "nobody gets BUSY"
+    "FUNCTION - test function kill not working on eval" "nobody gets BUSY"
     "Invalid keys should not be tracked for scripts in NOLOOP mode" "a client hears of its script's writes"
     "Tracking only occurs for scripts when a command calls a read-only command" "keys count as read, not as named"
 }

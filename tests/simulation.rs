@@ -150,6 +150,16 @@ fn a_few_short_runs_keep_the_promises_and_take_every_path() {
 }
 
 #[test]
+fn scripts_that_are_called_as_functions_keep_the_promises() {
+    let _alone = PROCESSORS.lock();
+    let options = Options { functions: true, ..short(Duration::from_secs(2)) };
+    let has_called = |seed| {
+        run_seeds(seed, &options, |it| it == seed).iter().any(|it| it.coverage.functions > 0)
+    };
+    assert!(SHORT_SEEDS.clone().any(has_called), "no function has moved money");
+}
+
+#[test]
 #[ignore = "long: .ci/run"]
 fn the_promises_hold_in_every_seeded_run() {
     let _alone = PROCESSORS.lock();

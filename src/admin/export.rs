@@ -47,7 +47,7 @@ pub struct ExportArgs {
 
 /// Runs the command.
 pub fn run(args: &ExportArgs) -> Result<(), Failure> {
-    let keys = match (&args.backup, &args.from) {
+    let (keys, libraries) = match (&args.backup, &args.from) {
         (Some(path), _) => write(args, &mut File::open(path).map_err(Failure::at(path))?, path)?,
         (None, from) => {
             let from = from.as_deref().unwrap_or_default();
@@ -56,11 +56,18 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         }
     };
     eprintln!("exported {keys} keys");
+    if libraries > 0 {
+        eprintln!("exported {libraries} libraries of functions");
+    }
     Ok(())
 }
 
-/// Writes the items of a snapshot that comes from `source`; their number.
-fn write(args: &ExportArgs, snapshot: &mut dyn Read, source: &Path) -> Result<u64, Failure> {
+/// Writes the items of a snapshot that comes from `source`; the numbers of keys and libraries.
+fn write(
+    args: &ExportArgs,
+    snapshot: &mut dyn Read,
+    source: &Path,
+) -> Result<(u64, usize), Failure> {
     write_whole(&args.file, |out| {
         let (mut keys, mut failed, mut selected) = (0, None, Database::ZERO);
         let mut see = |record: &Record| {
@@ -72,9 +79,11 @@ fn write(args: &ExportArgs, snapshot: &mut dyn Read, source: &Path) -> Result<u6
             failed.is_none()
         };
         let seen = Snapshot::visit(snapshot, &mut see);
-        match failed {
-            Some(error) => Err(Failure::from(error)),
-            None => seen.map(|_| keys).map_err(Failure::snapshot(source)),
-        }
+        let libraries = match failed {
+            Some(error) => return Err(Failure::from(error)),
+            None => seen.map_err(Failure::snapshot(source))?.libraries,
+        };
+        libraries.iter().try_for_each(|it| transfer::write_library(&it.code, args.form, out))?;
+        Ok((keys, libraries.iter().len()))
     })
 }

@@ -72,7 +72,7 @@ pub struct ImportArgs {
 pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let options = args.access.options().map_err(Failure::config)?;
     let mut target = Target::connect(&args.to, options, args.keep)?;
-    let (found, skipped) = match (&args.from_redis, &args.file) {
+    let (found, skipped, libraries) = match (&args.from_redis, &args.file) {
         (Some(address), _) => {
             let password = read_password(None, args.from_password_file.clone());
             let password = password.map_err(Failure::config)?;
@@ -81,10 +81,12 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
                 Some(database) => copying.run(database)?,
                 None => copying.run_all()?,
             }
-            (copying.found, copying.skipped)
+            let libraries = copying.libraries()?;
+            (copying.found, copying.skipped, libraries)
         }
         (None, file) => {
-            (read(file.as_deref().unwrap_or(Path::new("-")), &mut target)?, Skipped::default())
+            let (found, libraries) = read(file.as_deref().unwrap_or(Path::new("-")), &mut target)?;
+            (found, Skipped::default(), libraries)
         }
     };
     target.finish()?;
@@ -96,12 +98,25 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let refused = target.refused;
     let refused = (refused > 0).then(|| format!("{refused} keys were refused: not imported"));
     let skipped = (!skipped.is_empty()).then(|| skipped.to_string());
-    let reasons: Vec<String> = refused.into_iter().chain(skipped).collect();
+    let unloaded = load(&libraries, &mut target)?;
+    let reasons: Vec<String> = refused.into_iter().chain(skipped).chain(unloaded).collect();
     if reasons.is_empty() { Ok(()) } else { Err(Failure::refused(reasons.join("; "))) }
 }
 
-/// Imports a file. Returns the number of its keys.
-fn read(path: &Path, target: &mut Target) -> Result<u64, Failure> {
+/// Loads libraries of functions. Returns the complaint if the cluster has refused any.
+fn load(libraries: &[Vec<u8>], target: &mut Target) -> Result<Option<String>, Failure> {
+    if libraries.is_empty() {
+        return Ok(None);
+    }
+    (target.written, target.refused) = (0, 0);
+    libraries.iter().try_for_each(|code| target.add_library(code))?;
+    eprintln!("imported {} of {} libraries of functions", target.written, libraries.len());
+    let refused = target.refused;
+    Ok((refused > 0).then(|| format!("{refused} libraries were refused: not imported")))
+}
+
+/// Imports the keys of a file. Returns their number, and the code of its libraries.
+fn read(path: &Path, target: &mut Target) -> Result<(u64, Vec<Vec<u8>>), Failure> {
     let input: Box<dyn Read> = match is_stream(path) {
         true => Box::new(io::stdin().lock()),
         false => Box::new(File::open(path).map_err(Failure::at(path))?),
@@ -114,7 +129,7 @@ fn read(path: &Path, target: &mut Target) -> Result<u64, Failure> {
                 target.add(&item)?;
                 found += u64::from(!item.has_more);
             }
-            Ok(None) => return Ok(found),
+            Ok(None) => return Ok((found, items.libraries)),
             Err(error) => {
                 // The items before the mistake are valid. Write them, so that the user can continue
                 // after them.

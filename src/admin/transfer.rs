@@ -13,6 +13,8 @@
 //! stands before the keys of each database but 0.
 //!
 //! `fields` has the deadlines of the fields of a hash in both forms.
+//! **Libraries** of functions come last: an object with the field `library`, which has the code, or
+//! `FUNCTION LOAD REPLACE code`.
 
 mod fields;
 mod json;
@@ -118,6 +120,20 @@ pub fn add(elements: &mut Collection, first: &[u8], second: &[u8]) -> bool {
         },
     }
     true
+}
+
+/// Writes the code of a library of functions in this form.
+pub fn write_library(code: &[u8], form: Form, out: &mut dyn Write) -> io::Result<()> {
+    match form {
+        Form::Json => json::write_library(code, out),
+        Form::Resp => out.write_all(&loading(code, false)),
+    }
+}
+
+/// The command that loads a library. With `keeps`, an existing one of its name stays.
+pub fn loading(code: &[u8], keeps: bool) -> Vec<u8> {
+    let words = [&b"FUNCTION"[..], b"LOAD"].into_iter().chain((!keeps).then_some(&b"REPLACE"[..]));
+    encoded(&words.chain([code]).collect::<Vec<_>>())
 }
 
 /// Writes a key with its value in this form. `selected` is the database of the key before, at first

@@ -230,7 +230,7 @@ pub(super) fn write(out: &mut Vec<u8>, shape: ReplyShape, reply: &Reply) {
             put_value(out, reply);
         }
         (_, Reply::Integer(_) | Reply::Boolean(_) | Reply::Bulk(_) | Reply::Text(_))
-        | (_, Reply::Double(_) | Reply::BigNumber(_))
+        | (_, Reply::Double(_) | Reply::Decimal(_) | Reply::BigNumber(_))
         | (_, Reply::Null | Reply::NullArray | Reply::Verbatim(_)) => {
             put_scalar(out, "VALUE: ", reply)
         }
@@ -322,7 +322,10 @@ pub(super) fn put_value(out: &mut Vec<u8>, item: &Reply) {
         }
         Reply::Bulk(bytes) => put_quoted(out, bytes),
         Reply::Text(text) => put_quoted(out, text.as_bytes()),
-        Reply::Verbatim(text) | Reply::Status(text) | Reply::BigNumber(text) => {
+        Reply::Verbatim(text)
+        | Reply::Status(text)
+        | Reply::BigNumber(text)
+        | Reply::Decimal(text) => {
             put_quoted(out, text.as_bytes());
         }
         Reply::Error(text) => put_quoted(out, text.as_bytes()),
@@ -368,7 +371,7 @@ fn put_scalar(out: &mut Vec<u8>, label: &str, reply: &Reply) {
         Reply::Boolean(yes) => out.extend_from_slice(if *yes { b"true" } else { b"false" }),
         Reply::Bulk(bytes) => put_escaped(out, bytes),
         Reply::Text(text) => put_escaped(out, text.as_bytes()),
-        Reply::BigNumber(digits) => put_escaped(out, digits.as_bytes()),
+        Reply::BigNumber(digits) | Reply::Decimal(digits) => put_escaped(out, digits.as_bytes()),
         Reply::Verbatim(text) => {
             let lines = text.lines().filter(|line| !line.is_empty());
             put_escaped(out, lines.collect::<Vec<_>>().join(" | ").as_bytes());

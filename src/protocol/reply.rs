@@ -19,6 +19,7 @@ use crate::values::{Kind, Score};
 /// | `Loading` | `-LOADING text …` | `-LOADING text …` | `FAIL: text` |
 /// | `Integer` | `:3` | `:3` | `VALUE: 3` |
 /// | `Double` | `$3` `1.5` | `,1.5` | `VALUE: 1.5` |
+/// | `Decimal` | `$3` `1.5` | `,1.5` | `VALUE: 1.5` |
 /// | `BigNumber` | `$1` `3` | `(3` | `VALUE: 3` |
 /// | `Boolean` | `:1` | `#t` | `VALUE: true` |
 /// | `Bulk`, `Text` | `$1` `v` | `$1` `v` | `VALUE: v` |
@@ -47,6 +48,8 @@ pub enum Reply {
     Integer(i64),
     /// A number with a fraction: a score.
     Double(Score),
+    /// The same as text, which may have more digits than a score.
+    Decimal(String),
     /// The digits of an integer of any size. Only scripts return one.
     BigNumber(String),
     /// True or false.
@@ -248,6 +251,8 @@ pub(super) enum ReplyShape {
     Lcs,
     /// GEOPOS, GEOHASH and GEODIST: scores as places.
     Places(PlaceForm),
+    /// INCREX BYFLOAT: the values are numbers.
+    Decimals,
     /// DUMP: the value with a version and a checksum.
     Dump,
     /// RESTORE without REPLACE: an error if the key exists.
@@ -346,6 +351,9 @@ impl ReplyShape {
                 Reply::Bulk(dump::pack(&value))
             }
             (ReplyShape::Places(form), Outcome::All(scores)) => form.reply(&scores),
+            (ReplyShape::Decimals, Outcome::Value(number)) => {
+                Reply::Decimal(String::from_utf8_lossy(&number).into())
+            }
             (ReplyShape::Restored, Outcome::Nil) => Reply::error(BUSYKEY),
             (ReplyShape::Unrestored(error), Outcome::Integer(0)) => Reply::error(error),
             (ReplyShape::Unrestored(_), Outcome::Integer(_)) => Reply::error(BUSYKEY),

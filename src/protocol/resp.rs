@@ -360,7 +360,8 @@ pub(super) fn write(out: &mut Output, reply: &Reply, resp3: bool) {
             out.extend_from_slice(b"\r\n");
         }
         Reply::BigNumber(digits) if resp3 => put_line(out, b'(', digits),
-        Reply::BigNumber(digits) => put_bulk(out, digits.as_bytes()),
+        Reply::Decimal(digits) if resp3 => put_line(out, b',', digits),
+        Reply::BigNumber(digits) | Reply::Decimal(digits) => put_bulk(out, digits.as_bytes()),
         Reply::Boolean(yes) if resp3 => {
             out.extend_from_slice(if *yes { b"#t\r\n" } else { b"#f\r\n" });
         }

@@ -100,6 +100,14 @@ local strict = getmetatable(globals)
 freeze(setmetatable(api, strict))
 local top_level = freeze(setmetatable({ redis = api, server = api }, strict))
 
+-- A function sees the globals of scripts. Luau's own error would not name what is missing there.
+local redis = table.clone(globals.redis)
+function redis.register_function()
+    error("attempt to call field 'register_function' (a nil value)")
+end
+local in_function = { redis = freeze(redis), server = redis }
+freeze(setmetatable(in_function, freeze({ __index = globals })))
+
 -- No script reaches this metatable: it has no name for the table that holds its globals.
 local switch = {}
 local environment = freeze(setmetatable({}, switch))
@@ -107,7 +115,7 @@ local environment = freeze(setmetatable({}, switch))
 local function run_top_level(library, on_register)
     register, switch.__index = on_register, top_level
     library()
-    register, switch.__index = nil, globals
+    register, switch.__index = nil, in_function
 end
 
 -- Returns name, description and flags of each function of a library.

@@ -59,11 +59,14 @@ impl<'a, F: FnMut(&[u8]) -> u64> Estimate<'a, F> {
     fn next(&mut self, command: &Command<'a>) -> u64 {
         let clear = self.clear.take_if(|_| command.is_write());
         match command {
-            Command::Set { key, value, .. } => {
-                self.made.insert(key, value.len() as u64);
-                0
+            Command::Set { key, value, when, .. } => {
+                let read = when.digest().map_or(0, |_| self.len(key));
+                // If the condition fails, the long value stays.
+                self.made.insert(key, read.max(value.len() as u64));
+                read
             }
-            Command::SetMany { pairs, .. } => {
+            Command::DeleteIf { key, when } => when.digest().map_or(0, |_| self.len(key)),
+            Command::SetMany { pairs, .. } | Command::SetManyIf { pairs, .. } => {
                 self.made.extend(pairs.iter().map(|(key, value)| (*key, value.len() as u64)));
                 0
             }

@@ -171,6 +171,8 @@ impl<'a> Batch<'a> {
                 self.set(key, value, (*when, *expiry), *get)
             }
             Command::SetMany { pairs, only_new } => self.set_many(pairs, *only_new),
+            Command::SetManyIf { pairs, when, expiry } => self.set_many_if(pairs, *when, *expiry),
+            Command::CountWithin { key, counting } => self.count_within(key, counting),
             Command::Edit { key, edit } => self.edit(key, edit),
             Command::EditCollection { key, edit } => self.edit_collection(key, edit),
             Command::Across(across) => self.across(across),
@@ -368,7 +370,7 @@ impl<'a> Batch<'a> {
     }
 
     /// The record of a new value. A deadline in the past makes it a deletion.
-    fn record(&self, key: &[u8], value: &[u8], deadline: Option<UnixTime>) -> Record {
+    pub fn record(&self, key: &[u8], value: &[u8], deadline: Option<UnixTime>) -> Record {
         let is_live = deadline.is_none_or(|deadline| self.now() <= deadline);
         Record::expiring(self.ledger.version, key, is_live.then_some(value), deadline)
     }
@@ -405,6 +407,20 @@ impl<'a> Batch<'a> {
         let records = pairs.iter().map(record).collect();
         self.put_all(records);
         if only_new { Outcome::Integer(1) } else { Outcome::Done }
+    }
+
+    fn set_many_if(&mut self, pairs: &[(&[u8], &[u8])], when: When<'_>, expiry: Expiry) -> Outcome {
+        let mut records = Vec::with_capacity(pairs.len());
+        for (key, value) in pairs {
+            let held = self.find(key);
+            if holds(when, held.as_ref()) != Ok(true) {
+                return Outcome::Integer(0);
+            }
+            let deadline = expiry.deadline(self.now(), held.as_ref().and_then(Record::deadline));
+            records.push(self.record(key, value, deadline));
+        }
+        self.put_all(records);
+        Outcome::Integer(1)
     }
 
     fn edit(&mut self, key: &[u8], change: &Edit<'_>) -> Outcome {
@@ -791,9 +807,9 @@ fn holds(when: When<'_>, held: Option<&Record>) -> Result<bool, Failure> {
         (When::Always, _) => Ok(true),
         (When::Absent, held) => Ok(held.is_none()),
         (When::Present, held) => Ok(held.is_some()),
-        (When::Equal(_) | When::Differs(_), Some(held)) if !held.is_text() => {
-            Err(Failure::WrongType)
-        }
-        (When::Equal(_) | When::Differs(_), held) => Ok(when.holds(held.and_then(Record::content))),
+        (_, Some(held)) if !held.is_text() => Err(Failure::WrongType),
+        // Redis looks at the digest only once it has a value to compare.
+        (_, Some(_)) if when.digest().is_some_and(|it| it.len() != 16) => Err(Failure::NotADigest),
+        (_, held) => Ok(when.holds(held.and_then(Record::content))),
     }
 }

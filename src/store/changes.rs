@@ -139,6 +139,10 @@ impl Event {
     pub(super) fn of(command: &Command<'_>) -> Event {
         match command {
             Command::Set { expiry: Expiry::At(_) | Expiry::After(_), .. } => Event::SetWithDeadline,
+            Command::SetManyIf { expiry: Expiry::At(_) | Expiry::After(_), .. } => {
+                Event::SetWithDeadline
+            }
+            Command::SetManyIf { .. } => Event::Set,
             Command::Set { .. } | Command::SetMany { .. } | Command::CombineBits { .. } => {
                 Event::Set
             }

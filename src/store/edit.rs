@@ -113,7 +113,7 @@ pub(super) fn edit<'v>(edit: &Edit<'v>, old: Content<'_>, exists: bool) -> Edite
 }
 
 /// The text of a float; empty if the value is too long for one.
-fn number(value: Content<'_>, is_long: bool) -> Cow<'_, [u8]> {
+pub(super) fn number(value: Content<'_>, is_long: bool) -> Cow<'_, [u8]> {
     let is_digit = |byte: &u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
     match value {
         _ if is_long && value.len() >= FLOAT_LEN_END => Cow::Borrowed(&[]),

@@ -44,6 +44,24 @@ pub(super) fn add(number: &[u8], by: &[u8], is_long: bool) -> Result<String, Fai
     if sum.is_finite() { Ok(format!("{sum}")) } else { Err(Failure::NotFinite) }
 }
 
+/// The difference of two numbers in text form, as [`add`] prints it.
+pub(super) fn subtract(number: &[u8], less: &[u8]) -> Result<String, Failure> {
+    let negated = match less {
+        [b'-', digits @ ..] => digits.to_vec(),
+        [b'+', digits @ ..] | digits => [b"-", digits].concat(),
+    };
+    add(number, &negated, true)
+}
+
+/// True if a number in text form is less than another one.
+pub(super) fn is_less(number: &[u8], other: &[u8]) -> Result<bool, Failure> {
+    match subtract(number, other) {
+        // Only numbers of opposite signs are that far apart.
+        Err(Failure::NotFinite) => Ok(number.starts_with(b"-")),
+        difference => Ok(difference?.starts_with('-')),
+    }
+}
+
 impl Number {
     fn parse(text: &str) -> Option<Number> {
         let (is_negative, digits) = match text.strip_prefix('-') {

@@ -102,6 +102,7 @@ mod bits;
 mod changes;
 mod collections;
 mod computed;
+mod counter;
 mod databases;
 mod digest;
 mod due;

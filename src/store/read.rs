@@ -150,6 +150,9 @@ fn inspect(value: Option<Content<'_>>, aspect: &Aspect) -> Outcome {
             Outcome::Value(Value::filled(len, |to| _ = bytes.read(first, to)))
         }
         Aspect::Bit { offset } => Outcome::Integer(bits::bit(bytes, *offset as usize).into()),
+        Aspect::Digest => {
+            value.map_or(Outcome::Nil, |it| Outcome::Value(it.digest().as_bytes().into()))
+        }
         Aspect::CountBits(span) => Outcome::Integer(bits::count(bytes, *span)),
         // A missing key is an endless row of zeros.
         Aspect::FindBit { bit, .. } if value.is_none() => Outcome::Integer(-i64::from(*bit)),

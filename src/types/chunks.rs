@@ -134,6 +134,13 @@ pub enum Content<'a> {
 }
 
 impl<'a> Content<'a> {
+    /// The reply to DIGEST: XXH3 of the bytes, in 16 hexadecimal digits.
+    pub fn digest(self) -> String {
+        let mut hasher = xxhash_rust::xxh3::Xxh3::new();
+        self.pieces(0).for_each(|piece| hasher.update(piece));
+        format!("{:016x}", hasher.digest())
+    }
+
     /// The number of bytes.
     pub fn len(self) -> usize {
         match self {

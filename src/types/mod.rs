@@ -24,10 +24,10 @@ mod version;
 
 pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use command::{
-    Across, Aggregate, Aspect, BITS_MAX, BitAction, BitOperation, BitSpan, CollectionEdit, Combine,
-    Command, Edit, Elements, End, ExpireWhen, Expiry, Failure, FieldAction, FieldEdit, Joined,
-    KeyState, LcsForm, Lifetime, Limit, NameBound, Outcome, Overflow, Query, ScoredWhen, Scripted,
-    Shown, Span, VALUE_LEN_MAX, Value, ValueType, When,
+    Across, Aggregate, Amounts, Aspect, BITS_MAX, BitAction, BitOperation, BitSpan, CollectionEdit,
+    Combine, Command, Counting, Edit, Elements, End, ExpireWhen, Expiry, Failure, FieldAction,
+    FieldEdit, Joined, KeyState, LcsForm, Lifetime, Limit, NameBound, Outcome, Overflow, Query,
+    ScoredWhen, Scripted, Shown, Span, VALUE_LEN_MAX, Value, ValueType, When,
 };
 pub use command::{
     Centre, Computed, Formula, GeoOptions, GeoSearch, KeyPattern, KeyRange, Probe, Sort,

@@ -10,10 +10,10 @@ use nodesync::codec::Reader;
 use nodesync::store::Writer;
 use nodesync::types::libraries::{Function, Library, LibraryChange, LibraryEffects};
 use nodesync::types::{
-    Across, Aggregate, CollectionEdit, Command, Database, Edit, End, Entry, ExpireWhen, Expiry,
-    Joined, KeyState, Limit, NameBound, NodeId, Payload, Proposal, Query, RequestId, ScoredWhen,
-    Scripted, Shown, Span, Stamp, UnixTime, ValueType, Version, When, Write, decode_writes,
-    encode_writes,
+    Across, Aggregate, Amounts, Aspect, CollectionEdit, Command, Counting, Database, Edit, End,
+    Entry, ExpireWhen, Expiry, Joined, KeyState, Limit, NameBound, NodeId, Payload, Proposal,
+    Query, RequestId, ScoredWhen, Scripted, Shown, Span, Stamp, UnixTime, ValueType, Version, When,
+    Write, decode_writes, encode_writes,
 };
 use nodesync::types::{Centre, Computed, Formula, GeoOptions, GeoSearch, KeyRange, Probe, Sort};
 use nodesync::values::geo::{Area, Unit};
@@ -142,6 +142,16 @@ fn commands() -> Vec<u8> {
         Command::Scan { cursor: 7, pattern: None, count: 10, only: None },
         Command::Scan { cursor: 0, pattern: Some(b"a"), count: u64::MAX, only: None },
         Command::SetMany { pairs: vec![(b"a", b"1"), (b"z", b"")], only_new: true },
+        Command::SetManyIf {
+            pairs: vec![(b"a", b"1")],
+            when: When::Present,
+            expiry: Expiry::After(9),
+        },
+        Command::Inspect { key: b"a", aspect: Aspect::Digest },
+        set(When::DigestDiffers(b"0123456789abcdef"), false, Expiry::Keep),
+        Command::DeleteIf { key: b"a", when: When::DigestEqual(b"0123456789abcdef") },
+        count(Amounts::Integers { by: 3, lowest: -1, highest: 2 }),
+        count(Amounts::Floats { by: b"0.5", lowest: b"", highest: b"1e30" }),
         Command::Expire {
             key: b"a",
             expiry: Expiry::After(9),
@@ -333,4 +343,11 @@ fn library_effects() -> LibraryEffects {
     let changes =
         vec![LibraryChange::Flush, LibraryChange::Delete("l".into()), LibraryChange::Put(library)];
     LibraryEffects { found: 0, changes, allows_oom: false }
+}
+
+/// An INCREX with all options.
+fn count(amounts: Amounts<'_>) -> Command<'_> {
+    let expiry = Expiry::After(9);
+    let counting = Box::new(Counting { amounts, saturates: true, expiry, keeps_deadline: true });
+    Command::CountWithin { key: b"a", counting }
 }

@@ -337,7 +337,7 @@ impl FakeNode<'_> {
         let check_value = |value: &[u8]| assert!(value.len() <= value_max, "a long value");
         command.for_each_key(&mut |key| self.check_key(key));
         match command {
-            Command::SetMany { pairs, .. } => {
+            Command::SetMany { pairs, .. } | Command::SetManyIf { pairs, .. } => {
                 pairs.iter().for_each(|(_, value)| check_value(value))
             }
             Command::Set { value, .. } | Command::Edit { edit: Edit::Append { value, .. }, .. } => {
@@ -420,7 +420,9 @@ fn outcome(command: &Command<'_>) -> Outcome {
         Command::RandomKey => found(Some(Value::from(&b"any\r\n"[..]))),
         Command::SetMany { only_new: false, .. } | Command::Clear => Outcome::Done,
         Command::Expire { key, get: true, .. } => found(value_of(key)),
+        Command::CountWithin { .. } => Outcome::All(vec![Outcome::Integer(1); 2]),
         Command::SetMany { .. }
+        | Command::SetManyIf { .. }
         | Command::Expire { .. }
         | Command::DeleteIf { .. }
         | Command::Move { .. } => Outcome::Integer(1),

@@ -20,6 +20,7 @@ mod databases;
 mod examples;
 mod fields;
 mod figures;
+mod functions;
 mod groups;
 mod groups_tools;
 mod lab;

@@ -124,6 +124,30 @@ impl<'a> Copying<'a> {
         }
     }
 
+    /// The code of the server's libraries of functions.
+    pub fn libraries(&mut self) -> Result<Vec<Vec<u8>>, Failure> {
+        let list = self.source.call(&["FUNCTION", "LIST", "WITHCODE"]);
+        let libraries = match list.map_err(|error| self.failed(&error))? {
+            Reply::Array(libraries) => libraries,
+            // Before Redis 7 there are no functions.
+            Reply::Error(text) if text.starts_with("ERR unknown command") => Vec::new(),
+            _ => {
+                eprintln!("{} does not list its functions: they are left out", self.address);
+                Vec::new()
+            }
+        };
+        let code = |library| {
+            let Reply::Array(fields) = library else { return None };
+            fields.chunks(2).find_map(|field| match field {
+                [Reply::Bulk(name), Reply::Bulk(code)] if name == b"library_code" => {
+                    Some(code.clone())
+                }
+                _ => None,
+            })
+        };
+        libraries.into_iter().map(|library| code(library).ok_or_else(|| self.strange())).collect()
+    }
+
     /// Copies strings; returns the keys that have other values.
     fn copy_strings(&mut self, keys: Vec<Key>) -> Result<Vec<Key>, Failure> {
         let ask = |key: &Key| [words("GET", key), words("PTTL", key)];

@@ -7,6 +7,7 @@ use super::long::LongValue;
 use super::{PATIENCE, PAUSE};
 use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item};
+use crate::admin::transfer::{Content, Item, adding, loading};
 use crate::client::{Client, Connection, Error, Options, Reply};
 use crate::types::UnixTime;
 use crate::values::Collection;
@@ -103,6 +104,12 @@ impl Target {
         if is_full { self.finish() } else { Ok(()) }
     }
 
+    /// Loads a library of functions. The current part must be finished.
+    pub fn add_library(&mut self, code: &[u8]) -> Result<(), Failure> {
+        self.part = (loading(code, self.keeps), 1);
+        self.finish()
+    }
+
     /// Adds a part of a value that may have more of them.
     pub fn add_part(&mut self, key: &[u8], elements: &Collection) -> Result<(), Failure> {
         let mut long = match self.long.take() {
@@ -179,9 +186,10 @@ impl Target {
         let (mut taken, mut refusal) = (Taken::default(), None);
         for _ in 0..self.part.1 {
             match client.receive().map_err(passing)? {
-                // The key exists already, and is kept.
+                // The key or the library exists already, and is kept.
                 Reply::Nil => {}
                 Reply::Error(text) if text.starts_with("BUSYKEY ") => {}
+                Reply::Error(text) if text.starts_with("ERR Library '") => {}
                 Reply::Error(text) if is_passing(&text) => refusal = Some(Refusal::ForNow(text)),
                 // Only this item is wrong; the others are written.
                 Reply::Error(text) if text.starts_with("ERR ") => {

@@ -67,6 +67,20 @@ pub fn write_elements(
     Ok(())
 }
 
+/// Writes the line of a library of functions.
+pub fn write_library(code: &[u8], out: &mut dyn Write) -> io::Result<()> {
+    let is_text = std::str::from_utf8(code).is_ok();
+    let fields = Map::from_iter([(name("library", is_text), text(code, is_text))]);
+    writeln!(out, "{}", Value::Object(fields))
+}
+
+/// The code in an object, if that is the object of a library.
+pub fn library_of(object: &Map<String, Value>) -> Option<Result<Vec<u8>, String>> {
+    // All other objects have a key and a value.
+    let (code, is_base64) = (object.len() == 1).then(|| field(object, "library").ok())??;
+    Some(bytes_of("library", code, is_base64))
+}
+
 fn write_line(
     key: &[u8],
     mut fields: Map<String, Value>,

@@ -39,6 +39,8 @@ pub struct Items<R> {
     selected: u32,
     /// The database of the latest item.
     database: u32,
+    /// The code of the libraries of functions that it has passed. They are no items.
+    pub libraries: Vec<Vec<u8>>,
 }
 
 impl<R: BufRead> Items<R> {
@@ -54,6 +56,7 @@ impl<R: BufRead> Items<R> {
             open: None,
             selected: 0,
             database: 0,
+            libraries: Vec::new(),
         }
     }
 
@@ -85,7 +88,12 @@ impl<R: BufRead> Items<R> {
                     Ok(false) => self.command(),
                     Err(error) => Err(error),
                 },
-                Some(b'{') => self.object(),
+                Some(b'{') => {
+                    match self.object().and_then(|object| self.item_of(&object)).transpose() {
+                        Some(item) => item,
+                        None => continue,
+                    }
+                }
                 Some(_) => Err(invalid(NO_ITEM)),
             };
             let item = item.and_then(|item| self.continues(&item).map(|()| item));
@@ -98,7 +106,7 @@ impl<R: BufRead> Items<R> {
         }
     }
 
-    /// Takes the next command if it is a SELECT.
+    /// Takes the next command if it is a SELECT, or loads a library.
     fn select(&mut self) -> io::Result<bool> {
         let words = match self.ahead.take() {
             Some(words) => words,
@@ -109,6 +117,13 @@ impl<R: BufRead> Items<R> {
                 let number = std::str::from_utf8(number).ok().and_then(|text| text.parse().ok());
                 self.selected =
                     number.ok_or_else(|| invalid("SELECT takes a database's number"))?;
+            }
+            [head @ .., code]
+                if head.len() == 3
+                    && head[0].eq_ignore_ascii_case(b"function")
+                    && head.join(&b' ').eq_ignore_ascii_case(b"function load replace") =>
+            {
+                self.libraries.push(code.clone());
             }
             _ => self.ahead = Some(words),
         }
@@ -165,19 +180,19 @@ impl<R: BufRead> Items<R> {
         }
     }
 
-    fn object(&mut self) -> io::Result<Item> {
+    fn object(&mut self) -> io::Result<Map<String, Value>> {
         // Fast path: nearly always the whole object is in the buffer.
         let mut buffered = Deserializer::from_slice(self.input.fill_buf()?).into_iter();
         if let Some(Ok(object)) = buffered.next() {
             let len = buffered.byte_offset();
             self.input.consume(len);
-            return self.item_of(&object);
+            return Ok(object);
         }
         let begin = self.input.line;
         // The deserializer stops right after the end of the object.
         let json = Deserializer::from_reader(&mut self.input);
         let object = json.into_iter::<Map<String, Value>>().next();
-        let object = object.expect("its first byte is there").map_err(|error| {
+        object.expect("its first byte is there").map_err(|error| {
             let (text, line) = (error.to_string(), begin + error.line() as u64 - 1);
             let place = format!(" at line {} column {}", error.line(), error.column());
             let text = text.strip_suffix(&place).unwrap_or(&text);
@@ -188,13 +203,17 @@ impl<R: BufRead> Items<R> {
                     invalid(format!("no JSON: {text}, at line {line}, byte {}", error.column()))
                 }
             }
-        })?;
-        self.item_of(&object)
+        })
     }
 
-    fn item_of(&mut self, object: &Map<String, Value>) -> io::Result<Item> {
+    /// The item in an object; `None` if it is a library.
+    fn item_of(&mut self, object: &Map<String, Value>) -> io::Result<Option<Item>> {
+        if let Some(code) = json::library_of(object) {
+            self.libraries.push(code.map_err(invalid)?);
+            return Ok(None);
+        }
         self.database = json::database_of(object).map_err(invalid)?;
-        json::item_of(object).map_err(invalid)
+        json::item_of(object).map(Some).map_err(invalid)
     }
 
     /// An item from the next commands.

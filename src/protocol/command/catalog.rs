@@ -249,8 +249,9 @@ fn key_specification(keys: &'static KeySpec) -> Reply {
             let (step, limit) = (name_and("keystep", integer(step)), name_and("limit", integer(0)));
             kind("range", vec![last, step, limit])
         }
-        Find::Counted => {
-            let numbers = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)];
+        Find::Counted | Find::CountedPairs => {
+            let step = if matches!(keys.find, Find::CountedPairs) { 2 } else { 1 };
+            let numbers = [("keynumidx", 0), ("firstkey", 1), ("keystep", step)];
             kind("keynum", numbers.map(|(name, number)| name_and(name, integer(number))).into())
         }
     };

@@ -60,6 +60,8 @@ pub enum Find {
     Range { last: isize, step: usize },
     /// The first word is the number of keys behind it.
     Counted,
+    /// The same, with a value behind each key.
+    CountedPairs,
 }
 
 /// One key, at word `at`.
@@ -85,6 +87,9 @@ pub const fn counted(at: usize, flags: &'static str) -> KeySpec {
 /// One key, which is the value of an option.
 pub const fn behind(option: OptionValue, flags: &'static str) -> KeySpec {
     group(Begin::Behind(option), Find::Range { last: 0, step: 1 }, flags)
+/// Word `at` is the number of keys behind it, each with its value.
+pub const fn counted_pairs(at: usize, flags: &'static str) -> KeySpec {
+    group(Begin::At(at), Find::CountedPairs, flags)
 }
 
 const fn group(begin: Begin, find: Find, flags: &'static str) -> KeySpec {
@@ -184,10 +189,11 @@ impl KeySpec {
                 let last = if last < 0 { count } else { first }.checked_add_signed(last)?;
                 (first..last + 1, step)
             }
-            Find::Counted => {
+            Find::Counted | Find::CountedPairs => {
+                let step = if matches!(self.find, Find::CountedPairs) { 2 } else { 1 };
                 let number = args.rest(first).next().and_then(parse_u64)?;
                 let number = usize::try_from(number).ok().filter(|&number| number < count)?;
-                (first + 1..first + 1 + number, 1)
+                (first + 1..first + 1 + number * step, step)
             }
         };
         (!words.is_empty() && words.end <= count).then(|| words.step_by(step))

@@ -5,6 +5,7 @@ use crate::protocol::command::collections::{ScanOptions, cursor};
 use crate::protocol::command::errors::{NOT_AN_INTEGER, not_an_integer, syntax_error, wrong_count};
 use crate::protocol::command::expiry::{moment, unix_millis};
 use crate::protocol::command::spec::{Parsed, parsed};
+use crate::protocol::command::strings::comparison;
 use crate::protocol::reply::{Reply, ReplyShape, TimeLeft};
 use crate::types::dump::{Dumped, unpack};
 use crate::types::{Command, ExpireWhen, Expiry, Query, ValueType, When, parse_integer};
@@ -86,9 +87,8 @@ pub fn delifeq(args: Args<'_>) -> Parsed<'_> {
 pub fn delex(args: Args<'_>) -> Parsed<'_> {
     let when = match args.count() {
         2 => When::Always,
-        4 if args.is(2, "ifeq") => When::Equal(args.at(3)),
-        4 if args.is(2, "ifne") => When::Differs(args.at(3)),
-        3 | 4 => return Err(syntax_error()),
+        4 => comparison(args, 2)
+            .ok_or(Reply::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))?,
         _ => return Err(wrong_count("delex")),
     };
     parsed(Command::DeleteIf { key: args.at(1), when }, ReplyShape::Plain)

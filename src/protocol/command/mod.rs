@@ -19,6 +19,7 @@ mod catalog;
 mod client;
 mod collections;
 mod connection;
+mod counter;
 mod databases;
 mod errors;
 mod expiry;

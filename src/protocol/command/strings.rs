@@ -23,14 +23,14 @@ pub fn strlen(args: Args<'_>) -> Parsed<'_> {
     parsed(Command::Length { key: args.at(1) }, ReplyShape::Plain)
 }
 
-/// `SET key value [NX|XX|IFEQ value|IFNE value] [GET] [EX seconds|PX milliseconds|EXAT
-/// unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]`, the options in any order.
+/// `SET key value [NX|XX|IFEQ value|IFNE value|IFDEQ digest|IFDNE digest] [GET] [EX seconds|PX
+/// milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]`, the options in any
+/// order.
 pub fn set(args: Args<'_>) -> Parsed<'_> {
     let (mut when, mut get, mut time) = (When::Always, false, TimeOption::default());
     let mut index = 3;
     while index < args.count() {
         let is = |word| args.is(index, word);
-        let next = (index + 1 < args.count()).then(|| args.at(index + 1));
         let is_free = when == When::Always;
         if is("nx") && (is_free || when == When::Absent) {
             when = When::Absent;
@@ -38,11 +38,8 @@ pub fn set(args: Args<'_>) -> Parsed<'_> {
             when = When::Present;
         } else if is("get") {
             get = true;
-        } else if is_free && let (Some(value), true) = (next, is("ifeq")) {
-            when = When::Equal(value);
-            index += 1;
-        } else if is_free && let (Some(value), true) = (next, is("ifne")) {
-            when = When::Differs(value);
+        } else if is_free && let Some(comparison) = comparison(args, index) {
+            when = comparison;
             index += 1;
         } else {
             index += time.take(args, index, "keepttl")?;
@@ -52,6 +49,23 @@ pub fn set(args: Args<'_>) -> Parsed<'_> {
     let expiry = time.expiry("set")?.unwrap_or(Expiry::Never);
     let (key, value) = (args.at(1), args.at(2));
     parsed(Command::Set { key, value, when, get, expiry }, ReplyShape::Stored)
+}
+
+/// The condition with a value or a digest that begins at word `index`.
+pub(super) fn comparison(args: Args<'_>, index: usize) -> Option<When<'_>> {
+    let (is, value) = (|word| args.is(index, word), args.rest(index + 1).next()?);
+    match value {
+        _ if is("ifeq") => Some(When::Equal(value)),
+        _ if is("ifne") => Some(When::Differs(value)),
+        _ if is("ifdeq") => Some(When::DigestEqual(value)),
+        _ if is("ifdne") => Some(When::DigestDiffers(value)),
+        _ => None,
+    }
+}
+
+/// `DIGEST key`
+pub fn digest(args: Args<'_>) -> Parsed<'_> {
+    parsed(Command::Inspect { key: args.at(1), aspect: Aspect::Digest }, ReplyShape::Plain)
 }
 
 /// `SETEX key seconds value`
@@ -120,6 +134,30 @@ pub fn mset(args: Args<'_>) -> Parsed<'_> {
 /// `MSETNX key value …`
 pub fn msetnx(args: Args<'_>) -> Parsed<'_> {
     set_many(args, "msetnx", true)
+}
+
+/// `MSETEX numkeys key value … [NX|XX] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT
+/// unix-time-milliseconds|KEEPTTL]`
+pub fn msetex(args: Args<'_>) -> Parsed<'_> {
+    let count = parse_integer(args.at(1)).filter(|count| (1..=i32::MAX.into()).contains(count));
+    let end = 2 + 2 * count.ok_or(Reply::error("ERR invalid numkeys value"))? as usize;
+    if end > args.count() {
+        return Err(Reply::error("ERR wrong number of key-value pairs"));
+    }
+    let (mut when, mut time, mut index) = (When::Always, TimeOption::default(), end);
+    while index < args.count() {
+        if args.is(index, "nx") && when != When::Present {
+            when = When::Absent;
+        } else if args.is(index, "xx") && when != When::Absent {
+            when = When::Present;
+        } else {
+            index += time.take(args, index, "keepttl")?;
+        }
+        index += 1;
+    }
+    let expiry = time.expiry("msetex")?.unwrap_or(Expiry::Never);
+    let pairs = (2..end).step_by(2).map(|index| (args.at(index), args.at(index + 1))).collect();
+    parsed(Command::SetManyIf { pairs, when, expiry }, ReplyShape::Plain)
 }
 
 fn set_many<'a>(args: Args<'a>, name: &str, only_new: bool) -> Parsed<'a> {

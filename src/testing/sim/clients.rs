@@ -11,6 +11,7 @@ use crate::testing::sim::cluster::World;
 use crate::testing::sim::connection::WaitsFor;
 use crate::testing::sim::events::SimEvent;
 use crate::testing::sim::membership::tagged;
+use crate::testing::sim::script_calls::Means;
 use crate::testing::sim::workload::{
     KeyAction, MIXED, MONEY, PAIR, RequestState, SimClient, SimRequest, TYPED, in_own_database,
 };
@@ -135,12 +136,23 @@ impl World {
         let writes = parts.iter().any(|(_, action)| *action != Action::Get);
         let is_money = parts[0].0.starts_with(MONEY);
         let by_scripts = self.has_scripts() && (is_money || self.rng.chance(1, 4));
+        let means = match by_scripts {
+            true if self.calls_functions => Means::Functions,
+            true => Means::Scripts,
+            false => Means::Commands,
+        };
         let mut bytes = Vec::new();
+        // Other clients rely on this library, so most calls come without a load before them.
+        let loads = means == Means::Functions && self.rng.chance(1, 4);
+        if loads {
+            encode(script_calls::load(self.now.0 / 300_000).into_iter(), &mut bytes);
+        }
         let selected = &mut self.load.clients[client].database;
-        let skipped: Vec<usize> = parts
+        let mut skipped: Vec<usize> = parts
             .iter()
-            .map(|part| encode_part(part, eventual, by_scripts, selected, &mut bytes))
+            .map(|part| encode_part(part, eventual, means, selected, &mut bytes))
             .collect();
+        skipped[0] += usize::from(loads);
         // A session makes one batch of a pipeline that comes in one piece, behind no other request,
         // and within the limits.
         let Limits { batch_commands_max, batch_bytes_max, .. } = self.plan.limits;
@@ -266,6 +278,8 @@ impl World {
                 Some(state) => {
                     if let RequestState::Done { seen, .. } = &state {
                         self.note_work(request, seen);
+                        let is_money = self.load.requests[request].key.starts_with(MONEY);
+                        self.coverage.functions += u64::from(is_money && self.calls_functions);
                         if self.load.requests[request].is_watched {
                             watched.push((self.load.requests[request].key.clone(), seen.clone()));
                         }
@@ -319,6 +333,8 @@ impl World {
                 Some(RequestState::NotDone)
             }
             _ if error.contains("until all nodes are upgraded") => Some(RequestState::NotDone),
+            // No client has loaded the library yet.
+            _ if error == "ERR Function not found" => Some(RequestState::NotDone),
             "CROSSSLOT" if has_two_slots && !is_divided => Some(RequestState::NotDone),
             // A WATCH that was left over may guard a key of another group.
             "CROSSSLOT" if is_exec && std::mem::take(has_left_watch) => Some(RequestState::NotDone),
@@ -344,7 +360,7 @@ impl World {
 fn encode_part(
     (key, action): &KeyAction,
     eventual: bool,
-    by_script: bool,
+    means: Means,
     selected: &mut Database,
     out: &mut Vec<u8>,
 ) -> usize {
@@ -354,7 +370,7 @@ fn encode_part(
         encode(["SELECT".into(), database.to_string().into()].into_iter(), out);
     }
     if !eventual {
-        return usize::from(selects) + encode_strong(key, action, by_script, out);
+        return usize::from(selects) + encode_strong(key, action, means, out);
     }
     let mode = [b"WITH".to_vec(), b"eventual".to_vec()];
     encode(mode.into_iter().chain(action.words(key)), out);
@@ -362,7 +378,7 @@ fn encode_part(
 }
 
 /// The same for a strong session, in the selected database.
-fn encode_strong(key: &[u8], action: &Action, by_script: bool, out: &mut Vec<u8>) -> usize {
+fn encode_strong(key: &[u8], action: &Action, means: Means, out: &mut Vec<u8>) -> usize {
     if key.starts_with(TYPED) && *action != Action::Delete {
         return encode_typed(key, action, out);
     }
@@ -383,7 +399,7 @@ fn encode_strong(key: &[u8], action: &Action, by_script: bool, out: &mut Vec<u8>
         }
         Action::Exchange { new, .. } => {
             put(&[b"MULTI"]);
-            match by_script {
+            match means != Means::Commands {
                 true => {
                     put(&[b"EVAL", b"return redis.call('SET', KEYS[1], ARGV[1])", b"1", key, new])
                 }
@@ -397,10 +413,10 @@ fn encode_strong(key: &[u8], action: &Action, by_script: bool, out: &mut Vec<u8>
             // A script does not wait for an element.
             let waits = matches!(action, Action::Queue(_, Await(_) | AwaitWork(_)));
             if let [words] = &mut commands[..]
-                && by_script
+                && means != Means::Commands
                 && !waits
             {
-                *words = script_calls::call(key, action, words);
+                *words = script_calls::call(key, action, words, means);
             }
             commands.iter().for_each(|words| encode(words.iter().cloned(), out));
             return commands.len() - 1;

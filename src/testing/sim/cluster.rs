@@ -110,6 +110,8 @@ pub struct World {
     pub struck: Vec<Struck>,
     /// Seeds the random numbers of each fault, so that leaving one out changes no other one.
     pub fault_seed: u64,
+    /// See [`Options::functions`].
+    pub calls_functions: bool,
     /// The faults that strike, by their numbers; `None`: all.
     pub only: Option<BTreeSet<u64>>,
     /// The number of faults so far, with those that were left out.
@@ -160,6 +162,7 @@ impl World {
             trace,
             recording: None,
             mutant: options.mutant,
+            calls_functions: options.functions,
             struck: Vec::new(),
             only: options.only.clone(),
             faults: 0,

@@ -17,6 +17,8 @@ pub struct Options {
     pub mutant: Option<Mutant>,
     /// The events that a run writes into its trace.
     pub trace: TraceDetail,
+    /// True if clients call their scripts as functions. Some seeds do so in any case.
+    pub functions: bool,
     /// The number of nodes; `None`: the seed decides.
     pub nodes: Option<usize>,
     /// The trouble ends after this many events.
@@ -38,6 +40,7 @@ impl Default for Options {
             groups: 1,
             mutant: None,
             trace: TraceDetail::Last(200),
+            functions: false,
             nodes: None,
             steps: None,
             without: BTreeSet::new(),

@@ -93,6 +93,8 @@ pub struct Coverage {
     pub popped: u64,
     /// Jobs with scripts that have ended.
     pub scripts: u64,
+    /// Functions that have moved money, or looked at it.
+    pub functions: u64,
     /// Claims of keys for scripts, once for each node that applies one.
     pub claims: u64,
     /// Directories that came back as older copies.

@@ -11,6 +11,10 @@ use crate::testing::sim::plan::{Plan, has_second_repertoire};
 use crate::testing::sim::report::{Report, Violation, failure_of};
 use crate::testing::sim::trace::Trace;
 
+/// From this seed on, the odd ones call functions. Tests and documents name lower seeds, whose runs
+/// must stay as they are.
+const FUNCTION_SEEDS_FROM: u64 = 1_000;
+
 /// Runs the world of `seed`. The result carries as much of the trace as the options ask for.
 ///
 /// # Errors
@@ -30,6 +34,8 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Violation>> {
 }
 
 fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Violation>> {
+    let functions = options.functions || seed >= FUNCTION_SEEDS_FROM && seed % 2 == 1;
+    let options = &Options { functions, ..options.clone() };
     if options.groups > 1 || options.mutant.is_some_and(Mutant::needs_groups) {
         return groups::attempt(seed, options, &trace);
     }

@@ -4,8 +4,8 @@
 use bytes::BufMut;
 
 use super::{
-    Across, Aspect, CollectionEdit, Combine, Command, Edit, ExpireWhen, Expiry, KeyState, LcsForm,
-    Query, Scripted, VALUE_LEN_MAX, ValueType, When,
+    Across, Aspect, CollectionEdit, Combine, Command, Counting, Edit, ExpireWhen, Expiry, KeyState,
+    LcsForm, Query, Scripted, VALUE_LEN_MAX, ValueType, When,
 };
 use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
 use crate::types::{Computed, Database, KeyRange, Members, UnixTime, Version, Write};
@@ -66,6 +66,8 @@ mod tag {
     pub const TYPE_OF: u8 = 52;
     pub const COMPUTED: u8 = 60;
     pub const RANGE: u8 = 61;
+    pub const SET_MANY_IF: u8 = 70;
+    pub const COUNT_WITHIN: u8 = 71;
 }
 
 /// A condition in the two lowest bits of a byte, and a third one if it compares values.
@@ -161,7 +163,8 @@ impl<'a> Command<'a> {
         match self {
             Command::Set { key, value, when, get, expiry } => {
                 out.put_u8(tag::SET);
-                // The bits: condition 0 to 1, `get` 2, expiry 3 to 4, the condition's opposite 5.
+                // The bits: condition 0 to 1, `get` 2, expiry 3 to 4, the condition's opposite 5,
+                // and 6 if it compares digests.
                 let (when, compared) = when_code(*when);
                 let (expiry, millis) = expiry_code(*expiry);
                 out.put_u8(when | u8::from(*get) << 2 | expiry << 3);
@@ -172,11 +175,14 @@ impl<'a> Command<'a> {
             }
             Command::SetMany { pairs, only_new } => {
                 out.put_u8(if *only_new { tag::SET_MANY_NEW } else { tag::SET_MANY });
-                out.put_u32_le(pairs.len() as u32);
-                for (key, value) in pairs {
-                    put_bytes(out, key);
-                    put_bytes(out, value);
-                }
+                put_pairs(out, pairs);
+            }
+            Command::SetManyIf { pairs, when, expiry } => {
+                put_set_many_if(out, pairs, *when, *expiry)
+            }
+            Command::CountWithin { key, counting } => {
+                put_fields(out, tag::COUNT_WITHIN, &[key]);
+                counting.encode(out);
             }
             Command::Edit { key, edit } => put_edit(out, key, edit),
             Command::Expire { key, expiry, when, get } => {
@@ -304,12 +310,12 @@ impl<'a> Command<'a> {
                 Command::Set { key, value, when, get: flags & 4 != 0, expiry }
             }
             tag @ (tag::SET_MANY | tag::SET_MANY_NEW) => {
-                let count = reader.count(8, "pairs")?;
-                let mut pairs = Vec::with_capacity(count);
-                for _ in 0..count {
-                    pairs.push((reader.bytes("key")?, reader.bytes("value")?));
-                }
-                Command::SetMany { pairs, only_new: tag == tag::SET_MANY_NEW }
+                Command::SetMany { pairs: take_pairs(reader)?, only_new: tag == tag::SET_MANY_NEW }
+            }
+            tag::SET_MANY_IF => take_set_many_if(reader)?,
+            tag::COUNT_WITHIN => {
+                let key = reader.bytes("key")?;
+                Command::CountWithin { key, counting: Box::new(Counting::decode(reader)?) }
             }
             tag @ (tag::APPEND | tag::APPEND_WITHIN | tag::INCREMENT | tag::EDIT) => {
                 let key = reader.bytes("key")?;
@@ -395,6 +401,41 @@ impl<'a> Command<'a> {
             Some(command)
         })
     }
+}
+
+/// Keys with their values.
+type Pairs<'a> = Vec<(&'a [u8], &'a [u8])>;
+
+fn put_pairs(out: &mut Vec<u8>, pairs: &Pairs<'_>) {
+    out.put_u32_le(pairs.len() as u32);
+    for (key, value) in pairs {
+        put_bytes(out, key);
+        put_bytes(out, value);
+    }
+}
+
+fn take_pairs<'a>(reader: &mut Reader<'a>) -> Result<Pairs<'a>, Malformed> {
+    let count = reader.count(8, "pairs")?;
+    let mut pairs = Vec::with_capacity(count);
+    for _ in 0..count {
+        pairs.push((reader.bytes("key")?, reader.bytes("value")?));
+    }
+    Ok(pairs)
+}
+
+/// The flags are those of SET.
+fn put_set_many_if(out: &mut Vec<u8>, pairs: &Pairs<'_>, when: When<'_>, expiry: Expiry) {
+    let ((when, compared), (expiry, millis)) = (when_code(when), expiry_code(expiry));
+    out.extend([tag::SET_MANY_IF, when | expiry << 3]);
+    put_pairs(out, pairs);
+    compared.into_iter().for_each(|compared| put_bytes(out, compared));
+    millis.into_iter().for_each(|millis| out.put_u64_le(millis));
+}
+
+fn take_set_many_if<'a>(reader: &mut Reader<'a>) -> Result<Command<'a>, Malformed> {
+    let (flags, pairs) = (reader.u8("set flags")?, take_pairs(reader)?);
+    let when = take_when(reader, flags & !0b1_1000)?;
+    Ok(Command::SetManyIf { pairs, when, expiry: take_expiry(reader, flags >> 3 & 3)? })
 }
 
 fn take_expire<'a>(reader: &mut Reader<'a>) -> Result<Command<'a>, Malformed> {
@@ -601,6 +642,8 @@ fn when_code(when: When<'_>) -> (u8, Option<&[u8]>) {
         When::Present => (2, None),
         When::Equal(value) => (COMPARED, Some(value)),
         When::Differs(value) => (COMPARED | 1 << 5, Some(value)),
+        When::DigestEqual(digest) => (COMPARED | 2 << 5, Some(digest)),
+        When::DigestDiffers(digest) => (COMPARED | 3 << 5, Some(digest)),
     }
 }
 
@@ -611,12 +654,14 @@ fn take_when<'a>(reader: &mut Reader<'a>, code: u8) -> Result<When<'a>, Malforme
         2 => When::Present,
         COMPARED => When::Equal(reader.bytes("compared value")?),
         code if code == COMPARED | 1 << 5 => When::Differs(reader.bytes("compared value")?),
+        code if code == COMPARED | 2 << 5 => When::DigestEqual(reader.bytes("digest")?),
+        code if code == COMPARED | 3 << 5 => When::DigestDiffers(reader.bytes("digest")?),
         _ => return Err(Malformed("condition")),
     })
 }
 
 /// The code of an expiry, and its time.
-fn expiry_code(expiry: Expiry) -> (u8, Option<u64>) {
+pub(super) fn expiry_code(expiry: Expiry) -> (u8, Option<u64>) {
     match expiry {
         Expiry::Never => (0, None),
         Expiry::Keep => (1, None),
@@ -625,7 +670,7 @@ fn expiry_code(expiry: Expiry) -> (u8, Option<u64>) {
     }
 }
 
-fn take_expiry(reader: &mut Reader<'_>, code: u8) -> Result<Expiry, Malformed> {
+pub(super) fn take_expiry(reader: &mut Reader<'_>, code: u8) -> Result<Expiry, Malformed> {
     Ok(match code {
         0 => Expiry::Never,
         1 => Expiry::Keep,

@@ -50,13 +50,16 @@ impl<'a> Command<'a> {
             | Command::Restore { key, .. }
             | Command::Edit { key, .. }
             | Command::Expire { key, .. }
+            | Command::CountWithin { key, .. }
             | Command::Take { key }
             | Command::DeleteIf { key, .. } => change(key),
             Command::GetMany { keys }
             | Command::Exists { keys }
             | Command::States { keys }
             | Command::Delete { keys } => keys.iter_mut().for_each(change),
-            Command::SetMany { pairs, .. } => pairs.iter_mut().for_each(|(key, _)| change(key)),
+            Command::SetMany { pairs, .. } | Command::SetManyIf { pairs, .. } => {
+                pairs.iter_mut().for_each(|(key, _)| change(key))
+            }
             Command::Lcs { keys, .. } => keys.iter_mut().for_each(change),
             Command::CombineBits { to, from, .. } => [to].into_iter().chain(from).for_each(change),
             Command::Move { from, to, .. }

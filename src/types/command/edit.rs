@@ -42,6 +42,8 @@ pub enum Aspect {
     FindBit { bit: bool, span: BitSpan },
     /// → `All`, for each operation its result; only [`BitAction::Get`]
     BitField { operations: Vec<BitOperation> },
+    /// → `Value`, its [digest](crate::types::Content::digest), or `Nil` if the key is missing
+    Digest,
 }
 
 /// A part of a value, in bytes or bits, counted from the end if negative.
@@ -129,6 +131,7 @@ mod kind {
     pub const COUNT_BITS: u8 = 6;
     pub const FIND_BIT: u8 = 7;
     pub const INCREMENT_LONG_FLOAT: u8 = 8;
+    pub const DIGEST: u8 = 50;
 }
 
 impl<'a> Edit<'a> {
@@ -210,6 +213,7 @@ impl Aspect {
             Aspect::CountBits(span) | Aspect::FindBit { span, .. } => {
                 (span.start, span.end.unwrap_or(-1), span.in_bits)
             }
+            Aspect::Digest => return len(),
             Aspect::Bit { .. } | Aspect::BitField { .. } => return 0,
         };
         let places_in_byte = if in_bits { 8 } else { 1 };
@@ -241,6 +245,7 @@ impl Aspect {
                 span.encode(out);
             }
             Aspect::BitField { operations } => put_operations(out, operations),
+            Aspect::Digest => out.put_u8(kind::DIGEST),
         }
     }
 
@@ -253,6 +258,7 @@ impl Aspect {
             kind::FIND_BIT => {
                 Aspect::FindBit { bit: reader.bool("bit")?, span: BitSpan::decode(reader)? }
             }
+            kind::DIGEST => Aspect::Digest,
             kind::BIT_FIELD => Aspect::BitField { operations: take_operations(reader)? },
             _ => return Err(Malformed("kind of an aspect")),
         })

@@ -6,6 +6,7 @@
 //! | `codec` | the byte form, which is a part of the log's format |
 //! | `collection` | commands on lists, hashes, sets and sorted sets |
 //! | `computed` | SORT, searches for places, HyperLogLogs |
+//! | `counter` | INCREX |
 //! | `databases` | the stored names of a command's keys |
 //! | `edit` | changes of a value that depend on the value: APPEND, INCR, … |
 //! | `key_range` | keys in order |
@@ -16,6 +17,7 @@
 mod codec;
 mod collection;
 mod computed;
+mod counter;
 mod databases;
 mod edit;
 mod key_range;
@@ -28,6 +30,7 @@ pub use collection::{
     NameBound, Query, ScoredWhen, Shown, Span,
 };
 pub use computed::{Centre, Computed, Formula, GeoOptions, GeoSearch, KeyPattern, Probe, Sort};
+pub use counter::{Amounts, Counting};
 pub use edit::{
     Aspect, BITS_MAX, BitAction, BitOperation, BitSpan, Combine, Edit, LcsForm, Overflow,
 };
@@ -62,6 +65,10 @@ pub enum When<'a> {
     Equal(&'a [u8]),
     /// If the key has another value or does not exist (IFNE).
     Differs(&'a [u8]),
+    /// If the value of the key has this [digest](Content::digest) (IFDEQ).
+    DigestEqual(&'a [u8]),
+    /// If it has another one, or the key does not exist (IFDNE).
+    DigestDiffers(&'a [u8]),
 }
 
 /// The deadline that a command gives to a key.
@@ -164,6 +171,10 @@ pub enum Command<'a> {
     /// → `Integer` 1; all pairs at once. With `only_new` 0 and nothing is done if one of the keys
     /// exists (MSETNX)
     SetMany { pairs: Vec<(&'a [u8], &'a [u8])>, only_new: bool },
+    /// → `Integer` 1, or 0 and nothing is done unless `when` holds for all keys (MSETEX)
+    SetManyIf { pairs: Vec<(&'a [u8], &'a [u8])>, when: When<'a>, expiry: Expiry },
+    /// → `All`: the number afterwards and its change, both `Integer`s or both `Value`s (INCREX)
+    CountWithin { key: &'a [u8], counting: Box<Counting<'a>> },
     /// → what the edit says; the key keeps its deadline
     Edit { key: &'a [u8], edit: Edit<'a> },
     /// → what the edit says; `Failure::WrongType`. The key keeps its deadline
@@ -257,6 +268,8 @@ impl<'a> Command<'a> {
             Computed(computed) => computed.to.is_some(),
             Set { .. }
             | SetMany { .. }
+            | SetManyIf { .. }
+            | CountWithin { .. }
             | Edit { .. }
             | EditCollection { .. }
             | Restore { .. }
@@ -291,6 +304,7 @@ impl<'a> Command<'a> {
             Command::CombineBits { .. } | Command::Lcs { .. } | Command::Clear => true,
             Command::ClearDatabase { .. } | Command::Swap { .. } => true,
             Command::Computed(computed) => !computed.from.is_empty(),
+            Command::Set { when, .. } | Command::DeleteIf { when, .. } => when.digest().is_some(),
             Command::Transaction { commands, .. } => Command::any_takes_long(commands),
             _ => false,
         }
@@ -319,6 +333,8 @@ impl<'a> Command<'a> {
         match self {
             Set { .. }
             | SetMany { .. }
+            | SetManyIf { .. }
+            | CountWithin { .. }
             | Edit { .. }
             | Restore { .. }
             | Move { copy: true, .. }
@@ -377,7 +393,9 @@ impl<'a> Command<'a> {
     /// The deadline that it gives to a key, if it may give one.
     pub fn expiry_mut(&mut self) -> Option<&mut Expiry> {
         match self {
+            Command::CountWithin { counting, .. } => Some(&mut counting.expiry),
             Command::Set { expiry, .. }
+            | Command::SetManyIf { expiry, .. }
             | Command::Expire { expiry, .. }
             | Command::Restore { expiry, .. } => Some(expiry),
             Command::EditCollection { edit: CollectionEdit::Fields(edit), .. } => {
@@ -423,6 +441,14 @@ impl<'a> Command<'a> {
     /// The feature level from which on the log may hold it.
     pub fn level(&self) -> Level {
         match self {
+            Command::Set { when, .. } | Command::DeleteIf { when, .. }
+                if when.digest().is_some() =>
+            {
+                Level::STREAMS
+            }
+            Command::SetManyIf { .. }
+            | Command::CountWithin { .. }
+            | Command::Inspect { aspect: Aspect::Digest, .. } => Level::STREAMS,
             Command::Query { query: Query::Deadlines { .. } | Query::Whole, .. }
             | Command::EditCollection { edit: CollectionEdit::Fields(_), .. } => Level::STREAMS,
             Command::Restore { kind, value, .. } if Collection::has_deadlines_in(*kind, value) => {
@@ -516,6 +542,7 @@ impl<'a> Command<'a> {
             | Command::Restore { key, .. }
             | Command::Edit { key, .. }
             | Command::Expire { key, .. }
+            | Command::CountWithin { key, .. }
             | Command::Take { key }
             | Command::DeleteIf { key, .. } => see(key),
             Command::GetMany { keys }
@@ -523,7 +550,9 @@ impl<'a> Command<'a> {
             | Command::States { keys }
             | Command::Delete { keys }
             | Command::Sweep { keys } => keys.iter().for_each(|key| see(key)),
-            Command::SetMany { pairs, .. } => pairs.iter().for_each(|(key, _)| see(key)),
+            Command::SetMany { pairs, .. } | Command::SetManyIf { pairs, .. } => {
+                pairs.iter().for_each(|(key, _)| see(key))
+            }
             Command::Lcs { keys, .. } => keys.iter().for_each(|key| see(key)),
             Command::CombineBits { to, from, .. } => {
                 see(to);
@@ -591,7 +620,16 @@ impl Expiry {
     }
 }
 
-impl When<'_> {
+impl<'a> When<'a> {
+    /// The digest that it compares, if it does. That reads all of a value.
+    #[inline]
+    pub fn digest(self) -> Option<&'a [u8]> {
+        match self {
+            When::DigestEqual(digest) | When::DigestDiffers(digest) => Some(digest),
+            _ => None,
+        }
+    }
+
     /// True if it holds for a key with this value.
     pub fn holds(self, value: Option<Content<'_>>) -> bool {
         match self {
@@ -600,6 +638,10 @@ impl When<'_> {
             When::Present => value.is_some(),
             When::Equal(wanted) => value == Some(Content::Whole(wanted)),
             When::Differs(unwanted) => value != Some(Content::Whole(unwanted)),
+            When::DigestEqual(wanted) => {
+                value.is_some_and(|value| value.digest().as_bytes().eq_ignore_ascii_case(wanted))
+            }
+            When::DigestDiffers(unwanted) => !When::DigestEqual(unwanted).holds(value),
         }
     }
 }

@@ -92,6 +92,15 @@ pub enum Failure {
     /// A sum that is no finite number.
     #[error("increment would produce NaN or Infinity")]
     NotFinite,
+    /// INCREX of a value that is infinite.
+    #[error("value cannot be Infinity")]
+    Infinite,
+    /// The change by which INCREX would reach a bound leaves the range of 64 bits.
+    #[error("applied increment would overflow")]
+    ChangeOverflows,
+    /// IFDEQ or IFDNE has a digest of another length.
+    #[error("must be exactly 16 hexadecimal characters")]
+    NotADigest,
     /// The values are too long to be compared.
     #[error("Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")]
     TooLongForLcs,

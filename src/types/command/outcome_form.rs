@@ -31,6 +31,7 @@ byte_form!(enum Failure {
     21 AllGroups, 22 NoSuchGroup, 23 MoveUnderWay, 24 TooLongToForward, 25 Unserved(unserved),
     40 WeightNotANumber, 41 TooMuchToSort, 42 PatternAcrossGroups, 43 NoSuchPlace,
     44 NotAHyperLogLog, 45 CorruptHyperLogLog, 46 NoSuchHyperLogLog, 47 NotSparse,
+    50 Infinite, 51 ChangeOverflows, 52 NotADigest,
     60 DeadlineTooLate, 61 TooManyRepeats,
 });
 

@@ -53,6 +53,11 @@ fn words(line: &str) -> Words {
     line.split(' ').map(Vec::from).collect()
 }
 
+/// The functions that the conversations call.
+const LIBRARY: &str = "#!lua name=twin
+local function any(_, args) return redis.pcall(unpack(args)) end
+redis.register_function{function_name='any', callback=any, flags={'no-writes'}, description='a'}";
+
 /// Connections to the node and to Redis.
 pub struct Twins {
     servers: [Connection; 2],
@@ -68,6 +73,8 @@ impl Twins {
         for server in &mut servers {
             assert!(!server.ask(&words(&format!("HELLO {version}"))).is_error());
             server.ask(&words("FLUSHALL"));
+            let load = ["FUNCTION", "LOAD", "REPLACE", LIBRARY].map(Vec::from);
+            assert!(!server.ask(&load.into()).is_error());
             server.ask(&words("SET watched 0"));
             server.ask(&words("HSET watched-hash f 0"));
         }
@@ -111,7 +118,8 @@ impl Twins {
         let waits = name.starts_with('B') && !name.starts_with("BIT");
         let is_for_connection =
             ["MULTI", "EXEC", "DISCARD", "WATCH", "UNWATCH", "SELECT", "SWAPDB"];
-        if !self.by_scripts || waits || is_for_connection.contains(&&name[..]) {
+        let is_function = name.starts_with("FCALL") || name.starts_with("FUNCTION");
+        if !self.by_scripts || waits || is_function || is_for_connection.contains(&&name[..]) {
             return command.clone();
         }
         let call = ["EVAL", "return redis.pcall(unpack(ARGV))", "0"].map(Vec::from);

@@ -1,25 +1,25 @@
 //! Rows of the commands on strings.
 
 use super::{READ, WRITE};
-use crate::protocol::command::key_spec::{KeySpec, key, keys_from, range, usage};
+use crate::protocol::command::key_spec::{KeySpec, counted_pairs, key, keys_from, range, usage};
 use crate::protocol::command::spec::{CommandSpec, Handler, spec};
-use crate::protocol::command::{keys, strings};
+use crate::protocol::command::{counter, keys, strings};
 use Handler::Store;
+
+const COMPARISONS: &[&str] = &["ifeq", "ifne", "ifdeq", "ifdne"];
 
 /// SET overwrites its key, unless an option asks for the old value.
 const SET_KEY: &[KeySpec] = &[key(1, "RW access update").by_option(
     3,
     &[
         (&["get"], usage("RW access update")),
-        (&["ifeq", "ifne"], usage("RW update").comparing()),
+        (COMPARISONS, usage("RW update").comparing()),
         (&[], usage("OW update")),
     ],
 )];
 
-const DELEX_KEY: &[KeySpec] = &[key(1, "RW delete").by_option(
-    2,
-    &[(&["ifeq", "ifne"], usage("RW delete").comparing()), (&[], usage("RM delete"))],
-)];
+const DELEX_KEY: &[KeySpec] = &[key(1, "RW delete")
+    .by_option(2, &[(COMPARISONS, usage("RW delete").comparing()), (&[], usage("RM delete"))])];
 
 #[rustfmt::skip]
 pub static STRING: &[CommandSpec] = &[
@@ -34,10 +34,13 @@ pub static STRING: &[CommandSpec] = &[
         .syntax("key decrement"),
     spec("delex", -2, "write fast", DELEX_KEY, Store(keys::delex), "string",
         "Deletes a key, on request only if it has a given value or another one.")
-        .syntax("key [IFEQ value|IFNE value]"),
+        .syntax("key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest]"),
     spec("delifeq", 3, "write fast", &[key(1, "RM delete").comparing()],
         Store(keys::delifeq), "string", "Deletes a key if it has a given value.").rest_at(2)
         .syntax("key value"),
+    spec("digest", 2, READ, &[key(1, "RO access")], Store(strings::digest), "string",
+        "Returns the XXH3 hash of a string value.")
+        .syntax("key"),
     spec("get", 2, READ, &[key(1, "RO access")], Store(strings::get), "string",
         "Returns the string value of a key.")
         .syntax("key"),
@@ -64,6 +67,11 @@ pub static STRING: &[CommandSpec] = &[
         Store(strings::incrbyfloat), "string",
         "Adds to the floating point value of a key. Uses 0 if the key doesn't exist.")
         .syntax("key increment"),
+    spec("increx", -2, WRITE, &[key(1, "RW access update")], Store(counter::increx), "string",
+        "Increments the value of a key within bounds, and sets its expiration time.")
+        .syntax("key [BYFLOAT float=double|BYINT integer=integer] [SATURATE] [LBOUND lowerbound] \
+            [UBOUND upperbound] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT \
+            unix-time-milliseconds|PERSIST] [ENX]"),
     spec("lcs", -3, "readonly", &[range(1, 1, 1, "RO access")], Store(strings::lcs), "string",
         "Finds the longest common substring.")
         .syntax("key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]"),
@@ -73,6 +81,11 @@ pub static STRING: &[CommandSpec] = &[
     spec("mset", -3, "write denyoom", &[range(1, -1, 2, "OW update")],
         Store(strings::mset), "string", "Sets the string values of one or more keys.")
         .syntax("(key value)..."),
+    spec("msetex", -4, "write denyoom movablekeys", &[counted_pairs(1, "OW update")],
+        Store(strings::msetex), "string",
+        "Sets the string values of one or more keys, with one expiration time.")
+        .syntax("numkeys (key value)... [NX|XX] [EX seconds|PX milliseconds|EXAT \
+            unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]"),
     spec("msetnx", -3, "write denyoom", &[range(1, -1, 2, "OW insert")],
         Store(strings::msetnx), "string",
         "Sets the string values of one or more keys only when all of them don't exist.")
@@ -83,8 +96,8 @@ pub static STRING: &[CommandSpec] = &[
     spec("set", -3, "write denyoom", SET_KEY, Store(strings::set), "string",
         "Sets the string value of a key, on request with a condition and an expiration time.")
         .rest_at(2)
-        .syntax("key value [NX|XX|IFEQ value|IFNE value] [GET] [EX seconds|PX \
-            milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]"),
+        .syntax("key value [NX|XX|IFEQ value|IFNE value|IFDEQ digest|IFDNE digest] [GET] [EX \
+            seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]"),
     spec("setex", 4, "write denyoom", &[key(1, "OW update")], Store(strings::setex), "string",
         "Sets the string value of a key with an expiration time.").rest_at(3)
         .syntax("key seconds value"),
