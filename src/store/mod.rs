@@ -285,7 +285,7 @@ impl Store {
         Arc::clone(&self.libraries.read())
     }
 
-    /// About the memory of the records, of scripts and libraries, and of what other groups have sent.
+    /// About the memory of records, scripts and libraries, and of what other groups have sent.
     pub fn memory(&self) -> u64 {
         let texts = self.libraries().bytes() + self.scripts.read().bytes();
         self.stats().memory() + texts as u64 + self.groups.memory()
