@@ -13,6 +13,7 @@
 //! stands before the keys of each database but 0.
 //!
 //! `fields` has the deadlines of the fields of a hash in both forms.
+//!
 //! **Libraries** of functions come last: an object with the field `library`, which has the code, or
 //! `FUNCTION LOAD REPLACE code`.
 

@@ -339,11 +339,7 @@ impl ReplyShape {
                 Reply::Integer(times.deadline.map_or(-1, |end| form.of_field(end, times.now)))
             }
             (_, Outcome::Lifetime(_)) => Reply::Integer(1),
-            (ReplyShape::Lcs, Outcome::All(parts)) => {
-                let names = [Reply::text("matches"), Reply::text("len")];
-                let parts = parts.into_iter().map(|part| ReplyShape::Plain.reply(part, bytes_max));
-                Reply::Map(names.into_iter().zip(parts).collect())
-            }
+            (ReplyShape::Lcs, Outcome::All(parts)) => matches(parts, bytes_max),
             (ReplyShape::Encoding, Outcome::Value(value) | Outcome::Collection(value)) => {
                 Reply::text(encoding(&value))
             }
@@ -351,9 +347,7 @@ impl ReplyShape {
                 Reply::Bulk(dump::pack(&value))
             }
             (ReplyShape::Places(form), Outcome::All(scores)) => form.reply(&scores),
-            (ReplyShape::Decimals, Outcome::Value(number)) => {
-                Reply::Decimal(String::from_utf8_lossy(&number).into())
-            }
+            (ReplyShape::Decimals, Outcome::Value(number)) => decimal(&number),
             (ReplyShape::Restored, Outcome::Nil) => Reply::error(BUSYKEY),
             (ReplyShape::Unrestored(error), Outcome::Integer(0)) => Reply::error(error),
             (ReplyShape::Unrestored(_), Outcome::Integer(_)) => Reply::error(BUSYKEY),
@@ -387,6 +381,17 @@ impl ReplyShape {
             (_, Outcome::Elsewhere(_)) => Reply::Unserved(Rejected::NoOwner.into()),
         }
     }
+}
+
+/// The reply of LCS IDX.
+fn matches(parts: Vec<Outcome>, bytes_max: usize) -> Reply {
+    let names = [Reply::text("matches"), Reply::text("len")];
+    let parts = parts.into_iter().map(|part| ReplyShape::Plain.reply(part, bytes_max));
+    Reply::Map(names.into_iter().zip(parts).collect())
+}
+
+fn decimal(number: &[u8]) -> Reply {
+    Reply::Decimal(String::from_utf8_lossy(number).into())
 }
 
 /// The reply of TYPE. Another group sends the name, so that the value need not travel.

@@ -87,6 +87,8 @@ pub const fn counted(at: usize, flags: &'static str) -> KeySpec {
 /// One key, which is the value of an option.
 pub const fn behind(option: OptionValue, flags: &'static str) -> KeySpec {
     group(Begin::Behind(option), Find::Range { last: 0, step: 1 }, flags)
+}
+
 /// Word `at` is the number of keys behind it, each with its value.
 pub const fn counted_pairs(at: usize, flags: &'static str) -> KeySpec {
     group(Begin::At(at), Find::CountedPairs, flags)
