@@ -172,6 +172,8 @@ collections_part() {
     weigh 'one of five million elements of a list' "$entries" "${one[@]}" 'RPUSH {key} element:{count}'
     weigh 'one of five million members of a set' "$entries" "${one[@]}" 'SADD {key} member:{count}'
     weigh 'one of five million members of a sorted set' "$entries" "${one[@]}" 'ZADD {key} {count} member:{count}'
+    weigh 'one of five million entries of a stream' "$entries" "${one[@]}" \
+        'XADD {key} * sensor {random:1000} temperature {random:100}.5 state normal'
 }
 # numbered COUNT FORMAT: prints the format with each number from 0 on.
 numbered() { seq 0 $(($1 - 1)) | awk -v format=" $2" '{ printf format, $1, $1 }'; }

@@ -26,7 +26,7 @@
 //! | room | what it holds |
 //! |---|---|
 //! | `types`, `codec`, `clock`, `rng` | words of every room: entries, slots, bytes, time, chance |
-//! | `values` | lists, hashes, sets and sorted sets as data structures |
+//! | `values` | lists, hashes, sets, sorted sets and streams as data structures |
 //! | `script` | the interpreter of Lua scripts, their sandbox and libraries; it uses no room |
 //! | `replica` | Raft and the eventual mode as one pure state machine: inputs in, effects out |
 //! | `store` | the replicated state: base, overlay, snapshots, the table of applied requests |

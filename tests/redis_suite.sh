@@ -13,8 +13,8 @@
 # --out       where the result of each test is kept (a new directory in /tmp): lines of result, name, reason
 # --redis-py  the tests of redis-py (sdist from PyPI, or --source) instead of Redis's
 #
-# Units are those of Redis, such as unit/expire. Columns: passed and failed; foreign: tests that need streams,
-# functions or other commands that are not served; skipped: what Redis skips on a server that it did not start itself.
+# Units are those of Redis, such as unit/expire. Columns: passed and failed; foreign: tests that need
+# commands that are not served; skipped: what Redis skips on a server that it did not start itself.
 set -euo pipefail
 
 nodes=3 server='' source='' suite=redis out='' units=()

@@ -73,11 +73,8 @@ proc resume {} {
     catch { reconnect }
 }
 
-# What NodeSync does not have: streams, replicas by command.
-set foreign [join {
-    {x(?:ack|add|autoclaim|claim|del|group|info|len|pending|range|read|readgroup|revrange|setid|trim)}
-    {replicaof} {slaveof} {migrate}
-} "|"]
+# What NodeSync does not have: replicas and migration by command.
+set foreign "replicaof|slaveof|migrate"
 
 # `r` and variables such as `$rd` are clients, and a script calls by `redis.call`.
 set uses_foreign [format {(?:\mr\s+|\$\w+\s+|redis\.p?call\(['"])(%s)\M} $foreign]

@@ -12,7 +12,7 @@
 //! `RPUSH`, `HSET`, `SADD` or `ZADD`, once or several times, and `PEXPIREAT key ms`. `SELECT n`
 //! stands before the keys of each database but 0.
 //!
-//! `fields` has the deadlines of the fields of a hash in both forms.
+//! `fields` has the deadlines of the fields of a hash in both forms, `streams` streams.
 //!
 //! **Libraries** of functions come last: an object with the field `library`, which has the code, or
 //! `FUNCTION LOAD REPLACE code`.
@@ -20,6 +20,7 @@
 mod fields;
 mod json;
 mod read;
+mod streams;
 
 use std::io::{self, Write};
 use std::mem;
@@ -33,6 +34,7 @@ use crate::values::{Collection, CollectionRef, Entry, Kind, Score};
 
 pub use fields::{expire, expiring};
 pub use read::Items;
+pub use streams::Steps;
 
 /// A line or a command holds about this many bytes of a collection.
 pub const PART_BYTES: usize = 256 << 10;
@@ -62,6 +64,7 @@ pub struct Item {
 pub enum Content {
     Text(Vec<u8>),
     Elements(Collection),
+    Stream(Steps),
 }
 
 impl Item {
@@ -80,6 +83,10 @@ impl Item {
                 words = vec![&b"SET"[..], &self.key, value];
                 words.extend(deadline.iter().flat_map(|at| [&b"PXAT"[..], at.as_bytes()]));
                 words.extend(keeps.then_some(&b"NX"[..]));
+            }
+            Content::Stream(steps) => {
+                let value = Content::Elements(steps.build());
+                return Item { key: self.key.clone(), value, ..*self }.request(keeps);
             }
             Content::Elements(elements) => {
                 let record = Record::of_collection(Version::default(), &[], elements.clone(), None);
@@ -113,6 +120,7 @@ pub fn adding(key: &[u8], elements: CollectionRef<'_>) -> Vec<Vec<u8>> {
 pub fn add(elements: &mut Collection, first: &[u8], second: &[u8]) -> bool {
     match elements.as_ref().kind() {
         Kind::List => elements.insert(elements.as_ref().count(), first),
+        Kind::Stream => unreachable!("a stream has steps"),
         Kind::Hash => _ = elements.put(Entry::two(first, second)),
         Kind::Set => _ = elements.put(Entry::one(first)),
         Kind::SortedSet => match Score::parse(second) {
@@ -175,8 +183,11 @@ fn write_commands(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     out.write_all(&encoded(&[b"DEL", key]))?;
+    for part in elements.stream().into_iter().flat_map(Steps::of) {
+        part.commands(key).iter().try_for_each(|words| out.write_all(&encoded(words)))?;
+    }
     let mut next = 0;
-    while next < elements.count() {
+    while next < elements.count() && elements.kind() != Kind::Stream {
         let (arguments, end) = elements.arguments(next, PART_BYTES);
         let name = elements.kind().adding_command().as_bytes();
         let words: Vec<&[u8]> =

@@ -3,11 +3,14 @@
 //! Writing is `bytes::BufMut` on a `Vec<u8>` plus [`put_bytes`]; reading is [`Reader`], which never
 //! panics and never allocates by a length that it has not checked against the bytes that it has.
 
+mod borrowed;
 mod form;
 
 use bytes::BufMut;
 use thiserror::Error;
 
+pub use borrowed::BorrowedForm;
+pub(crate) use borrowed::borrowed_form;
 pub(crate) use form::byte_form;
 pub use form::{ByteForm, put_count};
 

@@ -387,6 +387,9 @@ fn clients(shared: &Shared, status: &Status, out: &mut String) {
     let unknown = shared.strangers.count() + shared.visitors.count();
     line(out, "unauthenticated_connections", unknown);
     line(out, "blocked_clients", status.pending.0 + shared.clients.blocked());
+    let (awaited_keys, awaited_streams) = shared.core.pops.count_keys();
+    line(out, "total_blocking_keys", awaited_keys);
+    line(out, "total_blocking_keys_on_nokey", awaited_streams);
     line(out, "tracking_clients", shared.core.caches.counts().clients);
     line(out, "cluster_connections", 0);
     line(out, "connections", shared.clients.connections());

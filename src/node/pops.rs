@@ -115,6 +115,11 @@ impl Pops {
         self.are_there() && self.table.lock().have_line(keys)
     }
 
+    /// See [`WaitingPops::count_keys`].
+    pub fn count_keys(&self) -> (usize, usize) {
+        self.table.lock().count_keys()
+    }
+
     /// Puts a client in line.
     pub fn line_up(&self, client: &Arc<ConnectedClient>, pop: &Arc<BlockingPop>) -> Place {
         self.with(|table| table.join(Arc::clone(client), Arc::clone(pop)))
@@ -146,8 +151,9 @@ pub fn run(shared: &Shared) {
                 let mut table = pops.table.lock();
                 let read = |command: &Command<'_>| shared.store.applied_view(clock).read(command);
                 let request = table.next_request(now, read);
-                let next_at = table.next_at();
+                let (next_at, readers) = (table.next_at(), table.take_readers());
                 drop(table);
+                ConnectedClient::wake_all(readers.into_iter());
                 if let Some(commands) = request {
                     let inbox = Arc::clone(pops) as Arc<dyn Inbox>;
                     // The request waits for a new leader as long as its clients do.

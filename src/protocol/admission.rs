@@ -204,6 +204,9 @@ pub(super) fn read<'a>(
         if let Command::Computed(computed) = &mut parsed.command {
             fit_formula(computed, (spec, args), conn)?;
         }
+        if let Some(trim) = parsed.command.trim_mut() {
+            trim.set_step(conn.server_info.config.trim_step());
+        }
     }
     parsed
 }

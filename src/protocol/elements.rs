@@ -8,7 +8,7 @@ use crate::protocol::output::Output;
 use crate::protocol::reply::Reply;
 use crate::protocol::resp;
 use crate::types::{Elements, Shown};
-use crate::values::{Entry, Kind, Score};
+use crate::values::{Entry, Fields, Kind, Score, StreamId};
 
 /// The rest of a reply with entries.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ impl ElementsWriter {
     pub fn resp(elements: Elements, out: &mut Output, resp3: bool) -> ElementsWriter {
         let count = elements.count;
         let (marker, len) = match elements.shown {
-            Shown::Names | Shown::Values | Shown::Nested => (b'*', count),
+            Shown::Names | Shown::Values | Shown::Nested | Shown::Entries => (b'*', count),
             Shown::Set => (if resp3 { b'~' } else { b'*' }, count),
             Shown::Map if resp3 => (b'%', count),
             Shown::Pairs if resp3 => (b'*', count),
@@ -52,12 +52,15 @@ impl ElementsWriter {
             (Some(entries), _) => entries.next(),
             (None, entries) => entries.as_mut().and_then(Iterator::next),
         };
+        let shapes = collection.stream().map(|stream| stream.shapes());
         while *count > 0 && out.len() < bytes_max {
             let Some(entry) = next() else { break };
-            if protocol == Protocol::Line {
-                if std::mem::replace(&mut self.is_separated, true) {
-                    out.push(b' ');
-                }
+            if protocol == Protocol::Line && std::mem::replace(&mut self.is_separated, true) {
+                out.push(b' ');
+            }
+            if let Some(shapes) = &shapes {
+                put_of_stream(out, shapes.read(entry), protocol);
+            } else if protocol == Protocol::Line {
                 put_on_line(out, entry, *shown, collection.kind());
             } else {
                 put_in_resp(out, entry, *shown, collection.kind(), protocol == Protocol::Resp3);
@@ -72,6 +75,17 @@ impl ElementsWriter {
     pub fn rest(&self) -> &Elements {
         &self.rest
     }
+}
+
+fn put_of_stream(out: &mut Output, (id, fields): (StreamId, Fields<'_>), protocol: Protocol) {
+    if protocol == Protocol::Line {
+        let words = Reply::Array(fields.flatten().map(Reply::bulk).collect());
+        return line::put_value(out.own(), &Reply::Array(vec![Reply::text(id.to_string()), words]));
+    }
+    resp::put_header(out, b'*', 2);
+    resp::put_bulk(out, id.to_string().as_bytes());
+    resp::put_header(out, b'*', 2 * fields.clone().count());
+    fields.flatten().for_each(|word| resp::put_bulk(out, word));
 }
 
 fn put_in_resp(out: &mut Output, entry: Entry<'_>, shown: Shown, kind: Kind, resp3: bool) {

@@ -225,6 +225,7 @@ pub(super) fn write(out: &mut Vec<u8>, shape: ReplyShape, reply: &Reply) {
         (_, Reply::Map(pairs)) => {
             put_list(out, "VALUES:", pairs.iter().map(|(name, value)| ListItem::Pair(name, value)));
         }
+        (_, Reply::Keyed(items)) => return write(out, shape, &Reply::pairs(items)),
         (_, Reply::Elements(_)) => {
             out.extend_from_slice(b"VALUES: ");
             put_value(out, reply);
@@ -320,6 +321,7 @@ pub(super) fn put_value(out: &mut Vec<u8>, item: &Reply) {
             let pairs = pairs.iter().map(|(name, value)| ListItem::Pair(name, value));
             put_nested(out, *b"{}", pairs);
         }
+        Reply::Keyed(items) => put_value(out, &Reply::pairs(items)),
         Reply::Bulk(bytes) => put_quoted(out, bytes),
         Reply::Text(text) => put_quoted(out, text.as_bytes()),
         Reply::Verbatim(text)

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::protocol::event_classes::EventClasses;
 use crate::protocol::number::parse_u64;
-use crate::types::parse_integer;
+use crate::types::{Trim, parse_integer};
 
 /// The values that a setting takes.
 enum Kind {
@@ -54,6 +54,7 @@ static CHANGEABLE: &[(&str, Kind, &str)] = &[
     // Ten times Redis's default: a write waits for disks and other nodes.
     ("slowlog-log-slower-than", Number(-1, i64::MAX), "100000"),
     ("slowlog-max-len", Number(0, 1_000_000), "128"),
+    ("stream-node-max-entries", COUNT, "100"),
     ("timeout", Number(0, i32::MAX as i64), "0"),
     ("tracking-table-max-keys", COUNT, "1000000"),
     // Settings without an effect.
@@ -97,7 +98,6 @@ static CHANGEABLE: &[(&str, Kind, &str)] = &[
     ("set-max-listpack-value", COUNT, "64"),
     ("stop-writes-on-bgsave-error", YesNo, "yes"),
     ("stream-node-max-bytes", Bytes, "4096"),
-    ("stream-node-max-entries", COUNT, "100"),
     ("zset-max-listpack-entries", COUNT, "128"),
     ("zset-max-listpack-value", COUNT, "64"),
     ("zset-max-ziplist-entries", COUNT, "128"),
@@ -125,12 +125,19 @@ struct Shared {
     slow: (AtomicI64, AtomicUsize),
     /// `hll-sparse-max-bytes`, cached because each PFADD reads it.
     sparse_len_max: AtomicU32,
+    /// `stream-node-max-entries`, cached because many an XADD reads it.
+    trim_step: AtomicU64,
 }
 
 impl Default for Shared {
     fn default() -> Shared {
         let slow = (AtomicI64::new(-1), AtomicUsize::new(0));
-        Shared { values: Mutex::default(), slow, sparse_len_max: AtomicU32::new(3000) }
+        Shared {
+            values: Mutex::default(),
+            slow,
+            sparse_len_max: AtomicU32::new(3000),
+            trim_step: Trim::ROUGH_STEP.into(),
+        }
     }
 }
 
@@ -160,6 +167,14 @@ impl Parameters {
         if let Some(len) = number("hll-sparse-max-bytes") {
             self.0.sparse_len_max.store(len.try_into().unwrap_or(u32::MAX), Ordering::Relaxed);
         }
+        let step = number("stream-node-max-entries").filter(|step| *step > 0);
+        let step = step.map_or(Trim::ROUGH_STEP, i64::cast_unsigned);
+        self.0.trim_step.store(step, Ordering::Relaxed);
+    }
+
+    /// See [`Trim::step`].
+    pub fn trim_step(&self) -> u64 {
+        self.0.trim_step.load(Ordering::Relaxed)
     }
 
     /// The length beyond which a HyperLogLog becomes dense.

@@ -6,7 +6,7 @@
 //! the line protocol, which must be copied because it is escaped. The bytes on the wire are the
 //! same as without parts.
 
-use std::vec;
+use std::{iter, vec};
 
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::elements::ElementsWriter;
@@ -64,6 +64,7 @@ impl Parts {
     ) {
         debug_assert!(self.is_empty(), "one reply after the other");
         self.protocol = protocol;
+        let reply = if protocol == Protocol::Line { in_pairs(reply) } else { reply };
         match (protocol, reply) {
             (Protocol::Line, Reply::Array(items))
                 if shape != ReplyShape::Nodes && !are_names(&items) =>
@@ -149,6 +150,11 @@ impl Parts {
     fn put_resp(&mut self, out: &mut Output, reply: Reply) {
         let resp3 = self.protocol == Protocol::Resp3;
         match reply {
+            Reply::Keyed(items) if resp3 => {
+                resp::put_header(out, b'%', items.len() / 2);
+                self.open(items, false, b"");
+            }
+            keyed @ Reply::Keyed(_) => self.put_resp(out, in_pairs(keyed)),
             Reply::Array(items) if !are_names(&items) => {
                 resp::put_array_header(out, items.len());
                 self.open(items, false, b"");
@@ -162,7 +168,7 @@ impl Parts {
     }
 
     fn put_line_item(&mut self, out: &mut Output, item: Reply) {
-        match item {
+        match in_pairs(item) {
             Reply::Array(items) if !are_names(&items) => {
                 out.push(b'[');
                 self.open(items, false, b"]");
@@ -205,6 +211,13 @@ impl Parts {
             }
         }
     }
+}
+
+/// A [`Reply::Keyed`] as a list of pairs, without a copy. Other replies stay as they are.
+fn in_pairs(reply: Reply) -> Reply {
+    let Reply::Keyed(items) = reply else { return reply };
+    let mut items = items.into_iter();
+    Reply::Array(iter::from_fn(|| Some(Reply::Array(vec![items.next()?, items.next()?]))).collect())
 }
 
 /// True for a list of keys. It is written at once, because copies of the keys are smaller than the

@@ -28,6 +28,7 @@ use crate::values::{Kind, Score};
 /// | `Array` | `*2` … | `*2` … | `VALUES: a b` |
 /// | `Set` | `*2` … | `~2` … | `VALUES: a b` |
 /// | `Map` | `*4` … | `%2` … | `VALUES: k=v k=v` |
+/// | `Keyed` | `*2` `*2` … | `%2` … | `VALUES: [k v] [k v]` |
 /// | `Elements` | as [`Shown`](crate::types::Shown) says | the same | `VALUES: a b` |
 /// | `Push` | `*3` … | `>3` … | `MESSAGE: a b`, the label is the first item |
 /// | `Several` | one reply after the other | the same | one line for each |
@@ -70,6 +71,8 @@ pub enum Reply {
     Set(Vec<Reply>),
     /// Names with their values.
     Map(Vec<(Reply, Reply)>),
+    /// Keys and values in turn, which RESP2 shows as a list of pairs: the streams of XREAD.
+    Keyed(Vec<Reply>),
     /// Text of several lines for people to read, such as INFO's.
     Verbatim(String),
     /// A message, which no request has asked for. Its first item is its kind.
@@ -129,6 +132,11 @@ impl Reply {
         ])
     }
 
+    /// The items of a [`Reply::Keyed`] as a list of pairs.
+    pub(super) fn pairs(items: &[Reply]) -> Reply {
+        Reply::Array(items.chunks(2).map(|pair| Reply::Array(pair.to_vec())).collect())
+    }
+
     /// The first word of an error.
     pub(super) fn error_code(&self) -> Option<Cow<'static, str>> {
         match self {
@@ -147,6 +155,7 @@ impl Reply {
             Reply::Elements(elements) => elements.of.iter().for_each(visit),
             Reply::Array(items)
             | Reply::Set(items)
+            | Reply::Keyed(items)
             | Reply::Push(items)
             | Reply::Several(items) => {
                 // A trait object: otherwise each level of nesting would be a type of its own.
@@ -241,6 +250,12 @@ pub(super) enum ReplyShape {
     Listed,
     /// BLPOP and its relatives: the key and what was popped from it in one list.
     Popped,
+    /// XREAD and XREADGROUP: keys with their entries.
+    Streams,
+    /// XINFO: a list that begins with names is a map.
+    Described,
+    /// XPENDING without a range: RESP2 shows the absence of consumers as that of a list.
+    PendingSummary,
     /// OBJECT IDLETIME: seconds since the key was written.
     IdleTime,
     /// OBJECT FREQ: an error if the key exists, in Redis's words for a server that evicts nothing.
@@ -324,6 +339,9 @@ impl ReplyShape {
             (ReplyShape::Kind, outcome) if let Some(reply) = kind(&outcome) => reply,
             (ReplyShape::Acknowledged, Outcome::Integer(_)) => Reply::OK,
             (ReplyShape::Listed | ReplyShape::Popped, Outcome::Nil) => Reply::NullArray,
+            (ReplyShape::Streams | ReplyShape::Described | ReplyShape::PendingSummary, outcome) => {
+                self.of_streams(outcome, bytes_max)
+            }
             (ReplyShape::Popped, Outcome::All(parts)) => popped(parts),
             (ReplyShape::Lifetime(_) | ReplyShape::FieldLifetime(_), Outcome::Nil) => {
                 Reply::Integer(-2)
@@ -378,6 +396,7 @@ impl ReplyShape {
                 Reply::Array(outcomes.into_iter().map(reply).collect())
             }
             (_, Outcome::Failed(failure)) => Reply::of_failure(failure),
+            (_, Outcome::Error(text)) => Reply::error(String::from_utf8_lossy(&text).into_owned()),
             (_, Outcome::Elsewhere(_)) => Reply::Unserved(Rejected::NoOwner.into()),
         }
     }
@@ -439,6 +458,7 @@ fn encoding(value: &Value) -> &'static str {
             Kind::Hash | Kind::Set if held.is_indexed() => "hashtable",
             Kind::Hash if held.has_deadlines() => "listpackex",
             Kind::SortedSet if held.is_indexed() => "skiplist",
+            Kind::Stream => "stream",
             Kind::Set if held.are_integers() => "intset",
             _ => "listpack",
         };
@@ -471,6 +491,7 @@ fn weight(outcome: &Outcome) -> usize {
         | Outcome::Lifetime(_)
         | Outcome::States(_)
         | Outcome::Failed(_)
+        | Outcome::Error(_)
         | Outcome::Elsewhere(_) => 0,
     }
 }

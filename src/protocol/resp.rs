@@ -384,6 +384,11 @@ pub(super) fn write(out: &mut Output, reply: &Reply, resp3: bool) {
         Reply::Set(items) => put_items(out, if resp3 { b'~' } else { b'*' }, items, resp3),
         Reply::Push(items) => put_items(out, if resp3 { b'>' } else { b'*' }, items, resp3),
         Reply::Several(replies) => replies.iter().for_each(|reply| write(out, reply, resp3)),
+        Reply::Keyed(items) if resp3 => {
+            put_header(out, b'%', items.len() / 2);
+            items.iter().for_each(|item| write(out, item, resp3));
+        }
+        Reply::Keyed(items) => write(out, &Reply::pairs(items), resp3),
         Reply::Map(pairs) => {
             if resp3 {
                 put_header(out, b'%', pairs.len());

@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::protocol::blocking_pop::BlockingPop;
 use crate::protocol::parameters::Changes;
 use crate::protocol::position::Position;
 use crate::protocol::reply::Reply;
 use crate::protocol::shard::ShardQuestion;
 use crate::protocol::topics::Listening;
 use crate::protocol::tracking::Tracking;
-use crate::types::{
-    Command, Database, Key, MemberChange, NodeId, Publication, Query, TopicKind, Value, Write,
-};
-use crate::values::Kind;
+use crate::types::{Database, MemberChange, NodeId, Publication, TopicKind, Value, Write};
 
 /// The next step of the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,26 +97,6 @@ pub struct Victims {
     pub age: Option<u64>,
     /// True to spare the client that asks.
     pub skip_self: bool,
-}
-
-/// A pop that waits until one of its keys has an element.
-#[derive(Debug, PartialEq, Eq)]
-pub struct BlockingPop {
-    /// The stored names of the keys, in the order in which they are looked at.
-    pub keys: Vec<Key>,
-    /// The type of their values.
-    pub kind: Kind,
-    /// The encoded command that pops. Its outcome is nil if no key has an element.
-    pub command: Bytes,
-    /// The most elements that it takes.
-    pub count: u64,
-}
-
-impl BlockingPop {
-    /// The command that counts the elements of a key.
-    pub fn count_elements<'a>(&self, key: &'a [u8]) -> Command<'a> {
-        Command::Query { key, kind: self.kind, query: Query::Count }
-    }
 }
 
 /// How the wait of a client ends before its time.

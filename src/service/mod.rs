@@ -58,6 +58,7 @@ mod scripts;
 mod shell;
 mod stamping;
 mod subscriptions;
+mod supply;
 mod sweeper;
 mod tracking;
 mod wait;

@@ -58,6 +58,15 @@ fn names(event: Event) -> (Named, Named) {
         Event::Collection(Kind::Hash, name) => one(b'h', name),
         Event::Collection(Kind::Set, name) => one(b's', name),
         Event::Collection(Kind::SortedSet, name) => one(b'z', name),
+        Event::Collection(Kind::Stream, "xadd-xtrim") => {
+            (Some((b't', "xadd")), Some((b't', "xtrim")))
+        }
+        // Redis tells nothing about deliveries. Only CHANGES has them.
+        Event::Collection(
+            Kind::Stream,
+            name @ ("xreadgroup" | "xack" | "xnack" | "xclaim" | "xautoclaim" | "xadd-duplicate"),
+        ) => one(0, name),
+        Event::Collection(Kind::Stream, name) => one(b't', name),
         Event::Restore | Event::SwapTo => one(b'g', "restore"),
         Event::Expire => one(b'g', "expire"),
         Event::Persist => one(b'g', "persist"),

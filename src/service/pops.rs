@@ -10,10 +10,12 @@
 //! that the first request has missed. Whoever comes meanwhile is served by the next request, so
 //! more clients make longer requests and not more of them.
 //!
+//! XREAD takes nothing away, so the node reads for its clients without the log.
+//!
 //! A client may leave while its pop is under way. Then the node puts the elements back where they
 //! came from, by its next request. If the node dies before that, they are lost, as the reply on its
 //! way to a client is. A pop that moves its element to another key loses nothing: the element
-//! stays there.
+//! stays there. Neither does XREADGROUP: the entries are pending for its consumer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -23,11 +25,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::completion::Answer;
+use super::supply::{Share, Supply};
 use crate::clock::Now;
-use crate::codec::Reader;
 use crate::protocol::BlockingPop;
 use crate::types::{
-    Across, CollectionEdit, Command, Database, Key, Outcome, Rejected, ScoredWhen, Unserved,
+    Across, Awaited, CollectionEdit, Command, Database, Key, Outcome, Rejected, ScoredWhen,
+    Unserved,
 };
 use crate::values::{Entry, Kind, Score};
 
@@ -42,6 +45,10 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// The place of a client in all its lines. A client with a lower one has waited longer.
 pub type Place = u64;
+
+/// The order of a line: true for a client that waits for a list or a sorted set, and its place.
+/// Those that wait for a stream come first, because even a missing key may have an error for them.
+type Turn = (bool, Place);
 
 /// The end of a pop: its outcome, or the reason why that is unknown.
 pub type Popped = Result<Outcome, Unserved>;
@@ -61,11 +68,13 @@ pub enum PopState {
 #[derive(Debug)]
 pub struct WaitingPops<L> {
     clients: BTreeMap<Place, Popper<L>>,
-    /// The places of the clients that wait for each key.
-    lines: BTreeMap<Key, BTreeSet<Place>>,
+    /// The places of the clients that wait for each key, and what they wait for.
+    lines: BTreeMap<Key, BTreeMap<Turn, Awaited>>,
     /// Keys that may have elements for their lines.
     filled: BTreeSet<Key>,
     under_way: UnderWay,
+    /// The clients that were served by a read, and have not been woken.
+    readers: Vec<Place>,
     /// Encoded commands that put elements back.
     returns: VecDeque<Bytes>,
     next_place: Place,
@@ -110,6 +119,7 @@ impl<L> Default for WaitingPops<L> {
             lines: BTreeMap::new(),
             filled: BTreeSet::new(),
             under_way: UnderWay::Nothing,
+            readers: Vec::new(),
             returns: VecDeque::new(),
             next_place: 0,
             pop_at: Now(0),
@@ -124,8 +134,11 @@ impl<L> WaitingPops<L> {
     pub fn join(&mut self, way: L, pop: Arc<BlockingPop>) -> Place {
         let place = self.next_place;
         self.next_place += 1;
-        for key in &pop.keys {
-            self.lines.entry(key.clone()).or_default().insert(place);
+        for (key, awaited) in pop.wants() {
+            let own = self.lines.entry(key.clone()).or_default().entry(turn(place, awaited));
+            // XREAD may name a key twice: the lower id counts.
+            let own = own.or_insert_with(|| awaited.clone());
+            *own = awaited.min(own).clone();
             self.filled.insert(key.clone());
         }
         self.clients.insert(place, Popper { way, pop, popped: None });
@@ -147,6 +160,13 @@ impl<L> WaitingPops<L> {
     /// True if any client stands in line for one of these keys.
     pub fn have_line(&self, keys: &[Key]) -> bool {
         keys.iter().any(|key| self.lines.contains_key(key))
+    }
+
+    /// The number of keys that clients wait for, and of those among them with waiting consumers.
+    pub fn count_keys(&self) -> (usize, usize) {
+        let is_consumer = |awaited: &Awaited| matches!(awaited, Awaited::Undelivered(_));
+        let with_consumers = self.lines.values().filter(|line| line.values().any(is_consumer));
+        (self.lines.len(), with_consumers.count())
     }
 
     /// Reports that these keys have changed.
@@ -202,42 +222,27 @@ impl<L> WaitingPops<L> {
     }
 
     fn next_pops(&mut self, read: impl Fn(&Command<'_>) -> Outcome) -> Option<Bytes> {
-        let (mut pops, mut bytes) = (BTreeMap::new(), 0);
+        let (mut pops, mut bytes, mut readers) = (BTreeMap::new(), 0, BTreeSet::new());
         for key in mem::take(&mut self.filled) {
-            // The elements that are left for the clients behind, and their type. Or else a type
-            // that they do not have.
-            let (mut left, mut wrong) = (None, None);
-            for place in self.lines.get(&key).into_iter().flatten() {
+            let mut supply = Supply::of(&key, &read);
+            for ((_, place), awaited) in self.lines.get(&key).into_iter().flatten() {
                 let pop = &self.clients[place].pop;
-                if wrong == Some(pop.kind) {
-                    continue;
+                match supply.share(awaited, pop.count) {
+                    Share::Nothing => {}
+                    Share::NoMore => break,
+                    Share::Some if pop.only_reads() => _ = readers.insert(*place),
+                    Share::Some if pops.len() == CLIENTS_MAX || bytes >= REQUEST_BYTES => {
+                        self.filled.insert(key.clone());
+                        break;
+                    }
+                    Share::Some => {
+                        bytes += pop.command.len();
+                        pops.insert(*place, Arc::clone(pop));
+                    }
                 }
-                let (kind, elements) = match left {
-                    Some(left) => left,
-                    None => match read(&pop.count_elements(&key)) {
-                        Outcome::Integer(count) => (pop.kind, count.cast_unsigned()),
-                        _ => {
-                            wrong = Some(pop.kind);
-                            continue;
-                        }
-                    },
-                };
-                if elements == 0 {
-                    break;
-                }
-                if kind != pop.kind {
-                    left = Some((kind, elements));
-                    continue;
-                }
-                if pops.len() == CLIENTS_MAX || bytes >= REQUEST_BYTES {
-                    self.filled.insert(key);
-                    break;
-                }
-                left = Some((kind, elements.saturating_sub(pop.count)));
-                bytes += pop.command.len();
-                pops.insert(*place, Arc::clone(pop));
             }
         }
+        readers.into_iter().for_each(|place| self.read_for(place, &read));
         if pops.is_empty() {
             return None;
         }
@@ -245,6 +250,26 @@ impl<L> WaitingPops<L> {
         let commands = commands.concat().into();
         self.under_way = UnderWay::Pops(pops);
         Some(commands)
+    }
+
+    /// Serves a client that only reads, unless its entries have gone meanwhile.
+    fn read_for(&mut self, place: Place, read: impl Fn(&Command<'_>) -> Outcome) {
+        let Some(client) = self.clients.get_mut(&place) else { return };
+        let (outcome, pop) = (read(&client.pop.decoded()), Arc::clone(&client.pop));
+        if outcome != Outcome::Nil {
+            client.popped = Some(Ok(outcome));
+            self.readers.push(place);
+            self.leave_lines(place, &pop);
+        }
+    }
+
+    /// The ways to the clients that [`WaitingPops::next_request`] has served by a read.
+    pub fn take_readers(&mut self) -> Vec<L>
+    where
+        L: Clone,
+    {
+        let readers = self.readers.drain(..).filter_map(|place| self.clients.get(&place));
+        readers.map(|client| client.way.clone()).collect()
     }
 
     /// Takes the answer to the latest request.
@@ -310,9 +335,9 @@ impl<L> WaitingPops<L> {
     }
 
     fn leave_lines(&mut self, place: Place, pop: &BlockingPop) {
-        for key in &pop.keys {
+        for (key, awaited) in pop.wants() {
             if let Some(line) = self.lines.get_mut(key) {
-                line.remove(&place);
+                line.remove(&turn(place, awaited));
                 if line.is_empty() {
                     self.lines.remove(key);
                     self.filled.remove(key);
@@ -352,18 +377,18 @@ impl<L> WaitingPops<L> {
     }
 }
 
+fn turn(place: Place, awaited: &Awaited) -> Turn {
+    (matches!(awaited, Awaited::Elements(_)), place)
+}
+
 /// The command that puts the elements of an outcome back where they came from. `None` if the pop
 /// has moved its element: that stays where it is.
 fn put_back(pop: &BlockingPop, outcome: &Outcome) -> Option<Bytes> {
     let Outcome::All(parts) = outcome else { return None };
     let [Outcome::Value(key), Outcome::Elements(popped)] = &parts[..] else { return None };
-    let Ok(Command::Across(Across::PopFirst { end, .. })) =
-        Command::decode(&mut Reader::new(&pop.command))
-    else {
-        return None;
-    };
+    let Command::Across(Across::PopFirst { kind, end, .. }) = pop.decoded() else { return None };
     let entries: Vec<Entry<'_>> = popped.entries().collect();
-    let edit = match pop.kind {
+    let edit = match kind {
         Kind::SortedSet => CollectionEdit::SetScores {
             members: entries.iter().map(|it| (Score::unpack(it.second), it.first)).collect(),
             // Another client may have given the member a new score meanwhile.
@@ -401,10 +426,6 @@ mod tests {
         now: Now,
     }
 
-    fn keys(names: &str) -> Vec<Key> {
-        names.split_whitespace().map(|name| Key::from(name.as_bytes())).collect()
-    }
-
     fn encoded(command: &Command<'_>) -> Bytes {
         let mut bytes = Vec::new();
         command.encode(&mut bytes);
@@ -436,8 +457,7 @@ mod tests {
             (kind, end, count): (Kind, End, u64),
         ) {
             let command = Across::PopFirst { kind, keys: words(names), end, count };
-            let command = encoded(&Command::Across(command));
-            let pop = Arc::new(BlockingPop { keys: keys(names), kind, command, count });
+            let pop = Arc::new(BlockingPop::new(&Command::Across(command)));
             self.places.insert(client, self.pops.join(client, pop));
         }
 
@@ -618,9 +638,8 @@ mod tests {
         assert_eq!((node.serve(), node.list("a")), (String::new(), "1".into()));
 
         let from = (&b"a"[..], End::Left);
-        let command =
-            encoded(&Command::Across(Across::MoveElement { from, to: (b"b", End::Left) }));
-        let pop = BlockingPop { keys: keys("a"), kind: Kind::List, command, count: 1 };
+        let pop = Across::MoveElement { from, to: (b"b", End::Left) };
+        let pop = BlockingPop::new(&Command::Across(pop));
         let place = node.pops.join("move", Arc::new(pop));
         node.request().expect("it can be served");
         assert_eq!(node.pops.answered(node.now, full()).woken, ["move"]);

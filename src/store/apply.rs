@@ -668,6 +668,11 @@ impl<'a> Batch<'a> {
         // In this order: two deletions of a key in one batch have the same version.
         if let Some(old) = &base {
             self.ledger.remove(old);
+            // The consumers of a stream that has gone get an error.
+            if self.changes.want_filled && old.collection().is_some_and(|it| it.stream().is_some())
+            {
+                self.changes.fill(old);
+            }
             if old.is_large_collection() {
                 self.ledger.garbage.add([old.clone()]);
             }

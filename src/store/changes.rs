@@ -192,6 +192,8 @@ pub(super) struct Changes {
     pub want_filled: bool,
     /// See [`Writer::filled`](super::Writer::filled).
     pub filled: Vec<Key>,
+    /// See [`Writer::has_cleared`](super::Writer::has_cleared).
+    pub has_cleared: bool,
     /// The entry that is being applied.
     pub index: Index,
 }
@@ -262,6 +264,7 @@ impl Changes {
 
     /// Notes that all keys of a database are gone, or those of all databases.
     pub fn clear(&mut self, database: Option<Database>) {
+        self.has_cleared = true;
         if self.are_wanted {
             let event = if database.is_some() { Event::ClearDatabase } else { Event::Clear };
             self.push(event, database.unwrap_or_default().qualify(b"").into());
@@ -282,7 +285,7 @@ impl Changes {
         self.hidden.clear();
         self.filled.clear();
         self.published.clear();
-        (self.index, self.bytes, self.are_bare) = (index, 0, false);
+        (self.index, self.bytes, self.are_bare, self.has_cleared) = (index, 0, false, false);
     }
 
     /// Notes that a key, or all of them, are gone.

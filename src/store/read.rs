@@ -94,8 +94,10 @@ pub(super) fn answer(records: &impl Records, command: &Command<'_>) -> Outcome {
 
 /// The outcome of a question about a collection.
 fn ask(records: &impl Records, key: &[u8], kind: Kind, query: &Query<'_>) -> Outcome {
-    let plain =
-        |held: Option<&Record>| collections::query(held, kind, query, records.now(), random);
+    let plain = |held: Option<&Record>| match query {
+        Query::Stream(query) => collections::query_stream(key, held, query, records.now()),
+        _ => collections::query(held, kind, query, records.now(), random),
+    };
     // Long work is done with a share of the record, so that no lock is held.
     let answered = records.see(key, |held| {
         let time = held.and_then(Record::timed_hash).and_then(|hash| {

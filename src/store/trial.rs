@@ -19,6 +19,7 @@
 //! - A deadline that has passed in the trial is logged as 0, which has passed everywhere. Another
 //!   one stays ahead while its entry is applied ([`keep_ahead`]).
 //! - A condition on deadlines (`EXPIRE … GT`) is logged as its result.
+//! - A change of a stream is logged with the trial's time, so that it makes the same ids.
 //! - The entry holds only as long as the fields that the trial has seen (`trial_fields.rs`).
 
 use std::collections::HashSet;
@@ -180,6 +181,7 @@ impl Trial {
         {
             *deadline = UnixTime(0);
         }
+        command.fix_time(self.ledger.time());
         let mut batch = Batch::new(&self.store, &mut self.ledger, &mut self.changes, true);
         (batch.stage, batch.trial_writes, batch.layout) = (self.stage.take(), Some(0), None);
         let outcome = batch.run(&command);

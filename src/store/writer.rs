@@ -186,6 +186,11 @@ impl Writer {
         &self.changes.filled
     }
 
+    /// True if the latest entry has cleared a database. [`Writer::filled`] lacks its streams.
+    pub fn has_cleared(&self) -> bool {
+        self.changes.has_cleared
+    }
+
     /// What the latest entries have replaced and would take long to free: another thread should
     /// free it. `None` nearly always.
     pub fn take_garbage(&mut self) -> Option<Garbage> {

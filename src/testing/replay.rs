@@ -50,6 +50,10 @@ pub fn values(writer: &Writer) -> BTreeMap<Vec<u8>, (String, usize)> {
     let live = writer.store().base_records().into_iter().filter(Record::has_value);
     let value = |record: &Record| {
         let (count, value) = match record.collection() {
+            // Steps do not carry the times of consumers.
+            Some(held) if let Some(stream) = held.stream() => {
+                (stream.entries().len(), format!("{:?}", stream.steps(0).collect::<Vec<_>>()))
+            }
             Some(held) => (held.count(), format!("{:?} {}", held.kind(), held.digest())),
             None => (0, format!("{:?}", record.value())),
         };

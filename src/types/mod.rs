@@ -24,10 +24,12 @@ mod version;
 
 pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use command::{
-    Across, Aggregate, Amounts, Aspect, BITS_MAX, BitAction, BitOperation, BitSpan, CollectionEdit,
-    Combine, Command, Counting, Edit, Elements, End, ExpireWhen, Expiry, Failure, FieldAction,
-    FieldEdit, Joined, KeyState, LcsForm, Lifetime, Limit, NameBound, Outcome, Overflow, Query,
-    ScoredWhen, Scripted, Shown, Span, VALUE_LEN_MAX, Value, ValueType, When,
+    Across, Aggregate, Amounts, Aspect, Awaited, BITS_MAX, BitAction, BitOperation, BitSpan, Claim,
+    Claimant, CollectionEdit, Combine, Command, Counting, Delivered, Edit, Elements, End,
+    ExpireWhen, Expiry, Failure, FieldAction, FieldEdit, Joined, Kept, KeyState, LcsForm, Lifetime,
+    Limit, NameBound, NewId, Once, Outcome, Overflow, Query, ReadFrom, Recount, References,
+    ScoredWhen, Scripted, Shown, Span, StreamChange, StreamEdit, StreamQuery, StreamRead,
+    StreamSource, Trim, VALUE_LEN_MAX, Value, ValueType, When,
 };
 pub use command::{
     Centre, Computed, Formula, GeoOptions, GeoSearch, KeyPattern, KeyRange, Probe, Sort,

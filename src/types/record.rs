@@ -69,11 +69,13 @@ enum Form {
     ExpiringSet,
     SortedSet,
     ExpiringSortedSet,
+    Stream,
+    ExpiringStream,
 }
 
 impl Form {
     /// All forms by their codes.
-    const ALL: [Form; 11] = [
+    const ALL: [Form; 13] = [
         Form::Tombstone,
         Form::Text,
         Form::ExpiringText,
@@ -85,6 +87,8 @@ impl Form {
         Form::ExpiringSet,
         Form::SortedSet,
         Form::ExpiringSortedSet,
+        Form::Stream,
+        Form::ExpiringStream,
     ];
 
     /// The form of a value, which is a text if it is no collection.
@@ -636,7 +640,7 @@ mod tests {
 
     #[test]
     fn a_collection_of_any_size_is_a_value_like_others() {
-        for (kind, count) in Kind::ALL.into_iter().flat_map(|kind| [(kind, 3), (kind, 2_000)]) {
+        for (kind, count) in Kind::PLAIN.into_iter().flat_map(|kind| [(kind, 3), (kind, 2_000)]) {
             let mut collection = Collection::new(kind);
             for number in 0..count {
                 let name = format!("entry {number}");

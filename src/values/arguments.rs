@@ -13,6 +13,7 @@ impl Kind {
             Kind::Hash => "HSET",
             Kind::Set => "SADD",
             Kind::SortedSet => "ZADD",
+            Kind::Stream => "XADD",
         }
     }
 
@@ -20,6 +21,7 @@ impl Kind {
         let Entry { first, second } = entry;
         let (first, second) = match self {
             Kind::List | Kind::Set => (first.into(), None),
+            Kind::Stream => unreachable!("steps build a stream"),
             Kind::Hash => (first.into(), Some(second.into())),
             Kind::SortedSet => {
                 let score = Score::unpack(second).to_string().into_bytes();

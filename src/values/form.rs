@@ -3,7 +3,7 @@
 //! In a [`Record`](crate::types::Record), the *flat* form of a small one: digest u64, number of
 //! entries u32, packed entries. It can be read in place.
 //!
-//! On disk, on the wire and in DUMP: 0 for a small collection and for any list, 1 for a large one,
+//! On disk, on the wire and in DUMP: 0 for a small collection and for any list or stream, 1 for a large one,
 //! then the packed entries in order. Digest and trees are made anew, and all that the order
 //! promises is checked.
 //!
@@ -17,7 +17,7 @@ use super::deadlines::Deadlines;
 use super::page::{Entries, Page, PageRef};
 use super::pages::Pages;
 use super::tree::{Order, Tree};
-use super::{Collection, CollectionRef, Kind, Score, digest, list, names};
+use super::{Collection, CollectionRef, Kind, Score, digest, list, names, stream};
 use crate::codec::{Malformed, Reader};
 
 /// The length of what stands before the entries of a flat form.
@@ -154,6 +154,7 @@ impl Collection {
         let is_sound = page.count > 0
             && match kind {
                 Kind::List => !is_large,
+                Kind::Stream => !is_large && stream::are_sound(entries()),
                 _ => is_large || names::is_small(page, kind),
             }
             && (order == Order::Place
@@ -165,11 +166,15 @@ impl Collection {
             Kind::List => list::digest_of(entries()),
             _ => entries().map(digest).fold(0, u64::wrapping_add),
         };
+        let is_long = match kind {
+            Kind::List => bytes.len() > list::PAGE_LEN_MAX,
+            _ => is_large || kind == Kind::Stream,
+        };
         let mut collection = Collection {
             kind,
             digest,
             len: bytes.len(),
-            entries: match is_large || kind == Kind::List && bytes.len() > list::PAGE_LEN_MAX {
+            entries: match is_long {
                 true => Tree::build(&mut entries(), width, order),
                 false => Tree::of_page(Page::copy_of(page), width, order),
             },

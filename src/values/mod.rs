@@ -1,5 +1,5 @@
-//! Values that are collections: lists, hashes, sets and sorted sets. Pure data structures, which
-//! know no key, no version and no clock.
+//! Values that are collections: lists, hashes, sets, sorted sets and streams. Pure data structures,
+//! which know no key, no version and no clock.
 //!
 //! | file | holds |
 //! |---|---|
@@ -8,6 +8,7 @@
 //! | `pages` | both, for reading |
 //! | `list`, `names`, `sorted_set` | the operations of lists; of hashes and sets; of sorted sets |
 //! | `deadlines` | the deadlines of the fields of a hash |
+//! | `stream` | streams |
 //! | `prefetch` | the pages of several collections into the cache |
 //! | `form` | the byte form |
 //! | `geo`, `hyperloglog` | places as scores; counts of distinct elements as texts |
@@ -44,6 +45,7 @@ mod pages;
 mod prefetch;
 mod score;
 mod sorted_set;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -55,6 +57,10 @@ pub use page::Entry;
 pub use pages::{Backward, Forward};
 pub use prefetch::{Aim, prefetch, touch};
 pub use score::{PackedScore, Score};
+pub use stream::{
+    Consumer, Fields, Group, Head, Pending, STREAM_NAME_LEN_MAX, Shapes, Step, StreamId, StreamMut,
+    StreamRef,
+};
 
 use deadlines::Deadlines;
 use page::{Page, Width};
@@ -62,18 +68,22 @@ use pages::Pages;
 use tree::{Order, Tree};
 
 /// The type of a collection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the names are Redis's")]
 pub enum Kind {
     List,
     Hash,
     Set,
     SortedSet,
+    Stream,
 }
 
 impl Kind {
     /// All types.
-    pub const ALL: [Kind; 4] = [Kind::List, Kind::Hash, Kind::Set, Kind::SortedSet];
+    pub const ALL: [Kind; 5] = [Kind::List, Kind::Hash, Kind::Set, Kind::SortedSet, Kind::Stream];
+
+    /// The types whose entries are all that they have.
+    pub const PLAIN: [Kind; 4] = [Kind::List, Kind::Hash, Kind::Set, Kind::SortedSet];
 
     /// Redis's name of the type.
     pub fn name(self) -> &'static str {
@@ -82,19 +92,24 @@ impl Kind {
             Kind::Hash => "hash",
             Kind::Set => "set",
             Kind::SortedSet => "zset",
+            Kind::Stream => "stream",
         }
     }
 
     fn width(self) -> Width {
         match self {
             Kind::List | Kind::Set => Width::One,
-            Kind::Hash | Kind::SortedSet => Width::Two,
+            Kind::Hash | Kind::SortedSet | Kind::Stream => Width::Two,
         }
     }
 
     /// The order of the entries while there are few.
     fn first_order(self) -> Order {
-        if self == Kind::SortedSet { Order::Score } else { Order::Place }
+        match self {
+            Kind::List | Kind::Hash | Kind::Set => Order::Place,
+            Kind::SortedSet => Order::Score,
+            Kind::Stream => Order::Bytes,
+        }
     }
 }
 

@@ -64,9 +64,25 @@ fn packed_len(field: &[u8]) -> usize {
     len
 }
 
+/// Appends a packed field.
+pub fn put_field(out: &mut Vec<u8>, field: &[u8]) {
+    put_len(field.len(), |byte| out.push(byte));
+    out.extend_from_slice(field);
+}
+
+/// Calls `put` with each byte of the length of a field.
+#[inline]
+fn put_len(mut len: usize, mut put: impl FnMut(u8)) {
+    while len >= SHORT_LEN_END {
+        put(((len % SHORT_LEN_END) | SHORT_LEN_END) as u8);
+        len /= SHORT_LEN_END;
+    }
+    put(len as u8);
+}
+
 /// Takes a field off the front. `None` if the bytes end before it does.
 #[inline]
-fn take_field<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub fn take_field<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (&first, rest) = bytes.split_first()?;
     let (len, rest) = match usize::from(first) {
         len @ ..SHORT_LEN_END => (len, rest),
@@ -250,13 +266,10 @@ impl Page {
 
     /// Writes a packed field over the bytes at `at`, and moves `at` behind it.
     fn write_field(&mut self, at: &mut usize, field: &[u8]) {
-        let mut len = field.len();
-        while len >= SHORT_LEN_END {
-            self.bytes[*at] = ((len % SHORT_LEN_END) | SHORT_LEN_END) as u8;
-            (len, *at) = (len / SHORT_LEN_END, *at + 1);
-        }
-        self.bytes[*at] = len as u8;
-        *at += 1;
+        put_len(field.len(), |byte| {
+            self.bytes[*at] = byte;
+            *at += 1;
+        });
         self.bytes[*at..*at + field.len()].copy_from_slice(field);
         *at += field.len();
     }

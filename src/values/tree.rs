@@ -42,6 +42,8 @@ pub enum Order {
     Hash,
     /// The scores in their second fields.
     Score,
+    /// The bytes of their first fields.
+    Bytes,
 }
 
 impl Order {
@@ -51,6 +53,10 @@ impl Order {
             Order::Place => 0,
             Order::Hash => hash(entry.first),
             Order::Score => Score::unpack(entry.second).mark(),
+            Order::Bytes => u64::from_be_bytes(match entry.first.first_chunk() {
+                Some(first) => *first,
+                None => std::array::from_fn(|at| entry.first.get(at).copied().unwrap_or(0)),
+            }),
         }
     }
 }

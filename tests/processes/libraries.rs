@@ -17,14 +17,25 @@ use crate::examples::can_load;
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/libraries");
 
 /// Runtime, a statement that needs the library, and program.
-const PROGRAMS: [(&str, &str, &str); 10] = [
+const PROGRAMS: [(&str, &str, &str); 17] = [
+    ("python3", "import arq", "arq_jobs.py"),
     ("python3", "import celery, redis", "celery_tasks.py"),
+    ("python3", "import channels_redis", "channels_messages.py"),
     ("python3", "import dramatiq, redis", "dramatiq_tasks.py"),
     ("python3", "import huey, redis", "huey_tasks.py"),
     ("python3", "import kombu, redis", "kombu_messages.py"),
     ("python3", "import limits, redis", "limits_hits.py"),
     ("python3", "import redis", "redis_py_lock.py"),
+    ("python3", "import redis", "redis_py_streams.py"),
     ("python3", "import rq", "rq_jobs.py"),
+    ("python3", "import walrus", "walrus_streams.py"),
+    ("node", "require('ioredis'), require('bullmq')", "bullmq_jobs.js"),
+    ("node", "require('ioredis')", "ioredis_streams.js"),
+    (
+        "node",
+        "require('ioredis'), require('@socket.io/redis-streams-adapter')",
+        "socket_io_streams.js",
+    ),
     ("node", "require('ioredis'), require('rate-limiter-flexible')", "flexible_hits.js"),
     ("node", "require('ioredis'), require('redlock')", "redlock_lock.js"),
     ("ruby", "require 'sidekiq'", "sidekiq_jobs.rb"),

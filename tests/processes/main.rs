@@ -39,6 +39,7 @@ mod service_manager;
 mod shard;
 mod sim_command;
 mod status;
+mod streams;
 mod stress;
 mod terminal;
 mod tls;

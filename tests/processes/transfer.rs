@@ -183,28 +183,28 @@ fn all_types_go_from_a_redis_through_a_cluster_into_another_one_unchanged() {
         return writeln!(io::stderr(), "SKIPPED: no redis-server 7.0 to move data from").unwrap();
     };
     let mut redis = Resp::connect(source.number).unwrap();
-    let keys = fill(&mut redis);
+    let mut keys = fill(&mut redis);
     call(&mut redis, "XADD stream * field value");
+    keys.push("stream".into());
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
     let to = format!("import --to 127.0.0.1:{}", node.port);
     // The test cluster has written a key of its own.
     assert!(node.resp().call(&["FLUSHALL"]).unwrap().is_ok());
     let (code, _, lines) = run(&format!("{to} --from-redis 127.0.0.1:{}", source.number));
-    assert_eq!(code, Some(1), "{lines}");
-    assert!(lines.starts_with("imported 25 of 25 keys\n"), "{lines}");
-    assert!(lines.contains("1 of the type stream (the first is stream)"), "{lines}");
+    assert_eq!(code, Some(0), "{lines}");
+    assert!(lines.starts_with("imported 26 of 26 keys\n"), "{lines}");
     let expected = digests(&mut redis, &keys);
     let file = cluster.scratch.path().join("keys");
     for form in ["json", "resp", "resp"] {
         let (from, path) = (format!("--from 127.0.0.1:{}", node.port), file.display());
         let (code, _, lines) = run(&format!("export {from} --form {form} {path}"));
-        assert_eq!((code, lines.trim_end()), (Some(0), "exported 25 keys"));
+        assert_eq!((code, lines.trim_end()), (Some(0), "exported 26 keys"));
         assert!(node.resp().call(&["FLUSHALL"]).unwrap().is_ok());
-        for kept in [0, 25] {
+        for kept in [0, 26] {
             let (code, _, lines) = run(&format!("{to} --keep {path}"));
             assert_eq!(code, Some(0), "{lines}");
-            assert!(lines.starts_with(&format!("imported {} of 25 keys", 25 - kept)), "{lines}");
+            assert!(lines.starts_with(&format!("imported {} of 26 keys", 26 - kept)), "{lines}");
         }
     }
     pipe(&file, &copy);

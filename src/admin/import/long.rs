@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 
 use super::{PATIENCE, PAUSE};
 use crate::admin::Failure;
-use crate::admin::transfer::{adding, expiring};
+use crate::admin::transfer::{Content, adding, expiring};
 use crate::client::{Client, ClientError, Command, Transaction};
 use crate::clock::wall_micros;
 use crate::types::UnixTime;
-use crate::values::CollectionRef;
 
 /// What an interrupted import leaves behind is gone after this time.
 const LEFT_FOR: Duration = Duration::from_secs(24 * 60 * 60);
@@ -51,13 +50,22 @@ impl LongValue {
     }
 
     /// Adds a part.
-    pub fn add(&mut self, part: CollectionRef<'_>) -> Result<(), Failure> {
+    pub fn add(&mut self, part: &Content) -> Result<(), Failure> {
         if self.is_kept {
             return Ok(());
         }
         let (built, count, parts) = (&self.built, &self.count, self.parts + 1);
-        let commands = [adding(built, part)].into_iter().chain(expiring(built, part, part.from(0)));
-        let commands: Vec<_> = commands.map(|words| Command::default().args(words)).collect();
+        let commands = match part {
+            Content::Text(_) => unreachable!("a string is whole"),
+            Content::Stream(steps) => steps.commands(built),
+            Content::Elements(part) => {
+                let part = part.as_ref();
+                self.has_deadlines |= part.has_deadlines();
+                [vec![adding(built, part)], expiring(built, part, part.from(0))].concat()
+            }
+        };
+        let commands: Vec<_> =
+            commands.into_iter().map(|words| Command::default().args(words)).collect();
         let millis = LEFT_FOR.as_millis() as u64;
         self.once(&|tx| {
             commands.iter().for_each(|command| _ = tx.add(command));
@@ -65,7 +73,6 @@ impl LongValue {
             tx.add(&Command::new("SET").arg(count).arg(parts).arg("PX").arg(millis));
         })?;
         self.parts = parts;
-        self.has_deadlines |= part.has_deadlines();
         Ok(())
     }
 

@@ -3,6 +3,8 @@
 //! A short value comes in one reply, and so as it was at one moment. A long one comes in parts
 //! while the server watches its key. If the key has changed in the end, the copy begins anew.
 
+mod streams;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -185,7 +187,8 @@ impl<'a> Copying<'a> {
         let (mut short, mut total) = (Vec::new(), 0);
         for ((key, kind), count) in known.into_iter().zip(self.ask_all(&counts)?) {
             match count {
-                Reply::Integer(count @ ..=SHORT_MAX) => {
+                // No single reply has all of a stream.
+                Reply::Integer(count @ ..=SHORT_MAX) if kind != Kind::Stream => {
                     if total + count > SHORT_MAX {
                         self.copy_short(&std::mem::take(&mut short))?;
                         total = 0;
@@ -204,6 +207,7 @@ impl<'a> Copying<'a> {
             let (name, options): (_, &[&str]) = match kind {
                 Kind::List => ("LRANGE", &["0", "-1"]),
                 Kind::Hash => ("HGETALL", &[]),
+                Kind::Stream => unreachable!("a stream has steps"),
                 Kind::Set => ("SMEMBERS", &[]),
                 Kind::SortedSet => ("ZRANGE", &["0", "-1", "WITHSCORES"]),
             };
@@ -308,6 +312,9 @@ impl<'a> Copying<'a> {
         let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.name() == name) else {
             return Ok(Attempt::Changed);
         };
+        if kind == Kind::Stream {
+            return self.try_stream(key);
+        }
         let (mut place, mut count) = (b"0".to_vec(), 500);
         loop {
             let (next, items) = self.part(kind, key, &place, count)?;
@@ -318,7 +325,7 @@ impl<'a> Copying<'a> {
                 let held = part.as_ref();
                 count = (PART_BYTES * held.count() / held.len().max(1)).clamp(1, PART_COUNT_MAX);
                 if !part.is_empty() {
-                    self.target.add_part(key, &part)?;
+                    self.target.add_part(key, &Content::Elements(part))?;
                 }
             }
             if next == b"0" {
@@ -326,14 +333,18 @@ impl<'a> Copying<'a> {
             }
             place = next;
         }
+        let Some(left) = self.end_watch(key)? else { return Ok(Attempt::Changed) };
+        self.target.end_parts(deadline(&left))?;
+        Ok(Attempt::Copied)
+    }
+
+    /// The reply to PTTL, or `None` if the watched key has changed.
+    fn end_watch(&mut self, key: &Key) -> Result<Option<Reply>, Failure> {
         self.ask(&["MULTI"])?;
         self.ask(&[b"PTTL", &key[..]])?;
         match self.ask(&["EXEC"])? {
-            Reply::Array(left) if left.len() == 1 => {
-                self.target.end_parts(deadline(&left[0]))?;
-                Ok(Attempt::Copied)
-            }
-            Reply::Nil => Ok(Attempt::Changed),
+            Reply::Array(mut left) if left.len() == 1 => Ok(left.pop()),
+            Reply::Nil => Ok(None),
             _ => Err(self.strange()),
         }
     }
@@ -358,6 +369,7 @@ impl<'a> Copying<'a> {
                 return Ok((next.to_string().into_bytes(), items));
             }
             Kind::Hash => "HSCAN",
+            Kind::Stream => unreachable!("a stream has steps"),
             Kind::Set => "SSCAN",
             Kind::SortedSet => "ZSCAN",
         };
@@ -371,7 +383,7 @@ impl<'a> Copying<'a> {
         let (mut elements, mut items) = (Collection::new(kind), items.into_iter());
         while let Some(first) = items.next() {
             let second = match kind {
-                Kind::List | Kind::Set => Vec::new(),
+                Kind::List | Kind::Set | Kind::Stream => Vec::new(),
                 Kind::Hash | Kind::SortedSet => self.bulk(items.next().unwrap_or(Reply::Nil))?,
             };
             if !add(&mut elements, &self.bulk(first)?, &second) {
@@ -425,6 +437,7 @@ fn count(kind: Kind) -> &'static str {
     match kind {
         Kind::List => "LLEN",
         Kind::Hash => "HLEN",
+        Kind::Stream => "XLEN",
         Kind::Set => "SCARD",
         Kind::SortedSet => "ZCARD",
     }

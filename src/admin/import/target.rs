@@ -9,7 +9,6 @@ use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item, loading};
 use crate::client::{Client, Connection, Error, Options, Reply};
 use crate::types::UnixTime;
-use crate::values::Collection;
 
 /// The most items of one part.
 const PART_ITEMS: usize = 512;
@@ -91,10 +90,8 @@ impl Target {
 
     /// Adds an item, or a part of a value.
     pub fn add(&mut self, item: &Item) -> Result<(), Failure> {
-        if let Content::Elements(elements) = &item.value
-            && (item.has_more || self.long.is_some())
-        {
-            self.add_part(&item.key, elements)?;
+        if item.has_more || self.long.is_some() {
+            self.add_part(&item.key, &item.value)?;
             return if item.has_more { Ok(()) } else { self.end_parts(item.deadline) };
         }
         self.part.0.extend(item.request(self.keeps));
@@ -110,7 +107,7 @@ impl Target {
     }
 
     /// Adds a part of a value that may have more of them.
-    pub fn add_part(&mut self, key: &[u8], elements: &Collection) -> Result<(), Failure> {
+    pub fn add_part(&mut self, key: &[u8], part: &Content) -> Result<(), Failure> {
         let mut long = match self.long.take() {
             Some(long) => long,
             None => {
@@ -124,7 +121,7 @@ impl Target {
                 LongValue::begin(client, key, self.keeps)?
             }
         };
-        long.add(elements.as_ref())?;
+        long.add(part)?;
         self.long = Some(long);
         self.report();
         Ok(())

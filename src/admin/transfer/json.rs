@@ -6,9 +6,9 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Map, Number, Value, json};
 
-use super::{Content, Item, PART_BYTES, add, expire};
+use super::{Content, Item, PART_BYTES, Steps, add, expire};
 use crate::types::{Database, UnixTime};
-use crate::values::{Collection, CollectionRef, Entry, Kind, Score};
+use crate::values::{Collection, CollectionRef, Entry, Kind, Score, StreamRef};
 
 /// Integers up to here are written without a fraction.
 const PLAIN_MAX: f64 = (1_u64 << 53) as f64;
@@ -33,6 +33,9 @@ pub fn write_elements(
     deadline: Option<UnixTime>,
     out: &mut dyn Write,
 ) -> io::Result<()> {
+    if let Some(stream) = elements.stream() {
+        return write_stream(key, stream, deadline, out);
+    }
     let (kind, count) = (elements.kind(), elements.count());
     let mut next = 0;
     while next < count {
@@ -81,6 +84,22 @@ pub fn library_of(object: &Map<String, Value>) -> Option<Result<Vec<u8>, String>
     Some(bytes_of("library", code, is_base64))
 }
 
+fn write_stream(
+    key: &[u8],
+    stream: StreamRef<'_>,
+    deadline: Option<UnixTime>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let mut parts = Steps::of(stream).peekable();
+    while let Some(part) = parts.next() {
+        let ((value, is_text), has_more) = (part.to_json(), parts.peek().is_some());
+        let fields = [("type".into(), Kind::Stream.name().into()), (name("value", is_text), value)];
+        let fields = fields.into_iter().chain(has_more.then(|| ("more".into(), true.into())));
+        write_line(key, fields.collect(), deadline.filter(|_| !has_more), out)?;
+    }
+    Ok(())
+}
+
 fn write_line(
     key: &[u8],
     mut fields: Map<String, Value>,
@@ -104,7 +123,7 @@ fn name(name: &str, is_text: bool) -> String {
     if is_text { name.into() } else { format!("{name}_base64") }
 }
 
-fn text(bytes: &[u8], is_text: bool) -> Value {
+pub fn text(bytes: &[u8], is_text: bool) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) if is_text => text.into(),
         _ => BASE64_STANDARD.encode(bytes).into(),
@@ -115,6 +134,7 @@ fn value_of(kind: Kind, entries: &[Entry<'_>], is_text: bool) -> Value {
     let entries = entries.iter();
     let text = |bytes: &[u8]| text(bytes, is_text);
     match kind {
+        Kind::Stream => unreachable!("a stream has steps"),
         Kind::List | Kind::Set => entries.map(|entry| text(entry.first)).collect(),
         Kind::Hash => {
             let field = |entry: &Entry<'_>| {
@@ -182,7 +202,7 @@ pub fn item_of(object: &Map<String, Value>) -> Result<Item, String> {
         Some(kind) if kind == "string" => None,
         Some(kind) => {
             let known = Kind::ALL.into_iter().find(|known| kind == known.name());
-            Some(known.ok_or("`type` is string, list, hash, set or zset")?)
+            Some(known.ok_or("`type` is string, list, hash, set, zset or stream")?)
         }
     };
     let (key, is_base64) = field(object, "key")?;
@@ -193,6 +213,7 @@ pub fn item_of(object: &Map<String, Value>) -> Result<Item, String> {
             return Err("`value` must be a text, unless a `type` says what it is".into());
         }
         None => Content::Text(bytes_of("value", value, is_base64)?),
+        Some(Kind::Stream) => Content::Stream(Steps::of_json(value, is_base64)?),
         Some(kind) => Content::Elements(elements_of(kind, value, is_base64)?),
     };
     if let Some(deadlines) = object.get(FIELD_DEADLINES).filter(|it| !it.is_null()) {
@@ -250,7 +271,7 @@ fn field<'o>(object: &'o Map<String, Value>, name: &str) -> Result<(&'o Value, b
 }
 
 /// The bytes of a text in the field `name`.
-fn bytes_of(name: &str, value: &Value, is_base64: bool) -> Result<Vec<u8>, String> {
+pub fn bytes_of(name: &str, value: &Value, is_base64: bool) -> Result<Vec<u8>, String> {
     match value {
         Value::String(text) if is_base64 => {
             BASE64_STANDARD.decode(text).map_err(|error| format!("`{name}_base64`: {error}"))

@@ -4,7 +4,8 @@ use std::io::{self, BufRead, ErrorKind, Read};
 
 use serde_json::{Deserializer, Map, Value};
 
-use super::{Content, Item, add, fields, json};
+use super::streams::step_of;
+use super::{Content, Item, Steps, add, fields, json};
 use crate::types::UnixTime;
 use crate::values::{Collection, Kind};
 
@@ -136,6 +137,7 @@ impl<R: BufRead> Items<R> {
         let kind = match &item.value {
             Content::Text(_) => None,
             Content::Elements(elements) => Some(elements.as_ref().kind()),
+            Content::Stream(_) => Some(Kind::Stream),
         };
         if let Some((database, key, open)) = self.open.take()
             && (database != self.database || key != item.key || Some(open) != kind)
@@ -219,7 +221,7 @@ impl<R: BufRead> Items<R> {
     /// An item from the next commands.
     fn command(&mut self) -> io::Result<Item> {
         const KNOWN: &str = "only SET key value [PXAT ms] is known, and DEL key with the RPUSH, \
-                             HSET, SADD or ZADD that make its new value";
+                             HSET, SADD, ZADD or XADD that make its new value";
         let words = match self.ahead.take() {
             Some(words) => words,
             None => self.words()?,
@@ -234,6 +236,7 @@ impl<R: BufRead> Items<R> {
                 self.begun = words.into_iter().nth(1);
                 return self.command();
             }
+            _ if self.is_step(&words) => return self.steps(words),
             _ if self.begun.as_ref() == words.get(1) && words.len() > 2 => {
                 return self.elements(&words).and_then(|item| item.ok_or_else(|| invalid(KNOWN)));
             }
@@ -245,10 +248,47 @@ impl<R: BufRead> Items<R> {
         Ok(Item::text(key, value, deadline))
     }
 
+    /// True for a command that builds a stream at the key whose value has begun.
+    fn is_step(&self, words: &[Vec<u8>]) -> bool {
+        step_of(words).is_some_and(|(key, _)| Some(key) == self.begun.as_deref())
+    }
+
+    /// A part of a stream, from this command and those behind it.
+    fn steps(&mut self, first: Vec<Vec<u8>>) -> io::Result<Item> {
+        let (mut steps, mut next) = (Steps::default(), Some(first));
+        while let Some(words) = next.take_if(|words| self.is_step(words) && !steps.is_full()) {
+            step_of(&words).iter().for_each(|(_, step)| steps.push(step));
+            next = if self.next_byte()? == Some(b'*') { Some(self.words()?) } else { None };
+        }
+        let has_more = next.as_ref().is_some_and(|words| self.is_step(words));
+        let key = self.begun.clone().unwrap_or_default();
+        let deadline = self.end_part(&key, next, has_more)?;
+        Ok(Item { key, value: Content::Stream(steps), deadline, has_more })
+    }
+
+    /// Takes the command behind a part of a value. Returns the deadline if it has that.
+    fn end_part(
+        &mut self,
+        key: &Vec<u8>,
+        next: Option<Vec<Vec<u8>>>,
+        has_more: bool,
+    ) -> io::Result<Option<UnixTime>> {
+        self.begun.take_if(|_| !has_more);
+        match next.as_deref() {
+            Some([name, of, at, ..]) if name.eq_ignore_ascii_case(b"pexpireat") && of == key => {
+                unix_time(at).map(Some)
+            }
+            _ => {
+                self.ahead = next;
+                Ok(None)
+            }
+        }
+    }
+
     /// A part of a collection, from the command that adds it. `None` if that is another command.
     fn elements(&mut self, words: &[Vec<u8>]) -> io::Result<Option<Item>> {
         let adds = |kind: &Kind| words[0].eq_ignore_ascii_case(kind.adding_command().as_bytes());
-        let Some(kind) = Kind::ALL.into_iter().find(adds) else { return Ok(None) };
+        let Some(kind) = Kind::PLAIN.into_iter().find(adds) else { return Ok(None) };
         let (mut elements, arguments) = (Collection::new(kind), &words[2..]);
         let width = if matches!(kind, Kind::List | Kind::Set) { 1 } else { 2 };
         for entry in arguments.chunks(width) {
@@ -264,22 +304,12 @@ impl<R: BufRead> Items<R> {
         }
         // More elements may follow, or the deadline.
         let next = self.after_deadlines(&words[1], &mut elements)?;
-        let is_next = |name: &str| {
-            next.as_ref().is_some_and(|next| {
-                next[0].eq_ignore_ascii_case(name.as_bytes()) && next.get(1) == words.get(1)
-            })
+        let adds_more = |next: &Vec<Vec<u8>>| {
+            next[0].eq_ignore_ascii_case(&words[0]) && next.get(1) == words.get(1)
         };
-        let (has_more, mut deadline) = (is_next(kind.adding_command()), None);
-        if is_next("pexpireat") {
-            deadline = next.as_ref().and_then(|next| next.get(2)).map(|at| unix_time(at));
-        } else {
-            self.ahead = next;
-        }
-        if !has_more {
-            self.begun = None;
-        }
-        let (key, value) = (words[1].clone(), Content::Elements(elements));
-        Ok(Some(Item { key, value, deadline: deadline.transpose()?, has_more }))
+        let (key, has_more) = (words[1].clone(), next.as_ref().is_some_and(adds_more));
+        let deadline = self.end_part(&key, next, has_more)?;
+        Ok(Some(Item { key, value: Content::Elements(elements), deadline, has_more }))
     }
 
     /// Reads the commands that give fields of this part of a value their deadlines. Returns the
@@ -497,7 +527,7 @@ mod tests {
         let names: Vec<Vec<u8>> =
             (0..200_u32).map(|number| vec![b'x'; 5_000 + number as usize]).collect();
         let elements: Vec<_> = names.iter().map(|name| (&name[..], &b"7"[..])).collect();
-        for kind in Kind::ALL {
+        for kind in Kind::PLAIN {
             let whole = collection(kind, &elements);
             let record = Record::of_collection(Version::default(), b"k", whole.clone(), DEADLINE);
             for form in [Form::Json, Form::Resp] {

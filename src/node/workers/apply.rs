@@ -217,8 +217,10 @@ impl Applier<'_> {
                 self.tell_caches(are_cached);
             }
             match pops.are_there() {
-                true if are_popped => pops.changed(self.writer.filled()),
-                // The first client has come while the entry was applied: its changes are unknown.
+                true if are_popped && !self.writer.has_cleared() => {
+                    pops.changed(self.writer.filled());
+                }
+                // If the first client has come while the entry was applied, its changes are unknown.
                 true => pops.all_changed(),
                 false => {}
             }

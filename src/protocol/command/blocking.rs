@@ -1,16 +1,17 @@
-//! BLPOP and its relatives: from arguments to the [`Command`] that pops at once. The session lets
+//! BLPOP and its relatives: from arguments to the command that pops at once. The session lets
 //! it wait, unless it is a part of a transaction.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::args::Args;
+use crate::protocol::blocking_pop::BlockingPop;
 use crate::protocol::command::collections::{across, pop_first};
-use crate::protocol::command::lists;
 use crate::protocol::command::spec::{Parsed, ParsedCommand};
+use crate::protocol::command::{lists, streams};
 use crate::protocol::reply::{Reply, ReplyShape};
-use crate::protocol::work::{BlockingPop, Question};
-use crate::types::{Across, Command, Consistency, End, Key};
+use crate::protocol::work::Question;
+use crate::types::{Across, Consistency, End};
 use crate::values::Kind;
 
 /// `BLPOP key … timeout`
@@ -93,17 +94,12 @@ pub fn question(
     timeout: &[u8],
     consistency: Consistency,
 ) -> Result<Question, Reply> {
-    let (keys, kind, count) = match &parsed.command {
-        Command::Across(Across::PopFirst { kind, keys, count, .. }) => (&keys[..], *kind, *count),
-        Command::Across(Across::MoveElement { from, .. }) => (&[from.0][..], Kind::List, 1),
-        _ => (&[][..], Kind::List, 1),
+    let patience = match parsed.shape {
+        ReplyShape::Streams => streams::patience(timeout)?,
+        _ => patience(timeout)?,
     };
-    let mut command = Vec::new();
-    parsed.command.encode(&mut command);
-    let keys = keys.iter().map(|key| Key::from(*key)).collect();
-    let pop = Arc::new(BlockingPop { keys, kind, command: command.into(), count });
-    let is_strong = consistency == Consistency::Strong;
-    Ok(Question::Pop { pop, patience: patience(timeout)?, is_strong })
+    let pop = Arc::new(BlockingPop::new(&parsed.command));
+    Ok(Question::Pop { pop, patience, is_strong: consistency == Consistency::Strong })
 }
 
 #[cfg(test)]

@@ -200,6 +200,7 @@ fn own_categories(spec: &CommandSpec) -> &'static str {
         "scripting" => "@scripting",
         "set" => "@set",
         "sorted-set" => "@sortedset",
+        "stream" => "@stream",
         "string" => "@string",
         "transactions" => "@transaction",
         _ => "",
@@ -243,12 +244,14 @@ fn key_specification(keys: &'static KeySpec) -> Reply {
             kind("keyword", vec![name_and("keyword", keyword), from])
         }
     };
+    let range = |last: isize, step, limit| {
+        let last = name_and("lastkey", Reply::Integer(last as i64));
+        let (step, limit) = (name_and("keystep", integer(step)), name_and("limit", integer(limit)));
+        kind("range", vec![last, step, limit])
+    };
     let find = match keys.find {
-        Find::Range { last, step } => {
-            let last = name_and("lastkey", Reply::Integer(last as i64));
-            let (step, limit) = (name_and("keystep", integer(step)), name_and("limit", integer(0)));
-            kind("range", vec![last, step, limit])
-        }
+        Find::Range { last, step } => range(last, step, 0),
+        Find::Half => range(-1, 1, 2),
         Find::Counted | Find::CountedPairs => {
             let step = if matches!(keys.find, Find::CountedPairs) { 2 } else { 1 };
             let numbers = [("keynumidx", 0), ("firstkey", 1), ("keystep", step)];

@@ -62,6 +62,8 @@ pub enum Find {
     Counted,
     /// The same, with a value behind each key.
     CountedPairs,
+    /// The first half of all words from the first one on.
+    Half,
 }
 
 /// One key, at word `at`.
@@ -92,6 +94,11 @@ pub const fn behind(option: OptionValue, flags: &'static str) -> KeySpec {
 /// Word `at` is the number of keys behind it, each with its value.
 pub const fn counted_pairs(at: usize, flags: &'static str) -> KeySpec {
     group(Begin::At(at), Find::CountedPairs, flags)
+}
+
+/// The first half of the words behind an option.
+pub const fn half_behind(option: OptionValue, flags: &'static str) -> KeySpec {
+    group(Begin::Behind(option), Find::Half, flags)
 }
 
 const fn group(begin: Begin, find: Find, flags: &'static str) -> KeySpec {
@@ -191,6 +198,7 @@ impl KeySpec {
                 let last = if last < 0 { count } else { first }.checked_add_signed(last)?;
                 (first..last + 1, step)
             }
+            Find::Half => (first..first + count.checked_sub(first)? / 2, 1),
             Find::Counted | Find::CountedPairs => {
                 let step = if matches!(self.find, Find::CountedPairs) { 2 } else { 1 };
                 let number = args.rest(first).next().and_then(parse_u64)?;

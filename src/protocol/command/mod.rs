@@ -1,7 +1,7 @@
 //! The one table of commands, which serves both protocols and answers COMMAND.
 //!
 //! A new command is one row in [`table`] and one function. The function belongs into `strings`,
-//! `bits`, `hashes`, `lists`, `sets`, `sorted_sets` or `keys` if it needs the store, `blocking` if
+//! `bits`, `hashes`, `lists`, `sets`, `sorted_sets`, `streams` or `keys` if it needs the store, `blocking` if
 //! it also waits, `connection` or `client` if it concerns the session or asks the node, `pubsub`
 //! for channels, `tracking` for caching, `scripting` for scripts, `admin` for tools and operators,
 //! `catalog` if it describes the table, and `acl` for users. `rights` decides which user may call
@@ -43,6 +43,7 @@ mod slots;
 mod sort;
 mod sorted_sets;
 mod spec;
+mod streams;
 mod strings;
 mod syntax;
 mod table;

@@ -121,6 +121,8 @@ pub struct CommandSpec {
     /// The word with the time for which the command waits, from the end if negative. 0 for a
     /// command that does not wait.
     timeout_at: i8,
+    /// The option with that time, if the command waits only with it.
+    timeout_option: Option<&'static Begin>,
     /// The sentence that COMMAND DOCS and HELP print.
     pub summary: &'static str,
     /// In the line protocol, the rest of the line from this word on is one argument. 0 for a
@@ -158,6 +160,7 @@ pub(super) const fn spec(
         channels: None,
         shown: None,
         timeout_at: 0,
+        timeout_option: None,
         summary,
         rest_at: 0,
         syntax: "",
@@ -198,6 +201,11 @@ impl CommandSpec {
         self
     }
 
+    pub(super) const fn waits_with(mut self, option: &'static Begin) -> CommandSpec {
+        self.timeout_option = Some(option);
+        self
+    }
+
     pub(super) const fn family(mut self, specs: &'static [CommandSpec]) -> CommandSpec {
         self.family = specs;
         self
@@ -213,7 +221,7 @@ impl CommandSpec {
     pub fn timeout<'a>(&self, args: Args<'a>) -> Option<&'a [u8]> {
         let at = usize::from(self.timeout_at.unsigned_abs());
         match self.timeout_at {
-            0 => None,
+            0 => args.rest(self.timeout_option?.word(args)?).next(),
             ..0 => Some(args.at(args.count() - at)),
             _ => Some(args.at(at)),
         }

@@ -21,6 +21,7 @@ mod scripting;
 mod server;
 mod set;
 mod sorted_set;
+mod stream;
 mod string;
 mod transactions;
 
@@ -45,6 +46,7 @@ const GROUPS: &[&[CommandSpec]] = &[
     server::SERVER,
     set::SET,
     sorted_set::SORTED_SET,
+    stream::STREAM,
     string::STRING,
     transactions::TRANSACTIONS,
 ];

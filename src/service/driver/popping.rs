@@ -3,6 +3,7 @@
 //! An element that is there is popped by an ordinary write. Otherwise the client stands in line,
 //! and the node pops for it: see [`pops`](crate::service::pops).
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::service::pops::{Place, PopState, Popped};
 use crate::service::shell::Request;
 use crate::store::Store;
 use crate::store::slot::slot_number;
-use crate::types::{Command, Failure, Key, Outcome};
+use crate::types::{Awaited, Command, Failure, Key, Outcome};
 
 /// A client whose time is over while a pop for it is under way waits for that outcome, but no
 /// longer than this. Otherwise the element would have to go back. It is enough for a new leader.
@@ -38,6 +39,8 @@ pub(super) struct Popping {
     stage: Stage,
     /// True once it has counted as blocked, in a line or at another group.
     has_waited: bool,
+    /// True until the first request of a consumer, which is due also without an element.
+    must_ask: bool,
 }
 
 enum Stage {
@@ -62,7 +65,8 @@ enum Stage {
 
 impl Popping {
     pub fn new(pop: Arc<BlockingPop>, deadline: Option<Now>, is_strong: bool) -> Popping {
-        Popping { pop, deadline, stage: Stage::Look { is_sure: !is_strong }, has_waited: false }
+        let (stage, must_ask) = (Stage::Look { is_sure: !is_strong }, pop.is_of_consumer());
+        Popping { pop, deadline, stage, has_waited: false, must_ask }
     }
 
     /// The memory of the pop, with its places in line.
@@ -76,8 +80,17 @@ impl SessionDriver {
     /// Continues a blocking pop. Returns the client's next need until it has its reply.
     pub(super) fn pop(&mut self, view: &impl NodeView, mut popping: Box<Popping>) -> Option<Next> {
         match popping.stage {
+            Stage::Look { is_sure: true }
+                if popping.pop.only_reads() && !is_elsewhere(view, &popping.pop) =>
+            {
+                let outcome = view.read(&popping.pop.decoded(), view.clock());
+                let mut popping = self.finish_unless_nil(view, popping, outcome)?;
+                popping.stage = Stage::InLine(view.line_up(&popping.pop));
+                self.pop(view, popping)
+            }
             Stage::Look { is_sure } => {
-                let request = if is_elsewhere(view, &popping.pop) || may_pop(view, &popping.pop) {
+                let is_due = mem::take(&mut popping.must_ask) || is_elsewhere(view, &popping.pop);
+                let request = if is_due || may_pop(view, &popping.pop) {
                     Request::Write(popping.pop.command.clone())
                 } else if is_sure {
                     popping.stage = Stage::InLine(view.line_up(&popping.pop));
@@ -190,7 +203,7 @@ impl SessionDriver {
     pub(super) fn take_pop(
         &mut self,
         view: &impl NodeView,
-        mut popping: Box<Popping>,
+        popping: Box<Popping>,
         answer: ClientAnswer<'_>,
     ) {
         let popped = match answer {
@@ -198,19 +211,36 @@ impl SessionDriver {
             ClientAnswer::Unserved(unserved) => Outcome::Failed(Failure::Unserved(unserved)),
             _ => Outcome::Nil,
         };
-        if popped == Outcome::Nil {
+        if let Some(mut popping) = self.finish_unless_nil(view, popping, popped) {
             popping.stage = match popping.stage {
                 Stage::Watching => Stage::Woken,
                 _ if is_elsewhere(view, &popping.pop) => Stage::Missed,
                 _ => Stage::Look { is_sure: true },
             };
             self.activity = Activity::Pop(popping);
-        } else {
-            if popping.has_waited {
-                view.end_wait();
-            }
-            self.session.finish_pop(Ok(popped));
         }
+    }
+
+    /// Replies with the outcome of an attempt. Returns the pop instead if it has found nothing.
+    fn finish_unless_nil(
+        &mut self,
+        view: &impl NodeView,
+        mut popping: Box<Popping>,
+        outcome: Outcome,
+    ) -> Option<Box<Popping>> {
+        match outcome {
+            Outcome::Nil => {}
+            // From now on `$` means this moment.
+            Outcome::Names(ids) => popping.pop = Arc::new(popping.pop.behind(&ids)),
+            outcome => {
+                if popping.has_waited {
+                    view.end_wait();
+                }
+                self.session.finish_pop(Ok(outcome));
+                return None;
+            }
+        }
+        Some(popping)
     }
 
     /// Ends the wait of a blocking pop with what the node has popped.
@@ -251,8 +281,11 @@ fn is_elsewhere(view: &impl NodeView, pop: &BlockingPop) -> bool {
 /// True if the pop is likely to get an element at once, or an error. False while other clients
 /// stand in line for it.
 fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
-    let count = |key: &Key| view.read(&pop.count_elements(key), view.clock());
-    match pop.keys.iter().map(count).find(|count| *count != Outcome::Integer(0)) {
+    if pop.only_reads() {
+        return false;
+    }
+    let count = |(key, awaited): (&Key, &Awaited)| view.read(&awaited.count(key), view.clock());
+    match pop.wants().map(count).find(|count| *count != Outcome::Integer(0)) {
         Some(Outcome::Integer(_)) => !view.have_line(&pop.keys),
         is_wrong_type => is_wrong_type.is_some(),
     }

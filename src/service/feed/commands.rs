@@ -11,9 +11,9 @@ use crate::protocol::Reply;
 use crate::store::{Change, Event};
 use crate::types::{
     CollectionEdit, Database, End, Expiry, FieldAction, FieldEdit, Key, NameBound, SharedBytes,
-    Span,
+    Span, StreamChange,
 };
-use crate::values::{CollectionRef, Kind, Score};
+use crate::values::{CollectionRef, Kind, Score, Step};
 
 /// A part of a reply ends behind the command or the entry that brings it to this many bytes.
 pub const PART_BYTES: usize = 1 << 20;
@@ -97,6 +97,13 @@ impl Commands {
         None
     }
 
+    /// Adds the command that takes a step in a stream.
+    fn take_step(&mut self, key: &Key, step: &Step<'_>) {
+        let words = step.command(key);
+        self.bytes += words.iter().map(|word| word.len() + WORD_BYTES).sum::<usize>();
+        self.list.push(Reply::Array(words.iter().map(|word| Reply::bulk(word)).collect()));
+    }
+
     /// A long text: the first part writes it, the others append to it.
     fn write(&mut self, key: &Key, value: &SharedBytes, from: usize) -> Option<u64> {
         let name = if from == 0 { "SET" } else { "APPEND" };
@@ -111,6 +118,15 @@ impl Commands {
     fn build(&mut self, key: &Key, collection: CollectionRef<'_>, from: usize) -> Option<u64> {
         if from == 0 {
             self.add("DEL", key, []);
+        }
+        if let Some(stream) = collection.stream() {
+            for (next, step) in (from..).zip(stream.steps(from)) {
+                if self.is_full() && next > from {
+                    return Some(next as u64);
+                }
+                self.take_step(key, &step);
+            }
+            return None;
         }
         let (arguments, end) = collection.arguments(from, PART_BYTES);
         if !arguments.is_empty() {
@@ -138,9 +154,15 @@ impl Commands {
         let mut reader = Reader::new(edits.get(from..).unwrap_or_default());
         while !reader.is_empty() {
             // Only a position that no node has returned can lie within an edit.
-            let edit = CollectionEdit::decode(&mut reader).ok();
-            let (name, words) = edit.as_ref().and_then(words)?;
-            self.add(name, key, words);
+            let edit = CollectionEdit::decode(&mut reader).ok()?;
+            if let CollectionEdit::Stream(edit) = &edit
+                && let StreamChange::Step(step) = &edit.change
+            {
+                self.take_step(key, step);
+            } else {
+                let (name, words) = words(&edit)?;
+                self.add(name, key, words);
+            }
             if self.is_full() && !reader.is_empty() {
                 return Some((edits.len() - reader.rest().len()) as u64);
             }
@@ -191,7 +213,8 @@ fn words<'w>(edit: &CollectionEdit<'w>) -> Option<(&'static str, Vec<Cow<'w, [u8
         CollectionEdit::Increment { .. }
         | CollectionEdit::IncrementFloat { .. }
         | CollectionEdit::PopRandom { .. }
-        | CollectionEdit::PopScored { .. } => return None,
+        | CollectionEdit::PopScored { .. }
+        | CollectionEdit::Stream(_) => return None,
     })
 }
 

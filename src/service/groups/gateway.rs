@@ -110,11 +110,12 @@ impl Gateway {
             }
             Call::Common => self.ask(cx, origin, Request::Read, Then::Describe),
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
-            Call::Watch { keys, kind, millis } => {
+            Call::Watch { wants, millis } => {
                 // Before the look at the keys, so that no element comes unnoticed in between.
                 cx.node.watch_filled();
                 let until = cx.deadline().min(cx.node.now() + Duration::from_millis(millis));
-                let (ticket, watcher) = (self.next_ticket(), Watcher { origin, keys, kind, until });
+                let watcher = Watcher { origin, wants: wants.into_iter().collect(), until };
+                let ticket = self.next_ticket();
                 self.watchers.add(cx.node.store(), ticket, watcher).map(|_| Body::Done(true))
             }
             Call::Publish(publications) => {
@@ -160,6 +161,9 @@ impl Gateway {
                 if it.own != GroupId::FIRST || it.for_newcomer(newcomer.founding.id).is_some() =>
             {
                 Some(description(cx, None))
+            }
+            Some(layout) if layout.retired.contains(&newcomer.founding.id) => {
+                Some(Body::Refused("a restored copy has taken the place of that group".into()))
             }
             Some(layout) if layout.groups.len() >= GROUPS_MAX => {
                 Some(Body::Refused(format!("the cluster has {GROUPS_MAX} groups, the most")))

@@ -4,8 +4,7 @@ use bytes::Bytes;
 
 use crate::codec::byte_form;
 use crate::types::groups::{ForeignId, Group, Owner, SlotMap, SlotRange, SlotSet, Testimony};
-use crate::types::{Index, Key, Level, NodeId, Outcome, Publication, UnixTime, Unserved};
-use crate::values::Kind;
+use crate::types::{Awaited, Index, Key, Level, NodeId, Outcome, Publication, UnixTime, Unserved};
 
 /// A call, and the group that it is meant for.
 #[derive(Clone, Debug)]
@@ -30,7 +29,7 @@ pub enum Call {
     /// → `Job`. An encoded job; with an id if it may write
     Job { id: Option<ForeignId>, job: Bytes },
     /// → `Done`, once one of the keys may have an element, or after this time
-    Watch { keys: Vec<Key>, kind: Kind, millis: u64 },
+    Watch { wants: Vec<(Key, Awaited)>, millis: u64 },
     /// → `Done`
     Publish(Vec<Publication>),
     /// → `Description`. It brings the caller's own, unless its group is new
@@ -102,7 +101,7 @@ byte_form!(enum Call {
     1 Read { commands, is_eventual },
     2 Survey { slots, command },
     3 Job { id, job },
-    4 Watch { keys, kind, millis },
+    4 Watch { wants, millis },
     5 Publish(publications),
     6 Describe(own),
     7 Admit(newcomer),

@@ -174,8 +174,9 @@ impl Router {
             Task::Job(job) => return job.call(cx, purpose, deadline),
             Task::Watch(pop, patience) => {
                 let group = cx.hints.owner(pop.keys.first().map_or(0, |key| slot_number(key)));
-                let (keys, millis) = (pop.keys.clone(), patience.as_millis() as u64 + 1);
-                let call = Call::Watch { keys, kind: pop.kind, millis };
+                let wants = pop.wants().map(|(key, awaited)| (key.clone(), awaited.clone()));
+                let millis = patience.as_millis() as u64 + 1;
+                let call = Call::Watch { wants: wants.collect(), millis };
                 return cx.call(group, call, purpose, cx.node.now() + *patience + WATCH_SLACK);
             }
         };

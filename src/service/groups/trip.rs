@@ -245,7 +245,7 @@ impl Trip {
         let Share::Slots(wanted) = &piece.share else { return false };
         let rest = wanted.without(covered);
         let is_last = match outcome {
-            Outcome::Failed(_) => true,
+            Outcome::Failed(_) | Outcome::Error(_) => true,
             _ if rest == *wanted => {
                 self.pending.push_back(piece);
                 return false;
@@ -254,7 +254,7 @@ impl Trip {
             Outcome::Page(..) | Outcome::Value(_) if !piece.is_write => true,
             _ => rest.is_empty(),
         };
-        if !piece.is_write || matches!(outcome, Outcome::Failed(_)) {
+        if !piece.is_write || matches!(outcome, Outcome::Failed(_) | Outcome::Error(_)) {
             self.add(&piece, outcome);
         }
         if !is_last {

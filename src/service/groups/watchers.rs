@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::gateway::Origin;
 use crate::clock::Now;
 use crate::service::Ticket;
+use crate::service::supply::{Share, Supply};
 use crate::store::Store;
-use crate::types::{Command, Key, Outcome, Query};
-use crate::values::Kind;
+use crate::types::{Awaited, Command, Key};
 
 /// The calls that wait.
 #[derive(Debug, Default)]
@@ -24,31 +24,23 @@ pub(super) struct Watchers {
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub origin: Origin,
-    pub keys: Vec<Key>,
-    pub kind: Kind,
+    pub wants: BTreeMap<Key, Awaited>,
     pub until: Now,
-}
-
-/// The number of elements of this kind that a key has.
-fn elements(store: &Store, key: &[u8], kind: Kind) -> u64 {
-    match store.read(&Command::Query { key, kind, query: Query::Count }) {
-        Outcome::Integer(count) => count.cast_unsigned(),
-        _ => 0,
-    }
 }
 
 impl Watchers {
     /// Lets a call wait. Returns it instead if its client should pop at once.
     pub fn add(&mut self, store: &Store, ticket: Ticket, watcher: Watcher) -> Option<Origin> {
-        let is_worth_a_try =
-            |key: &Key| !store.serves_key(key) || elements(store, key, watcher.kind) > 0;
-        if watcher.keys.iter().any(is_worth_a_try) {
+        let read = |command: &Command<'_>| store.read(command);
+        let is_worth_a_try = |(key, awaited): (&Key, _)| {
+            !store.serves_key(key) || Supply::of(key, &read).share(awaited, 1) == Share::Some
+        };
+        if watcher.wants.iter().any(is_worth_a_try) {
             return Some(watcher.origin);
         }
-        watcher
-            .keys
-            .iter()
-            .for_each(|key| _ = self.lines.entry(key.clone()).or_default().insert(ticket));
+        for key in watcher.wants.keys() {
+            self.lines.entry(key.clone()).or_default().insert(ticket);
+        }
         self.ends.insert((watcher.until, ticket));
         self.by_ticket.insert(ticket, watcher);
         None
@@ -56,11 +48,16 @@ impl Watchers {
 
     /// Ends as many calls for a key as it has elements.
     pub fn filled(&mut self, store: &Store, key: &Key) -> Vec<Origin> {
-        let line = self.lines.get(key).into_iter().flatten();
-        let has_element = |(ahead, ticket): &(u64, &Ticket)| {
-            elements(store, key, self.by_ticket[*ticket].kind) > *ahead
-        };
-        let woken: Vec<Ticket> = (0..).zip(line).take_while(has_element).map(|it| *it.1).collect();
+        let read = |command: &Command<'_>| store.read(command);
+        let (mut supply, mut woken) = (Supply::of(key, &read), Vec::new());
+        for ticket in self.lines.get(key).into_iter().flatten() {
+            let awaited = &self.by_ticket[ticket].wants[key];
+            match supply.share(awaited, u64::from(!matches!(awaited, Awaited::Behind(_)))) {
+                Share::Some => woken.push(*ticket),
+                Share::Nothing => {}
+                Share::NoMore => break,
+            }
+        }
         woken.into_iter().filter_map(|ticket| self.remove(ticket)).collect()
     }
 
@@ -73,7 +70,7 @@ impl Watchers {
     fn remove(&mut self, ticket: Ticket) -> Option<Origin> {
         let watcher = self.by_ticket.remove(&ticket)?;
         self.ends.remove(&(watcher.until, ticket));
-        for key in &watcher.keys {
+        for key in watcher.wants.keys() {
             if self.lines.get_mut(key).is_some_and(|line| line.remove(&ticket) && line.is_empty()) {
                 self.lines.remove(key);
             }

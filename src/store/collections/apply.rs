@@ -1,8 +1,8 @@
 //! Changes of collections in the base, by the one writer.
 
 use super::edit::Edited;
-use super::fields::{self, Times};
-use super::{across, edit, range_of, repeat, text};
+use super::stream::Occasion;
+use super::{across, edit, fields, range_of, repeat, stream, text};
 use crate::store::apply::Batch;
 use crate::store::changes::Event;
 use crate::store::slot::slot_of;
@@ -11,18 +11,6 @@ use crate::types::{
     Shown,
 };
 use crate::values::{Collection, CollectionRef, Kind, Score};
-
-/// Changes a collection at these times.
-fn edit_at(
-    collection: &mut Collection,
-    change: &CollectionEdit<'_>,
-    times: Times,
-) -> Result<Edited, Failure> {
-    match change {
-        CollectionEdit::Fields(change) => fields::edit(collection, change, times),
-        _ => edit(collection, change),
-    }
-}
 
 /// True if a change only removes expired fields. Nothing is written, so the key keeps its version.
 fn is_sweep(change: &CollectionEdit<'_>) -> bool {
@@ -67,7 +55,7 @@ impl Batch<'_> {
         let kept = held.as_ref().filter(|_| is_sweep(change)).map(Record::version);
         let held = held.as_ref().and_then(Record::collection).map(CollectionRef::to_owned);
         let mut collection = held.unwrap_or_else(|| Collection::new(kind));
-        let edited = match edit_at(&mut collection, change, self.times()) {
+        let edited = match self.edit_entries(key, &mut collection, change) {
             Ok(edited) => edited,
             Err(failure) => return Outcome::Failed(failure),
         };
@@ -77,6 +65,24 @@ impl Batch<'_> {
             self.put(Record::of_collection(version, key, collection, deadline));
         }
         edited.outcome
+    }
+
+    /// Changes the entries of a key's collection, at the time of the log.
+    fn edit_entries(
+        &mut self,
+        key: &[u8],
+        collection: &mut Collection,
+        change: &CollectionEdit<'_>,
+    ) -> Result<Edited, Failure> {
+        match change {
+            CollectionEdit::Fields(change) => fields::edit(collection, change, self.times()),
+            CollectionEdit::Stream(change) => {
+                let (now, wants_outcome) = (self.ledger.time(), self.want_outcomes);
+                let steps = self.changes.are_wanted.then_some(&mut self.changes.edits);
+                Ok(stream::edit(collection, change, Occasion { key, now, wants_outcome, steps }))
+            }
+            _ => edit(collection, change),
+        }
     }
 
     /// Changes a large collection that exists: in place, or a version that shares its pages.
@@ -92,7 +98,8 @@ impl Batch<'_> {
         // In a transaction the first change of a key leaves the base alone.
         let mut held = taken.or_else(|| self.raw(key)).expect("the caller has found it");
         self.ledger.remove(&held);
-        let edited = held.change_collection(|collection| edit_at(collection, change, self.times()));
+        let edited =
+            held.change_collection(|collection| self.edit_entries(key, collection, change));
         let event = edited.as_ref().ok().and_then(|edited| Some((edited.event?, &edited.outcome)));
         if let Some(((event, outcome), collection)) = event.zip(held.collection()) {
             self.describe(event, change, collection, outcome);
@@ -167,6 +174,10 @@ impl Batch<'_> {
     /// A command on several collections that writes.
     pub fn across(&mut self, command: &Across<'_>) -> Outcome {
         let done = match command {
+            Across::Streams(read) => {
+                let reader = read.reader.expect("XREAD only reads");
+                return self.deliver(read, reader).unwrap_or_else(|error| error);
+            }
             Across::PopFirst { kind, keys, end, count } => {
                 self.pop_first(*kind, keys, *end, *count)
             }

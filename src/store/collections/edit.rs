@@ -71,7 +71,9 @@ pub fn edit(collection: &mut Collection, edit: &CollectionEdit<'_>) -> Result<Ed
             collection.put(Entry::two(field, new.as_bytes()));
             Ok(Edited::new("hincrbyfloat", text(new.as_bytes())))
         }
-        CollectionEdit::Fields(_) => unreachable!("it depends on the time: see `fields`"),
+        CollectionEdit::Fields(_) | CollectionEdit::Stream(_) => {
+            unreachable!("they depend on the time: see `fields` and `stream`")
+        }
         CollectionEdit::Add { members } => {
             let new = members.iter().filter(|member| collection.put(Entry::one(member))).count();
             Ok(Edited::count("sadd", new))
@@ -84,7 +86,7 @@ pub fn edit(collection: &mut Collection, edit: &CollectionEdit<'_>) -> Result<Ed
             let event = match kind {
                 Kind::Hash => "hdel",
                 Kind::SortedSet => "zrem",
-                Kind::Set | Kind::List => "srem",
+                Kind::Set | Kind::List | Kind::Stream => "srem",
             };
             Ok(Edited::count(event, names.iter().filter(&mut remove).count()))
         }

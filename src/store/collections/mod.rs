@@ -1,5 +1,6 @@
 //! Commands on collections: `query` reads one, `edit` changes one, `across` joins several, and
-//! `apply` brings changes into the base. `fields` has the deadlines of the fields of hashes.
+//! `apply` brings changes into the base. `fields` has the deadlines of the fields of hashes,
+//! `stream` all about streams.
 //!
 //! A small collection is copied for a change, like a text. A large one is changed in place, under
 //! the lock of its slot: a change of one entry takes about a microsecond. A change of many entries
@@ -12,12 +13,14 @@ mod edit;
 mod fields;
 mod query;
 mod repeat;
+mod stream;
 
 use crate::types::{Across, Elements, Failure, Outcome, Record, Shown, Value, Version};
 use crate::values::{Collection, CollectionRef, Entry, Kind};
 
 pub(super) use fields::{for_each_field, query_at};
 pub(super) use query::{query, whole};
+pub(super) use stream::query as query_stream;
 
 use edit::edit;
 use query::range_of;
@@ -55,6 +58,7 @@ fn text(bytes: &[u8]) -> Outcome {
 /// records of one moment.
 pub(super) fn read_across(command: &Across<'_>, held: &[Option<Record>]) -> Outcome {
     let joined = match command {
+        Across::Streams(read) => return stream::read(read, held).unwrap_or_else(|error| error),
         Across::CountCommon { kind, limit, .. } => {
             return across::count_common(held, *kind, *limit);
         }

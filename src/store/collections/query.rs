@@ -66,6 +66,7 @@ pub fn query(
     };
     match query {
         Query::Count => integer(collection.count()),
+        Query::Stream(_) => unreachable!("see `stream`"),
         Query::Range { start, end, shown } => part(collection.range(*start, *end), *shown, false),
         Query::Random { count, shown } => some_of(collection, *count, *shown, Rng::new(random())),
         Query::Scan { cursor, pattern, count, shown } => {
@@ -115,6 +116,7 @@ fn of_none(kind: Kind, query: &Query<'_>) -> Outcome {
         | Query::Random { count: Some(_), shown } => Outcome::Elements(Elements::none(*shown)),
         Query::Scan { shown, .. } => page(0, Outcome::Elements(Elements::none(*shown))),
         Query::Places { count: Some(_), .. } => Outcome::All(Vec::new()),
+        Query::Stream(_) => unreachable!("see `stream`"),
         Query::Random { .. }
         | Query::Places { .. }
         | Query::Element { .. }

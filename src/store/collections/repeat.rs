@@ -45,6 +45,8 @@ pub fn repeat(
             }
         }
         CollectionEdit::Fields(edit) => fields::repeat(edit, changed, outcome, out),
+        // It has told its steps while it took them.
+        CollectionEdit::Stream(_) => {}
         CollectionEdit::Add { members } => in_parts(members, len, |members| {
             CollectionEdit::Add { members }.encode(out);
         }),

@@ -45,6 +45,7 @@ mod model;
 pub mod queue;
 mod search;
 mod stale;
+pub mod streams;
 #[cfg(test)]
 mod tests;
 

@@ -1,4 +1,4 @@
-//! Queues: lists, sets and sorted sets whose elements are all different.
+//! Queues: lists, sets, sorted sets and streams whose elements are all different.
 //!
 //! A search for an order would have to guess how pushes that overlap took effect, long before the
 //! pops tell. But where no two elements are equal, an impossible history has a few operations that
@@ -21,7 +21,7 @@
 use std::collections::BTreeMap;
 
 use crate::testing::linearizability::history::NEVER;
-use crate::testing::linearizability::{Action, Operation, Seen};
+use crate::testing::linearizability::{Action, Operation, Seen, streams};
 use crate::types::parse_integer;
 
 /// The type of a queue. It decides which element is taken next.
@@ -33,6 +33,8 @@ pub enum QueueKind {
     Set,
     /// The one with the lowest score.
     SortedSet,
+    /// The one that has come first, for a consumer group: see [`streams`].
+    Stream,
 }
 
 /// A command on a queue. The queue of a list has a second list beside it, of the elements that are
@@ -53,12 +55,25 @@ pub enum QueueStep {
     Finish(Vec<u8>),
     /// LMOVE: the element whose work has begun last is the next one again.
     GiveBack,
+    /// XAUTOCLAIM: another consumer gets elements that are worked on. They stay so.
+    Claim,
     /// All elements: those in the queue, and those that are worked on.
     Look,
 }
 
-use QueueKind::{List, Set, SortedSet};
-use QueueStep::{Await, AwaitWork, Begin, Finish, GiveBack, Look, Put, Take};
+use QueueKind::{List, Set, SortedSet, Stream};
+use QueueStep::{Await, AwaitWork, Begin, Claim, Finish, GiveBack, Look, Put, Take};
+
+impl QueueStep {
+    /// The step that ends a client's work on an element: it `is_done`, or left to others.
+    pub fn ending(kind: QueueKind, element: Vec<u8>, is_done: bool) -> QueueStep {
+        match kind {
+            _ if is_done => Finish(element),
+            Stream => Claim,
+            _ => GiveBack,
+        }
+    }
+}
 
 /// The score of an element, which is a number. A later one may have a lower score.
 pub(super) fn score(element: &[u8]) -> i64 {
@@ -78,6 +93,7 @@ pub fn commands(kind: QueueKind, step: &QueueStep, key: &[u8]) -> Vec<Vec<Vec<u8
         |words: &[&[u8]]| -> Vec<Vec<u8>> { words.iter().map(|it| it.to_vec()).collect() };
     let seconds = |millis: &u64| format!("{}.{:03}", millis / 1_000, millis % 1_000).into_bytes();
     vec![match (kind, step) {
+        (Stream, _) | (_, Claim) => return streams::commands(step, key),
         (List, Put(names)) => [command(&[b"LPUSH", key]), names.clone()].concat(),
         (Set, Put(names)) => [command(&[b"SADD", key]), names.clone()].concat(),
         (SortedSet, Put(names)) => {
@@ -98,7 +114,7 @@ pub fn commands(kind: QueueKind, step: &QueueStep, key: &[u8]) -> Vec<Vec<Vec<u8
         (_, GiveBack) => command(&[b"LMOVE", work, key, b"LEFT", b"RIGHT"]),
         (_, Look) => {
             let all = keys(kind, key).into_iter().map(|key| match kind {
-                List => command(&[b"LRANGE", &key, b"0", b"-1"]),
+                List | Stream => command(&[b"LRANGE", &key, b"0", b"-1"]),
                 Set => command(&[b"SMEMBERS", &key]),
                 SortedSet => command(&[b"ZRANGE", &key, b"0", b"-1"]),
             });
@@ -123,6 +139,7 @@ pub fn result(kind: QueueKind, step: &QueueStep, reply: &Seen) -> Option<Seen> {
         names.collect::<Option<_>>().map(Seen::List)
     };
     match (step, reply) {
+        _ if kind == Stream => streams::result(step, reply),
         (Put(_), Seen::Integer(_)) if kind == List => Some(Seen::Done),
         (Put(names), Seen::Integer(new)) => (*new == names.len() as i64).then_some(Seen::Done),
         (Put(names), Seen::Value(sum)) => has_score(names.first()?, sum).then_some(Seen::Done),
@@ -271,7 +288,7 @@ impl<'a> QueueHistory<'a> {
             }
             (Finish(name), Some(Seen::Integer(1))) => self.see(name, returned).removed.push(at),
             (Finish(name), None) => self.see(name, None).may_be_finished = true,
-            (Finish(_), _) | (_, None) => {}
+            (Finish(_) | Claim, _) | (_, None) => {}
             (Look, Some(lists)) => {
                 let lists = if let Seen::List(lists) = lists { &lists[..] } else { &[] };
                 let is_end = self.end == Some(at);
@@ -418,7 +435,7 @@ impl<'a> QueueHistory<'a> {
             let is_behind = match self.kind {
                 Set => false,
                 SortedSet => was_there && score(name) < score(other),
-                List => match element.put {
+                List | Stream => match element.put {
                     Some((own, own_place)) if own == put => own_place < place,
                     _ => element.known.is_some_and(|known| known < self.operations[put].invoked),
                 },

@@ -89,7 +89,7 @@ impl World {
     }
 
     /// True unless requests must be shorter than a script.
-    fn has_scripts(&self) -> bool {
+    pub fn has_scripts(&self) -> bool {
         self.plan.limits.request_bytes_max >= 1 << 10
     }
 
@@ -332,6 +332,8 @@ impl World {
             "CLUSTERDOWN" | "TRYAGAIN" | "LOADING" | "MISCONF" | "OOM" | "EXECABORT" => {
                 Some(RequestState::NotDone)
             }
+            // The command that makes the group was refused.
+            "NOGROUP" => Some(RequestState::NotDone),
             _ if error.contains("until all nodes are upgraded") => Some(RequestState::NotDone),
             // No client has loaded the library yet.
             _ if error == "ERR Function not found" => Some(RequestState::NotDone),
@@ -415,6 +417,7 @@ fn encode_strong(key: &[u8], action: &Action, means: Means, out: &mut Vec<u8>) -
             if let [words] = &mut commands[..]
                 && means != Means::Commands
                 && !waits
+                && words[0] != b"EVAL"
             {
                 *words = script_calls::call(key, action, words, means);
             }

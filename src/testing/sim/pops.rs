@@ -55,7 +55,7 @@ impl World {
     pub fn wake_pops(&mut self, node: usize) {
         let now = self.local(node);
         let Some(process) = &mut self.nodes[node].process else { return };
-        let mut served = Vec::new();
+        let mut served = process.pops.borrow_mut().take_readers();
         for (_, answer) in std::mem::take(&mut *process.pop_inbox.0.lock()) {
             let Served { woken, doubtful } = process.pops.borrow_mut().answered(now, answer);
             served.extend(woken);

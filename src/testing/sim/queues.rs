@@ -4,7 +4,7 @@
 //! Each element is put into its queue once, so that the history of a queue can be judged
 //! ([`queue`](crate::testing::linearizability::queue)). At the end a client looks at what is left.
 
-use crate::testing::linearizability::queue::QueueKind::{List, Set, SortedSet};
+use crate::testing::linearizability::queue::QueueKind::{List, Set, SortedSet, Stream};
 use crate::testing::linearizability::queue::QueueStep;
 use crate::testing::linearizability::{Action, Seen};
 use crate::testing::sim::cluster::World;
@@ -19,10 +19,9 @@ impl World {
     pub fn use_collections(&mut self, client: usize) {
         let own_time = self.now.0 / 500_000;
         // It has begun to work on an element.
-        if let Some((key, name)) = self.load.clients[client].work.take() {
-            let is_done = self.rng.chance(2, 3);
-            let step = if is_done { QueueStep::Finish(name) } else { QueueStep::GiveBack };
-            self.send_requests(client, vec![(key, Action::Queue(List, step))], false);
+        if let Some((kind, key, name)) = self.load.clients[client].work.take() {
+            let step = QueueStep::ending(kind, name, self.rng.chance(2, 3));
+            self.send_requests(client, vec![(key, Action::Queue(kind, step))], false);
             return;
         }
         let kind = match self.rng.below(8) {
@@ -38,6 +37,7 @@ impl World {
             }
             2 => Set,
             3 => SortedSet,
+            4..7 if self.plan.second_repertoire && self.has_scripts() => Stream,
             _ => List,
         };
         let key = in_own_database(client, &format!("{}{own_time}", QUEUES[kind as usize]));
@@ -56,11 +56,12 @@ impl World {
     /// A client has got an element to work on. It does so when it has its next turn.
     pub fn note_work(&mut self, request: usize, seen: &Seen) {
         let request = &self.load.requests[request];
-        if let Action::Queue(_, QueueStep::Begin | QueueStep::AwaitWork(_)) = request.action
+        if let Action::Queue(kind, QueueStep::Begin | QueueStep::AwaitWork(_)) = request.action
             && let Seen::List(found) = seen
             && let [Seen::Value(name)] = &found[..]
         {
-            self.load.clients[request.client].work = Some((request.key.clone(), name.clone()));
+            self.load.clients[request.client].work =
+                Some((kind, request.key.clone(), name.clone()));
         }
     }
 }

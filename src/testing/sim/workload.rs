@@ -30,8 +30,8 @@ pub const TYPED: &[u8] = b"any";
 /// they are one counter.
 pub const MONEY: &[u8] = b"money";
 
-/// The beginnings of the names of queues: of lists, sets and sorted sets.
-pub const QUEUES: [&str; 3] = ["q", "s", "z"];
+/// The beginnings of the names of queues: of lists, sets, sorted sets and streams.
+pub const QUEUES: [&str; 4] = ["q", "s", "z", "x"];
 
 /// The stored name of a key of which there is one in each of two databases: every other client
 /// works in database 1.
@@ -142,7 +142,7 @@ pub struct SimClient {
     /// The bytes of a reply that has not come whole.
     pub replies: Vec<u8>,
     /// The queue and the element that it works on.
-    pub work: Option<(Vec<u8>, Vec<u8>)>,
+    pub work: Option<(QueueKind, Vec<u8>, Vec<u8>)>,
     /// True if a GET behind WATCH was not served. No transaction has followed, so the WATCH guards
     /// the next one.
     pub has_left_watch: bool,
@@ -238,11 +238,16 @@ impl Workload {
     /// A command on a queue.
     pub fn queue_step(&mut self, kind: QueueKind, rng: &mut Rng) -> QueueStep {
         let (millis, is_list) = ([5, 30, 100][rng.below(3) as usize], kind == QueueKind::List);
+        let is_stream = kind == QueueKind::Stream;
         match rng.below(12) {
             0..4 => {
-                let count = if kind == QueueKind::SortedSet { 1 } else { 1 + rng.below(2) };
+                let is_single = is_stream || kind == QueueKind::SortedSet;
+                let count = if is_single { 1 } else { 1 + rng.below(2) };
                 QueueStep::Put((0..count).map(|_| self.value()).collect())
             }
+            4..8 if is_stream => QueueStep::AwaitWork(millis),
+            8..11 if is_stream => QueueStep::Begin,
+            _ if is_stream => QueueStep::Claim,
             4..7 if kind != QueueKind::Set => QueueStep::Await(millis),
             7 if is_list => QueueStep::AwaitWork(millis),
             8..10 if is_list => QueueStep::Begin,

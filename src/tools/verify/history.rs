@@ -49,6 +49,8 @@ impl<T> Fate<T> {
                 Some("CLUSTERDOWN" | "TRYAGAIN" | "LOADING" | "MISCONF" | "OOM" | "EXECABORT") => {
                     Fate::Refused
                 }
+                // The command that makes the group of a stream was refused.
+                Some("NOGROUP") => Fate::Refused,
                 Some("UNKNOWN") => Fate::Unknown,
                 _ => Fate::Unexpected(text),
             },

@@ -5,8 +5,7 @@
 //! clients it is one key, and whoever sees the two differ has seen a transaction half done.
 
 use crate::client::{Connection, Error, Reply, encode};
-use crate::testing::linearizability::queue::QueueKind::List;
-use crate::testing::linearizability::queue::{self, QueueStep};
+use crate::testing::linearizability::queue::{self, QueueKind, QueueStep};
 use crate::testing::linearizability::{Action, Seen, fields};
 
 /// The end of the name of each pair.
@@ -14,6 +13,9 @@ pub const PAIR: &str = "pair";
 
 /// The end of the name of each queue.
 pub const QUEUE: &str = "queue";
+
+/// The end of the name of each queue that is a stream.
+pub const STREAM: &str = "stream-queue";
 
 /// The end of the name of each hash with counters, in front of the field.
 pub const COUNTERS: &str = "counters/";
@@ -42,7 +44,12 @@ pub fn is_collection(key: &str) -> bool {
 
 /// The command that reads a key of the history.
 pub fn reading(key: &str) -> Action {
-    if key.ends_with(QUEUE) { Action::Queue(List, QueueStep::Look) } else { Action::Get }
+    if key.ends_with(QUEUE) { Action::Queue(kind_of(key), QueueStep::Look) } else { Action::Get }
+}
+
+/// The type of a queue.
+pub fn kind_of(key: &str) -> QueueKind {
+    if key.ends_with(STREAM) { QueueKind::Stream } else { QueueKind::List }
 }
 
 /// The node's keys behind a key of the history, whose full name this is.
@@ -51,7 +58,7 @@ pub fn names(full: String) -> Vec<String> {
         return vec![format!("{full}:a"), format!("{full}:b")];
     }
     if full.ends_with(QUEUE) {
-        let keys = queue::keys(List, full.as_bytes()).into_iter();
+        let keys = queue::keys(kind_of(&full), full.as_bytes()).into_iter();
         return keys.map(|key| String::from_utf8_lossy(&key).into_owned()).collect();
     }
     let hash = full.split_once('/').map(|(hash, _)| hash.to_owned());

@@ -21,14 +21,14 @@ use parking_lot::Mutex;
 
 use crate::client::{Connection, Error, Options, Reply};
 use crate::rng::Rng;
-use crate::testing::linearizability::queue::QueueKind::List;
+use crate::testing::linearizability::queue::QueueKind::{List, Stream};
 use crate::testing::linearizability::queue::QueueStep;
 use crate::testing::linearizability::{Action, Condition, Seen};
 use crate::tools::verify::history::{
     self, EventualAction, EventualRecord, Fate, History, StrongRecord, Tickets,
 };
 use crate::tools::verify::requests::{
-    COUNTERS, PAIR, QUEUE, TIMED, encode_request, encode_script, receive, seen,
+    COUNTERS, PAIR, QUEUE, STREAM, TIMED, encode_request, encode_script, kind_of, receive, seen,
 };
 
 /// Number of short-lived keys in use, and the operations on them before new ones replace them.
@@ -37,7 +37,7 @@ const OPERATIONS_PER_GENERATION: u64 = 2400;
 /// Number of further keys beside them: a pair, a queue, a hash with counters, and two whose values
 /// have deadlines. Those of the second get no new deadline once they have lost theirs, so they must
 /// stay.
-const SPECIAL_KEYS: u64 = 5;
+const SPECIAL_KEYS: u64 = 6;
 const EXPIRING: &str = "expiring";
 const PERSISTED: &str = "persisted";
 /// Number of keys for the whole run, and the most operations on them that the checker can decide.
@@ -178,12 +178,13 @@ impl Board {
     fn request(&self, rng: &mut Rng) -> (String, Action) {
         if rng.chance(SPECIAL_KEYS, KEYS + SPECIAL_KEYS) {
             let generation = self.on_short_keys.load(Ordering::Relaxed) / OPERATIONS_PER_GENERATION;
-            let kinds = [PAIR, EXPIRING, PERSISTED, QUEUE, COUNTERS];
+            let kinds = [PAIR, EXPIRING, PERSISTED, QUEUE, STREAM, COUNTERS];
             let kind = kinds[rng.below(SPECIAL_KEYS) as usize];
             let field = if kind == COUNTERS { ["a", "b"][rng.below(2) as usize] } else { "" };
             let action = match kind {
                 PAIR => action(self, rng),
                 QUEUE => Action::Queue(List, queue_step(self, rng)),
+                STREAM => Action::Queue(Stream, stream_step(self, rng)),
                 COUNTERS => [Action::Increment(1), Action::Get][rng.below(2) as usize].clone(),
                 _ => lease(self, kind, rng),
             };
@@ -323,9 +324,9 @@ impl VerifyClient<'_> {
     /// Sends one strong request, a small pipeline, or a transaction behind WATCH.
     fn strong(&mut self) {
         if let Some((key, element)) = self.work.take() {
-            let is_done = self.rng.chance(3, 4);
-            let step = if is_done { QueueStep::Finish(element) } else { QueueStep::GiveBack };
-            self.ask(vec![(key, Action::Queue(List, step))]);
+            let kind = kind_of(&key);
+            let step = QueueStep::ending(kind, element, self.rng.chance(3, 4));
+            self.ask(vec![(key, Action::Queue(kind, step))]);
             return;
         }
         if self.rng.chance(1, 12) {
@@ -500,6 +501,15 @@ fn queue_step(board: &Board, rng: &mut Rng) -> QueueStep {
         45..60 => QueueStep::Take(1 + rng.below(3)),
         60..80 => QueueStep::Await(millis),
         80..90 => QueueStep::AwaitWork(millis),
+        _ => QueueStep::Begin,
+    }
+}
+
+/// A random step of a stream and its group.
+fn stream_step(board: &Board, rng: &mut Rng) -> QueueStep {
+    match rng.below(10) {
+        0..5 => QueueStep::Put(vec![board.value()]),
+        5..8 => QueueStep::AwaitWork([5, 30, 300][rng.below(3) as usize]),
         _ => QueueStep::Begin,
     }
 }

@@ -137,7 +137,9 @@ impl<'a> Command<'a> {
             Command::Restore { key, kind, value, replace, expiry } => {
                 put_fields(out, tag::RESTORE, &[key, value]);
                 let (expiry, millis) = expiry_code(*expiry);
-                out.put_u8(*kind as u8 | u8::from(*replace) << 2 | expiry << 3);
+                // The bits: type 0 to 1 and 5, `replace` 2, expiry 3 to 4.
+                let kind = *kind as u8 & 3 | *kind as u8 >> 2 << 5;
+                out.put_u8(kind | u8::from(*replace) << 2 | expiry << 3);
                 millis.into_iter().for_each(|millis| out.put_u64_le(millis));
             }
             Command::Computed(_) | Command::Range(_) => self.encode_boxed(out),
@@ -289,11 +291,9 @@ impl<'a> Command<'a> {
             tag::RESTORE => {
                 let (key, value) = (reader.bytes("key")?, reader.bytes("value")?);
                 let flags = reader.u8("restore flags")?;
-                if flags >= 1 << 5 {
-                    return Err(Malformed("restore flags"));
-                }
-                let expiry = take_expiry(reader, flags >> 3)?;
-                let (kind, replace) = (Kind::ALL[usize::from(flags & 3)], flags & 4 > 0);
+                let kind = Kind::ALL.get(usize::from(flags & 3 | flags >> 5 << 2));
+                let (kind, replace) = (*kind.ok_or(Malformed("restore flags"))?, flags & 4 > 0);
+                let expiry = take_expiry(reader, flags >> 3 & 3)?;
                 Command::Restore { key, kind, value, replace, expiry }
             }
             tag => return Command::decode_write(tag, reader),
@@ -573,21 +573,23 @@ fn take_in_database<'a>(reader: &mut Reader<'a>) -> Result<Command<'a>, Malforme
     }
 }
 
-/// The number of a type of values: texts come behind all collections.
+/// The types of values by their numbers.
+const TYPES: [ValueType; 6] = [
+    ValueType::Collection(Kind::List),
+    ValueType::Collection(Kind::Hash),
+    ValueType::Collection(Kind::Set),
+    ValueType::Collection(Kind::SortedSet),
+    ValueType::Text,
+    ValueType::Collection(Kind::Stream),
+];
+
 fn type_code(of: ValueType) -> u8 {
-    match of {
-        ValueType::Collection(kind) => kind as u8,
-        ValueType::Text => Kind::ALL.len() as u8,
-    }
+    TYPES.iter().position(|known| *known == of).expect("all types are listed") as u8
 }
 
 fn take_type(reader: &mut Reader<'_>) -> Result<ValueType, Malformed> {
     let code = usize::from(reader.u8("type of values")?);
-    match Kind::ALL.get(code) {
-        Some(kind) => Ok(ValueType::Collection(*kind)),
-        None if code == Kind::ALL.len() => Ok(ValueType::Text),
-        None => Err(Malformed("type of values")),
-    }
+    TYPES.get(code).copied().ok_or(Malformed("type of values"))
 }
 
 fn put_lcs_form(out: &mut Vec<u8>, form: LcsForm) {

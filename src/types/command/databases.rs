@@ -75,6 +75,9 @@ impl<'a> Command<'a> {
                 Across::JoinSets { keys, to, .. } | Across::JoinSorted { keys, to, .. },
             ) => keys.iter_mut().chain(to).for_each(change),
             Command::Computed(it) => it.from.iter_mut().chain(&mut it.to).for_each(change),
+            Command::Across(Across::Streams(read)) => {
+                read.sources.iter_mut().for_each(|source| change(&mut source.key));
+            }
             // A key that stayed as it is would be one of database 0.
             other => other.for_each_key(&mut |_| unreachable!("no request is read into {other:?}")),
         }

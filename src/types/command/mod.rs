@@ -3,6 +3,7 @@
 //!
 //! | file | holds |
 //! |---|---|
+//! | `awaited` | what a blocking command waits for |
 //! | `codec` | the byte form, which is a part of the log's format |
 //! | `collection` | commands on lists, hashes, sets and sorted sets |
 //! | `computed` | SORT, searches for places, HyperLogLogs |
@@ -13,7 +14,9 @@
 //! | `outcome` | results |
 //! | `outcome_form` | their byte form between groups |
 //! | `scripted` | the effects and texts of scripts |
+//! | `stream` | commands on streams |
 
+mod awaited;
 mod codec;
 mod collection;
 mod computed;
@@ -24,7 +27,9 @@ mod key_range;
 mod outcome;
 mod outcome_form;
 mod scripted;
+mod stream;
 
+pub use awaited::Awaited;
 pub use collection::{
     Across, Aggregate, CollectionEdit, Elements, End, FieldAction, FieldEdit, Joined, Limit,
     NameBound, Query, ScoredWhen, Shown, Span,
@@ -37,6 +42,10 @@ pub use edit::{
 pub use key_range::KeyRange;
 pub use outcome::{Failure, Lifetime, Outcome};
 pub use scripted::Scripted;
+pub use stream::{
+    Claim, Claimant, Delivered, Kept, NewId, Once, ReadFrom, Recount, References, StreamChange,
+    StreamEdit, StreamQuery, StreamRead, StreamSource, Trim,
+};
 
 use super::groups::{ForeignId, GroupStep};
 use super::{
@@ -106,7 +115,7 @@ pub enum ExpireWhen {
 pub enum ValueType {
     /// A string.
     Text,
-    /// A list, a hash, a set or a sorted set.
+    /// A list, a hash, a set, a sorted set or a stream.
     Collection(Kind),
 }
 
@@ -412,6 +421,28 @@ impl<'a> Command<'a> {
         }
     }
 
+    /// The trim of XADD and XTRIM.
+    pub fn trim_mut(&mut self) -> Option<&mut Trim> {
+        let Command::EditCollection { edit: CollectionEdit::Stream(edit), .. } = self else {
+            return None;
+        };
+        match &mut edit.change {
+            StreamChange::Add { trim: Some(trim), .. } | StreamChange::Trim(trim) => Some(trim),
+            _ => None,
+        }
+    }
+
+    /// Decides the time of a change of a stream, which would otherwise be that of its entry.
+    pub fn fix_time(&mut self, now: UnixTime) {
+        match self {
+            Command::EditCollection { edit: CollectionEdit::Stream(edit), .. } => {
+                edit.at = Some(now)
+            }
+            Command::Across(Across::Streams(read)) => read.at = Some(now),
+            _ => {}
+        }
+    }
+
     /// Takes the form that the log may hold at this feature level, if an older one means nearly the
     /// same.
     pub fn suit(&mut self, log: Level) {
@@ -450,18 +481,21 @@ impl<'a> Command<'a> {
             | Command::CountWithin { .. }
             | Command::Inspect { aspect: Aspect::Digest, .. } => Level::STREAMS,
             Command::Query { query: Query::Deadlines { .. } | Query::Whole, .. }
-            | Command::EditCollection { edit: CollectionEdit::Fields(_), .. } => Level::STREAMS,
+            | Command::Query { kind: Kind::Stream, .. }
+            | Command::Restore { kind: Kind::Stream, .. }
+            | Command::Across(Across::Streams(_))
+            | Command::Scan { only: Some(ValueType::Collection(Kind::Stream)), .. }
+            | Command::EditCollection {
+                edit: CollectionEdit::Fields(_) | CollectionEdit::Stream(_),
+                ..
+            } => Level::STREAMS,
             Command::Restore { kind, value, .. } if Collection::has_deadlines_in(*kind, value) => {
                 Level::STREAMS
             }
             Command::Scripted(Scripted::Effects { libraries: Some(_), .. }) => Level::STREAMS,
             Command::Computed(_) | Command::Range(_) => Level::STREAMS,
-            Command::InDatabase { read, .. } if matches!(**read, Command::Range(_)) => {
-                Level::STREAMS
-            }
-            Command::InDatabase { .. } | Command::ClearDatabase { .. } | Command::Swap { .. } => {
-                Level::DATABASES
-            }
+            Command::InDatabase { read, .. } => read.level().max(Level::DATABASES),
+            Command::ClearDatabase { .. } | Command::Swap { .. } => Level::DATABASES,
             Command::Transaction { commands, .. } => {
                 let commands = Command::decode_all(commands).map_while(Result::ok);
                 let own = self.names_other_database().then_some(Level::DATABASES);

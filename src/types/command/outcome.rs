@@ -37,6 +37,8 @@ pub enum Outcome {
     All(Vec<Outcome>),
     /// It could not be done; the same on every replica.
     Failed(Failure),
+    /// The same as the whole text of an error, which may name keys.
+    Error(Value),
     /// Not done, because this group does not serve its keys now. It has the encoded command, which
     /// the node sends again. No client sees it.
     Elsewhere(Value),

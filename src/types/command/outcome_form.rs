@@ -3,13 +3,15 @@
 use super::{Elements, Failure, Lifetime, Outcome, Shown, Value};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
 use crate::types::{Publication, Record, Rejected, RuleError, Unknown, Unserved, Version};
-use crate::values::{Collection, Entry, Kind, Score};
+use crate::values::{Collection, Entry, Kind, Score, Shapes};
 
-/// The deepest nesting: a request, a transaction, and the three levels of LCS IDX have room.
-const DEPTH_MAX: usize = 8;
+/// The deepest nesting: a request, a transaction, and the seven levels of XINFO STREAM FULL.
+const DEPTH_MAX: usize = 10;
 
-byte_form!(enum Kind { 0 List, 1 Hash, 2 Set, 3 SortedSet });
-byte_form!(enum Shown { 0 Names, 1 Values, 2 Set, 3 Map, 4 Pairs, 5 Nested, 6 Flat, 7 Texts });
+byte_form!(enum Kind { 0 List, 1 Hash, 2 Set, 3 SortedSet, 4 Stream });
+byte_form!(enum Shown {
+    0 Names, 1 Values, 2 Set, 3 Map, 4 Pairs, 5 Nested, 6 Flat, 7 Texts, 8 Entries,
+});
 byte_form!(struct Lifetime { written, deadline, now });
 byte_form!(struct Publication { is_sharded, channel, message });
 byte_form!(enum Unserved { 0 Rejected(reason), 1 Unknown(reason) });
@@ -56,13 +58,14 @@ impl ByteForm for Score {
 }
 
 impl ByteForm for Elements {
-    /// Only the entries that a reply shows travel, in its order.
+    /// Only the entries that a reply shows travel, in its order. Those of a stream follow its shapes.
     fn put(&self, out: &mut Vec<u8>) {
         self.shown.put(out);
         let held = self.of.as_ref().and_then(Value::collection);
         held.map_or(Kind::List, |held| held.kind()).put(out);
-        put_count(out, self.entries().count());
-        for entry in self.entries() {
+        let shapes = held.and_then(|held| held.stream()).map(|it| it.shapes()).unwrap_or_default();
+        put_count(out, shapes.rows().len() + self.entries().count());
+        for entry in shapes.rows().chain(self.entries()) {
             put_bytes(out, entry.first);
             put_bytes(out, entry.second);
         }
@@ -78,9 +81,11 @@ impl ByteForm for Elements {
             }
             entries.push(Entry { first, second });
         }
-        let count = entries.len();
+        let shapes = (kind == Kind::Stream).then(|| Shapes::of(entries.iter().copied()));
+        let start = shapes.map_or(0, |shapes| shapes.rows().len());
+        let count = entries.len() - start;
         let of = share(Collection::listed(kind, &mut entries.into_iter()));
-        Ok(Elements { of, count, ..Elements::none(shown) })
+        Ok(Elements { of, start, count, ..Elements::none(shown) })
     }
 }
 
@@ -119,6 +124,7 @@ impl ByteForm for Outcome {
             Outcome::Failed(failure) => tagged(out, 13, failure),
             // The caller still has the command.
             Outcome::Elsewhere(_) => out.push(14),
+            Outcome::Error(text) => tagged(out, 15, text),
         }
     }
 
@@ -153,6 +159,7 @@ fn take_nested(reader: &mut Reader<'_>, depth: usize) -> Result<Outcome, Malform
         }
         13 => Outcome::Failed(ByteForm::take(reader)?),
         14 => Outcome::Elsewhere(Value::from([])),
+        15 => Outcome::Error(ByteForm::take(reader)?),
         _ => return Err(Malformed("outcome")),
     })
 }
@@ -162,7 +169,7 @@ impl Outcome {
     pub fn weight(&self) -> usize {
         let value = |value: &Value| 5 + value.len();
         let content = match self {
-            Outcome::Value(text) => value(text),
+            Outcome::Value(text) | Outcome::Error(text) => value(text),
             Outcome::Collection(held) => held.collection().map_or(0, |held| held.encoded_len()),
             Outcome::Elements(elements) => {
                 elements.entries().map(|entry| 8 + entry.first.len() + entry.second.len()).sum()

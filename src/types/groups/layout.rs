@@ -140,6 +140,8 @@ pub struct Layout {
     /// The source of this group's copy of the users: the time of the first group's founding, and
     /// an index of its log.
     pub users_from: (u64, Index),
+    /// The ids of the latest logs that restored copies have replaced, the oldest first.
+    pub retired: Vec<u64>,
 }
 
 byte_form!(struct Owner { group, epoch });
@@ -151,7 +153,7 @@ byte_form!(enum Stage { 0 Copying, 1 Frozen { index, time }, 2 Given });
 byte_form!(struct Arriving { from, attempt, slots, epoch, since, ready });
 byte_form!(struct Layout {
     cluster, own, title, groups, owners, order, order_from, failure, leaving, arriving, offered,
-    users_from,
+    users_from, retired,
 });
 
 impl Layout {
@@ -183,12 +185,17 @@ impl Layout {
             arriving,
             offered,
             users_from,
+            retired: Vec::new(),
         }
     }
 
     /// Gives a new group the next number, unless it has one or there are too many.
     pub fn admit(&mut self, newcomer: Group) {
-        if self.number_of(newcomer.founding.id).is_none() && self.groups.len() < GROUPS_MAX {
+        let id = newcomer.founding.id;
+        // A group's request may come again after the group was restored. It would get a second
+        // number, which no node answers to, and no restored group could be confirmed any more.
+        let is_known = self.number_of(id).is_some() || self.retired.contains(&id);
+        if !is_known && self.groups.len() < GROUPS_MAX {
             let last = self.groups.keys().next_back().map_or(0, |last| last.0);
             self.groups.insert(GroupId(last + 1), newcomer);
         }
@@ -270,6 +277,10 @@ impl Layout {
         let (teller, theirs) = (told.layout.own, &told.layout);
         let known = self.groups.get(&teller);
         let is_restored = known.is_some_and(|known| told.group.replaces(known));
+        if is_restored {
+            next.retired.extend(self.id_of(teller));
+            next.retired.drain(..next.retired.len().saturating_sub(GROUPS_MAX));
+        }
         for (number, group) in &theirs.groups {
             next.groups.entry(*number).or_insert_with(|| group.clone());
         }
@@ -335,5 +346,27 @@ impl Layout {
                 self.title = Title::Valid;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn group(id: u64) -> Group {
+        Group { founding: Founding { id, at_ms: id }, members_epoch: 0, members: Vec::new() }
+    }
+
+    #[test]
+    fn a_late_request_of_a_group_that_was_restored_makes_no_further_group() {
+        let mut first = Layout::first(group(1));
+        first.admit(group(2));
+        let layout = first.for_newcomer(2).unwrap().restored(group(3).founding);
+        let mut first =
+            first.after(&Testimony { layout, applied: 1, group: group(3), users: None });
+        first.admit(group(2));
+        first.admit(group(4));
+        let ids: Vec<u64> = first.groups.values().map(|group| group.founding.id).collect();
+        assert_eq!(ids, [1, 3, 4]);
     }
 }

@@ -8,7 +8,8 @@ use nodesync::rng::Rng;
 pub type Words = Vec<Vec<u8>>;
 
 /// The groups from which most commands come, and that of transactions and of the connection itself.
-const GROUPS: [&str; 7] = ["computed", "strings", "lists", "hashes", "sets", "sorted-sets", "keys"];
+const GROUPS: [&str; 8] =
+    ["computed", "strings", "lists", "hashes", "sets", "sorted-sets", "streams", "keys"];
 const CONNECTION: &str = "connection";
 
 /// Names with their choices.
@@ -70,6 +71,8 @@ impl<'a> Speaker<'a> {
         let is_fixed = ["BIT", "SPOP", "RAN", "GEO"].iter().any(|part| name(&words).contains(part));
         // For a false number of fields the errors of Redis 7.4 and 8 differ.
         let is_fixed = is_fixed || words.iter().any(|word| word.eq_ignore_ascii_case(b"fields"));
+        // So do commands on streams.
+        let is_fixed = is_fixed || name(&words).starts_with('X');
         match self.rng.below(40) {
             0 if !is_fixed && words.len() > 1 => _ = words.pop(),
             1 if !is_fixed => self.say("<key>", &mut words),

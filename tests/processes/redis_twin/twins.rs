@@ -137,6 +137,7 @@ impl Twins {
                 b"string" => about("GET", key, ""),
                 b"list" => about("LRANGE", key, "0 -1"),
                 b"hash" => about("HGETALL", key, ""),
+                b"stream" => about("XRANGE", key, "- +"),
                 b"set" => about("SMEMBERS", key, ""),
                 _ => about("ZRANGE", key, "0 -1 WITHSCORES"),
             };

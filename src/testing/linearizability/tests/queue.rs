@@ -64,6 +64,7 @@ impl Queue<'_> {
                 place.map(|place| self.work.remove(place));
                 return Seen::Integer(place.is_some().into());
             }
+            QueueStep::Claim => return Seen::Done,
             Look => {
                 let mut lists = vec![listed(&self.waiting), listed(&self.work)];
                 lists.truncate(if self.kind == List { 2 } else { 1 });

@@ -6,9 +6,12 @@ use super::{
     Across, Aggregate, CollectionEdit, End, FieldEdit, Joined, Limit, NameBound, Query, ScoredWhen,
     Shown, Span,
 };
-use crate::codec::{Malformed, Reader, put_bytes};
+use crate::codec::{BorrowedForm, Malformed, Reader, put_bytes};
 use crate::types::command::codec::{put_names, take_list};
 use crate::values::{Kind, Score};
+
+/// The code of a question, a change and a read of several keys that concern streams.
+const STREAM: u8 = 32;
 
 /// Values that stand in one byte.
 const SHOWN: [Shown; 8] = [
@@ -174,6 +177,10 @@ impl<'a> Query<'a> {
                 put_names(out, fields);
             }
             Query::Whole => out.put_u8(61),
+            Query::Stream(query) => {
+                out.put_u8(STREAM);
+                query.encode(out);
+            }
             Query::Rank { member, is_reversed, with_score } => {
                 put_name(out, 11, member);
                 out.put_u8(u8::from(*is_reversed) | u8::from(*with_score) << 1);
@@ -243,6 +250,7 @@ impl<'a> Query<'a> {
             },
             60 => Query::Deadlines { fields: take_list(reader)? },
             61 => Query::Whole,
+            STREAM => Query::Stream(Box::new(BorrowedForm::decode(reader)?)),
             _ => return Err(Malformed("kind of a query")),
         })
     }
@@ -273,6 +281,10 @@ impl<'a> CollectionEdit<'a> {
             CollectionEdit::IncrementFloat { field, by } => {
                 put_name(out, 8, field);
                 put_bytes(out, by);
+            }
+            CollectionEdit::Stream(edit) => {
+                out.put_u8(STREAM);
+                edit.encode(out);
             }
             CollectionEdit::Fields(edit) => {
                 out.put_u8(60);
@@ -390,10 +402,11 @@ impl<'a> CollectionEdit<'a> {
                 field: reader.bytes("field")?,
                 by: reader.bytes("increment")?,
             },
+            STREAM => CollectionEdit::Stream(Box::new(BorrowedForm::decode(reader)?)),
             60 => FieldEdit::decode(reader)?.into(),
             9 => CollectionEdit::Add { members: take_list(reader)? },
             10 => CollectionEdit::Remove {
-                kind: take_of(reader, &Kind::ALL)?,
+                kind: take_of(reader, &Kind::PLAIN)?,
                 names: take_list(reader)?,
             },
             11 => {
@@ -433,6 +446,10 @@ impl<'a> Across<'a> {
                 put_names(out, keys);
                 out.put_u8(*end as u8);
                 out.put_u64_le(*count);
+            }
+            Across::Streams(read) => {
+                out.put_u8(STREAM);
+                read.encode(out);
             }
             Across::MoveElement { from, to } => {
                 out.put_u8(1);
@@ -482,8 +499,9 @@ impl<'a> Across<'a> {
         reader: &mut Reader<'a>,
     ) -> Result<Across<'a>, Malformed> {
         Ok(match reader.u8("kind of a command on collections")? {
+            STREAM => Across::Streams(Box::new(BorrowedForm::decode(reader)?)),
             0 => Across::PopFirst {
-                kind: take_of(reader, &Kind::ALL)?,
+                kind: take_of(reader, &Kind::PLAIN)?,
                 keys: take_list(reader)?,
                 end: take_of(reader, &ENDS)?,
                 count: reader.u64("count")?,
@@ -504,7 +522,7 @@ impl<'a> Across<'a> {
                 to: take_one(reader)?,
             },
             4 => Across::CountCommon {
-                kind: take_of(reader, &Kind::ALL)?,
+                kind: take_of(reader, &Kind::PLAIN)?,
                 keys: take_list(reader)?,
                 limit: reader.u64("limit")?,
             },

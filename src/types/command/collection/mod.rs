@@ -7,6 +7,7 @@ mod fields;
 
 use std::ops::Range;
 
+use super::{StreamEdit, StreamQuery, StreamRead};
 use crate::types::SharedBytes;
 use crate::values::{Entry, Kind, Score};
 
@@ -39,6 +40,8 @@ pub enum Shown {
     Flat,
     /// The same, with scores as texts.
     Texts,
+    /// A list of the entries of a stream: each its id, and a list of its fields and values.
+    Entries,
 }
 
 /// Entries of a collection, which they share.
@@ -125,6 +128,8 @@ pub enum Query<'a> {
     CountSpan { span: Box<Span<'a>> },
     /// → `Elements`
     Span { span: Box<Span<'a>>, is_reversed: bool, limit: Limit, shown: Shown },
+    /// → what it says
+    Stream(Box<StreamQuery<'a>>),
 }
 
 /// When ZADD gives a member its score.
@@ -183,6 +188,8 @@ pub enum CollectionEdit<'a> {
     PopScored { end: End, count: Option<u64> },
     /// → `Integer`, the number of removed members
     RemoveSpan { span: Box<Span<'a>> },
+    /// → what its change says. A stream stays also without entries
+    Stream(Box<StreamEdit<'a>>),
 }
 
 /// The way in which sets are joined.
@@ -239,6 +246,8 @@ pub enum Across<'a> {
         is_reversed: bool,
         limit: Limit,
     },
+    /// → what it says (XREAD, XREADGROUP)
+    Streams(Box<StreamRead<'a>>),
 }
 
 impl Elements {
@@ -275,6 +284,7 @@ impl Query<'_> {
     /// True if it reads so many entries that no writer may wait for it.
     pub fn may_take_long(&self) -> bool {
         matches!(self, Query::Places { .. } | Query::Random { .. } | Query::Scan { .. })
+            || matches!(self, Query::Stream(query) if query.may_take_long())
     }
 }
 
@@ -292,6 +302,7 @@ impl CollectionEdit<'_> {
             SetFields { .. } | Increment { .. } | IncrementFloat { .. } | Fields(_) => Kind::Hash,
             Add { .. } | PopRandom { .. } => Kind::Set,
             Remove { kind, .. } => *kind,
+            Stream(_) => Kind::Stream,
             SetScores { .. } | PopScored { .. } | RemoveSpan { .. } => Kind::SortedSet,
         }
     }
@@ -314,6 +325,7 @@ impl CollectionEdit<'_> {
             Pop { count, .. } | PopRandom { count, .. } | PopScored { count, .. } => {
                 count.is_some_and(|count| count > ENTRIES_MAX as u64)
             }
+            Stream(edit) => edit.change.may_take_long(),
             SetElement { .. } | Increment { .. } | IncrementFloat { .. } => false,
         }
     }
@@ -330,6 +342,7 @@ impl CollectionEdit<'_> {
             | IncrementFloat { .. }
             | Add { .. }
             | SetScores { .. } => true,
+            Stream(edit) => edit.change.grows(),
             Fields(edit) => matches!(edit.action, FieldAction::Set { .. }),
             Pop { .. }
             | RemoveEqual { .. }
@@ -348,6 +361,7 @@ impl<'a> Across<'a> {
         match self {
             Across::JoinSets { to, .. } | Across::JoinSorted { to, .. } => to.is_some(),
             Across::CountCommon { .. } => false,
+            Across::Streams(read) => read.reader.is_some(),
             Across::PopFirst { .. }
             | Across::MoveElement { .. }
             | Across::MoveMember { .. }
@@ -357,7 +371,8 @@ impl<'a> Across<'a> {
 
     /// True if it can add data.
     pub fn grows(&self) -> bool {
-        self.is_write() && !matches!(self, Across::PopFirst { .. } | Across::MoveMember { .. })
+        use Across::*;
+        self.is_write() && !matches!(self, PopFirst { .. } | MoveMember { .. } | Streams(_))
     }
 
     /// Calls `see` with every key that it names.
@@ -366,6 +381,7 @@ impl<'a> Across<'a> {
             Across::PopFirst { keys, .. } | Across::CountCommon { keys, .. } => {
                 keys.iter().for_each(|key| see(key));
             }
+            Across::Streams(read) => read.sources.iter().for_each(|source| see(source.key)),
             Across::JoinSets { keys, to, .. } | Across::JoinSorted { keys, to, .. } => {
                 keys.iter().chain(to).for_each(|key| see(key));
             }

@@ -1,0 +1,34 @@
+//! What a blocking command waits for at one of its keys.
+
+use bytes::Bytes;
+
+use super::{Command, Query, StreamQuery};
+use crate::codec::byte_form;
+use crate::values::{Kind, StreamId};
+
+/// The elements of a key that would end a wait.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Awaited {
+    /// Any of a list or a sorted set.
+    Elements(Kind),
+    /// Entries of a stream with higher ids than this. They stay for other clients.
+    Behind(StreamId),
+    /// Entries of a stream that this group has not delivered.
+    Undelivered(Bytes),
+}
+
+byte_form!(enum Awaited { 0 Elements(kind), 1 Behind(id), 2 Undelivered(group) });
+
+impl Awaited {
+    /// The command that counts them.
+    pub fn count<'a>(&'a self, key: &'a [u8]) -> Command<'a> {
+        let query = match self {
+            Awaited::Elements(kind) => {
+                return Command::Query { key, kind: *kind, query: Query::Count };
+            }
+            Awaited::Behind(id) => StreamQuery::Behind(*id),
+            Awaited::Undelivered(group) => StreamQuery::Undelivered { group },
+        };
+        Command::Query { key, kind: Kind::Stream, query: Query::Stream(query.into()) }
+    }
+}
