@@ -68,7 +68,7 @@ impl LongValue {
             commands.into_iter().map(|words| Command::default().args(words)).collect();
         let millis = LEFT_FOR.as_millis() as u64;
         self.once(&|tx| {
-            commands.iter().for_each(|command| _ = tx.add(command));
+            commands.iter().for_each(|command| tx.add(command));
             tx.add(&Command::new("PEXPIRE").arg(built).arg(millis));
             tx.add(&Command::new("SET").arg(count).arg(parts).arg("PX").arg(millis));
         })?;

@@ -4,14 +4,20 @@
 //! other, so the hash sometimes ends with its last field, and sometimes outlives them.
 
 use crate::store::Store;
+use crate::testing::linearizability::Action;
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::workload::in_own_database;
 
 impl World {
     /// A client uses a field with a deadline.
     pub fn use_fields(&mut self, client: usize) {
-        let field = format!("f{}/{}", self.now.0 / 500_000, self.rng.below(3));
-        let action = self.load.lease(&mut self.rng);
+        let (own_time, number) = (self.now.0 / 500_000, self.rng.below(4));
+        let field = format!("f{own_time}/{number}");
+        // Every other hash has a counter, which has no deadline.
+        let action = match number == 0 && own_time.is_multiple_of(2) {
+            true => Action::Increment(1),
+            false => self.load.lease(&mut self.rng),
+        };
         self.send_requests(client, vec![(in_own_database(client, &field), action)], false);
     }
 
