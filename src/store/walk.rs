@@ -216,7 +216,8 @@ impl View<'_> {
         let SlotWalk { base, over, .. } = self.slot_walk(slots_of(walk.database).start + slot, 0);
         page.offer(self, base.iter().filter(|it| !over.contains(it.key())).chain(over.iter()));
         walk.slot = slot + 1;
-        (base.len() + over.len()) as u64 * NAME_STEPS
+        // An empty slot takes time, too.
+        (1 + base.len() + over.len()) as u64 * NAME_STEPS
     }
 
     /// The names in a slot, in ascending order.

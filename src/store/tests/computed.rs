@@ -4,11 +4,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{apply, rounds, set, value, write};
+use crate::store::computed::unless_expired;
 use crate::store::{Trial, Writer};
 use crate::types::{
     CollectionEdit, Command, Computed, Database, End, Failure, Formula, KeyRange, NameBound,
-    Outcome, Sort, UnixTime,
+    Outcome, Record, Sort, UnixTime, Version,
 };
+use crate::values::{Collection, Entry, Kind};
 
 fn push<'a>(key: &'a [u8], elements: Vec<&'a [u8]>) -> Command<'a> {
     let edit = CollectionEdit::Push { elements, end: End::Right, only_existing: false };
@@ -72,6 +74,17 @@ fn an_eventual_sort_sees_the_overlay_and_takes_it_to_the_log() {
     assert_eq!(store.read_newest(&sort), Outcome::Values(vec![Some(b"1"[..].into())]));
     let (merges, _) = store.undrained(&get_each(b"w:*", Some(b"to")).to_vec());
     assert_eq!(merges, Command::Merge { write: weight }.to_vec());
+}
+
+#[test]
+fn a_pattern_finds_no_field_that_has_expired() {
+    let mut hash = Collection::new(Kind::Hash);
+    [b"f", b"g"].into_iter().for_each(|field| _ = hash.put(Entry::two(field, b"v")));
+    hash.set_deadline(b"f", Some(10));
+    let held = Record::of_collection(Version(1), b"h", hash, None);
+    let finds =
+        |field: &[u8], time| unless_expired(Some(&held), Some(field), UnixTime(time)).is_some();
+    assert_eq!([finds(b"f", 10), finds(b"f", 11), finds(b"g", 11)], [true, false, true]);
 }
 
 #[test]
