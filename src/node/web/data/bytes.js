@@ -111,16 +111,22 @@ const JSON_TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"(?:\s*:)?|\[\s*\]|\{\s*\}|[[\]{},]|
  * numbers, and fields with the same name.
  */
 function showJson(parent, raw) {
+  const parts = [];
   let depth = 0;
   const newLine = () => `\n${"  ".repeat(Math.min(depth, 24))}`;
   for (const [token] of raw.matchAll(JSON_TOKENS)) {
     depth += /^[[{]$/.test(token) - /^[\]}]$/.test(token);
-    if (/^[[{,]$/.test(token)) parent.append(token + newLine());
-    else if (/^[\]}]$/.test(token)) parent.append(newLine() + token);
-    else if (/^[[{]/.test(token)) parent.append(token[0] + token.at(-1));
-    else if (token.endsWith(":")) {
-      showBytes(add(parent, "span", { class: "json-name" }), token.slice(0, token.lastIndexOf('"') + 1)).after(": ");
-    } else showBytes(add(parent, "span", { class: token[0] === '"' ? "json-text" : "json-word" }), token);
+    if (/^[[{,]$/.test(token)) parts.push([token + newLine()]);
+    else if (/^[\]}]$/.test(token)) parts.push([newLine() + token]);
+    else if (/^[[{]/.test(token)) parts.push([token[0] + token.at(-1)]);
+    else if (token.endsWith(":")) parts.push([token.slice(0, token.lastIndexOf('"') + 1), "json-name"], [": "]);
+    else parts.push([token, token[0] === '"' ? "json-text" : "json-word"]);
+  }
+  // With an element for each token, a long value would take the browser seconds.
+  if (parts.length > 20000) return void showBytes(parent, parts.map(([part]) => part).join(""), { hasLines: true });
+  for (const [part, kind] of parts) {
+    if (kind) showBytes(add(parent, "span", { class: kind }), part);
+    else parent.append(part);
   }
 }
 
