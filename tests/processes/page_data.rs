@@ -170,8 +170,16 @@ impl Visit {
             ("zset", 4, &["m", "1.5"], "ZSCORE zset m", "42"),
         ] {
             self.make(kind, downs, fields);
+            let has_deadline = kind == "hash";
+            if has_deadline {
+                self.call(&["HEXPIRE", kind, "900", "FIELDS", "1", "f"]);
+            }
             self.button("Edit 0");
             self.save("42");
+            if has_deadline {
+                let left = self.call(&["HTTL", kind, "FIELDS", "1", "f"]);
+                assert!(left.items()[0].number().is_some_and(|left| left <= 900), "{left:?}");
+            }
             assert_eq!(self.call(&read.split(' ').collect::<Vec<_>>()).text(), expected);
             self.button("Delete 0");
             self.page.press("Tab Enter");
