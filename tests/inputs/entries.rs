@@ -142,16 +142,6 @@ fn commands() -> Vec<u8> {
         Command::Scan { cursor: 7, pattern: None, count: 10, only: None },
         Command::Scan { cursor: 0, pattern: Some(b"a"), count: u64::MAX, only: None },
         Command::SetMany { pairs: vec![(b"a", b"1"), (b"z", b"")], only_new: true },
-        Command::SetManyIf {
-            pairs: vec![(b"a", b"1")],
-            when: When::Present,
-            expiry: Expiry::After(9),
-        },
-        Command::Inspect { key: b"a", aspect: Aspect::Digest },
-        set(When::DigestDiffers(b"0123456789abcdef"), false, Expiry::Keep),
-        Command::DeleteIf { key: b"a", when: When::DigestEqual(b"0123456789abcdef") },
-        count(Amounts::Integers { by: 3, lowest: -1, highest: 2 }),
-        count(Amounts::Floats { by: b"0.5", lowest: b"", highest: b"1e30" }),
         Command::Expire {
             key: b"a",
             expiry: Expiry::After(9),
@@ -174,11 +164,6 @@ fn commands() -> Vec<u8> {
             commands: &inner,
             libraries: None,
         }),
-        Command::Scripted(Scripted::Effects {
-            watched: Vec::new(),
-            commands: &inner,
-            libraries: Some(Box::new(library_effects())),
-        }),
         Command::Scripted(Scripted::Claim { keys: vec![b"a"] }),
         Command::Scripted(Scripted::Publish { is_sharded: false, channel: b"c", message: b"m" }),
         Command::Scripted(Scripted::Load { sha: b"name", text: b"return 1", is_kept: true }),
@@ -194,7 +179,7 @@ fn commands() -> Vec<u8> {
         Command::Edit { key: b"{tag}a", edit: Edit::Increment { by: -1 } },
     ];
     let mut bytes = Vec::new();
-    commands.iter().for_each(|command| command.encode(&mut bytes));
+    commands.iter().chain(&counters_and_libraries()).for_each(|it| it.encode(&mut bytes));
     bytes
 }
 
@@ -350,4 +335,26 @@ fn count(amounts: Amounts<'_>) -> Command<'_> {
     let expiry = Expiry::After(9);
     let counting = Box::new(Counting { amounts, saturates: true, expiry, keeps_deadline: true });
     Command::CountWithin { key: b"a", counting }
+}
+
+/// MSETEX, INCREX, digests and libraries of functions.
+fn counters_and_libraries() -> Vec<Command<'static>> {
+    let when = When::DigestDiffers(b"0123456789abcdef");
+    vec![
+        Command::SetManyIf {
+            pairs: vec![(b"a", b"1")],
+            when: When::Present,
+            expiry: Expiry::After(9),
+        },
+        Command::Inspect { key: b"a", aspect: Aspect::Digest },
+        Command::Set { key: b"a", value: b"1", when, get: false, expiry: Expiry::Keep },
+        Command::DeleteIf { key: b"a", when: When::DigestEqual(b"0123456789abcdef") },
+        count(Amounts::Integers { by: 3, lowest: -1, highest: 2 }),
+        count(Amounts::Floats { by: b"0.5", lowest: b"", highest: b"1e30" }),
+        Command::Scripted(Scripted::Effects {
+            watched: Vec::new(),
+            commands: &[],
+            libraries: Some(Box::new(library_effects())),
+        }),
+    ]
 }

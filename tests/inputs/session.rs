@@ -385,12 +385,11 @@ fn outcome(command: &Command<'_>) -> Outcome {
     let found = |value: Option<Value>| value.map_or(Outcome::Nil, Outcome::Value);
     let count = |len: usize| Outcome::Integer(len as i64);
     let names = |first: &[u8]| [first, b"a\r\nb", b""].map(Value::from).to_vec();
+    let empty = Some(Value::from(&b""[..]));
     match command {
         Command::Get { key } | Command::Take { key } => found(value_of(key)),
         Command::Set { key, get: true, .. } => found(value_of(key)),
-        Command::GetMany { keys } => {
-            Outcome::Values(keys.iter().map(|key| value_of(key)).collect())
-        }
+        Command::GetMany { keys } => Outcome::Values(keys.iter().copied().map(value_of).collect()),
         Command::Length { key } => count(key.len()),
         Command::Exists { keys } | Command::Delete { keys } => count(keys.len()),
         Command::Count => Outcome::Integer(i64::MAX),
@@ -408,9 +407,7 @@ fn outcome(command: &Command<'_>) -> Outcome {
         Command::Inspect { aspect: Aspect::BitField { operations }, .. } => {
             Outcome::All(vec![Outcome::Integer(5); operations.len()])
         }
-        Command::Inspect { key, aspect: Aspect::Range { .. } } => {
-            found(Some(value_of(key).unwrap_or_else(|| Value::from(&b""[..]))))
-        }
+        Command::Inspect { key, aspect: Aspect::Range { .. } } => found(value_of(key).or(empty)),
         Command::Inspect { .. } | Command::CombineBits { .. } => Outcome::Integer(3),
         Command::Lcs { form: LcsForm::Length, .. } => Outcome::Integer(4),
         Command::Lcs { form: LcsForm::Text, keys } => found(Some(Value::from(keys[0]))),

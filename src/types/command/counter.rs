@@ -65,3 +65,40 @@ impl<'a> Counting<'a> {
         Ok(Counting { amounts, saturates: flags & 4 != 0, expiry, keeps_deadline: flags & 8 != 0 })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::types::{Command, Level, UnixTime, When};
+
+    proptest! {
+        #[test]
+        fn the_newer_commands_on_strings_survive_their_byte_forms(
+            (by, lowest, highest, millis) in any::<(i64, i64, i64, u64)>(),
+            (key, text) in any::<(Vec<u8>, Vec<u8>)>(),
+            (saturates, keeps_deadline, kind) in (any::<bool>(), any::<bool>(), 0..4_usize),
+        ) {
+            let (key, text) = (&key[..], &text[..]);
+            let at = Expiry::At(UnixTime(millis));
+            let expiry = [Expiry::Never, Expiry::Keep, at, Expiry::After(millis)][kind];
+            let count = |amounts| {
+                let counting = Box::new(Counting { amounts, saturates, expiry, keeps_deadline });
+                Command::CountWithin { key, counting }
+            };
+            let when = When::DigestEqual(text);
+            for command in [
+                count(Amounts::Integers { by, lowest, highest }),
+                count(Amounts::Floats { by: text, lowest: key, highest: b"" }),
+                Command::SetManyIf { pairs: vec![(key, text); kind], when: When::Absent, expiry },
+                Command::Set { key, value: key, when, get: saturates, expiry },
+                Command::DeleteIf { key, when: When::DigestDiffers(text) },
+            ] {
+                let bytes = command.to_vec();
+                prop_assert_eq!(command.level(), Level::STREAMS);
+                prop_assert!(Command::decode_all(&bytes).eq([Ok(command)]));
+            }
+        }
+    }
+}
