@@ -36,6 +36,7 @@ fn a_browser_shows_and_changes_the_data() {
     visit.edits_keep_every_byte();
     visit.pages_and_edits_a_list();
     visit.makes_and_edits_each_type();
+    visit.pages_a_stream();
     visit.renames_and_deletes();
     visit.shows_markup_as_text();
     visit.types_commands();
@@ -185,6 +186,21 @@ impl Visit {
             self.page.press("Tab Enter");
             self.page.shows("#value", "does not exist");
         }
+    }
+
+    fn pages_a_stream(&mut self) {
+        self.make("stream", 5, &["first", MARKUP]);
+        self.client.pipeline(&vec![vec!["XADD", "stream", "*", "later", "1"]; 100]).unwrap();
+        self.page.choose("#reload");
+        self.page.shows("#value", "101 entries");
+        self.button("Next");
+        self.page.shows("#value", &format!("first {MARKUP}"));
+        self.button("View 0");
+        self.page.shows("dialog", MARKUP);
+        self.page.press("Escape");
+        self.button("Delete 0");
+        self.page.press("Tab Enter");
+        self.page.shows("#value", "100 entries");
     }
 
     /// Makes a key whose name is its type. That is so many places down in the choice of types.
