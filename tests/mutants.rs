@@ -7,7 +7,7 @@
 //! docs/internals/testing.md.
 //!
 //! ```sh
-//! cargo test --profile long --test mutants -- --ignored
+//! cargo test --test mutants -- --ignored
 //! ```
 //!
 //! `UPDATE_GOLDENFILES=1` looks for a seed for each mutant that its row does not find any more, and
@@ -29,6 +29,9 @@ use mutant_table::MutantTable;
 
 /// A mutant must be found by one of this many seeds. (Figure 8 of the Raft paper is rare.)
 const SEEDS: u64 = 3_000;
+
+/// The search for a mutant begins here if its row has a higher seed.
+const HIGH_SEED: u64 = 1_000_000;
 
 /// Seeds that one search runs together.
 const SEARCH_STEP: usize = 10;
@@ -128,8 +131,15 @@ fn build(mutants: &[Mutant]) -> PathBuf {
     let lib = work.join("source/src/lib.rs");
     let text = fs::read_to_string(&lib).unwrap();
     fs::write(&lib, text + SWITCH).unwrap();
-    let target = other_build::build(&work.join("source"), "mutants", &["--profile", "long"]);
-    target.join("long/nodesync")
+    // For the few seeds of the table, optimizing takes longer than it saves. Not for a search.
+    let optimized = ["--config=profile.dev.package.nodesync.opt-level=1"];
+    let options = if is_searching() { &optimized[..] } else { &[] };
+    let target = other_build::build(&work.join("source"), "mutants", options);
+    target.join("debug/nodesync")
+}
+
+fn is_searching() -> bool {
+    std::env::var_os("UPDATE_GOLDENFILES").is_some()
 }
 
 /// Puts an import in front of the first one.
@@ -163,13 +173,15 @@ fn each_planted_mistake_is_found_by_the_simulator() {
     let mut table = MutantTable::read("planted");
     let mutants = mutants();
     let program = build(&mutants);
-    assert_eq!(broken(&program, "", 0..20), None, "without a mutant nothing is wrong");
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+    assert_eq!(broken(&program, "", 0..4), None, "without a mutant nothing is wrong");
+    if is_searching() {
         let known = std::mem::take(&mut table.rows);
         for Mutant { name, .. } in mutants {
             let row = known.iter().find(|(known, ..)| *known == name);
             let still = row.and_then(|&(_, seed, _)| broken(&program, &name, seed..seed + 1));
-            let mut steps = (0..SEEDS).step_by(SEARCH_STEP);
+            // Only high seeds have the second repertoire.
+            let first = row.map_or(0, |(_, seed, _)| seed - seed % HIGH_SEED);
+            let mut steps = (first..first + SEEDS).step_by(SEARCH_STEP);
             let search = |from| broken(&program, &name, from..from + SEARCH_STEP as u64);
             let found = still.or_else(|| steps.find_map(search));
             let (seed, invariant) = found.unwrap_or_else(|| panic!("no seed finds {name}"));

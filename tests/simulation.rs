@@ -3,7 +3,7 @@
 //! caught:
 //!
 //! ```sh
-//! cargo test --profile long --test simulation -- --ignored
+//! cargo long --test simulation -- --ignored
 //! ```
 //!
 //! A failing seed prints the command that replays it. For longer runs `NODESYNC_SEEDS=1000..4999`

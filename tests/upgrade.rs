@@ -2,7 +2,7 @@
 //! this repository, are replaced one by one under load. Takes a minute or two for the build:
 //!
 //! ```sh
-//! cargo test --profile long --test upgrade -- --ignored
+//! cargo test --test upgrade -- --ignored
 //! ```
 
 mod common;
@@ -51,7 +51,7 @@ fn last_release() -> Option<PathBuf> {
         return None;
     }
     // With today's settings of the profile, the libraries of `cargo test` serve for this build too.
-    let settings = ["opt-level=0", "lto=false", "debug=false"];
+    let settings = ["opt-level=0", "lto='off'", "debug=false"];
     let settings = settings.map(|setting| format!("--config=profile.dev.{setting}"));
     let arguments = settings.each_ref().map(String::as_str);
     let target = other_build::build(&source, &format!("commit-{LAST_RELEASE}"), &arguments);

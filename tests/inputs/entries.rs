@@ -17,7 +17,7 @@ use nodesync::types::{
 };
 use nodesync::types::{Centre, Computed, Formula, GeoOptions, GeoSearch, KeyRange, Probe, Sort};
 use nodesync::values::geo::{Area, Unit};
-use nodesync::values::{Kind, Score};
+use nodesync::values::{Kind, Score, StreamId};
 
 use super::{Case, Seeds};
 
@@ -283,6 +283,55 @@ fn computed() -> Vec<Command<'static>> {
     ]
 }
 
+/// Commands on a stream.
+fn streams() -> Vec<u8> {
+    use nodesync::types::{
+        Claim, Claimant, Delivered, Kept, NewId, Once, ReadFrom, Recount, References,
+        StreamChange as Change, StreamEdit, StreamQuery, StreamRead, StreamSource, Trim,
+    };
+    let (key, group, id) = (&b"x"[..], &b"g"[..], StreamId { ms: 1_000, seq: 1 });
+    let (by, references) = (Claimant { group, consumer: b"c" }, References::Acknowledged);
+    let trim = Trim { kept: Kept::Newest(2), step: Some(1), limit: None, references };
+    let add = |id, trim, once| Change::Add {
+        id,
+        words: vec![key, group],
+        only_existing: false,
+        trim,
+        once,
+    };
+    let claim =
+        Claim { by, idle_min: 0, only_ids: false, delivered: Delivered::Ago(5), count: None };
+    let changes = [
+        Change::CreateGroup { group, last: None, read: Some(0), makes_stream: true },
+        add(NewId::Any, None, Some(Once { producer: b"p", message: None })),
+        add(NewId::Within(1_000), None, None),
+        Change::Deliver { to: by, behind: None, count: 9, needs_ack: true },
+        Change::Release { group, ids: vec![id], recount: Recount::Lower, force: true },
+        Change::Claim { claim, ids: vec![id], force: true, last: id },
+        Change::ClaimFrom { claim, start: StreamId::MIN, count: 1 },
+        Change::DeleteEach { ids: vec![id], references, group: Some(group) },
+        add(NewId::Exact(StreamId::MAX), Some(trim), None),
+        Change::Configure { seconds: Some(1), count: None },
+        Change::DeleteConsumer(by),
+    ];
+    let edits =
+        changes.map(|change| CollectionEdit::Stream(StreamEdit { at: None, change }.into()));
+    let mut commands = Vec::from(edits.map(|edit| Command::EditCollection { key, edit }));
+    for reader in [None, Some(by)] {
+        let sources = vec![StreamSource { key, from: ReadFrom::Behind(id) }];
+        let read = StreamRead { at: None, sources, count: 2, reader, needs_ack: true };
+        commands.push(Command::Across(Across::Streams(read.into())));
+    }
+    for query in [StreamQuery::Describe { full: Some(9) }, StreamQuery::PendingSummary { group }] {
+        commands.push(Command::Query {
+            key,
+            kind: Kind::Stream,
+            query: Query::Stream(query.into()),
+        });
+    }
+    commands.iter().flat_map(Command::to_vec).collect()
+}
+
 /// Write to a key of one letter.
 pub fn write(version: u64, key: u8, value: Option<&[u8]>) -> Write {
     Write::new(Version(version), &[key], value)
@@ -313,6 +362,7 @@ pub fn seeds() -> Seeds {
     encode_writes(&[small, large, write(7 << 8, b'c', None)], &mut writes);
     let all = [
         ("collections", collections()),
+        ("streams", streams()),
         ("commands", commands()),
         ("entries", all),
         ("writes", writes),

@@ -41,6 +41,8 @@ const PROGRAMS: [(&str, &str, &str); 17] = [
     ("ruby", "require 'sidekiq'", "sidekiq_jobs.rb"),
 ];
 
+const STARTED_TOGETHER: usize = 4;
+
 /// Commands for each program that a node serves before the kill.
 const COMMANDS_BEFORE_KILL: usize = 50;
 
@@ -87,9 +89,13 @@ fn queues_locks_and_rate_limiters_survive_the_leader() {
         PROGRAMS.iter().filter(|(runtime, library, name)| can_load(runtime, library, name));
     let mut cluster = Cluster::start(3, &[]);
     let nodes = &cluster.addresses()[..2];
-    let mut programs: Vec<Program> =
-        present.map(|(runtime, _, name)| Program::start(runtime, name, nodes)).collect();
-    programs.iter_mut().for_each(Program::await_first_round);
+    // A few at a time: on a busy machine, all together take longer to start than a library waits.
+    let mut programs = Vec::new();
+    for some in present.collect::<Vec<_>>().chunks(STARTED_TOGETHER) {
+        let first = programs.len();
+        programs.extend(some.iter().map(|(runtime, _, name)| Program::start(runtime, name, nodes)));
+        programs[first..].iter_mut().for_each(Program::await_first_round);
+    }
 
     let mut client = cluster.nodes[0].resp();
     let mut served = || client.info("total_commands_processed").parse::<usize>().unwrap();

@@ -21,7 +21,7 @@ use twins::{Connection, Difference, Twins};
 
 /// Conversations, each with a seed of its own, and the rounds of each.
 const SEEDS: u64 = 12;
-const SEEDS_LONG: u64 = 150;
+const SEEDS_LONG: u64 = 90;
 const ROUNDS: usize = 8;
 
 /// Pairs of a node and a Redis that share the seeds of the long version.

@@ -103,6 +103,11 @@ impl<'a> Speaker<'a> {
         else {
             return words.push(part.into());
         };
+        // The second half of an id.
+        if repeat.starts_with('-') {
+            self.say(&format!("<{name}>"), words);
+            return words.last_mut().expect("a number").extend(repeat.bytes());
+        }
         let count = match repeat {
             "" => 1,
             "*" => self.rng.below(4),
