@@ -63,7 +63,7 @@ impl BlockingPop {
         self.count == 0
     }
 
-    /// True for XREADGROUP. Its first attempt counts also if it finds nothing: it makes the consumer.
+    /// True for XREADGROUP. Even an attempt that finds nothing makes the consumer.
     pub fn is_of_consumer(&self) -> bool {
         matches!(self.awaited.first(), Some(Awaited::Undelivered(_)))
     }

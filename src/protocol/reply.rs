@@ -356,7 +356,6 @@ impl ReplyShape {
             (ReplyShape::FieldLifetime(form), Outcome::Lifetime(times)) => {
                 Reply::Integer(times.deadline.map_or(-1, |end| form.of_field(end, times.now)))
             }
-            (_, Outcome::Lifetime(_)) => Reply::Integer(1),
             (ReplyShape::Lcs, Outcome::All(parts)) => matches(parts, bytes_max),
             (ReplyShape::Encoding, Outcome::Value(value) | Outcome::Collection(value)) => {
                 Reply::text(encoding(&value))
@@ -376,28 +375,37 @@ impl ReplyShape {
             (ReplyShape::Usage, Outcome::Value(value) | Outcome::Collection(value)) => {
                 Reply::Integer(i64::try_from(value.record_bytes()).unwrap_or(i64::MAX))
             }
-            (_, Outcome::Done | Outcome::States(_)) => Reply::OK,
-            (_, Outcome::Nil) => Reply::Null,
-            (_, Outcome::Integer(number)) => Reply::Integer(number),
-            (_, Outcome::Value(value)) => Reply::Bulk(value),
-            (_, Outcome::Collection(_)) => Reply::of_failure(Failure::WrongType),
-            (_, Outcome::Elements(elements)) => Reply::Elements(elements),
-            (_, Outcome::Score(score)) => Reply::Double(score),
-            (_, Outcome::Values(values)) => {
+            (_, outcome) => self.plain(outcome, bytes_max),
+        }
+    }
+
+    /// The reply that follows from the type of an outcome. The items of a list have this shape.
+    #[inline]
+    fn plain(self, outcome: Outcome, bytes_max: usize) -> Reply {
+        match outcome {
+            Outcome::Lifetime(_) => Reply::Integer(1),
+            Outcome::Done | Outcome::States(_) => Reply::OK,
+            Outcome::Nil => Reply::Null,
+            Outcome::Integer(number) => Reply::Integer(number),
+            Outcome::Value(value) => Reply::Bulk(value),
+            Outcome::Collection(_) => Reply::of_failure(Failure::WrongType),
+            Outcome::Elements(elements) => Reply::Elements(elements),
+            Outcome::Score(score) => Reply::Double(score),
+            Outcome::Values(values) => {
                 let item = |value: Option<Value>| value.map_or(Reply::Null, Reply::Bulk);
                 Reply::Array(values.into_iter().map(item).collect())
             }
-            (_, Outcome::Names(names)) => list(names),
-            (_, Outcome::Page(cursor, names)) => {
+            Outcome::Names(names) => list(names),
+            Outcome::Page(cursor, names) => {
                 Reply::Array(vec![Reply::text(cursor.to_string()), list(names)])
             }
-            (shape, Outcome::All(outcomes)) => {
-                let reply = |outcome| shape.reply(outcome, bytes_max);
+            Outcome::All(outcomes) => {
+                let reply = |outcome| self.reply(outcome, bytes_max);
                 Reply::Array(outcomes.into_iter().map(reply).collect())
             }
-            (_, Outcome::Failed(failure)) => Reply::of_failure(failure),
-            (_, Outcome::Error(text)) => Reply::error(String::from_utf8_lossy(&text).into_owned()),
-            (_, Outcome::Elsewhere(_)) => Reply::Unserved(Rejected::NoOwner.into()),
+            Outcome::Failed(failure) => Reply::of_failure(failure),
+            Outcome::Error(text) => Reply::error(String::from_utf8_lossy(&text).into_owned()),
+            Outcome::Elsewhere(_) => Reply::Unserved(Rejected::NoOwner.into()),
         }
     }
 }

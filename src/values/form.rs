@@ -3,9 +3,9 @@
 //! In a [`Record`](crate::types::Record), the *flat* form of a small one: digest u64, number of
 //! entries u32, packed entries. It can be read in place.
 //!
-//! On disk, on the wire and in DUMP: 0 for a small collection and for any list or stream, 1 for a large one,
-//! then the packed entries in order. Digest and trees are made anew, and all that the order
-//! promises is checked.
+//! On disk, on the wire and in DUMP: 0 for a small collection and for any list or stream, 1 for a
+//! large one, then the packed entries in order. Digest and trees are made anew, and all that the
+//! order promises is checked.
 //!
 //! A hash with deadlines has the same form of their sorted set before its entries, behind a length:
 //! u32 in the flat form, where the highest bit of the number of entries says so, and u64 in the

@@ -84,7 +84,7 @@ impl Steps {
         for object in objects.ok_or("the `value` of a stream is a list of objects")? {
             steps.push_object(object, is_base64).ok_or_else(|| {
                 format!(
-                    "a stream has entries such as {{\"id\":\"1-0\",\"fields\":[\"name\",\"value\"]}}, \
+                    "a stream has entries such as {{\"id\":\"1-0\",\"fields\":[\"a\",\"1\"]}}, \
                      and what `export` writes of its groups, not {object}"
                 )
             })?;

@@ -220,7 +220,7 @@ impl Applier<'_> {
                 true if are_popped && !self.writer.has_cleared() => {
                     pops.changed(self.writer.filled());
                 }
-                // If the first client has come while the entry was applied, its changes are unknown.
+                // The changes are unknown also if the first client has come during the entry.
                 true => pops.all_changed(),
                 false => {}
             }

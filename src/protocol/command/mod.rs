@@ -1,11 +1,11 @@
 //! The one table of commands, which serves both protocols and answers COMMAND.
 //!
 //! A new command is one row in [`table`] and one function. The function belongs into `strings`,
-//! `bits`, `hashes`, `lists`, `sets`, `sorted_sets`, `streams` or `keys` if it needs the store, `blocking` if
-//! it also waits, `connection` or `client` if it concerns the session or asks the node, `pubsub`
-//! for channels, `tracking` for caching, `scripting` for scripts, `admin` for tools and operators,
-//! `catalog` if it describes the table, and `acl` for users. `rights` decides which user may call
-//! what; `reach` tells a tool which keys a request concerns.
+//! `bits`, `hashes`, `lists`, `sets`, `sorted_sets`, `streams` or `keys` if it needs the store,
+//! `blocking` if it also waits, `connection` or `client` if it concerns the session or asks the
+//! node, `pubsub` for channels, `tracking` for caching, `scripting` for scripts, `admin` for tools
+//! and operators, `catalog` if it describes the table, and `acl` for users. `rights` decides which
+//! user may call what; `reach` tells a tool which keys a request concerns.
 //!
 //! Imports go one way: `key_spec`, `spec` and `errors` know no command, the handlers use them, and
 //! `table` names the handlers. Only `catalog` and `acl` need the finished table; they get it as an

@@ -53,15 +53,7 @@ pub fn edit(collection: &mut Collection, edit: &CollectionEdit<'_>) -> Result<Ed
             let new = fields.iter().filter(|pair| put(pair)).count();
             Ok(Edited::new("hset", Outcome::Integer(new as i64)))
         }
-        CollectionEdit::Increment { field, by } => {
-            let old = match collection.as_ref().value(field) {
-                None => 0,
-                Some(old) => parse_integer(old).ok_or(Failure::HashValueNotAnInteger)?,
-            };
-            let new = old.checked_add(*by).ok_or(Failure::Overflow)?;
-            collection.put(Entry::two(field, new.to_string().as_bytes()));
-            Ok(Edited::new("hincrby", Outcome::Integer(new)))
-        }
+        CollectionEdit::Increment { field, by } => increment(collection, field, *by),
         CollectionEdit::IncrementFloat { field, by } => {
             let old = collection.as_ref().value(field).unwrap_or(b"0");
             let new = float::add(old, by, true).map_err(|failure| match failure {
@@ -107,6 +99,16 @@ pub fn edit(collection: &mut Collection, edit: &CollectionEdit<'_>) -> Result<Ed
             Ok(Edited::count(event, removed))
         }
     }
+}
+
+fn increment(hash: &mut Collection, field: &[u8], by: i64) -> Result<Edited, Failure> {
+    let old = match hash.as_ref().value(field) {
+        None => 0,
+        Some(old) => parse_integer(old).ok_or(Failure::HashValueNotAnInteger)?,
+    };
+    let new = old.checked_add(by).ok_or(Failure::Overflow)?;
+    hash.put(Entry::two(field, new.to_string().as_bytes()));
+    Ok(Edited::new("hincrby", Outcome::Integer(new)))
 }
 
 fn edit_list(list: &mut Collection, edit: &CollectionEdit<'_>) -> Result<Edited, Failure> {

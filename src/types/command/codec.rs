@@ -279,7 +279,11 @@ impl<'a> Command<'a> {
                 let key = reader.bytes("key")?;
                 let kind = usize::from(reader.u8("type of a collection")?);
                 let kind = *Kind::ALL.get(kind).ok_or(Malformed("type of a collection"))?;
-                Command::Query { key, kind, query: Query::decode(reader)? }
+                let query = Query::decode(reader)?;
+                if (kind == Kind::Stream) != matches!(query, Query::Stream(_)) {
+                    return Err(Malformed("question about a stream"));
+                }
+                Command::Query { key, kind, query }
             }
             tag::ACROSS => Command::Across(Across::decode(reader)?),
             tag::COMPUTED => Command::Computed(Computed::decode(reader)?.into()),

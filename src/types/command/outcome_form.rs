@@ -58,7 +58,7 @@ impl ByteForm for Score {
 }
 
 impl ByteForm for Elements {
-    /// Only the entries that a reply shows travel, in its order. Those of a stream follow its shapes.
+    /// Only the entries that a reply shows travel, in its order, behind a stream's shapes.
     fn put(&self, out: &mut Vec<u8>) {
         self.shown.put(out);
         let held = self.of.as_ref().and_then(Value::collection);

@@ -1,4 +1,4 @@
-//! The table of a stream, and the byte forms of its keys and values. They are a part of the formats.
+//! The table of a stream, and the byte forms of its keys and values: a part of the formats.
 //!
 //! A number is its length and then its bytes, the highest first, so keys sort as their numbers do.
 //! An id is two numbers, with [`ENTRY`] added to the first length.

@@ -101,7 +101,8 @@ impl<'a> Step<'a> {
             Step::SetPending { group, id, pending: Pending { owner, time, count } } => {
                 match owner {
                     Some(owner) => words!(
-                        "XCLAIM" key group owner "0" (id) "TIME" (time) "RETRYCOUNT" (count) "FORCE" "JUSTID"
+                        "XCLAIM" key group owner "0" (id)
+                        "TIME" (time) "RETRYCOUNT" (count) "FORCE" "JUSTID"
                     ),
                     None => {
                         words!("XNACK" key group "FAIL" "IDS" "1" (id) "RETRYCOUNT" (count) "FORCE")

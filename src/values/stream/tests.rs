@@ -113,10 +113,11 @@ proptest! {
         for name in 250..=255 {
             let group = [name % 2];
             let owned = held.pending_within(&group, Some(&[name]), ids.clone());
-            let expected = model.1.iter().filter(|(it, owner)| **owner == name && ids.contains(&it.1));
+            let expected = model.1.iter().filter(|it| *it.1 == name && ids.contains(&it.0.1));
             prop_assert!(owned.map(|(id, _)| id).eq(expected.map(|((_, id), _)| *id)));
         }
-        prop_assert_eq!(held.pending_count(&[0], None) + held.pending_count(&[1], None), model.1.len());
+        let pending = held.pending_count(&[0], None) + held.pending_count(&[1], None);
+        prop_assert_eq!(pending, model.1.len());
         prop_assert_eq!(&Collection::decode(Kind::Stream, &bytes(&stream)).unwrap(), &stream);
 
         let (mut copy, steps) = (Collection::new(Kind::Stream), held.steps(0).collect::<Vec<_>>());
@@ -131,7 +132,7 @@ proptest! {
 
     #[test]
     fn any_rows_can_be_read_and_changed(rows in prop::collection::btree_map(
-        prop::collection::vec(prop::sample::select(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 0xf0, 0xf1, 0xff]), 1..6),
+        prop::collection::vec(prop_oneof![4 => 0..9_u8, 1 => 0xf0..0xf3_u8, 1 => Just(0xff)], 1..6),
         prop::collection::vec(any::<u8>(), 0..40),
         0..60,
     )) {

@@ -18,7 +18,7 @@ pub fn xread(args: Args<'_>) -> Parsed<'_> {
     read(args, false)
 }
 
-/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key … id …`
+/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key … id …`
 pub fn xreadgroup(args: Args<'_>) -> Parsed<'_> {
     read(args, true)
 }

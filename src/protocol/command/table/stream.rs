@@ -43,7 +43,7 @@ pub static STREAM: &[CommandSpec] = &[
     spec("xclaim", -6, "write fast", CLAIMED, Store(groups::xclaim), "stream",
         "Gives pending entries to a consumer.")
         .syntax("key group consumer min-idle-time id... [IDLE milliseconds] \
-                 [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]"),
+                 [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]"),
     spec("xdel", -3, "write fast", DELETED, Store(streams::xdel), "stream",
         "Deletes entries of a stream.").syntax("key id..."),
     spec("xdelex", -5, "write fast", DELETED, Store(streams::xdelex), "stream",
@@ -57,7 +57,8 @@ pub static STREAM: &[CommandSpec] = &[
         "Returns the number of entries of a stream.").syntax("key"),
     spec("xnack", -7, "write fast", UPDATED, Store(groups::xnack), "stream",
         "Takes pending entries from their consumers, so that any other may claim them.")
-        .syntax("key group <SILENT|FAIL|FATAL> (IDS numids=integer id...) [RETRYCOUNT count] [FORCE]"),
+        .syntax("key group <SILENT|FAIL|FATAL> (IDS numids=integer id...) \
+                 [RETRYCOUNT count] [FORCE]"),
     spec("xpending", -3, "readonly", SHOWN, Store(groups::xpending), "stream",
         "Returns the pending entries of a group, or a summary of them.")
         .syntax("key group [[IDLE milliseconds] start=string end=string count [consumer]]"),

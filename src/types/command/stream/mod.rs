@@ -110,7 +110,7 @@ pub struct Claim<'a> {
 /// A change of a stream at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamEdit<'a> {
-    /// `None` for the time of the log. A script has seen ids and times, so its effects have its own.
+    /// `None` for the time of the log. The effects of a script keep the time that it has seen.
     pub at: Option<UnixTime>,
     /// The change.
     pub change: StreamChange<'a>,
