@@ -84,8 +84,9 @@ pub fn random<'a>(kind: Kind, args: Args<'a>, option: &str) -> Parsed<'a> {
 /// HSCAN, SSCAN and ZSCAN: `key cursor [MATCH pattern] [COUNT count]`.
 pub fn scan<'a>(kind: Kind, args: Args<'a>, shown: Shown) -> Parsed<'a> {
     let cursor = cursor(args.at(2))?;
-    match ScanOptions::read(args, 3, false) {
-        Ok(ScanOptions { pattern, count, .. }) => {
+    match ScanOptions::read(args, 3, Some(kind)) {
+        Ok(ScanOptions { pattern, count, omits_values, .. }) => {
+            let shown = if omits_values { Shown::Names } else { shown };
             ask(kind, args, Query::Scan { cursor, pattern, count, shown })
         }
         Err(error) => late(kind, args.at(1), error, Keyless::EmptyPage),
@@ -103,21 +104,29 @@ pub struct ScanOptions<'a> {
     pub count: u64,
     /// The name of the only type.
     pub only: Option<&'a [u8]>,
+    /// NOVALUES of HSCAN.
+    pub omits_values: bool,
 }
 
 impl<'a> ScanOptions<'a> {
-    /// Reads the words from `from` on. `takes_type` is true for SCAN alone.
-    pub fn read(args: Args<'a>, from: usize, takes_type: bool) -> Result<Self, &'static str> {
-        let mut options = ScanOptions { pattern: None, count: SCAN_COUNT, only: None };
-        for index in (from..args.count()).step_by(2) {
-            let value = args.rest(index + 1).next().ok_or(SYNTAX_ERROR)?;
+    /// Reads the words from `from` on. `of` is the type of the collection, and `None` for SCAN.
+    pub fn read(args: Args<'a>, from: usize, of: Option<Kind>) -> Result<Self, &'static str> {
+        let mut options =
+            ScanOptions { pattern: None, count: SCAN_COUNT, only: None, omits_values: false };
+        let mut places = from..args.count();
+        while let Some(index) = places.next() {
+            if of == Some(Kind::Hash) && args.is(index, "novalues") {
+                options.omits_values = true;
+                continue;
+            }
+            let value = args.at(places.next().ok_or(SYNTAX_ERROR)?);
             if args.is(index, "match") {
                 options.pattern = Some(value);
             } else if args.is(index, "count") {
                 let count = parse_integer(value).ok_or(NOT_AN_INTEGER)?;
                 let count = u64::try_from(count).ok().filter(|&count| count > 0);
                 options.count = count.ok_or(SYNTAX_ERROR)?;
-            } else if takes_type && args.is(index, "type") {
+            } else if of.is_none() && args.is(index, "type") {
                 options.only = Some(value);
             } else {
                 return Err(SYNTAX_ERROR);

@@ -39,8 +39,8 @@ pub fn keys(args: Args<'_>) -> Parsed<'_> {
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
 pub fn scan(args: Args<'_>) -> Parsed<'_> {
     let cursor = cursor(args.at(1))?;
-    let ScanOptions { pattern, count, only } =
-        ScanOptions::read(args, 2, true).map_err(Reply::error)?;
+    let ScanOptions { pattern, count, only, .. } =
+        ScanOptions::read(args, 2, None).map_err(Reply::error)?;
     let wanted = only.and_then(ValueType::named);
     if only.is_some() && wanted.is_none() {
         // No value has another type.

@@ -35,7 +35,7 @@ pub static HASH: &[CommandSpec] = &[
         "Returns random fields of a hash.").syntax("key [count [WITHVALUES]]"),
     spec("hscan", -3, "readonly", &[key(1, "RO access")], Store(hashes::hscan), "hash",
         "Iterates over the fields and values of a hash.")
-        .syntax("key cursor [MATCH pattern] [COUNT count]"),
+        .syntax("key cursor [MATCH pattern] [COUNT count] [NOVALUES]"),
     spec("hset", -4, WRITE, &[key(1, "RW update")], Store(hashes::hset), "hash",
         "Sets the values of fields, and returns how many fields are new.")
         .syntax("key (field value)..."),
