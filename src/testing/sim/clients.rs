@@ -142,8 +142,12 @@ impl World {
             false => Means::Commands,
         };
         let mut bytes = Vec::new();
-        // Other clients rely on this library, so most calls come without a load before them.
-        let loads = means == Means::Functions && self.rng.chance(1, 4);
+        let is_watched = |key: &[u8], action: &Action| *action == Action::Get && key[0] == b'w';
+        // Other clients rely on this library, so most calls come without a load before them. None
+        // comes before a WATCH: its error would be taken for that of the WATCH.
+        let loads = means == Means::Functions
+            && self.rng.chance(1, 4)
+            && !is_watched(&parts[0].0, &parts[0].1);
         if loads {
             encode(script_calls::load(self.now.0 / 300_000).into_iter(), &mut bytes);
         }
@@ -164,7 +168,7 @@ impl World {
         // has a batch whose keys several groups own.
         let group = (one_batch && !eventual && self.membership.is_none()).then_some(first as u64);
         for ((key, action), skipped) in parts.into_iter().zip(skipped) {
-            let is_watched = action == Action::Get && key.starts_with(b"w");
+            let is_watched = is_watched(&key, &action);
             let (number, invoked) = (self.load.requests.len(), self.load.moment());
             let state = RequestState::Open;
             let request = SimRequest {

@@ -270,7 +270,9 @@ impl World {
         let hard_states = (2 * ONE * self.nodes.len()) as u64;
         // What waited for a disk that did not answer is written at once.
         let waiting = settings.unwritten_bytes_max as u64;
-        let disk_max = snapshots + segments + log + hard_states + waiting;
+        // No snapshot covers entries that are not committed, and each node may have proposed some.
+        let uncommitted = (settings.pending_bytes_max.min(1 << 15) * self.nodes.len()) as u64;
+        let disk_max = snapshots + segments + log + hard_states + waiting + uncommitted;
         let broken = if status.pending.1 > settings.pending_bytes_max + ONE {
             Some(format!("{} bytes pending", status.pending.1))
         } else if status.unwritten > settings.unwritten_bytes_max + self.plan.append_bytes_max + ONE

@@ -65,6 +65,10 @@ impl Federation {
         for place in 0..groups {
             let mut plan = cluster.plan.draw_group(&mut cluster.rng, options);
             plan.second_repertoire = has_second_repertoire(seed);
+            if plan.second_repertoire {
+                // A script looks at each stream in the end, and any group may be asked.
+                plan.limits.request_bytes_max = plan.limits.request_bytes_max.max(1 << 10);
+            }
             let world = cluster.found(place, plan, trace.clone(), None);
             cluster.worlds.push(world);
         }
