@@ -139,9 +139,10 @@ impl Trial {
         }
     }
 
-    /// What this group does with a command.
+    /// What this group does with a command. As in a transaction, groups cannot share its work.
     pub fn verdict(&self, command: &Command<'_>) -> Verdict {
-        self.store.verdict(command)
+        let commands = &command.to_vec();
+        self.store.verdict(&Command::Transaction { watched: Vec::new(), commands })
     }
 
     /// Performs a command of a session. It must be one that a transaction may hold.

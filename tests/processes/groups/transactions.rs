@@ -75,6 +75,10 @@ fn keys_of_two_groups_are_refused(client: &mut Resp, one: &str, two: &str) {
     for declared in ["2", "1", "0"] {
         assert_error(&client.call(&["EVAL", SET_ALL, declared, one, two]).unwrap(), CROSSED);
     }
+    for all in ["'DBSIZE'", "'KEYS', '*'", "'KEYRANGE', '-', '+'", "'FLUSHALL'"] {
+        let script = format!("return redis.call({all})");
+        assert_error(&client.call(&["EVAL", &script, "0"]).unwrap(), &["CROSSSLOT"]);
+    }
     let careless = "redis.call('SET', KEYS[1], 'new') redis.pcall('GET', ARGV[1]) return 1";
     assert_error(&client.call(&["EVAL", careless, "1", one, two]).unwrap(), CROSSED);
     expect(client, &format!("MGET {one} {two}"), r#"["old", nil]"#);
