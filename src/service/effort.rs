@@ -139,16 +139,17 @@ fn effort(command: &Command<'_>, len_of: &mut dyn FnMut(&[u8]) -> u64) -> u64 {
 /// The work of SORT, of a search for places, or on HyperLogLogs.
 fn effort_to_compute(computed: &Computed<'_>, len_of: &mut dyn FnMut(&[u8]) -> u64) -> u64 {
     match &computed.formula {
-        // The store bounds its work. Here a long one only gets a portion of its own.
+        // The store bounds its work, so only a transaction with several long ones is refused here.
         Formula::Sort(sort) => {
             let all = len_of(computed.from[0]);
             let taken = all.min(sort.limit.take.unwrap_or(all));
-            let sorted = if sort.keeps_order() { taken } else { all };
+            // Even BY nosort sorts a set. Of another type it only walks the part that it takes.
+            let sorted = if sort.keeps_order() { taken.max(all / 8) } else { all };
             let steps = sorted.saturating_add(taken.saturating_mul(sort.gets.len() as u64));
-            steps.saturating_mul(ELEMENT_EFFORT).min(EFFORT_MAX)
+            steps.saturating_mul(ELEMENT_EFFORT).min(COMMAND_EFFORT_MAX)
         }
         // Most searches visit a small part of a large set.
-        Formula::Search(_) => (len_of(computed.from[0]) * ELEMENT_EFFORT / 8).min(EFFORT_MAX / 8),
+        Formula::Search(_) => (len_of(computed.from[0]) * ELEMENT_EFFORT / 8).min(EFFORT_MAX),
         _ => computed.from.len() as u64 * HYPERLOGLOG_EFFORT,
     }
 }
@@ -288,7 +289,7 @@ impl Portions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{BitSpan, Combine, Database, Rejected};
+    use crate::types::{BitSpan, Combine, Database, Rejected, Sort};
 
     const MIB: u64 = 1 << 20;
 
@@ -403,6 +404,18 @@ mod tests {
         let transaction = Command::Transaction { watched: Vec::new(), commands: &commands };
         let mut portions = Portions::cut(&encoded(&[transaction]), len_of, false);
         assert_eq!(portions.done(Vec::new()), Some(vec![refused()]));
+    }
+
+    #[test]
+    fn one_long_sort_is_proposed_and_a_transaction_of_two_is_refused() {
+        let formula = Formula::Sort(Sort::default());
+        let sort = Computed { from: vec![b"long"], to: Some(b"to"), formula };
+        let sort = Command::Computed(sort.into());
+        assert_eq!(counts(&[sort.clone(), sort.clone()]), [1, 1]);
+        let commands = encoded(&[sort.clone(), sort]);
+        let transaction = Command::Transaction { watched: Vec::new(), commands: &commands };
+        let mut portions = Portions::cut(&encoded(&[transaction]), len_of, false);
+        assert_eq!(portions.done(Vec::new()), Some(vec![Outcome::Failed(Failure::TooMuchWork)]));
     }
 
     #[test]
