@@ -65,7 +65,7 @@ fn read(args: Args<'_>, has_group: bool) -> Parsed<'_> {
     if has_group && sources.len() > 1 {
         // Each would copy the same pending entries.
         let mut seen = BTreeSet::new();
-        sources.retain(|source| seen.insert(source.key));
+        sources.retain(|source| seen.insert((source.key, source.from == ReadFrom::New)));
     }
     let count = if count == 0 { u64::MAX } else { count };
     let read = StreamRead { at: None, sources, count, reader, needs_ack };

@@ -8,8 +8,7 @@ use super::{Answer, Editor, error, id_text};
 use crate::types::{Failure, Kept, NewId, Once, Outcome, References, Trim};
 use crate::values::{Head, Step, StreamId};
 
-/// The most looks at pending entries of one trim that asks the groups: about half a second. The
-/// next trim goes on.
+/// The most looks at pending entries of one trim that asks the groups: about half a second.
 const LOOKS_MAX: usize = 1_000_000;
 
 impl Editor<'_> {
@@ -87,12 +86,23 @@ impl Editor<'_> {
     ) -> usize {
         let held = self.held();
         let delivered = held.groups().map(|(_, group)| group.last).min().unwrap_or_default();
-        let ids = held.ids(rows).take_while(|id| *id <= delivered);
-        let ids = ids.take((LOOKS_MAX / held.group_count()).max(1));
-        let ids: Vec<_> = ids.filter(|id| !self.is_needed(*id)).take(count).collect();
-        let head = held.head();
-        ids.iter().for_each(|id| self.take(event, Step::Delete { id: *id }));
-        if !ids.is_empty() {
+        let (mut ids, mut looks) = (Vec::new(), 0);
+        for id in held.ids(rows.clone()).take_while(|id| *id <= delivered) {
+            let waiting = held.groups().position(|(name, _)| held.pending(name, id).is_some());
+            looks += waiting.map_or(held.group_count(), |place| place + 1);
+            ids.extend(waiting.is_none().then_some(id));
+            if ids.len() == count || looks >= LOOKS_MAX {
+                break;
+            }
+        }
+        // Usually these are the oldest ones, which go in one step.
+        let oldest = held.ids(rows).zip(&ids).take_while(|(held, id)| held == *id).count();
+        let (head, kept) = (held.head(), held.entries().len() - oldest);
+        if oldest > 0 {
+            self.take(event, Step::Keep { count: kept as u64 });
+        }
+        ids[oldest..].iter().for_each(|id| self.take(event, Step::Delete { id: *id }));
+        if oldest < ids.len() {
             // A trim leaves the highest deleted id alone.
             self.take(event, Step::of_head(&head));
         }
@@ -144,7 +154,10 @@ impl Editor<'_> {
         match references {
             References::Acknowledged if self.is_needed(id) => return 2,
             References::Delete => {
-                self.group_names().iter().for_each(|group| _ = self.acknowledge(group, id));
+                let held = self.held();
+                let waiting = held.groups().filter(|(name, _)| held.pending(name, id).is_some());
+                let waiting: Vec<_> = waiting.map(|(name, _)| name.to_vec()).collect();
+                waiting.iter().for_each(|group| _ = self.acknowledge(group, id));
             }
             References::Acknowledged | References::Keep => {}
         }
