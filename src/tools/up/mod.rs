@@ -13,7 +13,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use clap::value_parser;
@@ -28,6 +28,8 @@ const POLL: Duration = Duration::from_millis(50);
 const SEARCH: Duration = Duration::from_millis(500);
 /// Longest time until a node answers, before it is asked again.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Time after which a cluster that is not ready gets a hint.
+const PATIENCE: Duration = Duration::from_secs(15);
 
 const ABOUT: &str = "\
 Nodes listen on 127.0.0.1, and the one with the highest port leads. Ctrl-C stops every node of \
@@ -179,7 +181,15 @@ fn wait_until_ready(
 ) -> Result<bool, ToolError> {
     let serves =
         |ports: RangeInclusive<u16>| ports.clone().all(|port| is_ready(port, *ports.end()));
+    let mut hint_at = Some(Instant::now() + PATIENCE);
     while !(0..groups).all(|group| serves(args.ports_of(group))) {
+        // No error: the nodes may be loading much data, or members may have been changed by hand.
+        if hint_at.take_if(|at| *at <= Instant::now()).is_some() {
+            args.say(&format!(
+                "not ready yet. If {} was made with another --nodes, use that number, or --clean",
+                args.dir.display()
+            ));
+        }
         if nodes.count_running() < usize::from(groups * args.nodes) {
             return Err((VIOLATION, "a node has failed, see above".into()));
         }
