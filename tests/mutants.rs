@@ -131,15 +131,8 @@ fn build(mutants: &[Mutant]) -> PathBuf {
     let lib = work.join("source/src/lib.rs");
     let text = fs::read_to_string(&lib).unwrap();
     fs::write(&lib, text + SWITCH).unwrap();
-    // For the few seeds of the table, optimizing takes longer than it saves. Not for a search.
     let optimized = ["--config=profile.dev.package.nodesync.opt-level=1"];
-    let options = if is_searching() { &optimized[..] } else { &[] };
-    let target = other_build::build(&work.join("source"), "mutants", options);
-    target.join("debug/nodesync")
-}
-
-fn is_searching() -> bool {
-    std::env::var_os("UPDATE_GOLDENFILES").is_some()
+    other_build::build(&work.join("source"), "mutants", &optimized).join("debug/nodesync")
 }
 
 /// Puts an import in front of the first one.
@@ -174,7 +167,7 @@ fn each_planted_mistake_is_found_by_the_simulator() {
     let mutants = mutants();
     let program = build(&mutants);
     assert_eq!(broken(&program, "", 0..4), None, "without a mutant nothing is wrong");
-    if is_searching() {
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         let known = std::mem::take(&mut table.rows);
         for Mutant { name, .. } in mutants {
             let row = known.iter().find(|(known, ..)| *known == name);
