@@ -7,7 +7,7 @@
 #   benches/publish.sh --write      writes the results of the last whole run again, without measuring
 #   benches/publish.sh [--quick] TABLE ...
 #                                   measures these tables alone, and writes the date below each:
-#                                   collections memory scripts modes groups tls fronts
+#                                   collections memory scripts streams ranges modes groups tls fronts
 #
 # The first failure ends the run, and both documents stay as they were. The results are in target/publish.
 # Needs redis-server, redis-cli, redis-benchmark, etcd, openssl and python3:
@@ -18,7 +18,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 out=$root/target/publish
 quick='' write='' some=''
-tables=(failures modes groups tls rivals costs collections memory scripts data fronts)
+tables=(failures modes groups tls rivals costs collections memory scripts streams ranges data fronts)
 usage() { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' benches/publish.sh && exit 2; }
 case ${1:-} in
     --quick) quick=1 out+=-quick && shift ;;
@@ -26,7 +26,7 @@ case ${1:-} in
 esac
 for name in "$@"; do
     # The other tables feed the headline of README.md, whose figures are from one run.
-    [[ -z $write && $name =~ ^(collections|memory|scripts|modes|groups|tls|fronts)$ ]] || usage
+    [[ -z $write && $name =~ ^(collections|memory|scripts|streams|ranges|modes|groups|tls|fronts)$ ]] || usage
 done
 if [ $# -gt 0 ]; then some=1 out+=-some tables=("$@"); fi
 die() {
@@ -106,6 +106,8 @@ measure() {
         rivals) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} --report "$out" ;;
         costs) ;; # The run of the rivals has written it.
         collections | scripts) part "$1" "${rivals[@]}" "--$1" --report "$out/$1" ;;
+        streams) part "$1" benches/streams.sh "$ROUNDS" ;;
+        ranges) part "$1" benches/ranges.sh ;;
         memory) part "$1" benches/limits.sh collections ;;
         data) part "$1" benches/limits.sh growth snapshot connections idle ;;
         fronts) part "$1" cargo bench -p nodesync-benches --bench threads_vs_async -- --quick --rounds "$ROUNDS" ;;

@@ -45,7 +45,7 @@ def measure(name, work):
     times = [work() for _ in range(rounds)]
     is_over.set()
     writer.join()
-    median = f"{statistics.median(times):.1f}" if times[0] else ""
+    median = f"{statistics.median(times):.1f}" if times[0] else "-"
     print(f"| {name} | {median} | {max(sets):.1f} |")
 
 def page(options):

@@ -68,4 +68,4 @@ for ((round = 1; round <= 2 * rounds + 1; round++)); do
     for seed in 1 $((round + 1)); do
         printf '%s|' "$(requests=200000 load "$seed" 'XADD {key} * field {count}' --pipeline 16)"
     done | sed 's/^/XADD|/; s/|$/\n/'
-done | medians | awk -F'|' '{ printf "\nPipelined XADDs a second at one node: %d with ten million entries, %d with none.\n", $2, $3 }'
+done | medians | awk -F'|' '{ printf "| XADD to ten million entries, beside XADD to none | %d | | %.2f |\n", $2, $2 / $3 }'
