@@ -59,7 +59,7 @@ redis_units() {
             { cat "$scratch/source.log" >&2; exit 1; }
         source=$(echo "$scratch"/redis-*/)
     fi
-    [ ${#units[@]} -gt 0 ] || units=(unit/type/{string,incr,hash,list,list-2,list-3,set,zset}
+    [ ${#units[@]} -gt 0 ] || units=(unit/type/{string,incr,hash,list,list-2,list-3,set,zset,stream,stream-cgroups}
         unit/keyspace unit/expire unit/scan unit/multi unit/other unit/scripting unit/functions unit/pubsub unit/pubsubshard
         unit/bitops unit/bitfield unit/introspection unit/introspection-2 unit/tracking unit/querybuf
         unit/protocol unit/info unit/info-command unit/quit unit/sort unit/geo unit/hyperloglog)
