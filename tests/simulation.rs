@@ -169,6 +169,14 @@ fn the_promises_hold_in_every_seeded_run() {
 
 #[test]
 #[ignore = "long: .ci/run"]
+fn seeds_that_have_failed_pass() {
+    for (groups, seed) in [(1, 1_000_255), (1, 316_373_766), (2, 2_000_207), (3, 5_017_600)] {
+        run_seeds(seed, &of_groups(groups, Options::default()), |it| it == seed);
+    }
+}
+
+#[test]
+#[ignore = "long: .ci/run"]
 fn the_promises_hold_for_fresh_seeds() {
     let _alone = PROCESSORS.lock();
     let seconds = from_environment("NODESYNC_SIM_SECONDS", FRESH_SECONDS);

@@ -13,7 +13,7 @@ use crate::testing::sim::connection::SimConnection;
 use crate::testing::sim::faults::Fault;
 use crate::testing::sim::promises::{Versions, raise, version};
 use crate::testing::sim::workload::{RequestState, SimRequest};
-use crate::types::{Command, Database, Entry, Index, Key, Outcome, Payload, Version, Write};
+use crate::types::{Command, Database, Entry, Index, Key, Outcome, Payload, Term, Version, Write};
 
 /// An acknowledged write is durable after this time, on each node that holds it.
 const SYNCED_WITHIN: Duration = Duration::from_secs(1);
@@ -41,6 +41,18 @@ impl World {
         }
     }
 
+    /// Notes that a started node waits no more while it has no leader, or a deposed one. The first
+    /// message of a newer leader need not tell it how far the log goes.
+    pub fn note_untold(&mut self, node: usize, term: Term) {
+        let Some(process) = self.nodes[node].process.as_mut().filter(|it| !it.serves) else {
+            return;
+        };
+        let (replica, before) = (process.shell.replica(), process.committed_before as usize);
+        let is_deposed = self.oracle.committed[..before].last().is_some_and(|it| term < it.since);
+        process.is_untold = replica.awaited() <= process.writer.applied().index
+            && (process.is_untold || replica.leader().is_none() || is_deposed);
+    }
+
     /// A node answers from its own state. After a start that state must hold what the cluster had
     /// then, unless no leader could tell the node.
     pub fn check_start(&mut self, node: usize) {
@@ -48,7 +60,7 @@ impl World {
         let (applied, is_first) = (process.writer.applied().index, !process.serves);
         process.serves = true;
         let has_leader = process.shell.replica().leader().is_some();
-        if is_first && has_leader && applied < process.committed_before {
+        if is_first && has_leader && !process.is_untold && applied < process.committed_before {
             let how = format!("#{node} has applied {applied} of {}", process.committed_before);
             self.fail("a started node shows no old state", how);
         }

@@ -244,6 +244,7 @@ impl World {
             self.fail(failure.0, failure.1);
         }
         self.check_bounds(node, &status);
+        self.note_untold(node, status.term);
         if leads {
             self.check_leader(node, status.term, has_begun);
             // The first commits of its term.

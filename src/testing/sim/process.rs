@@ -92,6 +92,8 @@ pub struct Process {
     pub found: (Index, Index),
     /// The number of committed entries in the cluster when it began, …
     pub committed_before: Index,
+    /// … true while it waits for nothing because no leader has told it of them, …
+    pub is_untold: bool,
     /// … and true once it answers clients from its own state.
     pub serves: bool,
     /// The mutant that does not wait until it may.
@@ -156,6 +158,7 @@ impl Process {
             reached: (term, handed),
             found: (handed + 1, last),
             committed_before: 0,
+            is_untold: false,
             serves: false,
             is_hasty: false,
         }
