@@ -213,7 +213,7 @@ impl Shell {
                 return self.ask(now, Request::Errand(Errand::Stamp(writes)), reply_to);
             }
             Request::Stamp(writes) => {
-                let id = self.replica.next_stamp();
+                let id = self.replica.next_stamp(self.store.latest());
                 (RequestHandle::Stamp(id), Input::Stamp { id, writes })
             }
             Request::Read => {
@@ -498,6 +498,7 @@ mod tests {
     use crate::replica::{Envelope, JobNo, Recovered, Settings, WalRecord};
     use crate::rng::Rng;
     use crate::store::Writer;
+    use crate::types::{Command, Entry, Payload, Proposal};
 
     /// Counts the effects that leave the shell.
     #[derive(Default)]
@@ -562,6 +563,27 @@ mod tests {
         let (left, failure) = ring(&mut shell);
         assert!(left == 0 && matches!(failure, Some(Failure::Broken(_))), "{left}, {failure:?}");
         assert_eq!(ring(&mut shell), (0, None), "nor in any later turn; it is reported once");
+    }
+
+    #[test]
+    fn an_eventual_write_is_newer_than_a_batch_that_has_risen_above_its_stamp() {
+        // The leader's clock lags behind that of the node which has stamped the merged write.
+        let merged = Write::new(Version::new(1 << 40, 1), b"k", Some(b"1"));
+        let commands = Command::Merge { write: merged }.to_vec().into();
+        let id = RequestId { node: NodeId(2), boot: 1, seq: 1 };
+        let proposal = Proposal { id, floor: 1, commands };
+        let payload = Payload::Batch { stamp: Stamp::default(), proposal };
+        let (mut writer, mut shell) = (Writer::new(), shell());
+        writer.apply(&Entry { index: 1, term: 1, payload }, false).unwrap();
+        shell.store = writer.store();
+        ring(&mut shell);
+        shell.step(LONG, Input::Clock(LONG.0));
+
+        let reply_to = ReplyTo { inbox: Arc::<Told>::default(), ticket: 0, deadline: LONG };
+        let deletion = Write::new(Version::default(), b"k", None);
+        shell.ask(LONG, Request::Stamp(vec![deletion]), reply_to);
+        let [(_, stamped)] = &shell.effects.stamped[..] else { panic!("{:?}", shell.effects) };
+        assert!(stamped[0].version() > writer.latest().version, "{stamped:?}");
     }
 
     /// An inbox that keeps the answers.

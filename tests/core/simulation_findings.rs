@@ -1,11 +1,12 @@
 //! Bugs that the simulator found in the consensus core, each reproduced in a few steps. Seeds would
 //! not preserve them: any change of the simulator changes the run behind a seed.
 
+use nodesync::replica::detector::Liveness;
 use nodesync::replica::{
     Alarm, Append, AppendAck, Apply, Envelope, HardState, Heartbeat, Input, Message, Pull,
-    Recovered, RoleName, Settings, Standing,
+    Recovered, RoleName, Settings, Standing, WalRecord,
 };
-use nodesync::types::{Entry, Payload, SnapshotMeta, Version, Write};
+use nodesync::types::{Command, Entry, Payload, SnapshotMeta, Version, Write};
 
 use super::test_replica::{LEADER, PEER, TestReplica, VOTER};
 
@@ -157,4 +158,33 @@ fn a_node_announces_as_drained_only_versions_that_its_disk_covers() {
     }
     claims.dedup();
     assert!(claims.is_sorted() && claims.len() > 3, "{claims:?}");
+}
+
+#[test]
+fn entries_are_newer_than_a_checkpoint_after_the_leaders_clock_is_set_back() {
+    let mut node = leader(Vec::new());
+    let propose = |node: &mut TestReplica| {
+        let (id, commands) = (node.replica.next_request(), Command::Clear.to_vec().into());
+        node.step(Input::Propose { id, commands });
+    };
+    propose(&mut node);
+    // While nobody writes, only the floor follows the wall clock.
+    node.now = node.now + 2 * Settings::new(LEADER, Vec::new()).tombstone_horizon;
+    node.hear(VOTER, 2, Message::AppendAck(AppendAck::Matched(node.replica.status().last)));
+    node.raise(Alarm::Heartbeat);
+    // The clock of a peer confirms the jump.
+    node.step(Input::Peer { peer: VOTER, liveness: Liveness::Alive });
+    node.hear(VOTER, 2, Message::Heartbeat(Heartbeat { clock: 0, ..Heartbeat::default() }));
+    node.step(Input::Clock(0));
+    propose(&mut node);
+    let mut payloads = node.persisted.iter().rev().filter_map(|record| match record {
+        WalRecord::Entry(entry) => Some(&entry.payload),
+        _ => None,
+    });
+    match [payloads.next(), payloads.next()] {
+        [Some(Payload::Batch { stamp, .. }), Some(Payload::Checkpoint { floor })] => {
+            assert!(stamp.version > *floor, "{stamp:?} {floor:?}");
+        }
+        last => panic!("{last:?}"),
+    }
 }

@@ -27,8 +27,12 @@ fn stamp(writes: impl IntoIterator<Item = Write>, first: Version) -> Writes {
 }
 
 impl Replica {
-    /// Names a request for eventual writes, to be made under the same lock.
-    pub fn next_stamp(&mut self) -> RequestId {
+    /// Names a request for eventual writes, to be made under the same lock. They will be newer
+    /// than `applied`, the latest version in the store.
+    pub fn next_stamp(&mut self, applied: Version) -> RequestId {
+        // The stamps of the entries do not tell that version: a batch rises above the writes that
+        // it merges, and later batches above that one.
+        self.eventual.clock.observe_logged(applied.tick());
         let seq = self.eventual.requests.next_seq();
         self.own_id(seq)
     }

@@ -52,6 +52,8 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role {
             leader.uncommitted_bytes += entry.encoded_len();
         }
+        // The floor of a checkpoint follows the wall clock, which may be set back afterwards.
+        self.eventual.observe(&entry.payload);
         effects.persist.push(WalRecord::Entry(entry.clone()));
         self.membership.append(&entry);
         self.log.push(entry);

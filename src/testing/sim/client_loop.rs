@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::clock::Now;
 use crate::service::{Answer, Coalescer, Inbox, Ticket};
 use crate::testing::sim::plan::Plan;
-use crate::types::{Index, Writes};
+use crate::types::{Index, Version, Writes};
 
 /// Answers that a loop has not taken yet.
 #[derive(Debug, Default)]
@@ -36,6 +36,8 @@ pub struct ClientLoop {
     pub turn_at: Option<Now>,
     /// For each read under way: the number of commits known to any node when it was requested.
     pub read_floors: BTreeMap<Ticket, Index>,
+    /// For each stamping under way: the latest version that the node had applied when it was asked.
+    pub stamp_floors: BTreeMap<Ticket, Version>,
     /// For each stamping that is done and not answered yet: its writes.
     pub stamped: BTreeMap<Ticket, Writes>,
 }
@@ -51,6 +53,7 @@ impl ClientLoop {
             ready: BTreeSet::new(),
             turn_at: None,
             read_floors: BTreeMap::new(),
+            stamp_floors: BTreeMap::new(),
             stamped: BTreeMap::new(),
         }
     }

@@ -123,11 +123,9 @@ impl World {
     fn ask_shell(&mut self, node: usize, place: usize) {
         let commits = self.oracle.commits();
         let unconfirmed = self.mutant == Some(Mutant::ReadWithoutQuorum);
-        self.turn(node, |Process { shell, loops, .. }, now| {
-            let Some(ClientLoop { coalescer, read_floors, inbox, .. }) = loops.get_mut(place)
-            else {
-                return;
-            };
+        self.turn(node, |Process { shell, loops, writer, .. }, now| {
+            let Some(client_loop) = loops.get_mut(place) else { return };
+            let ClientLoop { coalescer, read_floors, stamp_floors, inbox, .. } = client_loop;
             coalescer.ask(now, |requests| {
                 let ask = |(request, reply_to): (Request, ReplyTo)| {
                     if matches!(request, Request::Read) {
@@ -135,6 +133,9 @@ impl World {
                         if unconfirmed {
                             inbox.put(reply_to.ticket, Answer::MayRead);
                         }
+                    }
+                    if matches!(request, Request::Stamp(_)) {
+                        stamp_floors.insert(reply_to.ticket, writer.latest().version);
                     }
                     shell.ask(now, request, reply_to)
                 };
@@ -165,7 +166,8 @@ impl World {
         let applied = process.writer.applied().index;
         let Some(client_loop) = process.loops.get_mut(place) else { return };
         let floor = client_loop.read_floors.remove(&ticket);
-        let stamped = client_loop.stamped.remove(&ticket);
+        let stamp_floor = client_loop.stamp_floors.remove(&ticket).unwrap_or_default();
+        let stamped = client_loop.stamped.remove(&ticket).unwrap_or_else(|| Vec::new().into());
         // `None`: the request was cancelled.
         let Some(answer) = client_loop.coalescer.answered(ticket, answer) else { return };
         // Linearizability of reads (thesis §6.4): the store must cover all that any node knew to be
@@ -177,7 +179,11 @@ impl World {
             let how = format!("#{node} has applied {applied}, a read was requested at {floor}");
             return self.fail("a read covers what was committed before it", how);
         }
-        self.settle(node, place, answer, &stamped.unwrap_or_else(|| Vec::new().into()));
+        if let Some(write) = stamped.iter().find(|write| write.version() <= stamp_floor) {
+            let how = format!("#{node}: {write:?} after {stamp_floor:?}");
+            return self.fail("an eventual write is newer than what its node has applied", how);
+        }
+        self.settle(node, place, answer, &stamped);
     }
 
     /// Splits an answer among its connections, which may go on at once.
