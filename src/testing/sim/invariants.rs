@@ -274,8 +274,10 @@ impl World {
         // No snapshot covers entries that are not committed, and each node may have proposed some.
         let uncommitted = (settings.pending_bytes_max.min(1 << 15) * self.nodes.len()) as u64;
         let disk_max = snapshots + segments + log + hard_states + waiting + uncommitted;
-        let broken = if status.pending.1 > settings.pending_bytes_max + ONE {
-            Some(format!("{} bytes pending", status.pending.1))
+        // A single request is taken, however long it is.
+        let (requests, bytes) = status.pending;
+        let broken = if requests > 1 && bytes > settings.pending_bytes_max {
+            Some(format!("{bytes} bytes pending in {requests} requests"))
         } else if status.unwritten > settings.unwritten_bytes_max + self.plan.append_bytes_max + ONE
         {
             Some(format!("{} bytes in memory that the disk does not take", status.unwritten))
