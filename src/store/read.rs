@@ -187,7 +187,7 @@ impl Records for View<'_> {
     }
 
     fn time_of_fields(&self) -> UnixTime {
-        if self.is_newest { self.now() } else { self.store.time() }
+        self.time_of_expiry()
     }
 
     fn see<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T {
@@ -226,11 +226,16 @@ impl View<'_> {
         record.filter(|record| self.is_live(record))
     }
 
-    /// True if the key of this record exists. Whether a deadline has passed is decided by the log's
-    /// time alone, so that no strong reader sees a key vanish and come back; an eventual reader,
-    /// who may be alone with this node, also goes by its clock. Under a slot's lock.
+    /// True if the key of this record exists. Under a slot's lock.
     pub(super) fn is_live(&self, record: &Record) -> bool {
-        record.is_live(self.time_of_fields())
+        record.is_live(self.time_of_expiry())
+    }
+
+    /// Keys and fields whose deadlines lie before this are gone. It is the log's time alone, so
+    /// that no strong reader sees one vanish and come back. An eventual reader, who may be alone
+    /// with this node, also goes by its clock.
+    fn time_of_expiry(&self) -> UnixTime {
+        if self.is_newest { self.now() } else { self.store.time() }
     }
 }
 

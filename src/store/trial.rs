@@ -29,7 +29,7 @@ use super::Store;
 use super::apply::Batch;
 use super::changes::Changes;
 use super::computed::{sort, unless_expired};
-use super::groups::Verdict;
+use super::groups::{Verdict, verdict_on_whole};
 use super::ledger::Ledger;
 use super::slot::slot_of;
 use super::stage::Stage;
@@ -43,9 +43,6 @@ use crate::values::Kind;
 
 /// About the memory of a touched key beside its name: its state and its place in the stage.
 const KEY_BYTES: usize = 200;
-
-/// A SORT stops once the touched keys take this much memory. No script may take more.
-const WATCHED_BYTES_MAX: usize = 128 << 20;
 
 /// The store has changed a key of the trial, or is changing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,6 +106,10 @@ pub struct Tried {
 }
 
 impl Trial {
+    /// The most memory that a trial may take. Its caller checks that between commands, and a SORT
+    /// while it touches keys.
+    pub const BYTES_MAX: usize = 128 << 20;
+
     /// Begins a trial at a node whose clock shows `clock`. With `is_newest` it sees what an
     /// eventual session sees.
     pub fn new(store: Arc<Store>, clock: UnixTime, is_newest: bool) -> Trial {
@@ -141,8 +142,7 @@ impl Trial {
 
     /// What this group does with a command. As in a transaction, groups cannot share its work.
     pub fn verdict(&self, command: &Command<'_>) -> Verdict {
-        let commands = &command.to_vec();
-        self.store.verdict(&Command::Transaction { watched: Vec::new(), commands })
+        self.store.hold_layout().map_or(Verdict::Here, |layout| verdict_on_whole(&layout, command))
     }
 
     /// Performs a command of a session. It must be one that a transaction may hold.
@@ -153,10 +153,13 @@ impl Trial {
         if matches!(command, Command::Swap { .. }) {
             return Ok(Outcome::Failed(Failure::SwapInTrial));
         }
-        if command.concerns_all_keys() && self.store.verdict(&command) != Verdict::Here {
-            let is_sort = matches!(command, Command::Computed(_));
-            let failure = if is_sort { Failure::PatternAcrossGroups } else { Failure::AllGroups };
-            return Ok(Outcome::Failed(failure));
+        if command.concerns_all_keys() {
+            match self.verdict(&command) {
+                Verdict::Here => {}
+                Verdict::Refused(failure) => return Ok(Outcome::Failed(failure)),
+                // The slots have left since the caller has asked.
+                Verdict::Elsewhere => return Err(Outdated),
+            }
         }
         let (mut touched, mut names_keys) = (Ok(()), false);
         command.for_each_key(&mut |key| {
@@ -172,6 +175,8 @@ impl Trial {
         if let Command::Computed(computed) = &command
             && let Some((key, options)) = computed.with_patterns()
         {
+            // Only sorting finds the keys that the patterns name. A STORE sorts them again, on the
+            // stage and by the writer's code.
             let sorted = self.sort(key, options)?;
             if !command.is_write() || matches!(sorted, Outcome::Failed(_)) {
                 return Ok(sorted);
@@ -228,7 +233,7 @@ impl Trial {
         let mut touched = Ok(());
         let sorted = sort(key, options, &mut |name, field| {
             touched = self.touch(name);
-            if touched.is_err() || self.watched_bytes > WATCHED_BYTES_MAX {
+            if touched.is_err() || self.watched_bytes > Trial::BYTES_MAX {
                 return Err(Failure::TooMuchToSort);
             }
             if let Some(field) = field.filter(|_| !self.timed.is_empty()) {

@@ -15,7 +15,7 @@ use crate::types::{Command, Key, KeyState, Outcome, Publication, Scripted, UnixT
 
 /// The most memory of a script in the interpreter, and as much again for its keys, its writes and
 /// its result.
-pub(super) const BYTES_MAX: usize = 128 << 20;
+pub(super) const BYTES_MAX: usize = Trial::BYTES_MAX;
 
 /// The longest list that a command returns to a script, in bytes of RESP. Short items take several
 /// times their bytes as values.

@@ -30,7 +30,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::copy::Arrived;
 pub use self::copy::{SlotCopy, put_record};
 use self::foreign::{ForeignRequests, KeptOutcomes};
-pub use self::verdict::{Verdict, serves_all, verdict};
+pub use self::verdict::{Verdict, serves_all, verdict, verdict_on_whole};
 use super::Store;
 use super::slot::slot_number;
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};

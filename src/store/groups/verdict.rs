@@ -18,6 +18,15 @@ pub enum Verdict {
 
 /// What the group with this layout does with a command.
 pub fn verdict(layout: &Layout, command: &Command<'_>) -> Verdict {
+    judge(layout, command, true)
+}
+
+/// The same for a command of a script. As in a transaction, groups cannot share its work.
+pub fn verdict_on_whole(layout: &Layout, command: &Command<'_>) -> Verdict {
+    judge(layout, command, false)
+}
+
+fn judge(layout: &Layout, command: &Command<'_>, may_be_divided: bool) -> Verdict {
     match command {
         Command::User { .. } if layout.own != GroupId::FIRST => return Verdict::Elsewhere,
         // Each of its commands has a verdict of its own.
@@ -45,7 +54,7 @@ pub fn verdict(layout: &Layout, command: &Command<'_>) -> Verdict {
     let is_crossed = has_own && has_other && layout.title == Title::Valid;
     match command {
         _ if is_served => Verdict::Here,
-        _ if !is_crossed || command.is_divisible() => Verdict::Elsewhere,
+        _ if !is_crossed || may_be_divided && command.is_divisible() => Verdict::Elsewhere,
         Command::Computed(_) if needs_all => Verdict::Refused(Failure::PatternAcrossGroups),
         _ if needs_all => Verdict::Refused(Failure::AllGroups),
         _ => Verdict::Refused(Failure::SeveralGroups),
