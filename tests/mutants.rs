@@ -52,6 +52,8 @@ struct Mutant {
     file: String,
     right: String,
     wrong: String,
+    /// The number of groups in its runs.
+    groups: String,
 }
 
 fn root() -> &'static Path {
@@ -76,11 +78,13 @@ fn mutant(path: &Path) -> Mutant {
     let parts = text.split_once("--- right\n").and_then(|(head, rest)| {
         let (right, wrong) = rest.split_once("--- wrong\n")?;
         let file = head.lines().find_map(|line| line.strip_prefix("file: "))?;
-        Some((file.to_owned(), right.to_owned(), wrong.to_owned()))
+        let groups = head.lines().find_map(|line| line.strip_prefix("groups: ")).unwrap_or("1");
+        Some([file, right, wrong, groups].map(str::to_owned))
     });
-    let (file, right, wrong) = parts.unwrap_or_else(|| panic!("{}: no mutant", path.display()));
+    let [file, right, wrong, groups] =
+        parts.unwrap_or_else(|| panic!("{}: no mutant", path.display()));
     assert!(wrong.contains(&format!("planted(\"{name}\")")), "{name}: not behind its switch");
-    Mutant { name, file, right, wrong }
+    Mutant { name, file, right, wrong, groups }
 }
 
 #[test]
@@ -142,9 +146,11 @@ fn with_import(text: &str, import: &str) -> String {
 }
 
 /// Runs seeds with a mutant: the first seed that breaks an invariant, and the invariant.
-fn broken(program: &Path, name: &str, seeds: Range<u64>) -> Option<(u64, String)> {
+fn broken(program: &Path, mutant: Option<&Mutant>, seeds: Range<u64>) -> Option<(u64, String)> {
+    let (name, groups) = mutant.map_or(("", "1"), |mutant| (&mutant.name, &mutant.groups));
     let output = Command::new(program)
         .args(["sim", "--seeds", &format!("{}..{}", seeds.start, seeds.end - 1)])
+        .args(["--groups", groups])
         .env("NODESYNC_PLANTED", name)
         .output()
         .unwrap();
@@ -166,16 +172,17 @@ fn each_planted_mistake_is_found_by_the_simulator() {
     let mut table = MutantTable::read("planted");
     let mutants = mutants();
     let program = build(&mutants);
-    assert_eq!(broken(&program, "", 0..4), None, "without a mutant nothing is wrong");
+    assert_eq!(broken(&program, None, 0..4), None, "without a mutant nothing is wrong");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         let known = std::mem::take(&mut table.rows);
-        for Mutant { name, .. } in mutants {
+        for mutant in &mutants {
+            let (name, mutant) = (mutant.name.clone(), Some(mutant));
             let row = known.iter().find(|(known, ..)| *known == name);
-            let still = row.and_then(|&(_, seed, _)| broken(&program, &name, seed..seed + 1));
+            let still = row.and_then(|&(_, seed, _)| broken(&program, mutant, seed..seed + 1));
             // Only high seeds have the second repertoire.
             let first = row.map_or(0, |(_, seed, _)| seed - seed % HIGH_SEED);
             let mut steps = (first..first + SEEDS).step_by(SEARCH_STEP);
-            let search = |from| broken(&program, &name, from..from + SEARCH_STEP as u64);
+            let search = |from| broken(&program, mutant, from..from + SEARCH_STEP as u64);
             let found = still.or_else(|| steps.find_map(search));
             let (seed, invariant) = found.unwrap_or_else(|| panic!("no seed finds {name}"));
             table.rows.push((name, seed, invariant));
@@ -186,7 +193,8 @@ fn each_planted_mistake_is_found_by_the_simulator() {
     let rows = Mutex::new(table.rows.into_iter());
     let work = || {
         while let Some((name, seed, invariant)) = { rows.lock().next() } {
-            let found = broken(&program, &name, seed..seed + 1);
+            let mutant = mutants.iter().find(|mutant| mutant.name == name);
+            let found = broken(&program, mutant, seed..seed + 1);
             assert_eq!(found, Some((seed, invariant)), "{name}");
         }
     };

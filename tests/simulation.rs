@@ -170,7 +170,9 @@ fn the_promises_hold_in_every_seeded_run() {
 #[test]
 #[ignore = "long: .ci/run"]
 fn seeds_that_have_failed_pass() {
-    for (groups, seed) in [(1, 1_000_255), (1, 316_373_766), (2, 2_000_207), (3, 5_017_600)] {
+    let of_one = [1_000_255, 316_373_766].map(|seed| (1, seed));
+    let of_two = [2_000_207, 1_568_632_428, 1_568_633_017].map(|seed| (2, seed));
+    for (groups, seed) in of_one.into_iter().chain(of_two).chain([(3, 5_017_600)]) {
         run_seeds(seed, &of_groups(groups, Options::default()), |it| it == seed);
     }
 }
@@ -191,7 +193,8 @@ fn the_promises_hold_for_fresh_seeds() {
 }
 
 /// The paths between groups that a later change must not lose unnoticed.
-const GROUP_PATHS: [&str; 17] = [
+const GROUP_PATHS: [&str; 18] = [
+    "cached keys moved",
     "calls that found their slot elsewhere",
     "calls that read",
     "calls that read all keys",

@@ -81,5 +81,5 @@ pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
 pub use subscriptions::{Heard, Listeners, Subscriptions};
 pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};
-pub use tracking::{Stale, TrackedKeys, TrackingCounts, TrackingLimits};
+pub use tracking::{Stale, TrackedKeys, TrackingCounts, TrackingLimits, stale_after};
 pub use wait::{Wait, WaitingForReplicas, held_elsewhere};

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 
 use crate::protocol::{RunKeys, Tracking};
+use crate::store::{Change, Event};
 use crate::types::patterns::for_each_prefix;
 use crate::types::{Database, Key, Value};
 
@@ -41,6 +42,16 @@ pub struct TrackedKeys<L> {
 
 /// The keys that a client must remove from its cache. `None` means all keys.
 pub type Stale = Option<Vec<Key>>;
+
+/// The keys that an entry with these changes makes stale. `hidden` are those of eventual writes
+/// that it has overruled.
+pub fn stale_after(changes: &[Change], hidden: &[Key]) -> Stale {
+    // This node hears of no later change of a key that has left with its slot.
+    let ends_all = |change: &Change| change.event.clears() || change.event == Event::SlotsOut;
+    let of_keys = changes.iter().filter(|change| !change.event.hands_over());
+    let keys = of_keys.map(|change| &change.key).chain(hidden).cloned();
+    (!changes.iter().any(ends_all)).then(|| keys.collect())
+}
 
 /// A client that tracks keys.
 #[derive(Debug)]

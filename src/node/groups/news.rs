@@ -33,7 +33,6 @@ impl LayoutNews {
         // Before its first layout a node has served all slots.
         let held = before.as_ref().map_or(SlotSet::new(true), |before| before.held());
         if !held.without(&layout.held()).is_empty() {
-            shared.core.caches.all_changed();
             shared.core.pops.wake_clients();
         }
         // A node that starts applies old entries.

@@ -16,10 +16,10 @@ use crate::node::users::UserChange;
 use crate::replica::Input;
 use crate::service::groups::GroupInput;
 use crate::service::{
-    Answer, Answers, ApplyWork, Consequence, ParkedReads, consequence, own_request,
+    Answer, Answers, ApplyWork, Consequence, ParkedReads, consequence, own_request, stale_after,
 };
 use crate::store::{Change, StateDigest, Writer};
-use crate::types::{Entry, Index, Key, Level, Members, RequestId};
+use crate::types::{Entry, Index, Level, Members, RequestId};
 use std::sync::atomic::Ordering;
 
 /// Applies until the node ends.
@@ -152,14 +152,10 @@ impl Applier<'_> {
     /// if the first client began to cache while the entry was applied: then its changes are
     /// unknown.
     fn tell_caches(&self, is_noted: bool) {
-        let (changes, hidden) = (self.writer.changes(), self.writer.hidden());
-        if !is_noted || changes.iter().any(|change| change.event.clears()) {
-            return self.shared.core.caches.all_changed();
-        }
-        let keys: Vec<Key> =
-            changes.iter().map(|change| &change.key).chain(hidden).cloned().collect();
-        if !keys.is_empty() {
-            self.shared.core.caches.changed(&keys);
+        match stale_after(self.writer.changes(), self.writer.hidden()).filter(|_| is_noted) {
+            None => self.shared.core.caches.all_changed(),
+            Some(keys) if keys.is_empty() => {}
+            Some(keys) => self.shared.core.caches.changed(&keys),
         }
     }
 

@@ -197,12 +197,11 @@ impl World {
             self.schedule(at, SimEvent::ClientTurn(client));
         }
         self.schedule(self.now + self.plan.quiet, SimEvent::Fault);
-        // Listeners and readers of changes know the log of one group only.
-        if self.membership.is_some() {
-            return self.schedule(self.now, SimEvent::Operate);
+        // Listeners know the publications of one group only.
+        if self.membership.is_none() {
+            self.audience = Audience::new(self.fault_seed);
+            self.schedule(self.now, SimEvent::Talk);
         }
-        self.audience = Audience::new(self.fault_seed);
-        self.schedule(self.now, SimEvent::Talk);
         self.schedule(self.now, SimEvent::Operate);
         self.feed_readers = FeedReaders::new(!self.fault_seed);
         self.schedule(self.now, SimEvent::ReadFeed);

@@ -79,8 +79,8 @@ impl FeedReaders {
 impl FeedCall {
     /// True if the client wants to know of this change. It follows database 0.
     pub fn wants(&self, change: &Change) -> bool {
-        Database::of(&change.key) == Database::ZERO
-            && self.letter.is_none_or(|letter| change.key.first() == Some(&(letter as u8)))
+        let fits = self.letter.is_none_or(|letter| change.key.first() == Some(&(letter as u8)));
+        change.event.hands_over() || Database::of(&change.key) == Database::ZERO && fits
     }
 }
 
@@ -88,7 +88,9 @@ impl FeedCall {
 pub fn told(change: &Change) -> Told {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let value = change.text().map(|value| text(value));
-    (change.index, text(&change.key), value, change.deadline)
+    // The words of a mark stand in the place of the key too.
+    let key = value.clone().filter(|_| change.event.hands_over());
+    (change.index, key.unwrap_or_else(|| text(&change.key)), value, change.deadline)
 }
 
 /// Reads a reply to CHANGES. `None` if it is none.

@@ -54,6 +54,9 @@ impl Federation {
     fn agree(&mut self) {
         self.wait("inspectors are served", RECOVERY_MAX, |it| it.inspectors.are_content());
         self.wait("all groups have the same users", SERVICE_MAX, Federation::have_same_users);
+        self.wait("clients learn of all changes", SERVICE_MAX, |cluster| {
+            cluster.worlds.iter().all(World::all_changes_are_told)
+        });
         self.wait("all nodes agree", RECOVERY_MAX, |cluster| {
             cluster.worlds.iter().all(|world| world.all_drained() && world.all_agree())
         });

@@ -10,6 +10,7 @@
 //! | `federation` | the worlds, stepped by their earliest event |
 //! | `links` | connections for calls: slow, cut and broken |
 //! | `ownership` | the committed state of each group, and the invariants of a move |
+//! | `followers` | what readers of changes and caches learn of a move |
 //! | `operators` | orders, backups and restores |
 //! | `strikes` | faults that know of groups |
 //! | `inspectors` | clients that know the right reply to commands on several slots |
@@ -19,11 +20,14 @@
 //!
 //! **At each commit.** At most one group serves a slot. A group gains slots only after their
 //! `give`, with the values and deadlines that they had then. No acknowledged eventual write stays
-//! behind.
+//! behind. The changes mark each hand-over with its epoch, and show neither copy nor drop. A key
+//! that moves leaves the caches of clients.
+//!
+//! **At each restore.** With `--alone` the backup would own all slots, and have its group's keys.
 //!
 //! **At each reply.** DBSIZE, KEYS and SCAN find each key that never changes exactly once. A
 //! pipeline keeps its order and reads its own writes, in strong and in eventual sessions. A group
-//! hears a publication at most once.
+//! hears a publication at most once. CHANGES tells each change and mark once, and in order.
 //!
 //! **In calm.** Every order completes, and every slot is served. A dead destination locks no slot
 //! before `give`. All groups have the same users.
@@ -33,12 +37,12 @@
 //!
 //! ## Not modelled
 //!
-//! RANDOMKEY, which no seed decides; CHANGES and tracked keys; a destination without memory or of
-//! an older release; a restored copy that runs beside its original; a backup from before the last
-//! group had entered.
+//! RANDOMKEY, which no seed decides; a destination without memory or of an older release; a
+//! restored copy that runs beside its original; a backup from before the last group had entered.
 
 mod ending;
 mod federation;
+mod followers;
 mod inspectors;
 mod links;
 mod operators;

@@ -10,6 +10,7 @@ use crate::service::{Errand, ReplyTo, Request};
 use crate::store::slot::slot_number;
 use crate::store::{Snapshot, Writer};
 use crate::testing::linearizability::Operation;
+use crate::testing::replay::values;
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::disk::Death;
 use crate::testing::sim::membership::{Address, TAGS};
@@ -140,15 +141,30 @@ impl Federation {
         self.inspectors.begin_anew(place);
 
         let former = &self.worlds[place];
+        let (plan, trace) = (former.plan.clone(), former.trace.clone());
         let at_ms = (former.wall(0) / 1_000).max(layout.groups[&layout.own].founding.at_ms + 1);
         let (founding, index) = (Founding { id: self.rng.bits() | 1, at_ms }, backup.meta().index);
         let backup = backup.refounded(founding, index);
-        let (plan, trace) = (former.plan.clone(), former.trace.clone());
-        self.ownership.states[place] = Writer::new();
-        self.ownership.states[place].restore(backup.clone());
-        self.ownership.handed_on[place].clear();
+        self.check_alone(&backup);
+        self.ownership.restore(place, backup.clone());
         let world = self.found(place, plan, trace, Some(backup));
         self.restores.former.push(mem::replace(&mut self.worlds[place], world));
         (0..self.worlds.len()).for_each(|place| self.membership(place).has_seen_restore = true);
+    }
+
+    /// With `--alone` the same backup founds a separate cluster. It serves every slot, and has the
+    /// keys of the group's own slots: none of a copy that was arriving.
+    fn check_alone(&mut self, backup: &Snapshot) {
+        let held = backup.layout().map(|layout| layout.held()).unwrap_or_default();
+        let [mut in_place, mut alone] = [(); 2].map(|()| Writer::new());
+        in_place.restore(backup.clone());
+        alone.restore(backup.clone().alone());
+        let (store, keys) = (alone.store(), values(&alone));
+        let serves_all = TAGS.iter().all(|tag| store.serves_key(tag.as_bytes()));
+        let are_own = keys.keys().all(|key| held.get(slot_number(key)));
+        if !serves_all || !are_own || keys != values(&in_place) {
+            let how = format!("{:?}, {:?}", store.layout(), keys.keys());
+            self.fail("a backup alone owns all slots, with the keys of its group", how);
+        }
     }
 }

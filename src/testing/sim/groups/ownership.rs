@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::federation::Federation;
+use super::followers::Cache;
 use crate::store::slot::slot_number;
-use crate::store::{SlotCopy, Writer};
+use crate::store::{SlotCopy, Snapshot, Writer};
 use crate::testing::sim::promises::{Versions, version};
 use crate::types::groups::{GroupStep, Layout, Leaving, Owner, SlotRange, Stage, Title};
 use crate::types::{Command, Entry, Key, Payload, UnixTime, Version};
@@ -21,6 +22,8 @@ pub struct Ownership {
     pub states: Vec<Writer>,
     /// For each group: the versions that its eventual writes had reached when their slots left.
     pub handed_on: Vec<Versions>,
+    /// For each group: a client that caches its keys.
+    pub caches: Vec<Cache>,
     given: Vec<Given>,
 }
 
@@ -40,8 +43,17 @@ struct Given {
 impl Ownership {
     /// Groups with empty logs.
     pub fn new(groups: usize) -> Ownership {
-        let states = (0..groups).map(|_| Writer::new()).collect();
-        Ownership { states, handed_on: vec![Versions::new(); groups], given: Vec::new() }
+        let states = (0..groups).map(|_| new_state()).collect();
+        let caches = (0..groups).map(|_| Cache::default()).collect();
+        Ownership { states, handed_on: vec![Versions::new(); groups], caches, given: Vec::new() }
+    }
+
+    /// A group begins anew with a backup.
+    pub fn restore(&mut self, place: usize, backup: Snapshot) {
+        self.states[place] = new_state();
+        self.states[place].restore(backup);
+        self.handed_on[place].clear();
+        self.caches[place] = Cache::default();
     }
 
     /// The committed layout of a group.
@@ -65,6 +77,12 @@ impl Ownership {
         }
         records
     }
+}
+
+fn new_state() -> Writer {
+    let mut state = Writer::new();
+    state.want_changes(true);
+    state
 }
 
 /// The steps of groups in encoded commands, except for those that only carry commands of clients.
@@ -115,6 +133,7 @@ impl Federation {
             self.fail("committed entries can be applied", error.to_string());
         }
         let (before, after) = before.zip(self.ownership.layout(place))?;
+        self.follow(place, entry, &before, &after);
         if Arc::ptr_eq(&before, &after) {
             return None;
         }
