@@ -187,7 +187,8 @@ impl Reply {
                 | Unknown::QuorumLost
                 | Unknown::Partly
                 | Unknown::Stopped
-                | Unknown::Forgotten,
+                | Unknown::Forgotten
+                | Unknown::Dropped,
             ) => "UNKNOWN",
         }
     }

@@ -434,6 +434,7 @@ impl SessionDriver {
             Ok(commands) if may_take_long => {
                 let has_undrained = view.store().is_some_and(|store| store.overlaid() > 0);
                 let mut portions = Portions::cut(&commands, len_of(view), has_undrained);
+                portions.allowance = self.session.limits().outcomes;
                 match portions.done(Vec::new()) {
                     Some(refused) => self.written(view, refused),
                     None => self.activity = Activity::WriteLong(portions),

@@ -21,7 +21,9 @@ use super::node_view::EffortPermit;
 use crate::clock::Now;
 use crate::codec::Reader;
 use crate::store::{CLEAR_EFFORT, ELEMENT_EFFORT, HYPERLOGLOG_EFFORT, Store};
-use crate::types::{Aspect, Command, Computed, Edit, Failure, Formula, Outcome, Unknown, Unserved};
+use crate::types::{
+    Allowance, Aspect, Command, Computed, Edit, Failure, Formula, Outcome, Unknown, Unserved,
+};
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
@@ -195,6 +197,8 @@ pub(super) struct Portions {
     under_way: Option<usize>,
     /// The outcomes of the earlier portions.
     outcomes: Vec<Outcome>,
+    /// The memory that those of later portions may take.
+    pub allowance: Allowance,
     /// The permit for the current portion, if that is long.
     pub permit: Option<EffortPermit>,
     /// The time since which the next portion has waited for a permit.
@@ -242,8 +246,8 @@ impl Portions {
         if start < commands.len() {
             portions.push(portion(start, commands.len(), count, sum));
         }
-        let (rest, outcomes) = (portions.into_iter(), Vec::new());
-        Portions { rest, under_way: None, outcomes, permit: None, waits_since: None }
+        let (rest, outcomes, allowance) = (portions.into_iter(), Vec::new(), Allowance::UNLIMITED);
+        Portions { rest, under_way: None, outcomes, allowance, permit: None, waits_since: None }
     }
 
     /// True if the next portion may be proposed and is so long that it needs a permit.
@@ -271,7 +275,7 @@ impl Portions {
     /// the last portion.
     pub fn done(&mut self, outcomes: Vec<Outcome>) -> Option<Vec<Outcome>> {
         (self.under_way, self.permit) = (None, None);
-        self.outcomes.extend(outcomes);
+        self.outcomes.extend(outcomes.into_iter().map(|it| self.allowance.take(it)));
         while let [Portion::Refuse(failure), ..] = *self.rest.as_slice() {
             self.rest.next();
             self.outcomes.push(Outcome::Failed(failure));

@@ -30,8 +30,9 @@ use super::walk::Walk;
 use crate::codec::Malformed;
 use crate::types::groups::Layout;
 use crate::types::{
-    CHUNKED_LEN_MIN, Chunks, Combine, Command, Database, Edit, ExpireWhen, Expiry, Failure,
-    KeyState, Outcome, Publication, Record, RuleError, Scripted, UnixTime, When, is_user_name,
+    Allowance, CHUNKED_LEN_MIN, Chunks, Combine, Command, Database, Edit, ExpireWhen, Expiry,
+    Failure, KeyState, Outcome, Publication, Record, RuleError, Scripted, UnixTime, When,
+    is_user_name,
 };
 
 /// The longest walk of KEYS or SCAN in a transaction: about a second, over some millions of names.
@@ -58,6 +59,8 @@ pub(super) struct Batch<'a> {
     pub ledger: &'a mut Ledger,
     /// False on the replicas whose clients do not wait for the outcomes: reads are skipped there.
     pub want_outcomes: bool,
+    /// The memory that its further outcomes may take.
+    pub allowance: Allowance,
     pub changes: &'a mut Changes,
     /// What the current command does to the keys that it gives a value.
     pub event: Event,
@@ -108,6 +111,7 @@ impl<'a> Batch<'a> {
             store,
             ledger,
             want_outcomes,
+            allowance: Allowance::UNLIMITED,
             changes,
             event,
             stage,
@@ -130,7 +134,7 @@ impl<'a> Batch<'a> {
         if !command.is_write() {
             // A skipped read changes nothing, so replicas that skip it stay equal to those that do
             // not.
-            return Ok(self.want_outcomes.then(|| self.read(command)));
+            return Ok(self.want_outcomes.then(|| self.allowed_read(command)));
         }
         let outcome = match command {
             Command::Merge { write } => {
@@ -143,9 +147,21 @@ impl<'a> Batch<'a> {
             Command::Scripted(scripted) => self.scripted(scripted)?,
             Command::Foreign { id, commands } => self.foreign(*id, commands)?,
             Command::Group(step) => self.group_step(step)?,
-            command => self.write(command),
+            command => {
+                let outcome = self.write(command);
+                return Ok(self.want_outcomes.then(|| self.allowance.take(outcome)));
+            }
         };
         Ok(self.want_outcomes.then_some(outcome))
+    }
+
+    fn allowed_read(&mut self, command: &Command<'_>) -> Outcome {
+        // A transaction may have a million reads. Making and dropping all would stall the log.
+        if self.allowance.is_spent() && self.stage.is_some() {
+            return Allowance::DROPPED;
+        }
+        let outcome = self.read(command);
+        self.allowance.take(outcome)
     }
 
     fn read(&self, command: &Command<'_>) -> Outcome {

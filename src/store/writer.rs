@@ -21,8 +21,8 @@ use super::requests::{Admission, AppliedRequests};
 use super::snapshot::Snapshot;
 use crate::codec::Malformed;
 use crate::types::{
-    Command, Entry, Founding, Index, Key, Members, Outcome, Payload, Publication, SnapshotMeta,
-    Stamp, Version, Write,
+    Allowance, Command, Entry, Founding, Index, Key, Members, Outcome, Payload, Publication,
+    SnapshotMeta, Stamp, Version, Write,
 };
 
 /// The right to change a store's base: one for each store.
@@ -34,6 +34,7 @@ pub struct Writer {
     members: Option<Members>,
     ledger: Ledger,
     changes: Changes,
+    allowance: Allowance,
 }
 
 /// The result of an entry.
@@ -94,6 +95,7 @@ impl Writer {
             members: None,
             ledger: Ledger::default(),
             changes: Changes::default(),
+            allowance: Allowance::UNLIMITED,
         }
     }
 
@@ -151,6 +153,11 @@ impl Writer {
     /// Changes of one entry may take this much memory, and 64 MB in any case.
     pub fn let_changes_take(&mut self, bytes: usize) {
         self.changes.bytes_max = bytes;
+    }
+
+    /// The outcomes of one entry may take this much memory.
+    pub fn let_outcomes_take(&mut self, allowance: Allowance) {
+        self.allowance = allowance;
     }
 
     /// True if the changes of the latest entry lack their values, which would take too much memory.
@@ -257,6 +264,7 @@ impl Writer {
         // writes has acquired a lock that was released after this store.
         self.store.time.store(self.ledger.time().0, Ordering::Relaxed);
         let mut batch = Batch::new(&self.store, &mut self.ledger, &mut self.changes, want_outcomes);
+        batch.allowance = self.allowance;
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.
         let (mut rest, mut group) = (Command::decode_all(commands).peekable(), Vec::new());

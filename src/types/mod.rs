@@ -24,12 +24,12 @@ mod version;
 
 pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use command::{
-    Across, Aggregate, Amounts, Aspect, Awaited, BITS_MAX, BitAction, BitOperation, BitSpan, Claim,
-    Claimant, CollectionEdit, Combine, Command, Counting, Delivered, Edit, Elements, End,
-    ExpireWhen, Expiry, Failure, FieldAction, FieldEdit, Joined, Kept, KeyState, LcsForm, Lifetime,
-    Limit, NameBound, NewId, Once, Outcome, Overflow, Query, ReadFrom, Recount, References,
-    ScoredWhen, Scripted, Shown, Span, StreamChange, StreamEdit, StreamQuery, StreamRead,
-    StreamSource, Trim, VALUE_LEN_MAX, Value, ValueType, When,
+    Across, Aggregate, Allowance, Amounts, Aspect, Awaited, BITS_MAX, BitAction, BitOperation,
+    BitSpan, Claim, Claimant, CollectionEdit, Combine, Command, Counting, Delivered, Edit,
+    Elements, End, ExpireWhen, Expiry, Failure, FieldAction, FieldEdit, Joined, Kept, KeyState,
+    LcsForm, Lifetime, Limit, NameBound, NewId, Once, Outcome, Overflow, Query, ReadFrom, Recount,
+    References, ScoredWhen, Scripted, Shown, Span, StreamChange, StreamEdit, StreamQuery,
+    StreamRead, StreamSource, Trim, VALUE_LEN_MAX, Value, ValueType, When,
 };
 pub use command::{
     Centre, Computed, Formula, GeoOptions, GeoSearch, KeyPattern, KeyRange, Probe, Sort,
@@ -162,6 +162,9 @@ pub enum Unknown {
     /// The log of its group has had it, and no node that was asked still knows the result.
     #[error("the group of the key has lost the result")]
     Forgotten,
+    /// Its outcome had no room: see [`Allowance`].
+    #[error("the replies of one batch exceed --max-client-memory")]
+    Dropped,
 }
 
 /// The end of a request that has no outcomes.

@@ -431,9 +431,13 @@ fn noise_in_a_peers_frames_closes_that_link_only() {
 
 /// Resident memory of the process; 0 where the system does not report it.
 fn resident_bytes(node: &Node) -> u64 {
+    status_bytes(node, "VmRSS:")
+}
+
+fn status_bytes(node: &Node, name: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid()));
     let Ok(status) = status else { return 0 };
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(name));
     line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok()).unwrap() << 10
 }
 
@@ -602,4 +606,35 @@ fn a_pipeline_that_reads_a_long_value_again_and_again_delays_no_other_client() {
     for _ in 0..READS {
         assert_eq!(greedy.receive().unwrap(), len);
     }
+}
+
+#[test]
+fn a_batch_of_long_reads_takes_bounded_memory_and_its_writes_are_done() {
+    const READS: usize = 400;
+    const GROWTH_MAX: u64 = 300 << 20;
+    let _shared = shared();
+    let mut cluster = single(&["--max-client-memory", "64mb"]);
+    let node = &mut cluster.nodes[0];
+    let (mut client, value) = (node.resp(), "v".repeat(1 << 20));
+    client.set("text", &value);
+    client.call(&["HSET", "hash", "field", &value]).unwrap();
+    client.call(&["CLIENT", "NO-EVICT", "on"]).unwrap();
+    let before = status_bytes(node, "VmHWM:");
+
+    let is_dropped = |reply: &&Reply| reply.error().is_some_and(|it| it.starts_with("UNKNOWN"));
+    let (write, range) = (request(&["INCR", "count"]), request(&["GETRANGE", "text", "1", "-1"]));
+    let fields = request(&["HGET", "hash", "field"]).repeat(READS);
+    let transaction = [request(&["MULTI"]), fields, write.clone(), request(&["EXEC"])].concat();
+    client.send_bytes(&transaction).unwrap();
+    let exec = (0..READS + 3).map(|_| client.receive().unwrap()).last().unwrap();
+    assert_eq!((exec.items()[0].text(), &exec.items()[READS]), (value, &Reply::Integer(1)));
+    assert_eq!(exec.items().iter().filter(is_dropped).count(), READS - 64);
+    drop(exec);
+
+    // The log takes this pipeline in portions. A read of the socket may end it anywhere.
+    client.send_bytes(&[write.clone(), range.repeat(READS), write].concat()).unwrap();
+    let last = (0..READS + 2).map(|_| client.receive().unwrap()).last();
+    assert_eq!(last, Some(Reply::Integer(3)));
+    let grown = status_bytes(node, "VmHWM:") - before;
+    assert!(grown < GROWTH_MAX, "{grown} bytes");
 }

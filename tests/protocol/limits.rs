@@ -1,6 +1,7 @@
 //! Limits for sessions under test.
 
 use nodesync::protocol::Limits;
+use nodesync::types::Allowance;
 
 /// Limits so small that short inputs reach them.
 pub fn tight() -> Limits {
@@ -13,6 +14,7 @@ pub fn tight() -> Limits {
         line_bytes_max: 60,
         request_bytes_max: 70,
         reply_bytes_max: 40,
+        outcomes: Allowance::UNLIMITED,
         output_bytes_max: 50,
         push_bytes_max: 1000,
         batch_bytes_max: 100,

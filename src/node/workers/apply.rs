@@ -25,10 +25,11 @@ use std::sync::atomic::Ordering;
 /// Applies until the node ends.
 pub fn run(
     shared: &Shared,
-    writer: Writer,
+    mut writer: Writer,
     jobs: &Receiver<ApplyJob>,
     snapshot_work: &Sender<SnapshotWork>,
 ) {
+    writer.let_outcomes_take(shared.server_info.limits.outcomes);
     let mut reads = ParkedReads::default();
     let mut applier = Applier {
         shared,

@@ -3,6 +3,7 @@
 //!
 //! | file | holds |
 //! |---|---|
+//! | `allowance` | the bound on the memory of outcomes |
 //! | `awaited` | what a blocking command waits for |
 //! | `codec` | the byte form, which is a part of the log's format |
 //! | `collection` | commands on lists, hashes, sets and sorted sets |
@@ -16,6 +17,7 @@
 //! | `scripted` | the effects and texts of scripts |
 //! | `stream` | commands on streams |
 
+mod allowance;
 mod awaited;
 mod codec;
 mod collection;
@@ -29,6 +31,7 @@ mod outcome_form;
 mod scripted;
 mod stream;
 
+pub use allowance::Allowance;
 pub use awaited::Awaited;
 pub use collection::{
     Across, Aggregate, CollectionEdit, Elements, End, FieldAction, FieldEdit, Joined, Limit,

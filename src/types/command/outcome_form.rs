@@ -20,7 +20,7 @@ byte_form!(enum Rejected {
     7 ClockSkew, 8 Joining, 9 Loading, 10 NoOwner,
 });
 byte_form!(enum Unknown {
-    0 TimedOut, 1 ResultLost, 2 CutOff, 3 QuorumLost, 4 Partly, 5 Stopped, 6 Forgotten,
+    0 TimedOut, 1 ResultLost, 2 CutOff, 3 QuorumLost, 4 Partly, 5 Stopped, 6 Forgotten, 7 Dropped,
 });
 byte_form!(enum RuleError {
     0 Syntax, 1 AfterAllKeys, 2 AfterAllChannels, 3 Digest, 4 NoSuchPassword, 5 TooMuch,

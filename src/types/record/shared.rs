@@ -64,6 +64,11 @@ impl SharedBytes {
         self.record.collection()
     }
 
+    /// True if the store, or anybody else, has its record too.
+    pub fn is_shared(&self) -> bool {
+        self.record.is_shared()
+    }
+
     /// The address of its record, which tells shares of one record.
     pub fn record_address(&self) -> usize {
         self.record.address()
