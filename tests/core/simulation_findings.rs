@@ -1,12 +1,14 @@
 //! Bugs that the simulator found in the consensus core, each reproduced in a few steps. Seeds would
 //! not preserve them: any change of the simulator changes the run behind a seed.
 
-use nodesync::replica::detector::Liveness;
 use nodesync::replica::{
     Alarm, Append, AppendAck, Apply, Envelope, HardState, Heartbeat, Input, Message, Pull,
     Recovered, RoleName, Settings, Standing, WalRecord,
 };
-use nodesync::types::{Command, Entry, Payload, SnapshotMeta, Version, Write};
+use nodesync::types::{
+    Command, Entry, MemberChange, Members, Payload, Proposal, RequestId, SnapshotMeta, Stamp,
+    Version, Write,
+};
 
 use super::test_replica::{LEADER, PEER, TestReplica, VOTER};
 
@@ -160,31 +162,62 @@ fn a_node_announces_as_drained_only_versions_that_its_disk_covers() {
     assert!(claims.is_sorted() && claims.len() > 3, "{claims:?}");
 }
 
+fn propose(node: &mut TestReplica) {
+    let (id, commands) = (node.replica.next_request(), Command::Clear.to_vec().into());
+    node.step(Input::Propose { id, commands });
+}
+
+/// The payloads that the node has written, the latest first.
+fn payloads(node: &TestReplica) -> impl Iterator<Item = &Payload> {
+    node.persisted.iter().rev().filter_map(|record| match record {
+        WalRecord::Entry(entry) => Some(&entry.payload),
+        _ => None,
+    })
+}
+
 #[test]
 fn entries_are_newer_than_a_checkpoint_after_the_leaders_clock_is_set_back() {
     let mut node = leader(Vec::new());
-    let propose = |node: &mut TestReplica| {
-        let (id, commands) = (node.replica.next_request(), Command::Clear.to_vec().into());
-        node.step(Input::Propose { id, commands });
-    };
     propose(&mut node);
     // While nobody writes, only the floor follows the wall clock.
     node.now = node.now + 2 * Settings::new(LEADER, Vec::new()).tombstone_horizon;
     node.hear(VOTER, 2, Message::AppendAck(AppendAck::Matched(node.replica.status().last)));
     node.raise(Alarm::Heartbeat);
     // The clock of a peer confirms the jump.
-    node.step(Input::Peer { peer: VOTER, liveness: Liveness::Alive });
     node.hear(VOTER, 2, Message::Heartbeat(Heartbeat { clock: 0, ..Heartbeat::default() }));
     node.step(Input::Clock(0));
     propose(&mut node);
-    let mut payloads = node.persisted.iter().rev().filter_map(|record| match record {
-        WalRecord::Entry(entry) => Some(&entry.payload),
-        _ => None,
-    });
+    let mut payloads = payloads(&node);
     match [payloads.next(), payloads.next()] {
         [Some(Payload::Batch { stamp, .. }), Some(Payload::Checkpoint { floor })] => {
             assert!(stamp.version > *floor, "{stamp:?} {floor:?}");
         }
         last => panic!("{last:?}"),
     }
+}
+
+#[test]
+fn the_claim_of_a_node_that_is_being_removed_does_not_stand_for_that_of_a_member() {
+    let members = Members::founders(&[VOTER, PEER, LEADER]).after(&MemberChange::Remove(PEER));
+    let commands = Command::Members { members: members.unwrap() }.to_vec().into();
+    let proposal = Proposal { id: RequestId { node: VOTER, boot: 1, seq: 1 }, floor: 1, commands };
+    let payload = Payload::Batch { stamp: Stamp::default(), proposal };
+    let standing = Standing::Voter { founders: Default::default() };
+    let hard = HardState { term: 1, standing, ..HardState::default() };
+    let entries = vec![Entry { index: 1, term: 1, payload }];
+    let mut node = TestReplica::leader(Recovered { hard, entries, ..Recovered::default() });
+    for _ in 0..300 {
+        let (clock, drained) = (node.now.0 - 10_000_000, Version::new(1 << 40, Version::LOG));
+        let heartbeat = Heartbeat { leader: Some(LEADER), clock, drained, ..Heartbeat::default() };
+        node.hear(PEER, 2, Message::Heartbeat(heartbeat));
+        // This keeps the leader in office, and claims nothing.
+        node.hear(VOTER, 2, Message::AppendAck(AppendAck::Matched(0)));
+        propose(&mut node);
+        node.raise(Alarm::Heartbeat);
+    }
+    let floor = |payload: &Payload| match payload {
+        Payload::Checkpoint { floor } => Some(floor.0),
+        _ => None,
+    };
+    assert_eq!(payloads(&node).filter_map(floor).max(), Some(0));
 }

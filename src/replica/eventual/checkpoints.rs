@@ -114,14 +114,13 @@ impl Replica {
             return Version::default();
         }
         let own = self.claim_drained(now);
-        let alive = self.peers.values().filter(|peer| peer.liveness == Liveness::Alive);
-        let claims =
-            alive.filter_map(|peer| peer.heartbeat.as_ref().map(|heartbeat| heartbeat.drained));
-        let claims: Vec<Version> = claims.collect();
-        // A member that is down may come back with any undrained write.
-        let all_claimed = claims.len() + 1 == self.members().ids().count();
-        let drained =
-            if all_claimed { claims.into_iter().fold(own, Version::min) } else { Version(0) };
+        let alive = self.peers.iter().filter(|(_, peer)| peer.liveness == Liveness::Alive);
+        let claims = alive.filter_map(|(id, peer)| Some((*id, peer.heartbeat.as_ref()?.drained)));
+        let claims: BTreeMap<NodeId, Version> = claims.chain([(self.settings.id, own)]).collect();
+        // A member that is down may come back with any undrained write. Counting the claims is not
+        // enough: a node that is being removed is still a peer.
+        let all_claimed = self.members().ids().all(|id| claims.contains_key(&id));
+        let drained = claims.into_values().min().filter(|_| all_claimed).unwrap_or_default();
         // The horizon bounds the number of tombstones while a member stays away.
         let horizon = self.settings.tombstone_horizon.as_micros() as u64;
         let late = self.eventual.clock.wall(now).saturating_sub(horizon);
