@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::replica::{Envelope, Message, WalRecord};
 use crate::service::Taken;
+use crate::store::slot::slot_number;
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::connection::SimConnection;
 use crate::testing::sim::faults::Fault;
@@ -98,11 +99,21 @@ impl World {
             let how = format!("#{node}: {write:?} after {:?}", version(written, write.key()));
             return self.fail("a session's later write is newer", how);
         }
-        raise(&mut self.connections[number].written, writes);
+        let is_promised = |write: &&Write| !self.takes_slot_for_own(*node, write);
+        let writes: Vec<Write> = writes.iter().filter(is_promised).cloned().collect();
+        raise(&mut self.connections[number].written, &writes);
         for write in writes {
             let acked = self.promises.acked.entry(write.share_key()).or_default();
             acked.push(write.version());
         }
+    }
+
+    /// True if the slot of a write has left, and the node cannot know: it runs on an older copy of
+    /// its directory, and has met no peer yet.
+    fn takes_slot_for_own(&self, node: usize, write: &Write) -> bool {
+        let layout = self.membership.as_ref().and_then(|it| it.layout.as_ref());
+        self.nodes[node].rolled_back
+            && layout.is_some_and(|it| !it.serves(slot_number(write.key())))
     }
 
     /// A message leaves a node: notes the highest version of the node's own that it carries.

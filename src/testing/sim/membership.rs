@@ -11,6 +11,7 @@ use crate::service::groups::{GroupInput, GroupSettings, Groups, Way};
 use crate::service::{Answer, Errand, ErrandBox, Inbox, ReplyTo, Ticket};
 use crate::store::Snapshot;
 use crate::testing::sim::trace::mix_bytes;
+use crate::types::groups::Layout;
 use crate::types::{Database, Entry, Publication, Term};
 
 /// The hash tags of all keys. Few slots then hold many keys, so each move concerns many clients.
@@ -35,6 +36,8 @@ pub struct Membership {
     pub settings: GroupSettings,
     /// True once any group was restored: older values may then come back.
     pub has_seen_restore: bool,
+    /// The committed layout of the group.
+    pub layout: Option<Arc<Layout>>,
     /// Newly committed entries, for the checks of the cluster.
     pub committed: Vec<Entry>,
     /// Messages on their way out, with the nodes that have sent them.

@@ -89,6 +89,7 @@ impl Federation {
             backup,
             settings: self.plan.settings(place, plan.request_timeout),
             has_seen_restore: false,
+            layout: None,
             committed: Vec::new(),
             outbox: Vec::new(),
         };

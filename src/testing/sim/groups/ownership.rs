@@ -137,6 +137,7 @@ impl Federation {
         if Arc::ptr_eq(&before, &after) {
             return None;
         }
+        self.membership(place).layout = Some(Arc::clone(&after));
         let step = step_between(&before, &after);
         step.into_iter().for_each(|step| self.coverage.count(step));
         self.note(place, || format!("LAYOUT at {}: {}", entry.index, words(&after)));
