@@ -184,6 +184,11 @@ impl Federation {
         // Calls of the former group may still reach the others.
         open.into_iter().for_each(|way| self.break_link(way, Now(u64::MAX)));
         self.links.under_way.retain(|_, message| message.to.0.group != group);
+        // A caller that has restarted has replaced its link without a break. A late response on
+        // the old one must not reach the successor.
+        for link in self.links.all.iter_mut().filter(|link| link.ends[0].0.group == group) {
+            link.closed_at[0] = link.closed_at[0].min(self.now);
+        }
     }
 
     /// A connection ends: at once for its caller, and at `callee_at` for its callee.
