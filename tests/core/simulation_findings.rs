@@ -180,7 +180,7 @@ fn entries_are_newer_than_a_checkpoint_after_the_leaders_clock_is_set_back() {
     let mut node = leader(Vec::new());
     propose(&mut node);
     // While nobody writes, only the floor follows the wall clock.
-    node.now = node.now + 2 * Settings::new(LEADER, Vec::new()).tombstone_horizon;
+    node.now += 2 * Settings::new(LEADER, Vec::new()).tombstone_horizon;
     node.hear(VOTER, 2, Message::AppendAck(AppendAck::Matched(node.replica.status().last)));
     node.raise(Alarm::Heartbeat);
     // The clock of a peer confirms the jump.
