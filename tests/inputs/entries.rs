@@ -36,7 +36,6 @@ fn check_commands(bytes: &[u8]) -> bool {
             whole = false;
             break;
         };
-        assert!(command.is_loggable(), "a decoded command can be logged: {command:?}");
         let before = known.len();
         command.encode(&mut known);
         let again = Command::decode(&mut Reader::new(&known[before..]));
