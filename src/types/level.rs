@@ -15,6 +15,7 @@
 //! | 5 | lists, hashes, sets and sorted sets, in the log and in snapshots |
 //! | 6 | databases other than 0, also in eventual writes; effects and texts of scripts; groups |
 //! | 7 | streams; deadlines of fields; functions; sorting, places and counts; ranges of keys |
+//! | 8 | a memory limit in the log |
 //!
 //! Whoever adds a tag, a field or a kind of message adds a row here, lets
 //! [`Command::level`](super::Command::level) or the place that writes it ask for the level, and
@@ -54,8 +55,11 @@ impl Level {
     /// Streams, and the other families of commands that came with them.
     pub const STREAMS: Level = Level(7);
 
+    /// Bounds on the work and the memory of entries.
+    pub const BOUNDS: Level = Level(8);
+
     /// The newest level that this program knows.
-    pub const NEWEST: Level = Level::STREAMS;
+    pub const NEWEST: Level = Level::BOUNDS;
 }
 
 impl Default for Level {
