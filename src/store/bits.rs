@@ -99,23 +99,28 @@ pub(super) fn find(value: Content<'_>, wanted: bool, span: BitSpan) -> i64 {
 pub(super) fn combine(how: Combine, values: &[Content<'_>], mut put: impl FnMut(usize, &[u8])) {
     let len = values.iter().map(|value| value.len()).max().unwrap_or(0);
     let (mut result, mut other) = (vec![0; PIECE_LEN.min(len)], vec![0; PIECE_LEN.min(len)]);
-    let read = |value: Content<'_>, at: usize, to: &mut [u8]| {
-        let read = value.read(at, to);
-        to[read..].fill(0);
-    };
+    let shortest_len = values.iter().map(|value| value.len()).min().unwrap_or(0);
+    let mut others = values.get(1..).unwrap_or_default().to_vec();
     for at in (0..len).step_by(PIECE_LEN) {
         let piece_len = PIECE_LEN.min(len - at);
         let (result, other) = (&mut result[..piece_len], &mut other[..piece_len]);
-        read(values[0], at, result);
-        for value in &values[1..] {
-            read(*value, at, other);
-            let pairs = result.iter_mut().zip(&*other);
+        let read = values[0].read(at, result);
+        result[read..].fill(0);
+        // Only the bytes that a value has cost work: a request may name a long value beside a
+        // million short ones. The zeros after a value change nothing in OR and XOR.
+        others.retain(|value| value.len() > at);
+        for value in &others {
+            let read = value.read(at, other);
+            let pairs = result.iter_mut().zip(&other[..read]);
             match how {
                 Combine::And => pairs.for_each(|(to, byte)| *to &= byte),
                 Combine::Or => pairs.for_each(|(to, byte)| *to |= byte),
                 Combine::Xor => pairs.for_each(|(to, byte)| *to ^= byte),
                 Combine::Not => {}
             }
+        }
+        if how == Combine::And {
+            result[shortest_len.saturating_sub(at).min(piece_len)..].fill(0);
         }
         if how == Combine::Not {
             result.iter_mut().for_each(|byte| *byte = !*byte);
@@ -213,6 +218,31 @@ mod tests {
             assert_eq!(clip(5, start, end), expected, "{start} {end}");
         }
         assert_eq!(clip(0, 0, -1), None);
+    }
+
+    #[test]
+    fn shorter_values_are_combined_as_if_they_ended_in_zeros() {
+        let value = |len: usize| (0..len).map(|at| (at * 31 + len) as u8).collect::<Vec<_>>();
+        for lens in
+            [[5, 2 * PIECE_LEN + 1, PIECE_LEN], [PIECE_LEN + 9, PIECE_LEN + 3, 0], [7, 3, 9]]
+        {
+            let values = lens.map(value);
+            for how in [Combine::And, Combine::Or, Combine::Xor] {
+                let byte = |at: usize| {
+                    let [a, b, c] = values.each_ref().map(|it| it.get(at).copied().unwrap_or(0));
+                    match how {
+                        Combine::And => a & b & c,
+                        Combine::Or => a | b | c,
+                        _ => a ^ b ^ c,
+                    }
+                };
+                let mut result = Vec::new();
+                let contents = values.each_ref().map(|value| Content::Whole(value));
+                combine(how, &contents, |_, piece| result.extend_from_slice(piece));
+                let len = lens.into_iter().max().unwrap();
+                assert!(result.into_iter().eq((0..len).map(byte)), "{how:?} of {lens:?}");
+            }
+        }
     }
 
     #[test]

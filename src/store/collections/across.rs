@@ -1,70 +1,171 @@
 //! Sets and sorted sets that are joined.
+//!
+//! A short request can name one large set a thousand times, or a thousand small sets beside it. So
+//! no join looks every member up in every source, and none holds more than its result.
+//!
+//! Every replica joins for itself, and again at each start. So the result is frozen: the order of
+//! the members of a small set, and the order in which scores are added. Hash tables only answer
+//! look-ups here; nothing iterates one.
+
+use foldhash::{HashMap, HashMapExt, HashSet, HashSetExt};
 
 use super::{listed, of_kind};
 use crate::types::{Aggregate, Failure, Joined, Outcome, Record, Shown};
 use crate::values::{Collection, CollectionRef, Entry, Kind, Score};
 
-/// The sets of these records, of which some may be missing.
-fn sets<'r>(
-    held: &'r [Option<Record>],
-    may_be_set: impl Fn(Kind) -> bool,
-) -> Result<Vec<Option<CollectionRef<'r>>>, Failure> {
-    let set = |held: &'r Option<Record>| match held {
-        None => Ok(None),
-        Some(record) => match record.collection() {
-            Some(set) if may_be_set(set.kind()) => Ok(Some(set)),
-            _ => Err(Failure::WrongType),
-        },
-    };
-    held.iter().map(set).collect()
+/// The sources of a join.
+struct Sources<'r> {
+    /// Each set once, in the order in which the request first names them.
+    sets: Vec<CollectionRef<'r>>,
+    /// For each key of the request, the index of its set; `None` if the key is missing.
+    named: Vec<Option<usize>>,
 }
 
-/// Joins sets.
-pub fn join_sets<'r>(held: &'r [Option<Record>], how: Joined) -> Result<Collection, Failure> {
-    let sets = sets(held, |kind| kind == Kind::Set)?;
-    let mut joined = Vec::new();
-    let mut put = |entry: Entry<'r>| joined.push(entry.first);
-    match how {
-        Joined::Union => sets.iter().flatten().flat_map(|set| set.from(0)).for_each(&mut put),
-        Joined::Intersection => common(&sets, &mut |entry| {
-            put(entry);
-            true
-        }),
-        Joined::Difference => {
-            if let Some((Some(first), others)) = sets.split_first() {
-                let is_in =
-                    |entry: &Entry<'_>| others.iter().flatten().any(|it| it.has(entry.first));
-                first.from(0).filter(|entry| !is_in(entry)).for_each(&mut put);
+impl<'r> Sources<'r> {
+    fn of(held: &'r [Option<Record>], may_be_set: impl Fn(Kind) -> bool) -> Result<Self, Failure> {
+        let (mut sets, mut named) = (Vec::new(), Vec::with_capacity(held.len()));
+        let mut indexes = HashMap::new();
+        for record in held {
+            let Some(record) = record else {
+                named.push(None);
+                continue;
+            };
+            let set = record.collection().filter(|set| may_be_set(set.kind()));
+            let set = set.ok_or(Failure::WrongType)?;
+            named.push(Some(*indexes.entry(record.key()).or_insert_with(|| {
+                sets.push(set);
+                sets.len() - 1
+            })));
+        }
+        Ok(Sources { sets, named })
+    }
+
+    /// The members of any set, each where it first appears.
+    fn union(&self) -> Vec<&'r [u8]> {
+        let members = self.sets.iter().flat_map(|set| set.from(0)).map(|entry| entry.first);
+        if self.sets.len() == 1 {
+            return members.collect();
+        }
+        let mut seen = HashSet::with_capacity(self.largest_count());
+        members.filter(|member| seen.insert(*member)).collect()
+    }
+
+    /// The members of any set with their scores. `weighted` gets the position of a key in the
+    /// request and a score; `add` gets the scores of a member in the order of the request.
+    fn scored_union(
+        &self,
+        weighted: impl Fn(usize, f64) -> f64,
+        add: impl Fn(f64, f64) -> f64,
+    ) -> Vec<(f64, &'r [u8])> {
+        let mut joined: Vec<(f64, &[u8])> = Vec::with_capacity(self.largest_count());
+        let mut indexes = HashMap::new();
+        // A repeated key counts each time, with its own weight.
+        for (at, index) in self.named.iter().enumerate() {
+            let Some(set) = index.map(|index| self.sets[index]) else { continue };
+            for entry in set.from(0) {
+                let score = weighted(at, own_score(set, entry));
+                // The members of a single set all differ.
+                let index = match self.named.len() {
+                    1 => joined.len(),
+                    _ => *indexes.entry(entry.first).or_insert(joined.len()),
+                };
+                match joined.get_mut(index) {
+                    Some((sum, _)) => *sum = add(*sum, score),
+                    None => joined.push((score, entry.first)),
+                }
+            }
+        }
+        joined
+    }
+
+    fn largest_count(&self) -> usize {
+        self.sets.iter().map(|set| set.count()).max().unwrap_or(0)
+    }
+
+    /// Calls `see` with each member that all sets have, and with its score in each of `sets`, until
+    /// it returns false.
+    fn intersection(&self, mut see: impl FnMut(&'r [u8], &[f64]) -> bool) {
+        if self.named.contains(&None) {
+            return;
+        }
+        // Go through the smallest set, and look its members up in the others. The sort is stable:
+        // of equal sizes the first one gives its order to the result.
+        let mut by_count: Vec<usize> = (0..self.sets.len()).collect();
+        by_count.sort_by_key(|index| self.sets[*index].count());
+        let Some((&smallest, others)) = by_count.split_first() else { return };
+        let mut scores = vec![0.0; self.sets.len()];
+        for entry in self.sets[smallest].from(0) {
+            scores[smallest] = own_score(self.sets[smallest], entry);
+            let is_common = others.iter().all(|&index| {
+                score_of(self.sets[index], entry.first).map(|score| scores[index] = score).is_some()
+            });
+            if is_common && !see(entry.first, &scores) {
+                return;
             }
         }
     }
-    Ok(Collection::of_members(&joined))
-}
 
-/// Calls `see` with each name that all collections have, until it returns false.
-fn common<'r>(sets: &[Option<CollectionRef<'r>>], see: &mut dyn FnMut(Entry<'r>) -> bool) {
-    // Go through the smallest one, and look its members up in the others.
-    let all: Option<Vec<CollectionRef<'r>>> = sets.iter().copied().collect();
-    let Some(mut all) = all else { return };
-    all.sort_by_key(|set| set.count());
-    let Some((smallest, others)) = all.split_first() else { return };
-    for entry in smallest.from(0) {
-        if others.iter().all(|set| set.has(entry.first)) && !see(entry) {
+    /// Calls `see` with each member of the first key's set that no other set has, and its score.
+    fn difference(&self, mut see: impl FnMut(&'r [u8], f64)) {
+        let [Some(_), later @ ..] = &self.named[..] else { return };
+        if later.contains(&Some(0)) {
             return;
         }
+        // Of each pair of sets go through the smaller one, and look its members up in the larger.
+        let first = self.sets[0];
+        let (smaller, larger): (Vec<CollectionRef<'_>>, Vec<_>) =
+            self.sets[1..].iter().partition(|set| set.count() < first.count());
+        let members = smaller.iter().flat_map(|set| set.from(0)).map(|entry| entry.first);
+        let removed: HashSet<_> = members.filter(|member| first.has(member)).collect();
+        for entry in first.from(0) {
+            if !removed.contains(entry.first) && !larger.iter().any(|set| set.has(entry.first)) {
+                see(entry.first, own_score(first, entry));
+            }
+        }
     }
+}
+
+/// The score of an entry of a set. Members of a plain set have the score 1, as in Redis.
+fn own_score(set: CollectionRef<'_>, entry: Entry<'_>) -> f64 {
+    match set.kind() {
+        Kind::SortedSet => Score::unpack(entry.second).get(),
+        _ => 1.0,
+    }
+}
+
+/// The score of a member, if the set has that member.
+fn score_of(set: CollectionRef<'_>, member: &[u8]) -> Option<f64> {
+    match set.kind() {
+        Kind::SortedSet => set.score(member).map(Score::get),
+        _ => set.has(member).then_some(1.0),
+    }
+}
+
+/// Joins sets.
+pub fn join_sets(held: &[Option<Record>], how: Joined) -> Result<Collection, Failure> {
+    let sources = Sources::of(held, |kind| kind == Kind::Set)?;
+    let mut joined = Vec::new();
+    match how {
+        Joined::Union => joined = sources.union(),
+        Joined::Intersection => sources.intersection(|member, _| {
+            joined.push(member);
+            true
+        }),
+        Joined::Difference => sources.difference(|member, _| joined.push(member)),
+    }
+    Ok(Collection::of_members(&joined))
 }
 
 /// The number of members that all sets have, up to `limit` unless that is 0. A sorted set may be
 /// joined with sets.
 pub fn count_common(held: &[Option<Record>], kind: Kind, limit: u64) -> Outcome {
     let may_be_set = |other| other == kind || kind == Kind::SortedSet && other == Kind::Set;
-    let sets = match sets(held, may_be_set) {
-        Ok(sets) => sets,
+    let sources = match Sources::of(held, may_be_set) {
+        Ok(sources) => sources,
         Err(failure) => return Outcome::Failed(failure),
     };
     let mut count = 0;
-    common(&sets, &mut |_| {
+    sources.intersection(|_, _| {
         count += 1;
         limit == 0 || count < limit
     });
@@ -78,16 +179,12 @@ pub fn join_sorted(
     weights: &[Score],
     aggregate: Aggregate,
 ) -> Result<Collection, Failure> {
-    let sets = sets(held, |kind| matches!(kind, Kind::Set | Kind::SortedSet))?;
+    let sources = Sources::of(held, |kind| matches!(kind, Kind::Set | Kind::SortedSet))?;
     let weight = |at: usize| weights.get(at).map_or(1.0, |weight| weight.get());
     // Infinity times zero is no number: then zero, as in Redis.
     let weighted = |at: usize, score: f64| match score * weight(at) {
         product if product.is_nan() => 0.0,
         product => product,
-    };
-    let score_of = |set: CollectionRef<'_>, name: &[u8]| match set.kind() {
-        Kind::SortedSet => set.score(name).map(Score::get),
-        _ => set.has(name).then_some(1.0),
     };
     let add = |sum: f64, score: f64| match aggregate {
         Aggregate::Sum => match sum + score {
@@ -97,51 +194,19 @@ pub fn join_sorted(
         Aggregate::Min => sum.min(score),
         Aggregate::Max => sum.max(score),
     };
-    // The score of an entry of the set itself needs no search.
-    let own_score = |set: CollectionRef<'_>, entry: Entry<'_>| match set.kind() {
-        Kind::SortedSet => Score::unpack(entry.second).get(),
-        _ => 1.0,
-    };
     let mut joined = Vec::new();
-    let mut put = |name, score| joined.push((Score::new(score).unwrap_or_default(), name));
     match how {
-        Joined::Union => {
-            for (at, set) in sets.iter().enumerate() {
-                let Some(set) = *set else { continue };
-                for entry in set.from(0) {
-                    let name = entry.first;
-                    // Its first set puts it in, with all its scores.
-                    let is_known =
-                        |set: &Option<CollectionRef<'_>>| set.is_some_and(|it| it.has(name));
-                    if !sets[..at].iter().any(is_known) {
-                        let others = sets.iter().enumerate().skip(at + 1);
-                        let others = others
-                            .filter_map(|(at, set)| Some(weighted(at, score_of((*set)?, name)?)));
-                        put(name, others.fold(weighted(at, own_score(set, entry)), add));
-                    }
-                }
-            }
-        }
-        Joined::Intersection => common(&sets, &mut |entry| {
-            let name = entry.first;
-            let scores = sets
-                .iter()
-                .enumerate()
-                .filter_map(|(at, set)| Some(weighted(at, score_of((*set)?, name)?)));
-            put(name, scores.reduce(add).unwrap_or_default());
+        Joined::Union => joined = sources.scored_union(weighted, add),
+        Joined::Intersection => sources.intersection(|member, scores| {
+            let named = sources.named.iter().flatten().enumerate();
+            let scores = named.map(|(at, index)| weighted(at, scores[*index]));
+            joined.push((scores.reduce(add).unwrap_or_default(), member));
             true
         }),
-        Joined::Difference => {
-            if let Some((Some(first), others)) = sets.split_first() {
-                let is_in =
-                    |entry: &Entry<'_>| others.iter().flatten().any(|it| it.has(entry.first));
-                for entry in first.from(0).filter(|entry| !is_in(entry)) {
-                    put(entry.first, own_score(*first, entry));
-                }
-            }
-        }
+        Joined::Difference => sources.difference(|member, score| joined.push((score, member))),
     }
-    Ok(Collection::of_scores(joined))
+    let scored = |(score, member)| (Score::new(score).unwrap_or_default(), member);
+    Ok(Collection::of_scores(joined.into_iter().map(scored).collect()))
 }
 
 /// A joined collection as a reply.
@@ -154,3 +219,6 @@ pub fn shown(joined: &Collection, shown: Shown) -> Outcome {
 pub fn sorted(held: Option<&Record>) -> Result<Option<CollectionRef<'_>>, Failure> {
     of_kind(held, Kind::SortedSet)
 }
+
+#[cfg(test)]
+mod tests;
