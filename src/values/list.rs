@@ -116,18 +116,25 @@ impl Collection {
         };
     }
 
-    /// Removes the elements with these numbers, which ascend. Reads the whole list if there are
-    /// several.
+    /// Removes the elements with these numbers, which ascend. Reads the list from its nearer end to
+    /// the farthest of them, as the search for them has.
     pub fn remove_each(&mut self, numbers: &[usize]) {
-        if let [number] = numbers {
-            return self.remove_range(*number..number + 1);
-        }
+        let (first, last) = match *numbers {
+            [] => return,
+            [number] => return self.remove_range(number..number + 1),
+            [first, .., last] => (first, last),
+        };
+        let before = self.digest_before(first);
+        let after = self.digest.wrapping_sub(self.digest_before(last + 1));
         let (width, mut len) = (self.kind.width(), 0);
         for number in numbers.iter().rev() {
             self.entries.remove(*number, 1, &mut |entry| len += entry.packed_len(width));
         }
         self.len -= len;
-        self.digest = digest_of(self.as_ref().from(0));
+        let between = digest_of(self.as_ref().from(first).take(last + 1 - first - numbers.len()));
+        self.digest = before
+            .wrapping_add(between.wrapping_mul(power(FACTOR, first)))
+            .wrapping_add(after.wrapping_mul(power(INVERSE, numbers.len())));
     }
 }
 

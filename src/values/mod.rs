@@ -23,7 +23,8 @@
 //! Hashes, sets and sorted sets become large at the sizes at which Redis changes their encoding,
 //! and stay large. Then the entries of hashes and sets are ordered by a fixed hash of their names,
 //! so that all nodes go through them alike: a cursor of HSCAN means the same on each. A large
-//! sorted set has two trees, one by score and one by the hashes of its members.
+//! sorted set has two trees, one by score and one by the hashes of its members. Each has a copy of
+//! a short member, and they share a long one.
 //!
 //! # Memory
 //! Redis has an allocation or two for each entry of a large collection, and pointers to them. Here
@@ -214,7 +215,8 @@ impl<'a> CollectionRef<'a> {
     }
 
     /// About the memory that the entries take: pages of large ones are three quarters full, and a
-    /// sorted set has them twice.
+    /// sorted set has them twice. Released snapshots verify its sum, so the formula is frozen,
+    /// although a sorted set has its long members only once.
     pub fn weight(self) -> usize {
         let entries = match self.is_indexed() {
             true if self.kind == Kind::SortedSet => self.len * 3,

@@ -17,10 +17,13 @@ pub(super) const SMALL_LEN_MAX: usize = 64;
 /// A small set of integers has more (`set-max-intset-entries`).
 pub(super) const SMALL_INTEGERS_MAX: usize = 512;
 
+/// If one in this many members of a large set goes at once, the rest is built anew: one pass in
+/// order costs less than a search for each.
+const REBUILT_PARTS: usize = 4;
+
 impl Collection {
     /// A set of these members, which may repeat.
     pub fn of_members(members: &[&[u8]]) -> Collection {
-        let mut set = Collection::new(Kind::Set);
         let mut sorted = Vec::new();
         if members.len() > SMALL_INTEGERS_MAX {
             sorted.extend(members.iter().map(|member| (hash(member), *member)));
@@ -28,11 +31,17 @@ impl Collection {
             sorted.dedup();
         }
         if sorted.len() <= SMALL_INTEGERS_MAX {
+            let mut set = Collection::new(Kind::Set);
             members.iter().for_each(|member| _ = set.put(Entry::one(member)));
             return set;
         }
-        let entries = sorted.into_iter().map(|(_, member)| Entry::one(member));
-        let mut entries = entries.inspect(|entry| {
+        Collection::of_hashed(sorted.into_iter().map(|(_, member)| member))
+    }
+
+    /// A large set of members that are in the order of their hashes.
+    fn of_hashed<'m>(members: impl Iterator<Item = &'m [u8]>) -> Collection {
+        let mut set = Collection::new(Kind::Set);
+        let mut entries = members.map(Entry::one).inspect(|entry| {
             set.digest = set.digest.wrapping_add(digest(*entry));
             set.len += entry.packed_len(Kind::Set.width());
         });
@@ -54,7 +63,9 @@ impl Collection {
                 self.len -= place.len();
                 self.entries.splice(&path, place, 1, Some(entry));
             }
-            None if self.entries.order() == Order::Hash => self.entries.insert_in_order(entry),
+            None if self.entries.order() == Order::Hash => {
+                self.entries.insert_in_order(entry, None)
+            }
             None => self.entries.insert(self.entries.count(), entry),
         }
         if self.entries.order() == Order::Place {
@@ -79,6 +90,22 @@ impl Collection {
         true
     }
 
+    /// Removes members of a set by their numbers in the order of hashes, which all nodes share.
+    /// `see` gets them in the order of `numbers`, which all differ.
+    pub fn take_by_hash<T>(&mut self, numbers: &[usize], see: impl FnOnce(&[&[u8]]) -> T) -> T {
+        let held = self.as_ref();
+        if !held.is_indexed() || numbers.len() <= held.count() / REBUILT_PARTS {
+            let names = held.names_by_hash(numbers);
+            names.iter().for_each(|name| _ = self.remove(name));
+            return see(&names.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        }
+        let mut kept: Vec<_> = held.from(0).map(|entry| Some(entry.first)).collect();
+        let names: Vec<_> = numbers.iter().filter_map(|number| kept[*number].take()).collect();
+        let seen = see(&names);
+        *self = Collection::of_hashed(kept.into_iter().flatten());
+        seen
+    }
+
     /// True if a small collection is still one, after this entry has been put in.
     fn stays_small(&self, entry: Entry<'_>) -> bool {
         let count = self.entries.count();
@@ -94,16 +121,8 @@ impl Collection {
 
     /// Makes a small collection a large one.
     pub(super) fn order_by_hash(&mut self) {
-        self.entries = by_hash(self.as_ref().entries);
+        self.entries = self.entries.by_hash();
     }
-}
-
-/// The same entries in a tree by the hashes of their names.
-pub(super) fn by_hash(entries: Pages<'_>) -> Tree {
-    let mut sorted: Vec<_> = entries.from(0).map(|entry| (hash(entry.first), entry)).collect();
-    sorted.sort_unstable_by(|(a, one), (b, other)| (a, one.first).cmp(&(b, other.first)));
-    let mut sorted = sorted.into_iter().map(|(_, entry)| entry);
-    Tree::build(&mut sorted, entries.width(), Order::Hash)
 }
 
 fn small_count_max(kind: Kind) -> usize {
@@ -135,8 +154,8 @@ impl<'a> CollectionRef<'a> {
         self.members.map_or(self.entries, Pages::Tree).find(name).is_some()
     }
 
-    /// The names with these numbers in the order of hashes, which all nodes share.
-    pub fn by_hash(self, numbers: &[usize]) -> Vec<Vec<u8>> {
+    /// The names with these numbers in the order of hashes.
+    fn names_by_hash(self, numbers: &[usize]) -> Vec<Vec<u8>> {
         if self.entries.order() == Order::Hash {
             let name = |number: &usize| self.get(*number).map(|entry| entry.first.to_vec());
             return numbers.iter().filter_map(name).collect();

@@ -180,6 +180,11 @@ impl<'a> PageRef<'a> {
         self.bytes.len() - entries.rest_len()
     }
 
+    /// The number of entries before a place among the bytes, at which an entry begins.
+    pub fn number_at(self, place: usize, width: Width) -> usize {
+        Entries::new(&self.bytes[..place], width).count()
+    }
+
     /// The number and the place of the first entry for which `is_wanted` holds, and the entry.
     pub fn find(
         self,

@@ -3,11 +3,11 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::names::{SMALL_COUNT_MAX, SMALL_LEN_MAX, by_hash};
+use super::names::{SMALL_COUNT_MAX, SMALL_LEN_MAX};
 use super::page::Entry;
 use super::pages::{Pages, Spot};
 use super::score::Score;
-use super::tree::{Found, Order, Tree};
+use super::tree::{Found, Order, Single, Tree};
 use super::{Collection, CollectionRef, Kind, digest};
 
 impl Collection {
@@ -51,12 +51,17 @@ impl Collection {
         let entry = Entry::two(member, &packed);
         self.digest = self.digest.wrapping_add(digest(entry));
         self.len += entry.packed_len(self.kind.width());
-        self.entries.insert_in_order(entry);
+        let single = Single::of_member(entry);
+        self.entries.insert_in_order(entry, single.as_ref());
         if let Some(members) = &mut self.members {
             // Most members of a large one are new, and a search waits for memory.
             match old.and_then(|_| Pages::Tree(members).find(member)) {
+                Some(Spot { path, place, .. }) if single.is_some() => {
+                    members.splice(&path, place, 1, None);
+                    members.insert_in_order(entry, single.as_ref());
+                }
                 Some(Spot { path, place, .. }) => members.splice(&path, place, 1, Some(entry)),
-                None => members.insert_in_order(entry),
+                None => members.insert_in_order(entry, single.as_ref()),
             }
             for tree in [members, &mut self.entries] {
                 tree.spread_if_long();
@@ -106,9 +111,8 @@ impl Collection {
 
     /// Makes a small sorted set a large one.
     pub(super) fn index(&mut self) {
-        let members: Tree = by_hash(self.as_ref().entries);
         self.entries.spread();
-        self.members = Some(members);
+        self.members = Some(self.entries.by_hash());
     }
 }
 

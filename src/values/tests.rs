@@ -1,7 +1,7 @@
 //! Collections against plain ones of the standard library, over random changes that let them grow
 //! and shrink across all their forms.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::rng::Rng;
@@ -30,7 +30,11 @@ fn check(collection: &Collection) {
 
 /// A name of 1 to 60 bytes, or now and then a long one.
 fn name(rng: &mut Rng, number: u64) -> Vec<u8> {
-    let len = if rng.below(200) == 0 { 3_000 } else { number as usize % 60 };
+    let len = match rng.below(200) {
+        0 => 3_000,
+        1..4 => 9_000,
+        _ => number as usize % 60,
+    };
     [number.to_string().into_bytes(), vec![b'x'; len]].concat()
 }
 
@@ -54,6 +58,10 @@ fn a_list_is_a_list() {
             let at = rng.below(len) as usize;
             list.replace(at, &element);
             plain[at] = element;
+        } else if rng.below(8) == 0 {
+            let numbers: BTreeSet<_> = (0..3).map(|_| rng.below(len) as usize).collect();
+            list.remove_each(&numbers.iter().copied().collect::<Vec<_>>());
+            numbers.iter().rev().for_each(|number| _ = plain.remove(*number));
         } else {
             let start = [0, len - 1, rng.below(len)][rng.below(3) as usize] as usize;
             let end = (start + 1 + rng.below(4) as usize).min(plain.len());
@@ -145,12 +153,23 @@ fn a_small_set_of_integers_and_a_small_hash_hold_more_than_others() {
 
 #[test]
 fn a_sorted_set_is_ordered_by_score_and_member() {
+    change_a_sorted_set(|number| number % 50);
+}
+
+#[test]
+fn long_members_stand_in_order_among_short_ones() {
+    change_a_sorted_set(|number| if number % 3 == 0 { number % 50 } else { 150 + number % 100 });
+}
+
+/// Random changes of members whose lengths follow from their numbers.
+fn change_a_sorted_set(len_of: impl Fn(usize) -> usize) {
     let mut rng = Rng::new(4);
     let (mut set, mut plain) = (Collection::new(Kind::SortedSet), BTreeMap::<Vec<u8>, i64>::new());
     let score = |number: i64| Score::new(number as f64 / 4.0).unwrap();
     for step in 0..12_000 {
         let number = rng.below(1_500);
-        let member = [number.to_string().into_bytes(), vec![b'm'; number as usize % 50]].concat();
+        let member =
+            [number.to_string().into_bytes(), vec![b'm'; len_of(number as usize)]].concat();
         // Many equal scores.
         let new = rng.below(40) as i64 - 20;
         if rng.below(100) < chance(step) {
@@ -163,10 +182,19 @@ fn a_sorted_set_is_ordered_by_score_and_member() {
         } else {
             assert_eq!(set.remove_member(&member), plain.remove(&member).map(score));
         }
+        // A tree that is read from its byte form has other pages than one that has grown.
+        if step % 4_000 == 2_000 {
+            let mut bytes = Vec::new();
+            set.as_ref().encode(&mut |piece| bytes.extend_from_slice(piece));
+            set = Collection::decode(Kind::SortedSet, &bytes).unwrap();
+        }
         let held = set.as_ref();
         assert_eq!(held.score(&member), plain.get(&member).copied().map(score));
         if step % 500 == 0 {
             check(&set);
+            let mut scanned = Vec::new();
+            held.scan(0, usize::MAX, &mut |entry| scanned.push((hash(entry.first), entry.first)));
+            assert!(scanned.len() == plain.len() && (scanned.is_sorted() || !held.is_indexed()));
             let mut sorted: Vec<_> = plain.iter().map(|(member, score)| (*score, member)).collect();
             sorted.sort_unstable();
             let entries = held.from(0).map(|entry| (Score::unpack(entry.second), entry.first));
@@ -180,6 +208,24 @@ fn a_sorted_set_is_ordered_by_score_and_member() {
                 assert_eq!(held.below(score(*number), true), below(*number + 1));
             }
         }
+    }
+}
+
+#[test]
+fn members_are_taken_by_their_numbers_whether_few_or_many_go() {
+    let names: Vec<String> = (0..1_000).map(|number| format!("member {number}")).collect();
+    let mut names: Vec<&[u8]> = names.iter().map(|name| name.as_bytes()).collect();
+    names.sort_unstable_by_key(|name| hash(name));
+    for count in [1, 250, 251, 999, 1_000] {
+        let numbers: Vec<usize> = (0..count).map(|step| step * 7 % 1_000).collect();
+        let (mut set, mut expected) =
+            (Collection::of_members(&names), Collection::of_members(&names));
+        numbers.iter().for_each(|number| assert!(expected.remove(names[*number])));
+        set.take_by_hash(&numbers, |taken| {
+            assert!(taken.iter().eq(numbers.iter().map(|number| &names[*number])));
+        });
+        assert!(set == expected, "{count}");
+        check(&set);
     }
 }
 

@@ -10,6 +10,11 @@
 //! Pages of a kilobyte were measured against shorter and longer ones. A search in a page takes
 //! about as long as the way to it, and what stands beside a page (its node, its place in a branch,
 //! the allocator's part) is a tenth of it.
+//!
+//! `build` makes a tree at once. `single` has the leaves of long entries.
+
+mod build;
+mod single;
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -21,11 +26,10 @@ use super::page::{Entries, Entry, Page, PageRef, Width};
 use super::prefetch::{LINE, touch};
 use super::score::Score;
 
+pub use single::Single;
+
 /// A longer page is split.
 pub const PAGE_LEN_MAX: usize = 1 << 10;
-
-/// A new tree leaves room in its pages for some more entries.
-const PAGE_LEN_FILLED: usize = PAGE_LEN_MAX / 8 * 7;
 
 /// A longer branch is split.
 const CHILDREN_MAX: usize = 64;
@@ -73,6 +77,8 @@ pub struct Tree {
 #[derive(Clone, Debug)]
 enum Node {
     Leaf(Page),
+    /// One long packed entry, which never changes: see [`Single`].
+    Single(Box<[u8]>),
     /// Never empty.
     Branch(Vec<Child>),
 }
@@ -133,6 +139,10 @@ impl Descent<'_> {
                 *sum ^= touch(page.as_ref().bytes);
                 return false;
             }
+            Node::Single(bytes) => {
+                *sum ^= touch(bytes);
+                return false;
+            }
         };
         let (last, has_children) = (children.len() - 1, self.has_children);
         self.has_children = !has_children;
@@ -161,6 +171,8 @@ struct Splice<'e> {
     place: Range<usize>,
     removed: usize,
     entry: Option<Entry<'e>>,
+    /// The leaf of `entry`, if it has one of its own.
+    single: Option<&'e Single>,
     width: Width,
     order: Order,
 }
@@ -171,6 +183,7 @@ impl Node {
         loop {
             match node {
                 Node::Leaf(page) => return page.as_ref().entries(width).next(),
+                Node::Single(bytes) => return Entries::new(bytes, width).next(),
                 Node::Branch(children) => node = &children.first()?.node,
             }
         }
@@ -180,6 +193,8 @@ impl Node {
     fn fill(&self) -> usize {
         match self {
             Node::Leaf(page) => page.len() * 100 / PAGE_LEN_MAX,
+            // It counts as full, so no neighbour is joined to it.
+            Node::Single(_) => 100,
             Node::Branch(children) => children.len() * 100 / CHILDREN_MAX,
         }
     }
@@ -202,6 +217,12 @@ impl Node {
     /// be split.
     fn splice(node: &mut Arc<Node>, steps: &[u8], splice: &Splice<'_>) -> Option<Child> {
         match (Arc::make_mut(node), steps) {
+            (Node::Branch(children), &[step])
+                if splice.meets_single(&children[step as usize].node) =>
+            {
+                single::splice(children, step.into(), splice);
+                split_branch(children, step.into())
+            }
             (Node::Branch(children), [step, steps @ ..]) => {
                 let step = usize::from(*step);
                 let child = &mut children[step];
@@ -216,7 +237,7 @@ impl Node {
                 split_branch(children, step)
             }
             (Node::Leaf(page), _) => {
-                let Splice { place, removed, entry, width, order } = splice;
+                let Splice { place, removed, entry, width, order, .. } = splice;
                 if let (Order::Place, Some(entry)) = (order, entry) {
                     // Only the pages at the ends of a list grow, and they soon get full.
                     page.double_for(entry.packed_len(*width), PAGE_LEN_MAX);
@@ -224,6 +245,7 @@ impl Node {
                 page.splice(place.clone(), *removed, *entry, *width);
                 split_page(page, splice)
             }
+            (Node::Single(_), _) => unreachable!("its branch makes the change"),
             (Node::Branch(_), []) => unreachable!("a path leads to a page"),
         }
     }
@@ -253,8 +275,10 @@ fn split_branch(children: &mut Vec<Child>, at: usize) -> Option<Child> {
         return None;
     }
     // As for pages: a tree that grows at its end leaves full branches behind.
-    let middle = if at + 2 >= children.len() { children.len() - 1 } else { children.len() / 2 };
+    let middle = if at + 2 >= children.len() { CHILDREN_MAX } else { children.len() / 2 };
     let right = children.split_off(middle);
+    // The last child has doubled the vector, and a branch never needs more than this.
+    children.shrink_to(CHILDREN_MAX + 2);
     let (count, mark) = (right.iter().map(|child| child.count).sum(), right[0].mark);
     Some(Child { node: Arc::new(Node::Branch(right)), count, mark })
 }
@@ -296,32 +320,6 @@ impl Tree {
         Tree { count: page.count(), root: Arc::new(Node::Leaf(page)), width, order }
     }
 
-    /// A tree of entries that are in order.
-    pub fn build(entries: &mut dyn Iterator<Item = Entry<'_>>, width: Width, order: Order) -> Tree {
-        let (mut level, mut page, mut count) = (Vec::new(), Page::default(), 0);
-        for entry in entries {
-            if page.count() > 0 && page.len() + entry.packed_len(width) > PAGE_LEN_FILLED {
-                level.push(child_of(std::mem::take(&mut page), width, order));
-            }
-            page.push(entry, width);
-            count += 1;
-        }
-        if level.is_empty() {
-            return Tree::of_page(page, width, order);
-        }
-        level.push(child_of(page, width, order));
-        while level.len() > 1 {
-            let branch = |children: &[Child]| Child {
-                count: children.iter().map(|child| child.count).sum(),
-                mark: children[0].mark,
-                node: Arc::new(Node::Branch(children.to_vec())),
-            };
-            level = level.chunks(CHILDREN_MAX / 8 * 7).map(branch).collect();
-        }
-        let root = level.pop().expect("one node is left").node;
-        Tree { root, count, width, order }
-    }
-
     /// The number of entries.
     pub fn count(&self) -> usize {
         self.count
@@ -341,7 +339,7 @@ impl Tree {
     pub fn as_page(&self) -> Option<PageRef<'_>> {
         match &*self.root {
             Node::Leaf(page) => Some(page.as_ref()),
-            Node::Branch(_) => None,
+            Node::Single(_) | Node::Branch(_) => None,
         }
     }
 
@@ -411,6 +409,9 @@ impl Tree {
         loop {
             match node {
                 Node::Leaf(page) => return Found { page: page.as_ref(), before, path },
+                Node::Single(bytes) => {
+                    return Found { page: PageRef { bytes, count: 1 }, before, path };
+                }
                 Node::Branch(children) => {
                     let chosen;
                     (chosen, before) = choose(children, before..before + count);
@@ -433,13 +434,24 @@ impl Tree {
         entry: Option<Entry<'_>>,
     ) {
         let Tree { width, order, .. } = *self;
-        self.count = self.count + usize::from(entry.is_some()) - removed;
-        if let Node::Leaf(page) = Arc::make_mut(&mut self.root) {
-            // Only the owner of the tree knows how long a single page may get.
-            return page.splice(place, removed, entry, width);
+        let single = entry.and_then(|entry| Single::of_entry(entry, width));
+        let single = single.as_ref();
+        self.apply(path, &Splice { place, removed, entry, single, width, order });
+    }
+
+    fn apply(&mut self, path: &Path, splice: &Splice<'_>) {
+        let mut steps = &path.steps[..path.len];
+        if steps.is_empty() && splice.meets_single(&self.root) {
+            // Leaves come and go in a branch, so the only leaf needs one above it.
+            let only = Child { node: Arc::clone(&self.root), count: self.count, mark: 0 };
+            (self.root, steps) = (Arc::new(Node::Branch(vec![only])), &[0]);
         }
-        let splice = Splice { place, removed, entry, width, order };
-        if let Some(right) = Node::splice(&mut self.root, &path.steps[..path.len], &splice) {
+        self.count = self.count + usize::from(splice.entry.is_some()) - splice.removed;
+        if let Node::Leaf(page) = Arc::make_mut(&mut self.root) {
+            // Only the owner of the tree knows how long its only page may get.
+            return page.splice(splice.place.clone(), splice.removed, splice.entry, splice.width);
+        }
+        if let Some(right) = Node::splice(&mut self.root, steps, splice) {
             let left = Arc::clone(&self.root);
             let left = Child { node: left, count: self.count - right.count, mark: 0 };
             self.root = Arc::new(Node::Branch(vec![left, right]));
@@ -452,14 +464,20 @@ impl Tree {
         }
     }
 
-    /// Puts an entry where it belongs in the order of marks and first fields.
-    pub fn insert_in_order(&mut self, entry: Entry<'_>) {
-        let key = (self.order.mark(entry), entry.first);
+    /// Puts an entry where it belongs in the order of marks and first fields. `shared` is its leaf,
+    /// if it has one of its own in another tree too.
+    pub fn insert_in_order(&mut self, entry: Entry<'_>, shared: Option<&Single>) {
+        let Tree { width, order, .. } = *self;
+        let key = (order.mark(entry), entry.first);
         let Found { page, path, .. } = self.around(key.0, key.1);
-        let is_behind = |other: Entry<'_>| (self.order.mark(other), other.first) > key;
-        let next = page.find(self.width, is_behind);
+        let is_behind = |other: Entry<'_>| (order.mark(other), other.first) > key;
+        let next = page.find(width, is_behind);
         let at = next.map_or(page.bytes.len(), |(_, place, _)| place.start);
-        self.splice(&path, at..at, 0, Some(entry));
+        if shared.is_none() {
+            return self.splice(&path, at..at, 0, Some(entry));
+        }
+        let (place, entry, single) = (at..at, Some(entry), shared);
+        self.apply(&path, &Splice { place, removed: 0, entry, single, width, order });
     }
 
     /// Puts an entry before the one with this number, in a list.

@@ -157,9 +157,7 @@ fn edit_list(list: &mut Collection, edit: &CollectionEdit<'_>) -> Result<Edited,
                 equal.take(wanted).map(|(number, _)| len - 1 - number).collect()
             };
             numbers.sort_unstable();
-            if !numbers.is_empty() {
-                list.remove_each(&numbers);
-            }
+            list.remove_each(&numbers);
             Edited::count("lrem", numbers.len())
         }
         CollectionEdit::Trim { start, end } => {
@@ -205,17 +203,13 @@ fn pop_random(set: &mut Collection, count: Option<u64>, seed: u64) -> Edited {
         });
     }
     let numbers = distinct(len, wanted, &mut Rng::new(seed));
-    let names: Vec<Vec<u8>> = set.as_ref().by_hash(&numbers);
-    for name in &names {
-        set.remove(name);
-    }
-    let popped = match count {
-        None => text(&names[0]),
+    let popped = set.take_by_hash(&numbers, |names| match count {
+        None => text(names[0]),
         Some(_) => {
             let mut entries = names.iter().map(|name| Entry::one(name));
             listed(Kind::Set, &mut entries, (Shown::Set, false))
         }
-    };
+    });
     Edited::new("spop", popped)
 }
 

@@ -1,6 +1,6 @@
 //! Questions about one collection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::{listed, of_kind, text};
@@ -20,6 +20,9 @@ pub(super) const REPEATED_MAX: u64 = 1 << 20;
 
 /// The most bytes by which such a reply may be longer than its collection.
 const REPEATED_BYTES_MAX: usize = 64 << 20;
+
+/// From one in this many numbers on, a flag for each is cheaper than a tree of the chosen ones.
+const DENSE_PARTS: usize = 16;
 
 /// A reply has one copy of a longer value, however often its field is named.
 const COPIED_LEN_MAX: usize = 64;
@@ -249,14 +252,25 @@ pub(super) fn drawn(
 
 /// `count` different numbers below `len`, in no order (Floyd's algorithm).
 pub(super) fn distinct(len: usize, count: usize, rng: &mut Rng) -> Vec<usize> {
-    let mut chosen = std::collections::BTreeSet::new();
-    for end in len - count.min(len)..len {
-        let number = rng.below(end as u64 + 1) as usize;
-        if !chosen.insert(number) {
-            chosen.insert(end);
+    let ends = len - count.min(len)..len;
+    let draws = ends.map(|end| (rng.below(end as u64 + 1) as usize, end));
+    // Both ways list the same numbers in ascending order: a logged SPOP must draw what it always has.
+    let mut numbers: Vec<usize> = if count < len / DENSE_PARTS {
+        let mut chosen = BTreeSet::new();
+        for (number, end) in draws {
+            if !chosen.insert(number) {
+                chosen.insert(end);
+            }
         }
-    }
-    let mut numbers: Vec<usize> = chosen.into_iter().collect();
+        chosen.into_iter().collect()
+    } else {
+        let mut is_chosen = vec![false; len];
+        for (number, end) in draws {
+            let new = if is_chosen[number] { end } else { number };
+            is_chosen[new] = true;
+        }
+        (0..len).filter(|number| is_chosen[*number]).collect()
+    };
     for at in (1..numbers.len()).rev() {
         numbers.swap(at, rng.below(at as u64 + 1) as usize);
     }

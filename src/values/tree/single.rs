@@ -1,0 +1,105 @@
+//! Leaves with one long entry. Such a leaf never changes: a new neighbour goes into another leaf,
+//! and a new value or score makes a new leaf. That serves two purposes.
+//!
+//! - A change of a page moves or copies its bytes. Beside a value of 100 MB, the change of a short
+//!   entry would cost as much as that value.
+//! - A large sorted set has each entry in two trees. Two copies of a short entry take less memory
+//!   than the pointers to one copy would, but both trees point to the one leaf of a long entry.
+
+use triomphe::Arc;
+
+use super::{Child, Node, Splice, child_of, join_if_small};
+use crate::values::page::{Entry, Page, Width, put_field};
+
+/// From this length on any entry has a leaf of its own, as a list's element has in Redis.
+const ENTRY_LEN_MIN: usize = 8 << 10;
+
+/// From this length on a member of a sorted set has a leaf of its own. The leaf and its places in
+/// two branches take some 120 bytes, and it cuts the page of its neighbours in two.
+const MEMBER_LEN_MIN: usize = 192;
+
+/// A leaf with one entry.
+#[derive(Debug)]
+pub struct Single(Arc<Node>);
+
+impl Single {
+    /// A leaf for an entry, if that is long.
+    #[inline]
+    pub fn of_entry(entry: Entry<'_>, width: Width) -> Option<Single> {
+        (entry.first.len() + entry.second.len() >= ENTRY_LEN_MIN).then(|| Single::new(entry, width))
+    }
+
+    /// A leaf for both trees of a sorted set, if the member is long.
+    #[inline]
+    pub fn of_member(entry: Entry<'_>) -> Option<Single> {
+        (entry.first.len() >= MEMBER_LEN_MIN).then(|| Single::new(entry, Width::Two))
+    }
+
+    fn new(entry: Entry<'_>, width: Width) -> Single {
+        let mut bytes = Vec::with_capacity(entry.packed_len(width));
+        put_field(&mut bytes, entry.first);
+        if width == Width::Two {
+            put_field(&mut bytes, entry.second);
+        }
+        Single(Arc::new(Node::Single(bytes.into())))
+    }
+
+    pub(super) fn node(&self) -> &Arc<Node> {
+        &self.0
+    }
+}
+
+impl Splice<'_> {
+    /// True if the change brings a single, or if its leaf is one.
+    #[inline]
+    pub(super) fn meets_single(&self, leaf: &Node) -> bool {
+        self.single.is_some() || matches!(leaf, Node::Single(_))
+    }
+}
+
+/// Makes a change that meets a single, at the leaf `at`.
+pub(super) fn splice(leaves: &mut Vec<Child>, at: usize, splice: &Splice<'_>) {
+    let Splice { width, order, removed, .. } = *splice;
+    let new = splice.entry.map(|entry| match splice.single {
+        Some(Single(node)) => Child { node: Arc::clone(node), count: 1, mark: order.mark(entry) },
+        None => {
+            let mut page = Page::default();
+            page.push(entry, width);
+            child_of(page, width, order)
+        }
+    });
+    let (old, place) = (&mut leaves[at], splice.place.clone());
+    let changed = match &*old.node {
+        _ if removed == old.count => {
+            let changed = usize::from(new.is_some());
+            leaves.splice(at..=at, new);
+            changed
+        }
+        Node::Single(_) if place.start > 0 => {
+            leaves.splice(at + 1..at + 1, new);
+            2
+        }
+        Node::Single(_) => {
+            // The old mark is only a lower bound, and may lie below that of the new entry.
+            old.mark = old.node.first_entry(width).map_or(0, |entry| order.mark(entry));
+            leaves.splice(at..at, new);
+            2
+        }
+        _ => {
+            let Node::Leaf(page) = Arc::make_mut(&mut old.node) else {
+                unreachable!("it is a leaf")
+            };
+            // Cut the page at the new entry. A part without entries is removed below.
+            page.splice(place.clone(), removed, None, width);
+            old.count = page.as_ref().number_at(place.start, width);
+            let right = child_of(page.split_off(old.count, place.start), width, order);
+            leaves.splice(at + 1..at + 1, new.into_iter().chain([right]));
+            3
+        }
+    };
+    // Short pages join their neighbours, also two that a single has kept apart. From the right,
+    // because a join moves the leaves after it.
+    for at in (at..leaves.len().min(at + changed.max(1))).rev() {
+        join_if_small(leaves, at);
+    }
+}
