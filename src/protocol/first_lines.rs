@@ -2,27 +2,39 @@
 //!
 //! A person or a script uses the line protocol. The plain commands of `redis-cli --pipe` must mean
 //! what they mean in Redis: `SET a "b c" EX 9`. Both begin alike, and the first reply must already
-//! have the right form. So if a connection begins with a write, the node answers only after the
-//! first burst of lines. It takes them for Redis's inline commands if
-//! - the burst has the end mark of `redis-cli --pipe` in it, an ECHO in RESP, or
-//! - it is longer than a person types, and Redis would accept all its lines.
+//! have the right form. Only the end mark of `redis-cli --pipe`, an ECHO in RESP, tells them apart.
+//!
+//! So if a connection begins with a write, the node reads ahead before it answers. With the end
+//! mark, the lines are Redis's inline commands. In every other case they are the line protocol:
+//! when the input ends or pauses, after [`READ_AHEAD_BYTES_MAX`], and after [`READ_AHEAD_MAX`].
 
 use std::time::Duration;
 
-use crate::protocol::admission::read_within;
-use crate::protocol::args::Args;
-use crate::protocol::command::{self, CommandSpec, Handler};
-use crate::protocol::inline::unquote;
-use crate::protocol::server_info::Limits;
-use crate::types::Level;
+use memchr::{memchr, memchr_iter, memmem};
 
-/// The pause that ends a burst. `redis-cli --pipe` sends its end mark within microseconds after the
-/// last line.
-pub(super) const PAUSE: Duration = Duration::from_millis(20);
+use crate::protocol::command::{self, CommandSpec};
+use crate::protocol::conn_state::ConnState;
+use crate::types::UnixTime;
 
-/// A burst of this length comes from a file or a program, because programs write whole pages into a
-/// pipe.
-const BURST_BYTES: usize = 4 << 10;
+/// The most bytes that the node reads ahead.
+const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
+
+/// The longest time for which the node reads ahead, however fast the bytes come.
+const READ_AHEAD_MAX: Duration = Duration::from_secs(10);
+
+/// The time that any client has to send more. `redis-cli --pipe` sends its end mark within
+/// microseconds after the last line.
+const PATIENCE: Duration = Duration::from_millis(20);
+
+/// The time that each line adds. A file earns enough to outlast a busy processor or a slow network.
+/// A client that types, or that sends a line now and then, earns next to nothing.
+const PATIENCE_PER_LINE: Duration = Duration::from_millis(2);
+
+/// The shortest wait for more bytes. It finds those that came while the node was busy.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// The longest wait for more bytes. It is below the shortest time-out of `nc -w`.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The bytes that `redis-cli --pipe` sends after its input. A random text of 20 bytes follows.
 const END_MARK: &[u8] = b"\r\n*2\r\n$4\r\nECHO\r\n$20\r\n";
@@ -36,102 +48,174 @@ pub(super) enum Speaker {
     Redis,
     /// The first line is not complete.
     Incomplete,
-    /// Not known yet: more bytes or a pause will tell.
-    Unclear,
+    /// Not known yet: wait this long for more bytes, then ask again.
+    Unclear(Duration),
 }
 
-/// Detects the sender by all bytes so far.
-pub(super) fn speaker(bytes: &[u8], limits: &Limits) -> Speaker {
-    let is_burst = bytes.len() >= BURST_BYTES;
-    let Some(end) = bytes.iter().position(|&byte| byte == b'\n') else {
-        return if is_burst { Speaker::Lines } else { Speaker::Incomplete };
-    };
-    let name = bytes[..end].split(u8::is_ascii_whitespace).find(|word| !word.is_empty());
-    if !name.and_then(command::find).is_some_and(begins_a_load) {
-        return Speaker::Lines;
-    }
-    if bytes.windows(END_MARK.len()).any(|window| window == END_MARK) {
-        return Speaker::Redis;
-    }
-    match is_burst {
-        false => Speaker::Unclear,
-        true if is_redis(bytes, limits) => Speaker::Redis,
-        true => Speaker::Lines,
-    }
+/// The search for the end mark. It looks at each byte once, however many reads bring them.
+#[derive(Debug, Default)]
+pub(super) struct FirstLines {
+    /// The number of bytes that were searched.
+    searched: usize,
+    /// The number of complete lines in them.
+    lines: usize,
+    /// The time at which the first line was complete.
+    since: UnixTime,
 }
 
-/// True for the commands with which a load of data begins. Any other command is answered at once.
-fn begins_a_load(spec: &'static CommandSpec) -> bool {
-    spec.is_write() || matches!(spec.name, "select" | "multi")
-}
-
-/// True if Redis would accept every complete line. A value of several words without quotes is only
-/// valid in the line protocol; for Redis it has too many arguments.
-fn is_redis(bytes: &[u8], limits: &Limits) -> bool {
-    let mut spans = Vec::new();
-    let mut takes = |line: &[u8]| {
-        let mut line = line.to_vec();
-        spans.clear();
-        if unquote(&mut line, &mut spans).is_none() {
-            return false;
-        }
-        let args = Args::new(&line, &spans);
-        let Some(name) = args.rest(0).next() else { return true };
-        match command::find(name).map(|spec| spec.resolve(args).map(|spec| spec.handler)) {
-            Some(Ok(Handler::Store(parse))) => {
-                read_within(parse, args, limits, Level::NEWEST).is_ok()
+impl FirstLines {
+    /// Detects the sender by all bytes so far.
+    pub(super) fn speaker(&mut self, bytes: &[u8], conn: &ConnState) -> Speaker {
+        let line_bytes_max = conn.server_info.limits.line_bytes_max;
+        let from = std::mem::replace(&mut self.searched, bytes.len());
+        if self.lines == 0 {
+            match memchr(b'\n', &bytes[from..]) {
+                // The line protocol refuses it.
+                None if bytes.len() > line_bytes_max => return Speaker::Lines,
+                None => return Speaker::Incomplete,
+                Some(end) if !begins_a_load(&bytes[..from + end]) => return Speaker::Lines,
+                Some(_) => self.since = conn.clock,
             }
-            Some(Ok(_)) => true,
-            _ => false,
         }
-    };
-    let end = bytes.iter().rposition(|&byte| byte == b'\n').unwrap_or(0);
-    bytes[..end].split(|&byte| byte == b'\n').all(&mut takes)
+        // The mark may have begun in the read before.
+        if memmem::find(&bytes[from.saturating_sub(END_MARK.len())..], END_MARK).is_some() {
+            return Speaker::Redis;
+        }
+        self.lines += memchr_iter(b'\n', &bytes[from..]).count();
+        let has_paused = from == bytes.len();
+        // Before AUTH a client must not fill the node's memory, and its writes are refused anyway.
+        let bytes_max =
+            if conn.profile.is_authenticated { READ_AHEAD_BYTES_MAX } else { line_bytes_max };
+        let waited = Duration::from_millis(conn.clock.0.saturating_sub(self.since.0));
+        if has_paused || bytes.len() >= bytes_max || waited >= READ_AHEAD_MAX {
+            return Speaker::Lines;
+        }
+        // A client that waits for a reply has ended its line.
+        if !bytes.ends_with(b"\n") {
+            return Speaker::Unclear(PAUSE_MAX);
+        }
+        let earned = PATIENCE + PATIENCE_PER_LINE * u32::try_from(self.lines).unwrap_or(u32::MAX);
+        Speaker::Unclear(earned.saturating_sub(waited).clamp(PAUSE_MIN, PAUSE_MAX))
+    }
+
+    /// The length to which the receive buffer may have to grow while the sender is not known.
+    pub(super) fn needed(&self) -> usize {
+        if self.lines > 0 { READ_AHEAD_BYTES_MAX } else { 0 }
+    }
+}
+
+/// True if a load of data may begin with this line. Any other line is answered at once.
+fn begins_a_load(line: &[u8]) -> bool {
+    let is_first = |spec: &CommandSpec| spec.is_write() || matches!(spec.name, "select" | "multi");
+    let name = line.split(u8::is_ascii_whitespace).find(|word| !word.is_empty());
+    name.and_then(command::find).is_some_and(is_first)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::sync::Arc;
 
-    fn tell(bytes: &[u8]) -> Speaker {
-        speaker(bytes, &Limits::default())
+    use super::*;
+    use crate::protocol::server_info::{Password, ServerInfo};
+    use crate::types::NodeId;
+
+    const MARK: &str = "\r\n*2\r\n$4\r\nECHO\r\n$20\r\n01234567890123456789\r\n";
+
+    /// A new connection.
+    struct Client {
+        first_lines: FirstLines,
+        bytes: Vec<u8>,
+        conn: ConnState,
+    }
+
+    impl Client {
+        fn new() -> Client {
+            Client::of(ServerInfo::new(NodeId(1), "1"))
+        }
+
+        fn of(server_info: ServerInfo) -> Client {
+            let conn = ConnState::new(1, Arc::new(server_info));
+            Client { first_lines: FirstLines::default(), bytes: Vec::new(), conn }
+        }
+
+        /// Sends more bytes, `after_ms` after the ones before.
+        fn send(&mut self, after_ms: u64, text: &str) -> Speaker {
+            self.conn.clock.0 += after_ms;
+            self.bytes.extend_from_slice(text.as_bytes());
+            self.first_lines.speaker(&self.bytes, &self.conn)
+        }
+    }
+
+    fn waits(millis: u64) -> Speaker {
+        Speaker::Unclear(Duration::from_millis(millis))
     }
 
     #[test]
     fn only_a_write_waits_for_more() {
-        for (bytes, expected) in [
+        for (text, expected) in [
             ("GET k\n", Speaker::Lines),
             ("PING\r\n", Speaker::Lines),
             ("nonsense\n", Speaker::Lines),
             ("POST / HTTP/1.1\r\n", Speaker::Lines),
             ("SET k", Speaker::Incomplete),
-            ("SET k v\n", Speaker::Unclear),
-            ("select 0\r\nset k v\r\n", Speaker::Unclear),
+            ("SET k v\n", waits(22)),
+            ("select 0\r\nset k v\r\n", waits(24)),
         ] {
-            assert_eq!(tell(bytes.as_bytes()), expected, "{bytes}");
+            assert_eq!(Client::new().send(0, text), expected, "{text}");
         }
     }
 
     #[test]
-    fn the_end_mark_of_redis_cli_tells() {
-        let mark = "\r\n*2\r\n$4\r\nECHO\r\n$20\r\n01234567890123456789\r\n";
-        assert_eq!(tell(format!("SET a \"b c\"\n{mark}").as_bytes()), Speaker::Redis);
-        assert_eq!(tell(format!("SET a b\n{}", &mark[..20]).as_bytes()), Speaker::Unclear);
+    fn the_end_mark_is_found_wherever_a_read_ends() {
+        let text = format!("SET a \"b c\"\n{MARK}");
+        for cut in 1..text.len() - 22 {
+            let mut client = Client::new();
+            let first = client.send(0, &text[..cut]);
+            assert!(matches!(first, Speaker::Incomplete | Speaker::Unclear(_)), "{cut}");
+            assert_eq!(client.send(0, &text[cut..]), Speaker::Redis, "{cut}");
+        }
     }
 
     #[test]
-    fn a_long_burst_is_redis_if_redis_would_take_all_of_it() {
-        let lines = |line: &str| line.repeat(BURST_BYTES / line.len() + 1);
-        for line in
-            ["SET a 1\n", "SET a \"b c\"\r\n", "SET a 'b' EX 9\n", "INCR a\n\nMSET a b c d\n"]
-        {
-            assert_eq!(tell(lines(line).as_bytes()), Speaker::Redis, "{line}");
+    fn the_end_mark_decides_and_the_length_does_not() {
+        let long_line = format!("SET a {}\n", "v".repeat(9_000));
+        for text in ["SET a 1\n".repeat(50), "SET a 1\n".repeat(50_000), long_line] {
+            for (next, expected) in [("", Speaker::Lines), (MARK, Speaker::Redis)] {
+                let mut client = Client::new();
+                client.send(0, &text[..text.len() / 2]);
+                assert!(matches!(client.send(0, &text[text.len() / 2..]), Speaker::Unclear(_)));
+                assert_eq!(client.send(0, next), expected, "{} bytes", text.len());
+            }
         }
-        for line in
-            ["SET a the rest\n", "SET a \"b\n", "INCR a\nSETNX a b c\n", "DEL a\nnonsense\n"]
-        {
-            assert_eq!(tell(lines(line).as_bytes()), Speaker::Lines, "{line}");
-        }
-        assert_eq!(tell(&[b'a'; BURST_BYTES]), Speaker::Lines);
+    }
+
+    #[test]
+    fn a_file_gets_more_patience_than_a_line_now_and_then() {
+        let mut file = Client::new();
+        assert_eq!(file.send(0, "SET a 1\nSET b"), waits(500));
+        assert_eq!(file.send(400, &" 1\nSET a 1\n".repeat(500)), waits(500));
+        let mut slow = Client::new();
+        let pauses = [0, 10, 10, 10].map(|after_ms| slow.send(after_ms, "SET a 1\n"));
+        assert_eq!(pauses, [22, 14, 6, 1].map(waits));
+    }
+
+    #[test]
+    fn reading_ahead_ends_at_its_bounds() {
+        let lines = "SET a 1\n".repeat(1_000);
+        let mut endless = Client::new();
+        let seconds = (0..100).position(|_| endless.send(1_000, &lines) == Speaker::Lines);
+        assert_eq!(seconds, Some(10));
+
+        let mut long = Client::new();
+        long.send(0, "SET a 1\n");
+        // These bytes count as searched, which saves the test the time for it.
+        long.bytes = vec![0; READ_AHEAD_BYTES_MAX - 2];
+        long.first_lines.searched = long.bytes.len();
+        assert_eq!([long.send(0, "v"), long.send(0, "v")], [waits(500), Speaker::Lines]);
+
+        let password = Some(Password::new(b"secret"));
+        let mut stranger = Client::of(ServerInfo { password, ..ServerInfo::new(NodeId(1), "1") });
+        assert_eq!(stranger.send(0, &lines.repeat(9)), Speaker::Lines);
+        assert_eq!(Client::new().send(0, &"a".repeat(65 << 10)), Speaker::Lines);
     }
 }

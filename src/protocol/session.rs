@@ -37,6 +37,7 @@ mod finish;
 mod scripts;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::protocol::admission::{Call, admit, check_level, read, too_long};
 use crate::protocol::args::{Args, Span};
@@ -44,7 +45,7 @@ use crate::protocol::command::{
     self, CommandSpec, Handler, ParsedCommand, Response, TransactionStep,
 };
 use crate::protocol::conn_state::{ConnState, Profile, Protocol};
-use crate::protocol::first_lines::{PAUSE, Speaker, speaker};
+use crate::protocol::first_lines::{FirstLines, Speaker};
 use crate::protocol::inline::Inline;
 use crate::protocol::input::{InputBuffer, KEEP_BYTES};
 use crate::protocol::line::{BadLine, Lines};
@@ -71,10 +72,9 @@ pub struct Session {
     /// The rest of a refused request, and the reply to it.
     refused: Option<(Rest, Reply)>,
     lines: Lines,
-    /// The length of the first burst at the last check, see `first_lines`.
-    burst: usize,
-    /// True while more of the first burst may come.
-    awaits_burst: bool,
+    first_lines: FirstLines,
+    /// How long to wait for more of the first lines, while their sender is not known.
+    awaits_lines: Option<Duration>,
     /// True once the client has sent a line that no health check sends.
     is_by_hand: bool,
     inline: Inline,
@@ -175,8 +175,8 @@ impl Session {
             parser: Parser::default(),
             refused: None,
             lines: Lines::default(),
-            burst: 0,
-            awaits_burst: false,
+            first_lines: FirstLines::default(),
+            awaits_lines: None,
             is_by_hand: false,
             inline: Inline::default(),
             run: Run::default(),
@@ -199,7 +199,10 @@ impl Session {
         if self.words.is_empty() {
             self.words.shrink_to(KEEP_BYTES / size_of::<Span>());
         }
-        self.input.space(self.parser.needed())
+        self.input.space(match self.conn.profile.protocol {
+            Protocol::Undecided => self.first_lines.needed(),
+            _ => self.parser.needed(),
+        })
     }
 
     /// Adds the first `len` bytes of the space to the input.
@@ -444,8 +447,8 @@ impl Session {
     /// Gives the run to the driver. Without a run, the driver waits for more bytes.
     fn launch(&mut self) -> Work {
         self.input.release();
-        if std::mem::take(&mut self.awaits_burst) {
-            return Work::WaitFor(PAUSE);
+        if let Some(pause) = self.awaits_lines.take() {
+            return Work::WaitFor(pause);
         }
         if self.run.is_empty() {
             return if self.input_has_ended { Work::Close } else { Work::Wait };
@@ -537,17 +540,12 @@ impl Session {
                 [] => return Ok(None),
                 [b'\r' | b'\n', ..] => return Ok(Some(1)),
                 [b'*', ..] => self.conn.set_protocol(Protocol::Resp2),
-                _ => match speaker(unread, &self.conn.server_info.limits) {
+                _ => match self.first_lines.speaker(unread, &self.conn) {
                     Speaker::Lines => self.conn.set_protocol(Protocol::Line),
                     Speaker::Redis => self.conn.set_protocol(Protocol::Resp2),
                     Speaker::Incomplete => return Ok(None),
-                    // No byte has come since the last check, so the burst is over.
-                    Speaker::Unclear if self.burst == unread.len() => {
-                        self.conn.set_protocol(Protocol::Line);
-                    }
-                    Speaker::Unclear => {
-                        self.burst = unread.len();
-                        self.awaits_burst = true;
+                    Speaker::Unclear(pause) => {
+                        self.awaits_lines = Some(pause);
                         return Ok(None);
                     }
                 },

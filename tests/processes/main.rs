@@ -26,6 +26,7 @@ mod groups_tools;
 mod lab;
 mod last_words;
 mod libraries;
+mod line_protocol;
 mod page_data;
 mod page_socket;
 mod pubsub;

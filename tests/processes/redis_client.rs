@@ -213,7 +213,7 @@ fn run(program: &str, node: &Node, args: &[&str], input: &[u8]) -> Option<Output
 }
 
 /// Output of redis-cli.
-fn cli(node: &Node, args: &[&str], input: &[u8]) -> Option<String> {
+pub fn cli(node: &Node, args: &[&str], input: &[u8]) -> Option<String> {
     let output = run("redis-cli", node, args, input)?;
     Some(String::from_utf8(output.stdout).unwrap().trim_end().to_string())
 }

@@ -463,6 +463,7 @@ impl ServingLoop<'_> {
                     client.awaits = Awaits::Delay(until);
                     return self.watched.watch_until(key, until);
                 }
+                Next::ReadFor(_) if !client.charge.may_read_ahead(&client.driver) => continue,
                 Next::ReadFor(time) => {
                     let until = Instant::now() + time;
                     client.awaits = Awaits::BytesUntil(until);
@@ -668,8 +669,10 @@ impl ServingLoop<'_> {
                     Awaits::Element(until) => until,
                     _ => None,
                 };
+                // The client has not paused if its bytes came while this loop was busy.
+                let has_bytes = conn.is_readable && matches!(client.awaits, Awaits::BytesUntil(_));
                 match until {
-                    Some(until) if until <= now => {
+                    Some(until) if until <= now && !has_bytes => {
                         self.go_on(key);
                         continue;
                     }

@@ -205,6 +205,13 @@ impl Charge {
         self.memory.is_over()
     }
 
+    /// Updates the memory of a client that would read ahead. False if its buffer, which may double,
+    /// would take more than half of the free memory: then it must go on with the bytes that it has.
+    pub fn may_read_ahead(&mut self, driver: &SessionDriver) -> bool {
+        self.update(driver, false);
+        self.memory.bytes().saturating_add(2 * self.own) <= self.memory.max()
+    }
+
     fn set_own(&mut self, own: usize) {
         // Nearly always the bytes are the same as before: then do not touch the shared cache line.
         if own > self.own {

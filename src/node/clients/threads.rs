@@ -214,7 +214,11 @@ impl ClientThread<'_> {
                 Next::Yield if self.shared.stop.is_set() => return Ok(Some(Ended::Closed)),
                 Next::Yield => {}
                 Next::Flush => self.flush(wire)?,
-                Next::ReadFor(time) => self.read_for(wire, time)?,
+                Next::ReadFor(_) if !self.charge.may_read_ahead(&self.driver) => {}
+                Next::ReadFor(time) => {
+                    self.read_for(wire, time)?;
+                    view.turn = TurnTime::begin(self.shared);
+                }
                 // True means that the node stops. It does not wait for a client with a wrong
                 // password.
                 Next::Delay(delay) if self.shared.stop.wait_for(delay) => {
