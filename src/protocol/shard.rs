@@ -41,6 +41,9 @@ pub enum Condition {
     Loading,
     /// The node does not answer.
     Fail,
+    /// A node without a majority does not hear it. That may be the fault of either, so clients
+    /// should try it (Redis Cluster: PFAIL).
+    Suspected,
 }
 
 /// A member of a group.
@@ -155,8 +158,8 @@ impl Topology {
         let is_master = *id == shard.master;
         flags.push_str(if is_master { "master" } else { "slave" });
         let (mut ping_ms, mut link) = (0, "connected");
-        if *condition == Condition::Fail {
-            flags.push_str(",fail");
+        if matches!(condition, Condition::Fail | Condition::Suspected) {
+            flags.push_str(if *condition == Condition::Fail { ",fail" } else { ",fail?" });
             (ping_ms, link) = (*heard_ms, "disconnected");
         }
         let master =
@@ -182,11 +185,15 @@ impl Topology {
         Reply::Array(ranges.into_iter().map(entry).collect())
     }
 
-    /// A shard's nodes in CLUSTER SLOTS: the master, then the replicas that are online.
+    /// A shard's nodes in CLUSTER SLOTS: the master, then the replicas that may serve.
     fn servers(&self, shard: &Shard) -> Vec<Reply> {
         let (masters, replicas): (Vec<_>, Vec<_>) =
             shard.nodes.iter().partition(|node| node.id == shard.master);
-        let replicas = replicas.into_iter().filter(|node| node.condition == Condition::Online);
+        // Clients replace their list of nodes by this one. Without the suspected nodes, a client
+        // that has asked a node without a majority would never find the majority.
+        let may_serve =
+            |node: &&ShardNode| matches!(node.condition, Condition::Online | Condition::Suspected);
+        let replicas = replicas.into_iter().filter(may_serve);
         let nodes = masters.into_iter().chain(replicas).map(|node| {
             Reply::Array(vec![
                 Reply::text(node.host.clone()),
@@ -205,7 +212,7 @@ impl Topology {
         let nodes = shard.nodes.iter().map(|node| {
             let role = if node.id == shard.master { "master" } else { "replica" };
             let health = match node.condition {
-                Condition::Online => "online",
+                Condition::Online | Condition::Suspected => "online",
                 Condition::Loading => "loading",
                 Condition::Fail => "fail",
             };
@@ -352,6 +359,7 @@ mod tests {
         };
         let all = [7001, 7000, 7002].map(Reply::Integer);
         assert_eq!(ports([Condition::Online; 3]), all);
+        assert_eq!(ports([Condition::Online, Condition::Suspected, Condition::Suspected]), all);
         let some = [Condition::Online, Condition::Online, Condition::Loading];
         assert_eq!(ports(some), all[..2]);
     }

@@ -8,7 +8,7 @@ use crate::clock::wall_micros;
 use crate::node::shared::Shared;
 use crate::protocol::{Condition, Reply, Shard, ShardNode, ShardQuestion, Topology};
 use crate::replica::{PeerStatus, RoleName, Status};
-use crate::types::NodeId;
+use crate::types::{Consistency, NodeId};
 
 /// CLUSTER (Redis).
 pub fn answer(shared: &Shared, question: ShardQuestion) -> Reply {
@@ -20,41 +20,61 @@ pub fn answer(shared: &Shared, question: ShardQuestion) -> Reply {
     let Some(own) = groups.iter().find(|group| group.is_own) else {
         return Reply::error("LOADING this group has not entered its cluster yet");
     };
+    let status = shared.core.status();
+    // Only a majority knows that a silent node has failed. Without one, this node may be cut off.
+    let silent = if status.quorum { Condition::Fail } else { Condition::Suspected };
     let shard = |group: &GroupView| match group.is_own {
-        true => own_shard(shared, group, groups.len() == 1),
-        false => other_shard(group),
+        true => own_shard(shared, &status, group, groups.len() == 1, silent),
+        false => other_shard(group, silent),
     };
     let (cluster, shards) = (shared.config.cluster.clone(), groups.iter().map(shard).collect());
     Topology { cluster, own_group: own.number, own: shared.id, shards }.answer(question)
 }
 
-/// This node's group.
-fn own_shard(shared: &Shared, group: &GroupView, is_alone: bool) -> Shard {
-    let status = shared.core.status();
-    let peers = status.peers.iter().map(|peer| peer_node(shared, peer));
-    let mut nodes: Vec<ShardNode> = peers.chain([own_node(shared, &status)]).collect();
+/// This node's group. `silent` is the condition of a node that is not heard.
+fn own_shard(
+    shared: &Shared,
+    status: &Status,
+    group: &GroupView,
+    is_alone: bool,
+    silent: Condition,
+) -> Shard {
+    let peers = status.peers.iter().map(|peer| peer_node(shared, peer, silent));
+    let mut nodes: Vec<ShardNode> = peers.chain([own_node(shared, status)]).collect();
     nodes.sort_by_key(|node| node.id);
-    // Without a leader, this node keeps its clients' eventual writes. So it is a better master than
-    // the last leader, which is gone.
-    let serves = |id: &NodeId| {
-        nodes.iter().any(|node| node.id == *id && node.condition == Condition::Online)
-    };
-    let master = leader(shared).filter(serves).unwrap_or(shared.id);
+    let master = master(shared, status, &nodes);
     // The terms of different groups cannot be compared, but the epochs of their slots can.
     let epoch = if is_alone { status.term } else { group.epoch };
     let is_ok = status.quorum && matches!(group.state, "serving" | "leaderless");
     Shard { group: group.number, slots: group.slots.clone(), master, epoch, is_ok, nodes }
 }
 
-/// Another group, by its latest description.
-fn other_shard(group: &GroupView) -> Shard {
+/// The member of this node's group to which clients should send their writes.
+fn master(shared: &Shared, status: &Status, nodes: &[ShardNode]) -> NodeId {
+    let serves = |id: &NodeId| {
+        nodes.iter().any(|node| node.id == *id && node.condition == Condition::Online)
+    };
+    // During an election this node holds requests for the next leader, and eventual writes need no
+    // majority. In both cases it is a better master than the last leader, which is gone.
+    if status.quorum || shared.config.consistency == Consistency::Eventual {
+        return leader(shared).filter(serves).unwrap_or(shared.id);
+    }
+    // This node would answer CLUSTERDOWN. If there is a majority elsewhere, the nodes that this one
+    // hears are hardly a part of it, and its voter with the highest id leads.
+    let leader = status.leader.filter(serves);
+    let rank = |peer: &&PeerStatus| (leader == Some(peer.id), !peer.alive, peer.voter, peer.id);
+    status.peers.iter().max_by_key(rank).map_or(shared.id, |peer| peer.id)
+}
+
+/// Another group, by its latest description. `silent` is the condition of a node that is not heard.
+fn other_shard(group: &GroupView, silent: Condition) -> Shard {
     let is_alive = |id: &NodeId| group.state != "silent" && !group.away.contains(id);
     let silence_ms = |silence: Duration| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
     let heard_ms = group.silence.map_or(0, |silence| now_ms().saturating_sub(silence_ms(silence)));
     let node = |(id, address): &(NodeId, String)| {
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
         let (host, port) = (host.trim_matches(['[', ']']).into(), port.parse().unwrap_or(0));
-        let condition = if is_alive(id) { Condition::Online } else { Condition::Fail };
+        let condition = if is_alive(id) { Condition::Online } else { silent };
         // A description has one index for the whole group.
         ShardNode { id: *id, host, port, condition, offset: group.applied, heard_ms }
     };
@@ -78,10 +98,10 @@ fn own_node(shared: &Shared, status: &Status) -> ShardNode {
     ShardNode { id: shared.id, host, port, condition, offset: status.last, heard_ms: now_ms() }
 }
 
-fn peer_node(shared: &Shared, peer: &PeerStatus) -> ShardNode {
+fn peer_node(shared: &Shared, peer: &PeerStatus, silent: Condition) -> ShardNode {
     let (host, port) = address(shared, peer.id);
     let condition = match (peer.alive, peer.voter) {
-        (false, _) => Condition::Fail,
+        (false, _) => silent,
         (true, false) => Condition::Loading,
         (true, true) => Condition::Online,
     };
