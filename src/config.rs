@@ -88,6 +88,11 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_CLUSTER_ENABLED", default_value = "yes")]
     pub cluster_enabled: Switch,
 
+    /// Answer READONLY with OK and let it change nothing, for clients that send it on every
+    /// connection although they expect strong reads
+    #[arg(long, env = "NODESYNC_IGNORE_READONLY", default_value = "no")]
+    pub ignore_readonly: Switch,
+
     /// Password of clients and peers (visible to other users of the machine: prefer the file)
     #[arg(long, env = "NODESYNC_REQUIREPASS", hide_env_values = true)]
     pub requirepass: Option<String>,
@@ -247,7 +252,7 @@ pub struct NodeArgs {
 /// The checked settings of a node.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node.
+    /// This node. 0 until its start if it [chooses an id](Config::chooses_id).
     pub id: NodeId,
     /// The address to listen on.
     pub bind: IpAddr,
@@ -267,6 +272,8 @@ pub struct Config {
     pub cluster: String,
     /// True to show clients one shard of Redis Cluster, false for a Redis at each node.
     pub cluster_enabled: bool,
+    /// True if READONLY leaves the reads of a session as they are.
+    pub ignores_readonly: bool,
     /// The data directory.
     pub dir: PathBuf,
     /// The backups that the node writes on a schedule.
@@ -375,6 +382,7 @@ impl Config {
             extend: args.extend,
             cluster: args.cluster,
             cluster_enabled: args.cluster_enabled == Switch::Yes,
+            ignores_readonly: args.ignore_readonly == Switch::Yes,
             dir: args.dir.unwrap_or_else(default_dir),
             password,
             backups: BackupPlan::new(args.backup_every, args.backup_keep, args.backup_dir),
@@ -403,6 +411,12 @@ impl Config {
             io: args.io,
             io_loops: args.io_loops,
         })
+    }
+
+    /// True if the node has neither a fixed port nor an id. Then it takes the id of its directory,
+    /// or in a new directory the port that it gets.
+    pub fn chooses_id(&self) -> bool {
+        self.port == 0 && self.id == NodeId(0)
     }
 
     /// All members in ascending order of id.
@@ -444,6 +458,7 @@ impl Config {
             ("heartbeat-interval", millis(self.heartbeat_interval)),
             ("http", self.http.to_string()),
             ("id", self.id.to_string()),
+            ("ignore-readonly", if self.ignores_readonly { "yes" } else { "no" }.into()),
             ("io", self.io.as_str().into()),
             ("io-loops", self.io_loops.to_string()),
             ("lab", if self.is_lab { "yes" } else { "no" }.into()),

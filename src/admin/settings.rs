@@ -74,15 +74,19 @@ fn check(args: NodeArgs) -> Result<String, Failure> {
     let config = Config::new(args).map_err(Failure::config)?;
     config.tls.load().map_err(|error| Failure::config(error.to_string()))?;
     MemoryLimits::new(&config).map_err(Failure::config)?;
-    DataDir::check_id(&config.dir, config.id)?;
+    let chooses_id = config.chooses_id();
+    if !chooses_id {
+        DataDir::check_id(&config.dir, config.id)?;
+    }
     if let Some(plan) = &config.backups {
         let at = |error| Failure::config(format!("--backup-dir {}: {error}", plan.dir.display()));
         FileDisk::new(&plan.dir).check().map_err(at)?;
     }
     let Config { id, peers, join, dir, .. } = config;
+    let node = if chooses_id { "A node".into() } else { format!("Node {id}") };
     let role = match join {
-        Some(member) => format!("Node {id} can join the cluster of {}", member.address()),
-        None => format!("Node {id} of {} can start", peers.len() + 1),
+        Some(member) => format!("{node} can join the cluster of {}", member.address()),
+        None => format!("{node} of {} can start", peers.len() + 1),
     };
     Ok(format!("{role}; its data is in {}.", dir.display()))
 }

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
 use std::panic::PanicHookInfo;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ use serde_json::{Map, Value};
 
 use crate::clock::wall_micros;
 use crate::config::LogFormat;
-use crate::types::UnixTime;
+use crate::types::{NodeId, UnixTime};
 
 /// The most bytes of waiting lines. Further lines are dropped.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
@@ -41,6 +41,14 @@ static DROPPED: AtomicU64 = AtomicU64::new(0);
 /// The number of lines that were dropped since the start of the process.
 pub(in crate::node) fn dropped_lines() -> u64 {
     DROPPED.load(Ordering::Relaxed)
+}
+
+/// The id that the node has chosen after the log had begun.
+static CHOSEN_ID: AtomicU32 = AtomicU32::new(0);
+
+/// Sets the id for a log that began with [`LogStyle::node`] 0.
+pub(in crate::node) fn set_chosen_id(id: NodeId) {
+    CHOSEN_ID.store(id.0, Ordering::Relaxed);
 }
 
 /// The log of a process.
@@ -93,7 +101,7 @@ pub struct LogStyle {
     pub has_date: bool,
     /// True to highlight important tags in tagged lines.
     pub has_colours: bool,
-    /// The id of the node.
+    /// The id of the node. 0 if it chooses one when it starts.
     pub node: u32,
 }
 
@@ -132,7 +140,8 @@ impl LogStyle {
         let Facts(mut object) = facts;
         object.insert("time".into(), time.into());
         object.insert("level".into(), record.level().as_str().to_ascii_lowercase().into());
-        object.insert("node".into(), self.node.into());
+        let node = if self.node == 0 { CHOSEN_ID.load(Ordering::Relaxed) } else { self.node };
+        object.insert("node".into(), node.into());
         object.insert("tag".into(), tag.into());
         object.insert("message".into(), record.args().to_string().into());
         Value::Object(object).to_string()

@@ -189,7 +189,16 @@ impl Node {
     ///
     /// # Errors
     /// See [`Node::start`].
-    pub fn start_on(listener: TcpListener, config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
+    pub fn start_on(
+        listener: TcpListener,
+        mut config: Config,
+        stop: Arc<Stop>,
+    ) -> Result<Node, Fatal> {
+        if config.chooses_id() {
+            let address = listener.local_addr().map_err(|error| Fatal::Io(error.to_string()))?;
+            config.id = recovery::choose_id(&config, address.port());
+            logging::set_chosen_id(config.id);
+        }
         let node = startup::start_on(listener, config, stop)?;
         node.shared.supervisor.tell("READY=1");
         Ok(node)

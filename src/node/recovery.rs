@@ -127,6 +127,16 @@ fn changes_users(entry: &Entry) -> bool {
         if Command::changes_users(&proposal.commands))
 }
 
+/// The id of a node that was started with port 0 and without an id. `port` is the one that it got.
+pub fn choose_id(config: &Config, port: u16) -> NodeId {
+    // The next start gets another port, but a directory belongs to one id.
+    if let Some((owner, _)) = DataDir::owner(&config.dir) {
+        return owner;
+    }
+    let is_free = |id: &NodeId| config.peers.iter().all(|peer| peer.id != *id);
+    (port.into()..).map(NodeId).find(is_free).expect("a cluster has fewer members than ids")
+}
+
 /// The founders according to the command line. An existing directory knows them better.
 fn founders_of(config: &Config) -> Result<Vec<NodeId>, Fatal> {
     match &config.join {

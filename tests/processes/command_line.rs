@@ -2,13 +2,16 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::io::{BufRead, BufReader};
 
 use clap::{Arg, CommandFactory};
 use nodesync::config::NodeArgs;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
-use crate::common::shared;
+use crate::common::client::Resp;
+use crate::common::cluster::KillOnDrop;
 use crate::common::tool::{command, output_of, result_of, run};
+use crate::common::{SOON, eventually, shared};
 
 #[test]
 fn an_unknown_command_gets_a_suggestion_and_a_mistyped_port_a_reason() {
@@ -65,6 +68,29 @@ fn a_node_starts_by_a_file_that_config_has_shown() {
     let (code, _, lines) = run(&format!("--config {}", file.display()));
     assert_eq!(code, Some(78), "{lines}");
     assert!(lines.contains("did you mean `maxclients`?"), "{lines}");
+}
+
+#[test]
+fn a_node_on_any_free_port_chooses_an_id_and_keeps_it() {
+    let _shared = shared();
+    let dir = tempfile::tempdir().unwrap();
+    let words = format!("0 --log-format json --dir {}/data", dir.path().display());
+    let (code, said, lines) = run(&format!("config check {words}"));
+    assert!(code == Some(0) && said.starts_with("A node of 1 can start"), "{lines}");
+    let mut first_port = None;
+    for count in 1..=2 {
+        let mut node = KillOnDrop(command(&words).spawn().unwrap());
+        let mut log = BufReader::new(node.0.stderr.take().unwrap()).lines().map(Result::unwrap);
+        let line = log.find(|line| line.contains("listening on")).expect("the node starts");
+        let port = line.split("127.0.0.1:").nth(1).and_then(|rest| rest.split(',').next());
+        let port: u16 = port.unwrap().parse().unwrap();
+        let id = *first_port.get_or_insert(port);
+        assert!(line.contains(&format!("\"node\":{id},")), "{line}");
+        let mut client = Resp::connect(port).unwrap();
+        assert_eq!(client.info("node_id"), id.to_string());
+        let counted = || client.call(&["INCR", "starts"]).unwrap().number();
+        assert_eq!(eventually("the node serves", SOON, counted), count);
+    }
 }
 
 #[test]

@@ -55,7 +55,8 @@ pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// `READONLY`
 pub fn readonly(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    conn.readonly = true;
+    // Redis ignores it at a master, so some clients send it everywhere and expect the latest data.
+    conn.readonly = conn.server_info.config.get("ignore-readonly") != "yes";
     now(Reply::OK)
 }
 
