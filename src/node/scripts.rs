@@ -226,6 +226,10 @@ impl ScriptNode for Node {
         Duration::from_millis(millis.expect("CONFIG SET takes only numbers"))
     }
 
+    fn maxmemory(&self) -> Option<usize> {
+        self.0.server_info.config.get("maxmemory").parse().ok().filter(|bytes| *bytes > 0)
+    }
+
     fn set_task(&self, task: Option<Task<'_>>) {
         let (state, function) = match task {
             None => (IDLE, None),

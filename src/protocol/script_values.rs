@@ -1,4 +1,4 @@
-//! Replies as the values that a script gets, and its result as a reply.
+//! Replies as a script gets them, and its result as a reply.
 
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::output::Output;
@@ -12,26 +12,13 @@ use crate::values::Score;
 const DEPTH_MAX: usize = 100;
 
 impl Reply {
-    /// The reply as a client of RESP2 or RESP3 reads it. `None` if it has more than `bytes_max` in
-    /// that form.
-    pub fn for_script(self, is_resp3: bool, bytes_max: usize) -> Option<Resp> {
-        match self {
-            Reply::Integer(number) => Some(Resp::Integer(number)),
-            Reply::Simple(word) => Some(Resp::Status(word.into())),
-            Reply::Null | Reply::NullArray => Some(Resp::Null),
-            Reply::Bulk(value) => {
-                let mut bytes = Vec::with_capacity(value.len());
-                value.content().pieces(0).for_each(|piece| bytes.extend_from_slice(piece));
-                Some(Resp::Bulk(bytes))
-            }
-            // By way of its bytes: then a script sees every shape exactly as a client does.
-            reply => {
-                let (mut parts, mut out) = (Parts::default(), Output::default());
-                let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-                parts.begin(&mut out, protocol, (ReplyShape::Plain, reply), bytes_max);
-                parts.is_empty().then(|| take(&mut &out.take()[..]))?
-            }
-        }
+    /// The bytes that a client of RESP2 or RESP3 reads: a script sees every shape exactly as that
+    /// client does. `None` for a list of more than `bytes_max`.
+    pub fn for_script(self, is_resp3: bool, bytes_max: usize) -> Option<Vec<u8>> {
+        let (mut parts, mut out) = (Parts::default(), Output::default());
+        let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+        parts.begin(&mut out, protocol, (ReplyShape::Plain, self), bytes_max);
+        parts.is_empty().then(|| out.take())
     }
 
     /// The reply with the result of a script.
@@ -74,37 +61,4 @@ fn nested(value: Resp, depth: usize) -> Reply {
             Reply::Map(pairs.into_iter().map(|(a, b)| (item(a), item(b))).collect())
         }
     }
-}
-
-/// Takes the first value of bytes that this node has written.
-fn take(bytes: &mut &[u8]) -> Option<Resp> {
-    let end = bytes.iter().position(|byte| *byte == b'\r')?;
-    let (marker, line) = bytes[..end].split_first()?;
-    *bytes = bytes.get(end + 2..)?;
-    let text = || str::from_utf8(line).ok();
-    let len = || text()?.parse::<usize>().ok();
-    Some(match marker {
-        b'+' => Resp::Status(line.to_vec()),
-        b'-' => Resp::Error(line.to_vec()),
-        b':' => Resp::Integer(text()?.parse().ok()?),
-        b',' => Resp::Double(text()?.parse().ok()?),
-        b'#' => Resp::Boolean(line == b"t"),
-        _ if *marker == b'_' || line == b"-1" => Resp::Null,
-        b'$' | b'=' => {
-            let (value, rest) = bytes.split_at_checked(len()?)?;
-            *bytes = rest.get(2..)?;
-            match marker {
-                b'$' => Resp::Bulk(value.to_vec()),
-                _ => Resp::Verbatim { format: *value.first_chunk()?, text: value.get(4..)?.into() },
-            }
-        }
-        b'%' => {
-            let pairs = (0..len()?).map(|_| Some((take(bytes)?, take(bytes)?)));
-            Resp::Map(pairs.collect::<Option<_>>()?)
-        }
-        _ => {
-            let items = (0..len()?).map(|_| take(bytes)).collect::<Option<_>>()?;
-            if *marker == b'~' { Resp::Set(items) } else { Resp::Array(items) }
-        }
-    })
 }

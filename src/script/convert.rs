@@ -1,6 +1,8 @@
 //! Values between Lua and the Redis protocol, by Redis's rules.
 
-use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
+use std::str::FromStr;
+
+use mlua::{Error, IntoLua, Lua, LuaString, Result, Table, Value};
 
 use super::run::{Meter, Run};
 use super::{Resp, number};
@@ -8,46 +10,67 @@ use super::{Resp, number};
 /// How deep a result may be. Whatever prints or drops it recurses, too.
 const DEPTH_MAX: usize = 128;
 
-/// Converts the reply of a command for the script.
-pub fn to_lua(lua: &Lua, run: &Run, reply: &Resp) -> Result<Value> {
+/// Takes the first value from the bytes of a command's reply, and converts it for the script.
+pub fn to_lua(lua: &Lua, run: &Run, reply: &mut &[u8]) -> Result<Value> {
     run.step(0)?;
     let string = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
-    match reply {
-        Resp::Status(text) => tagged(lua, "ok", string(text)?),
-        Resp::Error(text) => tagged(lua, "err", string(text)?),
-        Resp::Integer(integer) => Ok(Value::Number(*integer as f64)),
-        Resp::Bulk(bytes) => string(bytes),
-        Resp::Null if run.is_resp3.get() => Ok(Value::Nil),
-        Resp::Null => Ok(Value::Boolean(false)),
-        Resp::Array(items) => {
-            let table = lua.create_table_with_capacity(items.len(), 0)?;
-            for (index, item) in items.iter().enumerate() {
-                table.raw_seti(index + 1, to_lua(lua, run, item)?)?;
+    let (marker, line) = take_line(reply)?;
+    match marker {
+        b'+' => tagged(lua, "ok", string(line)?),
+        b'-' => tagged(lua, "err", string(line)?),
+        b':' => Ok(Value::Number(parse::<i64>(line)? as f64)),
+        b',' => tagged(lua, "double", Value::Number(parse(line)?)),
+        b'#' => Ok(Value::Boolean(line == b"t")),
+        b'(' => tagged(lua, "big_number", string(line)?),
+        _ if marker == b'_' || line == b"-1" => {
+            Ok(if run.is_resp3.get() { Value::Nil } else { Value::Boolean(false) })
+        }
+        b'$' => string(take_bytes(reply, parse(line)?)?),
+        b'=' => {
+            let bytes = take_bytes(reply, parse(line)?)?;
+            let (format, text) = bytes.split_at_checked("txt:".len()).ok_or_else(malformed)?;
+            let fields = [("string", string(text)?), ("format", string(&format[..3])?)];
+            tagged(lua, "verbatim_string", lua.create_table_from(fields)?.into_lua(lua)?)
+        }
+        b'%' | b'~' => {
+            let (count, is_map) = (parse(line)?, marker == b'%');
+            let table = lua.create_table_with_capacity(0, count)?;
+            for _ in 0..count {
+                let key = to_lua(lua, run, reply)?;
+                let value = if is_map { to_lua(lua, run, reply)? } else { Value::Boolean(true) };
+                table.raw_set(key, value)?;
+            }
+            tagged(lua, if is_map { "map" } else { "set" }, Value::Table(table))
+        }
+        _ => {
+            let count = parse(line)?;
+            let table = lua.create_table_with_capacity(count, 0)?;
+            for index in 1..=count {
+                table.raw_seti(index, to_lua(lua, run, reply)?)?;
             }
             Ok(Value::Table(table))
         }
-        Resp::Double(double) => tagged(lua, "double", Value::Number(*double)),
-        Resp::Boolean(boolean) => Ok(Value::Boolean(*boolean)),
-        Resp::Map(pairs) => {
-            let table = lua.create_table_with_capacity(0, pairs.len())?;
-            for (key, value) in pairs {
-                table.raw_set(to_lua(lua, run, key)?, to_lua(lua, run, value)?)?;
-            }
-            tagged(lua, "map", Value::Table(table))
-        }
-        Resp::Set(members) => {
-            let table = lua.create_table_with_capacity(0, members.len())?;
-            for member in members {
-                table.raw_set(to_lua(lua, run, member)?, Value::Boolean(true))?;
-            }
-            tagged(lua, "set", Value::Table(table))
-        }
-        Resp::BigNumber(digits) => tagged(lua, "big_number", string(digits)?),
-        Resp::Verbatim { format, text } => {
-            let fields = [("string", string(text)?), ("format", string(format)?)];
-            tagged(lua, "verbatim_string", lua.create_table_from(fields)?.into_lua(lua)?)
-        }
     }
+}
+
+/// Takes a line of RESP. Returns its first byte and the others.
+pub fn take_line<'a>(reply: &mut &'a [u8]) -> Result<(u8, &'a [u8])> {
+    let length = memchr::memchr(b'\r', reply).ok_or_else(malformed)?;
+    let (marker, line) = take_bytes(reply, length)?.split_first().ok_or_else(malformed)?;
+    Ok((*marker, line))
+}
+
+/// Takes this many bytes, and the end of their line.
+fn take_bytes<'a>(reply: &mut &'a [u8], length: usize) -> Result<&'a [u8]> {
+    Ok(&reply.split_off(..length + 2).ok_or_else(malformed)?[..length])
+}
+
+fn parse<T: FromStr>(line: &[u8]) -> Result<T> {
+    str::from_utf8(line).ok().and_then(|text| text.parse().ok()).ok_or_else(malformed)
+}
+
+fn malformed() -> Error {
+    Error::runtime("the reply of the command is not RESP")
 }
 
 /// Makes a table with one field, such as `{ok = "OK"}`.
@@ -78,7 +101,8 @@ impl Tags {
 
 /// Converts what a script returns. It runs no code of the script: metatables do not count.
 pub fn to_resp(lua: &Lua, run: &Run, tags: &Tags, value: &Value) -> Result<Resp> {
-    Reader { meter: Meter::new(lua, run), tags, is_resp3: run.is_resp3.get() }.value(value, 0)
+    Reader { meter: Meter::for_result(lua, run), tags, is_resp3: run.is_resp3.get() }
+        .value(value, 0)
 }
 
 struct Reader<'a> {

@@ -32,6 +32,11 @@ impl Engine {
         Engine { memory_bytes_max, machine: None }
     }
 
+    /// Changes the memory that each run may use. Its result may take as much again.
+    pub fn set_memory_limit(&mut self, bytes_max: usize) {
+        self.memory_bytes_max = bytes_max;
+    }
+
     /// Compiles a script into the cache. Returns the flags of its shebang, or the error reply.
     pub fn compile(&mut self, sha: &[u8; 40], text: &[u8]) -> Result<Flags, Vec<u8>> {
         self.machine().script(sha, text, false).map(|script| script.flags)

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `engine` | the Lua state, the cache of compiled scripts, a run from start to reply |
 //! | `run` | what belongs to one run: its host, and its bounds of time and memory |
-//! | `source`, `shebang` | the text of a script to bytecode and flags |
+//! | `source`, `varargs`, `shebang` | the text of a script to bytecode and flags |
 //! | `prelude.lua` | the globals that a script sees, and how it sees errors |
 //! | `functions`, `functions.lua` | libraries of functions, for FUNCTION LOAD and FCALL |
 //! | `convert`, `number` | values between Lua and the Redis protocol |
@@ -30,6 +30,7 @@ mod shebang;
 mod source;
 #[cfg(test)]
 mod tests;
+mod varargs;
 
 use sha1::{Digest, Sha1};
 
@@ -39,7 +40,7 @@ pub use functions::{Declared, split_library};
 /// The stack that a thread needs to run any script. Luau, its compiler and the libraries recurse.
 pub const STACK_BYTES_MIN: usize = 8 << 20;
 
-/// A value of the Redis protocol between a script and its host.
+/// The result of a script, as a value of the Redis protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Resp {
     /// A simple string, such as `OK`.
@@ -81,9 +82,9 @@ pub struct Stopped;
 pub trait Host {
     /// Carries out a command of `redis.call` or `redis.pcall`. `words` is never empty.
     ///
-    /// Without `is_resp3` the reply holds only kinds of RESP2. A command that fails is
-    /// `Ok(Resp::Error)`.
-    fn call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Resp, Stopped>;
+    /// Returns the bytes that a client of RESP2 or RESP3 would read, also for a command that fails.
+    /// As [`Resp`], short items would take several times their bytes.
+    fn call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Vec<u8>, Stopped>;
 
     /// Answers `redis.acl_check_cmd`. The error is the text, without a code, for an unknown command
     /// or a wrong number of arguments.

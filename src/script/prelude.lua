@@ -8,7 +8,7 @@ local globals, native = ...
 -- A global in this file is one of Luau's own. Scripts cannot reach those: as in a current Redis,
 -- they have neither `getfenv` nor `setfenv`.
 local find, format, gmatch, gsub = string.find, string.format, string.gmatch, string.gsub
-local match, sub = string.match, string.sub
+local byte, match, sub = string.byte, string.match, string.sub
 local concat, sort = table.concat, table.sort
 local create, resume, info = coroutine.create, coroutine.resume, debug.info
 
@@ -24,7 +24,7 @@ take(globals, _G, [[assert error gcinfo getmetatable ipairs next pairs rawequal 
 take(globals.math, math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp huge
     ldexp log log10 max min modf pi pow rad sin sinh sqrt tan tanh]])
 globals.coroutine = take({}, coroutine, "create running status yield")
-globals.string = take({}, string, "byte char len lower rep reverse sub upper")
+globals.string = take({}, string, "char")
 globals.table = take({}, table, "getn insert maxn remove")
 globals.math.mod = math.fmod
 globals.server = globals.redis
@@ -146,6 +146,12 @@ end
 
 globals.tostring = to_text
 
+for name, change in take({}, string, "len lower rep reverse upper") do
+    globals.string[name] = function(subject, count)
+        return change(if type(subject) == "number" then to_text(subject) else subject, count)
+    end
+end
+
 function globals.string.format(pattern, ...)
     local count, values, needs_mending = select("#", ...), { ... }, false
     for index = 1, count do
@@ -189,6 +195,39 @@ function globals.table.concat(list, separator, first, last)
     return concat(copy or list, coerce(separator), first, last)
 end
 
+---- Positions in strings: Lua 5.1 has 64 bits for them, and Luau 32 ----
+
+local POSITION_MAX = 2 ^ 31 - 1
+
+-- No string is longer than POSITION_MAX. Beyond 64 bits C gives the lowest integer, as on x86.
+local function position(value)
+    local number = tonumber(value)
+    if not number or math.abs(number) <= POSITION_MAX then
+        return value
+    end
+    return if 0 < number and number < 2 ^ 63 then POSITION_MAX else -POSITION_MAX
+end
+
+for name, cut in { byte = byte, sub = sub } do
+    globals.string[name] = function(subject, first, last)
+        -- Parsers call these for each byte, so the usual case calls nothing else.
+        if type(subject) == "string" and type(first) == "number" then
+            local to = last or first
+            if type(to) == "number" and math.abs(first) + math.abs(to) <= POSITION_MAX then
+                return cut(subject, first, last)
+            end
+        end
+        return cut(coerce(subject), position(first), position(last))
+    end
+end
+
+-- Lua 5.1 moves the start of a search that is beyond the end to the end.
+local function start_in(subject, start)
+    start = position(start)
+    local is_beyond = type(subject) == "string" and (tonumber(start) or 0) > #subject
+    return if is_beyond then #subject + 1 else start
+end
+
 ---- Functions that could compute for hours between two safepoints ----
 
 -- Between two safepoints Luau may compare each byte of the subject with each byte of a `[set]`.
@@ -210,15 +249,13 @@ local function check_pattern(subject, pattern)
 end
 
 function globals.string.find(subject, pattern, start, is_plain)
+    subject = if type(subject) == "number" then to_text(subject) else subject
+    start = start and start_in(subject, start)
     if type(subject) == "string" and type(pattern) == "string" then
         -- Luau's search for a plain text has no safepoint at all.
         local is_costly = #subject * #pattern > 2 ^ 16
         if is_costly and (is_plain or not find(pattern, "[%^$*+?.([%%-]")) then
             return native.find(subject, pattern, start)
-        end
-        -- Lua 5.1 moves a start that is beyond the end to the end.
-        if type(start) == "number" and start > #subject then
-            start = #subject + 1
         end
     end
     check_pattern(subject, pattern)
@@ -226,9 +263,10 @@ function globals.string.find(subject, pattern, start, is_plain)
 end
 
 for name, search in { gfind = gmatch, gmatch = gmatch, match = match } do
-    globals.string[name] = function(subject, pattern, ...)
+    globals.string[name] = function(subject, pattern, start)
+        subject = if type(subject) == "number" then to_text(subject) else subject
         check_pattern(subject, pattern)
-        return search(subject, pattern, ...)
+        return search(subject, pattern, start and start_in(subject, start))
     end
 end
 
@@ -237,6 +275,7 @@ local function drop_needless_escape(escaped)
 end
 
 function globals.string.gsub(subject, pattern, replacement, count)
+    subject = if type(subject) == "number" then to_text(subject) else subject
     check_pattern(subject, pattern)
     -- Lua 5.1 reads `%-` in a replacement as `-`, where Luau raises an error.
     if type(replacement) == "string" and find(replacement, "%%[^%d%%]") then
@@ -319,6 +358,10 @@ local freeze = table.freeze
 
 setmetatable(globals, freeze({
     __index = function(_, name)
+        -- It fills `arg`. Here it is found from every environment, and no list of globals has it.
+        if name == native.PACK then
+            return table.pack
+        end
         error("Script attempted to access nonexistent global variable '" .. to_text(name) .. "'")
     end,
 }))

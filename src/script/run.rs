@@ -30,6 +30,8 @@ pub struct Run {
     steps: Cell<usize>,
     /// The smallest size of the heap during the run. What lies above it belongs to the script.
     floor_bytes: Cell<usize>,
+    /// The most that the run may add to the heap, and the most memory of its result.
+    bytes_max: Cell<usize>,
     /// The size of the heap that the run may not exceed.
     limit_bytes: Cell<usize>,
     /// The size of the heap from which a safepoint collects the garbage.
@@ -38,8 +40,8 @@ pub struct Run {
     pub is_resp3: Cell<bool>,
     /// The generator behind `math.random`.
     pub random: Cell<Random>,
-    /// The settings of `cjson`.
-    pub json: Cell<JsonSettings>,
+    /// The settings of the global `cjson`.
+    pub json: Rc<Cell<JsonSettings>>,
 }
 
 impl Run {
@@ -58,6 +60,7 @@ impl Run {
         self.json.take();
         let used = lua.used_memory();
         self.floor_bytes.set(used);
+        self.bytes_max.set(bytes_max);
         self.limit_bytes.set(used.saturating_add(bytes_max));
         self.collect_at_bytes.set(used.saturating_add(bytes_max / 2));
         lua.set_memory_limit(self.limit_bytes.get()).map(drop)
@@ -153,6 +156,11 @@ impl<'a> Meter<'a> {
     /// Starts with the room that the heap leaves.
     pub fn new(lua: &'a Lua, run: &'a Run) -> Self {
         Meter { lua, run, room_bytes: run.room(lua), spent_bytes: 0 }
+    }
+
+    /// Starts with a bound of its own: a script must be able to return all that it can hold.
+    pub fn for_result(lua: &'a Lua, run: &'a Run) -> Self {
+        Meter { lua, run, room_bytes: run.bytes_max.get(), spent_bytes: 0 }
     }
 
     /// Accounts for `bytes` before they are allocated. This is also a step of the run.

@@ -1,10 +1,12 @@
 //! Source text of Lua 5.1 to bytecode of Luau.
 //!
-//! Luau reads a few things in strings and comments differently. A pass over the text respells them
-//! and keeps every line where it is.
+//! Luau reads a few things in strings and comments differently. A pass over the text respells them,
+//! declares `arg`, and keeps every line where it is.
 
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Function, Lua, Table};
+
+use super::varargs::Varargs;
 
 /// The longest source. Luau's compiler can neither be interrupted nor be given a bound of memory.
 pub const BYTES_MAX: usize = 1 << 20;
@@ -46,7 +48,7 @@ fn with_line_feeds(mut rest: &[u8]) -> Vec<u8> {
 
 fn respell(source: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(source.len());
-    let mut rest = source;
+    let (mut rest, mut varargs) = (source, Varargs::default());
     while let Some(&byte) = rest.first() {
         let problem = |what: &str| {
             let before = &source[..source.len() - rest.len()];
@@ -75,13 +77,21 @@ fn respell(source: &[u8]) -> Result<Vec<u8>, String> {
                 return Err(problem(&format!("unexpected symbol near '{}'", byte.escape_ascii())));
             }
             _ => {
-                out.push(byte);
-                1
+                let token = token(rest);
+                out.extend(token);
+                varargs.see(token, out.len());
+                token.len()
             }
         };
         rest = &rest[taken..];
     }
-    Ok(out)
+    Ok(varargs.declare_in(&out))
+}
+
+/// Returns the word or the `...` at the start of `text`, or else its first byte.
+fn token(text: &[u8]) -> &[u8] {
+    let word = text.iter().take_while(|&&byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    &text[..if text.starts_with(b"...") { 3 } else { word.count().max(1) }]
 }
 
 fn line_breaks(text: &[u8]) -> usize {

@@ -110,6 +110,7 @@ fn a_script_beyond_its_bounds_has_no_effect_and_holds_up_no_command() {
         assert_eq!(call(&mut own, &["GET", "sum"]).number(), Some(done as u64), "{ended:?}");
         assert_fails(&call(&mut own, &["SCRIPT", "KILL"]), "NOTBUSY");
 
+        assert!(call(&mut own, &["CONFIG", "SET", "maxmemory", "500mb"]).is_ok());
         let greedy = "redis.call('set', 'begun', 1) return #string.rep('x', 2^28)";
         assert_fails(&call(&mut own, &["EVAL", greedy, "0"]), "128 MB of memory");
         // The replies of a pipeline need not fit the bound together.

@@ -4,7 +4,7 @@ use mlua::{Error, IntoLuaMulti, MultiValue, Result, Value};
 
 use super::redis::ErrorReply;
 use super::{Args, Library};
-use crate::script::{Aborted, convert, source};
+use crate::script::{Aborted, convert, source, varargs};
 
 /// The error that Luau raises when an allocation fails.
 pub const OUT_OF_MEMORY: &str = "not enough memory";
@@ -15,6 +15,7 @@ const COMPILER_BYTES_PER_BYTE: usize = 64;
 /// Adds the helpers of the prelude.
 pub(super) fn install(natives: &Library<'_>) -> Result<()> {
     natives.table.raw_set("OUT_OF_MEMORY", OUT_OF_MEMORY)?;
+    natives.table.raw_set("PACK", varargs::PACK)?;
     natives.add::<()>("abort_for_memory", |args| Err(args.run.abort(Aborted::OutOfMemory)))?;
     natives.add("explain", explain)?;
     natives.add("find", find)?;

@@ -30,7 +30,7 @@ pub fn install(lua: &Lua, run: &Rc<Run>, globals: &Table) -> Result<Table> {
         Ok(Library { lua, run, table })
     };
     redis::install(&library("redis")?)?;
-    cjson::install(&library("cjson")?)?;
+    cjson::install(&library("cjson")?, &run.json)?;
     cmsgpack::install(&library("cmsgpack")?)?;
     bit::install(&library("bit")?)?;
     structs::install(&library("struct")?)?;
@@ -55,6 +55,15 @@ impl Library<'_> {
     where
         R: IntoLuaMulti + 'static,
     {
+        self.add_closure(name, body)
+    }
+
+    /// Adds a function that has a state of its own.
+    fn add_closure<R: IntoLuaMulti + 'static>(
+        &self,
+        name: &'static str,
+        body: impl Fn(&Args<'_>) -> Result<R> + 'static,
+    ) -> Result<()> {
         let run = Rc::clone(self.run);
         let function = move |lua: &Lua, values: MultiValue| {
             body(&Args { lua, run: &run, name, values: values.into_vec() })
@@ -66,7 +75,7 @@ impl Library<'_> {
 /// The arguments of a function, read by the rules of Lua 5.1. Indexes start at 0.
 struct Args<'a> {
     lua: &'a Lua,
-    run: &'a Run,
+    run: &'a Rc<Run>,
     name: &'static str,
     values: Vec<Value>,
 }

@@ -3,7 +3,7 @@
 use mlua::{BorrowedBytes, Error, Result, Value};
 
 use super::{Args, Library};
-use crate::script::{Resp, convert, number, sha};
+use crate::script::{convert, number, sha};
 
 const CONSTANTS: [(&str, u32); 10] = [
     ("LOG_DEBUG", 0),
@@ -33,17 +33,20 @@ pub(super) fn install(redis: &Library<'_>) -> Result<()> {
         redis.table.raw_set(name, value)?;
     }
     redis.table.raw_set("REDIS_VERSION", "7.4.0")?;
-    redis.add("call", |args| match command(args)? {
-        Resp::Error(text) => Err(Error::external(ErrorReply(text))),
-        reply => convert::to_lua(args.lua, args.run, &reply),
+    redis.add("call", |args| {
+        let reply = command(args)?;
+        match convert::take_line(&mut &reply[..])? {
+            (b'-', text) => Err(Error::external(ErrorReply(text.to_vec()))),
+            _ => convert::to_lua(args.lua, args.run, &mut &reply[..]),
+        }
     })?;
-    redis.add("pcall", |args| convert::to_lua(args.lua, args.run, &command(args)?))?;
+    redis.add("pcall", |args| convert::to_lua(args.lua, args.run, &mut &command(args)?[..]))?;
     redis.add("acl_check_cmd", |args| {
         let verdict = with_words(args, |words| args.run.ask(|host| Ok(host.may_call(words))))?;
         verdict.map_err(refusal)?.map(Value::Boolean).map_err(|text| refusal(&text))
     })?;
-    redis.add("error_reply", |args| reply(args, |text| Resp::Error(with_code(text))))?;
-    redis.add("status_reply", |args| reply(args, |text| Resp::Status(text.to_vec())))?;
+    redis.add("error_reply", |args| reply(args, "err", with_code))?;
+    redis.add("status_reply", |args| reply(args, "ok", <[u8]>::to_vec))?;
     redis.add("sha1hex", sha1hex)?;
     redis.add("log", log)?;
     redis.add("setresp", set_resp)?;
@@ -54,10 +57,11 @@ pub(super) fn install(redis: &Library<'_>) -> Result<()> {
     redis.add("debug", |_| Ok(()))
 }
 
-fn command(args: &Args<'_>) -> Result<Resp> {
+/// Calls a command, and returns the bytes of its reply.
+fn command(args: &Args<'_>) -> Result<Vec<u8>> {
     let is_resp3 = args.run.is_resp3.get();
     let reply = with_words(args, |words| args.run.ask(|host| host.call(words, is_resp3)))?;
-    Ok(reply.unwrap_or_else(|text| Resp::Error(format!("ERR {text}").into_bytes())))
+    Ok(reply.unwrap_or_else(|text| format!("-ERR {text}\r\n").into_bytes()))
 }
 
 /// An argument of a command. A string stays in Lua's heap.
@@ -93,12 +97,12 @@ fn with_words<T>(
 }
 
 /// `error_reply` and `status_reply`. As in Redis, they return their own failure and raise nothing.
-fn reply(args: &Args<'_>, make: fn(&[u8]) -> Resp) -> Result<Value> {
-    let reply = match &args.values[..] {
-        [Value::String(text)] => make(&text.as_bytes()),
-        _ => Resp::Error(b"ERR wrong number or type of arguments".to_vec()),
+fn reply(args: &Args<'_>, tag: &str, make: fn(&[u8]) -> Vec<u8>) -> Result<Value> {
+    let (tag, text) = match &args.values[..] {
+        [Value::String(text)] => (tag, make(&text.as_bytes())),
+        _ => ("err", b"ERR wrong number or type of arguments".to_vec()),
     };
-    convert::to_lua(args.lua, args.run, &reply)
+    convert::tagged(args.lua, tag, Value::String(args.lua.create_string(text)?))
 }
 
 /// The first of several words is the code of an error. A single word gets the code `ERR`.

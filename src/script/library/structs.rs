@@ -183,7 +183,8 @@ fn unpack(args: &Args<'_>) -> Result<MultiValue> {
         let size = match field.kind {
             // The value before it is its length, and is not returned.
             Kind::Chars if field.size == 0 => {
-                let length = values.pop_back().as_ref().and_then(number::of);
+                // It may be a string of digits.
+                let length = args.lua.coerce_number(values.pop_back().unwrap_or_default())?;
                 let missing = || Error::runtime("format 'c0' needs a previous size");
                 number::truncate(length.ok_or_else(missing)?) as usize
             }

@@ -84,7 +84,7 @@ fn memory_outside_of_lua_counts() {
     ] {
         assert_eq!(bench.run(&format!("{REPEATED} {rest}")), Err(Aborted::OutOfMemory), "{rest}");
     }
-    bench.host.borrow_mut().reply = Some(Resp::Bulk(vec![0; 2 * MEMORY_BYTES_MAX]));
+    bench.host.borrow_mut().reply = Some(bulk(&vec![0; 2 * MEMORY_BYTES_MAX]));
     assert_eq!(bench.run("pcall(redis.call, 'reply')"), Err(Aborted::OutOfMemory));
 }
 
@@ -140,4 +140,13 @@ fn nesting_ends_with_an_error() {
     };
     let thread = std::thread::Builder::new().stack_size(super::super::STACK_BYTES_MIN);
     thread.spawn(deep).unwrap().join().unwrap();
+}
+
+#[test]
+fn a_script_can_return_a_list_that_fills_its_heap() {
+    let (mut bench, count) = (Bench::new(), MEMORY_BYTES_MAX * 3 / 4 / 1000);
+    let items = (0..count).flat_map(|number| bulk(format!("{number:0990}").as_bytes()));
+    bench.host.borrow_mut().reply = Some(format!("*{count}\r\n").bytes().chain(items).collect());
+    let result = bench.run("return redis.call('reply')");
+    assert!(matches!(result, Ok(Resp::Array(items)) if items.len() == count));
 }

@@ -121,3 +121,31 @@ fn bit_works_on_signed_words() {
         ("return {bit.tohex(255, 3), bit.tohex(255, -2^31)}", "[0ff, 000000FF]"),
     ]);
 }
+
+/// The replies are those of Redis 8.8.
+#[test]
+fn cjson_has_copies_with_settings_of_their_own_and_marks_arrays() {
+    let marked = "cjson.decode_array_with_array_mt(true) local t = cjson.decode('{\"a\":[]}')";
+    check(&[
+        (
+            "local own = cjson.new() own.encode_number_precision(3) own.more = 1 \
+             return {own.encode(1/3), cjson.encode(1/3), own.new().encode(own.null)}",
+            "[0.333, 0.33333333333333, null]",
+        ),
+        (&format!("{marked} return cjson.new().encode(t)"), r#"{"a":[]}"#),
+        (&format!("{marked} getmetatable(t.a).x = 1"), "-ERR user_script:1: Attempt to modify *"),
+        ("return cjson.encode(cjson.decode('[]'))", "{}"),
+        ("return cjson.encode(setmetatable({1, a = 2}, {__is_cjson_array = true}))", "[1]"),
+        ("return cjson.encode(setmetatable({}, {__is_cjson_array = false}))", "{}"),
+    ]);
+    let greedy = "local all = {} while true do all[#all + 1] = cjson.new() end";
+    assert_eq!(Bench::new().run(greedy), Err(Aborted::OutOfMemory));
+}
+
+#[test]
+fn the_length_before_c0_may_be_a_string() {
+    check(&[
+        ("return {struct.unpack('c2c0', '03abc')}", "[abc, :6]"),
+        ("return struct.unpack('c1c0', 'xabc')", "-ERR user_script:1: format 'c0' needs a *"),
+    ]);
+}

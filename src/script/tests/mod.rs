@@ -17,7 +17,7 @@ const MEMORY_BYTES_MAX: usize = 2 << 20;
 /// other command with its own words.
 #[derive(Default)]
 struct Mock {
-    reply: Option<Resp>,
+    reply: Option<Vec<u8>>,
     /// `go_on` stops the run at this question.
     questions_max: Option<usize>,
     questions: usize,
@@ -33,13 +33,17 @@ impl Mock {
     }
 }
 
+fn bulk(bytes: &[u8]) -> Vec<u8> {
+    [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
+}
+
 impl Host for Mock {
-    fn call(&mut self, words: &[&[u8]], _: bool) -> Result<Resp, Stopped> {
+    fn call(&mut self, words: &[&[u8]], _: bool) -> Result<Vec<u8>, Stopped> {
         self.stop_if(words[0] == b"stop")?;
         Ok(match words[0] {
-            b"fail" => Resp::Error(b"WRONGTYPE no".to_vec()),
+            b"fail" => b"-WRONGTYPE no\r\n".to_vec(),
             b"reply" => self.reply.clone().expect("the test has set no reply"),
-            _ => Resp::Bulk(words.join(&b' ')),
+            _ => bulk(&words.join(&b' ')),
         })
     }
 

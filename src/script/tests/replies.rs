@@ -35,11 +35,14 @@ fn every_kind_of_reply_goes_through_a_script_unchanged() {
         Resp::Verbatim { format: *b"txt", text: "a\nb".into() },
     ]);
     let mut bench = Bench::new();
-    bench.host.borrow_mut().reply = Some(reply.clone());
+    let bytes = b"*10\r\n+OK\r\n-ERR no\r\n:-9007199254740992\r\n$2\r\n\0\xff\r\n,0.5\r\n#f\r\n\
+        %1\r\n$5\r\nfield\r\n:1\r\n~1\r\n$6\r\nmember\r\n(123\r\n=7\r\ntxt:a\nb\r\n";
+    bench.host.borrow_mut().reply = Some(bytes.into());
     assert_eq!(bench.run("redis.setresp(3) return redis.call('reply')"), Ok(reply));
 
-    bench.host.borrow_mut().reply = Some(Resp::Null);
+    bench.host.borrow_mut().reply = Some(b"_\r\n".into());
     assert_eq!(bench.show("redis.setresp(3) return type(redis.call('reply'))"), "nil");
+    bench.host.borrow_mut().reply = Some(b"*-1\r\n".into());
     assert_eq!(bench.show("return type(redis.call('reply'))"), "boolean");
 }
 

@@ -13,13 +13,11 @@ use crate::store::slot::slot_number;
 use crate::store::{Mark, Store, Trial, Verdict};
 use crate::types::{Command, Key, KeyState, Outcome, Publication, Scripted, UnixTime};
 
-/// The most memory of a script in the interpreter, and as much again for its keys, its writes and
-/// its result.
-pub(super) const BYTES_MAX: usize = Trial::BYTES_MAX;
+/// The memory limit of a script is at least that of its keys and writes, …
+pub(super) const MEMORY_LIMIT_MIN: usize = Trial::BYTES_MAX;
 
-/// The longest list that a command returns to a script, in bytes of RESP. Short items take several
-/// times their bytes as values.
-const LIST_BYTES_MAX: usize = BYTES_MAX / 4;
+/// … and at most this: nothing interrupts the interpreter while it collects its garbage.
+const MEMORY_LIMIT_MAX: usize = 512 << 20;
 
 /// The longest time of a library's top level when it is loaded, as in Redis.
 const LOAD_TIME: Duration = Duration::from_millis(500);
@@ -48,6 +46,11 @@ pub trait ScriptNode {
 
     /// The longest time of one script.
     fn time_limit(&self) -> Duration;
+
+    /// `maxmemory`, if there is such a limit.
+    fn maxmemory(&self) -> Option<usize> {
+        None
+    }
 
     /// Reports that a task begins, or with `None` that it ends. Only in between can it be killed.
     fn set_task(&self, _: Option<Task<'_>>) {}
@@ -95,9 +98,9 @@ pub(super) enum Blocker {
 pub(super) type Busy = (Blocker, Rc<[Key]>);
 
 impl Interrupted {
-    /// The end of a script that needs too much memory.
-    pub fn too_large() -> Interrupted {
-        Interrupted::failed(&format!("needs more than {} MB of memory", BYTES_MAX >> 20))
+    /// The end of a script that needs more memory than this limit.
+    pub fn too_large(bytes_max: usize) -> Interrupted {
+        Interrupted::failed(&format!("needs more than {} MB of memory", bytes_max >> 20))
     }
 
     fn failed(what: &str) -> Interrupted {
@@ -110,6 +113,9 @@ pub(super) struct Workspace {
     node: Rc<dyn ScriptNode>,
     pub trial: Trial,
     result_bytes: usize,
+    /// The most memory of a script in the interpreter, and as much again for its keys, its writes
+    /// and its result.
+    pub memory_limit: usize,
     busy: Vec<Busy>,
     time_limit: Duration,
     is_fresh: bool,
@@ -125,10 +131,14 @@ impl Workspace {
     pub fn new(node: Rc<dyn ScriptNode>, trial: Trial, busy: Vec<Busy>) -> Workspace {
         let (result_bytes, slice_end, read, time, interrupted) = Default::default();
         let (time_limit, is_fresh) = (node.time_limit(), false);
+        // By default `maxmemory` is half of the node's memory. A script takes at most three times
+        // its limit, so it fits into the other half.
+        let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
         Workspace {
             node,
             trial,
             result_bytes,
+            memory_limit: quarter.clamp(MEMORY_LIMIT_MIN, MEMORY_LIMIT_MAX),
             busy,
             time_limit,
             is_fresh,
@@ -200,7 +210,12 @@ impl Workspace {
     }
 
     fn check_size(&self) -> Result<(), Interrupted> {
-        (self.bytes() <= BYTES_MAX).then_some(()).ok_or_else(Interrupted::too_large)
+        // Keys and writes become one entry of the log, which every node has to take.
+        if self.trial.bytes() > Trial::BYTES_MAX {
+            return Err(Interrupted::too_large(Trial::BYTES_MAX));
+        }
+        let fits = self.bytes() <= self.memory_limit;
+        fits.then_some(()).ok_or_else(|| Interrupted::too_large(self.memory_limit))
     }
 
     /// True if anything was written since `mark`.
@@ -284,7 +299,7 @@ impl ScriptHost {
 }
 
 impl Host for ScriptHost {
-    fn call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Resp, Stopped> {
+    fn call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Vec<u8>, Stopped> {
         self.go_on()?;
         let ScriptHost { workspace, running } = self;
         let Running { conn, permits, mark, .. } = running.as_mut().ok_or(Stopped)?;
@@ -292,8 +307,9 @@ impl Host for ScriptHost {
         // leader then refuses its entry as a whole.
         permits.may_grow |= workspace.has_written_since(*mark);
         let reply = conn.call(words, *permits, workspace)?;
-        let value = reply.for_script(is_resp3, LIST_BYTES_MAX);
-        value.ok_or_else(|| workspace.stop(Interrupted::too_large()))
+        // Half of the limit, because the buffer doubles as it grows.
+        let bytes = reply.for_script(is_resp3, workspace.memory_limit / 2);
+        bytes.ok_or_else(|| workspace.stop(Interrupted::too_large(workspace.memory_limit)))
     }
 
     fn may_call(&mut self, words: &[&[u8]]) -> Result<bool, String> {

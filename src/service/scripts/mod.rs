@@ -48,7 +48,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use self::contention::Contention;
-use self::host::{BYTES_MAX, Blocker, Busy, Interrupted};
+use self::host::{Blocker, Busy, Interrupted, MEMORY_LIMIT_MIN};
 use self::round::Round;
 use super::completion::{Answer, Ticket};
 use super::shell::{Request, RequestHandle};
@@ -123,6 +123,8 @@ struct UnderWay<L> {
     keys: Rc<[Key]>,
     /// … and the jobs that wait because they need one of them.
     behind: Vec<Pending<L>>,
+    /// True if the results of its jobs take much memory.
+    is_large: bool,
 }
 
 enum Purpose {
@@ -148,7 +150,7 @@ impl<L> Scripts<L> {
     /// No jobs. Each job and each request has `timeout`.
     pub fn new(timeout: Duration) -> Scripts<L> {
         Scripts {
-            engine: Engine::new(BYTES_MAX),
+            engine: Engine::new(MEMORY_LIMIT_MIN),
             timeout,
             queue: VecDeque::new(),
             under_way: Vec::new(),
@@ -181,6 +183,7 @@ impl<L> Scripts<L> {
     /// True if a new job could run at once.
     pub fn has_room(&self) -> bool {
         match self.queue.front() {
+            _ if self.under_way.iter().any(|request| request.is_large) => false,
             Some(pending) if pending.is_slow => self.under_way.is_empty(),
             _ => self.under_way.len() < REQUESTS_MAX,
         }
@@ -212,7 +215,9 @@ impl<L> Scripts<L> {
         let sight = self.queue.front().map_or(Sight::Strong, |pending| pending.job.sight);
         let mut round = Round::new(node, sight, self.busy(sight, &contended));
         let Sorted { ran, stale, claiming } = self.run(node, &mut round);
+        let (is_large, first) = (round.is_large(), self.under_way.len());
         self.settle(node, shell, round, ran);
+        self.under_way.iter_mut().skip(first).for_each(|request| request.is_large = is_large);
         let now = node.now();
         if !stale.is_empty() {
             self.ask(now, shell, (Request::Read, Purpose::Wait), stale, Rc::default());
@@ -358,7 +363,16 @@ impl<L> Scripts<L> {
         let (ticket, deadline, behind) = (self.next_ticket, now + self.timeout, Vec::new());
         self.next_ticket += 1;
         let handle = shell.ask(request, ticket, deadline);
-        self.under_way.push(UnderWay { ticket, handle, deadline, purpose, jobs, keys, behind });
+        self.under_way.push(UnderWay {
+            ticket,
+            handle,
+            deadline,
+            purpose,
+            jobs,
+            keys,
+            behind,
+            is_large: false,
+        });
     }
 
     /// Takes the answer to a request.

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::host::{Busy, Interrupted, ScriptHost, ScriptNode, Task, Workspace};
+use super::host::{Busy, Interrupted, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task, Workspace};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::protocol::{
@@ -23,6 +23,9 @@ const TIME: Duration = Duration::from_millis(2);
 
 /// … or once it has this many bytes.
 const BYTES: usize = 1 << 20;
+
+/// A node has at most one round of more than this size at a time.
+const LARGE_BYTES: usize = 16 << 20;
 
 /// While other clients wait for their replies, a job may take this long. Then it is interrupted,
 /// and runs again when it is alone.
@@ -80,6 +83,11 @@ impl Round {
     ) -> Result<JobEnd, Interrupted> {
         let slice_end = (!is_alone).then_some(now + SLICE);
         self.with(|it| it.begin_job(is_fresh, job.tracks_keys, slice_end));
+        if job.forwarded.is_some() {
+            // Its result travels in the round's entry.
+            self.with(|it| it.memory_limit = MEMORY_LIMIT_MIN);
+        }
+        engine.set_memory_limit(self.with(|it| it.memory_limit));
         let end = match self.run_steps(engine, job) {
             Ok(end) if job.forwarded.is_some() => Ok(self.for_its_node(job, forwarded(end))),
             end => end,
@@ -252,8 +260,15 @@ impl Round {
         match (result, interrupted) {
             (Ok(result), None) => Ok(result),
             (_, Some(interrupted)) => Err(interrupted),
-            (Err(Aborted::OutOfMemory | Aborted::Stopped), None) => Err(Interrupted::too_large()),
+            (Err(Aborted::OutOfMemory | Aborted::Stopped), None) => {
+                Err(Interrupted::too_large(self.with(|it| it.memory_limit)))
+            }
         }
+    }
+
+    /// True if its results are so large that no other round may begin while they wait.
+    pub fn is_large(&self) -> bool {
+        self.with(|it| it.bytes()) > LARGE_BYTES
     }
 
     /// True if the log has left all its keys as the round has found them.

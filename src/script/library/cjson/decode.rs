@@ -1,12 +1,12 @@
 //! `cjson.decode`.
 
-use mlua::{Error, Result, Value};
+use mlua::{Error, Result, Table, Value};
 
-use super::{DEPTH_MAX, JsonSettings, Switch};
+use super::{ARRAY_MARK, DEPTH_MAX, JsonSettings, Switch};
 use crate::script::library::Args;
 
 /// Returns the value of the JSON text in the only argument.
-pub(super) fn decode(args: &Args<'_>) -> Result<Value> {
+pub(super) fn decode(args: &Args<'_>, settings: JsonSettings) -> Result<Value> {
     if args.values.len() != 1 {
         return Err(args.bad(0, "expected 1 argument"));
     }
@@ -14,8 +14,11 @@ pub(super) fn decode(args: &Args<'_>) -> Result<Value> {
     if text.len() >= 2 && text[..2].contains(&0) {
         return Err(Error::runtime("JSON parser does not support UTF-16 or UTF-32"));
     }
-    let settings = args.run.json.get();
-    let mut decoder = Decoder { args, settings, text: &text, at: 0, token_at: 0 };
+    let mut array_mark = None;
+    if settings.marks_arrays == Switch::On {
+        array_mark.insert(args.lua.create_table_from([(ARRAY_MARK, true)])?).set_readonly(true);
+    }
+    let mut decoder = Decoder { args, settings, array_mark, text: &text, at: 0, token_at: 0 };
     let first = decoder.token()?;
     let value = decoder.value(first, 0)?;
     match decoder.token()? {
@@ -37,6 +40,8 @@ enum Token {
 struct Decoder<'a> {
     args: &'a Args<'a>,
     settings: JsonSettings,
+    /// The metatable of arrays, if they get one.
+    array_mark: Option<Table>,
     text: &'a [u8],
     at: usize,
     /// Where the last token starts, or where it turned out to be invalid.
@@ -64,6 +69,9 @@ impl Decoder<'_> {
         while let Some(token) = next {
             table.raw_push(self.value(token, depth)?)?;
             next = self.next_inside(b']', "comma or array end")?;
+        }
+        if self.array_mark.is_some() {
+            table.set_metatable(self.array_mark.clone())?;
         }
         Ok(Value::Table(table))
     }

@@ -2,16 +2,16 @@
 
 use mlua::{Error, Result, Table, Value};
 
-use super::{DEPTH_MAX, JsonSettings, Switch};
+use super::{ARRAY_MARK, DEPTH_MAX, JsonSettings, Switch};
 use crate::script::library::{Args, Output, Shape, type_name};
 use crate::script::number;
 
 /// Returns the JSON text of the only argument.
-pub(super) fn encode(args: &Args<'_>) -> Result<Value> {
+pub(super) fn encode(args: &Args<'_>, settings: JsonSettings) -> Result<Value> {
     let [value] = &args.values[..] else {
         return Err(args.bad(0, "expected 1 argument"));
     };
-    let mut encoder = Encoder { args, out: args.output(), settings: args.run.json.get() };
+    let mut encoder = Encoder { args, out: args.output(), settings };
     encoder.value(value, 0)?;
     encoder.out.finish()
 }
@@ -72,15 +72,22 @@ impl Encoder<'_> {
         let Some(length) = self.array_length(table)? else {
             return self.object(table, depth);
         };
+        self.out.push(b"[")?;
         for index in 1..=length {
-            self.out.push(if index == 1 { b"[" } else { b"," })?;
+            self.out.push(if index == 1 { b"" } else { b"," })?;
             self.value(&table.raw_get(index)?, depth)?;
         }
         self.out.push(b"]")
     }
 
-    /// Returns the last index if the table is to be an array. An empty table is an object.
+    /// Returns the last index if the table is to be an array. An empty table is an object, unless
+    /// it is marked.
     fn array_length(&self, table: &Table) -> Result<Option<usize>> {
+        if let Some(metatable) = table.metatable()
+            && metatable.raw_get::<bool>(ARRAY_MARK)?
+        {
+            return Ok(Some(table.raw_len()));
+        }
         let Shape { entries, last_index: Some(last @ 1..) } = Shape::of(self.args.run, table)?
         else {
             return Ok(None);

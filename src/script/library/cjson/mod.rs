@@ -5,13 +5,19 @@
 mod decode;
 mod encode;
 
-use mlua::{IntoLuaMulti, MultiValue, Result, Value};
+use std::cell::Cell;
+use std::rc::Rc;
+
+use mlua::{IntoLuaMulti, Result, Table, Value};
 
 use super::{Args, Library};
 use crate::script::number;
 
 /// How deep tables may nest, whatever a script sets: each level takes room on the thread's stack.
 const DEPTH_MAX: usize = 1000;
+
+/// A table is an array, also an empty one, if its metatable has this field.
+const ARRAY_MARK: &str = "__is_cjson_array";
 
 /// What a script may set. Each run starts with the defaults.
 #[derive(Clone, Copy)]
@@ -27,6 +33,8 @@ pub struct JsonSettings {
     sparse_safe: usize,
     encode_invalid_numbers: Switch,
     decode_invalid_numbers: Switch,
+    /// `On` gives decoded arrays a metatable with the [`ARRAY_MARK`], as in Redis 8.
+    marks_arrays: Switch,
     /// It has no effect, but a script can read it back.
     keep_buffer: Switch,
 }
@@ -42,6 +50,7 @@ impl Default for JsonSettings {
             sparse_safe: 10,
             encode_invalid_numbers: Switch::Off,
             decode_invalid_numbers: Switch::On,
+            marks_arrays: Switch::Off,
             keep_buffer: Switch::On,
         }
     }
@@ -55,51 +64,65 @@ enum Switch {
     Null,
 }
 
-/// Fills the table.
-pub(super) fn install(cjson: &Library<'_>) -> Result<()> {
+/// Fills the table. Its functions share `settings`.
+pub(super) fn install(cjson: &Library<'_>, settings: &Rc<Cell<JsonSettings>>) -> Result<()> {
     const ANY: usize = i32::MAX as usize;
     cjson.table.raw_set("null", Value::NULL)?;
     cjson.table.raw_set("_NAME", "cjson")?;
     cjson.table.raw_set("_VERSION", "2.1.0")?;
-    cjson.add("encode", encode::encode)?;
-    cjson.add("decode", decode::decode)?;
-    cjson.add("encode_max_depth", |args| {
-        change(args, |settings| count(args, 0, &mut settings.encode_depth_max, 1, ANY))
+    cjson.add("new", new)?;
+    let cjson = Module { library: cjson, settings };
+    cjson.add("encode", |args, settings| encode::encode(args, *settings))?;
+    cjson.add("decode", |args, settings| decode::decode(args, *settings))?;
+    cjson.add("encode_max_depth", |args, it| count(args, 0, &mut it.encode_depth_max, 1, ANY))?;
+    cjson.add("decode_max_depth", |args, it| count(args, 0, &mut it.decode_depth_max, 1, ANY))?;
+    cjson.add("encode_number_precision", |args, settings| {
+        count(args, 0, &mut settings.digits, 1, number::LUA_DIGITS)
     })?;
-    cjson.add("decode_max_depth", |args| {
-        change(args, |settings| count(args, 0, &mut settings.decode_depth_max, 1, ANY))
+    cjson.add("encode_invalid_numbers", |args, settings| {
+        switch(args, &mut settings.encode_invalid_numbers, true)
     })?;
-    cjson.add("encode_number_precision", |args| {
-        change(args, |settings| count(args, 0, &mut settings.digits, 1, number::LUA_DIGITS))
+    cjson.add("decode_invalid_numbers", |args, settings| {
+        switch(args, &mut settings.decode_invalid_numbers, false)
     })?;
-    cjson.add("encode_invalid_numbers", |args| {
-        change(args, |settings| switch(args, &mut settings.encode_invalid_numbers, true))
-    })?;
-    cjson.add("decode_invalid_numbers", |args| {
-        change(args, |settings| switch(args, &mut settings.decode_invalid_numbers, false))
-    })?;
-    cjson.add("encode_keep_buffer", |args| {
-        change(args, |settings| switch(args, &mut settings.keep_buffer, false))
-    })?;
-    cjson.add("encode_sparse_array", |args| {
-        change(args, |settings| {
-            Ok((
-                switch(args, &mut settings.sparse_as_object, false)?,
-                count(args, 1, &mut settings.sparse_ratio, 0, ANY)?,
-                count(args, 2, &mut settings.sparse_safe, 0, ANY)?,
-            ))
-        })
+    cjson
+        .add("decode_array_with_array_mt", |args, it| switch(args, &mut it.marks_arrays, false))?;
+    cjson.add("encode_keep_buffer", |args, it| switch(args, &mut it.keep_buffer, false))?;
+    cjson.add("encode_sparse_array", |args, settings| {
+        Ok((
+            switch(args, &mut settings.sparse_as_object, false)?,
+            count(args, 1, &mut settings.sparse_ratio, 0, ANY)?,
+            count(args, 2, &mut settings.sparse_safe, 0, ANY)?,
+        ))
     })
 }
 
-fn change<R: IntoLuaMulti>(
-    args: &Args<'_>,
-    edit: impl FnOnce(&mut JsonSettings) -> Result<R>,
-) -> Result<MultiValue> {
-    let mut settings = args.run.json.get();
-    let current = edit(&mut settings)?;
-    args.run.json.set(settings);
-    current.into_lua_multi(args.lua)
+/// `cjson.new`: another such table, with settings of its own.
+fn new(args: &Args<'_>) -> Result<Table> {
+    let library = Library { lua: args.lua, run: args.run, table: args.lua.create_table()? };
+    install(&library, &Rc::default())?;
+    Ok(library.table)
+}
+
+/// A table `cjson` that is being filled.
+struct Module<'a> {
+    library: &'a Library<'a>,
+    settings: &'a Rc<Cell<JsonSettings>>,
+}
+
+impl Module<'_> {
+    /// Adds a function. What it changes in the settings counts if it succeeds.
+    fn add<R: IntoLuaMulti + 'static>(
+        &self,
+        name: &'static str,
+        body: fn(&Args<'_>, &mut JsonSettings) -> Result<R>,
+    ) -> Result<()> {
+        let shared = Rc::clone(self.settings);
+        self.library.add_closure(name, move |args| {
+            let mut settings = shared.get();
+            body(args, &mut settings).inspect(|_| shared.set(settings))
+        })
+    }
 }
 
 /// Sets a number if the argument is there, and returns the setting.
