@@ -1,6 +1,8 @@
 //! The words of a request, as spans of the receive buffer: finding them copies nothing, and the
 //! list of spans is reused from request to request.
 
+use crate::values::steps;
+
 /// The place of one word, in bytes from the start of its request. `u32` is enough because
 /// `request_bytes_max` is checked before a span is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +71,7 @@ impl<'a> Args<'a> {
 
     /// Word `index`; 0 is the name. Panics beyond the last word, so check the arity before.
     pub(super) fn at(&self, index: usize) -> &'a [u8] {
+        steps::count(1);
         self.spans[index].of(self.request)
     }
 

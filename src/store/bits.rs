@@ -2,6 +2,7 @@
 //! highest of the first byte, as in Redis. Functions of the values alone.
 
 use crate::types::{BitAction, BitOperation, BitSpan, Combine, Content, Outcome, Overflow};
+use crate::values::steps;
 
 /// The most bytes that an operation of BITFIELD touches: 64 bits at any offset.
 pub(super) const WINDOW_LEN: usize = 9;
@@ -62,6 +63,7 @@ pub(super) fn count(value: Content<'_>, span: BitSpan) -> i64 {
     }
     let Some((first, last)) = bits_of(value.len(), span) else { return 0 };
     let ones = |(_, bytes): (usize, &[u8])| {
+        steps::count_bytes(bytes.len());
         let (eights, rest) = bytes.as_chunks();
         let long: i64 = eights.iter().map(|&eight| ones_of(u64::from_ne_bytes(eight))).sum();
         long + rest.iter().map(|&byte| ones_of(u64::from(byte))).sum::<i64>()
@@ -87,9 +89,11 @@ pub(super) fn find(value: Content<'_>, wanted: bool, span: BitSpan) -> i64 {
             let bits = (place + at) * 8..(place + at) * 8 + 8;
             let mut bits = bits.filter(|bit| (first..=last).contains(bit));
             if let Some(bit) = bits.find(|&bit| (byte & mask(bit) != 0) == wanted) {
+                steps::count_bytes(at);
                 return bit as i64;
             }
         }
+        steps::count_bytes(bytes.len());
     }
     if !wanted && span.end.is_none() { value.len() as i64 * 8 } else { -1 }
 }
@@ -112,6 +116,7 @@ pub(super) fn combine(how: Combine, values: &[Content<'_>], mut put: impl FnMut(
         for value in &others {
             let read = value.read(at, other);
             let pairs = result.iter_mut().zip(&other[..read]);
+            steps::count_bytes(pairs.len());
             match how {
                 Combine::And => pairs.for_each(|(to, byte)| *to &= byte),
                 Combine::Or => pairs.for_each(|(to, byte)| *to |= byte),

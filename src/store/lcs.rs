@@ -1,6 +1,7 @@
 //! LCS: the longest common subsequence of two values, by the usual table of prefixes.
 
 use crate::types::{Content, Failure, LcsForm, Outcome, Value};
+use crate::values::steps;
 
 /// The most cells of a table: 32 MB, and some 20 ms on the thread of the client.
 const CELLS_MAX: usize = 8 << 20;
@@ -13,6 +14,7 @@ pub(super) fn lcs(a: Content<'_>, b: Content<'_>, form: LcsForm) -> Result<Outco
     let mut table = vec![0_u32; cells.ok_or(Failure::TooLongForLcs)?];
     let (a, b) = (&*a.join(), &*b.join());
     for (i, byte) in a.iter().enumerate() {
+        steps::count(b.len());
         for (j, other) in b.iter().enumerate() {
             table[(i + 1) * width + j + 1] = match byte == other {
                 true => table[i * width + j] + 1,

@@ -11,6 +11,7 @@ use hashbrown::{Equivalent, HashMap};
 use triomphe::Arc;
 
 use crate::types::Record;
+use crate::values::steps;
 
 /// A table with room for fewer keys than this is not worth shrinking.
 const SHRINK_CAPACITY_MIN: usize = 64;
@@ -99,7 +100,10 @@ impl Map {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Record> {
-        self.0.iter().flat_map(|table| table.keys()).map(|ByKey(record)| record)
+        self.0.iter().flat_map(|table| table.keys()).map(|ByKey(record)| {
+            steps::count(1);
+            record
+        })
     }
 
     /// Reads every record once, to bring it into the cache. Work that compares or changes records

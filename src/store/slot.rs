@@ -12,6 +12,7 @@ use super::databases::slots_of;
 use super::map::Map;
 use super::overlay::Overlay;
 use crate::types::{Database, Record, Version};
+use crate::values::steps;
 
 /// The number of slots that a database is cut into.
 pub const SLOTS: usize = 16_384;
@@ -21,6 +22,7 @@ pub const SLOTS: usize = 16_384;
 /// with at least one byte between, only the bytes between the first `{` and the first `}` after it
 /// count.
 pub fn slot_of(key: &[u8]) -> usize {
+    steps::count_bytes(key.len());
     let (database, key) = Database::split(key);
     slots_of(database).start + usize::from(crc16(hash_tag(key).unwrap_or(key))) % SLOTS
 }

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
+use crate::values::steps;
+
 /// The bytes of a chunk. Output refers to pieces of this size instead of copying them.
 const CHUNK_LEN: usize = 16 << 10;
 
@@ -136,6 +138,7 @@ pub enum Content<'a> {
 impl<'a> Content<'a> {
     /// The reply to DIGEST: XXH3 of the bytes, in 16 hexadecimal digits.
     pub fn digest(self) -> String {
+        steps::count_bytes(self.len());
         let mut hasher = xxhash_rust::xxh3::Xxh3::new();
         self.pieces(0).for_each(|piece| hasher.update(piece));
         format!("{:016x}", hasher.digest())
@@ -183,6 +186,7 @@ impl<'a> Content<'a> {
                 break;
             }
         }
+        steps::count_bytes(read);
         read
     }
 
@@ -223,6 +227,10 @@ impl Default for Content<'_> {
 
 impl PartialEq for Content<'_> {
     fn eq(&self, other: &Self) -> bool {
+        if self.len() != other.len() {
+            return false;
+        }
+        steps::count_bytes(self.len());
         match (*self, *other) {
             (Content::Whole(bytes), other) | (other, Content::Whole(bytes)) => {
                 let mut rest = bytes;
@@ -231,12 +239,10 @@ impl PartialEq for Content<'_> {
                     rest = rest.get(piece.len()..).unwrap_or_default();
                     is_next
                 };
-                other.len() == bytes.len() && other.pieces(0).all(is_next)
+                other.pieces(0).all(is_next)
             }
             // The places of the chunks depend on the length alone.
-            (Content::Chunked(a), Content::Chunked(b)) => {
-                a.len() == b.len() && a.pieces(0).eq(b.pieces(0))
-            }
+            (Content::Chunked(a), Content::Chunked(b)) => a.pieces(0).eq(b.pieces(0)),
         }
     }
 }

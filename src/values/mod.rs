@@ -13,6 +13,7 @@
 //! | `form` | the byte form |
 //! | `geo`, `hyperloglog` | places as scores; counts of distinct elements as texts |
 //! | `arguments` | the commands that make a collection |
+//! | `steps` | the count of work, for tests |
 //!
 //! # Small and large
 //! A small collection is one page, and stands in its key's [`Record`](crate::types::Record) like a
@@ -46,6 +47,7 @@ mod pages;
 mod prefetch;
 mod score;
 mod sorted_set;
+pub mod steps;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -143,11 +145,13 @@ pub struct CollectionRef<'a> {
 /// The fixed hash that orders the entries of large hashes and sets. It is a part of the formats,
 /// and never changes.
 fn hash(name: &[u8]) -> u64 {
+    steps::count_bytes(name.len());
     xxh3_64(name)
 }
 
 /// The digest of one entry.
 fn digest(entry: Entry<'_>) -> u64 {
+    steps::count_bytes(entry.first.len() + entry.second.len());
     xxh3_64_with_seed(entry.second, xxh3_64(entry.first))
 }
 

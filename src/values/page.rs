@@ -8,6 +8,7 @@
 
 use std::ops::Range;
 
+use super::steps;
 use crate::codec::Malformed;
 
 /// A packed field of this length or more has a longer length.
@@ -127,6 +128,7 @@ impl<'a> Entries<'a> {
 
     /// The next entry, or `None` if the bytes end before it does. Bytes of this process never do.
     fn take_entry(&mut self) -> Option<Entry<'a>> {
+        steps::count(1);
         let first = take_field(&mut self.rest)?;
         let second = match self.width {
             Width::One => &[],
@@ -248,6 +250,7 @@ impl Page {
         let added = entry.map_or(0, |entry| entry.packed_len(width));
         let (old_len, tail) = (self.len(), self.len() - place.end);
         let len = old_len - place.len() + added;
+        steps::count_bytes(added + tail);
         if len > self.bytes.capacity() {
             // An eighth more, so that a long page is not moved for each entry.
             let room = (len + len / 8).next_multiple_of(ROOM_STEP);

@@ -25,6 +25,7 @@ use super::hash;
 use super::page::{Entries, Entry, Page, PageRef, Width};
 use super::prefetch::{LINE, touch};
 use super::score::Score;
+use super::steps;
 
 pub use single::Single;
 
@@ -413,6 +414,7 @@ impl Tree {
                     return Found { page: PageRef { bytes, count: 1 }, before, path };
                 }
                 Node::Branch(children) => {
+                    steps::count(1);
                     let chosen;
                     (chosen, before) = choose(children, before..before + count);
                     count = children[chosen].count;
