@@ -38,7 +38,8 @@ const FIXED_SEEDS: RangeInclusive<u64> = 0..=199;
 const SHORT_GROUP_SEED: u64 = 1;
 
 /// Seeds of the long runs with two and with three groups.
-const GROUP_SEEDS: [(usize, RangeInclusive<u64>); 2] = [(2, 30..=41), (3, 0..=3)];
+const GROUP_SEEDS: [(usize, RangeInclusive<u64>); 3] =
+    [(2, 30..=41), (3, 0..=3), (2, 1_000_007..=1_000_007)];
 
 /// Default time for fresh seeds, in seconds; `NODESYNC_SIM_SECONDS` overrides it.
 const FRESH_SECONDS: u64 = 60;
@@ -194,7 +195,7 @@ fn the_promises_hold_for_fresh_seeds() {
 }
 
 /// The paths between groups that a later change must not lose unnoticed.
-const GROUP_PATHS: [&str; 18] = [
+const GROUP_PATHS: [&str; 19] = [
     "cached keys moved",
     "calls that found their slot elsewhere",
     "calls that read",
@@ -202,6 +203,7 @@ const GROUP_PATHS: [&str; 18] = [
     "calls that wait for an element",
     "calls that write",
     "calls with scripts",
+    "entries of a group below another one's level",
     "groups restored",
     "hours without a quorum",
     "links broken",

@@ -94,6 +94,12 @@ impl Job {
         self.forwarded_steps().iter().any(Step::changes_libraries)
     }
 
+    /// The feature level that the travelling steps need. The commands of a script are checked where
+    /// it runs.
+    pub fn forwarded_level(&self) -> Level {
+        self.forwarded_steps().iter().map(Step::level).max().unwrap_or_default()
+    }
+
     /// The byte form. Only a job that `stays` on its node may see that node's eventual writes.
     /// `text_of` finds a script by its SHA-1.
     pub fn forward(&self, stays: bool, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Bytes {

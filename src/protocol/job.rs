@@ -157,8 +157,9 @@ impl Step {
     }
 
     /// The feature level that it needs.
-    fn level(&self) -> Level {
+    pub(super) fn level(&self) -> Level {
         match self {
+            Step::Store(queued) => queued.command().level(),
             Step::Run(ScriptCall { is_function: true, .. }) | Step::Library(_) => Level::STREAMS,
             _ => Level::SCRIPTS,
         }

@@ -122,7 +122,7 @@ pub use access::{Access, Reason};
 pub use blocking_pop::BlockingPop;
 pub use caller::{Caller, Permits, ScriptConn, Target};
 pub use calls::{Answered, CallCount, SlowCall};
-pub use command::{Reach, not_allowed_yet};
+pub use command::Reach;
 pub use conn_state::{Account, MoveNotice, Profile, Protocol};
 pub use event_classes::EventClasses;
 pub use forward::ForwardedEnd;

@@ -332,6 +332,7 @@ impl Transaction {
                 failure @ (Failure::SeveralGroups
                 | Failure::AllGroups
                 | Failure::TooLongToForward
+                | Failure::OwnerNotUpgraded
                 | Failure::Unserved(_)),
             ) => return Response::Now(Reply::of_failure(failure), ReplyShape::Plain),
             Outcome::Failed(failure) => {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::calls::Context;
 use super::gossip::{Gossip, describe};
+use super::levels::is_allowed;
 use super::message::{Addressed, Body, Call, Response};
 use super::node::Way;
 use super::survey::Survey;
@@ -42,6 +43,8 @@ pub(super) struct Gateway {
     surveys: VecDeque<(Origin, Survey)>,
     watchers: Watchers,
     last_ticket: Ticket,
+    /// A feature level that this group has reached. Asking the node for it costs a lock.
+    level: Level,
 }
 
 /// A call that waits for the shell.
@@ -97,6 +100,10 @@ impl Gateway {
     /// Begins to serve a call for this group. Returns its response if there is one already.
     fn serve(&mut self, cx: &mut Context<'_>, origin: Origin, call: Call) -> Option<Body> {
         match call {
+            // Not an outcome: this member may lag, and another one may have taken an earlier copy.
+            Call::Write { commands, .. } if !self.are_allowed(cx, &commands) => {
+                Some(Body::Unserved(Rejected::Loading.into()))
+            }
             Call::Write { id, commands } if is_sound(&commands) => {
                 let request = Command::Foreign { id, commands: &commands }.to_vec();
                 self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes)
@@ -125,6 +132,17 @@ impl Gateway {
             Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
             _ => Some(Body::Refused("the call makes no sense".into())),
         }
+    }
+
+    /// True if the feature level of this group allows these encoded commands.
+    fn are_allowed(&mut self, cx: &Context<'_>, commands: &[u8]) -> bool {
+        if self.level >= Level::NEWEST {
+            return true;
+        }
+        // A restored group begins at the first level, but only programs that know groups can have
+        // loaded its layout.
+        self.level = cx.node.facts().level.max(Level::GROUPS);
+        Command::decode_all(commands).flatten().all(|it| is_allowed(&it, self.level))
     }
 
     fn next_ticket(&mut self) -> Ticket {
@@ -185,7 +203,8 @@ impl Gateway {
         let facts = cx.node.facts();
         let state = (facts.level, cx.node.clock(), facts.room == 0);
         // The job's user may be newer than this group's copy of the users.
-        let Some(job) = Job::of_forwarded(job, id, cx.node.server_info(), state) else {
+        let job = Job::of_forwarded(job, id, cx.node.server_info(), state);
+        let Some(job) = job.filter(|job| job.forwarded_level() <= facts.level) else {
             return Some(Body::Unserved(Rejected::Loading.into()));
         };
         let ticket = self.next_ticket();

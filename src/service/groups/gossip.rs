@@ -9,9 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::calls::{Context, Ended, OWN, Purpose};
 use super::message::{Addressed, Body, Call, Description};
 use crate::clock::Now;
+use crate::store::Store;
 use crate::types::groups::{GroupStep, Layout, Stage, Testimony, Title};
 use crate::types::{GroupId, Level};
 
@@ -135,6 +138,7 @@ impl Gossip {
             if heard.users_digest == cx.node.store().common_digest() {
                 told.users = None;
             }
+            told.users = told.users.and_then(|common| new_part(cx, common));
             if layout.after(&told) != *layout {
                 self.learning.insert(group);
                 let step = GroupStep::Learn(Box::new(told)).command();
@@ -181,7 +185,7 @@ impl Gossip {
     fn admitted(&mut self, cx: &mut Context<'_>, ended: Ended) {
         (self.entry.is_calling, self.entry.call_at) = (false, Some(cx.node.now() + INTERVAL / 5));
         let seed = cx.settings.extends.as_deref().unwrap_or_default();
-        let told = match ended {
+        let mut told = match ended {
             Ok(Body::Description(description)) => description.told,
             Ok(Body::Refused(reason)) => return cx.node.fail(format!("{seed} refuses: {reason}")),
             Ok(_) => return,
@@ -197,7 +201,9 @@ impl Gossip {
         self.entry.first = first.map(|(_, address)| address.clone()).collect();
         // With the users, or the group would serve clients by the wrong rights.
         let has_users = told.layout.own == GroupId::FIRST && told.users.is_some();
-        let id = cx.node.facts().group.map_or(0, |own| own.founding.id);
+        let facts = cx.node.facts();
+        let id = facts.group.map_or(0, |own| own.founding.id);
+        told.users = told.users.map(|common| Store::suit_common(common, facts.level));
         if has_users && told.layout.for_newcomer(id).is_some() {
             (self.entry.is_calling, self.entry.call_at) = (true, None);
             let call = Addressed { to: 0, call: Call::Enter { id, told: Box::new(told) } };
@@ -210,6 +216,15 @@ impl Gossip {
         let idle = self.partners.values().filter(|partner| !partner.is_asked);
         idle.map(|partner| partner.ask_at).chain(self.entry.call_at).min()
     }
+}
+
+/// The part of the first group's users and libraries that this group's log may hold, unless the
+/// store has that part already. A group that is too old for libraries still needs the users.
+fn new_part(cx: &Context<'_>, common: Bytes) -> Option<Bytes> {
+    // A restored group has no level yet, and must not drop the libraries of its backup for that.
+    let level = Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS)?;
+    let part = Store::suit_common(common.clone(), level);
+    (part.len() == common.len() || part != cx.node.store().common().encode()).then_some(part)
 }
 
 /// True if slots are without a group that serves them until this group and `other` have talked.

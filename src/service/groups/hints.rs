@@ -9,7 +9,7 @@ use super::message::Description;
 use crate::clock::Now;
 use crate::store::Store;
 use crate::types::groups::{Layout, Owner, SlotMap};
-use crate::types::{GroupId, NodeId};
+use crate::types::{GroupId, Level, NodeId};
 
 /// A member that has failed a call is asked last for this long.
 const SHUN: Duration = Duration::from_secs(3);
@@ -78,14 +78,31 @@ impl Hints {
     }
 
     /// Takes in the description of another group.
-    pub fn hear(&mut self, now: Now, description: Description) {
-        self.heard.insert(description.told.layout.own, (now, description));
+    pub fn hear(&mut self, now: Now, mut description: Description) {
+        let group = description.told.layout.own;
+        // The level of a log never falls, but the member that has answered may lag.
+        if let Some((_, before)) = self.heard(group)
+            && before.told.group.founding.id == description.told.group.founding.id
+        {
+            description.level = description.level.max(before.level);
+        }
+        self.heard.insert(group, (now, description));
         self.gather();
     }
 
     /// The latest description of a group, and the moment at which it came.
     pub fn heard(&self, group: GroupId) -> Option<&(Now, Description)> {
         self.heard.get(&group)
+    }
+
+    /// A feature level that a group has reached. `None` before this node has heard of one.
+    pub fn level(&self, group: GroupId) -> Option<Level> {
+        // The session has checked its commands against the level of this group.
+        if group == self.own() {
+            return Some(Level::NEWEST);
+        }
+        // A restored group is at the first level until its leader has raised it.
+        self.heard(group).map(|(_, heard)| heard.level).filter(|level| *level >= Level::GROUPS)
     }
 
     /// The id of a group's log, and the addresses of its members in the order to try.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Body, Call};
 use crate::clock::Now;
-use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply, not_allowed_yet};
+use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply};
 use crate::store::slot::slot_number;
 use crate::types::groups::GroupStep;
 use crate::types::{Failure, GroupId, Level, Rejected, Unknown};
@@ -24,6 +24,15 @@ pub(super) struct JobTrip {
     asked: GroupId,
     /// Set once the first group has done a change of the libraries.
     spreading: Option<Spreading>,
+}
+
+/// Why a job has not left this node.
+#[derive(Debug)]
+pub(super) enum Unsent {
+    /// This node has not heard the feature level of the group yet.
+    LevelIsUnknown,
+    /// That level is too low, and the job has this end.
+    Refused(Box<JobEnd>),
 }
 
 /// The first group's libraries on their way to the other groups.
@@ -48,11 +57,10 @@ impl JobTrip {
     pub fn refusal(&mut self, cx: &Context<'_>) -> Option<JobEnd> {
         let layout = cx.hints.layout().filter(|_| self.job.forwarded_changes_libraries())?;
         let others = layout.groups.keys().filter(|group| **group != layout.own);
-        match others.map(|group| cx.hints.heard(*group).map(|(_, heard)| heard.level)).min()? {
+        match others.map(|group| cx.hints.level(*group)).min()? {
             None => Some(JobEnd::Unserved(Rejected::NoOwner.into())),
             Some(level) if level >= Level::STREAMS => None,
-            Some(_) if self.job.is_transaction => Some(JobEnd::Unserved(Rejected::Loading.into())),
-            Some(_) => Some(self.job.done_elsewhere(vec![not_allowed_yet()])),
+            Some(_) => Some(self.failed(Failure::OwnerNotUpgraded)),
         }
     }
 
@@ -65,23 +73,52 @@ impl JobTrip {
     }
 
     /// Sends the job.
-    pub fn call(&mut self, cx: &mut Context<'_>, purpose: Purpose, deadline: Now) {
+    pub fn call(
+        &mut self,
+        cx: &mut Context<'_>,
+        purpose: Purpose,
+        deadline: Now,
+    ) -> Result<(), Unsent> {
         match &self.spreading {
             Some(Spreading { learn: Some(learn), groups, .. }) => {
-                return cx.write(groups[0], learn.clone(), purpose, deadline);
+                cx.write(groups[0], learn.clone(), purpose, deadline);
             }
-            Some(_) => return cx.call(GroupId::FIRST, Call::Common, purpose, deadline),
-            None => {}
+            Some(_) => cx.call(GroupId::FIRST, Call::Common, purpose, deadline),
+            None => {
+                let call = self.forwarded(cx)?;
+                cx.call(self.asked, call, purpose, deadline);
+            }
         }
+        Ok(())
+    }
+
+    /// Chooses the group to ask, and returns the call for it.
+    fn forwarded(&mut self, cx: &mut Context<'_>) -> Result<Call, Unsent> {
         self.asked = match self.job.forwarded_changes_libraries() {
             true => GroupId::FIRST,
             false => self.anchor.map_or(cx.hints.own(), |slot| cx.hints.owner(slot)),
         };
+        let needed = self.job.forwarded_level();
+        match cx.hints.level(self.asked) {
+            Some(level) if level < needed => {
+                return Err(Unsent::Refused(Box::new(self.failed(Failure::OwnerNotUpgraded))));
+            }
+            None if needed > Level::GROUPS => return Err(Unsent::LevelIsUnknown),
+            _ => {}
+        }
         let is_own = self.asked == cx.hints.own();
         // The script may have been loaded in this group alone.
         let job = self.job.forward(is_own, &|sha| cx.node.store().script(sha));
         let id = self.job.forwarded_may_write().then(|| cx.next_id());
-        cx.call(self.asked, Call::Job { id, job }, purpose, deadline);
+        Ok(Call::Job { id, job })
+    }
+
+    /// The end of a job whose travelling steps no group will do.
+    fn failed(&mut self, failure: Failure) -> JobEnd {
+        if self.job.is_transaction {
+            return JobEnd::Failed(failure);
+        }
+        self.job.done_elsewhere(vec![Reply::of_failure(failure)])
     }
 
     /// Takes the end of its call. `None` if the job is not done, and must go again.
@@ -108,12 +145,7 @@ impl JobTrip {
                 let owners = [anchor, slot].map(|slot| cx.hints.owner(slot));
                 let is_bound = changes_libraries || owners[0] == self.asked;
                 let is_crossed = is_bound && owners[1] != self.asked;
-                is_crossed.then(|| match self.job.is_transaction {
-                    true => JobEnd::Failed(Failure::SeveralGroups),
-                    false => {
-                        self.job.done_elsewhere(vec![Reply::of_failure(Failure::SeveralGroups)])
-                    }
-                })
+                is_crossed.then(|| self.failed(Failure::SeveralGroups))
             }
             None => Some(JobEnd::Unserved(Unknown::Forgotten.into())),
         }

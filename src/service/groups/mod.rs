@@ -19,6 +19,7 @@
 //! | `hints` | what this node has heard of owners and members |
 //! | `router` | the errands of this node's clients, joined into calls |
 //! | `trip`, `job_trip` | the commands of one errand, or its script, until each has its outcome |
+//! | `levels` | what a group at a lower feature level may get |
 //! | `gateway` | serves calls |
 //! | `survey` | a group's share of KEYS, SCAN, DBSIZE and RANDOMKEY |
 //! | `watchers` | calls that wait for an element |
@@ -31,6 +32,7 @@ mod gateway;
 mod gossip;
 mod hints;
 mod job_trip;
+mod levels;
 mod message;
 mod mover;
 mod node;

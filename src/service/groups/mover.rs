@@ -18,7 +18,7 @@ use super::message::{Addressed, Body, Call, Description};
 use crate::clock::Now;
 use crate::store::{SlotCopy, Store, put_record};
 use crate::types::groups::{GroupStep, Layout, Leaving, Order, SlotRange, Stage, Title};
-use crate::types::{Index, Outcome, Record, UnixTime};
+use crate::types::{Index, Level, Outcome, Record, UnixTime};
 
 /// While slots are frozen, the attempt ends after this long without progress.
 const FROZEN_PATIENCE: Duration = Duration::from_secs(1);
@@ -59,7 +59,8 @@ enum Work {
     Nothing,
     /// The destination describes itself. This node's clock showed this time before.
     Prove(UnixTime),
-    Begin,
+    /// The destination has reported this feature level.
+    Begin(Level),
     Attempt(Box<Attempt>),
     /// `give`, `keep`, or the end of the order.
     Decide,
@@ -68,6 +69,8 @@ enum Work {
 #[derive(Debug)]
 struct Attempt {
     name: Index,
+    /// The feature level of the destination before `begin`.
+    level: Level,
     phase: Phase,
     /// The records that the destination has once it has all of the stream.
     copy: SlotCopy,
@@ -283,11 +286,11 @@ impl Mover {
             (&mut Work::Prove(before), Ok(Body::Description(theirs)), _) => {
                 self.begin(cx, &theirs, before);
             }
-            (Work::Begin, _, Some(Outcome::Integer(name))) => {
+            (&mut Work::Begin(level), _, Some(Outcome::Integer(name))) => {
                 let (copy, stream, frozen_at) = Default::default();
                 let (name, phase) = (name.cast_unsigned(), Phase::Offer);
-                self.work =
-                    Work::Attempt(Box::new(Attempt { name, phase, copy, stream, frozen_at }));
+                let attempt = Attempt { name, level, phase, copy, stream, frozen_at };
+                self.work = Work::Attempt(Box::new(attempt));
             }
             (Work::Attempt(attempt), ended, outcome) => {
                 if let Err(waits_for) = attempt.take(cx, &ended, outcome, self.calls) {
@@ -334,7 +337,7 @@ impl Mover {
         } else if theirs.time.0 + offset < before || theirs.time.0 > after + offset {
             GroupStep::Cancel(format!("the time of group {to} differs by more than {offset} ms"))
         } else {
-            return self.propose(cx, Work::Begin, GroupStep::Begin(slots));
+            return self.propose(cx, Work::Begin(theirs.level), GroupStep::Begin(slots));
         };
         self.propose(cx, Work::Decide, step);
     }
@@ -356,10 +359,9 @@ impl Attempt {
     ) -> Result<(), &'static str> {
         let leaving = cx.hints.layout().and_then(|layout| layout.leaving);
         let Leaving { slots, stage, .. } = leaving.ok_or("this group's log")?;
-        let store = cx.node.store();
         self.phase = match (self.phase, ended, outcome, stage) {
             (Phase::Offer, _, Some(Outcome::Done), _) => {
-                self.renew(store, slots, store.time());
+                self.renew(cx, slots, cx.node.store().time())?;
                 Phase::Copy
             }
             (phase @ (Phase::Copy | Phase::LastChanges), _, Some(Outcome::Done), _) => phase,
@@ -375,7 +377,7 @@ impl Attempt {
                 return Ok(());
             }
             (Phase::Read, Ok(Body::Outcomes(_)), _, Stage::Frozen { time, .. }) => {
-                self.renew(store, slots, time);
+                self.renew(cx, slots, time)?;
                 Phase::LastChanges
             }
             (Phase::Ready, _, Some(Outcome::Done), _) => Phase::Give,
@@ -387,11 +389,22 @@ impl Attempt {
         Ok(())
     }
 
-    /// Lets the stream bring the destination's copy up to the store.
-    fn renew(&mut self, store: &Store, slots: SlotRange, time: UnixTime) {
-        let copy = store.copy_slots(slots);
+    /// Lets the stream bring the destination's copy up to the store. An error says what is missing.
+    fn renew(
+        &mut self,
+        cx: &Context<'_>,
+        slots: SlotRange,
+        time: UnixTime,
+    ) -> Result<(), &'static str> {
+        let copy = cx.node.store().copy_slots(slots);
+        // This group may have been upgraded since `begin`. Ask after the copy is taken: then no
+        // record of the copy is of a higher level.
+        if self.level < cx.node.facts().level {
+            return Err("the destination to reach the feature level of this group");
+        }
         self.stream.records = copy.changes_since(&self.copy, time).into_iter();
         self.copy = copy;
+        Ok(())
     }
 }
 

@@ -9,7 +9,7 @@ use std::{fmt, mem};
 use bytes::Bytes;
 
 use super::calls::{Context, Ended, Purpose};
-use super::job_trip::JobTrip;
+use super::job_trip::{JobTrip, Unsent};
 use super::message::{Body, Call};
 use super::trip::{Piece, Trip};
 use crate::clock::Now;
@@ -171,7 +171,13 @@ impl Router {
         let (purpose, deadline) = (Purpose::Route(number), errand.deadline);
         let (trip, form) = match &mut errand.task {
             Task::Commands(trip, form) => (trip, *form),
-            Task::Job(job) => return job.call(cx, purpose, deadline),
+            Task::Job(job) => {
+                return match job.call(cx, purpose, deadline) {
+                    Ok(()) => {}
+                    Err(Unsent::LevelIsUnknown) => self.round_ended(cx, number),
+                    Err(Unsent::Refused(end)) => self.answer(cx, number, Answer::Job(end)),
+                };
+            }
             Task::Watch(pop, patience) => {
                 let group = cx.hints.owner(pop.keys.first().map_or(0, |key| slot_number(key)));
                 let wants = pop.wants().map(|(key, awaited)| (key.clone(), awaited.clone()));
@@ -182,7 +188,7 @@ impl Router {
         };
         let round = trip.next_round(cx.hints, Rng::new(cx.node.now().0 ^ number).bits());
         if round.is_empty() {
-            return self.finish(cx, number);
+            return self.round_ended(cx, number);
         }
         errand.calls = round.len();
         let (merges, mut full) = (trip.merges.clone(), Vec::new());

@@ -11,11 +11,14 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::hints::Hints;
+use super::levels::{is_allowed, suited};
 use crate::codec::{ByteForm, Reader};
 use crate::store::slot::slot_number;
 use crate::store::slots_of_range;
 use crate::types::groups::{GroupStep, SlotRange, SlotSet};
-use crate::types::{Command, Failure, GroupId, KeyState, Outcome, Rejected, Unknown, Unserved};
+use crate::types::{
+    Command, Failure, GroupId, KeyState, Level, Outcome, Rejected, Unknown, Unserved,
+};
 
 /// A command, or the part of one that is left.
 #[derive(Debug)]
@@ -54,6 +57,12 @@ pub(super) struct Trip {
 impl Piece {
     fn decoded(&self) -> Command<'_> {
         Command::decode(&mut Reader::new(&self.command)).expect("this node has encoded it")
+    }
+
+    /// True if a group at this level may get the piece.
+    fn is_allowed(&self, level: Level) -> bool {
+        // Nearly always the group knows all commands, and none needs decoding.
+        level >= Level::NEWEST || is_allowed(&self.decoded(), level)
     }
 
     /// The slots that a command on all keys has yet to cover.
@@ -197,8 +206,38 @@ impl Trip {
         self.pending.iter().all(|piece| piece.place > 0)
     }
 
-    /// Takes the pieces of the next round. `lot` is any number.
+    /// Takes the pieces of the next round. `lot` is any number. The round may be empty although
+    /// pieces are pending: they wait until this node has heard the feature level of their group.
     pub fn next_round(&mut self, hints: &Hints, lot: u64) -> Round {
+        let mut round = self.next_pieces(hints, lot);
+        round.retain(|group, pieces| {
+            match hints.level(*group) {
+                Some(level) => pieces.retain_mut(|piece| self.admit(piece, level)),
+                None if pieces.iter().all(|piece| piece.is_allowed(Level::GROUPS)) => {}
+                // All of them wait, so that none overtakes another.
+                None => self.pending.extend(pieces.drain(..)),
+            }
+            !pieces.is_empty()
+        });
+        round
+    }
+
+    /// Gives a piece a form that a group at this level may get. False if there is none: then its
+    /// command has failed.
+    fn admit(&mut self, piece: &mut Piece, level: Level) -> bool {
+        if piece.is_allowed(level) {
+            return true;
+        }
+        piece.command = suited(&piece.command, level).into();
+        let is_allowed = piece.is_allowed(level);
+        if !is_allowed {
+            self.add(piece, Outcome::Failed(Failure::OwnerNotUpgraded));
+        }
+        is_allowed
+    }
+
+    /// Takes the first pieces that may be under way together.
+    fn next_pieces(&mut self, hints: &Hints, lot: u64) -> Round {
         self.pending.make_contiguous().sort_by_key(|piece| piece.place);
         let mut round = Round::new();
         while let Some(piece) = self.pending.pop_front() {

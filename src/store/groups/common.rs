@@ -10,8 +10,8 @@ use bytes::Bytes;
 
 use crate::codec::{ByteForm, Malformed, Reader};
 use crate::store::Store;
-use crate::types::Users;
 use crate::types::libraries::Libraries;
+use crate::types::{Level, Users};
 
 /// The byte form of users begins with a count that never gets this high.
 const MARK: [u8; 8] = [u8::MAX; 8];
@@ -46,6 +46,19 @@ impl Store {
     /// Their digest. Without libraries it is that of the users.
     pub fn common_digest(&self) -> u64 {
         self.users.digest() ^ self.libraries().digest()
+    }
+
+    /// The part of an encoded copy that a log at this feature level may hold.
+    pub fn suit_common(encoded: Bytes, level: Level) -> Bytes {
+        let knows_libraries = level >= Level::STREAMS;
+        let Some(marked) = encoded.strip_prefix(&MARK).filter(|_| !knows_libraries) else {
+            return encoded;
+        };
+        let mut reader = Reader::new(marked);
+        match Libraries::take(&mut reader) {
+            Ok(_) => encoded.slice_ref(reader.rest()),
+            Err(_) => encoded.clone(),
+        }
     }
 
     /// Replaces them by an encoded copy.

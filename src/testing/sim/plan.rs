@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::clock::Now;
 use crate::protocol::Limits;
 use crate::replica::Settings;
 use crate::replica::progress::Window;
@@ -10,7 +11,7 @@ use crate::rng::Rng;
 use crate::testing::sim::faults::{self, Fault};
 use crate::testing::sim::link::Travel;
 use crate::testing::sim::options::Options;
-use crate::types::NodeId;
+use crate::types::{Level, NodeId};
 
 /// True if the clients of this seed also use the commands of feature level 7. Tests and documents
 /// name lower seeds, whose runs must stay as they are.
@@ -26,6 +27,8 @@ pub struct Plan {
     pub founders: usize,
     /// Some nodes begin with an older program.
     pub old_programs: bool,
+    /// All nodes of a group run programs of this feature level, until this time or the calm.
+    pub held: Option<(Level, Now)>,
     /// One of this many looks of the operators changes the members; 0 for none.
     pub change_every: u64,
     pub clients: usize,
@@ -157,6 +160,7 @@ impl Plan {
             old_programs: any(&[0, 0, 0, 1]) == 1,
             faults: faults::draw(rng),
             second_repertoire: false,
+            held: None,
         }
     }
 

@@ -1,6 +1,9 @@
 //! Programs of two releases in one cluster. In some runs the nodes begin with programs that know
 //! only the first feature level, and each restart may bring the newer program or the older one.
 //! Once the cluster's level has been raised, only the newer one can go on.
+//!
+//! In some runs of several groups, each group is held at a level of its own, and is upgraded node
+//! by node at a time of its own.
 
 use std::time::Duration;
 
@@ -17,15 +20,24 @@ impl World {
     pub fn choose_program(&mut self, node: usize) {
         let is_raised = self.oracle.raised_at.is_some();
         let is_old = self.plan.old_programs && !is_raised && !self.calm && self.rng.chance(2, 3);
+        let newest = self.held_level().unwrap_or(Level::NEWEST);
         let machine = &mut self.nodes[node];
-        machine.program = if is_old { Level::FIRST } else { Level::NEWEST };
+        machine.program = if is_old { Level::FIRST } else { newest };
         machine.started_at = self.now;
     }
 
-    /// In calm the operators replace the older programs that are left.
+    /// The level at which this group is held now, if it is.
+    fn held_level(&self) -> Option<Level> {
+        self.plan.held.filter(|(_, until)| self.now < *until && !self.calm).map(|(level, _)| level)
+    }
+
+    /// The operators replace the older programs that are left: in calm, or once their group is held
+    /// no longer.
     pub fn upgrade(&mut self, node: usize) {
         let is_old = self.nodes[node].program < Level::NEWEST;
-        if is_old && self.calm && self.nodes[node].process.is_some() {
+        let is_released = self.plan.held.is_some() && self.held_level().is_none();
+        let is_due = self.calm || is_released && self.rng.chance(1, 4);
+        if is_old && is_due && self.nodes[node].process.is_some() {
             self.exit(node, "is upgraded");
         }
     }

@@ -178,6 +178,12 @@ pub enum Failure {
     /// The outcome has no room in a message between groups.
     #[error("the reply is too long to be forwarded: ask a node of the key's group")]
     TooLongToForward,
+    /// The group that owns the keys is below the command's feature level. It was not sent there.
+    #[error(
+        "Command not allowed until all nodes are upgraded: see feature_level in INFO of the other \
+         groups"
+    )]
+    OwnerNotUpgraded,
     /// The command went to another group apart from its run, and was not served there.
     #[error(transparent)]
     Unserved(Unserved),

@@ -31,6 +31,7 @@ byte_form!(enum Failure {
     11 NotFinite, 12 TooLongForLcs, 13 TooManyNames, 14 TooMuchWork, 15 TooLargeToSwap,
     16 SwapBesideEventual, 17 SwapInTrial, 18 NoSuchKey, 19 Rule(error), 20 SeveralGroups,
     21 AllGroups, 22 NoSuchGroup, 23 MoveUnderWay, 24 TooLongToForward, 25 Unserved(unserved),
+    26 OwnerNotUpgraded,
     40 WeightNotANumber, 41 TooMuchToSort, 42 PatternAcrossGroups, 43 NoSuchPlace,
     44 NotAHyperLogLog, 45 CorruptHyperLogLog, 46 NoSuchHyperLogLog, 47 NotSparse,
     50 Infinite, 51 ChangeOverflows, 52 NotADigest,

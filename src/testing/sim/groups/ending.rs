@@ -12,6 +12,7 @@ use crate::testing::sim::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::testing::sim::report::Report;
 use crate::testing::sim::trace::mix;
 use crate::testing::sim::workload::RequestState;
+use crate::types::Level;
 use crate::types::groups::{GroupStep, Layout, Order, SlotRange, SlotSet, Stage};
 
 /// The time that new groups need to enter the cluster if no fault strikes.
@@ -47,6 +48,12 @@ impl Federation {
     fn calm_down(&mut self) {
         self.calm = true;
         (0..self.worlds.len()).for_each(|place| self.act(place, World::calm_down));
+        self.wait("all groups reach the newest level", RECOVERY_MAX, |cluster| {
+            let is_upgraded = |place: usize| {
+                cluster.worlds[place].plan.held.is_none() || cluster.level(place) == Level::NEWEST
+            };
+            (0..cluster.worlds.len()).all(is_upgraded)
+        });
         self.settle();
     }
 

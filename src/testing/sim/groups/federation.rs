@@ -5,6 +5,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::inspectors::Inspectors;
+use super::levels::held;
 use super::links::Links;
 use super::operators::Restores;
 use super::ownership::Ownership;
@@ -65,6 +66,7 @@ impl Federation {
         for place in 0..groups {
             let mut plan = cluster.plan.draw_group(&mut cluster.rng, options);
             plan.second_repertoire = has_second_repertoire(seed);
+            plan.held = held(seed, place);
             if plan.second_repertoire {
                 // A script looks at each stream in the end, and any group may be asked.
                 plan.limits.request_bytes_max = plan.limits.request_bytes_max.max(1 << 10);

@@ -10,6 +10,7 @@
 //! | `federation` | the worlds, stepped by their earliest event |
 //! | `links` | connections for calls: slow, cut and broken |
 //! | `ownership` | the committed state of each group, and the invariants of a move |
+//! | `levels` | groups at different feature levels |
 //! | `followers` | what readers of changes and caches learn of a move |
 //! | `operators` | orders, backups and restores |
 //! | `strikes` | faults that know of groups |
@@ -21,7 +22,7 @@
 //! **At each commit.** At most one group serves a slot. A group gains slots only after their
 //! `give`, with the values and deadlines that they had then. No acknowledged eventual write stays
 //! behind. The changes mark each hand-over with its epoch, and show neither copy nor drop. A key
-//! that moves leaves the caches of clients.
+//! that moves leaves the caches of clients. A group gets nothing above its feature level.
 //!
 //! **At each restore.** With `--alone` the backup would own all slots, and have its group's keys.
 //!
@@ -37,13 +38,14 @@
 //!
 //! ## Not modelled
 //!
-//! RANDOMKEY, which no seed decides; a destination without memory or of an older release; a
-//! restored copy that runs beside its original; a backup from before the last group had entered.
+//! RANDOMKEY, which no seed decides; a destination without memory; a restored copy that runs
+//! beside its original; a backup from before the last group had entered.
 
 mod ending;
 mod federation;
 mod followers;
 mod inspectors;
+mod levels;
 mod links;
 mod operators;
 mod ownership;

@@ -132,6 +132,7 @@ impl Federation {
         if let Err(error) = self.ownership.states[place].apply(entry, false) {
             self.fail("committed entries can be applied", error.to_string());
         }
+        self.check_level_of_entry(place, entry);
         let (before, after) = before.zip(self.ownership.layout(place))?;
         self.follow(place, entry, &before, &after);
         if Arc::ptr_eq(&before, &after) {
@@ -151,6 +152,7 @@ impl Federation {
         if before.title == Title::Valid {
             for slots in after.held().without(&before.held()).ranges() {
                 self.check_arrival(place, slots, after.owners.get(slots.first));
+                self.check_level_of_slots(place, slots);
             }
         }
         step

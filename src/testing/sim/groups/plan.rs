@@ -75,7 +75,7 @@ impl ClusterPlan {
             plan.travel.delay_spread_micros = plan.travel.delay_spread_micros.min(500);
             plan.travel.lost = plan.travel.lost.min(5);
         }
-        // Groups need the newest feature level.
+        // Programs of the first level know no groups: see `levels` for those that do.
         plan.old_programs = false;
         plan
     }
