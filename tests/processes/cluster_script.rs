@@ -281,3 +281,33 @@ fn what_is_in_the_way_is_named_with_the_command_that_removes_it() {
     assert!(said.contains(&format!("Stop it with: kill {pid}\n")), "{said}");
     assert!(said.contains("--port ") && said.lines().count() == 3, "{said}");
 }
+
+#[test]
+fn a_node_is_found_under_any_file_name_and_with_its_port_in_a_variable() {
+    let _shared = shared();
+    let place = Place::new();
+    // A hard link gives the program another name without a copy, so it must lie on the same disk.
+    let links = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let renamed = links.path().join("store-0.2.0");
+    fs::hard_link(binary(), &renamed).unwrap();
+    let port = place.ports[0].number;
+    let mut node = Command::new(renamed);
+    node.env("NODESYNC_PORT", port.to_string()).current_dir(place.scratch.path());
+    let mut node = Running(node.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    eventually("the node answers", SOON, || Line::connect(port).ok()?.ask("PING").ok());
+    let (dir, pid) = (place.path("nodesync-data"), node.0.id());
+    // A program that copies the directory has the same files open, but only to read them.
+    let data = dir.join(port.to_string());
+    let _copying = [File::open(&data).unwrap(), File::open(data.join("lock")).unwrap()];
+
+    let act = |words: &str| run(&format!("cluster --dir {} {words}", dir.display()));
+    let (_, list, _) = act("list");
+    let row = list.lines().find(|line| line.starts_with(&port.to_string())).expect("it is listed");
+    assert!(row.contains("running") && row.contains(&format!(" {pid} ")), "{list}");
+    assert_eq!(wait(&mut place.script().0).code(), Some(1));
+    assert!(place.said().ends_with(&format!("still runs. Stop it with: kill {pid}\n")));
+    let (code, said, _) = act(&format!("kill {port}"));
+    assert_eq!((code, said), (Some(0), format!("killed node {port} (process {pid})\n")));
+    assert!(!wait(&mut node.0).success());
+    assert!(act("list").1.contains("down"));
+}

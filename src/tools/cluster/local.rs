@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
+use crate::tools::up::processes::{self, LOCK, data_dirs_of};
 use crate::wal::DataDir;
 
 /// A node whose data directory is in the cluster's directory.
@@ -44,7 +45,7 @@ impl LocalNode {
         let dir = dir.canonicalize()?;
         let mut nodes = Vec::new();
         for entry in fs::read_dir(&dir)?.flatten() {
-            let lock = entry.path().join("lock");
+            let lock = entry.path().join(LOCK);
             if let Some(port) = entry.file_name().to_str().and_then(|name| name.parse().ok())
                 && lock.exists()
             {
@@ -54,9 +55,10 @@ impl LocalNode {
                 nodes.push(LocalNode { id, port, cluster, process: None, lock });
             }
         }
-        for process in processes()? {
-            if let Some(node) = nodes.iter_mut().find(|node| node.is_used_by(process)) {
-                node.process = Some(process);
+        for id in processes::all() {
+            let locks: Vec<PathBuf> = data_dirs_of(id).iter().map(|dir| dir.join(LOCK)).collect();
+            for node in nodes.iter_mut().filter(|node| locks.contains(&node.lock)) {
+                node.process = Some(Process { id: id.cast_signed(), is_paused: is_paused(id) });
             }
         }
         if nodes.is_empty() {
@@ -66,18 +68,9 @@ impl LocalNode {
         Ok(nodes)
     }
 
-    /// True if this process runs the node: it is the program `nodesync`, its command line names the
-    /// node's port or a file that does, and it has the node's lock open.
+    /// True if this process runs the node.
     pub fn is_used_by(&self, process: Process) -> bool {
-        if !is_nodesync(process.id) {
-            return false;
-        }
-        let words = fs::read(format!("/proc/{}/cmdline", process.id)).unwrap_or_default();
-        let port = self.port.to_string();
-        let names_it = words
-            .split(|byte| *byte == 0)
-            .any(|word| word == port.as_bytes() || word.starts_with(b"--config"));
-        names_it && open_files(process.id).any(|path| path == self.lock)
+        data_dirs_of(process.id.cast_unsigned()).iter().any(|dir| dir.join(LOCK) == self.lock)
     }
 
     /// Sends a signal to the node's process, and to no other.
@@ -101,45 +94,20 @@ impl LocalNode {
 
 /// The directories of the clusters that `nodesync up` runs on this machine, as far as this user
 /// may see them. Clusters that do real work are left out: to kill their leader, name the directory.
-pub fn clusters_to_try() -> io::Result<Vec<PathBuf>> {
-    let mut dirs = BTreeSet::new();
-    let is_one = |process: &&Process| is_nodesync(process.id) && is_for_trying(process.id);
-    for process in processes()?.iter().filter(is_one) {
-        // The lock of a data directory, which stands in that of the cluster.
-        let locks = open_files(process.id).filter(|path| path.ends_with("lock"));
-        dirs.extend(locks.filter_map(|lock| Some(lock.parent()?.parent()?.to_owned())));
-    }
-    Ok(dirs.into_iter().filter(|dir| LocalNode::all(dir).is_ok()).collect())
-}
-
-/// True if a process runs the program `nodesync`.
-fn is_nodesync(process: i32) -> bool {
-    let program = fs::read_link(format!("/proc/{process}/exe")).unwrap_or_default();
-    let program = program.file_name().unwrap_or_default().to_string_lossy();
-    // The program may have been built anew since.
-    program.trim_end_matches(" (deleted)") == "nodesync"
+pub fn clusters_to_try() -> Vec<PathBuf> {
+    let used = processes::all().filter(|id| is_for_trying(*id)).flat_map(data_dirs_of);
+    // A data directory stands in that of its cluster.
+    let dirs: BTreeSet<PathBuf> = used.filter_map(|dir| Some(dir.parent()?.to_owned())).collect();
+    dirs.into_iter().filter(|dir| LocalNode::all(dir).is_ok()).collect()
 }
 
 /// True if a process has the setting that `nodesync up` gives to its nodes.
-fn is_for_trying(process: i32) -> bool {
+fn is_for_trying(process: u32) -> bool {
     let settings = fs::read(format!("/proc/{process}/environ")).unwrap_or_default();
     settings.split(|byte| *byte == 0).any(|setting| setting == b"NODESYNC_LAB=yes")
 }
 
-/// The files that a process has open.
-fn open_files(process: i32) -> impl Iterator<Item = PathBuf> {
-    let files = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
-    files.filter_map(|file| fs::read_link(file.path()).ok())
-}
-
-/// All processes of this machine.
-fn processes() -> io::Result<Vec<Process>> {
-    let numbers = fs::read_dir("/proc")?.flatten();
-    let numbers = numbers.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    Ok(numbers.map(|id| Process { id, is_paused: is_paused(id) }).collect())
-}
-
-fn is_paused(id: i32) -> bool {
+fn is_paused(id: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
     // The state stands behind the program's name, which may have parentheses in it.
     stat.rsplit(')').next().unwrap_or_default().trim_start().starts_with('T')

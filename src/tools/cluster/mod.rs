@@ -151,7 +151,7 @@ fn nodes_of(dir: Option<&Path>) -> Result<Vec<LocalNode>, ToolError> {
     if dir.is_some() {
         return Err(error);
     }
-    match &clusters_to_try().unwrap_or_default()[..] {
+    match &clusters_to_try()[..] {
         [] => Err(error),
         [only] => LocalNode::all(only).map_err(|error| (USAGE, nothing_in(only, &error))),
         several => {

@@ -6,7 +6,7 @@
 
 mod nodes;
 mod obstacles;
-mod processes;
+pub(super) mod processes;
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};

@@ -6,8 +6,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The file of a data directory that a running node has locked.
+pub const LOCK: &str = "lock";
+
 /// The nodes that use the data directories of these ports in `dir`: the port and the process of
-/// each. The program's name alone proves nothing, so the process must have a file in it open.
+/// each.
 pub fn nodes_in(dir: &Path, ports: &[u16]) -> BTreeSet<(u16, u32)> {
     // As the system names the files that a process has open.
     let Ok(dir) = dir.canonicalize() else { return BTreeSet::new() };
@@ -15,16 +18,32 @@ pub fn nodes_in(dir: &Path, ports: &[u16]) -> BTreeSet<(u16, u32)> {
     let mut nodes = BTreeSet::new();
     if !has_proc() {
         for port in ports {
-            let users = lsof(&["+d", &data(*port).to_string_lossy()]);
-            nodes.extend(users.into_iter().filter(|id| is_nodesync(*id)).map(|id| (*port, id)));
+            let [of_dir, of_lock] =
+                [data(*port), data(*port).join(LOCK)].map(|path| lsof(&[&path.to_string_lossy()]));
+            nodes.extend(of_dir.intersection(&of_lock).map(|id| (*port, *id)));
         }
         return nodes;
     }
-    for id in all().filter(|id| is_nodesync(*id)) {
-        let port_of = |file: PathBuf| ports.iter().find(|port| file.starts_with(data(**port)));
-        nodes.extend(open_files(id).filter_map(port_of).map(|port| (*port, id)));
+    for id in all() {
+        let port_of = |used: PathBuf| ports.iter().find(|port| used == data(**port));
+        nodes.extend(data_dirs_of(id).into_iter().filter_map(port_of).map(|port| (*port, id)));
     }
     nodes
+}
+
+/// The data directories from which a process runs a node.
+///
+/// The name of the program proves nothing: a node may be called `nodesync-0.2.0`, and another
+/// program `nodesync`. A node keeps its directory open, and the file `lock` in it open for writing
+/// (`wal/data_dir/lock.rs`). A program that copies the directory only reads that file.
+pub fn data_dirs_of(id: u32) -> Vec<PathBuf> {
+    let files: Vec<(PathBuf, PathBuf)> = descriptors(id).collect();
+    // proc(5): the permissions of a descriptor's link are the mode in which the file is open.
+    let is_for_writing =
+        |link: &Path| link.symlink_metadata().is_ok_and(|link| !link.permissions().readonly());
+    let locks = files.iter().filter(|(link, file)| file.ends_with(LOCK) && is_for_writing(link));
+    let dirs = locks.filter_map(|(_, lock)| lock.parent());
+    dirs.filter(|dir| files.iter().any(|(_, file)| file == dir)).map(Path::to_owned).collect()
 }
 
 /// The processes that listen on this port.
@@ -42,7 +61,7 @@ pub fn listeners_on(port: u16) -> BTreeSet<u32> {
     };
     let rows = tables.iter().flatten().flat_map(|table| table.lines());
     let sockets: Vec<PathBuf> = rows.filter_map(socket).collect();
-    all().filter(|id| open_files(*id).any(|file| sockets.contains(&file))).collect()
+    all().filter(|id| descriptors(*id).any(|(_, file)| sockets.contains(&file))).collect()
 }
 
 /// The command line of a process, in one line.
@@ -66,23 +85,16 @@ fn has_proc() -> bool {
     Path::new("/proc/self/fd").is_dir()
 }
 
-fn all() -> impl Iterator<Item = u32> {
+/// The ids of all processes. Empty without `/proc`.
+pub fn all() -> impl Iterator<Item = u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-fn open_files(id: u32) -> impl Iterator<Item = PathBuf> {
-    let files = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
-    files.filter_map(|file| fs::read_link(file.path()).ok())
-}
-
-fn is_nodesync(id: u32) -> bool {
-    let program = match has_proc() {
-        true => fs::read_link(format!("/proc/{id}/exe")).unwrap_or_default(),
-        false => ps("comm=", id).into(),
-    };
-    // The program may have been built anew since.
-    program.ends_with("nodesync") || program.ends_with("nodesync (deleted)")
+/// The open files of a process: the link in `/proc`, and the file that it leads to.
+fn descriptors(id: u32) -> impl Iterator<Item = (PathBuf, PathBuf)> {
+    let links = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
+    links.filter_map(|link| Some((link.path(), fs::read_link(link.path()).ok()?)))
 }
 
 fn lsof(words: &[&str]) -> BTreeSet<u32> {
