@@ -13,6 +13,7 @@ pub struct LayoutNews {
     /// The revisions of layout and users, and the term.
     seen: (u64, u64, Term),
     layout: Option<Arc<Layout>>,
+    restored_empty: SlotSet,
 }
 
 impl LayoutNews {
@@ -34,6 +35,15 @@ impl LayoutNews {
         let held = before.as_ref().map_or(SlotSet::new(true), |before| before.held());
         if !held.without(&layout.held()).is_empty() {
             shared.core.pops.wake_clients();
+        }
+        let known = std::mem::replace(&mut self.restored_empty, shared.store.restored_empty());
+        let empty = self.restored_empty.without(&known);
+        if !empty.is_empty() {
+            log::error!(
+                target: "FAILURE",
+                "Slots {empty} came back empty: they moved to group {} after its backup was made",
+                layout.own
+            );
         }
         // A node that starts applies old entries.
         if before.is_none() || shared.core.awaited().is_none() {

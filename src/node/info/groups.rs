@@ -138,6 +138,9 @@ pub fn section(shared: &Shared, _: &Status, out: &mut String) {
     line(out, "slots_moving", own.moving.map_or(0, |(slots, _)| slots.len()));
     // Clients split such a line at each `,` and `=`. So no value has one, and lists have blanks.
     let ranges = |slots: &SlotSet| slots.ranges().map(|it| it.to_string()).collect::<Vec<_>>();
+    let empty = shared.store.restored_empty();
+    line(out, "slots_restored_empty", empty.len());
+    line(out, "slots_restored_empty_ranges", ranges(&empty).join(" "));
     for group in groups {
         let members = group.members.iter().map(|(id, address)| format!("{id}@{address}"));
         let (moving, to) = group.moving.unzip();

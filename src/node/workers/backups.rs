@@ -15,6 +15,7 @@ use crate::node::files::OutgoingSnapshot;
 use crate::node::shared::Shared;
 use crate::service::{Answer, Request};
 use crate::types::UnixTime;
+use crate::types::groups::Layout;
 use crate::wal::{Disk, FileDisk};
 
 /// The interval at which the thread looks whether its snapshot is ready.
@@ -44,7 +45,9 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
             Ok(path) => {
                 let now = wall_micros() / 1_000_000;
                 shared.statistics.last_backup.store(now, Ordering::Relaxed);
-                log::info!(target: "NodeSync", "Backup written: {}", path.display());
+                let share = shared.store.layout().map(|it| format!(", of {}", it.share()));
+                let (path, share) = (path.display(), share.unwrap_or_default());
+                log::info!(target: "NodeSync", "Backup written: {path}{share}");
                 plan.every
             }
             Err(error) => {
@@ -74,10 +77,24 @@ fn back_up(shared: &Shared, plan: &BackupPlan, waiter: &Arc<Waiter>) -> io::Resu
     };
     // The time comes first, so that the names sort by it.
     let time = UnixTime(wall_micros() / 1000).to_string().replace([' ', ':'], "-");
-    let (disk, name) = (FileDisk::new(&plan.dir), format!("{time}-{}{SUFFIX}", shared.id));
+    let (disk, name) = (FileDisk::new(&plan.dir), time + &name_end(shared));
     copy(shared, snapshot, &disk, &name)?;
     remove_oldest(shared, plan, &disk)?;
     Ok(plan.dir.join(name))
+}
+
+/// The end of the names of this node's backups.
+fn name_end(shared: &Shared) -> String {
+    // Ids may repeat between groups. In a shared directory two such nodes would overwrite and
+    // remove each other's files, so the one in the later group adds its group.
+    let has_namesake = |layout: &Arc<Layout>| {
+        let mut members = layout.groups.range(..layout.own).flat_map(|(_, group)| &group.members);
+        members.any(|(id, _)| *id == shared.id)
+    };
+    match shared.store.layout().filter(has_namesake) {
+        Some(layout) => format!("-{}-group{}{SUFFIX}", shared.id, layout.own),
+        None => format!("-{}{SUFFIX}", shared.id),
+    }
 }
 
 /// Copies the snapshot under another name, syncs and renames it: a file with `name` is whole.
@@ -106,7 +123,7 @@ fn copy(
 
 /// Removes this node's oldest backups beyond those to keep.
 fn remove_oldest(shared: &Shared, plan: &BackupPlan, disk: &FileDisk) -> io::Result<()> {
-    let own = format!("-{}{SUFFIX}", shared.id);
+    let own = name_end(shared);
     let mut names: Vec<String> = disk.list()?.into_iter().map(|(name, _)| name).collect();
     names.retain(|name| name.ends_with(&own));
     names.sort_unstable();

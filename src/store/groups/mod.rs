@@ -34,8 +34,8 @@ pub use self::verdict::{Verdict, serves_all, verdict, verdict_on_whole};
 use super::Store;
 use super::slot::slot_number;
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
-use crate::types::groups::{ForeignId, Layout, SlotMap};
-use crate::types::{Command, Founding, KeyState, Outcome, Record, Version};
+use crate::types::groups::{ForeignId, Layout, SlotMap, SlotSet};
+use crate::types::{Command, Founding, KeyState, Level, Outcome, Record, Version};
 
 /// The part of a store that concerns groups.
 #[derive(Default)]
@@ -53,6 +53,8 @@ struct Books {
     arrivals: SlotMap<Arrival>,
     arrived: Arrived,
     requests: ForeignRequests,
+    /// See [`Store::restored_empty`].
+    restored_empty: SlotSet,
     /// Not replicated.
     outcomes: KeptOutcomes,
 }
@@ -75,6 +77,7 @@ pub(super) struct GroupsSnapshot {
     arrivals: SlotMap<Arrival>,
     requests: ForeignRequests,
     arrived: Arrived,
+    restored_empty: SlotSet,
 }
 
 impl GroupsSnapshot {
@@ -88,18 +91,25 @@ impl GroupsSnapshot {
         GroupsSnapshot { layout, ..self }
     }
 
-    /// Appends the byte form of all but the copy.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    /// Appends the byte form of all but the copy, for a cluster at this feature level.
+    pub fn encode(&self, level: Level, out: &mut Vec<u8>) {
         self.layout.put(out);
         self.arrivals.put(out);
         self.requests.put(out);
         self.arrived.received.put(out);
+        // An older program refuses further bytes. No command depends on these slots, so replicas
+        // still agree if one of them forgets.
+        if level >= Level::BOUNDS && !self.restored_empty.is_empty() {
+            self.restored_empty.put(out);
+        }
     }
 
     pub fn decode(reader: &mut Reader<'_>) -> Result<GroupsSnapshot, Malformed> {
         let ((layout, arrivals), (requests, received)) = ByteForm::take(reader)?;
         let arrived = Arrived::after(received);
-        Ok(GroupsSnapshot { layout: Arc::new(layout), arrivals, requests, arrived })
+        let restored_empty =
+            if reader.is_empty() { SlotSet::default() } else { ByteForm::take(reader)? };
+        Ok(GroupsSnapshot { layout: Arc::new(layout), arrivals, requests, arrived, restored_empty })
     }
 
     /// The copy, in pieces for [`GroupsSnapshot::take_piece`].
@@ -115,19 +125,26 @@ impl GroupsSnapshot {
 impl Groups {
     pub fn snapshot(&self) -> Option<GroupsSnapshot> {
         let layout = self.layout.read().clone()?;
-        let Books { arrivals, arrived, requests, .. } = &*self.books.lock();
-        let (arrivals, arrived, requests) = (arrivals.clone(), arrived.clone(), requests.clone());
-        Some(GroupsSnapshot { layout, arrivals, requests, arrived })
+        let books = self.books.lock();
+        Some(GroupsSnapshot {
+            layout,
+            arrivals: books.arrivals.clone(),
+            requests: books.requests.clone(),
+            arrived: books.arrived.clone(),
+            restored_empty: books.restored_empty.clone(),
+        })
     }
 
     /// Replaces the state, and in the same moment lets `replace` replace the records.
     pub fn restore<T>(&self, snapshot: Option<GroupsSnapshot>, replace: impl FnOnce() -> T) -> T {
         // A later state of the same log has a layout if this one has.
-        let Some(GroupsSnapshot { layout, arrivals, requests, arrived }) = snapshot else {
+        let Some(GroupsSnapshot { layout, arrivals, requests, arrived, restored_empty }) = snapshot
+        else {
             return replace();
         };
         let mut books = self.books.lock();
         (books.arrivals, books.arrived, books.requests) = (arrivals, arrived, requests);
+        books.restored_empty = restored_empty;
         drop(books);
         self.publish(layout, replace)
     }
@@ -176,6 +193,12 @@ impl Store {
         RwLockReadGuard::try_map(self.groups.layout.read(), Option::as_ref).ok()
     }
 
+    /// The slots that this group has got without their keys, because it was restored from a backup
+    /// that is older than their move. They count until they leave, or an operator accepts the loss.
+    pub fn restored_empty(&self) -> SlotSet {
+        self.groups.books.lock().restored_empty.clone()
+    }
+
     /// True if this group serves a key.
     #[inline]
     pub fn serves_key(&self, key: &[u8]) -> bool {
@@ -217,5 +240,29 @@ impl Store {
     /// would tell whether an absent key has come and gone. A present one has a new version.
     pub(super) fn has_moved(&self, key: &[u8], state: KeyState) -> bool {
         matches!(state, KeyState::Absent(seen) if seen < self.arrival(key).watched_from)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::groups::{Group, SlotRange};
+
+    #[test]
+    fn slots_that_came_back_empty_stand_in_a_snapshot_only_from_level_8_on() {
+        let founding = Founding { id: 1, at_ms: 1 };
+        let layout = Layout::first(Group { founding, members_epoch: 0, members: Vec::new() });
+        let groups = Groups::default();
+        groups.publish(Arc::new(layout), || {});
+        let bytes_at = |level| {
+            let mut bytes = Vec::new();
+            groups.snapshot().unwrap().encode(level, &mut bytes);
+            bytes
+        };
+        let (plain, empty) = (bytes_at(Level::STREAMS), SlotSet::of(SlotRange::ALL));
+        groups.books.lock().restored_empty = empty.clone();
+        assert_eq!(bytes_at(Level::STREAMS), plain);
+        let read = GroupsSnapshot::decode(&mut Reader::new(&bytes_at(Level::BOUNDS))).unwrap();
+        assert_eq!(read.restored_empty, empty);
     }
 }

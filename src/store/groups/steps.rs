@@ -98,6 +98,10 @@ impl Batch<'_> {
             }
             GroupStep::Order(order) => Some(take_order(&mut layout, *order)),
             GroupStep::Cancel(reason) => Some(cancel(&mut layout, reason)),
+            GroupStep::Accept => {
+                self.store.groups.books.lock().restored_empty = SlotSet::default();
+                Some(covered(&layout.held()))
+            }
             GroupStep::Begin(_)
             | GroupStep::Freeze(_)
             | GroupStep::Give(_)
@@ -245,6 +249,9 @@ impl Batch<'_> {
             let watched_from = version.max(latest.next_of_log());
             books.arrivals.set(slots, Arrival { since, watched_from });
         }
+        // A move brings a copy. Only a restored group learns that it owns slots without one.
+        let copied = given.map(|(arriving, _)| SlotSet::of(arriving.slots)).unwrap_or_default();
+        books.restored_empty = books.restored_empty.without(&lost).or(&gained.without(&copied));
         drop(books);
         store.groups.publish(Arc::clone(&next), || {
             lost.ranges().for_each(|slots| self.drop_slots(slots));

@@ -138,6 +138,8 @@ pub struct Summary {
     pub written: UnixTime,
     /// The libraries of functions.
     pub libraries: Arc<Libraries>,
+    /// The layout, which names the group and its slots; `None` in a cluster of one group.
+    pub layout: Option<Layout>,
 }
 
 /// Why bytes hold no snapshot that this program can use.
@@ -222,6 +224,7 @@ impl Snapshot {
     /// not flush.
     pub fn write(self, out: &mut dyn Write) -> io::Result<u64> {
         let Snapshot { meta, founding, members, users, requests, slots, totals, unread, .. } = self;
+        let level = members.as_ref().map(Members::level).unwrap_or_default();
         let mut sink = SectionWriter { out, offset: 0 };
         sink.head(meta, founding)?;
         let mut content = Vec::with_capacity(SECTION_LEN);
@@ -258,7 +261,7 @@ impl Snapshot {
             sink.section(DATABASES, &mut content)?;
         }
         if let Some(groups) = self.groups {
-            groups.encode(&mut content);
+            groups.encode(level, &mut content);
             sink.section(GROUPS, &mut content)?;
             groups.pieces().try_for_each(|mut piece| sink.section(COPY, &mut piece))?;
         }
@@ -286,9 +289,9 @@ impl Snapshot {
         see: &mut dyn FnMut(&Record) -> bool,
     ) -> Result<Summary, SnapshotError> {
         let snapshot = Snapshot::read_into(SlotsBuilder::that_shows(see), input)?;
-        let written = snapshot.written();
+        let (written, layout) = (snapshot.written(), snapshot.layout().cloned());
         let Snapshot { meta, founding, members, totals, libraries, .. } = snapshot;
-        Ok(Summary { members, meta, founding, stats: totals.stats, written, libraries })
+        Ok(Summary { members, meta, founding, stats: totals.stats, written, libraries, layout })
     }
 
     fn read_into(

@@ -70,6 +70,8 @@ enum Action {
     },
     /// Ends all moves; slots that have moved stay where they are
     Cancel,
+    /// Ends the warning about slots that came back empty when a group was restored
+    Accept,
 }
 
 /// Runs the tool. Returns the exit code of the process.
@@ -93,6 +95,10 @@ fn act(args: &SlotsArgs) -> Result<String, ToolError> {
         Action::Cancel => {
             nodes.call(&["SLOTS", "CANCEL"])?;
             Ok("no slots move any more; those that have moved stay where they are\n".into())
+        }
+        Action::Accept => {
+            nodes.call(&["SLOTS", "ACCEPT"])?;
+            Ok("slots that came back empty are no longer reported\n".into())
         }
         Action::Move { slots, to, rate, no_wait } => {
             let [range, group] = [slots.to_string(), to.to_string()];

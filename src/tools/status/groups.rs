@@ -41,17 +41,14 @@ pub struct GroupReport {
     pub to: Option<u32>,
     /// What the move waits for, or why the latest one has ended early.
     pub note: String,
+    /// The slots that its restored backup lacked. Only its own members know them.
+    pub restored_empty: SlotSet,
 }
 
 impl GroupReport {
     /// Reads the fields of a group. Blanks separate the items of a list.
     pub fn new(number: u32, fields: &BTreeMap<&str, &str>) -> GroupReport {
         let text = |name| fields.get(name).copied().unwrap_or_default();
-        let slots = |name| {
-            let mut slots = SlotSet::default();
-            text(name).split(' ').flat_map(str::parse).for_each(|range| slots.set(range, true));
-            slots
-        };
         let member = |text: &str| {
             // SLOTS LIST writes `ID=ADDRESS`, and INFO `ID@ADDRESS`.
             let (id, address) = text.split_once(['=', '@'])?;
@@ -60,13 +57,14 @@ impl GroupReport {
         GroupReport {
             number,
             state: text("state").into(),
-            slots: slots("slots"),
+            slots: slots(text("slots")),
             keys: text("keys").parse().unwrap_or(0),
             leader: text("leader").parse().ok(),
             members: text("members").split(' ').filter_map(member).collect(),
-            moving: slots("moving"),
+            moving: slots(text("moving")),
             to: text("to").parse().ok(),
             note: text("note").into(),
+            restored_empty: SlotSet::default(),
         }
     }
 
@@ -99,10 +97,16 @@ impl GroupReport {
     }
 }
 
+/// Reads ranges of slots with blanks between them.
+fn slots(text: &str) -> SlotSet {
+    let mut slots = SlotSet::default();
+    text.split(' ').flat_map(str::parse).for_each(|range| slots.set(range, true));
+    slots
+}
+
 /// Slots as ranges, such as `0-99,512`; a dash for none.
 pub fn ranges(slots: &SlotSet) -> String {
-    let ranges: Vec<String> = slots.ranges().map(|range| range.to_string()).collect();
-    if ranges.is_empty() { "-".into() } else { ranges.join(",") }
+    if slots.is_empty() { "-".into() } else { slots.to_string() }
 }
 
 /// A row for each group, for a terminal of `width` columns.
@@ -154,6 +158,19 @@ impl ClusterView {
         };
         if !group.is_serving() {
             self.concerns.push(format!("group {number} is {}", group.state));
+            health = health.max(Health::Degraded);
+        }
+        // Below feature level 8 a member may have forgotten them in a restart.
+        let reports = view.members.iter().filter_map(|member| member.report.as_ref());
+        let empty = reports.map(|report| slots(report.text("slots_restored_empty_ranges")));
+        group.restored_empty = empty.fold(SlotSet::default(), |all, empty| all.or(&empty));
+        if !group.restored_empty.is_empty() {
+            self.concerns.push(format!(
+                "group {number}: slots {} came back empty, because they moved there after its \
+                 backup was made. Import their keys or give them up, then run \
+                 `nodesync slots accept`",
+                group.restored_empty
+            ));
             health = health.max(Health::Degraded);
         }
         self.health = self.health.max(health);

@@ -113,6 +113,7 @@ fn json_group(group: &GroupReport) -> String {
         "moving": ranges(&group.moving),
         "to": group.to,
         "note": group.note,
+        "restored_empty": ranges(&group.restored_empty),
     });
     group.to_string()
 }

@@ -506,6 +506,7 @@ impl<'a> Command<'a> {
             }
             _ if self.names_other_database() => Level::DATABASES,
             Command::Scripted(_) => Level::SCRIPTS,
+            Command::Group(step) if **step == GroupStep::Accept => Level::BOUNDS,
             Command::Foreign { .. } | Command::Group(_) => Level::GROUPS,
             Command::Members { .. } => Level::MEMBERS,
             Command::User { rules, .. } => {

@@ -232,6 +232,11 @@ impl Layout {
         self.owners.map(|owner| owner.group == self.own)
     }
 
+    /// This group and its slots, for people: `group 2 of 3 (slots: 0-99,512)`.
+    pub fn share(&self) -> String {
+        format!("group {} of {} (slots: {})", self.own, self.groups.len(), self.held())
+    }
+
     /// The slots that wait for the decision of a move.
     pub fn frozen(&self) -> Option<SlotRange> {
         let is_frozen = |leaving: &Leaving| matches!(leaving.stage, Stage::Frozen { .. });

@@ -151,9 +151,22 @@ impl SlotSet {
         self.zip(other, |own, other| own && other)
     }
 
+    /// These slots and those in `other`.
+    pub fn or(&self, other: &SlotSet) -> SlotSet {
+        self.zip(other, |own, other| own || other)
+    }
+
     /// The slots that are not in `other`.
     pub fn without(&self, other: &SlotSet) -> SlotSet {
         self.zip(other, |own, other| own && !other)
+    }
+}
+
+impl fmt::Display for SlotSet {
+    /// `0-99,512`, or `none`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ranges: Vec<String> = self.ranges().map(|range| range.to_string()).collect();
+        f.pad(&if ranges.is_empty() { "none".into() } else { ranges.join(",") })
     }
 }
 

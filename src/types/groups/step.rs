@@ -78,6 +78,9 @@ pub enum GroupStep {
     /// → what the last command says. The encoded effects of scripts, unless one of these requests
     /// was done before. If the outcome is `Done`, the requests count as done
     Scripts { receipts: Vec<Receipt>, effects: Bytes },
+    /// → `Value`, the encoded set of this group's slots. An operator accepts the loss of the keys in
+    /// slots that a restore has left empty
+    Accept,
 }
 
 byte_form!(struct ForeignId { group, request, floor });
@@ -98,6 +101,7 @@ byte_form!(enum GroupStep {
     11 Ready { from, attempt, digest, latest, time },
     12 Clear(command),
     13 Scripts { receipts, effects },
+    14 Accept,
 });
 
 impl GroupStep {

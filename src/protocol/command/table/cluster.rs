@@ -60,6 +60,8 @@ static MEMBER: &[CommandSpec] = &[
 
 #[rustfmt::skip]
 static SLOTS: &[CommandSpec] = &[
+    spec("slots|accept", 2, ADMIN, NO_KEY, Session(slots::accept), "cluster",
+        "Ends the warning about slots that a restore has left empty."),
     spec("slots|cancel", 2, ADMIN, NO_KEY, Session(slots::cancel), "cluster",
         "Ends all moves. Slots that have moved stay where they are."),
     spec("slots|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "cluster",
