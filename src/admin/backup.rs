@@ -5,6 +5,8 @@
 //! write that was acknowledged before the command began, and so does the snapshot that it takes
 //! next. The snapshot is verified as it arrives, in the memory of one section.
 //!
+//! In a cluster of several groups the snapshot holds the slots of that node's group.
+//!
 //! Not included: eventual writes that are not in the log yet, which are those of the last
 //! milliseconds.
 
@@ -16,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 
+use super::info::Info;
 use super::output::{is_stream, write_whole};
 use super::{AccessArgs, Failure};
 use crate::client::{Connection, Reply, encode};
@@ -23,6 +26,7 @@ use crate::clock::wall_micros;
 use crate::config::server_address;
 use crate::store::{Snapshot, Summary};
 use crate::types::UnixTime;
+use crate::types::groups::{Layout, SlotSet};
 
 /// The number of pieces that are requested in advance.
 const PIECES_AHEAD: usize = 16;
@@ -85,7 +89,60 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     let now = UnixTime(wall_micros() / 1000);
     let (keys, index) = (summary.stats.keys, summary.meta.index);
     eprintln!("{now}: backup of {keys} keys, {} bytes, as of index {index}", stream.total);
+    summary.layout.iter().for_each(|layout| eprintln!("{}", share(layout)));
     Ok(())
+}
+
+/// Says which part of its cluster the backup of one group holds.
+pub fn share(layout: &Layout) -> String {
+    let mut text = format!("It holds only {}.", layout.share());
+    if let Some(moving) = moving(layout) {
+        text += &format!(
+            "\nIt was made during a move: {moving}. Slots that move between the backups of two \
+             groups may be in neither, so back up both groups after the move."
+        );
+    }
+    text
+}
+
+/// The move that a group takes part in, as far as its log knows.
+fn moving(layout: &Layout) -> Option<String> {
+    let leaving = layout.leaving.map(|leaving| (SlotSet::of(leaving.slots), leaving.to.group));
+    let ordered = layout.order.map(|order| (layout.ordered(), order.to));
+    let going = ordered.or(leaving).map(|(slots, to)| format!("slots {slots} go to group {to}"));
+    let coming =
+        layout.arriving.map(|it| format!("slots {} come from group {}", it.slots, it.from));
+    going.into_iter().chain(coming).reduce(|going, coming| format!("{going}, {coming}"))
+}
+
+/// Has the node answer a linearizable read. After it, the node has all writes that its group has
+/// acknowledged before. False if its group owns no slot: then other groups answer every read.
+fn catch_up(client: &mut Connection) -> Result<bool, Failure> {
+    expect(client.call(&["CONSISTENCY", "STRONG"])?)?;
+    loop {
+        let Some(slots) = own_slots(client)? else {
+            return expect(client.call(&["DBSIZE"])?).map(|_| true);
+        };
+        let Some(slot) = slots.ranges().last().map(|range| range.last) else {
+            return expect(client.call(&["DBSIZE"])?).map(|_| false);
+        };
+        // DBSIZE needs every group, and a backup is most wanted while another group is down. The
+        // cursor of SCAN is a slot, and only its owner answers.
+        match client.call(&["SCAN", &slot.to_string(), "COUNT", "1"])? {
+            Reply::Error(text) if text.starts_with("NOPERM") => expect(client.call(&["DBSIZE"])?)?,
+            reply => expect(reply)?,
+        };
+        // If the slot has left meanwhile, another group may have answered.
+        if own_slots(client)?.is_none_or(|slots| slots.get(slot)) {
+            return Ok(true);
+        }
+    }
+}
+
+/// The slots of the node's group; `None` unless the node lists several groups.
+fn own_slots(client: &mut Connection) -> Result<Option<SlotSet>, Failure> {
+    let groups = Info::ask(client)?.unwrap_or_default().groups();
+    Ok(groups.into_iter().find(|group| group.is_own).map(|group| group.slots))
 }
 
 /// Waits until the node has a snapshot to send; its length in bytes.
@@ -114,6 +171,8 @@ fn expect(reply: Reply) -> Result<Reply, Failure> {
 /// A snapshot that comes from a node, as a stream of bytes.
 pub struct SnapshotStream {
     client: Connection,
+    /// True if the snapshot has every acknowledged write to its slots.
+    pub is_current: bool,
     total: u64,
     received: u64,
     /// The bytes that are received and not read yet.
@@ -128,20 +187,16 @@ impl SnapshotStream {
         let options = access.options().map_err(Failure::config)?;
         let mut client = Connection::connect(from, &options)
             .map_err(|error| Failure::io(format!("{from}: {error}")))?;
-        if !stale {
-            expect(client.call(&["CONSISTENCY", "STRONG"])?)?;
-            // A linearizable read: after it, this node has all writes that were acknowledged
-            // before.
-            expect(client.call(&["DBSIZE"])?)?;
-        }
+        let is_current = !stale && catch_up(&mut client)?;
         let total = prepare(&mut client)?;
-        SnapshotStream::new(client, total)
+        Ok(SnapshotStream { is_current, ..SnapshotStream::new(client, total)? })
     }
 
     fn new(mut client: Connection, total: u64) -> Result<SnapshotStream, Failure> {
         (0..PIECES_AHEAD).try_for_each(|_| ask_for_piece(&mut client))?;
         let has_terminal = io::stderr().is_terminal();
-        Ok(SnapshotStream { client, total, received: 0, piece: VecDeque::new(), has_terminal })
+        let (is_current, received, piece) = Default::default();
+        Ok(SnapshotStream { client, is_current, total, received, piece, has_terminal })
     }
 
     /// Receives the next piece, and requests another one. False after the last piece.
@@ -209,10 +264,15 @@ fn describe(path: &Path) -> Result<(), Failure> {
     } else {
         Snapshot::verify(&mut File::open(path).map_err(Failure::at(path))?)
     };
-    let Summary { meta, founding, stats, written, .. } =
+    let Summary { meta, founding, stats, written, layout, .. } =
         summary.map_err(Failure::snapshot(path))?;
     println!("{}: sound", path.display());
     println!("cluster     {}", founding.map_or("unknown".into(), |founding| founding.to_string()));
+    if let Some(layout) = layout {
+        println!("group       {} of {}", layout.own, layout.groups.len());
+        println!("slots       {}", layout.held());
+        moving(&layout).iter().for_each(|moving| println!("move        {moving}"));
+    }
     println!("index       {} (term {})", meta.index, meta.term);
     println!("last write  {written}");
     println!("keys        {}", stats.keys);

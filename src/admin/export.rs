@@ -1,22 +1,37 @@
 //! `nodesync export`: all keys and values as text, from a running cluster or from a backup.
 //!
-//! A running node sends its state as for a backup (`backup.rs`). So an export shows one moment,
-//! includes every strong write that was acknowledged before the command began, and needs little
-//! memory.
+//! A running node sends its state as for a backup (`backup.rs`). So an export shows one moment of
+//! each group, includes every strong write that was acknowledged before the command began, and
+//! needs little memory.
+//!
+//! Slots may move between the snapshots of two groups, so that both hold a slot, or neither. Each
+//! snapshot ends with the slots that it holds. The export takes a slot from the first snapshot that
+//! has it, and asks the owners of the missing slots until none is left.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 
-use super::backup::SnapshotStream;
+use super::backup::{SnapshotStream, share};
+use super::info::{Info, ListedGroup};
 use super::output::write_whole;
 use super::transfer::{self, Form};
 use super::{AccessArgs, Failure};
+use crate::client::Connection;
 use crate::config::server_address;
-use crate::store::Snapshot;
+use crate::store::slot::slot_number;
+use crate::store::{Snapshot, Summary};
+use crate::types::groups::{SlotRange, SlotSet, Title};
 use crate::types::{Database, Record};
+
+/// The time that slots get to reach their next owner, before it is asked again.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The export fails after this many snapshots in a row without a missing slot.
+const FRUITLESS_MAX: usize = 10;
 
 /// The command line of `nodesync export`.
 #[derive(Debug, Args)]
@@ -47,43 +62,140 @@ pub struct ExportArgs {
 
 /// Runs the command.
 pub fn run(args: &ExportArgs) -> Result<(), Failure> {
-    let (keys, libraries) = match (&args.backup, &args.from) {
-        (Some(path), _) => write(args, &mut File::open(path).map_err(Failure::at(path))?, path)?,
-        (None, from) => {
-            let from = from.as_deref().unwrap_or_default();
-            let mut stream = SnapshotStream::open(from, &args.access, false)?;
-            write(args, &mut stream, Path::new(from))?
+    let (keys, summary) = write_whole(&args.file, |out| {
+        let missing = SlotSet::of(SlotRange::ALL);
+        let mut export =
+            Export { out, form: args.form, selected: Database::ZERO, missing, keys: 0 };
+        let summary = match (&args.backup, &args.from) {
+            (Some(path), _) => {
+                export.write(&mut File::open(path).map_err(Failure::at(path))?, path)?
+            }
+            (None, from) => {
+                export.write_cluster(from.as_deref().unwrap_or_default(), &args.access)?
+            }
+        };
+        // Every group has all libraries.
+        for library in summary.libraries.iter() {
+            transfer::write_library(&library.code, args.form, export.out)?;
         }
-    };
+        Ok((export.keys, summary))
+    })?;
     eprintln!("exported {keys} keys");
-    if libraries > 0 {
-        eprintln!("exported {libraries} libraries of functions");
+    if !summary.libraries.is_empty() {
+        eprintln!("exported {} libraries of functions", summary.libraries.iter().len());
+    }
+    if let Some((path, layout)) = args.backup.as_ref().zip(summary.layout) {
+        eprintln!("{}: {}", path.display(), share(&layout));
     }
     Ok(())
 }
 
-/// Writes the items of a snapshot that comes from `source`; the numbers of keys and libraries.
-fn write(
-    args: &ExportArgs,
-    snapshot: &mut dyn Read,
-    source: &Path,
-) -> Result<(u64, usize), Failure> {
-    write_whole(&args.file, |out| {
-        let (mut keys, mut failed, mut selected) = (0, None, Database::ZERO);
+/// An export under way.
+struct Export<'a> {
+    out: &'a mut dyn Write,
+    form: Form,
+    /// The database of the latest key.
+    selected: Database,
+    /// The slots that no snapshot has held so far.
+    missing: SlotSet,
+    /// The number of written keys.
+    keys: u64,
+}
+
+impl Export<'_> {
+    /// Writes the keys of all groups. Returns the summary of the last snapshot.
+    fn write_cluster(&mut self, from: &str, access: &AccessArgs) -> Result<Summary, Failure> {
+        let (mut cluster, mut fruitless) = (None, 0);
+        while fruitless < FRUITLESS_MAX {
+            let groups = groups_of(from, access)?;
+            let (address, mut stream) = self.open_next(from, &groups, access)?;
+            let before = self.missing.len();
+            // Otherwise the group has lost its last slots meanwhile, and this member may lag.
+            if stream.is_current {
+                let summary = self.write(&mut stream, Path::new(address))?;
+                let Some(layout) = &summary.layout else {
+                    // Only a cluster of one group has no layout.
+                    let is_whole = groups.is_empty() && cluster.is_none();
+                    return if is_whole { Ok(summary) } else { Err(no_member(address)) };
+                };
+                if *cluster.get_or_insert(layout.cluster) != layout.cluster
+                    || layout.title != Title::Valid
+                {
+                    return Err(no_member(address));
+                }
+                self.missing = self.missing.without(&layout.held());
+                if self.missing.is_empty() {
+                    return Ok(summary);
+                }
+                if groups.is_empty() {
+                    let why = "this user may not call INFO, which lists the other groups";
+                    return Err(self.incomplete(why));
+                }
+            }
+            fruitless = if self.missing.len() < before { 0 } else { fruitless + 1 };
+            if fruitless > 0 {
+                std::thread::sleep(PAUSE);
+            }
+        }
+        Err(self.incomplete("no group has them: see `nodesync status`"))
+    }
+
+    /// Opens a snapshot of a group that owns missing slots. Returns the address of its node too.
+    fn open_next<'a>(
+        &self,
+        from: &'a str,
+        groups: &'a [ListedGroup],
+        access: &AccessArgs,
+    ) -> Result<(&'a str, SnapshotStream), Failure> {
+        let owners = groups.iter().filter(|group| !group.slots.and(&self.missing).is_empty());
+        // The asked node comes first: the operator has chosen it for the work.
+        let Some(group) = owners.max_by_key(|group| group.is_own) else {
+            return Ok((from, SnapshotStream::open(from, access, false)?));
+        };
+        let members = group.addresses.iter().map(String::as_str).filter(|it| *it != from);
+        let mut last = Failure::io("it has no address");
+        for address in group.is_own.then_some(from).into_iter().chain(members) {
+            match SnapshotStream::open(address, access, false) {
+                Ok(stream) => return Ok((address, stream)),
+                Err(failure) => last = failure,
+            }
+        }
+        let why = format!("no member of group {} sends its keys: {}", group.number, last.text);
+        Err(Failure { code: last.code, ..self.incomplete(&why) })
+    }
+
+    /// Writes the keys of the missing slots from a snapshot that comes from `source`.
+    fn write(&mut self, snapshot: &mut dyn Read, source: &Path) -> Result<Summary, Failure> {
+        let mut failed = None;
         let mut see = |record: &Record| {
-            match transfer::write(record, args.form, &mut selected, out) {
-                // A tombstone is a deleted key.
-                Ok(has_value) => keys += u64::from(has_value),
-                Err(error) => failed = Some(error),
+            if self.missing.get(slot_number(record.key())) {
+                match transfer::write(record, self.form, &mut self.selected, self.out) {
+                    // A tombstone is a deleted key.
+                    Ok(has_value) => self.keys += u64::from(has_value),
+                    Err(error) => failed = Some(error),
+                }
             }
             failed.is_none()
         };
         let seen = Snapshot::visit(snapshot, &mut see);
-        let libraries = match failed {
-            Some(error) => return Err(Failure::from(error)),
-            None => seen.map_err(Failure::snapshot(source))?.libraries,
-        };
-        libraries.iter().try_for_each(|it| transfer::write_library(&it.code, args.form, out))?;
-        Ok((keys, libraries.iter().len()))
-    })
+        match failed {
+            Some(error) => Err(Failure::from(error)),
+            None => seen.map_err(Failure::snapshot(source)),
+        }
+    }
+
+    fn incomplete(&self, why: &str) -> Failure {
+        Failure::refused(format!("the export lacks slots {}: {why}", self.missing))
+    }
+}
+
+/// The groups that the node at this address knows now; none if its cluster has one.
+fn groups_of(address: &str, access: &AccessArgs) -> Result<Vec<ListedGroup>, Failure> {
+    let options = access.options().map_err(Failure::config)?;
+    let info = Connection::connect(address, &options).and_then(|mut node| Info::ask(&mut node));
+    Ok(info.map_err(Failure::at(Path::new(address)))?.unwrap_or_default().groups())
+}
+
+fn no_member(address: &str) -> Failure {
+    Failure::refused(format!("{address} serves no group of this cluster: see `nodesync status`"))
 }

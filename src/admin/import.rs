@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `target` | the cluster, which gets the items in parts |
 //! | `long` | a value that has parts of its own |
-//! | `source` | the server that `--from-redis` copies |
+//! | `servers` | finds the servers that hold the keys of `--from-redis` |
+//! | `source` | copies the keys of one of them |
 //!
 //! Every item is one command that replaces a whole value. If a part fails for a reason that passes,
 //! such as an election, the command sends the part again: a second SET or RESTORE does no harm.
 
 mod long;
+mod servers;
 mod source;
 mod target;
 
@@ -24,7 +26,8 @@ use super::output::is_stream;
 use super::transfer::Items;
 use super::{AccessArgs, Failure};
 use crate::config::{read_password, server_address};
-use source::{Copying, Skipped};
+use servers::Servers;
+use source::{Copying, Found};
 use target::Target;
 
 /// A part fails if the cluster has not accepted it after this time.
@@ -47,7 +50,7 @@ pub struct ImportArgs {
     #[arg(required_unless_present = "from_redis", conflicts_with = "from_redis")]
     file: Option<PathBuf>,
 
-    /// Copy the keys of this Redis or Valkey server instead, while it runs
+    /// Copy the keys of this Redis or Valkey server instead, or of its whole cluster, while it runs
     #[arg(long, value_name = "HOST:PORT", value_parser = server_address)]
     from_redis: Option<String>,
 
@@ -72,23 +75,16 @@ pub struct ImportArgs {
 pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let options = args.access.options().map_err(Failure::config)?;
     let mut target = Target::connect(&args.to, options, args.keep)?;
-    let (found, skipped, libraries) = match (&args.from_redis, &args.file) {
-        (Some(address), _) => {
-            let password = read_password(None, args.from_password_file.clone());
-            let password = password.map_err(Failure::config)?;
-            let mut copying = Copying::begin(address, password, &mut target)?;
-            match args.from_db {
-                Some(database) => copying.run(database)?,
-                None => copying.run_all()?,
-            }
-            let libraries = copying.libraries()?;
-            (copying.found, copying.skipped, libraries)
-        }
+    let mut found = Found::default();
+    let doubt = match (&args.from_redis, &args.file) {
+        (Some(address), _) => copy(args, address, &mut target, &mut found)?,
         (None, file) => {
-            let (found, libraries) = read(file.as_deref().unwrap_or(Path::new("-")), &mut target)?;
-            (found, Skipped::default(), libraries)
+            let path = file.as_deref().unwrap_or(Path::new("-"));
+            (found.keys, found.libraries) = read(path, &mut target)?;
+            None
         }
     };
+    let Found { keys: found, skipped, libraries } = found;
     target.finish()?;
     let kept = found - target.written - target.refused;
     eprintln!("imported {} of {found} keys", target.written);
@@ -99,8 +95,29 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let refused = (refused > 0).then(|| format!("{refused} keys were refused: not imported"));
     let skipped = (!skipped.is_empty()).then(|| skipped.to_string());
     let unloaded = load(&libraries, &mut target)?;
-    let reasons: Vec<String> = refused.into_iter().chain(skipped).chain(unloaded).collect();
+    let reasons: Vec<String> = [refused, skipped, unloaded, doubt].into_iter().flatten().collect();
     if reasons.is_empty() { Ok(()) } else { Err(Failure::refused(reasons.join("; "))) }
+}
+
+/// Copies the server at `address`, or all masters of its cluster. Returns the reason why keys may
+/// be missing, if there is one.
+fn copy(
+    args: &ImportArgs,
+    address: &str,
+    target: &mut Target,
+    found: &mut Found,
+) -> Result<Option<String>, Failure> {
+    let password = read_password(None, args.from_password_file.clone()).map_err(Failure::config)?;
+    let servers = Servers::find(address, password)?;
+    for address in servers.addresses() {
+        let mut copying = Copying::new(address, servers.connect(address)?, target, found);
+        match args.from_db {
+            Some(database) => copying.run(database)?,
+            None => copying.run_all()?,
+        }
+        copying.read_libraries()?;
+    }
+    Ok(servers.doubt())
 }
 
 /// Loads libraries of functions. Returns the complaint if the cluster has refused any.

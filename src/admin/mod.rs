@@ -10,6 +10,7 @@
 //! | `recover` | a directory that founds a new cluster from a survivor's |
 //! | `export`, `import` | all keys as text, out of a cluster and into one |
 //! | `transfer` | the forms of that text |
+//! | `info` | what a node or a Redis server reports in INFO |
 //! | `output` | writes a file completely or not at all |
 //! | `settings` | what a node would start with, and where each setting comes from |
 //! | `seed` | the directory that `restore` and `recover` make |
@@ -24,6 +25,7 @@ mod check;
 mod export;
 mod failure;
 mod import;
+mod info;
 mod output;
 mod recover;
 mod restore;

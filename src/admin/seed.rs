@@ -85,21 +85,19 @@ fn fill(
 
 /// The state to found a cluster with, and for one group of several a line that says what follows.
 pub fn among_groups(snapshot: Snapshot, is_alone: bool) -> (Snapshot, String) {
-    let Some(own) = snapshot.layout().map(|layout| layout.own) else {
+    let Some((own, share)) = snapshot.layout().map(|layout| (layout.own, layout.share())) else {
         return (snapshot, String::new());
     };
-    match is_alone {
-        true => {
-            (snapshot.alone(), format!("\nIt has the keys of group {own}, and owns all slots."))
-        }
-        false => (
-            snapshot,
-            format!(
-                "\nIt takes the place of group {own}, and serves its slots once all other groups \
-                 have confirmed them. For a separate cluster, repeat this with --alone."
-            ),
-        ),
+    let held = format!("\nIt holds only {share}.");
+    if is_alone {
+        return (snapshot.alone(), format!("{held} It owns all slots: the others are empty."));
     }
+    let role = format!(
+        "{held}\nIt takes the place of group {own}, and serves its slots once all other groups have \
+         confirmed them. Slots that the group has got since come back empty: `nodesync status` \
+         then names them. For a separate cluster, repeat this with --alone."
+    );
+    (snapshot, role)
 }
 
 /// The next steps: how the new cluster starts.

@@ -32,7 +32,8 @@ use crate::types::dump::pack;
 use crate::types::{Database, Record, UnixTime, Version};
 use crate::values::{Collection, CollectionRef, Entry, Kind, Score};
 
-pub use fields::{expire, expiring};
+pub use fields::expire;
+use fields::expiring;
 pub use read::Items;
 pub use streams::Steps;
 
@@ -107,12 +108,21 @@ fn encoded<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
     request
 }
 
-/// The command that adds the elements of a collection to a key.
-pub fn adding(key: &[u8], elements: CollectionRef<'_>) -> Vec<Vec<u8>> {
-    let name = elements.kind().adding_command().as_bytes();
-    let (arguments, _) = elements.arguments(0, usize::MAX);
-    let arguments = arguments.into_iter().map(|argument| argument.into_owned());
-    [name.to_vec(), key.to_vec()].into_iter().chain(arguments).collect()
+/// The commands that add the elements of a collection to a key, in parts of about [`PART_BYTES`].
+/// A stream has [`Steps`] instead.
+pub fn adding(key: &[u8], elements: CollectionRef<'_>) -> impl Iterator<Item = Vec<Vec<Vec<u8>>>> {
+    let (name, mut next) = (elements.kind().adding_command().as_bytes(), 0);
+    std::iter::from_fn(move || {
+        if next == elements.count() {
+            return None;
+        }
+        let (arguments, end) = elements.arguments(next, PART_BYTES);
+        let arguments = arguments.into_iter().map(|argument| argument.into_owned());
+        let add = [name.to_vec(), key.to_vec()].into_iter().chain(arguments).collect();
+        let expire = expiring(key, elements, elements.from(next).take(end - next));
+        next = end;
+        Some([add].into_iter().chain(expire).collect())
+    })
 }
 
 /// Adds an element, a member with its score, or a field with its value, which are texts. False if
@@ -183,20 +193,11 @@ fn write_commands(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     out.write_all(&encoded(&[b"DEL", key]))?;
-    for part in elements.stream().into_iter().flat_map(Steps::of) {
-        part.commands(key).iter().try_for_each(|words| out.write_all(&encoded(words)))?;
-    }
-    let mut next = 0;
-    while next < elements.count() && elements.kind() != Kind::Stream {
-        let (arguments, end) = elements.arguments(next, PART_BYTES);
-        let name = elements.kind().adding_command().as_bytes();
-        let words: Vec<&[u8]> =
-            [name, key].into_iter().chain(arguments.iter().map(|argument| &**argument)).collect();
-        out.write_all(&encoded(&words))?;
-        for words in expiring(key, elements, elements.from(next).take(end - next)) {
-            out.write_all(&encoded(&words))?;
-        }
-        next = end;
+    let mut write =
+        |part: Vec<Vec<Vec<u8>>>| part.iter().try_for_each(|words| out.write_all(&encoded(words)));
+    match elements.stream() {
+        Some(stream) => Steps::of(stream).try_for_each(|part| write(part.commands(key)))?,
+        None => adding(key, elements).try_for_each(write)?,
     }
     match deadline {
         Some(at) => out.write_all(&encoded(&[b"PEXPIREAT", key, at.0.to_string().as_bytes()])),

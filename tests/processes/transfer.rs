@@ -2,6 +2,8 @@
 //! back into a Redis. Another Redis repeats the changes of a cluster. Redis's own digests say
 //! whether the values are still the same.
 
+mod sources;
+
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;

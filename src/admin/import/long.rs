@@ -9,13 +9,27 @@ use std::time::{Duration, Instant};
 
 use super::{PATIENCE, PAUSE};
 use crate::admin::Failure;
-use crate::admin::transfer::{Content, adding, expiring};
+use crate::admin::transfer::{Content, adding};
 use crate::client::{Client, ClientError, Command, Transaction};
 use crate::clock::wall_micros;
+use crate::store::slot::slot_number;
 use crate::types::UnixTime;
 
 /// What an interrupted import leaves behind is gone after this time.
 const LEFT_FOR: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The name of a temporary key begins with up to this many bytes of the value's key.
+const PREFIX_BYTES_MAX: usize = 256;
+
+/// What has become of a long value.
+#[derive(Debug)]
+pub enum Ending {
+    Written,
+    /// Its key existed, and stays.
+    Kept,
+    /// The cluster refuses a part with this error, such as for an element above its limit.
+    Refused(String),
+}
 
 /// A value on its way into the cluster.
 #[derive(Debug)]
@@ -29,57 +43,72 @@ pub struct LongValue {
     parts: u64,
     /// True if an existing key must stay.
     keeps: bool,
-    /// True if there is one: then nothing is written.
-    is_kept: bool,
+    /// Set if the value has ended early. Further parts are then skipped.
+    ending: Option<Ending>,
     /// True if it is a hash in which a field has a deadline.
     has_deadlines: bool,
 }
 
 impl LongValue {
-    /// Begins with the value of this key. With `keeps` a key that exists stays. The other keys
-    /// begin with its name, so that the rights of a user who may write it include them, as a rule.
+    /// Begins with the value of this key. With `keeps` a key that exists stays.
     pub fn begin(client: Client, key: &[u8], keeps: bool) -> Result<LongValue, Failure> {
-        let name =
-            |what: &str| [key, format!(":import:{}:{what}", wall_micros()).as_bytes()].concat();
-        let (built, count, key) = (name("value"), name("parts"), key.to_vec());
-        let (parts, is_kept, has_deadlines) = Default::default();
+        let (built, count) = (temporary_key(key, "value"), temporary_key(key, "parts"));
+        let (key, (parts, ending, has_deadlines)) = (key.to_vec(), Default::default());
         let mut value =
-            LongValue { client, key, built, count, parts, keeps, is_kept, has_deadlines };
-        value.is_kept = keeps && value.exists(&value.key)?;
+            LongValue { client, key, built, count, parts, keeps, ending, has_deadlines };
+        if keeps && value.exists(&value.key)? {
+            value.ending = Some(Ending::Kept);
+        }
         Ok(value)
     }
 
-    /// Adds a part.
-    pub fn add(&mut self, part: &Content) -> Result<(), Failure> {
-        if self.is_kept {
+    /// Adds elements, however many they are.
+    pub fn add(&mut self, content: &Content) -> Result<(), Failure> {
+        let built = self.built.clone();
+        match content {
+            Content::Text(_) => unreachable!("a string is whole"),
+            Content::Stream(steps) => {
+                steps.parts().try_for_each(|part| self.add_part(part.commands(&built)))
+            }
+            Content::Elements(elements) => {
+                self.has_deadlines |= elements.as_ref().has_deadlines();
+                adding(&built, elements.as_ref()).try_for_each(|part| self.add_part(part))
+            }
+        }
+    }
+
+    fn add_part(&mut self, commands: Vec<Vec<Vec<u8>>>) -> Result<(), Failure> {
+        if self.ending.is_some() {
             return Ok(());
         }
         let (built, count, parts) = (&self.built, &self.count, self.parts + 1);
-        let commands = match part {
-            Content::Text(_) => unreachable!("a string is whole"),
-            Content::Stream(steps) => steps.commands(built),
-            Content::Elements(part) => {
-                let part = part.as_ref();
-                self.has_deadlines |= part.has_deadlines();
-                [vec![adding(built, part)], expiring(built, part, part.from(0))].concat()
-            }
-        };
         let commands: Vec<_> =
             commands.into_iter().map(|words| Command::default().args(words)).collect();
         let millis = LEFT_FOR.as_millis() as u64;
-        self.once(&|tx| {
+        let added = self.once(&|tx| {
             commands.iter().for_each(|command| tx.add(command));
             tx.add(&Command::new("PEXPIRE").arg(built).arg(millis));
             tx.add(&Command::new("SET").arg(count).arg(parts).arg("PX").arg(millis));
-        })?;
-        self.parts = parts;
+        });
+        match added {
+            Ok(()) => self.parts = parts,
+            // Only this value is wrong, so the import goes on with the others.
+            Err(ClientError::Refused(ref text)) if let Some(text) = text.strip_prefix("ERR ") => {
+                let text = format!("{}: {text}", self.key.escape_ascii());
+                self.ending = Some(Ending::Refused(text));
+            }
+            Err(error) => return Err(self.failed(&error)),
+        }
         Ok(())
     }
 
-    /// Gives the value to its key. False if that existed and stays.
-    pub fn finish(self, deadline: Option<UnixTime>) -> Result<bool, Failure> {
-        if self.is_kept {
-            return Ok(false);
+    /// Gives the value to its key.
+    pub fn finish(mut self, deadline: Option<UnixTime>) -> Result<Ending, Failure> {
+        if let Some(ending) = self.ending.take() {
+            if self.parts > 0 {
+                self.abandon()?;
+            }
+            return Ok(ending);
         }
         let (key, built, count) = (&self.key, &self.built, &self.count);
         let expire = |key: &Vec<u8>| match deadline {
@@ -102,29 +131,30 @@ impl LongValue {
                 tx.add(&Command::new("HDEL").arg(key).arg(count));
             }
             tx.del(count);
-        })?;
+        })
+        .map_err(|error| self.failed(&error))?;
         // If it still exists, it has not become the value.
-        let is_kept = self.keeps && self.exists(built)?;
-        if is_kept {
-            self.abandon()?;
+        if self.keeps && self.exists(built)? {
+            return self.abandon().map(|()| Ending::Kept);
         }
-        Ok(!is_kept)
+        Ok(Ending::Written)
     }
 
     /// Removes what has been written.
     pub fn abandon(self) -> Result<(), Failure> {
         let delete = Command::new("DEL").arg(&self.built).arg(&self.count);
-        self.patiently(|| self.client.idempotent().run(delete.clone()))
+        patiently(|| self.client.idempotent().run(delete.clone())).map_err(|it| self.failed(&it))
     }
 
     fn exists(&self, key: &[u8]) -> Result<bool, Failure> {
-        self.patiently(|| self.client.run(Command::read("EXISTS").arg(key)))
+        patiently(|| self.client.run(Command::read("EXISTS").arg(key)))
+            .map_err(|it| self.failed(&it))
     }
 
     /// Makes these writes, which change the count, exactly once.
-    fn once(&self, write: &dyn Fn(&mut Transaction<'_>)) -> Result<(), Failure> {
+    fn once(&self, write: &dyn Fn(&mut Transaction<'_>)) -> Result<(), ClientError> {
         let mut attempts = 0;
-        self.patiently(|| {
+        patiently(|| {
             attempts += 1;
             self.client.transaction([&self.count], |tx| {
                 match tx.get::<u64>(&self.count)?.unwrap_or_default() {
@@ -141,25 +171,55 @@ impl LongValue {
         })
     }
 
-    /// Repeats an attempt that may succeed later.
-    fn patiently<T>(
-        &self,
-        mut attempt: impl FnMut() -> crate::client::Result<T>,
-    ) -> Result<T, Failure> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            match attempt() {
-                Ok(done) => return Ok(done),
-                Err(
-                    ClientError::Unavailable(_)
-                    | ClientError::Unknown(_)
-                    | ClientError::Conflict { .. },
-                ) if Instant::now() < deadline => std::thread::sleep(PAUSE),
-                Err(error) => {
-                    let key = self.key.escape_ascii();
-                    return Err(Failure::refused(format!("{key}: {error}")));
-                }
-            }
+    fn failed(&self, error: &ClientError) -> Failure {
+        Failure::refused(format!("{}: {error}", self.key.escape_ascii()))
+    }
+}
+
+/// Repeats an attempt that may succeed later.
+fn patiently<T>(mut attempt: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match attempt() {
+            Err(
+                ClientError::Unavailable(_)
+                | ClientError::Unknown(_)
+                | ClientError::Conflict { .. },
+            ) if Instant::now() < deadline => std::thread::sleep(PAUSE),
+            result => return result,
+        }
+    }
+}
+
+/// A new name in the slot of `key`: one transaction needs both, so one group must own them.
+///
+/// A hash tag in front would choose the slot. But the name must begin as the key does, so that the
+/// rights of a user who may write the key include it, as a rule. So it ends with a number, and one
+/// number in 16,384 fits.
+fn temporary_key(key: &[u8], purpose: &str) -> Vec<u8> {
+    let prefix = &key[..key.len().min(PREFIX_BYTES_MAX)];
+    let mut name = [prefix, format!(":import:{}:{purpose}:", wall_micros()).as_bytes()].concat();
+    let (stem_len, slot, mut number) = (name.len(), slot_number(key), 0_u64);
+    while number == 0 || slot_number(&name) != slot {
+        name.truncate(stem_len);
+        name.extend_from_slice(number.to_string().as_bytes());
+        number += 1;
+    }
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_temporary_key_has_the_slot_of_its_key_whatever_braces_that_has() {
+        let (long, cut_tag) = ("k".repeat(60_000), format!("{{{}}}", "t".repeat(300)));
+        let late_tag = format!("{long}{{tag}}");
+        for key in ["", "jobs", "{tag}jobs", "a{", "a}", "a{}b{c}", &long, &cut_tag, &late_tag] {
+            let name = temporary_key(key.as_bytes(), "value");
+            assert_eq!(slot_number(&name), slot_number(key.as_bytes()), "{key:.20}");
+            assert!(name.starts_with(format!("{key:.256}:import:").as_bytes()), "{key:.20}");
         }
     }
 }

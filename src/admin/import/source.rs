@@ -1,4 +1,4 @@
-//! The server that `--from-redis` copies: a running Redis or Valkey.
+//! Copies the keys of one running Redis or Valkey server.
 //!
 //! A short value comes in one reply, and so as it was at one moment. A long one comes in parts
 //! while the server watches its key. If the key has changed in the end, the copy begins anew.
@@ -10,14 +10,21 @@ use std::fmt;
 
 use super::target::Target;
 use crate::admin::Failure;
+use crate::admin::info::Info;
 use crate::admin::transfer::{Content, Item, PART_BYTES, add, expire};
-use crate::client::{Connection, Options, Reply};
+use crate::client::{Connection, Reply};
 use crate::clock::wall_micros;
 use crate::types::UnixTime;
 use crate::values::{Collection, DEADLINE_MAX, Kind};
 
 /// A collection of up to this many elements is short. The server needs some milliseconds for it.
 const SHORT_MAX: i64 = 20_000;
+
+/// It also takes at most this much of the server's memory, so that one reply can hold it.
+const SHORT_BYTES_MAX: i64 = 64 << 20;
+
+/// The elements in the first part of a long one, whose size tells how many the next may have.
+const FIRST_PART_COUNT: usize = 16;
 
 /// The most elements in a part of a long one.
 const PART_COUNT_MAX: usize = 10_000;
@@ -61,9 +68,25 @@ pub struct Copying<'a> {
     target: &'a mut Target,
     /// False once the server has turned out not to know deadlines of fields.
     knows_field_deadlines: bool,
+    found: &'a mut Found,
+}
+
+/// What the servers of a source have held.
+#[derive(Debug, Default)]
+pub struct Found {
     /// The number of keys that were copied.
-    pub found: u64,
+    pub keys: u64,
     pub skipped: Skipped,
+    /// The code of the libraries of functions.
+    pub libraries: Vec<Vec<u8>>,
+}
+
+/// What PTTL says of a key.
+enum Expiry {
+    /// The key has expired or was deleted since its value was read.
+    Gone,
+    /// The key exists, with or without a deadline.
+    Live(Option<UnixTime>),
 }
 
 /// The result of one attempt to copy a long value.
@@ -75,35 +98,48 @@ enum Attempt {
 }
 
 impl<'a> Copying<'a> {
-    /// Connects to the server.
-    pub fn begin(
+    /// A copy from the server at `address`, which adds to `found`.
+    pub fn new(
         address: &'a str,
-        password: Option<String>,
+        source: Connection,
         target: &'a mut Target,
-    ) -> Result<Copying<'a>, Failure> {
-        let options = Options { password, ..Options::default() };
-        let source = Connection::connect(address, &options)
-            .map_err(|error| Failure::io(format!("{address}: {error}")))?;
-        let skipped = Skipped::default();
-        Ok(Copying { address, source, target, knows_field_deadlines: true, found: 0, skipped })
+        found: &'a mut Found,
+    ) -> Copying<'a> {
+        Copying { address, source, target, knows_field_deadlines: true, found }
     }
 
     /// Copies each database into the one with its number.
     pub fn run_all(&mut self) -> Result<(), Failure> {
-        let info = self.source.call(&["INFO", "keyspace"]).map_err(|error| self.failed(&error))?;
-        // A proxy, or a user without the right, cannot list them.
-        let Reply::Bulk(info) = info else {
-            eprintln!("{} does not list its databases: only database 0 is copied", self.address);
-            return self.run(0);
-        };
-        let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
-        let mut databases = BTreeSet::from([0]);
-        databases.extend(String::from_utf8_lossy(&info).lines().filter_map::<u32, _>(number));
-        for database in databases {
+        for database in self.databases()? {
             self.target.select(database)?;
             self.run(database)?;
         }
         Ok(())
+    }
+
+    /// Database 0, and the others that have keys.
+    fn databases(&mut self) -> Result<BTreeSet<u32>, Failure> {
+        let mut databases = BTreeSet::from([0]);
+        let Some(info) = Info::ask(&mut self.source).map_err(|error| self.failed(&error))? else {
+            eprintln!("{} does not list its databases: only database 0 is copied", self.address);
+            return Ok(databases);
+        };
+        if info.groups().is_empty() {
+            databases.extend(info.numbered("db").map(|(number, _)| number));
+            return Ok(databases);
+        }
+        // In a NodeSync cluster INFO counts the keys of one group, and DBSIZE those of all.
+        for database in 1_u32.. {
+            let selected = self.source.call(&["SELECT", &database.to_string()]);
+            match selected.map_err(|error| self.failed(&error))? {
+                Reply::Error(text) if text.contains("out of range") => break,
+                Reply::Error(text) => return Err(self.refused(&text)),
+                _ if self.ask(&["DBSIZE"])? == Reply::Integer(0) => {}
+                _ => _ = databases.insert(database),
+            }
+        }
+        self.ask(&["SELECT", "0"])?;
+        Ok(databases)
     }
 
     /// Copies all keys of a database. Database 0 must come first.
@@ -126,8 +162,8 @@ impl<'a> Copying<'a> {
         }
     }
 
-    /// The code of the server's libraries of functions.
-    pub fn libraries(&mut self) -> Result<Vec<Vec<u8>>, Failure> {
+    /// Reads the server's libraries of functions.
+    pub fn read_libraries(&mut self) -> Result<(), Failure> {
         let list = self.source.call(&["FUNCTION", "LIST", "WITHCODE"]);
         let libraries = match list.map_err(|error| self.failed(&error))? {
             Reply::Array(libraries) => libraries,
@@ -147,19 +183,28 @@ impl<'a> Copying<'a> {
                 _ => None,
             })
         };
-        libraries.into_iter().map(|library| code(library).ok_or_else(|| self.strange())).collect()
+        for library in libraries {
+            let code = code(library).ok_or_else(|| self.strange())?;
+            // Each master of a cluster has its own copy.
+            if !self.found.libraries.contains(&code) {
+                self.found.libraries.push(code);
+            }
+        }
+        Ok(())
     }
 
     /// Copies strings; returns the keys that have other values.
     fn copy_strings(&mut self, keys: Vec<Key>) -> Result<Vec<Key>, Failure> {
         let ask = |key: &Key| [words("GET", key), words("PTTL", key)];
         let replies = self.ask_all(&keys.iter().flat_map(ask).collect::<Vec<_>>())?;
-        let mut others = Vec::new();
+        let (mut others, asked_at) = (Vec::new(), now());
         for (key, answers) in keys.into_iter().zip(replies.chunks(2)) {
             match answers {
                 [Reply::Bulk(value), left] => {
-                    self.target.add(&Item::text(key, value.clone(), deadline(left)))?;
-                    self.found += 1;
+                    if let Expiry::Live(deadline) = self.expiry(left, asked_at)? {
+                        self.target.add(&Item::text(key, value.clone(), deadline))?;
+                        self.found.keys += 1;
+                    }
                 }
                 // The key was deleted or has expired meanwhile.
                 [Reply::Nil, _] => {}
@@ -180,20 +225,27 @@ impl<'a> Copying<'a> {
                 Some(kind) => known.push((key, kind)),
                 // The key was deleted meanwhile.
                 None if name == "none" => {}
-                None => self.skipped.add(format!("of the type {name}"), key),
+                None => self.found.skipped.add(format!("of the type {name}"), key),
             }
         }
-        let counts: Vec<_> = known.iter().map(|(key, kind)| words(count(*kind), key)).collect();
-        let (mut short, mut total) = (Vec::new(), 0);
-        for ((key, kind), count) in known.into_iter().zip(self.ask_all(&counts)?) {
-            match count {
+        let measure = |(key, kind): &(&Key, Kind)| {
+            [words(count(*kind), key), vec!["MEMORY".into(), "USAGE".into(), key.to_vec()]]
+        };
+        let sizes = self.ask_all(&known.iter().flat_map(measure).collect::<Vec<_>>())?;
+        let (mut short, mut total_count, mut total_bytes) = (Vec::new(), 0, 0);
+        for ((key, kind), [count, bytes]) in known.into_iter().zip(sizes.as_chunks().0) {
+            // A proxy may not know MEMORY. Then the count alone decides.
+            let bytes = if let Reply::Integer(bytes) = bytes { *bytes } else { 0 };
+            match *count {
                 // No single reply has all of a stream.
-                Reply::Integer(count @ ..=SHORT_MAX) if kind != Kind::Stream => {
-                    if total + count > SHORT_MAX {
+                Reply::Integer(count @ ..=SHORT_MAX)
+                    if kind != Kind::Stream && bytes <= SHORT_BYTES_MAX =>
+                {
+                    if total_count + count > SHORT_MAX || total_bytes + bytes > SHORT_BYTES_MAX {
                         self.copy_short(&std::mem::take(&mut short))?;
-                        total = 0;
+                        (total_count, total_bytes) = (0, 0);
                     }
-                    total += count;
+                    (total_count, total_bytes) = (total_count + count, total_bytes + bytes);
                     short.push((key, kind));
                 }
                 _ => self.copy_long(key)?,
@@ -217,13 +269,16 @@ impl<'a> Copying<'a> {
         };
         let replies = self.ask_all(&keys.iter().flat_map(all).collect::<Vec<_>>())?;
         let (mut replies, mut found, mut lefts) = (replies.into_iter(), Vec::new(), Vec::new());
+        let asked_at = now();
         for (key, kind) in keys {
             match (replies.next(), replies.next()) {
                 // The key was deleted or has expired meanwhile.
                 (Some(Reply::Array(items)), _) if items.is_empty() => {}
                 (Some(Reply::Array(items)), Some(left)) => {
-                    found.push((*key, self.elements(*kind, items)?));
-                    lefts.push(deadline(&left));
+                    if let Expiry::Live(deadline) = self.expiry(&left, asked_at)? {
+                        found.push((*key, self.elements(*kind, items)?));
+                        lefts.push(deadline);
+                    }
                 }
                 // It has got another type.
                 _ => self.copy_long(key)?,
@@ -234,7 +289,7 @@ impl<'a> Copying<'a> {
             if !elements.is_empty() {
                 let (key, value) = (key.clone(), Content::Elements(elements));
                 self.target.add(&Item { key, value, deadline, has_more: false })?;
-                self.found += 1;
+                self.found.keys += 1;
             }
         }
         Ok(())
@@ -290,15 +345,15 @@ impl<'a> Copying<'a> {
         for _ in 0..ATTEMPTS_MAX {
             match self.try_long(key)? {
                 Attempt::Copied => {
-                    self.found += 1;
+                    self.found.keys += 1;
                     return Ok(());
                 }
-                Attempt::Gone => return Ok(()),
+                Attempt::Gone => return self.target.abandon_parts(),
                 Attempt::Changed => self.target.abandon_parts()?,
             }
         }
         let reason = format!("changed during each of {ATTEMPTS_MAX} attempts: stop the writers");
-        self.skipped.add(reason, key);
+        self.found.skipped.add(reason, key);
         Ok(())
     }
 
@@ -315,7 +370,7 @@ impl<'a> Copying<'a> {
         if kind == Kind::Stream {
             return self.try_stream(key);
         }
-        let (mut place, mut count) = (b"0".to_vec(), 500);
+        let (mut place, mut count) = (b"0".to_vec(), FIRST_PART_COUNT);
         loop {
             let (next, items) = self.part(kind, key, &place, count)?;
             if !items.is_empty() {
@@ -333,18 +388,35 @@ impl<'a> Copying<'a> {
             }
             place = next;
         }
-        let Some(left) = self.end_watch(key)? else { return Ok(Attempt::Changed) };
-        self.target.end_parts(deadline(&left))?;
-        Ok(Attempt::Copied)
+        match self.end_watch(key)? {
+            None => Ok(Attempt::Changed),
+            Some(Expiry::Gone) => Ok(Attempt::Gone),
+            Some(Expiry::Live(deadline)) => {
+                self.target.end_parts(deadline).map(|()| Attempt::Copied)
+            }
+        }
     }
 
-    /// The reply to PTTL, or `None` if the watched key has changed.
-    fn end_watch(&mut self, key: &Key) -> Result<Option<Reply>, Failure> {
+    /// The expiry of the watched key, or `None` if the key has changed.
+    fn end_watch(&mut self, key: &Key) -> Result<Option<Expiry>, Failure> {
         self.ask(&["MULTI"])?;
         self.ask(&[b"PTTL", &key[..]])?;
         match self.ask(&["EXEC"])? {
-            Reply::Array(mut left) if left.len() == 1 => Ok(left.pop()),
+            Reply::Array(left) if left.len() == 1 => self.expiry(&left[0], now()).map(Some),
             Reply::Nil => Ok(None),
+            _ => Err(self.strange()),
+        }
+    }
+
+    /// Reads a reply to PTTL that came at `asked_at`. Only -1 means that the key never expires.
+    fn expiry(&self, left: &Reply, asked_at: UnixTime) -> Result<Expiry, Failure> {
+        match *left {
+            Reply::Integer(-2) => Ok(Expiry::Gone),
+            Reply::Integer(-1) => Ok(Expiry::Live(None)),
+            Reply::Integer(left @ 0..) => {
+                Ok(Expiry::Live(Some(UnixTime(asked_at.0 + left.cast_unsigned()))))
+            }
+            Reply::Error(ref text) => Err(self.refused(text)),
             _ => Err(self.strange()),
         }
     }
@@ -448,8 +520,6 @@ fn words(name: &str, key: &[u8]) -> Vec<Vec<u8>> {
     vec![name.as_bytes().to_vec(), key.to_vec()]
 }
 
-/// The deadline of a key from the time that PTTL says is left.
-fn deadline(left: &Reply) -> Option<UnixTime> {
-    let Reply::Integer(left) = left else { return None };
-    u64::try_from(*left).ok().map(|left| UnixTime(wall_micros() / 1000 + left))
+fn now() -> UnixTime {
+    UnixTime(wall_micros() / 1000)
 }

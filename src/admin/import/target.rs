@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use super::long::LongValue;
+use super::long::{Ending, LongValue};
 use super::{PATIENCE, PAUSE};
 use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item, loading};
@@ -15,6 +15,10 @@ const PART_ITEMS: usize = 512;
 
 /// The size from which on a part is sent, in bytes.
 const PART_BYTES: usize = 1 << 20;
+
+/// The longest request that restores a collection whole, unless the cluster's limit is lower. A
+/// longer collection goes in parts, which hold up no other client.
+const RESTORE_BYTES_MAX: usize = 4 << 20;
 
 /// The most refused items that are listed with their reason.
 const REFUSALS_SHOWN: u64 = 10;
@@ -30,6 +34,8 @@ pub struct Target {
     /// The database of the next items.
     database: u32,
     keeps: bool,
+    /// The longest request that restores a collection whole.
+    restore_bytes_max: usize,
     /// The requests of the next part, and their number.
     part: (Vec<u8>, usize),
     /// The value that comes in parts of its own.
@@ -62,14 +68,17 @@ impl Target {
     /// Connects to a node. With `keeps`, keys that exist stay as they are.
     pub fn connect(address: &str, options: Options, keeps: bool) -> Result<Target, Failure> {
         // Connect first: a wrong address or password is reported before anything is read.
-        let client = Connection::connect(address, &options)
-            .map_err(|error| Failure::io(format!("{address}: {error}")))?;
+        let failed = |error| Failure::io(format!("{address}: {error}"));
+        let mut client = Connection::connect(address, &options).map_err(failed)?;
+        // `--max-value-size` limits the payload of RESTORE, but not the size of a collection.
+        let limit = value_bytes_max(&mut client).map_err(failed)?;
         Ok(Target {
             address: address.to_owned(),
             options,
             client: Some(client),
             database: 0,
             keeps,
+            restore_bytes_max: limit.unwrap_or(usize::MAX).min(RESTORE_BYTES_MAX),
             part: (Vec::new(), 0),
             long: None,
             written: 0,
@@ -90,11 +99,15 @@ impl Target {
 
     /// Adds an item, or a part of a value.
     pub fn add(&mut self, item: &Item) -> Result<(), Failure> {
-        if item.has_more || self.long.is_some() {
+        let is_whole = !item.has_more && self.long.is_none();
+        let fits = |request: &Vec<u8>| {
+            matches!(item.value, Content::Text(_)) || request.len() <= self.restore_bytes_max
+        };
+        let Some(request) = is_whole.then(|| item.request(self.keeps)).filter(fits) else {
             self.add_part(&item.key, &item.value)?;
             return if item.has_more { Ok(()) } else { self.end_parts(item.deadline) };
-        }
-        self.part.0.extend(item.request(self.keeps));
+        };
+        self.part.0.extend(request);
         self.part.1 += 1;
         let is_full = self.part.0.len() >= PART_BYTES || self.part.1 >= PART_ITEMS;
         if is_full { self.finish() } else { Ok(()) }
@@ -129,10 +142,19 @@ impl Target {
 
     /// Ends a value in parts.
     pub fn end_parts(&mut self, deadline: Option<UnixTime>) -> Result<(), Failure> {
-        if let Some(long) = self.long.take() {
-            self.written += u64::from(long.finish(deadline)?);
+        match self.long.take().map(|long| long.finish(deadline)).transpose()? {
+            Some(Ending::Written) => self.written += 1,
+            Some(Ending::Refused(text)) => self.count_refused(&text),
+            Some(Ending::Kept) | None => {}
         }
         Ok(())
+    }
+
+    fn count_refused(&mut self, error: &str) {
+        if self.refused < REFUSALS_SHOWN {
+            eprintln!("not imported: {error}");
+        }
+        self.refused += 1;
     }
 
     /// Removes the parts of a value that will not be complete.
@@ -147,9 +169,7 @@ impl Target {
             match self.send() {
                 Ok(Taken { written, refused }) => {
                     self.written += written;
-                    let shown = REFUSALS_SHOWN.saturating_sub(self.refused) as usize;
-                    refused.iter().take(shown).for_each(|text| eprintln!("not imported: {text}"));
-                    self.refused += refused.len() as u64;
+                    refused.iter().for_each(|text| self.count_refused(text));
                     self.part = (Vec::new(), 0);
                     self.report();
                     return Ok(());
@@ -206,6 +226,15 @@ impl Target {
             self.reported_at = Instant::now();
         }
     }
+}
+
+/// The node's `--max-value-size`; `None` for a user who may not read settings.
+fn value_bytes_max(node: &mut Connection) -> Result<Option<usize>, Error> {
+    let Reply::Array(pair) = node.call(&["CONFIG", "GET", "proto-max-bulk-len"])? else {
+        return Ok(None);
+    };
+    let Some(Reply::Bulk(number)) = pair.get(1) else { return Ok(None) };
+    Ok(str::from_utf8(number).ok().and_then(|number| number.parse().ok()))
 }
 
 /// True if an error says that another attempt may succeed.

@@ -30,7 +30,15 @@ pub struct Steps {
 impl Steps {
     /// All steps of a stream, in parts.
     pub fn of(stream: StreamRef<'_>) -> impl Iterator<Item = Steps> {
-        let mut steps = stream.steps(0);
+        Steps::in_parts(stream.steps(0))
+    }
+
+    /// The same steps, in parts.
+    pub fn parts(&self) -> impl Iterator<Item = Steps> {
+        Steps::in_parts(self.iter())
+    }
+
+    fn in_parts<'a>(mut steps: impl Iterator<Item = Step<'a>>) -> impl Iterator<Item = Steps> {
         std::iter::from_fn(move || {
             let mut part = Steps::default();
             while !part.is_full()

@@ -5,7 +5,7 @@
 
 use std::mem;
 
-use super::{Attempt, Copying, Key, deadline};
+use super::{Attempt, Copying, Expiry, Key};
 use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item, Steps};
 use crate::client::Reply;
@@ -51,9 +51,13 @@ impl Copying<'_> {
         for group in items(&self.ask(&[&b"XINFO"[..], b"GROUPS", key])?) {
             self.copy_group(&mut stream, group)?;
         }
-        let Some(left) = self.end_watch(key)? else { return Ok(Attempt::Changed) };
+        let deadline = match self.end_watch(key)? {
+            None => return Ok(Attempt::Changed),
+            Some(Expiry::Gone) => return Ok(Attempt::Gone),
+            Some(Expiry::Live(deadline)) => deadline,
+        };
         let (key, value) = (key.clone(), Content::Stream(stream.1));
-        self.target.add(&Item { key, value, deadline: deadline(&left), has_more: false })?;
+        self.target.add(&Item { key, value, deadline, has_more: false })?;
         Ok(Attempt::Copied)
     }
 

@@ -1,0 +1,200 @@
+//! The servers that hold the keys of `--from-redis`: the named one, or all masters of its Redis
+//! Cluster. A server answers SCAN for its own keys, however few of them it has. So the source is
+//! examined before the copy, and again after it.
+
+use crate::admin::Failure;
+use crate::admin::info::Info;
+use crate::client::{Connection, Options, Reply};
+use crate::types::groups::{SlotRange, SlotSet};
+
+/// The servers of a source.
+pub struct Servers {
+    /// The address that the operator has named.
+    named: String,
+    options: Options,
+    state: State,
+}
+
+/// The state of a source.
+#[derive(Debug, PartialEq, Eq)]
+enum State {
+    /// One server has all keys.
+    Single,
+    /// A replica has the keys that its master had when their link broke.
+    CutOff,
+    /// These masters share the slots.
+    Cluster(Vec<Master>),
+}
+
+/// A master in the reply to CLUSTER NODES.
+#[derive(Debug, PartialEq, Eq)]
+struct Master {
+    address: String,
+    /// True in the line of the node that answers.
+    is_myself: bool,
+    /// Its configuration epoch, which grows when it takes slots over.
+    epoch: String,
+    slots: SlotSet,
+    /// A slot that it is migrating or importing. A node reports that only of itself.
+    open_slot: Option<String>,
+}
+
+impl Servers {
+    /// Examines the server at `address`. Fails if a copy would certainly lack keys.
+    pub fn find(address: &str, password: Option<String>) -> Result<Servers, Failure> {
+        let options = Options { password, ..Options::default() };
+        let mut servers = Servers { named: address.to_owned(), options, state: State::Single };
+        servers.state = servers.examine()?;
+        if let State::Cluster(masters) = &servers.state {
+            eprintln!("{address} is in a Redis Cluster: copying its {} masters", masters.len());
+        }
+        Ok(servers)
+    }
+
+    /// The addresses of the servers to copy.
+    pub fn addresses(&self) -> Vec<&str> {
+        match &self.state {
+            State::Single | State::CutOff => vec![&self.named],
+            State::Cluster(masters) => masters.iter().map(|it| it.address.as_str()).collect(),
+        }
+    }
+
+    /// Connects to one of them.
+    pub fn connect(&self, address: &str) -> Result<Connection, Failure> {
+        Connection::connect(address, &self.options).map_err(Failure::at(address.as_ref()))
+    }
+
+    /// After the copy: the reason why it may lack keys, if there is one.
+    pub fn doubt(&self) -> Option<String> {
+        let why = match self.examine() {
+            Err(failure) => failure.text,
+            Ok(state) if state == State::CutOff || self.state == State::CutOff => {
+                format!("{} is a replica that has lost the link to its master", self.named)
+            }
+            Ok(state) if state != self.state => "slots have moved meanwhile: import again".into(),
+            Ok(_) => return None,
+        };
+        Some(format!("keys may be missing: {why}"))
+    }
+
+    fn examine(&self) -> Result<State, Failure> {
+        let named = self.named.as_str();
+        let info = Info::ask(&mut self.connect(named)?).map_err(Failure::at(named.as_ref()))?;
+        let Some(info) = info else {
+            // A proxy knows neither INFO nor CLUSTER. A user may lack the right to INFO alone.
+            return self.masters_by(named)?.map_or(Ok(State::Single), |it| self.cluster(it));
+        };
+        // Each NodeSync node answers for its whole cluster, or refuses.
+        if info.field("nodesync_version").is_some() {
+            return Ok(State::Single);
+        }
+        if info.field("cluster_enabled") == Some("1") {
+            return self.cluster(self.masters_by(named)?.map_err(|error| refuses(named, &error))?);
+        }
+        // Only a replica has a link.
+        if info.field("master_link_status").is_none_or(|status| status == "up") {
+            return Ok(State::Single);
+        }
+        // Redis reports -1 for a link that has never been up.
+        if info.field("master_link_down_since_seconds") == Some("-1") {
+            return Err(Failure::refused(format!(
+                "{named} is a replica that has not synchronized with its master since its start: \
+                 wait for that, or import from the master. To take the keys that it has, send it \
+                 REPLICAOF NO ONE"
+            )));
+        }
+        Ok(State::CutOff)
+    }
+
+    /// Asks each of the listed masters for its own slots, which together must be all.
+    fn cluster(&self, listed: Vec<Master>) -> Result<State, Failure> {
+        let (mut masters, mut unowned) = (Vec::new(), SlotSet::of(SlotRange::ALL));
+        for Master { address, slots, .. } in listed.into_iter().filter(|it| !it.slots.is_empty()) {
+            let lacking = |failure: Failure| {
+                let text = format!("cannot read the master of slots {slots}: {}", failure.text);
+                Failure { text, ..failure }
+            };
+            let told = self.masters_by(&address).map_err(lacking)?;
+            let told = told.map_err(|error| lacking(refuses(&address, &error)))?;
+            // A master that has become a replica owns nothing.
+            let Some(master) = told.into_iter().find(|master| master.is_myself) else { continue };
+            // The keys of such a slot are in two masters, and pass between them unseen.
+            if let Some(slot) = &master.open_slot {
+                return Err(Failure::refused(format!(
+                    "{address} is moving slot {slot}: wait for the end of the resharding"
+                )));
+            }
+            unowned = unowned.without(&master.slots);
+            masters.push(master);
+        }
+        if !unowned.is_empty() {
+            let named = &self.named;
+            return Err(Failure::refused(format!("{named} knows no master of slots {unowned}")));
+        }
+        masters.sort_by(|one, other| one.address.cmp(&other.address));
+        Ok(State::Cluster(masters))
+    }
+
+    /// The masters that the node at `address` lists, or its error reply.
+    fn masters_by(&self, address: &str) -> Result<Result<Vec<Master>, String>, Failure> {
+        let reply = self.connect(address)?.call(&["CLUSTER", "NODES"]);
+        Ok(match reply.map_err(Failure::at(address.as_ref()))? {
+            Reply::Bulk(text) => {
+                let text = String::from_utf8_lossy(&text);
+                Ok(text.lines().filter_map(|line| Master::parse(line, address)).collect())
+            }
+            Reply::Error(text) => Err(text),
+            other => Err(format!("{other:?}")),
+        })
+    }
+}
+
+impl Master {
+    /// Reads a line from the node at `asked`; `None` for a replica. Its form is
+    /// `id ip:port@bus[,hostname] flags master ping pong epoch link slot…`.
+    fn parse(line: &str, asked: &str) -> Option<Master> {
+        let words: Vec<&str> = line.split(' ').collect();
+        let [_, address, flags, _, _, _, epoch, _, listed @ ..] = &words[..] else { return None };
+        let has_flag = |name| flags.split(',').any(|flag| flag == name);
+        let (host, port) = address.split(['@', ',']).next()?.rsplit_once(':')?;
+        let address = match host {
+            // A node that has met no other one does not know its own address.
+            _ if has_flag("myself") => asked.to_owned(),
+            ipv6 if host.contains(':') => format!("[{ipv6}]:{port}"),
+            _ => format!("{host}:{port}"),
+        };
+        let mut slots = SlotSet::default();
+        listed.iter().flat_map(|word| word.parse()).for_each(|range| slots.set(range, true));
+        // `[7->-id]` is a slot on its way out, `[7-<-id]` one on its way in.
+        let open = listed.iter().find_map(|word| word.strip_prefix('[')?.split('-').next());
+        has_flag("master").then(|| Master {
+            address,
+            is_myself: has_flag("myself"),
+            epoch: (*epoch).to_owned(),
+            slots,
+            open_slot: open.map(str::to_owned),
+        })
+    }
+}
+
+fn refuses(address: &str, error: &str) -> Failure {
+    Failure::refused(format!("{address} refuses CLUSTER NODES: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_master_has_the_address_that_a_client_can_dial() {
+        let address = |node: &str| {
+            let master = Master::parse(&format!("id {node} - 0 0 3 connected 0-9 12"), "asked:1")?;
+            assert_eq!(master.slots.to_string(), "0-9,12");
+            Some(master.address)
+        };
+        assert_eq!(address("127.0.0.1:7000@17000,name master").unwrap(), "127.0.0.1:7000");
+        assert_eq!(address("::1:7000@17000 master,fail?").unwrap(), "[::1]:7000");
+        assert_eq!(address(":7000@17000 myself,master").unwrap(), "asked:1");
+        assert_eq!(address("127.0.0.1:7000@17000 slave"), None);
+    }
+}
