@@ -1,8 +1,14 @@
 # Alert rules for Prometheus. docs/monitoring.md explains the figures. The job is `nodesync`. Several
 # clusters need a label `cluster` each, on their targets; with one cluster it may be missing.
+# In a cluster of several groups, alerts about one group have its number in the label `raft_group`.
 groups:
   - name: nodesync
     rules:
+      # 1 for each node, with the label `raft_group` if its cluster has several groups.
+      - record: instance:nodesync_group:info
+        expr: >
+          (nodesync_group_info and ignoring (raft_group) nodesync_groups_known > 1)
+          or ignoring (raft_group) (0 * nodesync_quorum_alive + 1)
       # A node that is down tells nothing, and rules about its figures are silent.
       - alert: NodeSyncClusterDown
         expr: max by (cluster) (up{job="nodesync"}) == 0
@@ -24,22 +30,57 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           description: "The others go on as long as they are a majority. Start the node, or replace it."
       - alert: NodeSyncNoMajority
-        expr: max by (cluster) (nodesync_quorum_alive) == 0
+        expr: >
+          max by (cluster, raft_group) (
+            nodesync_quorum_alive * ignoring (raft_group) group_left (raft_group) instance:nodesync_group:info
+          ) == 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}no majority of the members is alive, strong commands are refused"
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.raft_group }}group {{ . }}: {{ end }}no majority of the members is alive, strong commands are refused"
       - alert: NodeSyncNoLeader
-        expr: max by (cluster) (nodesync_leader_id) == 0
+        expr: >
+          max by (cluster, raft_group) (
+            nodesync_leader_id * ignoring (raft_group) group_left (raft_group) instance:nodesync_group:info
+          ) == 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}there is no leader, strong commands are refused"
-      - alert: NodeSyncManyElections
-        expr: sum by (cluster) (increase(nodesync_campaigns_total{cause!="transfer"}[15m])) > 5
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.raft_group }}group {{ . }}: {{ end }}there is no leader, strong commands are refused"
+      # If all nodes of a group are down, only the other groups can tell.
+      - alert: NodeSyncGroupDown
+        expr: >
+          max by (cluster, raft_group) (nodesync_group_serving and ignoring (raft_group) nodesync_groups_known > 1) == 0
+          and max by (cluster, raft_group) (nodesync_group_slots) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}group {{ $labels.raft_group }} does not serve, commands for its slots are refused"
+      - alert: NodeSyncGroupUnreachable
+        expr: >
+          nodesync_group_serving == 0
+          and on (cluster, raft_group) max by (cluster, raft_group) (nodesync_group_serving) == 1
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}elections follow each other: look at nodesync_campaigns_total, the network and the disks"
+          summary: "{{ $labels.instance }} does not reach group {{ $labels.raft_group }}, which serves other nodes"
+      - alert: NodeSyncSlotsRestoredEmpty
+        expr: >
+          max by (cluster, raft_group) (
+            nodesync_slots_restored_empty * ignoring (raft_group) group_left (raft_group) instance:nodesync_group:info
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.raft_group }}group {{ . }}: {{ end }}{{ $value }} slots came back empty from a backup: see nodesync status"
+      - alert: NodeSyncManyElections
+        expr: >
+          sum by (cluster, raft_group) (
+            sum without (cause) (increase(nodesync_campaigns_total{cause!="transfer"}[15m]))
+            * ignoring (raft_group) group_left (raft_group) instance:nodesync_group:info
+          ) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.raft_group }}group {{ . }}: {{ end }}elections follow each other: look at nodesync_campaigns_total, the network and the disks"
       - alert: NodeSyncBehind
         expr: nodesync_lag_seconds > 5
         for: 1m

@@ -96,3 +96,88 @@ tests:
             exp_annotations: {summary: "a1 has missed two backups: its log says why"}
           - exp_labels: {severity: warning, instance: a2}
             exp_annotations: {summary: "a2 has missed two backups: its log says why"}
+
+  # Groups 2 and 3 are gone with all their nodes. Only group 2 owns slots.
+  - interval: 30s
+    input_series:
+      - {series: 'nodesync_groups_known{cluster="a", instance="a1"}', values: "3x10"}
+      - {series: 'nodesync_group_info{cluster="a", instance="a1", raft_group="1"}', values: "1x10"}
+      - {series: 'nodesync_group_serving{cluster="a", instance="a1", raft_group="1"}', values: "1x10"}
+      - {series: 'nodesync_group_serving{cluster="a", instance="a1", raft_group="2"}', values: "0x10"}
+      - {series: 'nodesync_group_serving{cluster="a", instance="a1", raft_group="3"}', values: "0x10"}
+      - {series: 'nodesync_group_slots{cluster="a", instance="a1", raft_group="1"}', values: "8192x10"}
+      - {series: 'nodesync_group_slots{cluster="a", instance="a1", raft_group="2"}', values: "8192x10"}
+      - {series: 'nodesync_group_slots{cluster="a", instance="a1", raft_group="3"}', values: "0x10"}
+    alert_rule_test:
+      - alertname: NodeSyncGroupDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: a, raft_group: "2"}
+            exp_annotations:
+              summary: "a: group 2 does not serve, commands for its slots are refused"
+      - {alertname: NodeSyncGroupUnreachable, eval_time: 2m}
+
+  # Group 2 has lost its majority, and its survivor hears nobody. Group 1 must not hide that.
+  - interval: 30s
+    input_series:
+      - {series: 'nodesync_groups_known{cluster="a", instance="a1"}', values: "3x10"}
+      - {series: 'nodesync_group_info{cluster="a", instance="a1", raft_group="1"}', values: "1x10"}
+      - {series: 'nodesync_quorum_alive{cluster="a", instance="a1"}', values: "1x10"}
+      - {series: 'nodesync_leader_id{cluster="a", instance="a1"}', values: "5002x10"}
+      - {series: 'nodesync_slots_restored_empty{cluster="a", instance="a1"}', values: "300x10"}
+      - {series: 'nodesync_group_serving{cluster="a", instance="a1", raft_group="1"}', values: "1x10"}
+      - {series: 'nodesync_groups_known{cluster="a", instance="a4"}', values: "3x10"}
+      - {series: 'nodesync_group_info{cluster="a", instance="a4", raft_group="2"}', values: "1x10"}
+      - {series: 'nodesync_quorum_alive{cluster="a", instance="a4"}', values: "0x10"}
+      - {series: 'nodesync_leader_id{cluster="a", instance="a4"}', values: "0x10"}
+      - {series: 'nodesync_slots_restored_empty{cluster="a", instance="a4"}', values: "0x10"}
+      - {series: 'nodesync_group_serving{cluster="a", instance="a4", raft_group="1"}', values: "0x10"}
+      - {series: 'nodesync_campaigns_total{cluster="a", instance="a4", cause="timeout"}', values: "0+5x10"}
+    alert_rule_test:
+      - alertname: NodeSyncNoMajority
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: a, raft_group: "2"}
+            exp_annotations:
+              summary: "a: group 2: no majority of the members is alive, strong commands are refused"
+      - alertname: NodeSyncNoLeader
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: a, raft_group: "2"}
+            exp_annotations:
+              summary: "a: group 2: there is no leader, strong commands are refused"
+      - alertname: NodeSyncManyElections
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: a, raft_group: "2"}
+            exp_annotations:
+              summary: "a: group 2: elections follow each other: look at nodesync_campaigns_total, the network and the disks"
+      - alertname: NodeSyncGroupUnreachable
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: a, instance: a4, raft_group: "1"}
+            exp_annotations:
+              summary: "a4 does not reach group 1, which serves other nodes"
+      - alertname: NodeSyncSlotsRestoredEmpty
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: a, raft_group: "1"}
+            exp_annotations:
+              summary: "a: group 1: 300 slots came back empty from a backup: see nodesync status"
+
+  # A cluster of one group has no label for it, and one alert for a lost majority.
+  - interval: 30s
+    input_series:
+      - {series: 'nodesync_groups_known{instance="a1"}', values: "1x10"}
+      - {series: 'nodesync_group_info{instance="a1", raft_group="1"}', values: "1x10"}
+      - {series: 'nodesync_group_serving{instance="a1", raft_group="1"}', values: "0x10"}
+      - {series: 'nodesync_group_slots{instance="a1", raft_group="1"}', values: "16384x10"}
+      - {series: 'nodesync_quorum_alive{instance="a1"}', values: "0x10"}
+    alert_rule_test:
+      - {alertname: NodeSyncGroupDown, eval_time: 2m}
+      - alertname: NodeSyncNoMajority
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "no majority of the members is alive, strong commands are refused"

@@ -9,6 +9,7 @@ use std::fmt::{Display, Write};
 
 use super::Response;
 use crate::node::info;
+use crate::node::info::groups::groups;
 use crate::node::shared::Shared;
 use crate::node::stages::Times;
 use crate::replica::RoleName;
@@ -45,6 +46,7 @@ pub fn metrics(shared: &Shared) -> Response {
         page.sample("cpu_seconds_total", "", seconds);
     }
     page.of_the_cluster(shared);
+    page.of_groups(shared);
     page.of_commands(shared);
     page.of_stages(shared);
     Response::new("200 OK", "text/plain; version=0.0.4; charset=utf-8", page.0)
@@ -126,6 +128,26 @@ impl Page {
         for (labels, peer) in peers {
             self.sample("peer_silence_seconds", &labels, shared.silence(peer.id).as_secs_f64());
         }
+    }
+
+    fn of_groups(&mut self, shared: &Shared) {
+        let groups = groups(shared);
+        // Not `group`: many set-ups give their targets a label of that name.
+        let groups = groups.iter().map(|it| (format!("raft_group=\"{}\"", it.number), it));
+        self.head("group_info", GAUGE, "The node's group, as a label to join with.");
+        for (labels, _) in groups.clone().filter(|(_, group)| group.is_own) {
+            self.sample("group_info", &labels, 1);
+        }
+        self.head("group_serving", GAUGE, "1 if the group answers, has a leader and may serve.");
+        for (labels, group) in groups.clone() {
+            self.sample("group_serving", &labels, u8::from(group.state == "serving"));
+        }
+        self.head("group_slots", GAUGE, "Slots that the group owns.");
+        for (labels, group) in groups {
+            self.sample("group_slots", &labels, group.slots.len());
+        }
+        self.head("slots_restored_empty", GAUGE, "Slots that the group's restored backup lacked.");
+        self.sample("slots_restored_empty", "", shared.store.restored_empty().len());
     }
 
     fn of_commands(&mut self, shared: &Shared) {

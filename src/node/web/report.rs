@@ -46,9 +46,12 @@ fn sum((count, micros): (u64, u64)) -> Value {
     json!({"count": count, "us": micros})
 }
 
-/// A group. A range of slots is the pair of its ends.
+/// Each range of slots as the pair of its ends.
+fn ranges(slots: SlotSet) -> Vec<[u16; 2]> {
+    slots.ranges().map(|range| [range.first, range.last]).collect()
+}
+
 fn group(group: GroupView) -> Value {
-    let ranges = |slots: SlotSet| slots.ranges().map(|it| [it.first, it.last]).collect::<Vec<_>>();
     let member = |(id, address): &(NodeId, String)| json!({"id": id.0, "address": address});
     let (moving, to) = group.moving.unzip();
     json!({
@@ -120,6 +123,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "stages": serde_json::Map::from_iter(stages),
         "lab": lab::token(shared, request),
         "peers": peers,
+        "restored_empty": ranges(shared.store.restored_empty()),
         "groups": groups(shared).into_iter().map(group).collect::<Vec<_>>(),
     })
 }

@@ -2,11 +2,13 @@
 //! replication is not the point, and checks share their clusters: processes are dear.
 
 mod computed;
+mod export;
 mod keyspace;
 mod listeners;
 mod load;
 mod moves;
 mod operators;
+mod outage;
 mod pops;
 mod replies;
 mod restore;

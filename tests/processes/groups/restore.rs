@@ -1,11 +1,14 @@
 //! One group is restored from its backup. No slot may get a second owner by that.
 
-use super::{ask, assert_error, expect};
+use std::fs;
+
+use super::{ask, assert_error, expect, wait_for_line};
 use crate::backup::for_node;
 use crate::common::cluster::Cluster;
-use crate::common::groups::{ALL, Groups, LOWER, key_in, rows};
+use crate::common::groups::{ALL, Groups, LOWER, extension_of, key_in, rows};
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
+use crate::web::get;
 
 #[test]
 fn a_restored_group_serves_only_the_slots_that_have_not_moved_since() {
@@ -59,4 +62,86 @@ fn a_restored_group_serves_only_the_slots_that_have_not_moved_since() {
         expect(&mut node.resp(), &both, r#"["new", "old"]"#);
         expect(&mut node.resp(), "DBSIZE", ":4");
     }
+}
+
+/// Slots move after the backup of their destination and before that of their source, so that
+/// neither backup has them.
+#[test]
+fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() {
+    let _shared = shared();
+    let mut groups = Groups::halved([1, 1], &[]);
+    let (lost, kept) = (key_in(8_000..=8_191, "lost"), key_in(0..=99, "kept"));
+    groups.node(1).resp().set(&lost, "value");
+    groups.node(1).resp().set(&kept, &"long".repeat(50_000));
+    let scratch = tempfile::tempdir().unwrap();
+    let file = |group: u32| scratch.path().join(group.to_string()).display().to_string();
+    let back_up = |groups: &Groups, group| {
+        let from = groups.node(group).port;
+        let (code, _, lines) = run(&format!("backup --from 127.0.0.1:{from} {}", file(group)));
+        assert_eq!(code, Some(0), "{lines}");
+        lines + &run(&format!("backup inspect {}", file(group))).1
+    };
+    let said = back_up(&groups, 2);
+    assert!(said.contains("It holds only group 2 of 2 (slots: 8192-16383).\n"), "{said}");
+    assert!(said.contains("group       2 of 2\nslots       8192-16383\nindex"), "{said}");
+    groups.move_slots(8_000..=8_191, 2);
+    // At this rate the long value takes minutes.
+    groups.order(0..=99, 2, &["RATE", "1000"]);
+    let said = back_up(&groups, 1);
+    assert!(said.contains("It was made during a move: slots 0-99 go to group 2."), "{said}");
+    assert!(said.contains("slots       0-7999\nmove        slots 0-99 go to group 2\n"), "{said}");
+
+    for (group, cluster) in [(1, &mut groups.first), (2, &mut groups.second)] {
+        let node = &mut cluster.nodes[0];
+        node.kill();
+        fs::remove_dir_all(&node.dir).unwrap();
+        let (code, page, lines) = for_node(&["restore", &file(group)], node);
+        assert!(code == Some(0) && page.contains(&format!("group {group} of 2")), "{page}{lines}");
+    }
+    groups.start_all();
+    groups.wait_until_ready();
+    let first = groups.first.addresses().remove(0);
+    let assert_reported = |groups: &Groups| {
+        let concern = "- group 2: slots 8000-8191 came back empty";
+        let code = eventually("status names the slots", SOON, || {
+            let (code, page, _) = run(&format!("status {first}"));
+            (page.contains(concern) && !page.contains("group 1: slots")).then_some(code)
+        });
+        assert_eq!(code, Some(3));
+        let metrics = get(groups.node(2).port, "/metrics", "").1;
+        assert!(metrics.contains("nodesync_slots_restored_empty 192\n"), "{metrics}");
+    };
+    assert_reported(&groups);
+    wait_for_line(groups.node(2), "Slots 8000-8191 came back empty");
+    expect(&mut groups.node(1).resp(), &format!("EXISTS {lost} {kept}"), ":1");
+
+    // A backup makes a snapshot, so the restart does not apply the entries again.
+    back_up(&groups, 2);
+    groups.second.nodes[0].stop();
+    groups.start_all();
+    groups.wait_until_ready();
+    assert_reported(&groups);
+    assert_eq!(run(&format!("slots accept --at {first}")).0, Some(0));
+    eventually("all is well", SOON, || (run(&format!("status {first}")).0? == 0).then_some(()));
+}
+
+#[test]
+fn nodes_with_one_id_keep_their_own_backups_in_a_shared_directory() {
+    let _shared = shared();
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = format!("--backup-dir={}", scratch.path().display());
+    let flags = ["--id=1", "--backup-every=1s", "--backup-keep=1", &dir, "--feature-level=7"];
+    let first = Cluster::new(1, &flags);
+    let mut groups = Groups { second: extension_of(&first, 1, &flags), first };
+    groups.start_all();
+    eventually("each group has a backup", SOON, || {
+        let inspect =
+            |file: fs::DirEntry| run(&format!("backup inspect {}", file.path().display()));
+        let pages: String =
+            fs::read_dir(&scratch).unwrap().flatten().map(|it| inspect(it).1).collect();
+        let files = ["-1.backup: sound", "-1-group2.backup: sound", " 1 of 2\n", " 2 of 2\n"];
+        files.iter().all(|text| pages.contains(text)).then_some(())
+    });
+    // An older member could not read the entry.
+    assert_error(&ask(&mut groups.node(2).resp(), "SLOTS ACCEPT"), &["all nodes are upgraded"]);
 }

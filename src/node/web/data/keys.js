@@ -12,7 +12,7 @@ const DEPTH_MAX = 12;
 
 const collator = new Intl.Collator("en", { numeric: true });
 
-/** The current search: `{pattern, cursor, names, facts}`. Replies for an earlier one are dropped. */
+/** The current search: `{pattern, cursor, names, facts, skipped}`. Replies for an earlier one are dropped. */
 let search = null;
 /** The open folders by their prefixes, each with the number of rows that it shows. */
 const openFolders = new Map();
@@ -27,7 +27,7 @@ const patternOf = text => (/[*?[]/.test(text) ? encode(text) : `*${encode(text).
 async function findKeys() {
   clearTimeout(findKeys.timer);
   const pattern = patternOf(byId("filter").value);
-  const own = search = { pattern, cursor: "0", names: new Set(), facts: new Map() };
+  const own = search = { pattern, cursor: "0", names: new Set(), facts: new Map(), skipped: new Map() };
   try {
     await scanOn();
   } catch (error) {
@@ -42,18 +42,46 @@ function forgetKeys() {
   [search, treeRows] = [null, []];
   byId("tree").replaceChildren();
   write(byId("found"), "");
+  byId("skipped").hidden = true;
   byId("scan-on").hidden = true;
+}
+
+/**
+ * The next page of a search. The cursor of SCAN is a slot, and a page ends with the slots of its group. So the page
+ * of a group that does not serve can be left out: it is empty, and ends behind that group's range.
+ */
+async function nextPage(own) {
+  // A page that was opened at this view has not heard yet which groups serve.
+  for (let waits = 0; !home.view && waits < 20; waits++) await new Promise(resolve => setTimeout(resolve, 50));
+  const skip = () => {
+    const slot = Number(own.cursor);
+    for (const group of stalledGroups(home.view)) {
+      const range = group.slots.find(([first, last]) => first <= slot && slot <= last);
+      if (!range) continue;
+      own.skipped.set(group.id, stallOf(group));
+      return [String((range[1] + 1) % SLOTS), []];
+    }
+    return null;
+  };
+  // The node may find out that a group is down only while SCAN waits for it.
+  return skip() ?? session.call("SCAN", own.cursor, "MATCH", own.pattern, "COUNT", 1000).catch(error => {
+    return (error.message.startsWith("CLUSTERDOWN") && skip()) || Promise.reject(error);
+  });
 }
 
 async function scanOn() {
   const own = search, most = own.names.size + SCAN_KEYS, until = performance.now() + SCAN_MS;
+  let isOver;
   do {
-    const [cursor, names] = await session.call("SCAN", own.cursor, "MATCH", own.pattern, "COUNT", 1000);
+    const skips = own.skipped.size, [cursor, names] = await nextPage(own);
     if (own !== search) return;
     own.cursor = cursor;
     for (const name of names) own.names.add(name);
-  } while (own.cursor !== "0" && own.names.size < most && performance.now() < until);
-  own.total = own.cursor === "0" ? null : await session.maybe("DBSIZE");
+    // The wait for a group that is down must not end the search before it has reached the others.
+    isOver = performance.now() >= until && own.skipped.size === skips;
+  } while (own.cursor !== "0" && own.names.size < most && !isOver);
+  // DBSIZE needs all groups.
+  own.total = own.cursor === "0" || stalledGroups(home.view).length > 0 ? null : await session.maybe("DBSIZE");
   if (own === search) drawTree();
 }
 
@@ -78,7 +106,7 @@ function rowsBelow(prefix, names, depth) {
 
 function drawTree() {
   const tree = byId("tree"), hadFocus = tree.contains(document.activeElement), content = new DocumentFragment();
-  const { names, cursor, total } = search;
+  const { names, cursor, total, skipped } = search;
   treeRows = rowsBelow("", [...names], 0);
   for (const row of treeRows) row.element = addTreeRow(content, row);
   tree.replaceChildren(content);
@@ -86,6 +114,8 @@ function drawTree() {
   if (active) activate(active, hadFocus);
   const found = counted(names.size, "key");
   write(byId("found"), cursor === "0" ? found : `${found} so far${total ? `, of ${number(total)}` : ""}`);
+  write(byId("skipped"), [...skipped.values()].map(stall => `${stall}: its keys are not shown.`).join(" "));
+  byId("skipped").hidden = skipped.size === 0;
   byId("scan-on").hidden = cursor === "0";
 }
 
