@@ -117,6 +117,7 @@ fn copy(
         }
         copying.read_libraries()?;
     }
+    target.finish()?;
     Ok(servers.doubt())
 }
 
