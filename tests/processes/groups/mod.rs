@@ -4,6 +4,7 @@
 mod computed;
 mod export;
 mod keyspace;
+mod levels;
 mod listeners;
 mod load;
 mod moves;
