@@ -7,6 +7,7 @@
 
 mod command_line;
 
+use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,7 +16,7 @@ use anstream::{AutoStream, ColorChoice};
 use command_line::{Command, Wish};
 use nix::sys::signal::{SigSet, Signal};
 use nodesync::config::{Config, NodeArgs, Switch, unknown_variables};
-use nodesync::node::{Fatal, Log, LogStyle, Node, Stop};
+use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit};
 
 // mimalloc keeps blocks of one size together, so a look-up touches fewer pages, and it gives the
 // pages of a compacted log back. Beside glibc's allocator a push or a pop costs a leader a fifth to
@@ -25,6 +26,7 @@ use nodesync::node::{Fatal, Log, LogStyle, Node, Stop};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    restart_if_addresses_are_limited();
     let args = match command_line::read(std::env::args_os().collect()) {
         Ok(Wish::Node(args)) => *args,
         Ok(Wish::Command(command)) => return ExitCode::from(run_command(*command)),
@@ -61,6 +63,26 @@ fn main() -> ExitCode {
             ExitCode::from(fatal.exit_code())
         }
     }
+}
+
+/// Under `ulimit -v` or `-d`, replaces this process by one whose allocators reserve few addresses.
+///
+/// mimalloc reserves 1 GB at its first call, before `main`. The C library reserves 64 MB for each
+/// thread, up to eight times for each core. Safe code can change either only by variables that are
+/// read when a program starts.
+fn restart_if_addresses_are_limited() {
+    // Only this variable tells that the restart is done: the C library drops its own if the program
+    // has capabilities.
+    const RESERVE: &str = "MIMALLOC_ARENA_RESERVE";
+    if address_limit().is_none() || std::env::var_os(RESERVE).is_some() {
+        return;
+    }
+    let mut words = std::env::args_os();
+    let (Ok(program), Some(name)) = (std::env::current_exe(), words.next()) else { return };
+    let mut command = std::process::Command::new(program);
+    command.arg0(name).args(words).env(RESERVE, "64MiB").env("MALLOC_ARENA_MAX", "1");
+    let error = command.exec();
+    eprintln!("nodesync: cannot restart with smaller reservations of addresses: {error}");
 }
 
 /// Runs another command than a node; its exit code.

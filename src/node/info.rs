@@ -30,6 +30,9 @@ use usage::{
 /// Answers a question of `client`.
 pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Question) -> Reply {
     let (clients, statistics) = (&shared.clients, &shared.statistics);
+    if concerns_counted_commands(question) {
+        statistics.collect(&clients.list());
+    }
     match question {
         Question::Role => role(shared),
         Question::KillScript { is_function } => shared.scripts.kill(*is_function),
@@ -78,6 +81,19 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
             Reply::Integer(0)
         }),
     }
+}
+
+/// True if a question other than INFO shows or resets what the node has counted of commands.
+fn concerns_counted_commands(question: &Question) -> bool {
+    matches!(
+        question,
+        Question::ResetStatistics
+            | Question::LatencyHistogram { .. }
+            | Question::LatencyLatest
+            | Question::LatencyHistory { .. }
+            | Question::ResetLatency { .. }
+            | Question::LatencyDoctor
+    )
 }
 
 /// Answers a question that a script may ask too: it changes nothing, and concerns no client. `None`
@@ -329,6 +345,10 @@ pub fn info(shared: &Shared, wanted: &[String]) -> String {
     let is_named = |names: &[&str]| wanted.iter().any(|own| names.contains(&&**own));
     let all = is_named(&["all", "everything"]);
     let default = wanted.is_empty() || is_named(&["default"]);
+    // This visits every client, which health checks with `INFO replication` need not pay for.
+    if all || default || is_named(&["stats", "commandstats", "latencystats"]) {
+        shared.statistics.collect(&shared.clients.list());
+    }
     let status = shared.core.status();
     let mut out = String::new();
     for (name, section) in sections {
@@ -381,7 +401,11 @@ fn server(shared: &Shared, _: &Status, out: &mut String) {
 fn clients(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "connected_clients", shared.clients.count());
     line(out, "maxclients", shared.maxclients());
-    let limit = shared.room.limit.map_or("none".into(), |limit| format!("nofile {limit}"));
+    let limit = match (shared.room.address_limit, shared.room.limit) {
+        (Some(bytes), _) => format!("addresses {bytes}"),
+        (None, Some(files)) => format!("nofile {files}"),
+        (None, None) => "none".into(),
+    };
     line(out, "maxclients_lowered_by", limit);
     line(out, "maxclients_unauthenticated", shared.room.strangers);
     let unknown = shared.strangers.count() + shared.visitors.count();
@@ -415,6 +439,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "used_memory_pending", parts.pending);
     line(out, "used_memory_feed", parts.feed);
     line(out, "used_memory_tracking", parts.tracking);
+    line(out, "used_memory_lua", shared.scripts.lua_bytes.load(Ordering::Relaxed));
     line(out, "number_of_cached_scripts", shared.store.scripts());
     let libraries = shared.store.libraries();
     line(out, "number_of_functions", libraries.functions());
@@ -466,6 +491,7 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     // Every change is in the log at once, and there is no other save. So count from the start.
     line(out, "rdb_changes_since_last_save", shared.store.changes());
     line(out, "rdb_bgsave_in_progress", 0);
+    line(out, "rdb_last_save_time", shared.samples.saved_at.load(Ordering::Relaxed));
     line(out, "rdb_last_bgsave_status", "ok");
     line(out, "aof_enabled", 1);
     line(out, "aof_rewrite_in_progress", 0);
@@ -496,6 +522,9 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     line(out, "evicted_clients", clients.memory.evicted.load(Ordering::Relaxed));
     line(out, "total_commands_processed", shared.statistics.calls());
     line(out, "instantaneous_ops_per_sec", shared.statistics.per_second());
+    let net_bytes = clients.net_bytes();
+    line(out, "total_net_input_bytes", net_bytes.input);
+    line(out, "total_net_output_bytes", net_bytes.output);
     let (hits, misses) = shared.statistics.lookups();
     line(out, "keyspace_hits", hits);
     line(out, "keyspace_misses", misses);

@@ -77,7 +77,7 @@
 //! `startup` builds the [`Node`] of this file.)
 //!
 //! ```text
-//!   files   hot_keys   supervisor   timeline
+//!   address_space   files   hot_keys   supervisor   timeline   clients/traffic
 //!   clients/{memory pushes registry pool waiter watched descriptors}   peers/{contacts cuts}
 //!   folds   logging   samples   stages   statistics   stop   watchers   wishes   newcomer
 //!   clients/mailbox   groups/mailbox   peers/{output relay}   events   recovery
@@ -98,6 +98,7 @@
 //!   startup
 //! ```
 
+mod address_space;
 mod backup;
 mod caches;
 pub(crate) mod clients;
@@ -147,6 +148,8 @@ use crossbeam_channel::Sender;
 
 use crate::config::{Config, Http};
 use crate::replica::Input;
+#[doc(hidden)] // For the program of this crate.
+pub use address_space::limit as address_limit;
 use clients::listener;
 #[doc(hidden)] // For front ends outside of this crate, such as the one of a benchmark.
 pub use clients::{ExternalClient, ExternalNext};

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::clock::wall_micros;
 use crate::types::{Index, NodeId, Term};
 
 /// The number of recent moments that a node keeps, one a second: five minutes.
@@ -26,6 +27,9 @@ pub struct Samples {
     pub lag: LagWatch,
     /// The size of the data directory, measured every second.
     pub dir_bytes: AtomicU64,
+    /// The time of the latest snapshot in seconds since 1970. As in Redis, that of the start until
+    /// there is one.
+    pub saved_at: AtomicU64,
     /// The last hour, for a live page that is opened now.
     pub history: History,
 }
@@ -37,8 +41,14 @@ impl Samples {
             memory_peak: MemoryPeak::default(),
             lag: LagWatch::new(now),
             dir_bytes: AtomicU64::default(),
+            saved_at: AtomicU64::new(wall_micros() / 1_000_000),
             history: History::default(),
         }
+    }
+
+    /// Notes that a snapshot has just become durable.
+    pub fn note_snapshot(&self) {
+        self.saved_at.store(wall_micros() / 1_000_000, Ordering::Relaxed);
     }
 }
 

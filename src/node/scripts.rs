@@ -71,6 +71,8 @@ pub struct ScriptMailbox {
     function: Mutex<Option<(Now, Vec<Vec<u8>>)>>,
     /// See [`Scripts::conflicts`].
     pub conflicts: AtomicU64,
+    /// See [`Scripts::lua_bytes`].
+    pub lua_bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -180,6 +182,7 @@ pub fn run(shared: &Arc<Shared>) {
             true => scripts.refuse_all(),
             false => scripts.work(&node, &mut shell),
         }
+        mailbox.lua_bytes.store(scripts.lua_bytes() as u64, Ordering::Relaxed);
         hand_over(&mut scripts);
     }
 }

@@ -307,6 +307,9 @@ impl Shared {
     }
 }
 
+/// The stack of a dedicated thread: Rust's default, with which the simulator runs the same code.
+const STACK_BYTES: usize = 2 << 20;
+
 /// Starts a thread of the node. If it panics, the node stops.
 ///
 /// # Errors
@@ -321,8 +324,9 @@ pub(crate) fn spawn(
         let watch = PanicWatch(&shared);
         run(watch.0);
     };
-    // The interpreter of scripts needs this stack. Other threads never touch most of it.
-    let spawned = Builder::new().name(name.into()).stack_size(STACK_BYTES_MIN).spawn(work);
+    // Only the interpreter of scripts recurses deeply. `ulimit -v` counts untouched stacks too.
+    let stack_bytes = if name == "script" { STACK_BYTES_MIN } else { STACK_BYTES };
+    let spawned = Builder::new().name(name.into()).stack_size(stack_bytes).spawn(work);
     spawned.map_err(|e| Fatal::Io(format!("cannot start a thread: {e}")))
 }
 

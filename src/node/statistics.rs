@@ -2,16 +2,19 @@
 //! ERRORSTATS and LATENCYSTATS of INFO, SLOWLOG and LATENCY.
 //!
 //! Sessions count their own commands, and report several at a time. The table has shards, so that
-//! front ends seldom wait for the same lock.
+//! front ends seldom wait for the same lock. An idle client may keep a few commands, so whoever
+//! shows or resets the statistics calls [`Statistics::collect`] first.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
+use super::clients::ConnectedClient;
 use super::hot_keys::HotKeys;
 use super::timeline::Stops;
 use crate::clock::wall_micros;
@@ -140,6 +143,16 @@ impl Statistics {
         }
         if !answered.slow.is_empty() {
             self.slow.lock().add(&answered.slow, address, &profile.name, stops);
+        }
+    }
+
+    /// Adds the commands that these clients have kept since they became idle.
+    pub fn collect(&self, clients: &[Arc<ConnectedClient>]) {
+        for client in clients {
+            if let Some(answered) = client.take_uncounted() {
+                // Only SLOWLOG needs the profile, and no slow command is kept.
+                self.record(client.id, client.address, &Profile::default(), &answered, None);
+            }
         }
     }
 

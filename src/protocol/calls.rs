@@ -74,6 +74,21 @@ impl Answered {
         is_awaited || !self.uses.is_empty() || self.calls.len() >= GATHERED_MAX
     }
 
+    /// True if there is nothing to count.
+    pub fn is_empty(&self) -> bool {
+        self.calls.is_empty() && self.hits + self.misses == 0 && !self.is_due()
+    }
+
+    /// Moves the calls and the lookups to `kept`, where they gather while the client is idle. Once
+    /// enough have gathered, takes all of them back instead, and is due.
+    pub fn leave_with(&mut self, kept: &mut Answered) {
+        let is_enough = self.calls.len() + kept.calls.len() >= GATHERED_MAX;
+        let (from, to) = if is_enough { (kept, self) } else { (self, kept) };
+        to.calls.append(&mut from.calls);
+        to.hits += std::mem::take(&mut from.hits);
+        to.misses += std::mem::take(&mut from.misses);
+    }
+
     pub(super) fn clear(&mut self) {
         self.calls.clear();
         self.errors.clear();

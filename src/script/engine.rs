@@ -101,6 +101,11 @@ impl Engine {
         outcome
     }
 
+    /// The memory of the Lua state with its compiled scripts, in bytes. 0 while there is none.
+    pub fn used_bytes(&self) -> usize {
+        self.machine.as_ref().map_or(0, |machine| machine.lua.used_memory())
+    }
+
     fn machine(&mut self) -> &mut Machine {
         self.machine.get_or_insert_with(|| Machine::new().expect("the prelude runs without bounds"))
     }

@@ -229,6 +229,9 @@ pub trait NodeView {
     /// Counts answered commands. `awaited`: the entry that the latest of them have waited for.
     fn count_answered(&self, _: &Profile, _: &Answered, _awaited: Option<AwaitedEntry>) {}
 
+    /// The client has no more requests. The node may take answered commands that are not due yet.
+    fn rest(&self, _: &Profile, _: &mut Answered) {}
+
     /// The time until which CLIENT PAUSE holds back this work, if it does. The node wakes the
     /// client if the pause ends earlier.
     fn paused_until(&self, _work: &Work) -> Option<Now> {

@@ -3,6 +3,7 @@
 //! Eight tests run side by side (`.cargo/config.toml`): most of them wait. Each first calls
 //! [`common::shared`], or [`common::busy`] if it keeps all processors busy.
 
+mod address_space;
 mod backup;
 mod bad_input;
 mod bench_command;
@@ -39,6 +40,7 @@ mod secrets;
 mod service_manager;
 mod shard;
 mod sim_command;
+mod statistics;
 mod status;
 mod streams;
 mod stress;

@@ -3,13 +3,17 @@
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use mio::Registry;
 use mio::event::Event;
 use mio::net::TcpStream;
 
-use super::connection::{STUCK_AFTER, Serve, UNREAD_TIMEOUT, WRITE_TIMEOUT, by_the_pool};
+use super::connection::{
+    Caller, STUCK_AFTER, UNREAD_TIMEOUT, WRITE_TIMEOUT, by_a_web_thread, by_the_pool, serve_peer,
+    serve_web,
+};
 use super::lingering::{Lingering, Lingers};
 use super::memory::{Charge, ClientMemory};
 use super::registry::{ConnectedClient, Counted, NewConnection};
@@ -178,21 +182,25 @@ impl Conn {
         }
     }
 
-    /// Gives the connection to a thread of the pool, which blocks.
+    /// Gives the connection of a peer or a browser to a thread of the pool, which blocks.
     ///
     /// # Errors
-    /// If the system has no thread for it.
+    /// If there is no thread for it.
     pub fn hand_to_the_pool(
         self,
         shared: &Arc<Shared>,
         registry: &Registry,
-        serve: Serve,
+        caller: Caller,
     ) -> io::Result<()> {
         let Conn { mut stream, tls, address, counted, .. } = self;
         registry.deregister(&mut stream)?;
         let stream = std::net::TcpStream::from(stream);
         stream.set_nonblocking(false)?;
-        by_the_pool(shared, NewConnection { stream, tls, address, counted }, serve)
+        let connection = NewConnection { stream, tls, address, counted };
+        match caller {
+            Caller::Peer => by_the_pool(shared, connection, serve_peer),
+            Caller::Web | Caller::Client => by_a_web_thread(shared, connection, serve_web),
+        }
     }
 }
 
@@ -229,7 +237,7 @@ impl ConnClient {
     pub fn rest(&mut self) {
         self.awaits = Awaits::Bytes;
         self.busy = None;
-        self.client.rest(self.driver.profile());
+        self.client.rests.store(true, Ordering::Relaxed);
     }
 
     /// Records the client's profile for CLIENT LIST.
@@ -245,9 +253,10 @@ impl ConnClient {
         let output = self.driver.output();
         loop {
             let is_last = output.is_empty();
-            let written = if is_last { wire.flush() } else { output.write_to(wire).map(drop) };
+            let written = if is_last { wire.flush().map(|()| 0) } else { output.write_to(wire) };
             match written {
-                Ok(()) => {
+                Ok(len) => {
+                    self.client.traffic.add_output(len);
                     self.unread = Unread::Block;
                     if is_last {
                         return Ok(Flushed::All);

@@ -34,17 +34,23 @@ pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// A connection beyond `--maxclients` must send its first byte within this time.
 pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The most threads that serve HTTP. Few of them may wait for a request. But a thread whose
+/// connection was closed for a newer one takes a moment to end, and a flood can outrun it.
+const WEB_THREADS_MAX: usize = 512;
+
 /// Serves a connection until either side ends it.
-pub type Serve = fn(&Shared, TcpStream, Option<Tls>, SocketAddr);
+pub trait Serve: FnOnce(&Shared, TcpStream, Option<Tls>, SocketAddr) + Send + 'static {}
+
+impl<F: FnOnce(&Shared, TcpStream, Option<Tls>, SocketAddr) + Send + 'static> Serve for F {}
 
 /// Runs `serve` on a thread of the pool. If that thread panics, the node stops.
 ///
 /// # Errors
-/// The system has no thread for it.
+/// There is no thread for it.
 pub fn by_the_pool(
     shared: &Arc<Shared>,
     connection: NewConnection,
-    serve: Serve,
+    serve: impl Serve,
 ) -> io::Result<()> {
     let for_the_task = Arc::clone(shared);
     let task = move || {
@@ -53,7 +59,26 @@ pub fn by_the_pool(
         serve(watch.0, stream, tls, address);
         drop(counted);
     };
-    shared.pool.run(Box::new(task))
+    shared.pool.run_within(shared.room.threads, Box::new(task))
+}
+
+/// Runs `serve` on one of the pool's threads for HTTP.
+///
+/// # Errors
+/// There is no thread for it.
+pub fn by_a_web_thread(
+    shared: &Arc<Shared>,
+    connection: NewConnection,
+    serve: impl Serve,
+) -> io::Result<()> {
+    // The other half of a small pool remains for peers.
+    let max = WEB_THREADS_MAX.min(shared.room.threads / 2);
+    let too_many = || io::Error::other(format!("{max} connections speak HTTP already"));
+    let counted = shared.clients.web_thread(max).ok_or_else(too_many)?;
+    by_the_pool(shared, connection, move |shared: &Shared, stream, tls, address| {
+        serve(shared, stream, tls, address);
+        drop(counted);
+    })
 }
 
 /// Serves a peer until its stream ends.
@@ -271,5 +296,6 @@ pub fn leave(shared: &Shared, client: &Arc<ConnectedClient>, driver: &mut Sessio
     if client.is_blocked() {
         shared.core.waits.remove(client);
     }
+    shared.statistics.collect(std::slice::from_ref(client));
     shared.clients.leave(client.id);
 }

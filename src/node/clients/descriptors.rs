@@ -4,10 +4,13 @@
 //! A node that has run out of descriptors could not begin the next segment of its log, and would
 //! have to stop. So clients never get the last ones: what the log, the snapshots and the links to
 //! the peers may need at a time is set aside, and `--maxclients` is lowered to the rest.
+//!
+//! A limit on addresses (`address_space.rs`) lowers the number of connections that need a thread.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::{Config, PeerAddress};
+use crate::config::{Config, Io, PeerAddress};
+use crate::node::address_space;
 
 /// Connections that are served beyond `maxclients`. Only the first byte tells a peer from a client,
 /// so the node must accept first. A refused client must also be able to read the reason.
@@ -32,8 +35,12 @@ pub struct Room {
     pub clients: usize,
     /// The most strangers at a time, see `strangers.rs`. They count as clients.
     pub strangers: usize,
-    /// The system's limit, if it is the reason for fewer clients than `--maxclients`.
+    /// The most threads of the pool.
+    pub threads: usize,
+    /// The limit on open files, if it is the reason for fewer clients than `--maxclients`.
     pub limit: Option<u64>,
+    /// The limit on addresses in bytes, if that is the reason.
+    pub address_limit: Option<u64>,
 }
 
 impl Room {
@@ -52,7 +59,27 @@ impl Room {
             // The system may refuse this; the next line reads the limit that holds.
             let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
         }
-        Room::within(getrlimit(Resource::Nofile).current, taken, own, config.maxclients)
+        let files = getrlimit(Resource::Nofile).current;
+        let room = Room::within(files, taken, own, config.maxclients)?;
+        Ok(address_space::limit().map_or(room, |bytes| room.with_addresses(bytes, config.io)))
+    }
+
+    /// This room under a limit of `bytes` on the addresses of the process.
+    fn with_addresses(mut self, bytes: u64, io: Io) -> Room {
+        self.threads = address_space::threads_max(bytes);
+        // With either front end, a stranger that claims to be a peer gets a thread.
+        self.strangers = self.strangers.min(self.threads / 4);
+        let clients = self.threads - RESERVED;
+        if io == Io::Threads && clients < self.clients {
+            log::warn!(
+                target: "NodeSync",
+                "Fewer clients than --maxclients: each takes a thread (--io threads), and the \
+                 limit on addresses is {} MB (ulimit -v, -d)",
+                bytes >> 20
+            );
+            (self.clients, self.limit, self.address_limit) = (clients, None, Some(bytes));
+        }
+        self
     }
 
     fn within(
@@ -76,7 +103,8 @@ impl Room {
         // A quarter is more than the clients that are about to authenticate need at a time. On a
         // small node, 16 also suffice for the handshakes of its peers.
         let strangers = (clients / 4).max(16);
-        Ok(Room { clients, strangers, limit: limit.filter(|_| clients < maxclients) })
+        let limit = limit.filter(|_| clients < maxclients);
+        Ok(Room { clients, strangers, threads: usize::MAX, limit, address_limit: None })
     }
 }
 
@@ -92,12 +120,13 @@ mod tests {
     #[test]
     fn clients_get_what_the_limit_leaves_and_no_more_than_asked_for() {
         let room = |limit, maxclients| Room::within(limit, 5, 130, maxclients);
-        let all = Room { clients: 10_000, strangers: 2_500, limit: None };
+        let (threads, address_limit) = (usize::MAX, None);
+        let all = Room { clients: 10_000, strangers: 2_500, threads, limit: None, address_limit };
         assert_eq!(room(None, 10_000), Ok(all));
         assert_eq!(room(Some(10_135), 10_000), Ok(all));
         let limit = Some(1024);
-        assert_eq!(room(limit, 10_000), Ok(Room { clients: 889, strangers: 222, limit }));
-        assert_eq!(room(limit, 20), Ok(Room { clients: 20, strangers: 16, limit: None }));
+        assert_eq!(room(limit, 10_000), Ok(Room { clients: 889, strangers: 222, limit, ..all }));
+        assert_eq!(room(limit, 20), Ok(Room { clients: 20, strangers: 16, ..all }));
         assert_eq!(room(Some(136), 20).map(|room| room.clients), Ok(1));
         let refusal = room(Some(135), 20).unwrap_err();
         assert!(refusal.contains("is 135") && refusal.contains("needs 136"), "{refusal}");

@@ -59,11 +59,14 @@ impl ExternalClient {
     /// If the space was shorter.
     pub fn filled(&mut self, len: usize) {
         self.driver.filled(len);
+        self.client.traffic.add_input(len);
     }
 
     /// Takes the output for the client.
     pub fn take_output(&mut self) -> Vec<u8> {
-        self.driver.output().take()
+        let output = self.driver.output().take();
+        self.client.traffic.add_output(output.len());
+        output
     }
 
     /// Does all work that needs no waiting, then passes the next request to the core. The answer
@@ -73,7 +76,10 @@ impl ExternalClient {
         let view = ClientView { shared: &self.shared, client: &self.client, turn };
         loop {
             match self.driver.next(&view) {
-                Next::Read => return ExternalNext::Read,
+                Next::Read => {
+                    self.driver.rest(&view);
+                    return ExternalNext::Read;
+                }
                 Next::Flush => return ExternalNext::Flush,
                 Next::Close => return ExternalNext::Close,
                 // An external front end cannot yield, so a long run of local reads blocks its

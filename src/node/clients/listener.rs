@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
-use super::connection::{by_the_pool, serve_own_web, speaks_first};
+use super::connection::{by_a_web_thread, by_the_pool, serve_own_web, speaks_first};
 use super::descriptors::RESERVED;
 use super::registry::NewConnection;
 use super::strangers::TOO_MANY_CLIENTS;
@@ -113,7 +113,7 @@ pub fn hand_over(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -
 pub fn hand_to_web(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -> io::Result<()> {
     let counted = shared.clients.connect();
     let connection = NewConnection { stream, tls: None, address, counted };
-    by_the_pool(shared, connection, serve_own_web)
+    by_a_web_thread(shared, connection, serve_own_web)
 }
 
 /// Tells the client why it is refused, and closes the connection. Never waits, because the listener

@@ -30,8 +30,7 @@ use slab::Slab;
 
 use super::conn::{Awaits, Conn, ConnClient, Flushed, Stage, Unread};
 use super::connection::{
-    Caller, FIRST_BYTE_TIMEOUT, admit, caller, is_crowded, is_strange, leave, serve_peer,
-    serve_web, speaks_first,
+    Caller, FIRST_BYTE_TIMEOUT, admit, caller, is_crowded, is_strange, leave, speaks_first,
 };
 use super::lingering::{Lingering, Lingers};
 use super::mailbox::{Eviction, Mail, Mailbox, MovedClient};
@@ -358,10 +357,9 @@ impl ServingLoop<'_> {
             Err(_) => return self.remove(key),
         };
         if caller != Caller::Client {
-            let serve = if caller == Caller::Peer { serve_peer } else { serve_web };
             let conn = self.conns.remove(key);
             let address = conn.address.ip();
-            if let Err(error) = conn.hand_to_the_pool(self.shared, registry, serve) {
+            if let Err(error) = conn.hand_to_the_pool(self.shared, registry, caller) {
                 self.shared.folds.warn(&format!("Cannot serve {address}: {error}"));
             }
             return;
@@ -409,6 +407,7 @@ impl ServingLoop<'_> {
                 // than one read returns.
                 conn.is_readable = len == room || conn.has_hung_up || conn.tls.is_some();
                 client.driver.filled(len);
+                client.client.traffic.add_input(len);
                 client.client.rests.store(false, Ordering::Relaxed);
                 if client.busy.is_none() {
                     client.busy = Some(self.shared.clients.busy());
@@ -474,7 +473,8 @@ impl ServingLoop<'_> {
                 }
                 // A client that waits for an event gets its messages first.
                 Next::Wait(_) | Next::WaitWhileOpen(_) => {}
-                Next::Flush | Next::Read | Next::Close => {}
+                Next::Read => client.driver.rest(&view),
+                Next::Flush | Next::Close => {}
             }
             if !self.write(key, &next, &mut flushes) {
                 return;

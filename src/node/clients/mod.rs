@@ -19,6 +19,7 @@
 //! | `descriptors` | how many connections there is room for |
 //! | `strangers` | connections that have not authenticated yet |
 //! | `registry` | the connected clients, for CLIENT LIST and INFO |
+//! | `traffic` | the bytes from and to clients |
 //! | `commands` | CLIENT KILL, CLIENT PAUSE and CLIENT UNBLOCK |
 //! | `view` | a client's view of its node |
 //!
@@ -43,6 +44,7 @@ mod strangers;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod traffic;
 mod view;
 mod waiter;
 mod watched;

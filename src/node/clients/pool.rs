@@ -1,7 +1,7 @@
 //! The pool of threads that serve connections: one blocking thread for each open connection. A new
 //! connection gets an idle thread, or a new one if none is idle. The pool has no fixed size,
 //! because idle clients would then occupy all threads. The listener limits the number of
-//! connections instead.
+//! connections instead. Only a limit on addresses (`address_space.rs`) bounds the pool itself.
 //!
 //! Stacks are small, because ten thousand clients need ten thousand stacks.
 
@@ -61,6 +61,14 @@ impl Pool {
     /// # Errors
     /// The system has no thread left, or the pool is closed.
     pub fn run(&self, task: Task) -> io::Result<()> {
+        self.run_within(usize::MAX, task)
+    }
+
+    /// Runs `task` on an idle thread, or on a new one if there are fewer than `threads_max`.
+    ///
+    /// # Errors
+    /// All of these threads are busy, the system has no thread left, or the pool is closed.
+    pub fn run_within(&self, threads_max: usize, task: Task) -> io::Result<()> {
         let mut threads = self.threads.lock();
         let sender = threads.tasks.clone().ok_or(io::ErrorKind::NotConnected)?;
         // A thread adds itself to `ended` as its last act, so these joins do not wait. Ignore
@@ -74,6 +82,8 @@ impl Pool {
             // Count one idle thread out now, because it will take the task. If all idle threads
             // time out at this moment, `leave` makes one of them wait for the task.
             threads.idle -= 1;
+        } else if threads.handles.len() >= threads_max {
+            return Err(io::Error::other("no addresses for another thread (ulimit -v, -d)"));
         } else {
             let id = threads.next_id;
             let (pool, receiver) = (Arc::clone(&self.threads), self.receiver.clone());

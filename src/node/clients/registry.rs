@@ -14,8 +14,9 @@ use super::commands::{Blocked, Pause};
 use super::mailbox::Mailbox;
 use super::memory::ClientMemory;
 use super::pushes::{Added, Pushes, Said};
+use super::traffic::{NetBytes, Traffic};
 use crate::node::files::OutgoingSnapshot;
-use crate::protocol::{JobEnd, Profile};
+use crate::protocol::{Answered, JobEnd, Profile};
 use crate::service::Inbox;
 use crate::tls::Tls;
 use crate::types::Index;
@@ -30,8 +31,10 @@ pub struct Clients {
     busy: Arc<AtomicUsize>,
     /// The number of clients that take a backup.
     backups: Arc<AtomicUsize>,
+    /// The number of threads that serve HTTP.
+    web_threads: Arc<AtomicUsize>,
     next_id: AtomicU64,
-    table: Mutex<BTreeMap<u64, Arc<ConnectedClient>>>,
+    table: Mutex<Table>,
     /// The number of clients accepted since the start.
     pub accepted: AtomicU64,
     /// The number of clients refused since the start because there were too many.
@@ -50,6 +53,48 @@ pub struct Clients {
     pub stamps: AtomicU64,
     /// The number of batches of eventual reads since the start.
     pub local_reads: AtomicU64,
+}
+
+#[derive(Default)]
+struct Table {
+    clients: BTreeMap<u64, Arc<ConnectedClient>>,
+    /// The bytes of the clients that have left.
+    left: NetBytes,
+    /// The bytes of all clients at the latest CONFIG RESETSTAT.
+    at_reset: NetBytes,
+}
+
+impl Table {
+    /// The bytes of all clients since the start.
+    fn net_bytes(&self) -> NetBytes {
+        let mut sum = self.left;
+        self.clients.values().for_each(|client| client.traffic.add_to(&mut sum));
+        sum
+    }
+}
+
+/// What a client has published for other threads.
+struct Latest {
+    /// The time of its latest command.
+    at: Instant,
+    profile: Profile,
+    /// Its commands that are not yet in the node's statistics.
+    uncounted: Answered,
+}
+
+impl Latest {
+    fn set(&mut self, at: Instant, profile: &Profile) {
+        self.at = at;
+        // This runs for every pipeline, so copy the names only if they have changed.
+        if self.profile.revision == profile.revision {
+            self.profile.last_command = profile.last_command;
+            self.profile.commands = profile.commands;
+            self.profile.request_bytes = profile.request_bytes;
+            self.profile.queued = profile.queued;
+        } else {
+            self.profile = profile.clone();
+        }
+    }
 }
 
 /// The state of a client's backup.
@@ -72,8 +117,9 @@ pub struct ConnectedClient {
     pub address: SocketAddr,
     /// The time at which it connected.
     pub since: Instant,
-    /// See [`ConnectedClient::latest`].
-    latest: Mutex<(Instant, Profile)>,
+    latest: Mutex<Latest>,
+    /// The bytes that it has sent and got.
+    pub traffic: Traffic,
     /// The memory of its requests and replies, shared values included, in bytes.
     memory: AtomicUsize,
     /// True if it must be closed, because of its memory or by CLIENT KILL.
@@ -107,7 +153,8 @@ pub struct ConnectedClient {
 impl ConnectedClient {
     /// The time of its latest command, and its profile then.
     pub fn latest(&self) -> (Instant, Profile) {
-        self.latest.lock().clone()
+        let latest = self.latest.lock();
+        (latest.at, latest.profile.clone())
     }
 
     /// The memory of its requests and replies as of its latest wait, and that of its waiting
@@ -218,25 +265,23 @@ impl ConnectedClient {
         }
     }
 
-    /// Records its profile and marks it as idle.
-    pub fn rest(&self, profile: &Profile) {
-        self.publish(profile);
-        self.rests.store(true, Ordering::Relaxed);
+    /// Records its profile when it has no more requests, and keeps its latest commands where INFO
+    /// finds them: the client may stay silent for ever. See [`Answered::leave_with`].
+    pub fn rest(&self, at: Instant, profile: &Profile, answered: &mut Answered) {
+        let mut latest = self.latest.lock();
+        latest.set(at, profile);
+        answered.leave_with(&mut latest.uncounted);
     }
 
     /// Records its profile.
     pub fn publish(&self, profile: &Profile) {
-        let mut latest = self.latest.lock();
-        latest.0 = Instant::now();
-        // This runs for every pipeline, so copy the names only if they have changed.
-        if latest.1.revision == profile.revision {
-            latest.1.last_command = profile.last_command;
-            latest.1.commands = profile.commands;
-            latest.1.request_bytes = profile.request_bytes;
-            latest.1.queued = profile.queued;
-        } else {
-            latest.1 = profile.clone();
-        }
+        self.latest.lock().set(Instant::now(), profile);
+    }
+
+    /// Takes its commands that are not yet in the node's statistics, if there are any.
+    pub fn take_uncounted(&self) -> Option<Answered> {
+        let uncounted = &mut self.latest.lock().uncounted;
+        (!uncounted.is_empty()).then(|| std::mem::take(uncounted))
     }
 }
 
@@ -260,6 +305,11 @@ impl Counted {
         counter.fetch_add(1, Ordering::Relaxed);
         Counted(Arc::clone(counter))
     }
+
+    fn up_to(max: usize, counter: &Arc<AtomicUsize>) -> Option<Counted> {
+        let counted = Counted::new(counter);
+        (counter.load(Ordering::Relaxed) <= max).then_some(counted)
+    }
 }
 
 impl Drop for Counted {
@@ -276,6 +326,7 @@ impl Clients {
             connections: Arc::default(),
             busy: Arc::default(),
             backups: Arc::default(),
+            web_threads: Arc::default(),
             next_id: AtomicU64::new(0),
             table: Mutex::default(),
             accepted: AtomicU64::new(0),
@@ -307,8 +358,12 @@ impl Clients {
 
     /// Counts a client that takes a backup. `None` if `max` clients do so already.
     pub fn back_up(&self, max: usize) -> Option<Counted> {
-        let counted = Counted::new(&self.backups);
-        (self.backups.load(Ordering::Relaxed) <= max).then_some(counted)
+        Counted::up_to(max, &self.backups)
+    }
+
+    /// Counts a thread that serves HTTP. `None` if `max` threads do so already.
+    pub fn web_thread(&self, max: usize) -> Option<Counted> {
+        Counted::up_to(max, &self.web_threads)
     }
 
     /// True if no client waits for an answer.
@@ -318,17 +373,17 @@ impl Clients {
 
     /// All clients, by id.
     pub fn list(&self) -> Vec<Arc<ConnectedClient>> {
-        self.table.lock().values().cloned().collect()
+        self.table.lock().clients.values().cloned().collect()
     }
 
     /// The client with this number, if it is connected.
     pub fn get(&self, id: u64) -> Option<Arc<ConnectedClient>> {
-        self.table.lock().get(&id).cloned()
+        self.table.lock().clients.get(&id).cloned()
     }
 
     /// The number of clients, without those that are about to be closed.
     pub fn count(&self) -> usize {
-        self.table.lock().values().filter(|client| !client.is_evicted()).count()
+        self.table.lock().clients.values().filter(|client| !client.is_evicted()).count()
     }
 
     /// CONFIG RESETSTAT: resets the counters of events.
@@ -338,11 +393,21 @@ impl Clients {
         for counter in counters.into_iter().chain(batches).chain([&self.refused_for_memory]) {
             counter.store(0, Ordering::Relaxed);
         }
+        // Only a client's front end may write its counters.
+        let mut table = self.table.lock();
+        table.at_reset = table.net_bytes();
+    }
+
+    /// The bytes from and to clients since the start or the latest CONFIG RESETSTAT.
+    pub fn net_bytes(&self) -> NetBytes {
+        let table = self.table.lock();
+        let (now, before) = (table.net_bytes(), table.at_reset);
+        NetBytes { input: now.input - before.input, output: now.output - before.output }
     }
 
     /// The number of clients that wait for an event, or for the end of CLIENT PAUSE.
     pub fn blocked(&self) -> usize {
-        self.table.lock().values().filter(|client| client.is_blocked()).count()
+        self.table.lock().clients.values().filter(|client| client.is_blocked()).count()
     }
 
     /// Wakes all clients that wait, because the node stops.
@@ -353,18 +418,23 @@ impl Clients {
     /// Registers a client. `None` if there are `max` already.
     pub fn enter(&self, address: SocketAddr, max: usize) -> Option<Arc<ConnectedClient>> {
         let mut table = self.table.lock();
-        if table.len() >= max {
+        if table.clients.len() >= max {
             return None;
         }
         self.accepted.fetch_add(1, Ordering::Relaxed);
         let id = self.next_id.fetch_add(1, Ordering::Relaxed) + 1;
         let since = Instant::now();
-        let latest = Mutex::new((since, Profile::default()));
+        let latest = Mutex::new(Latest {
+            at: since,
+            profile: Profile::default(),
+            uncounted: Answered::default(),
+        });
         let client = Arc::new(ConnectedClient {
             id,
             address,
             since,
             latest,
+            traffic: Traffic::default(),
             memory: AtomicUsize::new(0),
             is_evicted: AtomicBool::new(false),
             thread: OnceLock::new(),
@@ -380,13 +450,15 @@ impl Clients {
             has_lost_redirect: AtomicBool::new(false),
             local: OnceLock::new(),
         });
-        table.insert(id, Arc::clone(&client));
+        table.clients.insert(id, Arc::clone(&client));
         Some(client)
     }
 
     /// Removes a client that has left.
     pub fn leave(&self, id: u64) {
-        if let Some(client) = self.table.lock().remove(&id) {
+        let mut table = self.table.lock();
+        if let Some(client) = table.clients.remove(&id) {
+            client.traffic.add_to(&mut table.left);
             client.has_left.store(true, Ordering::Relaxed);
         }
     }

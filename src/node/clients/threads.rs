@@ -153,7 +153,7 @@ impl ClientThread<'_> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             };
-            self.driver.filled(len);
+            self.filled(len);
             self.client.rests.store(false, Ordering::Relaxed);
             // A stop waits for busy clients until their replies are written.
             let busy = self.shared.clients.busy();
@@ -163,7 +163,7 @@ impl ClientThread<'_> {
             if let Some(ended) = ended {
                 return Ok(ended);
             }
-            self.client.rest(self.driver.profile());
+            self.client.rests.store(true, Ordering::Relaxed);
             self.charge(false);
             // Messages may also wait because another client redirects its own to this one.
             if self.driver.listens() || self.client.pushes.are_waiting() {
@@ -206,7 +206,10 @@ impl ClientThread<'_> {
                 self.stranger = None;
             }
             match next {
-                Next::Read => return Ok(None),
+                Next::Read => {
+                    self.driver.rest(&view);
+                    return Ok(None);
+                }
                 Next::Close => return Ok(Some(Ended::Closed)),
                 Next::WaitWhileOpen(_) => return Ok(Some(Ended::NeedsLoop)),
                 // Other clients have threads of their own, so there is no need to yield. But a stop
@@ -238,6 +241,7 @@ impl ClientThread<'_> {
                     self.client.publish(self.driver.profile());
                     let until = self.shared.clock.instant(until);
                     thread::park_timeout(until.saturating_duration_since(Instant::now()));
+                    view.turn = TurnTime::begin(self.shared);
                 }
             }
         }
@@ -248,12 +252,17 @@ impl ClientThread<'_> {
         wire.socket.set_read_timeout(Some(time))?;
         match wire.read(self.driver.space()) {
             Ok(0) => _ = self.driver.end_input(),
-            Ok(len) => self.driver.filled(len),
+            Ok(len) => self.filled(len),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
         wire.socket.set_read_timeout(None)
+    }
+
+    fn filled(&mut self, len: usize) {
+        self.driver.filled(len);
+        self.client.traffic.add_input(len);
     }
 
     fn ask(&mut self, view: &ClientView<'_>, request: Request) {
@@ -278,7 +287,7 @@ impl ClientThread<'_> {
         while !output.is_empty() {
             match output.write_to(wire) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                written => written.map(drop)?,
+                written => self.client.traffic.add_output(written?),
             }
         }
         wire.flush()

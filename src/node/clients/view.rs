@@ -122,6 +122,10 @@ impl NodeView for ClientView<'_> {
         }
     }
 
+    fn rest(&self, profile: &Profile, answered: &mut Answered) {
+        self.client.rest(self.shared.clock.instant(self.turn.now), profile, answered);
+    }
+
     fn paused_until(&self, work: &Work) -> Option<Now> {
         let holds = || self.shared.clients.pause.holds(|| self.now(), work);
         let is_paused = &self.client.is_paused;

@@ -131,6 +131,7 @@ fn write_own(shared: &Shared, snapshot: Snapshot) {
     match write(&shared.snapshots, snapshot, &shared.stop) {
         Ok(bytes) => {
             shared.core.step([Input::SnapshotTaken { meta, bytes }]);
+            shared.samples.note_snapshot();
             let took = shared.clock.now().since(started);
             log::info!(
                 target: "NodeSync",
@@ -160,6 +161,7 @@ fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile
                 meta.index,
                 snapshot.stats().keys
             );
+            shared.samples.note_snapshot();
             shared.core.snapshot_arrived(from, Box::new(snapshot));
             remove_older(shared);
         }

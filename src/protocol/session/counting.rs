@@ -6,13 +6,18 @@ use super::{InProgress, Session};
 use crate::protocol::args::Args;
 use crate::protocol::calls::{Answered, for_each_request, slow_calls};
 use crate::protocol::command::{self, CommandSpec};
-use crate::protocol::conn_state::Protocol;
+use crate::protocol::conn_state::{Profile, Protocol};
 use crate::protocol::monitor::shown;
 
 impl Session {
     /// The answered commands that are not yet in the node's statistics.
     pub fn answered(&self) -> &Answered {
         &self.conn.calls.answered
+    }
+
+    /// The connection's description of itself, and its answered commands for the node to take.
+    pub fn profile_and_answered(&mut self) -> (&Profile, &mut Answered) {
+        (&self.conn.profile, &mut self.conn.calls.answered)
     }
 
     /// Sets whether any client uses MONITOR.

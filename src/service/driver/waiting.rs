@@ -1,4 +1,5 @@
-//! The part of a driver that waits for events of the node: WAIT, CHANGES, MEMBER.
+//! The part of a driver that waits: for its client, or for events of the node (WAIT, CHANGES,
+//! MEMBER).
 
 use std::time::Duration;
 
@@ -18,6 +19,16 @@ const MEMBER_STEP: Duration = Duration::from_millis(10);
 pub(super) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
 impl SessionDriver {
+    /// Tells the node that the client has no more requests. Call it after [`Next::Read`], before
+    /// the output is written: whoever has seen a reply then finds its command in the statistics.
+    pub fn rest(&mut self, view: &impl NodeView) {
+        let (profile, answered) = self.session.profile_and_answered();
+        view.rest(profile, answered);
+        if answered.is_due() {
+            self.report(view);
+        }
+    }
+
     /// Continues WAIT. Returns the client's next need until enough other nodes hold the writes.
     pub(super) fn wait(&mut self, view: &impl NodeView, wait: Wait) -> Option<Next> {
         view.wake_at(&Signal::Replicas(wait));

@@ -180,6 +180,11 @@ impl<L> Scripts<L> {
         self.conflicts
     }
 
+    /// The memory of the interpreter between two scripts, in bytes.
+    pub fn lua_bytes(&self) -> usize {
+        self.engine.used_bytes()
+    }
+
     /// True if a new job could run at once.
     pub fn has_room(&self) -> bool {
         match self.queue.front() {

@@ -1,0 +1,41 @@
+//! The bytes from and to clients. Each client counts its own, so that a request touches no shared
+//! cache line, and INFO adds them up.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The bytes that a client has sent and got. Only its front end adds to them, one thread at a time.
+#[derive(Default)]
+pub struct Traffic {
+    input: AtomicU64,
+    output: AtomicU64,
+}
+
+/// The bytes from and to clients.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NetBytes {
+    pub input: u64,
+    pub output: u64,
+}
+
+impl Traffic {
+    /// Counts bytes that were read from the client.
+    pub fn add_input(&self, len: usize) {
+        add(&self.input, len);
+    }
+
+    /// Counts bytes that were written to the client.
+    pub fn add_output(&self, len: usize) {
+        add(&self.output, len);
+    }
+
+    /// Adds its bytes so far to `sum`.
+    pub fn add_to(&self, sum: &mut NetBytes) {
+        sum.input += self.input.load(Ordering::Relaxed);
+        sum.output += self.output.load(Ordering::Relaxed);
+    }
+}
+
+/// A counter with one writer needs no atomic addition, which would cost many times as much.
+fn add(counter: &AtomicU64, len: usize) {
+    counter.store(counter.load(Ordering::Relaxed) + len as u64, Ordering::Relaxed);
+}

@@ -1,0 +1,91 @@
+//! Nodes under `ulimit -v` and `ulimit -d`: neither data nor connections use up their addresses.
+
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
+use std::process::Command;
+
+use crate::common::client::request;
+use crate::common::cluster::{Cluster, Node};
+use crate::common::{SOON, eventually, shared};
+
+/// The number of connections in a flood. It fits under the usual limit of 1,024 open files.
+const FLOOD: usize = 600;
+
+/// Starts one node under `ulimit`, whose `option` gets `megabytes`.
+fn start_limited(option: &str, megabytes: u64, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::new(1, flags);
+    let node = &mut cluster.nodes[0];
+    let (plain, mut shell) = (node.command(), Command::new("sh"));
+    shell.args(["-c", &format!("ulimit {option} {} && exec \"$0\" \"$@\"", megabytes << 10)]);
+    shell.arg(plain.get_program()).args(plain.get_args());
+    node.start_by(shell);
+    cluster.wait_until_ready();
+    cluster
+}
+
+/// Opens many connections, sends these bytes on each, and leaves them open.
+fn flood(node: &Node, bytes: &[u8]) -> Vec<TcpStream> {
+    let connect = |_| {
+        let mut stream = TcpStream::connect(("127.0.0.1", node.port)).expect("the node runs");
+        // The node may have refused the connection already.
+        let _ = stream.write_all(bytes);
+        stream
+    };
+    (0..FLOOD).map(connect).collect()
+}
+
+fn threads(node: &Node) -> usize {
+    fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap().count()
+}
+
+#[test]
+fn data_fills_the_chosen_maxmemory_before_the_addresses() {
+    let _shared = shared();
+    let cluster = start_limited("-v", 400, &[]);
+    let mut client = cluster.nodes[0].resp();
+    let maxmemory: usize = client.info("maxmemory").parse().unwrap();
+    let value = "v".repeat(100_000);
+    let mut set = |number: usize| client.call(&["SET", &number.to_string(), &value]).unwrap();
+    let (written, refusal) = (0..).map(|at| (at, set(at))).find(|it| !it.1.is_ok()).unwrap();
+    assert!(refusal.error().is_some_and(|text| text.starts_with("OOM")), "{refusal:?}");
+    assert!(maxmemory > 100 << 20 && written * value.len() > maxmemory / 2, "{written} keys");
+}
+
+#[test]
+fn connections_that_need_a_thread_do_not_use_up_the_addresses() {
+    let _shared = shared();
+    let (head, peer) =
+        (b"GET / HTTP/1.1\r\nHost: node\r\n", [nodesync::wire::handshake::MAGIC_BYTE]);
+    for (option, megabytes, bytes) in
+        [("-v", 1_500, &head[..]), ("-v", 400, head), ("-d", 300, &peer)]
+    {
+        let cluster = start_limited(option, megabytes, &["--io", "poll"]);
+        let node = &cluster.nodes[0];
+        let mut client = node.resp();
+        let open = flood(node, bytes);
+        eventually("most of them are closed", SOON, || {
+            (client.info("connections").parse::<usize>().unwrap() < FLOOD / 4).then_some(())
+        });
+        assert!(threads(node) < 20 + 96.max(megabytes as usize / 4), "{}", threads(node));
+        client.set("k", "v");
+        drop(open);
+        node.wait_until_ready();
+    }
+}
+
+#[test]
+fn with_a_thread_for_each_client_the_addresses_lower_maxclients() {
+    let _shared = shared();
+    let cluster = start_limited("-v", 600, &["--io", "threads"]);
+    let node = &cluster.nodes[0];
+    let mut client = node.resp();
+    assert_eq!(client.info("maxclients"), "86");
+    assert_eq!(client.info("maxclients_lowered_by"), format!("addresses {}", 600 << 20));
+    assert!(node.log().contains("the limit on addresses is 600 MB"), "{}", node.log());
+    let _open = flood(node, &request(&["PING"]));
+    eventually("the others are refused", SOON, || {
+        (client.info("rejected_connections") != "0").then_some(())
+    });
+    client.set("k", "v");
+}
