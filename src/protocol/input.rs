@@ -23,6 +23,8 @@ pub(super) struct InputBuffer {
     end: usize,
     /// The length of the latest read.
     latest: usize,
+    /// The length of the request as far as it was known when the buffer last grew.
+    grown_for: usize,
 }
 
 impl InputBuffer {
@@ -78,8 +80,18 @@ impl InputBuffer {
         } else if filled || len - unread < READ_BYTES {
             // Grow to the announced length, but at most to twice the size. So the client has always
             // sent half of the buffer's size.
-            let wanted = needed.max(unread + READ_BYTES);
-            let wanted = if filled { wanted.max(2 * len) } else { wanted };
+            let wanted = needed.max(unread) + READ_BYTES;
+            let is_in_one_argument = needed == self.grown_for && needed >= unread;
+            let wanted = if filled {
+                wanted.max(2 * len)
+            } else if is_in_one_argument {
+                wanted
+            } else {
+                // A request of many arguments announces them one by one. Steps of one read would
+                // copy the buffer again and again.
+                wanted.max(len + len / 8)
+            };
+            self.grown_for = needed;
             self.resize(wanted.min(2 * len).max(unread + READ_BYTES));
         } else if len - self.end < READ_BYTES {
             self.compact();
