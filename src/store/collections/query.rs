@@ -239,15 +239,20 @@ pub(super) fn drawn(
     mut entries: Vec<Entry<'_>>,
     shown: Shown,
 ) -> Outcome {
-    if (collection.kind(), shown) == (Kind::Hash, Shown::Names) {
-        entries.iter_mut().for_each(|entry| entry.second = &[]);
-    }
+    drop_hidden_values(collection, &mut entries, shown);
     // A short request may draw one long entry a million times.
     let bytes: usize = entries.iter().map(|entry| entry.first.len() + entry.second.len()).sum();
     if bytes > collection.len() + REPEATED_BYTES_MAX {
         return Outcome::Failed(Failure::TooManyRepeats);
     }
     listed(collection.kind(), &mut entries.into_iter(), (shown, false))
+}
+
+/// Keeps the values of a hash out of a reply that shows only fields, so that they are not copied.
+fn drop_hidden_values(collection: CollectionRef<'_>, entries: &mut [Entry<'_>], shown: Shown) {
+    if (collection.kind(), shown) == (Kind::Hash, Shown::Names) {
+        entries.iter_mut().for_each(|entry| entry.second = &[]);
+    }
 }
 
 /// `count` different numbers below `len`, in no order (Floyd's algorithm).
@@ -297,6 +302,7 @@ pub(super) fn scan(
             entries.push(entry);
         }
     });
+    drop_hidden_values(collection, &mut entries, shown);
     page(next, listed(collection.kind(), &mut entries.into_iter(), (shown, false)))
 }
 
