@@ -172,6 +172,8 @@ collections_part() {
     weigh 'one of five million elements of a list' "$entries" "${one[@]}" 'RPUSH {key} element:{count}'
     weigh 'one of five million members of a set' "$entries" "${one[@]}" 'SADD {key} member:{count}'
     weigh 'one of five million members of a sorted set' "$entries" "${one[@]}" 'ZADD {key} {count} member:{count}'
+    weigh 'one of 200,000 members of 1,000 bytes in a sorted set' $((entries / 25)) --keys 1 \
+        --requests $((entries / 25)) --pipeline 100 --command "ZADD {key} {count} $(printf '%0994d' 0){count}"
     weigh 'one of five million entries of a stream' "$entries" "${one[@]}" \
         'XADD {key} * sensor {random:1000} temperature {random:100}.5 state normal'
 }

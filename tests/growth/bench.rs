@@ -1,0 +1,144 @@
+//! A store with the data of one size, and the measurement of requests on it.
+
+use nodesync::protocol::Limits;
+use nodesync::types::Consistency;
+use nodesync::values::steps;
+
+use crate::driven::{Driven, request};
+use crate::language::{Request, requests};
+use crate::lines_of;
+
+/// Requests arrive in pieces of this length, as from a socket.
+const PIECE_LEN: usize = 4 << 10;
+
+/// What requests have taken, from their bytes to the bytes of their replies.
+#[derive(Clone, Copy, Debug)]
+pub struct Counts {
+    /// See [`steps`].
+    pub steps: u64,
+    /// The bytes of all allocations.
+    pub allocated: u64,
+    /// The most bytes that were allocated and not yet freed.
+    pub held: u64,
+}
+
+/// A session on a store with the data of size `n`.
+pub struct Bench {
+    n: usize,
+    driven: Driven,
+    /// The lines of `data.txt`: a key, and the requests that make it.
+    data: Vec<(String, String)>,
+    /// The replies to the latest requests.
+    output: Vec<u8>,
+}
+
+impl Bench {
+    pub fn new(n: usize) -> Bench {
+        let driven = Driven::new(Limits::default(), None);
+        let pair = |line: &String| {
+            let (key, text) = line.split_once(' ').expect("a key and its requests");
+            (key.to_owned(), text.to_owned())
+        };
+        let data = lines_of("data.txt").iter().map(pair).collect();
+        Bench { n, driven, data, output: Vec::new() }
+    }
+
+    /// Counts the requests of a case, in a new session on fresh data.
+    pub fn measure(&mut self, text: &str) -> Result<Counts, String> {
+        self.reconnect();
+        self.refresh(text)?;
+        let (preparation, measured) = text.split_once("=>").unwrap_or(("", text));
+        self.run(preparation)?;
+        let measured = requests(measured, self.n);
+        let bytes = self.encode(&measured);
+        // The input buffer shrinks in steps after a long request. That is not the case's work.
+        for _ in 0..8 {
+            self.run("PING")?;
+        }
+        let before = steps::counted();
+        let memory = allocation_counter::measure(|| self.serve(&bytes));
+        let steps = steps::counted() - before;
+        self.check(&measured)?;
+        Ok(Counts { steps, allocated: memory.bytes_total, held: memory.bytes_max })
+    }
+
+    /// Runs requests; returns their replies.
+    pub fn run(&mut self, text: &str) -> Result<&[u8], String> {
+        let requests = requests(text, self.n);
+        let bytes = self.encode(&requests);
+        self.serve(&bytes);
+        self.check(&requests).map(|()| &self.output[..])
+    }
+
+    fn reconnect(&mut self) {
+        let store = self.driven.node.store.take();
+        self.driven = Driven::on(store.into(), Limits::default(), None, Consistency::Strong);
+    }
+
+    /// Makes the keys that a case names as `data.txt` says, and deletes the key `new`.
+    fn refresh(&mut self, text: &str) -> Result<(), String> {
+        // No command may grow with keys that it does not name.
+        if self.run("EXISTS other:1")? == b":0\r\n" {
+            self.run("MSET n{other:# value}")?;
+        }
+        let words: Vec<_> = text.split([' ', '{', '}']).collect();
+        for (key, making) in self.data.clone() {
+            if !words.contains(&&key[..]) {
+                continue;
+            }
+            if key.ends_with('#') {
+                self.run(&making)?;
+            } else if self.run(&format!("COPY original:{key} {key} REPLACE"))? == b":0\r\n" {
+                self.run(&format!("DEL {key} ; {making} ; COPY {key} original:{key}"))?;
+            }
+        }
+        self.run("DEL new").map(drop)
+    }
+
+    fn encode(&self, requests: &[Request]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for Request { words, .. } in requests {
+            let words = words.iter().map(|word| match &word[..] {
+                "$reply" => last_string(&self.output),
+                word => word.as_bytes(),
+            });
+            bytes.extend(request(&words.collect::<Vec<_>>()));
+        }
+        bytes
+    }
+
+    fn serve(&mut self, bytes: &[u8]) {
+        for piece in bytes.chunks(PIECE_LEN) {
+            self.driven.receive(piece);
+            self.driven.serve();
+        }
+    }
+
+    /// Takes the replies. An unexpected error would make a case measure nothing.
+    fn check(&mut self, requests: &[Request]) -> Result<(), String> {
+        self.output = std::mem::take(&mut self.driven.output);
+        drop((self.driven.take_log(), self.driven.take_commands()));
+        let error = lines(&self.output).find(|(line, _)| line.starts_with(b"-"));
+        match (error, requests.iter().any(|request| request.must_fail)) {
+            (Some((error, _)), false) => Err(error.escape_ascii().to_string()),
+            (None, true) => Err("it has not failed".to_owned()),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The lines of RESP2 replies, each with the string that it announces.
+pub fn lines(mut output: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    std::iter::from_fn(move || {
+        let end = output.iter().position(|byte| *byte == b'\r')?;
+        let line = &output[..end];
+        let len = line.strip_prefix(b"$").and_then(|len| str::from_utf8(len).ok()?.parse().ok());
+        let string = len.map(|len: usize| &output[end + 2..][..len]);
+        output = &output[end + 2 + len.map_or(0, |len| len + 2)..];
+        Some((line, string))
+    })
+}
+
+fn last_string(output: &[u8]) -> &[u8] {
+    lines(output).filter_map(|(_, string)| string).last().expect("a string was the reply")
+}
