@@ -25,6 +25,7 @@
 //! that moves leaves the caches of clients. A group gets nothing above its feature level.
 //!
 //! **At each restore.** With `--alone` the backup would own all slots, and have its group's keys.
+//! In its place, the group reports exactly the slots that it then gains without a copy.
 //!
 //! **At each reply.** DBSIZE, KEYS and SCAN find each key that never changes exactly once. A
 //! pipeline keeps its order and reads its own writes, in strong and in eventual sessions. A group

@@ -9,7 +9,7 @@ use super::followers::Cache;
 use crate::store::slot::slot_number;
 use crate::store::{SlotCopy, Snapshot, Writer};
 use crate::testing::sim::promises::{Versions, version};
-use crate::types::groups::{GroupStep, Layout, Leaving, Owner, SlotRange, Stage, Title};
+use crate::types::groups::{GroupStep, Layout, Leaving, Owner, SlotRange, SlotSet, Stage, Title};
 use crate::types::{Command, Entry, Key, Payload, UnixTime, Version};
 
 /// The encoded value and the deadline of each key.
@@ -129,6 +129,7 @@ impl Federation {
         let may_give = steps.iter().any(|step| matches!(step, GroupStep::Give(_)));
         let leaving = before.as_ref().and_then(|layout| layout.leaving).filter(|_| may_give);
         let portion = leaving.map(|leaving| self.portion(place, leaving));
+        let were_empty = self.ownership.states[place].store().restored_empty();
         if let Err(error) = self.ownership.states[place].apply(entry, false) {
             self.fail("committed entries can be applied", error.to_string());
         }
@@ -143,6 +144,7 @@ impl Federation {
         step.into_iter().for_each(|step| self.coverage.count(step));
         self.note(place, || format!("LAYOUT at {}: {}", entry.index, words(&after)));
         self.check_owners(place, &after);
+        self.check_restored_empty(place, &before, &were_empty);
         if let Some((given, versions)) = portion.filter(|_| step == Some("portions given")) {
             self.ownership.handed_on[place].extend(versions);
             self.check_drained(place, given.slots);
@@ -177,6 +179,30 @@ impl Federation {
         }
         let records = self.ownership.records(place, slots, time);
         (Given { slots, to, time, records, doubtful }, versions)
+    }
+
+    /// A group reports each slot that it gains without a copy, until the slot leaves, and no other.
+    fn check_restored_empty(&mut self, place: usize, before: &Layout, were_empty: &SlotSet) {
+        let store = self.ownership.states[place].store();
+        let (held, reported) = (store.layout().map(|it| it.held()), store.restored_empty());
+        let held = held.unwrap_or_default();
+        let gained = held.without(&before.held());
+        let ready = before.arriving.filter(|arriving| arriving.ready.is_some());
+        let copied = ready.map(|arriving| SlotSet::of(arriving.slots)).unwrap_or_default();
+        let new = reported.without(were_empty);
+        let has_keys = |slots| !self.ownership.records(place, slots, UnixTime(0)).is_empty();
+        let is_right =
+            gained.without(&copied).or(&were_empty.and(&held)).without(&reported).is_empty()
+                && reported.without(&held).is_empty()
+                && new.without(&gained).is_empty()
+                && (before.title != Title::Valid || new.is_empty())
+                && !new.ranges().any(has_keys);
+        if !is_right {
+            let how = format!("group {place} gains {gained} and reports {reported}");
+            self.fail("a restored group names the slots that came back empty", how);
+        } else if !new.is_empty() {
+            self.coverage.count("slots restored empty");
+        }
     }
 
     /// No other group serves a slot that this one serves.
