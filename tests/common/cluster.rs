@@ -206,8 +206,12 @@ impl Cluster {
     /// Members with `flags`, not yet started. Every second one serves its clients with threads, the
     /// others with loops, unless the environment or a flag decides.
     pub fn new(size: usize, flags: &[&str]) -> Cluster {
+        Cluster::at(Port::take_many(size), flags)
+    }
+
+    /// Members as [`Cluster::new`] makes them, at these ascending ports.
+    pub fn at(ports: Vec<Port>, flags: &[&str]) -> Cluster {
         let scratch = tempfile::tempdir().unwrap();
-        let ports = Port::take_many(size);
         let numbers: Vec<u16> = ports.iter().map(|port| port.number).collect();
         let by_threads =
             |port| numbers.iter().position(|p| *p == port).is_some_and(|at| at % 2 == 1);

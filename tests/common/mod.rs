@@ -143,7 +143,7 @@ impl Port {
     }
 
     /// Reserves this port; for 0 the system chooses one.
-    fn bind(number: u16) -> io::Result<Port> {
+    pub fn bind(number: u16) -> io::Result<Port> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
         let address: std::net::SocketAddr = ([127, 0, 0, 1], number).into();

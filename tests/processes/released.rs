@@ -11,21 +11,28 @@
 //!
 //! What it stored opens whole. `COMMIT.data` has a data directory and a backup of that program as
 //! text: each file's name, its length, and its bytes in base64 without the zeros at their end.
-//! `COMMIT.jsonl` is the sorted export of the same keys.
+//! `COMMIT.jsonl` is the sorted export of the same keys. Since 17d770e the text also has the
+//! directories of two groups after moves, and a backup of one of them. `COMMIT.replies` has
+//! commands with that program's replies for these data, `DUMP` payloads among them: a JSON array
+//! on each line, in which a character stands for the byte with its number.
+//!
+//! `tests/core/released_bytes.rs` pins the bytes of each logged operation and of each message.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use serde_json::{Value, json};
 
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::{ALL, Groups};
 use crate::common::tool::run;
-use crate::common::{SOON, eventually, shared};
+use crate::common::{Port, SOON, eventually, shared};
 
 /// The files of all releases whose names end like this.
 fn released(extension: &str) -> Vec<PathBuf> {
@@ -37,7 +44,15 @@ fn released(extension: &str) -> Vec<PathBuf> {
 }
 
 /// The pages of the port that speaks HTTP.
-const PAGES: [&str; 6] = ["/", "/livez", "/readyz", "/metrics", "/api/status", "/events"];
+const PAGES: [&str; 8] =
+    ["/", "/index.html", "/livez", "/readyz", "/metrics", "/api/status", "/events", "/socket"];
+
+/// The ports of the two released groups. Each group finds the other by the address in its log, so
+/// no other ports will do. They lie below those that the system chooses for other tests.
+const GROUP_PORTS: [u16; 2] = [22101, 22102];
+
+/// A test listens here while it uses [`GROUP_PORTS`]; another run of the tests waits for that.
+const LOCK_PORT: u16 = 22100;
 
 /// Command lines with the exit codes that scripts rely on.
 const ENDINGS: [&str; 5] = [
@@ -82,22 +97,93 @@ fn what_was_stored_opens_whole() {
         cluster.nodes[0].start();
         wait_until_it_serves(&cluster.nodes[0]);
         assert_eq!(exported(&cluster.nodes[0]), expected, "the directory of {}", data.display());
+        assert_replies(&cluster.nodes[0], &data);
 
         let mut cluster = Cluster::new(1, &[]);
-        let (node, backup) = (&mut cluster.nodes[0], scratch.path().join("backup"));
-        let dir = node.dir.display();
-        let words = format!("restore {} {} --dir {dir}", backup.display(), node.port);
-        let (code, _, lines) = run(&words);
-        assert_eq!(code, Some(0), "{lines}");
-        node.start();
+        let node = &mut cluster.nodes[0];
+        restore(node, &scratch.path().join("backup"), "");
         wait_until_it_serves(node);
         assert_eq!(exported(node), expected, "the backup of {}", data.display());
+        assert_replies(node, &data);
 
         assert!(node.resp().call(&["FLUSHALL"]).unwrap().is_ok());
         let (code, _, lines) =
             run(&format!("import --to 127.0.0.1:{} {}", node.port, export.display()));
         assert_eq!(code, Some(0), "{lines}");
         assert_eq!(exported(node), expected, "the export of {}", data.display());
+    }
+}
+
+#[test]
+fn released_groups_find_each_other_and_move_their_slots() {
+    let _shared = shared();
+    let lock = || TcpListener::bind(("127.0.0.1", LOCK_PORT)).ok();
+    let _lock = eventually("the ports of the released groups are free", 10 * SOON, lock);
+    for replies in released("replies") {
+        let (data, scratch) = (replies.with_extension("data"), tempfile::tempdir().unwrap());
+        unpack(&fs::read_to_string(&data).unwrap(), scratch.path());
+        let [first, second] = [1, 2].map(|group| {
+            let port = Port::bind(GROUP_PORTS[group - 1]).unwrap();
+            let mut cluster = Cluster::at(vec![port], &[]);
+            cluster.nodes[0].dir = scratch.path().join(format!("group-{group}"));
+            cluster
+        });
+        let mut groups = Groups { first, second };
+        groups.start_all();
+        groups.wait_until_ready();
+        groups.node(1).resp().call(&["DEL", "ready"]).unwrap();
+        // The upper half has moved before the snapshots. The logs move one slot in each direction.
+        assert_eq!(groups.row(1).slots, [0..=3_299, 3_301..=8_191, 15_495..=15_495]);
+        assert_eq!(groups.row(2).slots, [3_300..=3_300, 8_192..=15_494, 15_496..=16_383]);
+        groups.nodes().for_each(|node| assert_replies(node, &data));
+
+        let mut alone = Cluster::new(1, &[]);
+        restore(&mut alone.nodes[0], &scratch.path().join("group-2.backup"), "--alone");
+        alone.wait_until_ready();
+        let mut client = alone.nodes[0].resp();
+        let key = ["DUMP", "{b}stream"];
+        assert_eq!(client.call(&key).unwrap(), groups.node(2).resp().call(&key).unwrap());
+        assert_eq!(client.call(&["XLEN", "{b}stream"]).unwrap(), Reply::Integer(4));
+
+        groups.move_slots(ALL, 1);
+        assert_replies(groups.node(2), &data);
+    }
+}
+
+/// Starts a new node from a backup.
+fn restore(node: &mut Node, backup: &Path, flags: &str) {
+    let (backup, dir) = (backup.display(), node.dir.display());
+    let (code, _, lines) = run(&format!("restore {backup} {} --dir {dir} {flags}", node.port));
+    assert_eq!(code, Some(0), "{lines}");
+    node.start();
+}
+
+/// Requires the replies that a release has given for its data. The commands leave the data as they
+/// have found them.
+#[track_caller]
+fn assert_replies(node: &Node, data: &Path) {
+    let path = data.with_extension("replies");
+    // The first release has none.
+    if !path.exists() {
+        return;
+    }
+    let mut client = node.resp();
+    for line in fs::read_to_string(path).unwrap().lines() {
+        let (words, expected): (Vec<String>, Value) = serde_json::from_str(line).unwrap();
+        let bytes = |word: &String| word.chars().map(|c| u8::try_from(c).unwrap()).collect();
+        let reply = client.call(&words.iter().map(bytes).collect::<Vec<Vec<u8>>>()).unwrap();
+        assert_eq!(as_json(&reply), expected, "{words:?}");
+    }
+}
+
+fn as_json(reply: &Reply) -> Value {
+    match reply {
+        Reply::Simple(text) => json!(text),
+        Reply::Error(text) => json!({ "error": text }),
+        Reply::Integer(number) => json!(number),
+        Reply::Bulk(bytes) => json!(bytes.iter().copied().map(char::from).collect::<String>()),
+        Reply::Nil => Value::Null,
+        Reply::Array(items) => items.iter().map(as_json).collect(),
     }
 }
 
@@ -151,6 +237,8 @@ fn interface() -> Lines {
     }));
     let cluster = Cluster::start(2, &["--feed-memory", "1mb"]);
     cluster.nodes.iter().for_each(|node| served(node, &mut lines));
+    // Some fields and metrics come only with a second group.
+    Groups::halved([1, 1], &[]).nodes().for_each(|node| served(node, &mut lines));
     lines
 }
 
