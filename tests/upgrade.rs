@@ -1,5 +1,5 @@
-//! Rolling upgrades between real programs: nodes of the last release, built from the history of
-//! this repository, are replaced one by one under load. Takes a minute or two for the build:
+//! Rolling upgrades between real programs: nodes of a release, built from the history of this
+//! repository, are replaced one by one under load. Each release takes a minute to build:
 //!
 //! ```sh
 //! cargo test --test upgrade -- --ignored
@@ -9,123 +9,239 @@ mod common;
 #[path = "common/other_build.rs"]
 mod other_build;
 
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use common::client::Resp;
-use common::cluster::{Cluster, run_to_end};
-use common::counting::Counting;
-use common::{SOON, alone, binary, eventually};
+use common::client::{Reply, Resp};
+use common::cluster::{Cluster, Node, run_to_end};
+use common::counting::{Counter, Counting};
+use common::groups::{Groups, LOWER, UPPER};
+use common::{SOON, binary, eventually, shared};
 use nodesync::types::Level;
+use parking_lot::Mutex;
 
-/// The commit of the last release.
-const LAST_RELEASE: &str = "d5cb4c7";
-
-/// Its newest feature level.
-const LAST_LEVEL: Level = Level::USERS;
-
-/// Builds the program of the last release. `None` if the history is not there.
-fn last_release() -> Option<PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let work = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let program = work.join(format!("nodesync-{LAST_RELEASE}"));
-    if program.exists() {
-        return Some(program);
-    }
-    let source = work.join("last-release");
-    let _ = std::fs::remove_dir_all(&source);
-    std::fs::create_dir_all(&source).unwrap();
-    let mut archive = Command::new("git")
-        .args(["archive", LAST_RELEASE])
-        .current_dir(root)
-        .stdout(Stdio::piped())
-        .spawn()
-        .ok()?;
-    let unpacked = Command::new("tar")
-        .args(["-x", "-C"])
-        .arg(&source)
-        .stdin(archive.stdout.take().unwrap())
-        .status()
-        .unwrap();
-    if !archive.wait().unwrap().success() || !unpacked.success() {
-        return None;
-    }
-    // With today's settings of the profile, the libraries of `cargo test` serve for this build too.
-    let settings = ["opt-level=0", "lto='off'", "debug=false"];
-    let settings = settings.map(|setting| format!("--config=profile.dev.{setting}"));
-    let arguments = settings.each_ref().map(String::as_str);
-    let target = other_build::build(&source, &format!("commit-{LAST_RELEASE}"), &arguments);
-    std::fs::rename(target.join("debug/nodesync"), &program).unwrap();
-    Some(program)
+/// A released program.
+struct Release {
+    commit: &'static str,
+    /// Its newest feature level.
+    level: Level,
+    /// The load that it can serve.
+    counters: &'static [Counter],
 }
 
-/// Replaces the program of one node after the other. The clients of all other nodes see no error.
-fn replace_all(cluster: &mut Cluster, program: &Path, flags: &[&str]) {
-    let highest = cluster.nodes.last().unwrap().port;
-    for at in 0..cluster.nodes.len() {
-        let others = cluster.nodes.iter().filter(|node| node.port != cluster.nodes[at].port);
-        let load: Vec<(u16, Counting)> =
-            others.map(|node| (node.port, Counting::start(node, 4))).collect();
-        cluster.nodes[at].stop();
-        let mut command = Command::new(program);
-        command.args(cluster.nodes[at].command().get_args()).args(flags);
-        cluster.nodes[at].start_by(command);
-        cluster.wait_until_led_by(highest);
-        cluster.wait_until_ready();
-        for (port, counting) in load {
-            counting.finish(cluster.nodes.iter().find(|node| node.port == port).unwrap());
+const FIRST_RELEASE: Release =
+    Release { commit: "d5cb4c7", level: Level::USERS, counters: &[Counter::STRING] };
+
+const LAST_RELEASE: Release =
+    Release { commit: "17d770e", level: Level::STREAMS, counters: &COUNTERS_OF_ALL_TYPES };
+
+const COUNTERS_OF_ALL_TYPES: [Counter; 7] = [
+    Counter::STRING,
+    Counter { add: &["RPUSH", "KEY", "element"], read: &["LLEN", "KEY"] },
+    Counter { add: &["HINCRBY", "KEY", "field", "1"], read: &["HGET", "KEY", "field"] },
+    Counter { add: &["ZINCRBY", "KEY", "1", "member"], read: &["ZSCORE", "KEY", "member"] },
+    Counter { add: &["EVAL", ADD_BY_UNION, "1", "KEY"], read: &["SCARD", "KEY"] },
+    Counter { add: &["EVAL", ADD_EXPIRING_FIELD, "1", "KEY"], read: &["HLEN", "KEY"] },
+    Counter { add: &["EVAL", ADD_PENDING_ENTRY, "1", "KEY"], read: &["XLEN", "KEY"] },
+];
+
+const ADD_BY_UNION: &str = "
+    local new = KEYS[1] .. ':new'
+    redis.call('SADD', new, redis.call('SCARD', KEYS[1]))
+    local count = redis.call('SUNIONSTORE', KEYS[1], KEYS[1], new)
+    redis.call('DEL', new)
+    return count";
+
+const ADD_EXPIRING_FIELD: &str = "
+    local count = redis.call('HLEN', KEYS[1])
+    redis.call('HSETEX', KEYS[1], 'EX', 86400, 'FIELDS', 1, count, 'value')
+    return redis.call('HLEN', KEYS[1])";
+
+const ADD_PENDING_ENTRY: &str = "
+    redis.pcall('XGROUP', 'CREATE', KEYS[1], 'group', 0, 'MKSTREAM')
+    redis.call('XADD', KEYS[1], '*', 'field', 'value')
+    redis.call('XREADGROUP', 'GROUP', 'group', 'consumer', 'STREAMS', KEYS[1], '>')
+    return redis.call('XPENDING', KEYS[1], 'group')[1]";
+
+/// While one node is away, the two others must not take a busy machine for each other's death.
+const FLAGS: [&str; 2] = ["--election-timeout=2000", "--disk-timeout=10000"];
+
+impl Release {
+    /// The path of its program, which the first call builds. Without the history of this
+    /// repository there is none, and the test says that it is skipped.
+    fn program(&self) -> Option<PathBuf> {
+        static BUILDING: Mutex<()> = Mutex::new(());
+        let _building = BUILDING.lock();
+        let commit = self.commit;
+        let work = Path::new(env!("CARGO_TARGET_TMPDIR"));
+        let (program, source) = (work.join(format!("nodesync-{commit}")), work.join(commit));
+        if program.exists() {
+            return Some(program);
+        }
+        if !unpack(commit, &source) {
+            // Past the capture of the test's output.
+            writeln!(io::stderr(), "SKIPPED: this clone does not have {commit}").unwrap();
+            return None;
+        }
+        // With today's settings of the profile, the libraries of `cargo test` serve this build too.
+        let settings = ["opt-level=0", "lto='off'", "debug=false"];
+        let settings = settings.map(|setting| format!("--config=profile.dev.{setting}"));
+        let arguments = settings.each_ref().map(String::as_str);
+        let target = other_build::build(&source, &format!("commit-{commit}"), &arguments);
+        std::fs::rename(target.join("debug/nodesync"), &program).unwrap();
+        Some(program)
+    }
+
+    /// The flag that holds a cluster at its level, so that there is a way back.
+    fn hold(&self) -> String {
+        format!("--feature-level={}", self.level)
+    }
+
+    /// Replaces the program of one node after the other. The clients of all other nodes, also of
+    /// those `beside` the cluster, see no error, and the new program has all their writes.
+    fn replace_all(&self, cluster: &mut Cluster, beside: &[Node], program: &Path, flags: &[&str]) {
+        for at in 0..cluster.nodes.len() {
+            let others = cluster.nodes.iter().filter(|node| node.port != cluster.nodes[at].port);
+            let load: Vec<Counting> =
+                others.chain(beside).map(|node| Counting::start(node, 2, self.counters)).collect();
+            take_snapshot(&cluster.nodes[at]);
+            cluster.nodes[at].stop();
+            start(&mut cluster.nodes[at], program, flags);
+            cluster.wait_until_ready();
+            load.into_iter().for_each(|counting| counting.finish(&cluster.nodes[at]));
         }
     }
 }
 
-#[test]
-#[ignore = "long: .ci/run"]
-fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_is_raised() {
-    let Some(old) = last_release() else {
-        eprintln!("SKIPPED: the history of this repository does not hold {LAST_RELEASE}");
-        return;
-    };
-    let _alone = alone();
-    let mut cluster = Cluster::new(3, &[]);
-    for node in &mut cluster.nodes {
-        let mut command = Command::new(&old);
-        command.args(node.command().get_args());
-        node.start_by(command);
-    }
-    cluster.wait_until_ready();
+/// Writes the source of a commit to a folder. False if the history does not have the commit.
+fn unpack(commit: &str, source: &Path) -> bool {
+    let _ = std::fs::remove_dir_all(source);
+    std::fs::create_dir_all(source).unwrap();
+    let mut git = Command::new("git");
+    git.args(["archive", commit]).current_dir(env!("CARGO_MANIFEST_DIR")).stdout(Stdio::piped());
+    let Ok(mut archive) = git.spawn() else { return false };
+    let mut tar = Command::new("tar");
+    tar.args(["-x", "-C"]).arg(source).stdin(archive.stdout.take().unwrap());
+    let is_unpacked = tar.status().unwrap().success();
+    archive.wait().unwrap().success() && is_unpacked
+}
 
-    // Held at the level of the last release, so that there is a way back. What a later level
-    // changes still has the old result: each node must compute the same.
-    replace_all(&mut cluster, binary(), &["--feature-level", &LAST_LEVEL.to_string()]);
+/// Has a node write a snapshot, so that its next program reads both a snapshot and a log.
+fn take_snapshot(node: &Node) {
+    let mut client = node.resp();
+    let is_written = || matches!(client.call(&["BACKUP"]).unwrap(), Reply::Array(_)).then_some(());
+    eventually("the snapshot is written", SOON, is_written);
+}
+
+/// The command that starts a node with this program.
+fn command(node: &Node, program: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.args(node.command().get_args());
+    command
+}
+
+fn start(node: &mut Node, program: &Path, flags: &[&str]) {
+    let mut command = command(node, program);
+    command.args(flags);
+    node.start_by(command);
+}
+
+#[track_caller]
+fn wait_for_level(cluster: &Cluster, level: Level) {
+    for mut client in cluster.nodes.iter().map(Node::resp) {
+        let is_reached = || (client.info("feature_level") == level.to_string()).then_some(());
+        eventually(&format!("the level is {level}"), SOON, is_reached);
+    }
+}
+
+/// Upgrades a cluster while its level is held, goes back, and upgrades it for good. `check` gets a
+/// client of the new program, and the level, after both upgrades.
+fn upgrade_and_go_back(release: &Release, check: fn(&mut Resp, Level)) {
+    let Some(old) = release.program() else { return };
+    let _shared = shared();
+    let mut cluster = Cluster::new(3, &FLAGS);
+    cluster.nodes.iter_mut().for_each(|node| start(node, &old, &[]));
+    cluster.wait_until_ready();
+    wait_for_level(&cluster, release.level);
+
+    release.replace_all(&mut cluster, &[], binary(), &[&release.hold()]);
     let mut client = cluster.nodes[1].resp();
     assert_eq!(
         (client.info("feature_level"), client.info("feature_level_known")),
-        (LAST_LEVEL.to_string(), Level::NEWEST.to_string())
+        (release.level.to_string(), Level::NEWEST.to_string())
     );
-    let double = |client: &mut Resp| {
-        assert!(client.call(&["SET", "float", "1e308"]).unwrap().is_ok());
-        client.call(&["INCRBYFLOAT", "float", "1e308"]).unwrap()
-    };
-    let reply = double(&mut client);
-    assert!(reply.error().is_some_and(|text| text.contains("Infinity")), "{reply:?}");
-    replace_all(&mut cluster, &old, &[]);
+    check(&mut client, release.level);
+    release.replace_all(&mut cluster, &[], &old, &[]);
 
-    replace_all(&mut cluster, binary(), &[]);
-    let mut client = cluster.nodes[0].resp();
-    eventually("the level is raised", SOON, || {
-        (client.info("feature_level") == Level::NEWEST.to_string()).then_some(())
-    });
-    let reply = double(&mut client);
-    assert!(reply.error().is_none(), "{reply:?}");
+    release.replace_all(&mut cluster, &[], binary(), &[]);
+    wait_for_level(&cluster, Level::NEWEST);
+    let node = &mut cluster.nodes[0];
+    check(&mut node.resp(), Level::NEWEST);
+    Counting::start(node, 2, &COUNTERS_OF_ALL_TYPES).finish(node);
     let marked = || {
-        let identity = std::fs::read_to_string(cluster.nodes[0].dir.join("identity")).unwrap();
+        let identity = std::fs::read_to_string(node.dir.join("identity")).unwrap();
         identity.starts_with(&format!("format = {}\n", Level::NEWEST.0 + 1)).then_some(())
     };
     eventually("the directory says so", SOON, marked);
-    cluster.nodes[0].stop();
-    let mut command = Command::new(&old);
-    command.args(cluster.nodes[0].command().get_args());
-    let (code, errors) = run_to_end(command, SOON);
+    node.stop();
+    let (code, errors) = run_to_end(command(node, &old), SOON);
     assert_eq!(code, Some(65), "{errors}");
     assert!(errors.contains("upgrade it"), "{errors}");
+}
+
+/// A held cluster has the old result where a later level changes one: all nodes compute the same.
+fn check_width_of_floats(client: &mut Resp, level: Level) {
+    client.set("float", "1e308");
+    let reply = client.call(&["INCRBYFLOAT", "float", "1e308"]).unwrap();
+    if level < Level::SECOND_RELEASE {
+        assert!(reply.error().is_some_and(|text| text.contains("Infinity")), "{reply:?}");
+    } else {
+        assert!(reply.error().is_none(), "{reply:?}");
+    }
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_cluster_of_the_first_release_is_upgraded_node_by_node_and_back() {
+    upgrade_and_go_back(&FIRST_RELEASE, check_width_of_floats);
+}
+
+#[test]
+#[ignore = "long: .ci/run"]
+fn a_cluster_of_the_last_release_is_upgraded_node_by_node_and_back() {
+    upgrade_and_go_back(&LAST_RELEASE, check_width_of_floats);
+}
+
+#[test]
+#[ignore = "long: .ci/run"]
+fn two_groups_of_the_last_release_serve_each_other_while_they_are_upgraded() {
+    let release = &LAST_RELEASE;
+    let Some(old) = release.program() else { return };
+    let _shared = shared();
+    let mut groups = Groups::new([3, 3], &FLAGS);
+    let nodes = groups.first.nodes.iter_mut().chain(&mut groups.second.nodes);
+    nodes.for_each(|node| start(node, &old, &[]));
+    groups.wait_until_ready();
+    wait_for_level(&groups.first, release.level);
+    wait_for_level(&groups.second, release.level);
+    groups.move_slots(UPPER, 2);
+    let move_under_load = |groups: &Groups, slots, to| {
+        let load = [1, 2].map(|group| Counting::start(groups.node(group), 2, release.counters));
+        groups.move_slots(slots, to);
+        load.into_iter().for_each(|counting| counting.finish(groups.node(to)));
+    };
+
+    // Group 2 reaches the new level, while group 1 still has the old program.
+    release.replace_all(&mut groups.second, &groups.first.nodes[..1], binary(), &[]);
+    wait_for_level(&groups.second, Level::NEWEST);
+    let beside = &groups.second.nodes[..1];
+    release.replace_all(&mut groups.first, beside, binary(), &[&release.hold()]);
+    // The old program must be able to read all that group 2 has had group 1 write meanwhile.
+    release.replace_all(&mut groups.first, beside, &old, &[]);
+    move_under_load(&groups, LOWER, 2);
+
+    release.replace_all(&mut groups.first, &groups.second.nodes[..1], binary(), &[]);
+    wait_for_level(&groups.first, Level::NEWEST);
+    move_under_load(&groups, UPPER, 1);
 }

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node};
-use crate::common::counting::Counting;
+use crate::common::counting::{Counter, Counting};
 use crate::common::{Port, SOON, binary, eventually, shared};
 
 /// The exit code of a node that was removed.
@@ -49,7 +49,7 @@ fn a_cluster_grows_and_shrinks_without_a_failed_request() {
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
     cluster.nodes[0].start();
     cluster.nodes[0].wait_until_ready();
-    let counting = Counting::start(&cluster.nodes[0], 8);
+    let counting = Counting::start(&cluster.nodes[0], 8, &[Counter::STRING]);
     for size in [3, 5] {
         for node in &mut cluster.nodes[size - 2..size] {
             node.start();
