@@ -71,7 +71,7 @@ impl FirstLines {
         if self.lines == 0 {
             match memchr(b'\n', &bytes[from..]) {
                 // The line protocol refuses it.
-                None if bytes.len() > line_bytes_max => return Speaker::Lines,
+                None if bytes.len() >= line_bytes_max => return Speaker::Lines,
                 None => return Speaker::Incomplete,
                 Some(end) if !begins_a_load(&bytes[..from + end]) => return Speaker::Lines,
                 Some(_) => self.since = conn.clock,
@@ -216,6 +216,6 @@ mod tests {
         let password = Some(Password::new(b"secret"));
         let mut stranger = Client::of(ServerInfo { password, ..ServerInfo::new(NodeId(1), "1") });
         assert_eq!(stranger.send(0, &lines.repeat(9)), Speaker::Lines);
-        assert_eq!(Client::new().send(0, &"a".repeat(65 << 10)), Speaker::Lines);
+        assert_eq!(Client::new().send(0, &"a".repeat(64 << 10)), Speaker::Lines);
     }
 }

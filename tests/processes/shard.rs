@@ -10,7 +10,7 @@ use crate::common::groups::Groups;
 use crate::common::{SOON, eventually, shared};
 use crate::examples::can_load;
 
-/// Runtime, a statement that needs the library, the program in `cut_off/`, and the key that it sets.
+/// Runtime, a statement that needs the library, the program in `cut_off/`, and its key.
 const CLIENTS: [[&str; 4]; 3] = [
     ["python3", "import redis.cluster", "redis_py.py", "redis-py"],
     ["node", "require('ioredis')", "ioredis.js", "ioredis"],
