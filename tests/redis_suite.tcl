@@ -54,6 +54,7 @@ proc send_data_packet {_fd status data {_elapsed 0}} {
 # connection that cannot be saved is replaced, because later tests may build on its state.
 proc settle {} {
     resume
+    catch { r client unpause }
     # Several tests lower the limit for a moment.
     catch { r config set maxmemory $::maxmemory }
 }
@@ -81,6 +82,9 @@ set uses_foreign [format {(?:\mr\s+|\$\w+\s+|redis\.p?call\(['"])(%s)\M} $foreig
 
 # These fail on NodeSync by design, and would leave replies behind that fail the rest of their unit.
 set spoilers {
+    "Timedout read-only scripts can be killed by SCRIPT KILL" "nobody gets BUSY"
+    "Timedout read-only scripts can be killed by SCRIPT KILL even when use pcall" "nobody gets BUSY"
+    "Timedout script does not cause a false dead client" "nobody gets BUSY"
     "FUNCTION - test function kill" "nobody gets BUSY"
     "FUNCTION - test script kill not working on function" "nobody gets BUSY"
     "FUNCTION - test function kill not working on eval" "nobody gets BUSY"

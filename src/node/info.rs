@@ -134,12 +134,12 @@ fn answer_about_clients(
             killed => Reply::Integer(killed),
         },
         Question::Pause { timeout_ms, only_writes } => {
-            let until = shared.clock.now() + Duration::from_millis(*timeout_ms);
-            clients.set_pause(Some((until, *only_writes)));
+            let now = shared.clock.now();
+            clients.pause.begin(now, (now + Duration::from_millis(*timeout_ms), *only_writes));
             Reply::OK
         }
         Question::Unpause => {
-            clients.set_pause(None);
+            clients.unpause();
             Reply::OK
         }
         Question::Unblock(id, how) => {

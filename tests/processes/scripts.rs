@@ -164,3 +164,26 @@ fn the_effects_of_a_script_reach_listeners_waiting_clients_and_caches_at_other_n
         assert_eq!(call(&mut own, &["EVAL", INCREMENT, "0"]).number(), Some(sum + 1));
     }
 }
+
+#[test]
+fn a_script_returns_a_list_of_40_mb_and_has_more_memory_at_a_larger_node() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--maxmemory", "500mb"]);
+    cluster.wait_until_ready();
+    let mut client = cluster.nodes[0].resp();
+    assert!(call(&mut client, &["CONFIG", "SET", "script-time-limit", "600000"]).is_ok());
+    let fill = "for n = 1, 4000 do redis.call('rpush', 'l', n .. ('x'):rep(1e4)) end";
+    assert_eq!(call(&mut client, &["EVAL", fill, "0"]), Reply::Nil);
+    let list = call(&mut client, &["EVAL", "return redis.call('lrange', 'l', 0, -1)", "0"]);
+    assert_eq!(list.error(), None);
+    assert!(list == call(&mut client, &["LRANGE", "l", "0", "-1"]));
+
+    let mut repeat = |maxmemory, bytes| {
+        assert!(call(&mut client, &["CONFIG", "SET", "maxmemory", maxmemory]).is_ok());
+        call(&mut client, &["EVAL", "return #('x'):rep(ARGV[1])", "0", bytes])
+    };
+    assert_fails(&repeat("500mb", "140000000"), "128 MB of memory");
+    assert_eq!(repeat("1gb", "140000000").number(), Some(140_000_000));
+    assert_fails(&repeat("1gb", "300000000"), "256 MB of memory");
+    assert_fails(&repeat("0", "600000000"), "512 MB of memory");
+}

@@ -19,9 +19,19 @@ pub struct Pause {
 }
 
 impl Pause {
-    fn set(&self, until: Option<(Now, bool)>) {
-        *self.until.lock() = until;
-        self.is_on.store(until.is_some(), Ordering::Relaxed);
+    /// Begins a pause, of writes alone if the flag is set. As in Redis, it neither shortens nor
+    /// loosens a pause that is on.
+    pub fn begin(&self, now: Now, (until, only_writes): (Now, bool)) {
+        let mut pause = self.until.lock();
+        let former = pause.filter(|(end, _)| *end > now).unwrap_or((until, only_writes));
+        *pause = Some((until.max(former.0), only_writes && former.1));
+        self.is_on.store(true, Ordering::Relaxed);
+    }
+
+    fn end(&self) {
+        let mut pause = self.until.lock();
+        *pause = None;
+        self.is_on.store(false, Ordering::Relaxed);
     }
 
     /// The end of the pause, if there is one.
@@ -32,8 +42,7 @@ impl Pause {
         self.until.lock().map(|(until, _)| until).filter(|until| *until > now)
     }
 
-    /// The time until which `work` has to wait, if it has to. CLIENT PAUSE and UNPAUSE themselves
-    /// never do.
+    /// The time until which `work` has to wait, if it has to. CLIENT UNPAUSE never does.
     pub fn holds(&self, now: impl FnOnce() -> Now, work: &Work) -> Option<Now> {
         if !self.is_on.load(Ordering::Relaxed) {
             return None;
@@ -45,7 +54,7 @@ impl Pause {
             Work::Stamp { .. } | Work::Ask(Question::Publish(_) | Question::Pop { .. }) => {
                 (true, true)
             }
-            Work::Ask(Question::Pause { .. } | Question::Unpause) => (false, false),
+            Work::Ask(Question::Unpause) => (false, false),
             Work::Read | Work::ReadLocal | Work::Ask(_) => (false, true),
             Work::Wait
             | Work::WaitFor(_)
@@ -107,10 +116,9 @@ impl ConnectedClient {
 }
 
 impl Clients {
-    /// Begins a CLIENT PAUSE until this time, of writes alone if the flag is set. `None` ends the
-    /// pause. Wakes all clients that the former pause holds back.
-    pub fn set_pause(&self, until: Option<(Now, bool)>) {
-        self.pause.set(until);
+    /// Ends CLIENT PAUSE, and wakes all clients that it holds back.
+    pub fn unpause(&self) {
+        self.pause.end();
         let listed = self.list();
         let paused = listed.iter().filter(|client| client.is_paused.load(Ordering::Relaxed));
         paused.for_each(|client| client.wake());
@@ -188,14 +196,16 @@ mod tests {
         let holds = |pause: &Pause, work: &Work| pause.holds(|| Now(5), work);
         assert_eq!(holds(&pause, &writes), None, "nothing is paused");
         let until = Now(9);
-        pause.set(Some((until, true)));
+        pause.begin(Now(5), (until, true));
         assert_eq!([&reads, &Work::Read].map(|work| holds(&pause, work)), [None; 2]);
         assert_eq!([&writes, &publish].map(|work| holds(&pause, work)), [Some(until); 2]);
         assert_eq!(pause.holds(|| until, &writes), None, "its time is over");
-        pause.set(Some((until, false)));
+        // Neither a shorter pause nor a looser one takes anything away.
+        pause.begin(Now(5), (Now(6), false));
+        pause.begin(Now(5), (Now(6), true));
         assert_eq!([&reads, &Work::Read].map(|work| holds(&pause, work)), [Some(until); 2]);
         assert_eq!(holds(&pause, &Work::Ask(Question::Unpause)), None);
-        pause.set(None);
+        pause.end();
         assert_eq!(holds(&pause, &writes), None);
     }
 }
