@@ -24,9 +24,14 @@ pub fn held(seed: u64, place: usize) -> Option<(Level, Now)> {
         return None;
     }
     let mut rng = Rng::new(seed ^ ((place as u64 + 1) << 48));
-    let levels = [Level::GROUPS, Level::GROUPS, Level::STREAMS, Level::NEWEST];
-    let level = levels[rng.below(levels.len() as u64) as usize];
-    Some((level, BEGINNING + Duration::from_millis(rng.below(HELD_MAX.as_millis() as u64))))
+    let half = Duration::from_millis(rng.below(HELD_MAX.as_millis() as u64 / 2));
+    // The first group begins with all slots, and none moves down a level. So only a first group
+    // that stays behind gets the commands of newer ones.
+    if place == 0 {
+        return Some((Level::GROUPS, BEGINNING + HELD_MAX / 2 + half));
+    }
+    let levels = [Level::GROUPS, Level::STREAMS, Level::NEWEST];
+    Some((levels[rng.below(levels.len() as u64) as usize], BEGINNING + half))
 }
 
 /// The highest level of encoded commands, and of the commands that they carry.
