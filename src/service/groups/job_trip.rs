@@ -3,16 +3,25 @@
 //!
 //! A job that changes the libraries of functions goes to the first group. Its client gets the reply
 //! only when all other groups have the new copy: then every node can call the new functions.
+//!
+//! The text of a script that another group has run also goes into this group's log before the
+//! reply. Clients such as ioredis send a text once for each connection, and its SHA-1 from then on.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Body, Call};
 use crate::clock::Now;
-use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply};
+use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply, Step};
+use crate::script;
 use crate::store::slot::slot_number;
 use crate::types::groups::GroupStep;
-use crate::types::{Failure, GroupId, Level, Rejected, Unknown};
+use crate::types::{Command, Failure, GroupId, Level, Rejected, Scripted, Unknown};
+
+/// The longest time for which a reply waits until this group has the text of its script.
+const CACHING_MAX: Duration = Duration::from_millis(500);
 
 /// A job on its way.
 #[derive(Debug)]
@@ -24,6 +33,17 @@ pub(super) struct JobTrip {
     asked: GroupId,
     /// Set once the first group has done a change of the libraries.
     spreading: Option<Spreading>,
+    /// Set once another group has run scripts whose texts this group lacks.
+    caching: Option<Caching>,
+}
+
+/// The texts of scripts on their way into this group's log.
+#[derive(Debug)]
+struct Caching {
+    /// The replies of the job.
+    replies: Vec<Reply>,
+    /// The encoded commands that load the texts.
+    loads: Bytes,
 }
 
 /// Why a job has not left this node.
@@ -50,7 +70,7 @@ impl JobTrip {
     /// The trip of a job.
     pub fn new(job: Box<Job>) -> JobTrip {
         let anchor = job.forwarded_keys().first().map(|key| slot_number(key));
-        JobTrip { job, anchor, asked: GroupId::FIRST, spreading: None }
+        JobTrip { job, anchor, asked: GroupId::FIRST, spreading: None, caching: None }
     }
 
     /// The end of a job that must not set out: a group may be too old to read libraries.
@@ -65,7 +85,10 @@ impl JobTrip {
     }
 
     /// The end of a job whose time is over.
-    pub fn overdue(&self) -> JobEnd {
+    pub fn overdue(&mut self) -> JobEnd {
+        if let Some(Caching { replies, .. }) = self.caching.take() {
+            return self.job.done_elsewhere(replies);
+        }
         JobEnd::Unserved(match self.spreading {
             Some(_) => Unknown::Partly.into(),
             None => Rejected::NoOwner.into(),
@@ -79,6 +102,10 @@ impl JobTrip {
         purpose: Purpose,
         deadline: Now,
     ) -> Result<(), Unsent> {
+        if let Some(Caching { loads, .. }) = &self.caching {
+            cx.write(cx.hints.own(), loads.clone(), purpose, cx.node.now() + CACHING_MAX);
+            return Ok(());
+        }
         match &self.spreading {
             Some(Spreading { learn: Some(learn), groups, .. }) => {
                 cx.write(groups[0], learn.clone(), purpose, deadline);
@@ -121,8 +148,33 @@ impl JobTrip {
         self.job.done_elsewhere(vec![Reply::of_failure(failure)])
     }
 
+    /// The encoded commands that load the texts which this group lacks, of the steps that another
+    /// group has answered with these replies.
+    fn loads(&self, cx: &Context<'_>, replies: &[Reply]) -> Bytes {
+        let mut loads = Vec::new();
+        for (step, reply) in self.job.steps.iter().zip(replies) {
+            let Step::Run(call) = step else { continue };
+            // Redis keeps a text that compiles, also if the script then fails.
+            let is_broken =
+                matches!(reply, Reply::Error(it) if it.starts_with("ERR Error compiling"));
+            if call.is_by_sha || call.is_function || is_broken || self.asked == cx.hints.own() {
+                continue;
+            }
+            let (text, sha) = (call.script(), script::sha(call.script()));
+            if cx.node.store().script(&sha).is_none() {
+                Command::Scripted(Scripted::Load { sha: &sha, text, is_kept: false })
+                    .encode(&mut loads);
+            }
+        }
+        loads.into()
+    }
+
     /// Takes the end of its call. `None` if the job is not done, and must go again.
     pub fn ended(&mut self, cx: &Context<'_>, ended: Ended) -> Option<JobEnd> {
+        // The job is done, whatever has become of its texts: a client sends one again on NOSCRIPT.
+        if let Some(Caching { replies, .. }) = self.caching.take() {
+            return Some(self.job.done_elsewhere(replies));
+        }
         if let Some(spreading) = &mut self.spreading {
             let replies = spreading.ended(ended)?;
             return Some(self.job.done_elsewhere(replies));
@@ -138,7 +190,14 @@ impl JobTrip {
                 self.spreading = Some(Spreading { replies, learn: None, groups: Vec::new() });
                 None
             }
-            Some(ForwardedEnd::Done(replies)) => Some(self.job.done_elsewhere(replies)),
+            Some(ForwardedEnd::Done(replies)) => {
+                let loads = self.loads(cx, &replies);
+                if loads.is_empty() {
+                    return Some(self.job.done_elsewhere(replies));
+                }
+                self.caching = Some(Caching { replies, loads });
+                None
+            }
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),
             Some(ForwardedEnd::Elsewhere(slot)) => {
                 let anchor = *self.anchor.get_or_insert(slot);

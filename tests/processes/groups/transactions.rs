@@ -1,5 +1,7 @@
 //! Commands that must be one moment: they work within one group, and are refused across two.
 
+use nodesync::script::sha;
+
 use super::{Side, ask, assert_error, expect, slot_of};
 use crate::common::client::{Reply, Resp};
 use crate::common::groups::{Groups, LOWER, key_in};
@@ -23,6 +25,7 @@ fn transactions_and_scripts_work_in_one_group_and_are_refused_across_two() {
         keys_of_two_groups_are_refused(client, &side.own("c"), &side.foreign("c"));
         keys_of_two_groups_are_refused(client, &side.foreign("d"), &side.own("d"));
         a_loaded_script_runs_on_keys_of_both_groups(&side);
+        a_script_that_has_run_in_the_other_group_is_known_in_this_one(&side);
         a_foreign_key_is_watched(&side);
     }
 }
@@ -95,6 +98,19 @@ fn a_loaded_script_runs_on_keys_of_both_groups(side: &Side<'_>) {
     expect(&mut side.other.resp(), &format!("EVALSHA {sha} 1 {}", side.own("counter")), ":2");
     let unknown = format!("EVALSHA {} 1 {}", "0".repeat(40), side.foreign("counter"));
     assert_error(&ask(client, &unknown), &["NOSCRIPT"]);
+}
+
+/// ioredis, and so BullMQ, sends the text of a script once for each connection.
+fn a_script_that_has_run_in_the_other_group_is_known_in_this_one(side: &Side<'_>) {
+    let client = &mut side.node.resp();
+    let script = format!("return redis.call('INCR', KEYS[1]) + {}", side.node.port);
+    let (sha, sum) = (sha(script.as_bytes()), u64::from(side.node.port) + 1);
+    assert_eq!(
+        client.call(&["EVAL", &script, "1", &side.foreign("n")]).unwrap().number(),
+        Some(sum)
+    );
+    let by_sha = format!("EVALSHA {} 1 {}", String::from_utf8_lossy(&sha), side.own("n"));
+    assert_eq!(format!("{:?}", transaction(client, &[&by_sha])), format!("[:{sum}]"));
 }
 
 fn a_foreign_key_is_watched(side: &Side<'_>) {
