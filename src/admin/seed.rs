@@ -93,9 +93,9 @@ pub fn among_groups(snapshot: Snapshot, is_alone: bool) -> (Snapshot, String) {
         return (snapshot.alone(), format!("{held} It owns all slots: the others are empty."));
     }
     let role = format!(
-        "{held}\nIt takes the place of group {own}, and serves its slots once all other groups have \
-         confirmed them. Slots that the group has got since come back empty: `nodesync status` \
-         then names them. For a separate cluster, repeat this with --alone."
+        "{held}\nIt takes the place of group {own}, and serves its slots once all other groups \
+         have confirmed them. Slots that the group has got since come back empty: `nodesync \
+         status` then names them. For a separate cluster, repeat this with --alone."
     );
     (snapshot, role)
 }

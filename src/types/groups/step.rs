@@ -78,8 +78,8 @@ pub enum GroupStep {
     /// → what the last command says. The encoded effects of scripts, unless one of these requests
     /// was done before. If the outcome is `Done`, the requests count as done
     Scripts { receipts: Vec<Receipt>, effects: Bytes },
-    /// → `Value`, the encoded set of this group's slots. An operator accepts the loss of the keys in
-    /// slots that a restore has left empty
+    /// → `Value`, the encoded set of this group's slots. An operator accepts the loss of the keys
+    /// in slots that a restore has left empty
     Accept,
 }
 
