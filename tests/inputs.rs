@@ -8,10 +8,11 @@
 //!   sound, and made by the targets' `seeds`: `UPDATE_CORPUS=1 cargo test --test inputs` rewrites
 //!   them after a change of format. The other files are inputs that once found a bug, or rare ones;
 //!   they stay.
-//! - The fresh run damages inputs of the corpus (`mutate.rs`). It lasts `NODESYNC_FUZZ_SECONDS`
-//!   (3) for all targets together, or for the one that `NODESYNC_FUZZ_TARGET=wal` selects. It
-//!   prints its seed; `NODESYNC_FUZZ_SEED` sets it. A run of ten minutes:
-//!   `NODESYNC_FUZZ_SECONDS=600 cargo test --release --test inputs fresh -- --nocapture`.
+//! - One test damages inputs of the corpus (`mutate.rs`), the same ones in every run. The test for
+//!   `.ci/nightly` draws a seed, and lasts `NODESYNC_FUZZ_SECONDS` (60) for all targets together.
+//!   It prints its seed; `NODESYNC_FUZZ_SEED` sets it. `NODESYNC_FUZZ_TARGET=wal` selects one
+//!   target for both. A run of ten minutes:
+//!   `NODESYNC_FUZZ_SECONDS=600 cargo long --test inputs fresh -- --ignored --nocapture`.
 //! - A failing input is written to the target directory, and printed with the command that adds it
 //!   to the corpus. A case is its bytes alone: a target derives its other choices, such as the
 //!   sizes of pieces, from their checksum.
@@ -50,8 +51,9 @@ mod wire;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use runner::Runner;
+use runner::{Budget, Runner, number};
 
 /// Names and bytes of inputs. A target must refuse those whose name begins with `refused`.
 type Seeds = Vec<(String, Vec<u8>)>;
@@ -155,6 +157,16 @@ fn corpus_inputs_pass_their_checks_whole_and_truncated() {
 }
 
 #[test]
+fn damaged_inputs_pass_their_checks() {
+    let cases = if number("NODESYNC_LONG") == Some(1) { 2_000 } else { 300 };
+    runner::run_damaged(&TARGETS, 0, Budget::Cases(cases));
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
 fn fresh_inputs_pass_their_checks() {
-    runner::fresh_run(&TARGETS);
+    let seed = number("NODESYNC_FUZZ_SEED").unwrap_or_else(|| getrandom::u64().unwrap());
+    let seconds = number("NODESYNC_FUZZ_SECONDS").unwrap_or(60);
+    println!("NODESYNC_FUZZ_SEED={seed} NODESYNC_FUZZ_SECONDS={seconds}");
+    runner::run_damaged(&TARGETS, seed, Budget::Time(Duration::from_secs(seconds)));
 }

@@ -1,6 +1,6 @@
-//! Seeded runs of the simulator. `cargo test` makes a few short ones. The tests for `.ci/run` take
-//! fixed seeds, fresh seeds for a minute, and mutants, deliberate bugs each of which must be
-//! caught:
+//! Seeded runs of the simulator. `cargo test` makes a few short ones. `.ci/run` adds fixed seeds
+//! and mutants, deliberate bugs each of which must be caught. `.ci/nightly` adds fresh seeds. This
+//! runs them all:
 //!
 //! ```sh
 //! cargo long --test simulation -- --ignored
@@ -34,6 +34,9 @@ const SHORT_SEEDS: RangeInclusive<u64> = 0..=19;
 /// Seeds of the long run.
 const FIXED_SEEDS: RangeInclusive<u64> = 0..=199;
 
+/// Further seeds of the long run. Only such high ones use streams and fields that expire.
+const HIGH_SEEDS: RangeInclusive<u64> = 1_000_000..=1_000_039;
+
 /// Seed of the short run of two groups.
 const SHORT_GROUP_SEED: u64 = 1;
 
@@ -41,7 +44,8 @@ const SHORT_GROUP_SEED: u64 = 1;
 const GROUP_SEEDS: [(usize, RangeInclusive<u64>); 3] =
     [(2, 30..=41), (3, 0..=3), (2, 1_000_007..=1_000_007)];
 
-/// Default time for fresh seeds, in seconds; `NODESYNC_SIM_SECONDS` overrides it.
+/// Default time for fresh seeds with each number of groups, in seconds; `NODESYNC_SIM_SECONDS`
+/// overrides it.
 const FRESH_SECONDS: u64 = 60;
 
 /// Number of seeds, one of which must catch a deliberate bug.
@@ -55,11 +59,11 @@ fn from_environment<T: FromStr>(name: &str, default: T) -> T {
     text.parse().unwrap_or_else(|_| panic!("{name} has a wrong value: {text}"))
 }
 
-fn seeds() -> RangeInclusive<u64> {
-    let Ok(text) = std::env::var("NODESYNC_SEEDS") else { return FIXED_SEEDS };
+fn seeds() -> Vec<RangeInclusive<u64>> {
+    let Ok(text) = std::env::var("NODESYNC_SEEDS") else { return vec![FIXED_SEEDS, HIGH_SEEDS] };
     let bounds = text.split_once("..").and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     let (first, last) = bounds.expect("NODESYNC_SEEDS has the form 1000..1999");
-    first..=last
+    vec![first..=last]
 }
 
 /// Runs consecutive seeds from `first` on all processors, while `wanted` holds. Prints the sums of
@@ -164,8 +168,9 @@ fn scripts_that_are_called_as_functions_keep_the_promises() {
 #[ignore = "long: .ci/run"]
 fn the_promises_hold_in_every_seeded_run() {
     let _alone = PROCESSORS.lock();
-    let seeds = seeds();
-    run_seeds(*seeds.start(), &Options::default(), |seed| seed <= *seeds.end());
+    for seeds in seeds() {
+        run_seeds(*seeds.start(), &Options::default(), |seed| seed <= *seeds.end());
+    }
 }
 
 #[test]
@@ -180,18 +185,17 @@ fn seeds_that_have_failed_pass() {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn the_promises_hold_for_fresh_seeds() {
     let _alone = PROCESSORS.lock();
     let seconds = from_environment("NODESYNC_SIM_SECONDS", FRESH_SECONDS);
-    // Half of the bits make a seed that is short enough to type.
-    let first = getrandom::u64().unwrap() >> 32;
-    announce(&format!(
-        "simulation: fresh seeds for {seconds} s, from {first} on (see NODESYNC_SIM_SECONDS)"
-    ));
-    let time = Duration::from_secs(seconds);
-    let started = Instant::now();
-    run_seeds(first, &Options::default(), |_| started.elapsed() < time);
+    for groups in 1..=3 {
+        // Half of the bits make a seed that is short enough to type.
+        let first = getrandom::u64().unwrap() >> 32;
+        announce(&format!("simulation: --groups {groups} for {seconds} s, from seed {first} on"));
+        let end = Instant::now() + Duration::from_secs(seconds);
+        run_seeds(first, &of_groups(groups, Options::default()), |_| Instant::now() < end);
+    }
 }
 
 /// The paths between groups that a later change must not lose unnoticed.

@@ -5,7 +5,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use nodesync::rng::Rng;
 
@@ -100,31 +100,41 @@ fn kept(target: &str, bytes: &[u8]) -> String {
     text
 }
 
-fn number(name: &str) -> Option<u64> {
+/// The number in a variable of the environment.
+pub fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
 }
 
-/// Damages inputs of the corpus and runs them, for as long as the environment says.
-pub fn fresh_run(targets: &[Target]) {
-    let clock = || SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_nanos() as u64);
-    let seed = number("NODESYNC_FUZZ_SEED").unwrap_or_else(clock);
-    let seconds = number("NODESYNC_FUZZ_SECONDS").unwrap_or(3);
+/// The length of a run.
+#[derive(Clone, Copy)]
+pub enum Budget {
+    /// The number of cases for each target.
+    Cases(u64),
+    /// The time for all targets together.
+    Time(Duration),
+}
+
+/// Damages inputs of the corpus and runs them.
+pub fn run_damaged(targets: &[Target], seed: u64, budget: Budget) {
     let only = std::env::var("NODESYNC_FUZZ_TARGET").ok();
     let chosen: Vec<&Target> = targets
         .iter()
         .filter(|target| only.as_ref().is_none_or(|name| name == target.name))
         .collect();
     assert!(!chosen.is_empty(), "there is no target {only:?}");
-    println!("NODESYNC_FUZZ_SEED={seed} NODESYNC_FUZZ_SECONDS={seconds}");
-    let slice = Duration::from_secs(seconds) / chosen.len() as u32;
+    let share = chosen.len() as u32;
+    let is_spent = |cases, started: Instant| match budget {
+        Budget::Cases(count) => cases >= count,
+        Budget::Time(time) => started.elapsed() >= time / share,
+    };
     let mut runner = Runner::new();
     for target in chosen {
         let mut rng = Rng::new(seed);
         let corpus: Vec<Vec<u8>> = corpus(target).into_values().collect();
         let started = Instant::now();
         let (mut cases, mut accepted) = (0_u64, 0_u64);
-        while started.elapsed() < slice {
+        while !is_spent(cases, started) {
             let input = mutate::damaged_input(&mut rng, &corpus, target.repair);
             let origin = input.origin.map(|at| &corpus[at][..]);
             accepted += u64::from(runner.run(target, &Case { bytes: &input.bytes, origin }));
@@ -132,10 +142,6 @@ pub fn fresh_run(targets: &[Target]) {
         }
         let rate = cases as f64 / started.elapsed().as_secs_f64();
         println!("{:>10}: {cases} cases, {accepted} accepted, {rate:.0} a second", target.name);
-        assert!(
-            cases == 0 || seconds == 0 || accepted < cases,
-            "{}: every input was accepted",
-            target.name
-        );
+        assert!(cases == 0 || accepted < cases, "{}: every input was accepted", target.name);
     }
 }

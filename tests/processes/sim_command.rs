@@ -3,11 +3,11 @@
 //! the promises hold is the subject of `tests/simulation.rs`.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 use std::path::Path;
 
-use crate::common::shared;
 use crate::common::tool::{command, run, wait};
+use crate::common::{SOON, eventually, shared};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Rest of the line that begins with `label`.
@@ -54,7 +54,10 @@ fn a_range_of_seeds_is_summed_up() {
 fn the_summary_names_fresh_seeds() {
     let _shared = shared();
     let (code, page, lines) = run("sim --seconds 1 --nodes 1");
-    assert_eq!(code, Some(0), "{page}{lines}");
+    // Fresh seeds may have any verdict, but the exit code must be that of the verdict.
+    let verdicts = [(1, "\nVIOLATION: "), (3, "\nINCONCLUSIVE: histories"), (0, "\nproven: ")];
+    let verdict = verdicts.into_iter().find(|(_, line)| page.contains(line));
+    assert!(code.is_some() && code == verdict.map(|(code, _)| code), "{code:?}: {page}{lines}");
     let first: u64 =
         after(&lines, "nodesync sim: fresh seeds, from").replace(" on", "").parse().unwrap();
     let runs: u64 = after(&page, "runs").split(' ').next().unwrap().parse().unwrap();
@@ -196,11 +199,12 @@ fn shrinking_makes_a_violation_smaller() {
 #[ignore = "long: .ci/run"]
 fn a_signal_ends_a_run_early_without_a_proof() {
     let _shared = shared();
-    let mut child = command("sim --seconds 600").spawn().unwrap();
-    let mut lines = BufReader::new(child.stderr.take().unwrap());
-    let mut line = String::new();
-    lines.read_line(&mut line).unwrap();
-    assert!(line.contains("fresh seeds"), "{line}");
+    let mut child = command("sim --seeds 0..1000000").spawn().unwrap();
+    eventually("the tool catches the signal", SOON, || {
+        let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
+        let caught = u64::from_str_radix(after(&status, "SigCgt:"), 16).unwrap();
+        (caught >> (Signal::INT.as_raw() - 1) & 1 == 1).then_some(())
+    });
     kill_process(Pid::from_child(&child), Signal::INT).unwrap();
     let mut page = String::new();
     child.stdout.take().unwrap().read_to_string(&mut page).unwrap();

@@ -69,7 +69,7 @@ fn a_live_cluster_is_judged_and_left_as_it_was() {
     let before = client.call(&["DBSIZE"]).unwrap();
     let peers: Vec<_> =
         cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port)).collect();
-    let (code, verdict, lines) = run(&format!("--peers {} --seconds 2", peers.join(",")));
+    let (code, verdict, lines) = run(&format!("--peers {} --seconds 2 --seed 1", peers.join(",")));
     assert_eq!(code, Some(0), "{verdict}\n{lines}");
     assert!(verdict.contains("\nlinearizable") && !verdict.contains("faults"), "{verdict}");
     assert_eq!(client.call(&["DBSIZE"]).unwrap(), before);
@@ -81,7 +81,7 @@ fn a_signal_ends_a_run_early_with_a_verdict_and_without_its_nodes() {
     let _shared = shared();
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().to_str().unwrap();
-    let line = format!("--spawn 3 --seconds 600 --faults pause,cut --dir {dir}");
+    let line = format!("--spawn 3 --seconds 600 --seed 1 --faults pause,cut --dir {dir}");
     let child = command(&line).spawn().unwrap();
     // The signal must meet a cluster that runs.
     let ports: Vec<u16> = eventually("there is a leader", SOON, || {
@@ -152,7 +152,8 @@ fn logs_and_data_are_kept_on_request_and_their_directory_is_named() {
     let _shared = shared();
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().to_str().unwrap();
-    let line = format!("--spawn 1 --seconds 1 --clients 2 --faults none --keep --dir {dir}");
+    let line =
+        format!("--spawn 1 --seconds 1 --clients 2 --seed 1 --faults none --keep --dir {dir}");
     let (code, verdict, lines) = run(&line);
     assert_eq!(code, Some(0), "{verdict}\n{lines}");
     assert!(verdict.contains("faults                  0"), "{verdict}");
