@@ -1,0 +1,13 @@
+# shellcheck shell=bash
+# The environment of the scripts in this folder. They read it at the root of the repository.
+
+# What `.ci/install` has installed.
+export PATH=$PWD/target/python/bin:$PWD/target/node/node_modules/.bin:$PATH
+export NODE_PATH=$PWD/target/node/node_modules${NODE_PATH:+:$NODE_PATH}
+
+export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/optimize
+
+# A fresh clone builds everything once, so saving state for a second build only costs time.
+if [[ ${CI:-} == true ]]; then
+    export CARGO_INCREMENTAL=0
+fi
