@@ -64,7 +64,7 @@ fn encoded(command: &Command<'_>) -> Bytes {
 fn batch(index: Index, commands: Bytes) -> Entry {
     let id = RequestId { node: LEADER, boot: 1, seq: index };
     let proposal = Proposal { id, floor: index, commands };
-    let stamp = Stamp { version: Version::new(index, Version::LOG), time: UnixTime(index) };
+    let stamp = Stamp::new(Version::new(index, Version::LOG), UnixTime(index));
     Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } }
 }
 

@@ -27,10 +27,7 @@ const DATA_SHARE: u64 = 2;
 /// … and clients the process's memory divided by this.
 const CLIENT_SHARE: u64 = 8;
 
-/// A snapshot is taken at the latest after a log of the memory for data divided by this, …
-const LOG_PARTS: usize = 32;
-
-/// … and writes on their way may take that memory divided by this.
+/// Writes on their way may take the memory for data divided by this.
 const IN_FLIGHT_PARTS: usize = 8;
 
 /// The bounds on the memory of a node.
@@ -67,12 +64,6 @@ impl MemoryLimits {
             return Err(format!("--feed-memory {feed} leaves no room within --maxmemory {data}"));
         }
         Ok(limits)
-    }
-
-    /// The length of log after which a snapshot is taken. The log in memory reaches eight times as
-    /// much (`replica/raft/snapshot.rs`), so with little memory snapshots come sooner.
-    pub fn log_bytes(&self, wanted: usize) -> usize {
-        wanted.min(bound(self.data) / LOG_PARTS)
     }
 
     /// The bound on writes that wait for a quorum, or for the log.
@@ -241,9 +232,8 @@ mod tests {
         assert_eq!((none.data, none.clients, none.clients_max()), (0, 0, usize::MAX));
         let own = limits("--maxmemory 1gb --max-client-memory 3mb");
         assert_eq!((own.data, own.clients), (1 << 30, 3 * MIB));
-        assert_eq!((own.log_bytes(64 << 20), own.log_bytes(4 << 20)), (32 << 20, 4 << 20));
         assert_eq!(own.in_flight_bytes(256 << 20), 128 << 20);
-        assert_eq!((none.log_bytes(64 << 20), none.in_flight_bytes(1 << 30)), (64 << 20, 1 << 30));
+        assert_eq!(none.in_flight_bytes(1 << 30), 1 << 30);
         let error = try_limits("--maxmemory 1mb --feed-memory 1mb").unwrap_err();
         assert_eq!(error, "--feed-memory 1048576 leaves no room within --maxmemory 1048576");
         assert!(try_limits("--maxmemory 0 --feed-memory 1gb").is_ok());

@@ -306,7 +306,6 @@ impl Spawner<'_> {
 /// The replica's settings.
 fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Settings {
     let Recovery { data_dir, incarnation, .. } = recovery;
-    let snapshot_log_bytes = memory.log_bytes(config.snapshot_log_bytes);
     let settings = Settings {
         boot: data_dir.boot(),
         boots: data_dir.boots(),
@@ -324,9 +323,9 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
         version_lead_max: config.version_lead_max,
         backlog_bytes_max: memory.in_flight_bytes(config.backlog_bytes_max),
         tombstone_horizon: config.tombstone_horizon,
-        snapshot_log_bytes,
+        snapshot_log_bytes: config.snapshot_log_bytes,
         // Entries before the snapshot that stay, for peers that lag only a little.
-        log_retain_bytes: snapshot_log_bytes / 4,
+        log_retain_bytes: config.snapshot_log_bytes / 4,
         ..Settings::new(config.id, recovery.founders.clone())
     };
     match recovery.writer.members() {

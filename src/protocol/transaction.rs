@@ -36,6 +36,10 @@ use crate::protocol::server_info::Limits;
 use crate::protocol::watched::Watched;
 use crate::types::{Command, Database, Failure, Key, KeyState, Outcome, Unknown, User};
 
+/// The reply to the EXEC of a transaction for which there is no memory.
+pub(super) const DISCARDED_FOR_MEMORY: &str = "EXECABORT Transaction discarded because of: OOM \
+    command not allowed when used memory > 'maxmemory'.";
+
 const QUEUED: Reply = Reply::Simple("QUEUED");
 
 /// A connection's transaction, from WATCH to the reply of EXEC.
@@ -328,6 +332,9 @@ impl Transaction {
         let items = self.abandon().into_iter();
         let outcomes = match outcome {
             Outcome::All(outcomes) => outcomes,
+            Outcome::Failed(Failure::OUT_OF_MEMORY) => {
+                return Response::Now(Reply::error(DISCARDED_FOR_MEMORY), ReplyShape::Plain);
+            }
             Outcome::Failed(
                 failure @ (Failure::SeveralGroups
                 | Failure::AllGroups

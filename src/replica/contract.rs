@@ -157,11 +157,13 @@ pub enum Input {
     StoreMeasured {
         /// About the bytes that it takes.
         bytes: u64,
+        /// The part of these that is data, as a [`MemoryLimit`](crate::types::MemoryLimit) counts.
+        data: u64,
         /// The last index that it has applied.
         applied: Index,
     },
-    /// Writes have made the store read this many bytes of long values (BITOP) since the last such
-    /// report. Reported at each heartbeat if there were any.
+    /// Since the last such report, writes have done this much work beyond their own length: see
+    /// `store/cost.rs`. Reported at each heartbeat if there was any.
     StoreWorked(u64),
     /// Data may take this many bytes of memory from now on; 0 for no bound.
     MemoryBound(u64),

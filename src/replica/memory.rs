@@ -1,18 +1,23 @@
-//! The bound on a node's memory (`--maxmemory`): above it, writes that add data are refused before
-//! they enter the log, as `-OOM`.
+//! The bound on a node's memory (`--maxmemory`). Above it, writes that add data are refused as
+//! `-OOM`; reads, deletions and expiry go on.
 //!
-//! A refusal is made where a write is proposed or appended, never where it is applied. So all
-//! members apply the same log, whatever memory they have. All members hold the same data, and the
-//! one with the least memory would be the first to die: a heartbeat says whether its sender's
-//! memory is full, and then no member takes writes that add. Reads, deletions and expiry go on.
+//! All members hold the same data, and the one with the least memory would be the first to die. So
+//! each heartbeat says whether its sender is full, and how much data it has memory for. A write is
+//! judged twice:
 //!
-//! What counts is the store as it was measured last, the log in memory, the entries that the store
-//! had not applied then, and eventual writes that are not in the log yet.
+//! 1. **Before the log**, by its own length, which is reserved until the store has been measured
+//!    with it. While any live member is full, no member takes writes that add.
+//! 2. **Where it is applied**, by what it really adds: a ZUNIONSTORE of 40 bytes may add a
+//!    gigabyte. The leader writes the lowest [`MemoryLimit`] of all live members into each entry,
+//!    so all members decide alike (`store/admission.rs`).
+//!
+//! The memory in use is the store as it was measured last, the log in memory, the entries that the
+//! store had not applied then, and eventual writes that are not in the log yet.
 
 use super::detector::Liveness;
-use super::{Effects, Event, Replica};
+use super::{Effects, Event, Heartbeat, Replica};
 use crate::clock::Now;
-use crate::types::{Command, Entry, Index, Rejected};
+use crate::types::{Command, Entry, Index, Level, MemoryLimit, Rejected};
 
 /// Memory counts as full when less than the bound divided by this is left. So a session refuses
 /// small writes one by one before the replica has to refuse a batch of them as a whole.
@@ -21,11 +26,26 @@ const MARGIN_PART: u64 = 64;
 /// A write takes this many times its length: once in the log, once in the store.
 const COPIES: u64 = 2;
 
+/// The hard limit lies above the bound by the bound divided by this. With the default bounds, data
+/// and clients then leave a quarter of the process's memory.
+const RESERVE_PART: u64 = 4;
+
+/// A snapshot is taken at the latest after a log of the bound divided by this. The log in memory
+/// reaches eight times as much (`raft/snapshot.rs`).
+const LOG_PART: u64 = 32;
+
+/// No bound makes a node take snapshots more often than after this much log.
+const LOG_BYTES_MIN: u64 = 16 << 10;
+
 /// The latest measurement.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryMeter {
     /// The bytes of the store.
     store: u64,
+    /// The part of them that is data.
+    data: u64,
+    /// The memory that was in use when the bound was last changed.
+    used_when_bounded: u64,
     /// The total length of all entries that the log had taken when the store held them.
     applied_bytes: u64,
     /// The latest state that was reported as an event.
@@ -33,13 +53,23 @@ pub(crate) struct MemoryMeter {
 }
 
 impl Replica {
-    /// The store takes `bytes` of memory at the index `applied`.
-    pub(super) fn store_measured(&mut self, bytes: u64, applied: Index, effects: &mut Effects) {
+    /// The store takes `bytes` of memory at the index `applied`, of which `data` are data.
+    pub(super) fn store_measured(
+        &mut self,
+        bytes: u64,
+        data: u64,
+        applied: Index,
+        effects: &mut Effects,
+    ) {
         let (first, last) = (applied.max(self.log.base_index()) + 1, self.log.last_index());
         let unapplied = (first <= last).then(|| self.log.range(first, last));
         let unapplied: usize = unapplied.into_iter().flatten().map(Entry::encoded_len).sum();
-        self.memory.store = bytes;
+        (self.memory.store, self.memory.data) = (bytes, data);
         self.memory.applied_bytes = self.log.bytes_taken() - unapplied as u64;
+        // A full node takes no writes, so its log would never grow enough for the next snapshot.
+        if self.own_memory_is_full() && !self.is_full_at(self.memory_used() - self.log_bytes()) {
+            self.shrink_log(effects);
+        }
         let is_full = self.memory_is_full();
         if is_full != self.memory.reported_full {
             self.memory.reported_full = is_full;
@@ -47,12 +77,13 @@ impl Replica {
         }
     }
 
-    /// Data may take `bytes` from now on. If this fills or frees the memory, the other nodes hear
-    /// it at once: the client that has raised the bound continues to write.
+    /// Data may take `bytes` from now on. If this changes what the node's heartbeats say, the other
+    /// nodes hear it at once: the client that has raised the bound continues to write.
     pub(super) fn bound_memory(&mut self, now: Now, bytes: u64, effects: &mut Effects) {
-        let was_full = self.own_memory_is_full();
+        let before = (self.own_memory_is_full(), self.own_memory_limit());
         self.settings.memory_max = bytes;
-        if self.own_memory_is_full() != was_full {
+        self.memory.used_when_bounded = self.memory_used();
+        if (self.own_memory_is_full(), self.own_memory_limit()) != before {
             for peer in self.settings.peers() {
                 effects.send.push(self.heartbeat(now, peer));
             }
@@ -62,7 +93,48 @@ impl Replica {
     /// The bytes that count against the bound.
     pub fn memory_used(&self) -> u64 {
         let unmeasured = self.log.bytes_taken() - self.memory.applied_bytes;
-        self.memory.store + unmeasured + (self.log.bytes() + self.eventual.backlog().1) as u64
+        self.memory.data + unmeasured + self.memory_beside_data()
+    }
+
+    fn memory_beside_data(&self) -> u64 {
+        let in_store = self.memory.store.saturating_sub(self.memory.data);
+        in_store + self.log_bytes() + self.eventual.backlog().1 as u64
+    }
+
+    fn log_bytes(&self) -> u64 {
+        self.log.bytes() as u64
+    }
+
+    /// The size of data that this node has memory for, if the cluster's feature level knows limits.
+    pub(super) fn own_memory_limit(&self) -> MemoryLimit {
+        let max = self.settings.memory_max;
+        if max == 0 || self.committed_members().level() < Level::BOUNDS {
+            return MemoryLimit::NONE;
+        }
+        // A bound that is lowered below the data must still let workers drain their queues.
+        let held = max.max(self.memory.used_when_bounded);
+        let hard = held.saturating_add((held / RESERVE_PART).max(self.settings.memory_reserve_min));
+        let beside = self.memory_beside_data();
+        MemoryLimit { soft: max.saturating_sub(beside), hard: hard.saturating_sub(beside) }
+    }
+
+    /// The size of data that all live members have memory for.
+    pub(super) fn memory_limit(&self) -> MemoryLimit {
+        // A peer may know of the level before this leader has committed it.
+        if self.committed_members().level() < Level::BOUNDS {
+            return MemoryLimit::NONE;
+        }
+        let others = self.live_heartbeats().map(|heartbeat| heartbeat.memory_limit);
+        others.fold(self.own_memory_limit(), MemoryLimit::min)
+    }
+
+    /// The most log between two snapshots of a small state that the bound on memory allows.
+    pub(super) fn log_bytes_within_bound(&self) -> usize {
+        match self.settings.memory_max {
+            0 => usize::MAX,
+            // A bound far below the data must not have all data written out for each few entries.
+            max => (max.max(self.memory.data) / LOG_PART).max(LOG_BYTES_MIN) as usize,
+        }
     }
 
     /// The bytes that data may still take; 0 while any live member is full.
@@ -76,17 +148,23 @@ impl Replica {
 
     /// True if this node has no memory for more data.
     pub(super) fn own_memory_is_full(&self) -> bool {
+        self.is_full_at(self.memory_used())
+    }
+
+    fn is_full_at(&self, used: u64) -> bool {
         let max = self.settings.memory_max;
-        max > 0 && self.memory_used() > max - max / MARGIN_PART
+        max > 0 && used > max - max / MARGIN_PART
     }
 
     /// True if this node, or another live one, has no memory for more data.
     pub fn memory_is_full(&self) -> bool {
-        let peer_is_full = self.peers.values().any(|peer| {
-            let heartbeat = peer.heartbeat.as_ref();
-            peer.liveness == Liveness::Alive && heartbeat.is_some_and(|beat| beat.memory_full)
-        });
-        peer_is_full || self.own_memory_is_full()
+        self.live_heartbeats().any(|heartbeat| heartbeat.memory_full) || self.own_memory_is_full()
+    }
+
+    /// The latest heartbeat of each live peer.
+    fn live_heartbeats(&self) -> impl Iterator<Item = &Heartbeat> {
+        let live = self.peers.values().filter(|peer| peer.liveness == Liveness::Alive);
+        live.filter_map(|peer| peer.heartbeat.as_ref())
     }
 
     /// The refusal of a proposal that there is no memory for.

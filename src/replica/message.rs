@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use super::greeting::Met;
 use crate::types::{
-    Entry, Founding, Index, NodeId, Proposal, Rejected, RequestId, SnapshotMeta, Stamp, Term,
-    Version, Write, Writes,
+    Entry, Founding, Index, MemoryLimit, NodeId, Proposal, Rejected, RequestId, SnapshotMeta,
+    Stamp, Term, Version, Write, Writes,
 };
 
 /// A message with its addresses and the sender's term.
@@ -112,6 +112,8 @@ pub struct Heartbeat {
     pub fit: bool,
     /// True if the sender has no memory for more data.
     pub memory_full: bool,
+    /// The size of data that the sender has memory for.
+    pub memory_limit: MemoryLimit,
     /// True while the sender's disk has no room for the log.
     pub disk_full: bool,
     /// The *receiver's* incarnation when the sender founded the cluster with it.

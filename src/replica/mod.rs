@@ -284,8 +284,8 @@ impl Replica {
             }
             Input::SnapshotSent { to, sent } => self.snapshot_sent(now, to, sent, effects),
             Input::DiskFull(full) => self.disk_changed(now, full, effects),
-            Input::StoreMeasured { bytes, applied } => {
-                self.store_measured(bytes, applied, effects);
+            Input::StoreMeasured { bytes, data, applied } => {
+                self.store_measured(bytes, data, applied, effects);
             }
             Input::StoreWorked(bytes) => self.store_worked(bytes, effects),
             Input::MemoryBound(bytes) => self.bound_memory(now, bytes, effects),

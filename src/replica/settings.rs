@@ -47,6 +47,8 @@ pub struct Settings {
     pub pending_bytes_max: usize,
     /// The bound on data and log in memory, in bytes, see `memory`; 0 for none.
     pub memory_max: u64,
+    /// The least distance between that bound and the hard limit, in bytes.
+    pub memory_reserve_min: u64,
     /// The bound on entries that this node receives while its disk takes nothing, in bytes; beyond
     /// it the node follows the leader no more until there is room.
     pub unwritten_bytes_max: usize,
@@ -69,7 +71,7 @@ pub struct Settings {
     /// The time that a tombstone is kept while a member may hold older writes to its key.
     pub tombstone_horizon: Duration,
     /// The bytes of entries after which a snapshot is taken. With a large state it is a quarter of
-    /// the last snapshot's length, up to eight times this setting.
+    /// the last snapshot's length, up to eight times this setting. A small `memory_max` lowers it.
     pub snapshot_log_bytes: usize,
     /// The bytes of entries before the snapshot that stay in memory for followers a little behind.
     pub log_retain_bytes: usize,
@@ -96,6 +98,7 @@ impl Settings {
             window: Window { messages_max: 256, bytes_max: 16 << 20 },
             pending_bytes_max: 256 << 20,
             memory_max: 0,
+            memory_reserve_min: 16 << 20,
             unwritten_bytes_max: 64 << 20,
             wall_micros: 0,
             clock_offset_max: Duration::from_millis(500),

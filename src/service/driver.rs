@@ -34,7 +34,7 @@ use self::popping::Popping;
 use self::waiting::waiting_time;
 use super::completion::ClientAnswer;
 use super::deletion::Deletion;
-use super::effort::{EFFORT_MAX, Portions, effort_made, own_len};
+use super::effort::{EFFORT_MAX, Portions, effort_made};
 use super::feed::Following;
 use super::groups::Errand;
 use super::node_view::{AwaitedEntry, Kind, NodeView, Signal};
@@ -45,7 +45,7 @@ use crate::clock::Now;
 use crate::protocol::{
     Listening, MoveNotice, Output, Profile, Push, Question, Reply, Session, Work,
 };
-use crate::store::{Store, Verdict, Walk, serves_all};
+use crate::store::{AppliedSizes, Store, Verdict, Walk, serves_all};
 use crate::types::glob::Glob;
 use crate::types::{
     Command, Failure, Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, Unserved, Value,
@@ -77,10 +77,6 @@ const WRONG_PASSWORD_DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// The longest wait after a wrong password.
 const WRONG_PASSWORD_DELAY_MAX: Duration = Duration::from_secs(1);
-
-/// The length that a value of another group is taken to have. So a pipeline of BITOPs goes there in
-/// short portions, and one BITOP takes up to 1,024 keys.
-const FOREIGN_LEN: u64 = 8 << 20;
 
 const ONE_GROUP: &str = "ERR this cluster has one group: start another one with --extend";
 
@@ -433,7 +429,8 @@ impl SessionDriver {
         match commands {
             Ok(commands) if may_take_long => {
                 let has_undrained = view.store().is_some_and(|store| store.overlaid() > 0);
-                let mut portions = Portions::cut(&commands, len_of(view), has_undrained);
+                let mut portions =
+                    Portions::cut(&commands, AppliedSizes(view.store()), has_undrained);
                 portions.allowance = self.session.limits().outcomes;
                 match portions.done(Vec::new()) {
                     Some(refused) => self.written(view, refused),
@@ -704,7 +701,7 @@ impl SessionDriver {
                 return Outcome::Failed(Failure::Unserved(Rejected::Busy.into()));
             }
             if command.may_take_long() {
-                effort += effort_made(command, &outcome, &mut |key| own_len(view.store(), key));
+                effort += effort_made(command, &outcome, AppliedSizes(view.store()));
                 *needs_rest = effort >= EFFORT_MAX;
             }
             outcome
@@ -732,6 +729,10 @@ impl SessionDriver {
 
     /// Ends a run that has a write.
     fn written(&mut self, view: &impl NodeView, outcomes: Vec<Outcome>) {
+        let is_refused = |it: &&Outcome| matches!(it, Outcome::Failed(Failure::OUT_OF_MEMORY));
+        if let refused @ 1.. = outcomes.iter().filter(is_refused).count() {
+            view.count_refused_for_memory(refused as u64);
+        }
         self.end_tracked_writes(view, outcomes.iter().all(has_surely_written));
         self.session.finish_write(Ok(outcomes), view.leader());
     }
@@ -798,15 +799,6 @@ fn is_too_early(view: &impl NodeView, work: &Work) -> bool {
 /// See [`Store::layout_revision`].
 fn layout_revision(view: &impl NodeView) -> u64 {
     view.store().map_or(0, Store::layout_revision)
-}
-
-/// Looks up the length of a key's value on this node, or guesses that of another group's.
-fn len_of(view: &impl NodeView) -> impl FnMut(&[u8]) -> u64 {
-    let store = view.store();
-    move |key| match store.is_none_or(|store| store.serves_key(key)) {
-        true => own_len(store, key),
-        false => FOREIGN_LEN,
-    }
 }
 
 /// The reply to ACL SETUSER, ACL DELUSER or SLOTS. DELUSER returns the number of deleted users.

@@ -1,7 +1,6 @@
-//! Commands whose work does not depend on their own length. BITOP, BITCOUNT, BITPOS, GETRANGE and
-//! LCS read long values, and FLUSHALL visits the whole store. A pipeline of a few kilobytes can ask
-//! for minutes of such work, and other clients must not wait for it. The unit of work is one byte
-//! of a value that is read.
+//! Commands whose work does not depend on their own length. BITOP, LCS, SORT and ZUNIONSTORE read
+//! long values, and FLUSHALL visits the whole store. A pipeline of a few kilobytes can ask for
+//! minutes of such work, and other clients must not wait for it. `store/cost` estimates the work.
 //!
 //! - In a run with a write, these commands execute where the log is applied. There every client
 //!   waits for the entries before its own. So one entry holds at most [`EFFORT_MAX`] of work, and a
@@ -11,108 +10,24 @@
 //!   clients of that thread get their turn.
 //!
 //! A single command and a transaction are never cut. If one would block the cluster for seconds, it
-//! is refused ([`COMMAND_EFFORT_MAX`]).
-
-use std::collections::BTreeMap;
+//! is refused ([`COMMAND_WORK_MAX`]).
 
 use bytes::Bytes;
 
 use super::node_view::EffortPermit;
 use crate::clock::Now;
 use crate::codec::Reader;
-use crate::store::{CLEAR_EFFORT, ELEMENT_EFFORT, HYPERLOGLOG_EFFORT, Store};
+use crate::store::{COMMAND_WORK_MAX, Estimate, Sizes};
 use crate::types::{
-    Allowance, Aspect, Command, Computed, Edit, Failure, Formula, Outcome, Unknown, Unserved,
+    Allowance, Aspect, Command, Failure, KeyState, Outcome, Unknown, Unserved, Version,
 };
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
 pub(super) const EFFORT_MAX: u64 = 64 << 20;
 
-/// The most work of one command or transaction that is proposed. It takes some two seconds.
-const COMMAND_EFFORT_MAX: u64 = 8 << 30;
-
 /// From this much work on, a portion needs a permit.
 const LONG_EFFORT_MIN: u64 = EFFORT_MAX / 4;
-
-/// The work of one comparison in LCS, which compares each byte with each byte of the other value.
-const COMPARISON_BYTES: u64 = 8;
-
-/// Estimates the work of each command of a pipeline, in order.
-struct Estimate<'a, F> {
-    /// The length of a key's value before the pipeline.
-    len_of: F,
-    /// Upper bounds for the lengths of the values that the pipeline has written so far.
-    made: BTreeMap<&'a [u8], u64>,
-    /// The latest write, if it is a FLUSHALL or a FLUSHDB: the same once more has nothing to do.
-    clear: Option<Command<'a>>,
-}
-
-impl<'a, F: FnMut(&[u8]) -> u64> Estimate<'a, F> {
-    fn new(len_of: F) -> Self {
-        Estimate { len_of, made: BTreeMap::new(), clear: None }
-    }
-
-    fn len(&mut self, key: &[u8]) -> u64 {
-        self.made.get(key).copied().unwrap_or_else(|| (self.len_of)(key))
-    }
-
-    /// The work of the next command.
-    fn next(&mut self, command: &Command<'a>) -> u64 {
-        let clear = self.clear.take_if(|_| command.is_write());
-        match command {
-            Command::Set { key, value, when, .. } => {
-                let read = when.digest().map_or(0, |_| self.len(key));
-                // If the condition fails, the long value stays.
-                self.made.insert(key, read.max(value.len() as u64));
-                read
-            }
-            Command::DeleteIf { key, when } => when.digest().map_or(0, |_| self.len(key)),
-            Command::SetMany { pairs, .. } | Command::SetManyIf { pairs, .. } => {
-                self.made.extend(pairs.iter().map(|(key, value)| (*key, value.len() as u64)));
-                0
-            }
-            Command::Edit { key, edit } => {
-                let len = self.len(key);
-                let (len_after, len_max) = match edit {
-                    Edit::Append { value, len_max } => (len + value.len() as u64, *len_max),
-                    Edit::Overwrite { offset, value, len_max } => {
-                        (len.max(u64::from(*offset) + value.len() as u64), *len_max)
-                    }
-                    edit => (len.max(edit.len_min()), u32::MAX),
-                };
-                // Beyond the limit the store refuses the edit, and the value stays.
-                if len_after <= u64::from(len_max) {
-                    self.made.insert(key, len_after);
-                }
-                0
-            }
-            Command::Move { from, to, .. } => {
-                let len = self.len(from);
-                self.made.insert(to, len);
-                0
-            }
-            Command::CombineBits { to, from, .. } => {
-                let lens = from.iter().map(|key| self.len(key));
-                let (sum, longest) =
-                    lens.fold((0, 0), |(sum, longest), len| (sum + len, len.max(longest)));
-                self.made.insert(to, longest);
-                sum
-            }
-            Command::Clear | Command::ClearDatabase { .. } => {
-                self.clear = Some(command.clone());
-                if clear == self.clear { 0 } else { CLEAR_EFFORT }
-            }
-            // The store bounds its work. Here it only gets a portion of its own, and a transaction
-            // may hold some of them.
-            Command::Swap { .. } => COMMAND_EFFORT_MAX / 8,
-            Command::Transaction { commands, .. } => {
-                Command::decode_all(commands).flatten().map(|command| self.next(&command)).sum()
-            }
-            command => effort(command, &mut |key| self.len(key)),
-        }
-    }
-}
 
 /// True for SWAPDB, and for a transaction that holds one.
 fn swaps(command: &Command<'_>) -> bool {
@@ -125,58 +40,61 @@ fn swaps(command: &Command<'_>) -> bool {
     }
 }
 
-/// The work of a read. `len_of` returns the length of a key's value.
-fn effort(command: &Command<'_>, len_of: &mut dyn FnMut(&[u8]) -> u64) -> u64 {
-    match command {
-        Command::Inspect { key, aspect } => aspect.bytes_read(|| len_of(key)),
-        // LCS refuses longer values before it compares them.
-        Command::Lcs { keys: [a, b], .. } => {
-            len_of(a).saturating_mul(len_of(b)).saturating_mul(COMPARISON_BYTES).min(EFFORT_MAX)
-        }
-        Command::Computed(computed) => effort_to_compute(computed, len_of),
-        _ => 0,
-    }
-}
-
-/// The work of SORT, of a search for places, or on HyperLogLogs.
-fn effort_to_compute(computed: &Computed<'_>, len_of: &mut dyn FnMut(&[u8]) -> u64) -> u64 {
-    match &computed.formula {
-        // The store bounds its work, so only a transaction with several long ones is refused here.
-        Formula::Sort(sort) => {
-            let all = len_of(computed.from[0]);
-            let taken = all.min(sort.limit.take.unwrap_or(all));
-            // Even BY nosort sorts a set. Of another type it only walks the part that it takes.
-            let sorted = if sort.keeps_order() { taken.max(all / 8) } else { all };
-            let steps = sorted.saturating_add(taken.saturating_mul(sort.gets.len() as u64));
-            steps.saturating_mul(ELEMENT_EFFORT).min(COMMAND_EFFORT_MAX)
-        }
-        // Most searches visit a small part of a large set.
-        Formula::Search(_) => (len_of(computed.from[0]) * ELEMENT_EFFORT / 8).min(EFFORT_MAX),
-        _ => computed.from.len() as u64 * HYPERLOGLOG_EFFORT,
-    }
-}
-
-/// The length of a key's value in a store: the bytes of a text, or the entries of a collection.
-pub(super) fn own_len(store: Option<&Store>, key: &[u8]) -> u64 {
-    match store.map(|store| store.read(&Command::Get { key })) {
-        Some(Outcome::Value(text)) => text.len() as u64,
-        Some(Outcome::Collection(held)) => held.collection().map_or(0, |it| it.count() as u64),
-        _ => 0,
-    }
-}
-
 /// The work of a read that has been done. BITPOS stops at the first match, so it may have read
 /// less.
-pub(super) fn effort_made(
-    command: &Command<'_>,
-    outcome: &Outcome,
-    len_of: &mut dyn FnMut(&[u8]) -> u64,
-) -> u64 {
+pub(super) fn effort_made(command: &Command<'_>, outcome: &Outcome, sizes: impl Sizes) -> u64 {
     match (command, outcome) {
         (Command::Inspect { aspect: Aspect::FindBit { .. }, .. }, Outcome::Integer(at @ 0..)) => {
             at.cast_unsigned() / 8
         }
-        _ => effort(command, len_of),
+        _ => Estimate::new(sizes).next(command).work,
+    }
+}
+
+/// The commands of another group's request that are too much work. That group has had to guess the
+/// sizes of their keys.
+///
+/// Another member may have proposed a copy of the request already, so only the log can say that a
+/// command is not done. Each of them therefore becomes a transaction whose WATCH never holds.
+#[derive(Debug, Default)]
+pub(super) struct Withheld {
+    /// The positions of their outcomes.
+    positions: Vec<usize>,
+}
+
+impl Withheld {
+    /// Returns the commands to propose in the place of these.
+    pub fn split(commands: Bytes, sizes: impl Sizes) -> (Bytes, Withheld) {
+        if !Command::cost_flags_of_all(&commands).takes_long {
+            return (commands, Withheld::default());
+        }
+        let (mut estimate, mut proposed) = (Estimate::new(sizes), Vec::new());
+        let (mut position, mut positions) = (0, Vec::new());
+        for command in Command::decode_all(&commands).map_while(Result::ok) {
+            let mut key = None;
+            if estimate.next(&command).work > COMMAND_WORK_MAX {
+                command.for_each_key(&mut |named| key = Some(named));
+            }
+            if let Some(key) = key {
+                // No record has version 0.
+                let watched = vec![(key, KeyState::Present(Version::default()))];
+                Command::Transaction { watched, commands: &[] }.encode(&mut proposed);
+                positions.push(position);
+            } else {
+                command.encode(&mut proposed);
+            }
+            position += usize::from(!matches!(command, Command::Merge { .. }));
+        }
+        (proposed.into(), Withheld { positions })
+    }
+
+    /// Puts the reason into the outcomes of the request.
+    pub fn explain(&self, outcomes: &mut [Outcome]) {
+        for position in &self.positions {
+            if let Some(outcome @ Outcome::Nil) = outcomes.get_mut(*position) {
+                *outcome = Outcome::Failed(Failure::TooMuchWork);
+            }
+        }
     }
 }
 
@@ -209,13 +127,9 @@ impl Portions {
     /// Cuts a batch into portions. One portion is enough for little work, and for a batch that
     /// cannot be decoded: the apply thread reports that. `has_undrained`: this node shows eventual
     /// writes that the log lacks, which a SWAPDB would leave behind.
-    pub fn cut(
-        commands: &Bytes,
-        len_of: impl FnMut(&[u8]) -> u64,
-        has_undrained: bool,
-    ) -> Portions {
+    pub fn cut(commands: &Bytes, sizes: impl Sizes, has_undrained: bool) -> Portions {
         let (mut portions, mut reader) = (Vec::new(), Reader::new(commands));
-        let mut estimate = Estimate::new(len_of);
+        let mut estimate = Estimate::new(sizes);
         let (mut start, mut count, mut sum) = (0, 0, 0);
         let portion = |from: usize, to: usize, count: usize, sum: u64| Portion::Propose {
             commands: commands.slice(from..to),
@@ -225,10 +139,10 @@ impl Portions {
         while !reader.is_empty() {
             let at = commands.len() - reader.rest().len();
             let Ok(command) = Command::decode(&mut reader) else { break };
-            let more = estimate.next(&command);
+            let more = estimate.next(&command).work;
             let refusal = match has_undrained && swaps(&command) {
                 true => Some(Failure::SwapBesideEventual),
-                false => (more > COMMAND_EFFORT_MAX).then_some(Failure::TooMuchWork),
+                false => (more > COMMAND_WORK_MAX).then_some(Failure::TooMuchWork),
             };
             if (sum + more > EFFORT_MAX && count > 0) || (refusal.is_some() && start < at) {
                 portions.push(portion(start, at, count, sum));
@@ -293,7 +207,8 @@ impl Portions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{BitSpan, Combine, Database, Rejected, Sort};
+    use crate::store::Size;
+    use crate::types::{BitSpan, Combine, Computed, Database, Edit, Formula, Rejected, Sort};
 
     const MIB: u64 = 1 << 20;
 
@@ -307,8 +222,18 @@ mod tests {
         bytes.into()
     }
 
-    fn len_of(key: &[u8]) -> u64 {
-        if key == b"long" { 20 * MIB } else { 100 }
+    /// One long value among short ones, each a string and a collection at once.
+    struct OneLong;
+
+    impl Sizes for OneLong {
+        fn size(&self, key: &[u8]) -> Size {
+            let len = if key == b"long" { 20 * MIB } else { 100 };
+            Size { count: len, ..Size::of_string(len) }
+        }
+
+        fn keys(&self) -> u64 {
+            2
+        }
     }
 
     fn outcomes(count: usize) -> Vec<Outcome> {
@@ -317,7 +242,7 @@ mod tests {
 
     /// The numbers of outcomes of the portions.
     fn counts(commands: &[Command<'_>]) -> Vec<usize> {
-        let mut portions = Portions::cut(&encoded(commands), len_of, false);
+        let mut portions = Portions::cut(&encoded(commands), OneLong, false);
         let mut counts = Vec::new();
         while portions.next_portion().is_some() {
             assert!(portions.next_portion().is_none(), "one at a time");
@@ -333,7 +258,7 @@ mod tests {
         let queued = encoded(std::slice::from_ref(&swap));
         let transaction = Command::Transaction { watched: Vec::new(), commands: &queued };
         let commands = encoded(&[swap, Command::Clear, transaction]);
-        let mut portions = Portions::cut(&commands, len_of, true);
+        let mut portions = Portions::cut(&commands, OneLong, true);
         assert_eq!(portions.done(Vec::new()), None);
         assert_eq!(portions.next_portion(), Some(encoded(&[Command::Clear])));
         let refused = Outcome::Failed(Failure::SwapBesideEventual);
@@ -343,7 +268,7 @@ mod tests {
     #[test]
     fn long_work_is_cut_into_portions_and_short_work_is_not() {
         let short = encoded(&vec![bitop("k"); 1_000]);
-        let mut whole = Portions::cut(&short, len_of, false);
+        let mut whole = Portions::cut(&short, OneLong, false);
         assert!(!whole.is_next_long());
         assert_eq!(whole.next_portion(), Some(short));
         assert_eq!(whole.commands_under_way(), 1_000);
@@ -352,7 +277,7 @@ mod tests {
         let long = bitop("long");
         let set = Command::set(b"k", b"v");
         let commands = [set.clone(), long.clone(), long.clone(), long.clone(), long, set];
-        let mut portions = Portions::cut(&encoded(&commands), len_of, false);
+        let mut portions = Portions::cut(&encoded(&commands), OneLong, false);
         let busy = Unserved::from(Rejected::Busy);
         assert!(portions.is_next_long());
         assert_eq!(portions.next_portion(), Some(encoded(&commands[..4])));
@@ -396,7 +321,7 @@ mod tests {
         let refused = || Outcome::Failed(Failure::TooMuchWork);
         let set = Command::set(b"k", b"v");
         let commands = [huge.clone(), set.clone(), huge.clone(), huge.clone(), set.clone()];
-        let mut portions = Portions::cut(&encoded(&commands), len_of, false);
+        let mut portions = Portions::cut(&encoded(&commands), OneLong, false);
         assert_eq!(portions.done(Vec::new()), None);
         assert_eq!(portions.next_portion(), Some(encoded(std::slice::from_ref(&set))));
         assert_eq!(portions.done(outcomes(1)), None);
@@ -406,7 +331,7 @@ mod tests {
 
         let commands = encoded(&vec![bitop("long"); 1_000]);
         let transaction = Command::Transaction { watched: Vec::new(), commands: &commands };
-        let mut portions = Portions::cut(&encoded(&[transaction]), len_of, false);
+        let mut portions = Portions::cut(&encoded(&[transaction]), OneLong, false);
         assert_eq!(portions.done(Vec::new()), Some(vec![refused()]));
     }
 
@@ -418,7 +343,7 @@ mod tests {
         assert_eq!(counts(&[sort.clone(), sort.clone()]), [1, 1]);
         let commands = encoded(&[sort.clone(), sort]);
         let transaction = Command::Transaction { watched: Vec::new(), commands: &commands };
-        let mut portions = Portions::cut(&encoded(&[transaction]), len_of, false);
+        let mut portions = Portions::cut(&encoded(&[transaction]), OneLong, false);
         assert_eq!(portions.done(Vec::new()), Some(vec![Outcome::Failed(Failure::TooMuchWork)]));
     }
 
@@ -426,7 +351,7 @@ mod tests {
     fn a_question_costs_the_part_of_the_value_that_it_reads() {
         let made = |aspect, outcome| {
             let command = Command::Inspect { key: b"long", aspect };
-            effort_made(&command, &outcome, &mut |key| len_of(key))
+            effort_made(&command, &outcome, OneLong)
         };
         let value = || Outcome::Value(b"x"[..].into());
         assert_eq!(made(Aspect::Range { start: 0, end: 9 }, value()), 10);

@@ -282,12 +282,16 @@ impl<L> WaitingPops<L> {
             UnderWay::Pops(pops) => pops,
             UnderWay::Returns(returns) => {
                 match answer {
-                    Answer::Unserved(Unserved::Rejected(_)) => {
-                        self.return_at = now + RETRY_AFTER;
-                        returns.into_iter().rev().for_each(|it| self.returns.push_front(it));
-                    }
+                    Answer::Unserved(Unserved::Rejected(_)) => self.return_later(now, returns),
                     // Another try might put them back twice.
                     Answer::Unserved(Unserved::Unknown(_)) => served.doubtful = returns.len(),
+                    // Memory may have become full while the request was in the log.
+                    Answer::Outcomes(outcomes, _) => {
+                        let refused = returns.into_iter().zip(outcomes);
+                        let refused =
+                            refused.filter(|(_, outcome)| *outcome == Outcome::OUT_OF_MEMORY);
+                        self.return_later(now, refused.map(|(command, _)| command).collect());
+                    }
                     _ => {}
                 }
                 return served;
@@ -332,6 +336,14 @@ impl<L> WaitingPops<L> {
         // The last one that was taken goes back first.
         self.returns.extend(abandoned.into_iter().rev());
         served
+    }
+
+    /// Lets commands that would have put elements back, and were refused, try again.
+    fn return_later(&mut self, now: Now, returns: Vec<Bytes>) {
+        for command in returns.into_iter().rev() {
+            self.return_at = now + RETRY_AFTER;
+            self.returns.push_front(command);
+        }
     }
 
     fn leave_lines(&mut self, place: Place, pop: &BlockingPop) {
@@ -470,7 +482,7 @@ mod tests {
             let index = self.writer.applied().index + 1;
             let id = RequestId { node: NodeId(1), boot: 1, seq: index };
             let proposal = Proposal { id, floor: index, commands };
-            let stamp = Stamp { version: Version(index << 8), time: UnixTime(1_000) };
+            let stamp = Stamp::new(Version(index << 8), UnixTime(1_000));
             let payload = Payload::Batch { stamp, proposal };
             self.writer.want_filled(true);
             let applied = self.writer.apply(&LogEntry { index, term: 1, payload }, true).unwrap();

@@ -95,7 +95,7 @@ mod tests {
         let index = writer.applied().index + 1;
         let id = RequestId { node: NodeId(1), boot: 1, seq: index };
         let proposal = Proposal { id, floor: index, commands };
-        let stamp = Stamp { version: Version(index << 8), time: UnixTime(time) };
+        let stamp = Stamp::new(Version(index << 8), UnixTime(time));
         let payload = Payload::Batch { stamp, proposal };
         writer.apply(&Entry { index, term: 1, payload }, true).unwrap();
     }

@@ -8,16 +8,19 @@
 //!
 //! **Transactions.** The commands of a transaction write into a stage, which only they read. At its
 //! end all records move into their slots in one moment. Nothing is ever taken back, so the ledger
-//! is kept as in any other batch.
+//! is kept as in any other batch. So the memory limit is checked before the first write
+//! (`admission.rs`).
 
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Store;
+use super::admission::Headroom;
 use super::base::Base;
 use super::bits;
 use super::changes::{Changes, Event};
+use super::cost::CLEAR_WORK;
 use super::databases::{database_of, slots_of};
 use super::edit::{NewValue, edit};
 use super::ledger::Ledger;
@@ -31,16 +34,12 @@ use crate::codec::Malformed;
 use crate::types::groups::Layout;
 use crate::types::{
     Allowance, CHUNKED_LEN_MIN, Chunks, Combine, Command, Database, Edit, ExpireWhen, Expiry,
-    Failure, KeyState, Outcome, Publication, Record, RuleError, Scripted, UnixTime, When,
-    is_user_name,
+    Failure, KeyState, MemoryLimit, Outcome, Publication, Record, RuleError, Scripted, UnixTime,
+    When, is_user_name,
 };
 
 /// The longest walk of KEYS or SCAN in a transaction: about a second, over some millions of names.
 const NAMES_STEPS_MAX: u64 = 1_000_000_000;
-
-/// The work of clearing a database, which locks and changes each of its slots: it takes as long as
-/// to read this many bytes of a value.
-pub const CLEAR_EFFORT: u64 = 8 << 20;
 
 /// The result of a merged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +60,12 @@ pub(super) struct Batch<'a> {
     pub want_outcomes: bool,
     /// The memory that its further outcomes may take.
     pub allowance: Allowance,
+    /// The encoded commands that share this allowance.
+    pub commands: &'a [u8],
+    /// The limit of the entry that is applied.
+    pub limit: MemoryLimit,
+    /// The memory that the current command may take for its result.
+    pub headroom: Headroom,
     pub changes: &'a mut Changes,
     /// What the current command does to the keys that it gives a value.
     pub event: Event,
@@ -112,6 +117,9 @@ impl<'a> Batch<'a> {
             ledger,
             want_outcomes,
             allowance: Allowance::UNLIMITED,
+            commands: &[],
+            limit: MemoryLimit::NONE,
+            headroom: Headroom::UNLIMITED,
             changes,
             event,
             stage,
@@ -131,6 +139,9 @@ impl<'a> Batch<'a> {
         {
             return Ok(self.want_outcomes.then_some(refusal));
         }
+        if self.stage.is_none() {
+            self.allowance.begin(|| count_with_foreign(self.commands));
+        }
         if !command.is_write() {
             // A skipped read changes nothing, so replicas that skip it stay equal to those that do
             // not.
@@ -147,6 +158,8 @@ impl<'a> Batch<'a> {
             Command::Scripted(scripted) => self.scripted(scripted)?,
             Command::Foreign { id, commands } => self.foreign(*id, commands)?,
             Command::Group(step) => self.group_step(step)?,
+            // The commands of a transaction were judged with it.
+            command if self.stage.is_none() && !self.admits(command) => Outcome::OUT_OF_MEMORY,
             command => {
                 let outcome = self.write(command);
                 return Ok(self.want_outcomes.then(|| self.allowance.take(outcome)));
@@ -180,7 +193,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn write(&mut self, command: &Command<'_>) -> Outcome {
+    /// Performs a write that holds no other commands.
+    pub fn write(&mut self, command: &Command<'_>) -> Outcome {
         self.event = Event::of(command);
         match command {
             Command::Set { key, value, when, get, expiry } => {
@@ -242,6 +256,9 @@ impl<'a> Batch<'a> {
         if watched.iter().any(is_changed) {
             return Ok(Outcome::Nil);
         }
+        if !self.admits_transaction(commands) {
+            return Ok(Outcome::OUT_OF_MEMORY);
+        }
         self.at_once(|batch| {
             let mut outcomes = Vec::new();
             for command in Command::decode_all(commands) {
@@ -282,6 +299,11 @@ impl<'a> Batch<'a> {
                     || libraries.as_ref().is_some_and(|it| it.found != store.libraries().digest())
                 {
                     return Ok(Outcome::Nil);
+                }
+                if !self
+                    .admits_effects(commands, libraries.as_ref().is_some_and(|it| it.allows_oom))
+                {
+                    return Ok(Outcome::OUT_OF_MEMORY);
                 }
                 // Locked until the keys have changed too: no function sees half of the entry.
                 let _locked = libraries.as_ref().filter(|it| !it.changes.is_empty()).map(|it| {
@@ -542,6 +564,9 @@ impl<'a> Batch<'a> {
         let values = held.iter().map(|held| held.as_ref().and_then(Record::content));
         let values: Vec<_> = values.map(Option::unwrap_or_default).collect();
         let len = values.iter().map(|value| value.len()).max().unwrap_or(0);
+        if let Err(failure) = self.headroom.take(len as u64) {
+            return Outcome::Failed(failure);
+        }
         let version = self.ledger.version;
         self.store.count_effort(values.iter().map(|value| value.len() as u64).sum());
         if len == 0 {
@@ -635,7 +660,7 @@ impl<'a> Batch<'a> {
     /// Empties the slots of databases that the ledger has cleared, and puts records in the same
     /// moment; returns what these have replaced.
     fn empty_slots(&mut self, databases: &[Database], records: &[Record]) -> Vec<Replaced> {
-        self.store.count_effort(CLEAR_EFFORT * databases.len() as u64);
+        self.store.count_effort(CLEAR_WORK * databases.len() as u64);
         let empty = databases.iter().map(|database| (*database, empty_maps())).collect();
         let (old, replaced) = self.store.replace_all(empty, self.ledger, records, || {});
         self.ledger.garbage.add_slots(old);
@@ -805,6 +830,15 @@ impl Store {
             ledger.garbage.add(freed);
         }
     }
+}
+
+/// The number of these encoded commands. Each command within another group's request counts.
+fn count_with_foreign(commands: &[u8]) -> usize {
+    let count = |command| match command {
+        Command::Foreign { commands, .. } => Command::decode_all(commands).count(),
+        _ => 1,
+    };
+    Command::decode_all(commands).map_while(Result::ok).map(count).sum()
 }
 
 /// The maps of a database without records.

@@ -70,6 +70,13 @@ impl Ledger {
         ledger
     }
 
+    /// A ledger with the same totals, for writes that are thrown away. It lacks the order of the
+    /// tombstones, which only a checkpoint needs.
+    pub fn for_dry_run(&self) -> Ledger {
+        let (parts, unread) = (self.parts.clone(), self.unread.clone());
+        Ledger { totals: self.totals, version: self.version, parts, unread, ..Ledger::default() }
+    }
+
     fn tombstones_of(&mut self, database: Database) -> &mut BTreeSet<(Version, Key)> {
         let at = usize::from(database.0);
         if at >= self.tombstones.len() {

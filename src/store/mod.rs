@@ -57,6 +57,10 @@
 //! In a cluster of several groups a store holds only the slots that its group owns. A command for
 //! another slot is not done, and has the outcome `Elsewhere` (`groups/`).
 //!
+//! # Cost
+//! Each command states its work and its memory (`cost`). An entry brings a memory limit, and writes
+//! that would pass it are refused on all replicas alike (`admission.rs`).
+//!
 //! # Locks
 //! A thread that holds several locks takes them in ascending order of slots and each one once, so
 //! no cycle of waiting can form. Work that can be done before or after a lock is not done under it:
@@ -96,12 +100,14 @@
 //! Left out: an index over key names (KEYS and KEYRANGE visit every key; so
 //! does SCAN within one slot, which matters where one hash tag holds very many).
 
+mod admission;
 mod apply;
 mod base;
 mod bits;
 mod changes;
 mod collections;
 mod computed;
+mod cost;
 mod counter;
 mod databases;
 mod digest;
@@ -147,9 +153,8 @@ use ledger::Ledger;
 use scripts::Scripts;
 use slot::{SLOTS, Slot};
 
-pub use apply::CLEAR_EFFORT;
 pub use changes::{Change, Event};
-pub use computed::{ELEMENT_EFFORT, HYPERLOGLOG_EFFORT};
+pub use cost::{AppliedSizes, COMMAND_WORK_MAX, Cost, Estimate, Size, Sizes};
 pub use digest::StateDigest;
 pub use garbage::Garbage;
 pub use groups::{SlotCopy, Verdict, put_record, serves_all, verdict};
@@ -217,7 +222,8 @@ pub struct Stats {
 const RECORD_OVERHEAD_BYTES: u64 = 69;
 
 impl Stats {
-    /// About the memory that the records take.
+    /// About the memory that the records take. The limit of an entry bounds this size, so the
+    /// formula is frozen for feature level 8.
     pub fn memory(&self) -> u64 {
         self.bytes + (self.keys + self.tombstones) * RECORD_OVERHEAD_BYTES + self.expires * 8
     }
@@ -287,8 +293,13 @@ impl Store {
 
     /// About the memory of records, scripts and libraries, and of what other groups have sent.
     pub fn memory(&self) -> u64 {
+        self.stats().memory() + self.memory_beside_data()
+    }
+
+    /// The part of [`Store::memory`] that is not in records.
+    pub fn memory_beside_data(&self) -> u64 {
         let texts = self.libraries().bytes() + self.scripts.read().bytes();
-        self.stats().memory() + texts as u64 + self.groups.memory()
+        texts as u64 + self.groups.memory()
     }
 
     /// The size of all databases as of the last applied entry. Takes no lock.
@@ -329,8 +340,8 @@ impl Store {
     }
 
     /// The work of writes since the last call that has nothing to do with their own length (BITOP,
-    /// FLUSHALL), in bytes of values that take as long to read. A restart that replays these writes
-    /// does it again.
+    /// ZUNIONSTORE, FLUSHALL), in the unit of `cost`. A restart that replays these writes does it
+    /// again.
     pub fn take_effort(&self) -> u64 {
         match self.effort.load(Ordering::Relaxed) {
             0 => 0,
@@ -338,8 +349,11 @@ impl Store {
         }
     }
 
-    fn count_effort(&self, bytes: u64) {
-        self.effort.fetch_add(bytes, Ordering::Relaxed);
+    fn count_effort(&self, work: u64) {
+        // Nearly every change of a collection has none, and should not pay for an atomic addition.
+        if work > 0 {
+            self.effort.fetch_add(work, Ordering::Relaxed);
+        }
     }
 
     /// The number of writes refused since the process started because their keys had no record and

@@ -142,7 +142,7 @@ impl Writer {
     /// The latest version and time that the applied log has held. A write that a node stamps from
     /// now on needs a later version, or it may lose to a write that came before it.
     pub fn latest(&self) -> Stamp {
-        Stamp { version: self.ledger.totals.latest, time: self.ledger.time() }
+        Stamp::new(self.ledger.totals.latest, self.ledger.time())
     }
 
     /// Starts or stops noting changes, from the next entry on.
@@ -264,7 +264,7 @@ impl Writer {
         // writes has acquired a lock that was released after this store.
         self.store.time.store(self.ledger.time().0, Ordering::Relaxed);
         let mut batch = Batch::new(&self.store, &mut self.ledger, &mut self.changes, want_outcomes);
-        batch.allowance = self.allowance;
+        (batch.allowance, batch.commands, batch.limit) = (self.allowance, commands, stamp.memory);
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.
         let (mut rest, mut group) = (Command::decode_all(commands).peekable(), Vec::new());

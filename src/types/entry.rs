@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes};
 
 use super::{
-    Founding, Index, NodeId, RequestId, Stamp, Term, UnixTime, Version, Write, Writes,
+    Founding, Index, MemoryLimit, NodeId, RequestId, Stamp, Term, UnixTime, Version, Write, Writes,
     decode_writes, encode_writes,
 };
 use crate::codec::{Malformed, Reader, put_bytes};
@@ -32,7 +32,7 @@ pub enum Payload {
     Founding(Founding),
     /// Work for the state machine.
     Batch {
-        /// The version of its writes, and the time.
+        /// The version of its writes, the time, and the memory limit.
         stamp: Stamp,
         /// The commands to run.
         proposal: Proposal,
@@ -102,6 +102,8 @@ impl Entry {
     const CHECKPOINT: u8 = 4;
     const FOUNDING: u8 = 5;
     const BATCH: u8 = 6;
+    /// A batch with a memory limit, from feature level 8 on.
+    const LIMITED_BATCH: u8 = 7;
 
     /// The smallest encoded entry, in bytes.
     pub const ENCODED_LEN_MIN: usize = 8 + 8 + 1;
@@ -113,17 +115,32 @@ impl Entry {
                 Payload::Noop => 0,
                 Payload::Founding(_) => Founding::ENCODED_LEN,
                 Payload::Batch { stamp, proposal } => {
-                    let time_len = if stamp.time == UnixTime::default() { 0 } else { 8 };
-                    8 + time_len + Proposal::OVERHEAD + proposal.commands.len()
+                    let stamp_len = match Entry::kind_of_batch(stamp) {
+                        Entry::TIMELESS_BATCH => 8,
+                        Entry::BATCH => 8 + 8,
+                        _ => 8 + 8 + MemoryLimit::ENCODED_LEN,
+                    };
+                    stamp_len + Proposal::OVERHEAD + proposal.commands.len()
                 }
                 Payload::Merge(writes) => 4 + writes.iter().map(Write::encoded_len).sum::<usize>(),
                 Payload::Checkpoint { .. } => 8,
             }
     }
 
+    /// The oldest kind that can hold a stamp, so that an entry of an old log keeps its bytes.
+    fn kind_of_batch(stamp: &Stamp) -> u8 {
+        if stamp.memory.is_set() {
+            Entry::LIMITED_BATCH
+        } else if stamp.time == UnixTime::default() {
+            Entry::TIMELESS_BATCH
+        } else {
+            Entry::BATCH
+        }
+    }
+
     /// Appends the byte form: index u64, term u64, kind u8; then for a batch its version u64, its
-    /// time u64 (unless it has none) and its proposal, for a merge its writes, for a checkpoint its
-    /// floor u64, for a founding its id u64 and time u64.
+    /// time u64 and memory limit (as far as its kind has them) and its proposal, for a merge its
+    /// writes, for a checkpoint its floor u64, for a founding its id u64 and time u64.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.index);
         out.put_u64_le(self.term);
@@ -134,12 +151,14 @@ impl Entry {
                 Founding::encode(Some(*founding), out);
             }
             Payload::Batch { stamp, proposal } => {
-                // One form for each time: an entry of an old log keeps its bytes.
-                let is_timeless = stamp.time == UnixTime::default();
-                out.put_u8(if is_timeless { Entry::TIMELESS_BATCH } else { Entry::BATCH });
+                let kind = Entry::kind_of_batch(stamp);
+                out.put_u8(kind);
                 out.put_u64_le(stamp.version.0);
-                if !is_timeless {
+                if kind != Entry::TIMELESS_BATCH {
                     out.put_u64_le(stamp.time.0);
+                }
+                if kind == Entry::LIMITED_BATCH {
+                    stamp.memory.encode(out);
                 }
                 proposal.encode(out);
             }
@@ -164,16 +183,20 @@ impl Entry {
                 let founding = Founding::decode(reader)?;
                 Payload::Founding(founding.ok_or(Malformed("founding"))?)
             }
-            kind @ (Entry::TIMELESS_BATCH | Entry::BATCH) => {
+            kind @ (Entry::TIMELESS_BATCH | Entry::BATCH | Entry::LIMITED_BATCH) => {
                 let version = Version(reader.u64("stamp")?);
                 let time = match kind {
-                    Entry::BATCH => reader.u64("time")?,
-                    _ => 0,
+                    Entry::TIMELESS_BATCH => 0,
+                    _ => reader.u64("time")?,
                 };
                 if kind == Entry::BATCH && time == 0 {
                     return Err(Malformed("time"));
                 }
-                let stamp = Stamp { version, time: UnixTime(time) };
+                let memory = match kind {
+                    Entry::LIMITED_BATCH => MemoryLimit::decode(reader)?,
+                    _ => MemoryLimit::NONE,
+                };
+                let stamp = Stamp { version, time: UnixTime(time), memory };
                 Payload::Batch { stamp, proposal: Proposal::decode(reader, frame)? }
             }
             Entry::MERGE => Payload::Merge(decode_writes(reader)?),

@@ -15,6 +15,7 @@ mod integer;
 mod level;
 pub mod libraries;
 mod members;
+mod memory_limit;
 pub mod patterns;
 mod program;
 mod record;
@@ -25,10 +26,10 @@ mod version;
 pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use command::{
     Across, Aggregate, Allowance, Amounts, Aspect, Awaited, BITS_MAX, BitAction, BitOperation,
-    BitSpan, Claim, Claimant, CollectionEdit, Combine, Command, Counting, Delivered, Edit,
-    Elements, End, ExpireWhen, Expiry, Failure, FieldAction, FieldEdit, Joined, Kept, KeyState,
-    LcsForm, Lifetime, Limit, NameBound, NewId, Once, Outcome, Overflow, Query, ReadFrom, Recount,
-    References, ScoredWhen, Scripted, Shown, Span, StreamChange, StreamEdit, StreamQuery,
+    BitSpan, Claim, Claimant, CollectionEdit, Combine, Command, CostFlags, Counting, Delivered,
+    Edit, Elements, End, ExpireWhen, Expiry, Failure, FieldAction, FieldEdit, Joined, Kept,
+    KeyState, LcsForm, Lifetime, Limit, NameBound, NewId, Once, Outcome, Overflow, Query, ReadFrom,
+    Recount, References, ScoredWhen, Scripted, Shown, Span, StreamChange, StreamEdit, StreamQuery,
     StreamRead, StreamSource, Trim, VALUE_LEN_MAX, Value, ValueType, When,
 };
 pub use command::{
@@ -41,6 +42,7 @@ pub use founding::{Founding, conflict};
 pub use integer::parse_integer;
 pub use level::Level;
 pub use members::{Member, MemberChange, Members, Unchangeable};
+pub use memory_limit::MemoryLimit;
 pub use program::{COMMIT, VERSION, full_version};
 pub use record::{Record, SharedBytes, Write, Writes, decode_writes, encode_writes};
 pub use topic::{Publication, Relayed, TopicKind};

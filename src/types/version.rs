@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use super::MemoryLimit;
+
 use super::SharedBytes;
 use crate::clock::date;
 
@@ -60,6 +62,15 @@ pub struct Stamp {
     /// The time when it appended the entry. For the state machine time never goes back: it is the
     /// latest one that the log has held.
     pub time: UnixTime,
+    /// The size up to which the entry's commands may let the data grow.
+    pub memory: MemoryLimit,
+}
+
+impl Stamp {
+    /// A stamp without a memory limit.
+    pub fn new(version: Version, time: UnixTime) -> Stamp {
+        Stamp { version, time, memory: MemoryLimit::NONE }
+    }
 }
 
 impl Version {

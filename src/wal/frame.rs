@@ -350,7 +350,7 @@ mod tests {
             index: 12,
             term: 5,
             payload: Payload::Batch {
-                stamp: Stamp { version: Version(77), time: UnixTime(78) },
+                stamp: Stamp::new(Version(77), UnixTime(78)),
                 proposal: Proposal { id, floor: 2, commands },
             },
         }

@@ -8,8 +8,8 @@ use crate::replica::{
     Append, AppendAck, Chunk, Envelope, Heartbeat, Message, VoteReply, VoteRequest,
 };
 use crate::types::{
-    Entry, NodeId, Proposal, Publication, Rejected, Relayed, RequestId, SnapshotMeta, Term,
-    Version, Writes, decode_writes, encode_writes,
+    Entry, MemoryLimit, NodeId, Proposal, Publication, Rejected, Relayed, RequestId, SnapshotMeta,
+    Term, Version, Writes, decode_writes, encode_writes,
 };
 
 use super::HEAD_LEN;
@@ -212,14 +212,18 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     for flag in [heartbeat.admitted, heartbeat.voter] {
         out.put_u8(u8::from(flag));
     }
-    // Three bits of one byte: fit to lead, memory full, disk full.
-    let flags = [heartbeat.fit, heartbeat.memory_full, heartbeat.disk_full];
+    // Four bits of one byte: fit to lead, memory full, disk full, a memory limit stands at the end.
+    let has_limit = heartbeat.memory_limit.is_set();
+    let flags = [heartbeat.fit, heartbeat.memory_full, heartbeat.disk_full, has_limit];
     out.put_u8(flags.iter().rev().fold(0, |byte, flag| byte << 1 | u8::from(*flag)));
     put_option(out, heartbeat.founder);
     put_option(out, heartbeat.answers);
     put_u64s(out, &[heartbeat.clock, heartbeat.drained.0]);
     put_option(out, heartbeat.checkpoint.map(|(index, _)| index));
     put_option(out, heartbeat.checkpoint.map(|(_, digest)| digest));
+    if has_limit {
+        heartbeat.memory_limit.encode(out);
+    }
 }
 
 fn put_append(out: &mut Vec<u8>, append: &Append) {
@@ -335,7 +339,7 @@ fn take_option(reader: &mut Reader<'_>, field: &'static str) -> Result<Option<u6
 /// The byte with the bits of a heartbeat.
 fn take_health(reader: &mut Reader<'_>) -> Result<u8, Malformed> {
     match reader.u8("health")? {
-        health @ 0..=7 => Ok(health),
+        health @ 0..=15 => Ok(health),
         _ => Err(Malformed("health")),
     }
 }
@@ -369,6 +373,10 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
             (Some(index), Some(digest)) => Some((index, digest)),
             (None, None) => None,
             _ => return Err(Malformed("checkpoint")),
+        },
+        memory_limit: match health & 8 {
+            0 => MemoryLimit::NONE,
+            _ => MemoryLimit::decode(reader)?,
         },
     })
 }

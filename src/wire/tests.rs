@@ -8,8 +8,8 @@ use crate::replica::{
     Append, AppendAck, Chunk, Envelope, Heartbeat, Message, VoteReply, VoteRequest,
 };
 use crate::types::{
-    Entry, Founding, NodeId, Payload, Proposal, Publication, Rejected, Relayed, RequestId,
-    SnapshotMeta, Stamp, UnixTime, Version, Write, Writes,
+    Entry, Founding, MemoryLimit, NodeId, Payload, Proposal, Publication, Rejected, Relayed,
+    RequestId, SnapshotMeta, Stamp, UnixTime, Version, Write, Writes,
 };
 
 const MAX: usize = 1 << 20;
@@ -56,9 +56,14 @@ fn writes() -> impl Strategy<Value = Writes> {
     prop::collection::vec(write, 0..4).prop_map(Writes::from)
 }
 
+fn memory_limit() -> impl Strategy<Value = MemoryLimit> {
+    let set = any::<(u64, u64)>().prop_map(|(soft, hard)| MemoryLimit { soft, hard });
+    prop_oneof![Just(MemoryLimit::NONE), set]
+}
+
 fn entry() -> impl Strategy<Value = Entry> {
-    let stamp = (version(), any::<u64>().prop_map(UnixTime));
-    let stamp = stamp.prop_map(|(version, time)| Stamp { version, time });
+    let stamp = (version(), any::<u64>().prop_map(UnixTime), memory_limit());
+    let stamp = stamp.prop_map(|(version, time, memory)| Stamp { version, time, memory });
     let batch = (stamp, proposal());
     let payload = prop_oneof![
         Just(Payload::Noop),
@@ -79,8 +84,8 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let numbers = any::<[u64; 8]>();
     let options = any::<(Option<u32>, Option<u64>, Option<u64>)>();
     let checkpoint = any::<Option<(u64, u64)>>();
-    (numbers, options, any::<[bool; 5]>(), checkpoint).prop_map(
-        |(numbers, options, flags, checkpoint)| {
+    (numbers, options, any::<[bool; 5]>(), checkpoint, memory_limit()).prop_map(
+        |(numbers, options, flags, checkpoint, memory_limit)| {
             let [commit, last, matched, read_round, read_round_seen, incarnation, clock, drained] =
                 numbers;
             let [admitted, voter, fit, memory_full, disk_full] = flags;
@@ -98,6 +103,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 voter,
                 fit,
                 memory_full,
+                memory_limit,
                 disk_full,
                 founder,
                 answers,

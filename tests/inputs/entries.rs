@@ -53,7 +53,7 @@ fn check_batch(bytes: &[u8], whole: bool) {
     let id = RequestId { node: NodeId(1), boot: 1, seq: 1 };
     let commands = Bytes::copy_from_slice(bytes);
     let payload = Payload::Batch {
-        stamp: Stamp { version: Version(crc32fast::hash(bytes).into()), time: UnixTime(1_000) },
+        stamp: Stamp::new(Version(crc32fast::hash(bytes).into()), UnixTime(1_000)),
         proposal: Proposal { id, floor: 0, commands },
     };
     let entry = Entry { index: 1, term: 1, payload };
@@ -345,7 +345,7 @@ pub fn entries(index: u64) -> Vec<Entry> {
     let writes = [write(900 << 8, b'a', Some(b"1")), write(901 << 8, b'b', None)];
     let payloads = [
         Payload::Noop,
-        Payload::Batch { stamp: Stamp { version: Version(902 << 8 | 255), time }, proposal },
+        Payload::Batch { stamp: Stamp::new(Version(902 << 8 | 255), time), proposal },
         Payload::Merge(writes.into()),
         Payload::Checkpoint { floor: Version(800 << 8) },
     ];

@@ -161,14 +161,14 @@ fn busy() -> Writer {
         set.encode(&mut commands);
         let id = RequestId { node: NodeId(node), boot: 3, seq };
         let proposal = Proposal { id, floor: 1, commands: Bytes::from(commands) };
-        apply(Payload::Batch { stamp: Stamp { version: Version(seq << 8 | 255), time }, proposal });
+        apply(Payload::Batch { stamp: Stamp::new(Version(seq << 8 | 255), time), proposal });
     }
     let mut commands = super::entries::collections();
     let rules = Some(vec![&b"on"[..], b"nopass", b"(%R~k* +@read)"]);
     Command::User { by: b"default", name: b"u", rules }.encode(&mut commands);
     let id = RequestId { node: NodeId(5001), boot: 3, seq: 9 };
     let proposal = Proposal { id, floor: 1, commands: Bytes::from(commands) };
-    apply(Payload::Batch { stamp: Stamp { version: Version(9 << 8), time }, proposal });
+    apply(Payload::Batch { stamp: Stamp::new(Version(9 << 8), time), proposal });
     let (gone, there) = (write(900 << 8, b'g', None), write(901 << 8 | 1, b't', Some(b"")));
     apply(Payload::Merge([gone, there].into()));
     apply(Payload::Checkpoint { floor: Version(3 << 8) });

@@ -53,7 +53,7 @@ impl LoggedStore {
         let index = self.0.applied().index + 1;
         let id = RequestId { node: NodeId(1), boot: 1, seq: index };
         let proposal = Proposal { id, floor: index, commands: commands.into() };
-        let stamp = Stamp { version: Version(index << 8), time: NOW };
+        let stamp = Stamp::new(Version(index << 8), NOW);
         let entry = Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } };
         match self.0.apply(&entry, true) {
             Ok(Applied::Done(outcomes)) => outcomes.into_iter().next().expect("one command"),

@@ -35,8 +35,9 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         // Read `applied` first: an entry that is applied in between then counts twice, and never
         // zero times.
         let applied = shared.store.applied();
-        let bytes = shared.store.memory() + shared.feed.read().bytes() as u64;
-        let measured = Input::StoreMeasured { bytes, applied };
+        let data = shared.store.stats().memory();
+        let bytes = data + shared.store.memory_beside_data() + shared.feed.read().bytes() as u64;
+        let measured = Input::StoreMeasured { bytes, data, applied };
         shared.core.step_with_clock([measured, Input::Alarm(Alarm::Heartbeat)]);
         let worked = shared.store.take_effort();
         if worked > 0 {

@@ -6,6 +6,7 @@ use crate::protocol::command::Response;
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::line;
 use crate::protocol::reply::{Reply, ReplyShape};
+use crate::protocol::transaction::DISCARDED_FOR_MEMORY;
 use crate::types::{Command, Database, NodeId, Outcome, Rejected, Unknown, Unserved};
 
 /// Executes a read. Sets the flag if other clients should have their turn before the next read.
@@ -181,10 +182,7 @@ impl Session {
             if shape == ReplyShape::Exec {
                 self.transaction.abandon();
                 if reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
-                    reply = Reply::error(
-                        "EXECABORT Transaction discarded because of: OOM command not allowed when \
-                         used memory > 'maxmemory'.",
-                    );
+                    reply = Reply::error(DISCARDED_FOR_MEMORY);
                 }
             }
             self.put(shape, reply);

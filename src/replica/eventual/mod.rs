@@ -324,7 +324,8 @@ impl Replica {
         let trusted = !self.eventual.skew.is_doubted();
         let version = Version::new(self.eventual.clock.next(now, trusted), Version::LOG);
         let wall = self.undoubted_wall(now);
-        Stamp { version, time: UnixTime(self.eventual.log_clock.next(now, wall)) }
+        let time = UnixTime(self.eventual.log_clock.next(now, wall));
+        Stamp { version, time, memory: self.memory_limit() }
     }
 
     /// The time that an entry would get now, if this node leads.

@@ -41,6 +41,7 @@ impl Replica {
             voter: self.is_voter(),
             fit: self.is_fit(now),
             memory_full: self.own_memory_is_full(),
+            memory_limit: self.own_memory_limit(),
             disk_full: self.disk_full,
             founder,
             clock: self.shown_clock(now),

@@ -19,10 +19,11 @@ const SNAPSHOT_PART: u64 = 4;
 /// Rarer snapshots need a log whose older entries a slow follower reads from disk.
 const SNAPSHOT_LOGS_MAX: u64 = 8;
 
-/// Reading this many bytes of long values counts as one byte of log: a restart repeats both. A node
-/// replays a log of values of 1 kB at some 80 MB/s, and BITOP reads some 2.5 GB/s. So the work
-/// between two images adds no more to a restart than such a log does: a second for 64 MB. With a
-/// smaller number a node would write images all the time while clients call BITOP.
+/// This much work (`store/cost.rs`) counts as one byte of log: a restart repeats both. A node
+/// replays a log of values of 1 kB at some 80 MB/s, and does some 2.5 billion units of work a
+/// second. So the work between two snapshots adds no more to a restart than such a log does: a
+/// second for 64 MB. With a smaller number a node would write snapshots all the time while clients
+/// call BITOP or ZUNIONSTORE.
 const WORK_PART: u64 = 32;
 
 /// The bound on entries before the snapshot that are kept for live followers, as a multiple of
@@ -54,17 +55,33 @@ impl Replica {
     /// True if the log has grown enough to be worth a snapshot. A snapshot holds the whole state,
     /// so with a large state more log must come first.
     pub(super) fn is_snapshot_due(&self) -> bool {
-        let least = self.settings.snapshot_log_bytes as u64;
+        let least = self.snapshot_log_bytes() as u64;
         let due = (self.snapshot_bytes / SNAPSHOT_PART)
             .clamp(least, least.saturating_mul(SNAPSHOT_LOGS_MAX));
         self.bytes_since_snapshot as u64 >= due && !self.snapshot_under_way
     }
 
+    /// The least log between two snapshots.
+    fn snapshot_log_bytes(&self) -> usize {
+        self.settings.snapshot_log_bytes.min(self.log_bytes_within_bound())
+    }
+
     /// Counts work that the next start would repeat, as if the log had grown by it.
-    pub(in crate::replica) fn store_worked(&mut self, bytes: u64, effects: &mut Effects) {
-        self.bytes_since_snapshot += (bytes / WORK_PART) as usize;
+    pub(in crate::replica) fn store_worked(&mut self, work: u64, effects: &mut Effects) {
+        self.bytes_since_snapshot += (work / WORK_PART) as usize;
         // On an idle cluster no later event would trigger this check.
         if self.is_snapshot_due() {
+            self.take_snapshot(effects);
+        }
+    }
+
+    /// Frees the memory of the log, because the node is full only with it. Entries before the
+    /// snapshot stay only for live followers that need them; later ones get a snapshot.
+    pub(in crate::replica) fn shrink_log(&mut self, effects: &mut Effects) {
+        let snapshot = self.log.snapshot();
+        let needed_after = self.needed_by_followers_after().unwrap_or(Index::MAX);
+        self.log.compact(snapshot, needed_after.min(snapshot.index));
+        if self.log.bytes() >= self.snapshot_log_bytes() && !self.disk_full {
             self.take_snapshot(effects);
         }
     }
@@ -93,17 +110,9 @@ impl Replica {
     /// `snapshot`. At least one entry before `snapshot` stays, and within a bound all that a live
     /// follower needs.
     fn retain_after(&self, snapshot: Index) -> Index {
-        // A follower that is installing a snapshot will need the entries after that snapshot.
-        let needed_after = match &self.role {
-            Role::Leader(leader) => {
-                let live = leader.progress.iter().filter(|(peer, _)| self.peer_is_alive(**peer));
-                live.map(|(_, progress)| progress.snapshot_index().unwrap_or(progress.matched))
-                    .min()
-            }
-            _ => None,
-        };
-        let (retain, log_bytes) =
-            (self.settings.log_retain_bytes, self.settings.snapshot_log_bytes);
+        let (needed_after, log_bytes) =
+            (self.needed_by_followers_after(), self.snapshot_log_bytes());
+        let retain = self.settings.log_retain_bytes.min(self.log_bytes_within_bound() / 4);
         let (mut after, mut bytes) = (snapshot, 0);
         while after > self.log.base_index() {
             bytes += self.log.get(after).map_or(0, |entry| entry.encoded_len());
@@ -115,6 +124,14 @@ impl Replica {
             after -= 1;
         }
         after
+    }
+
+    /// The index after which the slowest live follower of this leader needs the entries.
+    fn needed_by_followers_after(&self) -> Option<Index> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let live = leader.progress.iter().filter(|(peer, _)| self.peer_is_alive(**peer));
+        // A follower that is installing a snapshot will need the entries after that snapshot.
+        live.map(|(_, progress)| progress.snapshot_index().unwrap_or(progress.matched)).min()
     }
 
     /// Replaces the log up to a snapshot from the leader that is durable here (InstallSnapshot,

@@ -18,9 +18,9 @@ use super::watchers::{Watcher, Watchers};
 use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
 use crate::protocol::{Job, JobEnd};
-use crate::service::effort::{EFFORT_MAX, effort_made, own_len};
+use crate::service::effort::{EFFORT_MAX, Withheld, effort_made};
 use crate::service::{Answer, Request, RequestHandle, Ticket};
-use crate::store::{Verdict, verdict};
+use crate::store::{AppliedSizes, Verdict, verdict};
 use crate::types::groups::{ForeignId, GROUPS_MAX, Group, GroupStep, SlotSet};
 use crate::types::{Command, Failure, GroupId, Key, Level, Outcome, Rejected, Unknown};
 
@@ -59,7 +59,7 @@ struct Asked {
 /// What follows the shell's answer.
 #[derive(Debug)]
 enum Then {
-    Outcomes,
+    Outcomes(Withheld),
     Read(Bytes),
     Survey(SlotSet, Bytes),
     Describe,
@@ -105,8 +105,10 @@ impl Gateway {
                 Some(Body::Unserved(Rejected::Loading.into()))
             }
             Call::Write { id, commands } if is_sound(&commands) => {
+                let (commands, withheld) =
+                    Withheld::split(commands, AppliedSizes(Some(cx.node.store())));
                 let request = Command::Foreign { id, commands: &commands }.to_vec();
-                self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes)
+                self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld))
             }
             Call::Read { commands, is_eventual: true } => Some(read(cx, &commands, true)),
             Call::Read { commands, .. } => {
@@ -230,8 +232,11 @@ impl Gateway {
         cx.hints.follow(cx.node.store());
         let body = match (then, answer) {
             (_, Answer::Unserved(unserved)) => Body::Unserved(unserved),
-            (Then::Outcomes, Answer::Outcomes(mut outcomes, _)) => match outcomes.pop() {
-                Some(Outcome::All(outcomes)) => Body::Outcomes(fitting(cx, outcomes)),
+            (Then::Outcomes(withheld), Answer::Outcomes(mut outcomes, _)) => match outcomes.pop() {
+                Some(Outcome::All(mut outcomes)) => {
+                    withheld.explain(&mut outcomes);
+                    Body::Outcomes(fitting(cx, outcomes))
+                }
                 _ => Body::Unserved(Unknown::Forgotten.into()),
             },
             (Then::Read(commands), _) => read(cx, &commands, false),
@@ -246,7 +251,7 @@ impl Gateway {
                 }
             }
             (Then::Describe, _) => description(cx, None),
-            (Then::Done | Then::Outcomes, _) => Body::Done(true),
+            (Then::Done | Then::Outcomes(_), _) => Body::Done(true),
         };
         respond(cx, origin, body);
     }
@@ -322,7 +327,7 @@ fn read(cx: &Context<'_>, commands: &[u8], is_eventual: bool) -> Body {
         };
         weight += outcome.weight();
         if command.may_take_long() {
-            effort += effort_made(&command, &outcome, &mut |key| own_len(Some(store), key));
+            effort += effort_made(&command, &outcome, AppliedSizes(Some(store)));
         }
         outcomes.push(outcome);
         if weight >= READ_BYTES || effort >= EFFORT_MAX {

@@ -9,8 +9,10 @@
 
 use foldhash::{HashMap, HashMapExt, HashSet, HashSetExt};
 
-use super::{listed, of_kind};
-use crate::types::{Aggregate, Failure, Joined, Outcome, Record, Shown};
+use super::{listed, of_kind, range_of};
+use crate::store::admission::Headroom;
+use crate::store::cost::element_bytes;
+use crate::types::{Aggregate, Failure, Joined, Limit, Outcome, Record, Shown, Span};
 use crate::values::{Collection, CollectionRef, Entry, Kind, Score};
 
 /// The sources of a join.
@@ -41,13 +43,13 @@ impl<'r> Sources<'r> {
     }
 
     /// The members of any set, each where it first appears.
-    fn union(&self) -> Vec<&'r [u8]> {
+    fn union(&self, headroom: &mut Headroom) -> Result<Vec<&'r [u8]>, Failure> {
         let members = self.sets.iter().flat_map(|set| set.from(0)).map(|entry| entry.first);
-        if self.sets.len() == 1 {
-            return members.collect();
-        }
-        let mut seen = HashSet::with_capacity(self.largest_count());
-        members.filter(|member| seen.insert(*member)).collect()
+        let least = self.least_union_count(*headroom)?;
+        // The members of a single set all differ.
+        let mut seen = (self.sets.len() > 1).then(|| HashSet::with_capacity(least));
+        let new = members.filter(|member| seen.as_mut().is_none_or(|seen| seen.insert(*member)));
+        new.map(|member| headroom.take_element(Kind::Set, member).map(|()| member)).collect()
     }
 
     /// The members of any set with their scores. `weighted` gets the position of a key in the
@@ -56,8 +58,9 @@ impl<'r> Sources<'r> {
         &self,
         weighted: impl Fn(usize, f64) -> f64,
         add: impl Fn(f64, f64) -> f64,
-    ) -> Vec<(f64, &'r [u8])> {
-        let mut joined: Vec<(f64, &[u8])> = Vec::with_capacity(self.largest_count());
+        headroom: &mut Headroom,
+    ) -> Result<Vec<(f64, &'r [u8])>, Failure> {
+        let mut joined: Vec<(f64, &[u8])> = Vec::with_capacity(self.least_union_count(*headroom)?);
         let mut indexes = HashMap::new();
         // A repeated key counts each time, with its own weight.
         for (at, index) in self.named.iter().enumerate() {
@@ -71,15 +74,20 @@ impl<'r> Sources<'r> {
                 };
                 match joined.get_mut(index) {
                     Some((sum, _)) => *sum = add(*sum, score),
-                    None => joined.push((score, entry.first)),
+                    None => {
+                        headroom.take_element(Kind::SortedSet, entry.first)?;
+                        joined.push((score, entry.first));
+                    }
                 }
             }
         }
-        joined
+        Ok(joined)
     }
 
-    fn largest_count(&self) -> usize {
-        self.sets.iter().map(|set| set.count()).max().unwrap_or(0)
+    /// The size of the largest set, if there is memory to reserve that many places.
+    fn least_union_count(&self, mut headroom: Headroom) -> Result<usize, Failure> {
+        let count = self.sets.iter().map(|set| set.count()).max().unwrap_or(0);
+        headroom.take(count as u64 * element_bytes(Kind::Set, 0)).map(|()| count)
     }
 
     /// Calls `see` with each member that all sets have, and with its score in each of `sets`, until
@@ -105,8 +113,9 @@ impl<'r> Sources<'r> {
         }
     }
 
-    /// Calls `see` with each member of the first key's set that no other set has, and its score.
-    fn difference(&self, mut see: impl FnMut(&'r [u8], f64)) {
+    /// Calls `see` with each member of the first key's set that no other set has, and its score,
+    /// until it returns false.
+    fn difference(&self, mut see: impl FnMut(&'r [u8], f64) -> bool) {
         let [Some(_), later @ ..] = &self.named[..] else { return };
         if later.contains(&Some(0)) {
             return;
@@ -118,8 +127,10 @@ impl<'r> Sources<'r> {
         let members = smaller.iter().flat_map(|set| set.from(0)).map(|entry| entry.first);
         let removed: HashSet<_> = members.filter(|member| first.has(member)).collect();
         for entry in first.from(0) {
-            if !removed.contains(entry.first) && !larger.iter().any(|set| set.has(entry.first)) {
-                see(entry.first, own_score(first, entry));
+            let stays =
+                !removed.contains(entry.first) && !larger.iter().any(|set| set.has(entry.first));
+            if stays && !see(entry.first, own_score(first, entry)) {
+                return;
             }
         }
     }
@@ -142,18 +153,23 @@ fn score_of(set: CollectionRef<'_>, member: &[u8]) -> Option<f64> {
 }
 
 /// Joins sets.
-pub fn join_sets(held: &[Option<Record>], how: Joined) -> Result<Collection, Failure> {
+pub fn join_sets(
+    held: &[Option<Record>],
+    how: Joined,
+    mut headroom: Headroom,
+) -> Result<Collection, Failure> {
     let sources = Sources::of(held, |kind| kind == Kind::Set)?;
-    let mut joined = Vec::new();
+    let (mut joined, mut fits) = (Vec::new(), Ok(()));
+    let mut put = |member| {
+        fits = headroom.take_element(Kind::Set, member).map(|()| joined.push(member));
+        fits.is_ok()
+    };
     match how {
-        Joined::Union => joined = sources.union(),
-        Joined::Intersection => sources.intersection(|member, _| {
-            joined.push(member);
-            true
-        }),
-        Joined::Difference => sources.difference(|member, _| joined.push(member)),
+        Joined::Union => joined = sources.union(&mut headroom)?,
+        Joined::Intersection => sources.intersection(|member, _| put(member)),
+        Joined::Difference => sources.difference(|member, _| put(member)),
     }
-    Ok(Collection::of_members(&joined))
+    fits.map(|()| Collection::of_members(&joined))
 }
 
 /// The number of members that all sets have, up to `limit` unless that is 0. A sorted set may be
@@ -178,6 +194,7 @@ pub fn join_sorted(
     how: Joined,
     weights: &[Score],
     aggregate: Aggregate,
+    mut headroom: Headroom,
 ) -> Result<Collection, Failure> {
     let sources = Sources::of(held, |kind| matches!(kind, Kind::Set | Kind::SortedSet))?;
     let weight = |at: usize| weights.get(at).map_or(1.0, |weight| weight.get());
@@ -194,17 +211,22 @@ pub fn join_sorted(
         Aggregate::Min => sum.min(score),
         Aggregate::Max => sum.max(score),
     };
-    let mut joined = Vec::new();
+    let (mut joined, mut fits) = (Vec::new(), Ok(()));
+    let mut put = |member, score| {
+        fits =
+            headroom.take_element(Kind::SortedSet, member).map(|()| joined.push((score, member)));
+        fits.is_ok()
+    };
     match how {
-        Joined::Union => joined = sources.scored_union(weighted, add),
+        Joined::Union => joined = sources.scored_union(weighted, add, &mut headroom)?,
         Joined::Intersection => sources.intersection(|member, scores| {
             let named = sources.named.iter().flatten().enumerate();
             let scores = named.map(|(at, index)| weighted(at, scores[*index]));
-            joined.push((scores.reduce(add).unwrap_or_default(), member));
-            true
+            put(member, scores.reduce(add).unwrap_or_default())
         }),
-        Joined::Difference => sources.difference(|member, score| joined.push((score, member))),
+        Joined::Difference => sources.difference(put),
     }
+    fits?;
     let scored = |(score, member)| (Score::new(score).unwrap_or_default(), member);
     Ok(Collection::of_scores(joined.into_iter().map(scored).collect()))
 }
@@ -215,9 +237,23 @@ pub fn shown(joined: &Collection, shown: Shown) -> Outcome {
     listed(joined.kind(), &mut joined.from(0), (shown, false))
 }
 
-/// The sorted set of a record.
-pub fn sorted(held: Option<&Record>) -> Result<Option<CollectionRef<'_>>, Failure> {
-    of_kind(held, Kind::SortedSet)
+/// The part of a sorted set that ZRANGESTORE stores.
+pub fn span(
+    held: Option<&Record>,
+    span: &Span<'_>,
+    is_reversed: bool,
+    limit: Limit,
+    mut headroom: Headroom,
+) -> Result<Collection, Failure> {
+    let Some(set) = of_kind(held, Kind::SortedSet)? else {
+        return Ok(Collection::new(Kind::SortedSet));
+    };
+    let range = limit.of(range_of(set, span, is_reversed), is_reversed);
+    let members = set.from(range.start).take(range.len()).map(|entry| {
+        headroom.take_element(Kind::SortedSet, entry.first)?;
+        Ok((Score::unpack(entry.second), entry.first))
+    });
+    members.collect::<Result<_, _>>().map(Collection::of_scores)
 }
 
 #[cfg(test)]

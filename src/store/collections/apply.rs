@@ -2,15 +2,16 @@
 
 use super::edit::Edited;
 use super::stream::Occasion;
-use super::{across, edit, fields, range_of, repeat, stream, text};
+use super::{across, edit, fields, repeat, stream, text};
 use crate::store::apply::Batch;
 use crate::store::changes::Event;
+use crate::store::cost::{ELEMENT_WORK, Estimate, work_of_edit};
 use crate::store::slot::slot_of;
 use crate::types::{
     Across, CollectionEdit, Database, Elements, End, Expiry, Failure, FieldAction, Outcome, Record,
     Shown,
 };
-use crate::values::{Collection, CollectionRef, Kind, Score};
+use crate::values::{Collection, CollectionRef, Kind};
 
 /// True if a change only removes expired fields. Nothing is written, so the key keeps its version.
 fn is_sweep(change: &CollectionEdit<'_>) -> bool {
@@ -98,8 +99,14 @@ impl Batch<'_> {
         // In a transaction the first change of a key leaves the base alone.
         let mut held = taken.or_else(|| self.raw(key)).expect("the caller has found it");
         self.ledger.remove(&held);
-        let edited =
-            held.change_collection(|collection| self.edit_entries(key, collection, change));
+        let edited = held.change_collection(|collection| {
+            let before = collection.as_ref().count();
+            let edited = self.edit_entries(key, collection, change)?;
+            store.count_effort(
+                edited.work + work_of_edit(change, before, collection.as_ref().count()),
+            );
+            Ok(edited)
+        });
         let event = edited.as_ref().ok().and_then(|edited| Some((edited.event?, &edited.outcome)));
         if let Some(((event, outcome), collection)) = event.zip(held.collection()) {
             self.describe(event, change, collection, outcome);
@@ -173,6 +180,10 @@ impl Batch<'_> {
 
     /// A command on several collections that writes.
     pub fn across(&mut self, command: &Across<'_>) -> Outcome {
+        let headroom = self.headroom;
+        if let Across::JoinSets { .. } | Across::JoinSorted { .. } = command {
+            self.store.count_effort(Estimate::new(&*self).work_to_join(command));
+        }
         let done = match command {
             Across::Streams(read) => {
                 let reader = read.reader.expect("XREAD only reads");
@@ -190,23 +201,18 @@ impl Batch<'_> {
             Across::JoinSets { how, keys, to: Some(to) } => {
                 let held: Vec<_> = keys.iter().map(|key| self.find(key)).collect();
                 let event = ["sunionstore", "sinterstore", "sdiffstore"][*how as usize];
-                across::join_sets(&held, *how).map(|joined| self.store_at(to, joined, event))
+                across::join_sets(&held, *how, headroom)
+                    .map(|joined| self.store_at(to, joined, event))
             }
             Across::JoinSorted { how, keys, weights, aggregate, to: Some(to), .. } => {
                 let held: Vec<_> = keys.iter().map(|key| self.find(key)).collect();
                 let event = ["zunionstore", "zinterstore", "zdiffstore"][*how as usize];
-                let joined = across::join_sorted(&held, *how, weights, *aggregate);
+                let joined = across::join_sorted(&held, *how, weights, *aggregate, headroom);
                 joined.map(|joined| self.store_at(to, joined, event))
             }
             Across::StoreSpan { from, to, span, is_reversed, limit } => {
                 let held = self.find(from);
-                let spanned = across::sorted(held.as_ref()).map(|set| {
-                    let Some(set) = set else { return Collection::new(Kind::SortedSet) };
-                    let range = limit.of(range_of(set, span, *is_reversed), *is_reversed);
-                    let entries = set.from(range.start).take(range.len());
-                    let members = entries.map(|entry| (Score::unpack(entry.second), entry.first));
-                    Collection::of_scores(members.collect())
-                });
+                let spanned = across::span(held.as_ref(), span, *is_reversed, *limit, headroom);
                 spanned.map(|part| self.store_at(to, part, "zrangestore"))
             }
             Across::JoinSets { to: None, .. }
@@ -282,6 +288,8 @@ impl Batch<'_> {
     /// Puts a new collection in the place of a key; returns the number of its entries.
     pub fn store_at(&mut self, key: &[u8], collection: Collection, event: &'static str) -> Outcome {
         let count = collection.as_ref().count();
+        self.store
+            .count_effort(count as u64 * (ELEMENT_WORK / 2) + collection.as_ref().len() as u64);
         // Without entries the key is deleted, and that is all there is to tell.
         self.event = match count {
             0 => Event::Delete,

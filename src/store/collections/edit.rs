@@ -3,6 +3,7 @@
 use super::query::{distinct, range_of};
 use super::{listed, text};
 use crate::rng::Rng;
+use crate::store::cost::SCAN_WORK;
 use crate::store::float;
 use crate::types::{
     CollectionEdit, Elements, End, Failure, Outcome, ScoredWhen, Shown, Span, parse_integer,
@@ -15,21 +16,33 @@ pub struct Edited {
     pub outcome: Outcome,
     /// Redis's name of what was done; `None` if the collection is as before.
     pub event: Option<&'static str>,
+    /// The work of its searches, which neither its length nor its result shows.
+    pub work: u64,
 }
 
 impl Edited {
+    /// The result of a change that has searched nothing.
+    pub fn of(outcome: Outcome, event: Option<&'static str>) -> Edited {
+        Edited { outcome, event, work: 0 }
+    }
+
+    /// The same result, after comparing this many elements.
+    fn after_scanning(self, count: usize) -> Edited {
+        Edited { work: count as u64 * SCAN_WORK, ..self }
+    }
+
     fn new(event: &'static str, outcome: Outcome) -> Edited {
-        Edited { outcome, event: Some(event) }
+        Edited::of(outcome, Some(event))
     }
 
     fn nothing(outcome: Outcome) -> Edited {
-        Edited { outcome, event: None }
+        Edited::of(outcome, None)
     }
 
     /// A number of changed entries.
     fn count(event: &'static str, changed: usize) -> Edited {
         let outcome = Outcome::Integer(changed as i64);
-        Edited { outcome, event: (changed > 0).then_some(event) }
+        Edited::of(outcome, (changed > 0).then_some(event))
     }
 }
 
@@ -135,10 +148,10 @@ fn edit_list(list: &mut Collection, edit: &CollectionEdit<'_>) -> Result<Edited,
         CollectionEdit::InsertBeside { .. } if len == 0 => Edited::nothing(Outcome::Integer(0)),
         CollectionEdit::InsertBeside { pivot, element, is_after } => {
             match list.as_ref().from(0).position(|entry| entry.first == *pivot) {
-                None => Edited::nothing(Outcome::Integer(-1)),
+                None => Edited::nothing(Outcome::Integer(-1)).after_scanning(len),
                 Some(number) => {
                     list.insert(number + usize::from(*is_after), element);
-                    Edited::new("linsert", Outcome::Integer(len as i64 + 1))
+                    Edited::new("linsert", Outcome::Integer(len as i64 + 1)).after_scanning(number)
                 }
             }
         }
@@ -156,15 +169,21 @@ fn edit_list(list: &mut Collection, edit: &CollectionEdit<'_>) -> Result<Edited,
                 let equal = held.back_from(len).enumerate().filter(is_equal);
                 equal.take(wanted).map(|(number, _)| len - 1 - number).collect()
             };
+            // The search has ended at the last match only if it has found all that were wanted.
+            let scanned = match numbers.last().filter(|_| numbers.len() == wanted) {
+                Some(last) if *count >= 0 => *last,
+                Some(last) => len - 1 - last,
+                None => len,
+            };
             numbers.sort_unstable();
             list.remove_each(&numbers);
-            Edited::count("lrem", numbers.len())
+            Edited::count("lrem", numbers.len()).after_scanning(scanned)
         }
         CollectionEdit::Trim { start, end } => {
             let range = list.as_ref().range(*start, *end);
             list.remove_range(range.end..len);
             list.remove_range(0..range.start);
-            Edited { outcome: Outcome::Done, event: (len > 0).then_some("ltrim") }
+            Edited::of(Outcome::Done, (len > 0).then_some("ltrim"))
         }
         _ => unreachable!("the other changes are not of lists"),
     })
@@ -266,5 +285,5 @@ fn set_scores(
     let event = (changed > 0).then_some(if increments { "zincr" } else { "zadd" });
     let count = if counts_changes { changed } else { new };
     let outcome = if increments { last } else { Outcome::Integer(count as i64) };
-    Ok(Edited { outcome, event })
+    Ok(Edited::of(outcome, event))
 }

@@ -15,15 +15,15 @@ mod query;
 mod repeat;
 mod stream;
 
+use super::admission::Headroom;
 use crate::types::{Across, Elements, Failure, Outcome, Record, Shown, Value, Version};
 use crate::values::{Collection, CollectionRef, Entry, Kind};
 
 pub(super) use fields::{for_each_field, query_at};
-pub(super) use query::{query, whole};
+pub(super) use query::{query, range_of, whole};
 pub(super) use stream::query as query_stream;
 
 use edit::edit;
-use query::range_of;
 use repeat::repeat;
 
 /// The collection of a record, if that is of this type; `None` without a record.
@@ -62,11 +62,10 @@ pub(super) fn read_across(command: &Across<'_>, held: &[Option<Record>]) -> Outc
         Across::CountCommon { kind, limit, .. } => {
             return across::count_common(held, *kind, *limit);
         }
-        Across::JoinSets { how, .. } => {
-            across::join_sets(held, *how).map(|joined| across::shown(&joined, Shown::Set))
-        }
+        Across::JoinSets { how, .. } => across::join_sets(held, *how, Headroom::UNLIMITED)
+            .map(|joined| across::shown(&joined, Shown::Set)),
         Across::JoinSorted { how, weights, aggregate, shown, .. } => {
-            let joined = across::join_sorted(held, *how, weights, *aggregate);
+            let joined = across::join_sorted(held, *how, weights, *aggregate, Headroom::UNLIMITED);
             joined.map(|joined| across::shown(&joined, *shown))
         }
         _ => unreachable!("other commands write"),

@@ -1,8 +1,12 @@
 //! Searches for the members of a sorted set whose places lie in an area.
 
+use crate::store::admission::Headroom;
 use crate::types::{Centre, Failure, GeoSearch, Outcome, Record};
 use crate::values::geo::Point;
 use crate::values::{Collection, Kind, Score};
+
+/// The memory of a [`Found`]. It is a number, because all replicas must count alike.
+pub const FOUND_BYTES: u64 = 32;
 
 /// A member in the area.
 struct Found<'r> {
@@ -28,21 +32,33 @@ pub fn reply(held: Option<&Record>, search: &GeoSearch<'_>) -> Result<Outcome, F
         ];
         Outcome::All(parts.into_iter().flatten().collect())
     };
-    Ok(Outcome::All(find(held, search)?.into_iter().map(item).collect()))
+    let (found, _) = find(held, search, &mut { Headroom::UNLIMITED })?;
+    Ok(Outcome::All(found.into_iter().map(item).collect()))
 }
 
-/// The sorted set that a search stores.
-pub fn sorted_set(held: Option<&Record>, search: &GeoSearch<'_>) -> Result<Collection, Failure> {
+/// The sorted set that a search stores, and the number of members that it has visited.
+pub fn sorted_set(
+    held: Option<&Record>,
+    search: &GeoSearch<'_>,
+    mut headroom: Headroom,
+) -> Result<(Collection, usize), Failure> {
     let scored = |Found { member, score, distance }| match search.options.with_distance {
         true => (Score::new(distance / search.unit.metres()).unwrap_or_default(), member),
         false => (score, member),
     };
-    Ok(Collection::of_scores(find(held, search)?.into_iter().map(scored).collect()))
+    let (found, visited) = find(held, search, &mut headroom)?;
+    found.iter().try_for_each(|found| headroom.take_element(Kind::SortedSet, found.member))?;
+    Ok((Collection::of_scores(found.into_iter().map(scored).collect()), visited))
 }
 
-fn find<'r>(held: Option<&'r Record>, search: &GeoSearch<'_>) -> Result<Vec<Found<'r>>, Failure> {
+/// The members that a search finds, and the number of those that it has visited.
+fn find<'r>(
+    held: Option<&'r Record>,
+    search: &GeoSearch<'_>,
+    headroom: &mut Headroom,
+) -> Result<(Vec<Found<'r>>, usize), Failure> {
     let GeoSearch { centre, area, unit, options } = *search;
-    let Some(held) = held else { return Ok(Vec::new()) };
+    let Some(held) = held else { return Ok((Vec::new(), 0)) };
     let set = held.collection().filter(|it| it.kind() == Kind::SortedSet);
     let set = set.ok_or(Failure::WrongType)?;
     let centre = match centre {
@@ -55,14 +71,17 @@ fn find<'r>(held: Option<&'r Record>, search: &GeoSearch<'_>) -> Result<Vec<Foun
         let (first, end) = (set.below(cell.start, false), set.below(cell.end, false));
         set.from(first).take(end.saturating_sub(first))
     });
+    let mut visited = 0;
     let within = candidates.filter_map(|entry| {
+        visited += 1;
         let score = Score::unpack(entry.second);
         let distance = area.distance_within(unit, centre, Point::of_score(score))?;
         Some(Found { member: entry.first, score, distance })
     });
     let count = options.count.and_then(|count| count.try_into().ok()).unwrap_or(usize::MAX);
-    let mut found: Vec<_> =
-        within.take(if options.takes_any { count } else { usize::MAX }).collect();
+    let within = within.take(if options.takes_any { count } else { usize::MAX });
+    let within = within.map(|found| headroom.take(FOUND_BYTES).map(|()| found));
+    let mut found = within.collect::<Result<Vec<_>, _>>()?;
     // A stable sort: members at the same distance stay in the order of their cells.
     match (options.is_sorted, options.is_reversed) {
         (false, _) => {}
@@ -70,5 +89,5 @@ fn find<'r>(held: Option<&'r Record>, search: &GeoSearch<'_>) -> Result<Vec<Foun
         (true, true) => found.sort_by(|a, b| b.distance.total_cmp(&a.distance)),
     }
     found.truncate(count);
-    Ok(found)
+    Ok((found, visited))
 }

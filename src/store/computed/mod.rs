@@ -8,17 +8,13 @@ mod sort;
 
 use super::apply::Batch;
 use super::changes::Event;
+use super::cost::{ELEMENT_WORK, HYPERLOGLOG_WORK};
 use super::read::Records;
 use crate::types::{Computed, Failure, Formula, Outcome, Record};
 
+pub(super) use geo::FOUND_BYTES;
+pub(super) use sort::{BYTES_MAX as SORT_BYTES_MAX, STEPS_MAX as SORT_STEPS_MAX};
 pub(super) use sort::{sort, unless_expired};
-
-/// The work for each element that is sorted or stored, in bytes of a value that take as long to
-/// read.
-pub const ELEMENT_EFFORT: u64 = 2 << 10;
-
-/// The work for each HyperLogLog that is read, in the same unit.
-pub const HYPERLOGLOG_EFFORT: u64 = 64 << 10;
 
 /// The records of the keys that a command reads, of one moment.
 fn sources(records: &impl Records, computed: &Computed<'_>) -> Vec<Option<Record>> {
@@ -51,28 +47,24 @@ impl Batch<'_> {
     /// A command that stores its result.
     pub fn compute(&mut self, computed: &Computed<'_>) -> Result<Outcome, Failure> {
         let to = computed.to.expect("only a command with a destination writes");
-        let (collection, event) = match &computed.formula {
+        let ((collection, visited), event) = match &computed.formula {
             Formula::Sort(options) => {
-                let list = sort::list(computed.from[0], options, &mut |key, field| {
-                    Ok(find(self, key, field))
-                });
+                let list =
+                    sort::list(computed.from[0], options, self.headroom, &mut |key, field| {
+                        Ok(find(self, key, field))
+                    });
                 (list?, "sortstore")
             }
             Formula::Search(search) => {
                 let event =
                     if search.options.is_older_form { "georadiusstore" } else { "geosearchstore" };
-                (geo::sorted_set(self.find(computed.from[0]).as_ref(), search)?, event)
+                let held = self.find(computed.from[0]);
+                (geo::sorted_set(held.as_ref(), search, self.headroom)?, event)
             }
             _ => return self.change_hyperloglog(to, computed),
         };
-        // The source may hold many more elements than the result.
-        let source = self.find(computed.from[0]);
-        let read = source.as_ref().and_then(Record::collection).map_or(0, |held| held.count());
-        let count = match computed.formula {
-            Formula::Sort(_) => read.max(collection.as_ref().count()),
-            _ => collection.as_ref().count(),
-        };
-        self.store.count_effort(count as u64 * ELEMENT_EFFORT);
+        // The command may have visited many more elements than the result has.
+        self.store.count_effort(visited as u64 * (ELEMENT_WORK / 2));
         Ok(self.store_at(to, collection, event))
     }
 
@@ -90,7 +82,7 @@ impl Batch<'_> {
             }
             Formula::MergeDistinct { sparse_len_max } => {
                 let others = sources(self, change);
-                self.store.count_effort(others.len() as u64 * HYPERLOGLOG_EFFORT);
+                self.store.count_effort(others.len() as u64 * HYPERLOGLOG_WORK);
                 let text = distinct::merge(held.as_ref(), &others, *sparse_len_max as usize)?;
                 (Some(text), Outcome::Done)
             }

@@ -4,14 +4,16 @@
 //! A short request can ask for a million look-ups of one long value. So each step and each byte
 //! counts against a budget. The budget depends on the data alone, so all replicas decide alike.
 
+use crate::store::admission::Headroom;
+use crate::store::cost::sort_bytes;
 use crate::types::{Database, Failure, KeyPattern, Outcome, Record, Sort, UnixTime, Value};
 use crate::values::{Collection, CollectionRef, Kind, Score};
 
 /// The most elements that are sorted, looked up and stored: some seconds at most.
-const STEPS_MAX: usize = 5_000_000;
+pub const STEPS_MAX: usize = 5_000_000;
 
 /// The most bytes of these elements, and of the keys and values that patterns name for them.
-const BYTES_MAX: usize = 512 << 20;
+pub const BYTES_MAX: usize = 512 << 20;
 
 /// Finds the record of a key that exists, unless the field that is wanted of it has expired. An
 /// error ends the command.
@@ -45,41 +47,48 @@ struct Sorter<'f> {
     database: Database,
     steps_left: usize,
     bytes_left: usize,
+    headroom: Headroom,
     /// A buffer for stored names.
     name: Vec<u8>,
 }
 
 /// The outcome of a SORT without STORE.
 pub fn sort(key: &[u8], options: &Sort<'_>, find: Find<'_>) -> Result<Outcome, Failure> {
-    let values = Sorter::new(key, find).result(key, options)?;
+    let values = Sorter::new(key, Headroom::UNLIMITED, find).result(key, options)?;
     Ok(match options.gets.is_empty() {
         true => Outcome::Names(values.into_iter().flatten().collect()),
         false => Outcome::Values(values),
     })
 }
 
-/// The list that a SORT stores. It has an empty element for each missing value.
-pub fn list(key: &[u8], options: &Sort<'_>, find: Find<'_>) -> Result<Collection, Failure> {
-    let mut list = Collection::new(Kind::List);
-    for (number, value) in Sorter::new(key, find).result(key, options)?.iter().enumerate() {
+/// The list that a SORT stores, and the steps that it took. The list has an empty element for each
+/// missing value.
+pub fn list(
+    key: &[u8],
+    options: &Sort<'_>,
+    headroom: Headroom,
+    find: Find<'_>,
+) -> Result<(Collection, usize), Failure> {
+    let (mut list, mut sorter) = (Collection::new(Kind::List), Sorter::new(key, headroom, find));
+    for (number, value) in sorter.result(key, options)?.iter().enumerate() {
         list.insert(number, &value.as_ref().map(Value::content).unwrap_or_default().join());
     }
-    Ok(list)
+    Ok((list, STEPS_MAX - sorter.steps_left))
 }
 
 impl<'f> Sorter<'f> {
-    fn new(key: &[u8], find: Find<'f>) -> Sorter<'f> {
+    fn new(key: &[u8], headroom: Headroom, find: Find<'f>) -> Sorter<'f> {
         let (database, name) = (Database::of(key), Vec::new());
-        Sorter { find, database, steps_left: STEPS_MAX, bytes_left: BYTES_MAX, name }
+        Sorter { find, database, steps_left: STEPS_MAX, bytes_left: BYTES_MAX, headroom, name }
     }
 
     fn spend(&mut self, steps: usize, bytes: usize) -> Result<(), Failure> {
         let left = self.steps_left.checked_sub(steps).zip(self.bytes_left.checked_sub(bytes));
         (self.steps_left, self.bytes_left) = left.ok_or(Failure::TooMuchToSort)?;
-        Ok(())
+        self.headroom.take(sort_bytes(steps as u64, bytes as u64))
     }
 
-    fn result(mut self, key: &[u8], options: &Sort<'_>) -> Result<Vec<Option<Value>>, Failure> {
+    fn result(&mut self, key: &[u8], options: &Sort<'_>) -> Result<Vec<Option<Value>>, Failure> {
         let Some(held) = (self.find)(key, None)? else { return Ok(Vec::new()) };
         let is_sortable =
             |it: &CollectionRef<'_>| matches!(it.kind(), Kind::List | Kind::Set | Kind::SortedSet);

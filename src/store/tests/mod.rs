@@ -11,6 +11,7 @@ mod entries;
 mod fields;
 mod fields_model;
 mod long_values;
+mod memory_limit;
 mod merge;
 mod model;
 mod overlay;
@@ -45,7 +46,7 @@ fn stamped(writer: &Writer, version: Version, commands: &[Command<'_>]) -> Entry
     let index = writer.applied().index + 1;
     let id = RequestId { node: NodeId(1), boot: 1, seq: index };
     let proposal = Proposal { id, floor: index, commands: Bytes::from(bytes) };
-    let stamp = Stamp { version, time: writer.latest().time };
+    let stamp = Stamp::new(version, writer.latest().time);
     Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } }
 }
 

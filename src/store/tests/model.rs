@@ -246,7 +246,7 @@ fn entry_of(writer: &Writer, step: &Step) -> Entry {
     let mut entry = entry(writer, &commands);
     match (step, &mut entry.payload) {
         (Step::Batch(at, time, _), Payload::Batch { stamp, .. }) => {
-            *stamp = Stamp { version: Version(*at), time: UnixTime(*time) };
+            *stamp = Stamp::new(Version(*at), UnixTime(*time));
         }
         (Step::Merge(writes), payload) => {
             let writes = writes.iter().map(|(k, v, n)| write(k, v.as_deref(), *n));

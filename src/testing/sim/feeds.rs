@@ -176,7 +176,7 @@ impl World {
         }
         let id = RequestId { node: NodeId(0), boot: 1, seq: 1 };
         let proposal = Proposal { id, floor: 1, commands: commands.into() };
-        let stamp = Stamp { version: Version(1), time: UnixTime(0) };
+        let stamp = Stamp::new(Version(1), UnixTime(0));
         let payload = Payload::Batch { stamp, proposal };
         let mut copy = Writer::new();
         copy.apply(&Entry { index: 1, term: 1, payload }, false).ok().map(|_| copy)

@@ -48,10 +48,8 @@ impl World {
             Command::set(&key(index), b"sown").encode(&mut commands);
             // Proposed by the first node: a restored table of requests would refuse its clients.
             let id = RequestId { node: self.nodes[0].id, boot: u64::MAX >> 1, seq: index };
-            let stamp = Stamp {
-                version: Version::new(16 * wall + index, Version::LOG),
-                time: UnixTime(wall / 1_000),
-            };
+            let stamp =
+                Stamp::new(Version::new(16 * wall + index, Version::LOG), UnixTime(wall / 1_000));
             let proposal = Proposal { id, floor: 0, commands: commands.into() };
             let entry = Entry { index, term, payload: Payload::Batch { stamp, proposal } };
             if let Err(error) = writer.apply(&entry, false) {

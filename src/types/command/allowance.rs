@@ -2,6 +2,10 @@
 //! many others copy theirs. A batch makes all its outcomes before the first one leaves, so a few
 //! kilobytes of commands can ask for more memory than the machine has.
 //!
+//! An entry may hold the commands of many clients. One of them may use up the whole allowance, so
+//! each command or transaction is also sure of an equal share of a second one. An entry's outcomes
+//! therefore take at most twice the allowance, and one more outcome.
+//!
 //! Outcomes are no replicated state: each node has its own bound.
 
 use super::{Failure, Outcome, Value};
@@ -15,11 +19,19 @@ const SMALL_BYTES: usize = 256;
 
 /// The memory that further outcomes may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Allowance(usize);
+pub struct Allowance {
+    /// The bytes at the beginning.
+    whole: usize,
+    left: usize,
+    /// The bytes that each command of the entry is sure of, once that matters.
+    share: Option<usize>,
+    /// True once the commands live on their shares.
+    is_shared_out: bool,
+}
 
 impl Allowance {
     /// No bound.
-    pub const UNLIMITED: Allowance = Allowance(usize::MAX);
+    pub const UNLIMITED: Allowance = Allowance::of(usize::MAX);
 
     /// The outcome in the place of one that has no room.
     pub const DROPPED: Outcome =
@@ -27,23 +39,40 @@ impl Allowance {
 
     /// This many bytes, and 64 MB in any case.
     pub fn new(bytes: usize) -> Allowance {
-        Allowance(bytes.max(BYTES_MIN))
+        Allowance::of(bytes.max(BYTES_MIN))
     }
 
-    /// True if only small outcomes stay from now on.
+    const fn of(bytes: usize) -> Allowance {
+        Allowance { whole: bytes, left: bytes, share: None, is_shared_out: false }
+    }
+
+    /// Begins a command or a transaction. `count` returns their number in the entry.
+    #[inline]
+    pub fn begin(&mut self, count: impl FnOnce() -> usize) {
+        // With several commands no share is more than half, so nearly no entry is ever counted.
+        if self.left >= self.whole / 2 {
+            return;
+        }
+        let share = *self.share.get_or_insert_with(|| self.whole / count().max(2));
+        if self.left < share {
+            (self.left, self.is_shared_out) = (share, true);
+        }
+    }
+
+    /// True if only small outcomes of the current command or transaction stay from now on.
     pub fn is_spent(self) -> bool {
-        self.0 == 0
+        self.left == 0
     }
 
-    /// Counts an outcome, or drops it. The one that passes the bound still stays.
+    /// Counts an outcome, or drops it. The one that passes the whole allowance still stays.
     #[inline]
     pub fn take(&mut self, outcome: Outcome) -> Outcome {
         match own_bytes(&outcome) {
             ..=SMALL_BYTES => outcome,
-            _ if self.is_spent() => Allowance::DROPPED,
             bytes => {
-                self.0 = self.0.saturating_sub(bytes);
-                outcome
+                let stays = if self.is_shared_out { bytes <= self.left } else { !self.is_spent() };
+                self.left = self.left.saturating_sub(bytes);
+                if stays { outcome } else { Allowance::DROPPED }
             }
         }
     }
@@ -76,12 +105,22 @@ mod tests {
 
     #[test]
     fn copies_beyond_the_allowance_are_dropped_but_shares_and_small_outcomes_stay() {
-        let (mut allowance, stored) = (Allowance(1_500), copy(1_000));
+        let (mut allowance, stored) = (Allowance::of(1_500), copy(1_000));
         let outcomes = [stored.clone(), copy(1_000), copy(1_000), copy(1_000), copy(100)];
         let nested = Outcome::All(vec![copy(1_000)]);
         let all = outcomes.into_iter().chain([stored.clone(), nested]);
         let are_dropped: Vec<bool> =
             all.map(|it| allowance.take(it) == Allowance::DROPPED).collect();
         assert_eq!(are_dropped, [false, false, false, true, false, false, true]);
+    }
+
+    #[test]
+    fn each_command_is_sure_of_its_share_and_of_no_more() {
+        let mut allowance = Allowance::of(4_000);
+        let stay = [3_000, 3_000, 1_500, 500].map(|len| {
+            allowance.begin(|| 4);
+            allowance.take(copy(len)) != Allowance::DROPPED
+        });
+        assert_eq!(stay, [true, false, false, true]);
     }
 }

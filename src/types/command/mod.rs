@@ -8,6 +8,7 @@
 //! | `codec` | the byte form, which is a part of the log's format |
 //! | `collection` | commands on lists, hashes, sets and sorted sets |
 //! | `computed` | SORT, searches for places, HyperLogLogs |
+//! | `cost_flags` | what a command may cost beyond its own length |
 //! | `counter` | INCREX |
 //! | `databases` | the stored names of a command's keys |
 //! | `edit` | changes of a value that depend on the value: APPEND, INCR, … |
@@ -22,6 +23,7 @@ mod awaited;
 mod codec;
 mod collection;
 mod computed;
+mod cost_flags;
 mod counter;
 mod databases;
 mod edit;
@@ -38,6 +40,7 @@ pub use collection::{
     NameBound, Query, ScoredWhen, Shown, Span,
 };
 pub use computed::{Centre, Computed, Formula, GeoOptions, GeoSearch, KeyPattern, Probe, Sort};
+pub use cost_flags::CostFlags;
 pub use counter::{Amounts, Counting};
 pub use edit::{
     Aspect, BITS_MAX, BitAction, BitOperation, BitSpan, Combine, Edit, LcsForm, Overflow,
@@ -305,29 +308,6 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// True if its work may have nothing to do with its own length: it reads long values, or visits
-    /// the whole store.
-    #[inline]
-    pub fn may_take_long(&self) -> bool {
-        match self {
-            Command::Inspect { aspect, .. } => {
-                !matches!(aspect, Aspect::Bit { .. } | Aspect::BitField { .. })
-            }
-            Command::CombineBits { .. } | Command::Lcs { .. } | Command::Clear => true,
-            Command::ClearDatabase { .. } | Command::Swap { .. } => true,
-            Command::Computed(computed) => !computed.from.is_empty(),
-            Command::Set { when, .. } | Command::DeleteIf { when, .. } => when.digest().is_some(),
-            Command::Transaction { commands, .. } => Command::any_takes_long(commands),
-            _ => false,
-        }
-    }
-
-    /// The same for any of these encoded commands. (A function of its own, so that the compiler can
-    /// inline the other one, which each command passes.)
-    fn any_takes_long(commands: &[u8]) -> bool {
-        Command::decode_all(commands).flatten().any(|command| command.may_take_long())
-    }
-
     /// True if any of these encoded commands can change data, or cannot be decoded. A transaction
     /// that only reads goes through the log, too, and changes nothing.
     pub fn any_changes_data(commands: &[u8]) -> bool {
@@ -336,34 +316,6 @@ impl<'a> Command<'a> {
             Ok(command) => command.is_write(),
             Err(_) => true,
         })
-    }
-
-    /// True if it can add data: Redis's flag `denyoom`. A merge cannot: its writes are in memory
-    /// already.
-    pub fn grows(&self) -> bool {
-        use Command::*;
-        match self {
-            Set { .. }
-            | SetMany { .. }
-            | SetManyIf { .. }
-            | CountWithin { .. }
-            | Edit { .. }
-            | Restore { .. }
-            | Move { copy: true, .. }
-            | CombineBits { .. } => true,
-            EditCollection { edit, .. } => edit.grows(),
-            Across(across) => across.grows(),
-            Computed(computed) => computed.to.is_some(),
-            Scripted(scripted) => scripted.grows(),
-            Transaction { commands, .. } | Foreign { commands, .. } => Command::any_grows(commands),
-            Group(step) => step.grows(),
-            _ => false,
-        }
-    }
-
-    /// True if any of these encoded commands can add data, or cannot be decoded.
-    pub fn any_grows(commands: &[u8]) -> bool {
-        Command::decode_all(commands).any(|command| command.map_or(true, |command| command.grows()))
     }
 
     /// True if it is a write whose effect does not depend on the stored value: an eventual

@@ -59,7 +59,10 @@ fn joined_sets_keep_their_members_and_their_order() {
         let held = any_sources(&mut Rng::new(seed), &[Kind::Set]);
         for how in [Joined::Union, Joined::Intersection, Joined::Difference] {
             let expected = Collection::of_members(&members(&collections(&held), how));
-            assert!(join_sets(&held, how).unwrap() == expected, "seed {seed}, {how:?}");
+            assert!(
+                join_sets(&held, how, Headroom::UNLIMITED).unwrap() == expected,
+                "seed {seed}, {how:?}"
+            );
         }
         let count = members(&collections(&held), Joined::Intersection).len() as i64;
         assert_eq!(count_common(&held, Kind::Set, 0), Outcome::Integer(count));
@@ -94,7 +97,7 @@ fn scores_are_added_in_the_order_of_the_request() {
                 (Score::new(score.unwrap()).unwrap(), member)
             };
             let expected = members(&sets, how).into_iter().map(scored).collect();
-            let joined = join_sorted(&held, how, &weights, aggregate).unwrap();
+            let joined = join_sorted(&held, how, &weights, aggregate, Headroom::UNLIMITED).unwrap();
             assert!(joined == Collection::of_scores(expected), "seed {seed}, {how:?}");
         }
     }

@@ -64,7 +64,7 @@ pub fn edit(hash: &mut Collection, edit: &FieldEdit<'_>, times: Times) -> Result
             if fields_exist.is_none_or(all_are) && *key_exists != Some(hash.is_empty()) {
                 set(hash, names, values, fate)
             } else {
-                Edited { outcome: Outcome::Integer(0), event: None }
+                Edited::of(Outcome::Integer(0), None)
             }
         }
         FieldAction::Sweep => {
@@ -73,7 +73,7 @@ pub fn edit(hash: &mut Collection, edit: &FieldEdit<'_>, times: Times) -> Result
                 is_changed |=
                     hash.as_ref().is_expired(name, times.of_fields.0) && hash.remove(name);
             }
-            Edited { outcome: Outcome::Done, event: is_changed.then_some("hexpired") }
+            Edited::of(Outcome::Done, is_changed.then_some("hexpired"))
         }
     })
 }
@@ -96,7 +96,7 @@ fn expire(
         if fate == Fate::Deleted { 2 } else { 1 }
     };
     let codes = names.iter().map(|name| Outcome::Integer(code(name))).collect();
-    Edited { outcome: Outcome::All(codes), event: is_changed.then_some(fate.event()) }
+    Edited::of(Outcome::All(codes), is_changed.then_some(fate.event()))
 }
 
 fn get<'n>(hash: &mut Collection, names: &[&'n [u8]], fate: Fate) -> Edited {
@@ -108,7 +108,7 @@ fn get<'n>(hash: &mut Collection, names: &[&'n [u8]], fate: Fate) -> Edited {
         value
     };
     let values = names.iter().map(value).collect();
-    Edited { outcome: Outcome::All(values), event: is_changed.then_some(fate.event()) }
+    Edited::of(Outcome::All(values), is_changed.then_some(fate.event()))
 }
 
 fn set(hash: &mut Collection, names: &[&[u8]], values: &[&[u8]], fate: Fate) -> Edited {
@@ -126,5 +126,5 @@ fn set(hash: &mut Collection, names: &[&[u8]], values: &[&[u8]], fate: Fate) -> 
         Fate::Deadline(Some(_)) => "hsetex",
         Fate::Deadline(None) | Fate::Unchanged => "hset",
     };
-    Edited { outcome: Outcome::Integer(1), event: is_changed.then_some(event) }
+    Edited::of(Outcome::Integer(1), is_changed.then_some(event))
 }

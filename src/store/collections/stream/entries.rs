@@ -98,6 +98,7 @@ impl Editor<'_> {
         // Usually these are the oldest ones, which go in one step.
         let oldest = held.ids(rows).zip(&ids).take_while(|(held, id)| held == *id).count();
         let (head, kept) = (held.head(), held.entries().len() - oldest);
+        self.visited += looks;
         if oldest > 0 {
             self.take(event, Step::Keep { count: kept as u64 });
         }

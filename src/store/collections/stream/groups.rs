@@ -130,6 +130,7 @@ impl Editor<'_> {
             Some(behind) => self.deliver_again(to, behind, count),
             None => self.deliver_new(to, group, count, needs_ack),
         };
+        self.visited += entries.len().saturating_sub(1);
         self.meet(to, needs_ack && behind.is_none() && !entries.is_empty(), "xreadgroup");
         Ok(if behind.is_none() && entries.is_empty() {
             Outcome::Nil
@@ -273,6 +274,7 @@ impl Editor<'_> {
         let mut ids = pending.take(attempts + 1).map(|(id, _)| id).collect::<Vec<_>>().into_iter();
         let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
         for id in ids.by_ref().take(attempts) {
+            self.visited += 1;
             if self.held().has(id) {
                 claimed.extend(self.claim_one(&claim, id, false));
             } else {

@@ -12,6 +12,7 @@ pub(super) use read::read;
 
 use super::edit::Edited;
 use super::text;
+use crate::store::cost::ELEMENT_WORK;
 use crate::types::{CollectionEdit, Database, Outcome, StreamChange, StreamEdit, UnixTime};
 use crate::values::{Collection, Step, StreamId, StreamMut, StreamRef};
 
@@ -37,6 +38,8 @@ struct Editor<'a> {
     event: Option<&'static str>,
     /// What the command may still return: see `groups`.
     room: u64,
+    /// The entries and pending entries that it has looked up or changed without being told to.
+    visited: usize,
 }
 
 /// An outcome, or the outcome with an error.
@@ -46,14 +49,15 @@ type Answer = Result<Outcome, Outcome>;
 pub fn edit(stream: &mut Collection, edit: &StreamEdit<'_>, occasion: Occasion<'_>) -> Edited {
     let (now, room) = (edit.at.unwrap_or(occasion.now).0, groups::ROOM);
     let occasion = Occasion { steps: occasion.steps.map(|steps| &mut *steps), ..occasion };
-    let mut editor = Editor { stream: stream.stream_mut(), occasion, now, event: None, room };
+    let mut editor =
+        Editor { stream: stream.stream_mut(), occasion, now, event: None, room, visited: 0 };
     let (Ok(outcome) | Err(outcome)) = editor.change(&edit.change);
     // Without a step, followers would take the whole stream as new.
     if editor.event.is_some() && editor.occasion.steps.as_ref().is_some_and(|it| it.is_empty()) {
         let head = editor.held().head();
         editor.tell(|| Step::of_head(&head));
     }
-    Edited { outcome, event: editor.event }
+    Edited { outcome, event: editor.event, work: editor.visited as u64 * ELEMENT_WORK }
 }
 
 impl Editor<'_> {

@@ -369,12 +369,6 @@ impl<'a> Across<'a> {
         }
     }
 
-    /// True if it can add data.
-    pub fn grows(&self) -> bool {
-        use Across::*;
-        self.is_write() && !matches!(self, PopFirst { .. } | MoveMember { .. } | Streams(_))
-    }
-
     /// Calls `see` with every key that it names.
     pub fn for_each_key(&self, see: &mut dyn FnMut(&'a [u8])) {
         match self {

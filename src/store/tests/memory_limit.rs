@@ -1,0 +1,285 @@
+//! The memory limit of an entry, the work that a restart would repeat, and the budget of replies.
+
+use super::{apply, entry, set};
+use crate::store::{Applied, AppliedSizes, Estimate, Writer};
+use crate::types::libraries::LibraryEffects;
+use crate::types::{
+    Across, Aggregate, Allowance, Centre, Claimant, CollectionEdit, Combine, Command, Computed,
+    Edit, End, Formula, GeoOptions, GeoSearch, Joined, Limit, MemoryLimit, NewId, Outcome, Payload,
+    Query, ReadFrom, ScoredWhen, Scripted, Shown, Sort, Span, StreamChange, StreamEdit, StreamRead,
+    StreamSource,
+};
+use crate::values::geo::{Area, Unit};
+use crate::values::{Kind, Score, StreamId};
+
+const REFUSED: Outcome = Outcome::OUT_OF_MEMORY;
+
+/// The number of elements in each collection of [`filled`].
+const COUNT: usize = 500;
+
+fn edit<'a>(key: &'a [u8], edit: CollectionEdit<'a>) -> Command<'a> {
+    Command::EditCollection { key, edit }
+}
+
+fn on_stream(change: StreamChange<'_>) -> Command<'_> {
+    edit(b"stream", CollectionEdit::Stream(StreamEdit { at: None, change }.into()))
+}
+
+/// A store with a string, two equal sets, a sorted set, a list and a stream, each of some 50 kB.
+fn filled() -> Writer {
+    let mut writer = Writer::new();
+    let names: Vec<String> = (0..COUNT).map(|number| format!("{number:0100}")).collect();
+    let names = || names.iter().map(String::as_bytes).collect::<Vec<_>>();
+    apply(&mut writer, set(b"string", &names().concat()));
+    for key in [&b"set"[..], b"twin"] {
+        apply(&mut writer, edit(key, CollectionEdit::Add { members: names() }));
+    }
+    let members = names().into_iter().map(|name| (Score::default(), name)).collect();
+    let (when, counts_changes, increments) = (ScoredWhen::default(), false, false);
+    let scores = CollectionEdit::SetScores { members, when, counts_changes, increments };
+    apply(&mut writer, edit(b"zset", scores));
+    let push = CollectionEdit::Push { elements: names(), end: End::Left, only_existing: false };
+    apply(&mut writer, edit(b"list", push));
+    for (name, seq) in names().into_iter().zip(1..) {
+        let (id, words) = (NewId::Exact(StreamId { ms: 1, seq }), vec![&b"field"[..], name]);
+        let add = StreamChange::Add { id, words, only_existing: false, trim: None, once: None };
+        apply(&mut writer, on_stream(add));
+    }
+    let (last, read, makes_stream) = (Some(StreamId::MIN), None, false);
+    let group = StreamChange::CreateGroup { group: b"group", last, read, makes_stream };
+    apply(&mut writer, on_stream(group));
+    writer.store().take_effort();
+    writer
+}
+
+fn size(writer: &Writer) -> u64 {
+    writer.store().stats().memory()
+}
+
+/// A limit this many bytes above the present size.
+fn above(writer: &Writer, soft: u64, hard: u64) -> MemoryLimit {
+    MemoryLimit { soft: size(writer) + soft, hard: size(writer) + hard }
+}
+
+fn apply_within(writer: &mut Writer, limit: MemoryLimit, commands: &[Command<'_>]) -> Vec<Outcome> {
+    let mut entry = entry(writer, commands);
+    let Payload::Batch { stamp, .. } = &mut entry.payload else { unreachable!() };
+    stamp.memory = limit;
+    match writer.apply(&entry, true).unwrap() {
+        Applied::Done(outcomes) => outcomes,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn encoded(commands: &[Command<'_>]) -> Vec<u8> {
+    commands.iter().flat_map(Command::to_vec).collect()
+}
+
+fn transaction(commands: &[u8]) -> Command<'_> {
+    Command::Transaction { watched: Vec::new(), commands }
+}
+
+fn effects<'a>(writer: &Writer, commands: &'a [u8], allows_oom: bool) -> Command<'a> {
+    let found = writer.store().libraries().digest();
+    let libraries = Some(LibraryEffects { found, changes: Vec::new(), allows_oom }.into());
+    Command::Scripted(Scripted::Effects { watched: Vec::new(), commands, libraries })
+}
+
+fn zunionstore(to: &[u8]) -> Command<'_> {
+    let (keys, weights, aggregate) = (vec![&b"zset"[..]], Vec::new(), Aggregate::Sum);
+    let (how, to, shown) = (Joined::Union, Some(to), Shown::Names);
+    Command::Across(Across::JoinSorted { how, keys, weights, aggregate, to, shown })
+}
+
+fn join_twins(how: Joined) -> Command<'static> {
+    Command::Across(Across::JoinSets { how, keys: vec![b"set", b"twin"], to: Some(b"to") })
+}
+
+fn zrangestore(last: i64) -> Command<'static> {
+    let (span, limit) = (Span::Places(0, last).into(), Limit::default());
+    Command::Across(Across::StoreSpan { from: b"zset", to: b"to", span, is_reversed: false, limit })
+}
+
+fn computed(from: &'static [u8], formula: Formula<'static>) -> Command<'static> {
+    Command::Computed(Computed { from: vec![from], to: Some(b"to"), formula }.into())
+}
+
+fn xreadgroup() -> Command<'static> {
+    let sources = vec![StreamSource { key: b"stream", from: ReadFrom::New }];
+    let reader = Some(Claimant { group: b"group", consumer: b"consumer" });
+    let read = StreamRead { at: None, sources, count: u64::MAX, reader, needs_ack: true };
+    Command::Across(Across::Streams(read.into()))
+}
+
+/// Commands of a few bytes, each of which adds at least 20 kB to [`filled`].
+fn amplifiers() -> Vec<Command<'static>> {
+    let area = Area::Circle { radius: Score::new(20_000.0).unwrap() };
+    let (centre, options) = (Centre::Member(&[b'0'; 100]), GeoOptions::default());
+    let search = GeoSearch { centre, area, unit: Unit::Kilometres, options };
+    let overwrite = Edit::Overwrite { offset: 50_000, value: b"x", len_max: u32::MAX };
+    vec![
+        zunionstore(b"to"),
+        join_twins(Joined::Union),
+        join_twins(Joined::Intersection),
+        zrangestore(-1),
+        computed(b"list", Formula::Sort(Sort::default())),
+        computed(b"list", Formula::Sort(Sort { gets: vec![b"#", b"x*"], ..Sort::default() })),
+        computed(b"zset", Formula::Search(search)),
+        Command::Move { from: b"zset", to: b"to", replace: true, copy: true },
+        Command::CombineBits { how: Combine::Or, to: b"to", from: vec![b"string"] },
+        Command::Edit { key: b"to", edit: overwrite },
+        Command::Edit { key: b"to", edit: Edit::SetBit { offset: 400_000, bit: true } },
+        xreadgroup(),
+    ]
+}
+
+#[test]
+fn commands_of_one_entry_fill_the_memory_up_to_the_soft_limit() {
+    let keys: Vec<String> = (0..20).map(|number| format!("to{number}")).collect();
+    let mut commands: Vec<_> = keys.iter().map(|key| zunionstore(key.as_bytes())).collect();
+    commands.extend([set(b"k", b"v"), Command::Delete { keys: vec![b"to0"] }, set(b"k", b"v")]);
+    let mut writer = filled();
+    // Each union weighs 165 kB. As in Redis, the one that passes the limit is still done.
+    let limit = above(&writer, 400_000, 1_000_000);
+    let outcomes = apply_within(&mut writer, limit, &commands);
+    let mut expected = vec![Outcome::Integer(COUNT as i64); 3];
+    expected.extend(vec![REFUSED; 18]);
+    expected.extend([Outcome::Integer(1), Outcome::Done]);
+    assert_eq!(outcomes, expected);
+
+    // An entry of an earlier feature level has no limit, and applies as it always did.
+    assert!(!apply_within(&mut writer, MemoryLimit::NONE, &commands).contains(&REFUSED));
+}
+
+#[test]
+fn a_result_beyond_the_hard_limit_is_refused_and_leaves_nothing() {
+    let (mut writer, mut twin) = (filled(), filled());
+    for command in amplifiers() {
+        let limit = above(&writer, 5_000, 10_000);
+        let one = [command.clone()];
+        assert_eq!(apply_within(&mut writer, limit, &one), [REFUSED], "{command:?}");
+        apply_within(&mut twin, limit, &[]);
+        assert_eq!(writer.digest(), twin.digest(), "{command:?}");
+        assert_eq!(writer.store().stats(), twin.store().stats(), "{command:?}");
+    }
+}
+
+#[test]
+fn the_estimate_covers_the_growth_and_a_dry_run_changes_no_result() {
+    for command in amplifiers() {
+        let (mut writer, mut twin) = (filled(), filled());
+        let (store, before) = (writer.store(), size(&writer));
+        let cost = Estimate::new(AppliedSizes(Some(&store))).next(&command);
+        let one = [command.clone()];
+        let outcomes = apply_within(&mut twin, MemoryLimit::NONE, &one);
+        let growth = size(&twin) - before;
+        assert!((20_000..=cost.growth).contains(&growth), "{growth}, {cost:?}: {command:?}");
+
+        // The estimate of the transaction is beyond the limit, and its result is not.
+        let limit = above(&writer, 1, 1_000_000);
+        let commands = encoded(&[vec![zrangestore(0); 10], one.to_vec()].concat());
+        assert!(Estimate::new(AppliedSizes(Some(&store))).all(&commands).growth > 1_000_000);
+        let [Outcome::All(all)] = &apply_within(&mut writer, limit, &[transaction(&commands)])[..]
+        else {
+            panic!("{command:?} was refused");
+        };
+        let mut twin = filled();
+        let unlimited = apply_within(&mut twin, MemoryLimit::NONE, &[transaction(&commands)]);
+        assert_eq!([Outcome::All(all.clone())], unlimited[..]);
+        assert_eq!(writer.digest(), twin.digest(), "{command:?}: {outcomes:?}");
+    }
+}
+
+#[test]
+fn a_small_result_of_large_sources_is_not_refused() {
+    let mut writer = filled();
+    let limit = above(&writer, 5_000, 10_000);
+    let outcomes =
+        apply_within(&mut writer, limit, &[join_twins(Joined::Difference), zrangestore(9)]);
+    assert_eq!(outcomes, [Outcome::Integer(0), Outcome::Integer(10)]);
+}
+
+#[test]
+fn a_transaction_and_the_effects_of_a_script_are_judged_whole() {
+    let mut writer = filled();
+    let delete = Command::Delete { keys: vec![b"string"] };
+    let commands = encoded(&[delete, zunionstore(b"a"), zunionstore(b"b"), zunionstore(b"c")]);
+    let (before, limit) = (writer.store().stats(), above(&writer, 1, 400_000));
+    for whole in [transaction(&commands), effects(&writer, &commands, true)] {
+        assert_eq!(apply_within(&mut writer, limit, &[whole]), [REFUSED]);
+        assert_eq!(writer.store().stats(), before);
+    }
+    // As in Redis, a transaction that has begun below the soft limit is not broken off above it.
+    let limit = above(&writer, 1, 500_000);
+    let outcomes = apply_within(&mut writer, limit, &[transaction(&commands)]);
+    assert!(matches!(&outcomes[..], [Outcome::All(all)] if !all.contains(&REFUSED)));
+}
+
+#[test]
+fn scripts_that_allow_oom_and_their_texts_stop_at_the_hard_limit() {
+    let mut writer = filled();
+    let limit = above(&writer, 0, 10_000);
+    let push =
+        CollectionEdit::Push { elements: vec![&[0; 900]], end: End::Left, only_existing: false };
+    let add = encoded(&[edit(b"list", push.clone())]);
+    let run = |writer: &mut Writer, limit, commands: &[u8], allows_oom| {
+        let effects = effects(writer, commands, allows_oom);
+        apply_within(writer, limit, &[effects]) == [Outcome::Done]
+    };
+    assert!(!run(&mut writer, limit, &add, false));
+    assert_eq!((0..20).filter(|_| run(&mut writer, limit, &add, true)).count(), 11);
+    let load = Command::Scripted(Scripted::Load { sha: b"sha", text: &[0; 900], is_kept: true });
+    assert!(!run(&mut writer, limit, &load.to_vec(), true));
+
+    // Even above the hard limit a script may add as much as it has freed.
+    let pop = edit(b"list", CollectionEdit::Pop { end: End::Left, count: None });
+    let exchange = encoded(&[pop, edit(b"list", push)]);
+    assert!(run(&mut writer, MemoryLimit { soft: 0, hard: 0 }, &exchange, true));
+}
+
+#[test]
+fn work_beyond_the_length_of_a_command_is_counted_for_the_next_snapshot() {
+    let pop = |count| CollectionEdit::PopRandom { count, seed: 1 };
+    let (span, element) = (Span::Places(0, -1).into(), &b"none"[..]);
+    let mut long = amplifiers();
+    // These share the pages or the zeros of their result.
+    long.retain(|it| !matches!(it, Command::Move { .. } | Command::Edit { .. }));
+    long.extend([
+        join_twins(Joined::Difference),
+        edit(b"set", pop(Some(COUNT as u64))),
+        edit(b"zset", CollectionEdit::RemoveSpan { span }),
+        edit(b"list", CollectionEdit::RemoveEqual { count: 0, element }),
+        edit(b"list", CollectionEdit::InsertBeside { pivot: element, element, is_after: true }),
+        edit(b"list", CollectionEdit::Trim { start: 0, end: 0 }),
+    ]);
+    for command in long {
+        let mut writer = filled();
+        apply(&mut writer, command.clone());
+        assert!(writer.store().take_effort() >= 30 * COUNT as u64, "{command:?}");
+    }
+    let mut writer = filled();
+    apply(&mut writer, edit(b"set", pop(None)));
+    apply(&mut writer, set(b"k", b"v"));
+    assert_eq!(writer.store().take_effort(), 0);
+}
+
+#[test]
+fn one_clients_long_replies_leave_another_client_its_own() {
+    let mut writer = Writer::new();
+    let (long, medium) = (vec![0; 4 << 20], vec![0; 1 << 20]);
+    let fields = vec![(&b"long"[..], &long[..]), (b"medium", &medium)];
+    apply(&mut writer, edit(b"hash", CollectionEdit::SetFields { fields, only_new: false }));
+    apply(&mut writer, set(b"short", b"v"));
+    writer.let_outcomes_take(Allowance::new(64 << 20));
+    let hget = |name| Command::Query { key: b"hash", kind: Kind::Hash, query: Query::Get { name } };
+    let other = encoded(&[hget(b"medium"), Command::Get { key: b"short" }]);
+    // With 15 reads the first client leaves a little, with 60 nothing.
+    for reads in [15, 16, 60] {
+        let greedy = encoded(&[vec![hget(b"medium"); 3], vec![hget(b"long"); reads]].concat());
+        let both = [transaction(&greedy), transaction(&other)];
+        let outcomes = apply_within(&mut writer, MemoryLimit::NONE, &both);
+        let [Outcome::All(greedy), Outcome::All(other)] = &outcomes[..] else { panic!() };
+        let dropped = |all: &[Outcome]| all.iter().filter(|it| **it == Allowance::DROPPED).count();
+        assert_eq!((dropped(greedy), dropped(other)), (reads.saturating_sub(16), 0));
+    }
+}
