@@ -40,7 +40,8 @@ pub struct Caller {
     server_info: Arc<ServerInfo>,
     user: Account,
     knows_users: bool,
-    level: Level,
+    /// The feature level of the cluster.
+    pub level: Level,
     clock: UnixTime,
     /// Makes the numbers of [`ConnState::lot`] differ from script to script.
     draws: u64,

@@ -28,6 +28,7 @@ mod lab;
 mod last_words;
 mod libraries;
 mod line_protocol;
+mod memory;
 mod page_data;
 mod page_socket;
 mod pubsub;

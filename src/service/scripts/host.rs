@@ -124,6 +124,8 @@ pub(super) struct Workspace {
     read: Option<BTreeSet<Key>>,
     /// The reply to TIME, which stands still during a script, as in Redis.
     time: Option<Reply>,
+    /// True once the script has called a command that writes, with or without an effect.
+    pub has_called_write: bool,
     interrupted: Option<Interrupted>,
 }
 
@@ -145,6 +147,7 @@ impl Workspace {
             slice_end,
             read,
             time,
+            has_called_write: false,
             interrupted,
         }
     }
@@ -189,6 +192,7 @@ impl Workspace {
         if keys == 0 && !command.is_write() {
             self.check_fresh()?;
         }
+        self.has_called_write |= command.is_write();
         let outcome = self.trial.run(command).map_err(|_| Interrupted::Outdated)?;
         self.check_size().map(|()| outcome)
     }
@@ -272,8 +276,6 @@ struct Running {
     permits: Permits,
     is_load: bool,
     begun: Now,
-    /// The trial when it began.
-    mark: Mark,
 }
 
 impl ScriptHost {
@@ -283,11 +285,11 @@ impl ScriptHost {
 
     /// Begins a script.
     pub fn begin(&mut self, task: Task<'_>, conn: ScriptConn, permits: Permits) {
-        let Workspace { node, trial, time, .. } = &mut self.workspace;
-        *time = None;
+        let Workspace { node, time, has_called_write, .. } = &mut self.workspace;
+        (*time, *has_called_write) = (None, false);
         node.set_task(Some(task));
         let (is_load, begun) = (matches!(task, Task::Load), node.now());
-        self.running = Some(Running { conn, permits, is_load, begun, mark: trial.mark() });
+        self.running = Some(Running { conn, permits, is_load, begun });
     }
 
     /// Ends the script. Returns the reason if the host has stopped it.
@@ -302,10 +304,10 @@ impl Host for ScriptHost {
     fn call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Vec<u8>, Stopped> {
         self.go_on()?;
         let ScriptHost { workspace, running } = self;
-        let Running { conn, permits, mark, .. } = running.as_mut().ok_or(Stopped)?;
-        // As in Redis, a script that has begun to write is not broken off for want of memory. The
-        // leader then refuses its entry as a whole.
-        permits.may_grow |= workspace.has_written_since(*mark);
+        let Running { conn, permits, .. } = running.as_mut().ok_or(Stopped)?;
+        // As in Redis, a script that has begun to write is not broken off for want of memory. Its
+        // entry is refused as a whole if it would pass the hard limit.
+        permits.may_grow |= workspace.has_called_write;
         let reply = conn.call(words, *permits, workspace)?;
         // Half of the limit, because the buffer doubles as it grows.
         let bytes = reply.for_script(is_resp3, workspace.memory_limit / 2);

@@ -102,7 +102,7 @@ struct Pending<L> {
     deadline: Now,
     /// True once the store has all that was committed when the job came.
     is_fresh: bool,
-    /// True if it needs more than a slice of time.
+    /// True if it needs a round of its own: more than a slice of time, or perhaps much memory.
     is_slow: bool,
     conflicts: u32,
     /// The slot that its latest run has found elsewhere, if it is another node's job.
@@ -393,6 +393,7 @@ impl<L> Scripts<L> {
             (Purpose::Commit(_), Answer::Unserved(Unserved::Unknown(Unknown::ResultLost))) => {
                 self.refuse(jobs, Unknown::TimedOut.into());
             }
+            (Purpose::Commit(_), answer) if lacks_memory(&answer) => self.meet_oom(jobs),
             (Purpose::Commit(_), Answer::Unserved(unserved))
             | (_, Answer::Unserved(unserved @ Unserved::Rejected(_))) => {
                 self.refuse(jobs, unserved)
@@ -418,6 +419,20 @@ impl<L> Scripts<L> {
                 self.run_again(jobs);
             }
         }
+    }
+
+    /// Takes jobs whose entry was refused for want of memory, before the log or where it was applied.
+    fn meet_oom(&mut self, mut jobs: Vec<Pending<L>>) {
+        match &mut jobs[..] {
+            [only] if only.job.caller.memory_is_full => {
+                return self.refuse(jobs, Rejected::OutOfMemory.into());
+            }
+            // Memory has filled since the job came. Redis's rules may still let it through.
+            [only] => only.job.caller.memory_is_full = true,
+            // One of them may be the cause, and must not take the others along.
+            several => several.iter_mut().for_each(|pending| pending.is_slow = true),
+        }
+        self.run_again(jobs);
     }
 
     /// Ends fresh jobs that have only read, if the store still has the states that they have found.
@@ -520,6 +535,15 @@ fn with_receipts<L>(effects: Vec<u8>, jobs: &[Pending<L>]) -> Vec<u8> {
 impl<L> std::fmt::Debug for Scripts<L> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} jobs in the queue, {} requests", self.queue.len(), self.under_way.len())
+    }
+}
+
+/// True if this answer refuses the effects of a round for want of memory.
+fn lacks_memory(answer: &Answer) -> bool {
+    match answer {
+        Answer::Unserved(unserved) => *unserved == Rejected::OutOfMemory.into(),
+        Answer::Outcomes(all, _) => all.last() == Some(&Outcome::OUT_OF_MEMORY),
+        _ => false,
     }
 }
 

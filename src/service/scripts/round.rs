@@ -16,7 +16,7 @@ use crate::protocol::{
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
 use crate::store::slot::slot_number;
 use crate::store::{Mark, Trial, Tried};
-use crate::types::{Key, KeyState, Rejected, Scripted};
+use crate::types::{Key, KeyState, Level, Rejected, Scripted};
 
 /// A round takes no further script after this time, …
 const TIME: Duration = Duration::from_millis(2);
@@ -177,7 +177,9 @@ impl Round {
             Step::Run(call) if call.is_function => return self.call_function(engine, call, caller),
             Step::Library(step) => return self.library_step(engine, step, caller),
             Step::Run(call) => return self.call(engine, call, caller),
-            Step::Load(_) if caller.memory_is_full => Reply::Unserved(Rejected::OutOfMemory.into()),
+            Step::Load(_) if caller.memory_is_full && !self.allow_oom(caller) => {
+                Reply::Unserved(Rejected::OutOfMemory.into())
+            }
             Step::Load(text) => {
                 let sha = script::sha(text);
                 if let Err(error) = engine.compile(&sha, text) {
@@ -235,14 +237,29 @@ impl Round {
         if known.is_none() && !is_full && self.sight != Sight::Local {
             self.with(|it| it.trial.add(Scripted::Load { sha: &sha, text, is_kept: false }));
         }
-        let permits =
-            Permits { may_write: !call.is_read_only && !flags.no_writes, may_grow: !is_full };
+        let may_write = !call.is_read_only && !flags.no_writes;
+        let permits = Permits { may_write, may_grow: !is_full || flags.allow_oom };
         let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
         let result =
             self.hosted(Task::Script, caller.connect(call.database), permits, |seed, host| {
                 engine.run(&Call { sha: &sha, text, keys: &keys, args: &args, seed }, host)
             })?;
+        // The script has met OOM already if Redis's rules refuse one of its commands.
+        if is_full && self.with(|it| it.has_called_write) {
+            self.allow_oom(caller);
+        }
         self.with(|it| it.keep_result(result))
+    }
+
+    /// Lets the round's entry add data at `maxmemory`, up to the hard limit. False if the cluster's
+    /// feature level has no such limit yet.
+    fn allow_oom(&self, caller: &Caller) -> bool {
+        let has_hard_limit = caller.level >= Level::BOUNDS;
+        // Without memory a job has its round to itself, so no other client profits.
+        if has_hard_limit {
+            self.with(|it| it.trial.allow_oom());
+        }
+        has_hard_limit
     }
 
     /// Lets the engine `run` a task, with its seed and its host.

@@ -1,0 +1,153 @@
+//! Nodes at `maxmemory`, and commands whose work has nothing to do with their length.
+
+use crate::common::client::{Reply, Resp};
+use crate::common::cluster::Cluster;
+use crate::common::groups::Groups;
+use crate::common::{SOON, eventually, shared};
+
+const MIB: u64 = 1 << 20;
+
+fn ask(client: &mut Resp, line: &str) -> Reply {
+    client.call(&line.split(' ').collect::<Vec<_>>()).unwrap()
+}
+
+fn number(client: &mut Resp, field: &str) -> u64 {
+    client.info(field).parse().unwrap()
+}
+
+fn is_oom(reply: &Reply) -> bool {
+    reply.error().is_some_and(|text| text.contains("OOM command not allowed"))
+}
+
+/// Makes a sorted set of `count` members of this length.
+fn zadd(client: &mut Resp, key: &str, count: usize, len: usize) {
+    let members = (0..count).flat_map(|at| ["1".to_owned(), format!("{at:0len$}")]);
+    let words: Vec<String> =
+        ["ZADD".to_owned(), key.to_owned()].into_iter().chain(members).collect();
+    assert_eq!(client.call(&words).unwrap().number(), Some(count as u64));
+}
+
+fn fill_memory(client: &mut Resp) {
+    assert!(ask(client, "CONFIG SET maxmemory 1").is_ok());
+    eventually("memory is full", SOON, || is_oom(&ask(client, "SET full 1")).then_some(()));
+}
+
+#[test]
+fn unions_of_many_clients_stop_at_the_bound_of_the_smallest_node() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.wait_until_ready();
+    // A follower has the least memory. The set, and each union of it, weighs 0.9 MB.
+    let mut smallest = cluster.nodes[0].resp();
+    assert!(ask(&mut smallest, "CONFIG SET maxmemory 8mb").is_ok());
+    zadd(&mut smallest, "z", 300, 1_000);
+    let mut clients: Vec<Resp> = (0..66).map(|at| cluster.nodes[at % 3].resp()).collect();
+    for (at, client) in clients.iter_mut().enumerate() {
+        client.send(&["ZUNIONSTORE", &format!("d{at}"), "1", "z", "WEIGHTS", "2"]).unwrap();
+    }
+    let replies: Vec<Reply> = clients.iter_mut().map(|client| client.receive().unwrap()).collect();
+    let done = replies.iter().filter(|reply| reply.number() == Some(300)).count();
+    let oom = replies.iter().filter(|reply| is_oom(reply)).count();
+    // The log of the set counts too, until a snapshot has replaced it.
+    assert!((8..=9).contains(&done) && done + oom == 66, "{replies:?}");
+    let refused = cluster.nodes.iter().map(|node| number(&mut node.resp(), "oom_refused_commands"));
+    assert_eq!(refused.sum::<u64>(), oom as u64);
+
+    // The limit stands in the log, so a start with any amount of memory refuses the same commands.
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.start_all();
+    cluster.wait_until_ready();
+    for node in &cluster.nodes {
+        assert_eq!(ask(&mut node.resp(), "DBSIZE").number(), Some(1 + done as u64));
+    }
+}
+
+#[test]
+fn a_transaction_or_a_script_that_would_pass_the_hard_limit_does_nothing() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &["--maxmemory", "8mb"]);
+    let key = groups.key_of(2, "k");
+    for group in [1, 2] {
+        let mut client = groups.node(group).resp();
+        let grow = |at| format!("SETRANGE {{{key}}}{at} 5000000 x");
+        let lines =
+            ["MULTI".to_owned(), format!("SET {key} 1")].into_iter().chain((0..6).map(grow));
+        lines.for_each(|line| assert_eq!(ask(&mut client, &line).error(), None));
+        let reply = ask(&mut client, "EXEC");
+        assert!(is_oom(&reply) && reply.error().unwrap().starts_with("EXECABORT"), "{reply:?}");
+        let script = "redis.call('SET', KEYS[1], 1) local tag = '{' .. KEYS[1] .. '}' \
+                      for at = 1, 6 do redis.call('SETRANGE', tag .. at, 5e6, 'x') end";
+        let reply = client.call(&["EVAL", script, "1", &key]).unwrap();
+        assert!(is_oom(&reply), "{reply:?}");
+        assert_eq!(ask(&mut client, "DBSIZE").number(), Some(0));
+    }
+}
+
+#[test]
+fn a_transaction_of_minutes_is_refused_also_through_another_group() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let key = groups.key_of(2, "z");
+    zadd(&mut groups.node(2).resp(), &key, 5_000, 5);
+    for group in [1, 2] {
+        let mut client = groups.node(group).resp();
+        let mut lines = vec![vec!["MULTI"]];
+        lines.extend(vec![vec!["ZUNIONSTORE", &key[..], "1", &key]; 2_000]);
+        client.pipeline(&lines).unwrap();
+        let reply = ask(&mut client, "EXEC");
+        assert!(reply.error().is_some_and(|text| text.contains("not done")), "{group}: {reply:?}");
+    }
+}
+
+#[test]
+fn a_node_that_is_full_of_log_takes_a_snapshot() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    cluster.wait_until_ready();
+    let mut client = cluster.nodes[0].resp();
+    client.set("long", &"v".repeat(3 << 20));
+    for node in &cluster.nodes {
+        assert!(ask(&mut node.resp(), "CONFIG SET maxmemory 2mb").is_ok());
+    }
+    assert!(ask(&mut client, "FLUSHALL").is_ok());
+    eventually("writes are taken", SOON, || ask(&mut client, "SET k v").is_ok().then_some(()));
+}
+
+#[test]
+fn work_brings_the_next_snapshot_as_log_does() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--snapshot-log", "1mb"]);
+    let mut client = cluster.nodes[0].resp();
+    zadd(&mut client, "z", 3_000, 5);
+    // Some 100 bytes of log each.
+    (0..8).for_each(|_| assert_eq!(ask(&mut client, "ZUNIONSTORE d 1 z").number(), Some(3_000)));
+    eventually("a snapshot", SOON, || (number(&mut client, "snapshot_index") > 0).then_some(()));
+}
+
+#[test]
+fn a_worker_drains_its_queue_at_maxmemory() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    cluster.wait_until_ready();
+    let mut client = cluster.nodes[0].resp();
+    ask(&mut client, "RPUSH waiting a b c");
+    fill_memory(&mut client);
+    let mut eval = |script: &str| client.call(&["EVAL", script, "0"]).unwrap();
+    let next = "return redis.call('RPOPLPUSH', 'waiting', 'active')";
+    assert!(is_oom(&eval(next)));
+    // As in Redis, any write command counts as the first write, also one that changes nothing.
+    assert_eq!(eval(&format!("redis.call('LREM', 'active', 1, 'none') {next}")), *"c");
+    let event = "redis.call('XADD', 'events', 'MAXLEN', 10, '*', 'done', 'c')";
+    assert_eq!(eval(&format!("redis.call('DEL', 'active') {event} {next}")), *"b");
+    assert!(is_oom(&eval(&format!("#!lua\nredis.call('DEL', 'active') {next}"))));
+    assert_eq!(eval(&format!("#!lua flags=allow-oom\n{next}")), *"a");
+    let sha = client.call(&["SCRIPT", "LOAD", "return 7"]).unwrap().text();
+    assert_eq!(client.call(&["EVALSHA", &sha, "0"]).unwrap().number(), Some(7));
+
+    // The hard limit lies 16 MB above the data.
+    let greedy = "#!lua flags=allow-oom\nreturn redis.call('SETRANGE', KEYS[1], 2^20, 'x')";
+    let mut add = |at: &u64| client.call(&["EVAL", greedy, "1", &at.to_string()]).unwrap();
+    let added = (0..40).take_while(|at| !is_oom(&add(at))).count();
+    assert!((14..=16).contains(&added), "{added}");
+    assert!(number(&mut client, "used_memory_dataset") <= 17 * MIB);
+}
