@@ -330,6 +330,7 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         let store = process.writer.store();
         let least = versions_before(entry, |key| store.version(key));
+        let size_before = store.stats().memory();
         let applied = match process.writer.apply(spoilt.as_ref().unwrap_or(entry), true) {
             Ok(applied) => applied,
             Err(error) => return self.fail("committed entries can be applied", error.to_string()),
@@ -347,6 +348,7 @@ impl World {
             return self.fail("versions do not fall", how);
         }
         self.check_digest(node, entry.index, digest);
+        self.check_memory(node, entry, size_before);
         self.note_changes(node, entry.index);
         self.note_filled(node);
         if let (Payload::Batch { proposal, .. }, Applied::Done(_)) = (&entry.payload, &applied) {

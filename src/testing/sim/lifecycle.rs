@@ -68,6 +68,7 @@ impl World {
             incarnation,
             level_known: program,
             level_max: program,
+            memory_max: self.memory_max(node),
             wall_micros: self.wall(node),
             ..self.plan.settings.clone()
         };

@@ -51,6 +51,7 @@
 //! | | `sessions`, `loops` | real session drivers and the real coalescer |
 //! | | `disk_work` | the threads that write the log, snapshots and spare segments |
 //! | | `sweeps` | the thread of a leader that lets time pass in the log |
+//! | | `memory` | bounds on memory, and a client that keeps reaching them |
 //! | | `network` | messages travel, links break and come back |
 //! | | `clients` | clients send commands and read replies |
 //! | | `queues` | clients use queues, and other collections |
@@ -157,6 +158,7 @@ mod link;
 mod log_model;
 mod loops;
 mod membership;
+mod memory;
 mod mutant;
 mod network;
 mod operators;

@@ -97,6 +97,8 @@ pub struct Coverage {
     pub functions: u64,
     /// Claims of keys for scripts, once for each node that applies one.
     pub claims: u64,
+    /// Entries that have left the data at their memory limit, once for each node that applies one.
+    pub at_memory_limit: u64,
     /// Directories that came back as older copies.
     pub rolled_back: u64,
     /// Directories of another cluster.

@@ -4,12 +4,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::rng::Rng;
 use crate::testing::sim::cluster::World;
-use crate::testing::sim::groups;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::options::{Options, TraceDetail};
 use crate::testing::sim::plan::{Plan, has_second_repertoire};
 use crate::testing::sim::report::{Report, Violation, failure_of};
 use crate::testing::sim::trace::Trace;
+use crate::testing::sim::{groups, memory};
 
 /// From this seed on, the odd ones call functions. Tests and documents name lower seeds, whose runs
 /// must stay as they are.
@@ -41,7 +41,8 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
     }
     let mut rng = Rng::new(seed);
     let second_repertoire = has_second_repertoire(seed);
-    let plan = Plan { second_repertoire, ..Plan::draw(&mut rng, options) };
+    let mut plan = Plan { second_repertoire, ..Plan::draw(&mut rng, options) };
+    memory::limit(seed, &mut plan.settings);
     let mut world = World::new(rng, plan, trace, options, None);
     // A panic may leave the world in any state. That is sound: only its trace is read afterwards.
     let report = catch_unwind(AssertUnwindSafe(|| world.live(options))).unwrap_or_else(|panic| {

@@ -214,6 +214,9 @@ impl World {
         }
         self.note(node, [9, timer.place() as u64, 0], || words::inputs(&inputs));
         self.step(node, inputs);
+        if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && self.plan.settings.memory_max > 0 {
+            self.press_memory(node);
+        }
     }
 
     /// Schedules an event for each deadline of a node that has none yet, or none so early. Threads
