@@ -165,6 +165,16 @@ fn scripts_that_are_called_as_functions_keep_the_promises() {
 }
 
 #[test]
+fn the_promises_hold_while_memory_is_short() {
+    let _alone = PROCESSORS.lock();
+    let options = short(Duration::from_secs(2));
+    let is_full = |seed| {
+        run_seeds(seed, &options, |it| it == seed).iter().any(|it| it.coverage.at_memory_limit > 0)
+    };
+    assert!((1_000_014..1_000_100).step_by(16).any(is_full), "no run has reached its limit");
+}
+
+#[test]
 #[ignore = "long: .ci/run"]
 fn the_promises_hold_in_every_seeded_run() {
     let _alone = PROCESSORS.lock();

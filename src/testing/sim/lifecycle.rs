@@ -57,10 +57,9 @@ impl World {
         self.nodes[node].boots.push(boot);
         self.choose_program(node);
         let program = self.nodes[node].program;
-        let members = writer.members().cloned().unwrap_or_else(|| self.founders());
         let settings = Settings {
             id,
-            members,
+            members: writer.members().cloned().unwrap_or_else(|| self.founders()),
             heard_members: self.oracle.members.clone(),
             boot,
             boots: self.nodes[node].boots.clone(),

@@ -30,7 +30,7 @@ const PLAIN_GROWTH: u64 = 16;
 /// Bounds the memory, if this seed is one for it. Tests and documents name lower seeds, whose runs
 /// must stay as they are.
 pub fn limit(seed: u64, settings: &mut Settings) {
-    if seed >= 1_000_000 && seed % 8 == 6 {
+    if seed >= 1_000_000 && seed % 16 == 14 {
         (settings.memory_max, settings.memory_reserve_min) = (MEMORY_MAX, 0);
     }
 }
