@@ -300,6 +300,11 @@ impl LogClock {
         self.latest / 1000
     }
 
+    /// The time of the latest entry, in milliseconds since 1970.
+    pub fn latest(&self) -> u64 {
+        self.latest / 1000
+    }
+
     /// The time that an entry would get now.
     pub fn time(&self, now: Now, wall: Option<u64>) -> u64 {
         self.micros(now, wall) / 1000

@@ -31,11 +31,11 @@ use parking_lot::{Mutex, RwLock};
 use super::clients::{ConnectedClient, Said};
 use super::shared::Shared;
 use crate::clock::wall_micros;
-use crate::protocol::{EventClasses, Listening, Push, Question, Reply};
+use crate::protocol::{EventClasses, Listening, MonitorLine, Push, Question, Reply};
 use crate::service::groups::GroupInput;
 use crate::service::{Heard, Listeners, Subscriptions, notify};
 use crate::store::Change;
-use crate::types::{Database, NodeId, Publication, Relayed};
+use crate::types::{NodeId, Publication, Relayed};
 
 type ClientSubscriptions = Subscriptions<Arc<ConnectedClient>>;
 type ClientListeners = Listeners<Arc<ConnectedClient>>;
@@ -74,13 +74,21 @@ impl PubSub {
         self.is_monitored.load(Ordering::Relaxed)
     }
 
-    /// Sends requests of the client at `address` to the clients that use MONITOR.
-    pub fn show(&self, shared: &Shared, address: SocketAddr, requests: &[(Database, String)]) {
-        let micros = wall_micros();
+    /// Sends commands to the clients that use MONITOR: those of the client at `address`, if it is
+    /// this node's, and those of its scripts.
+    pub fn show(
+        &self,
+        shared: &Shared,
+        address: impl Into<Option<SocketAddr>>,
+        lines: &[MonitorLine],
+    ) {
+        let (address, micros) = (address.into(), wall_micros());
         let (seconds, micros) = (micros / 1_000_000, micros % 1_000_000);
         self.tell(shared, |subscriptions, tell| {
-            for (database, request) in requests {
-                let line = format!("{seconds}.{micros:06} [{database} {address}] {request}");
+            for MonitorLine { database, is_of_script, words } in lines {
+                let address = address.filter(|_| !is_of_script);
+                let caller = address.map_or("lua".to_owned(), |address| address.to_string());
+                let line = format!("{seconds}.{micros:06} [{database} {caller}] {words}");
                 tell(Push::new(Reply::Status(line)), subscriptions.monitors());
             }
         });

@@ -177,18 +177,22 @@ pub fn run(shared: &Arc<Shared>) {
         }
         mailbox.conflicts.store(scripts.conflicts(), Ordering::Relaxed);
         // These clients must not wait for the next round, which may be long.
-        hand_over(&mut scripts);
+        hand_over(shared, &mut scripts);
         match taken.is_closed {
             true => scripts.refuse_all(),
             false => scripts.work(&node, &mut shell),
         }
         mailbox.lua_bytes.store(scripts.lua_bytes() as u64, Ordering::Relaxed);
-        hand_over(&mut scripts);
+        hand_over(shared, &mut scripts);
     }
 }
 
 /// Gives the jobs that have ended to their clients.
-fn hand_over(scripts: &mut Scripts<JobOwner>) {
+fn hand_over(shared: &Shared, scripts: &mut Scripts<JobOwner>) {
+    let shown = scripts.take_shown();
+    if !shown.is_empty() {
+        shared.pubsub.show(shared, None, &shown);
+    }
     ConnectedClient::wake_all(scripts.take_ended().filter_map(|(owner, end)| owner.tell(end)));
 }
 
@@ -246,6 +250,10 @@ impl ScriptNode for Node {
         };
         self.0.scripts.state.store(state, Ordering::Relaxed);
         *self.0.scripts.function.lock() = function;
+    }
+
+    fn is_monitored(&self) -> bool {
+        self.0.pubsub.is_monitored()
     }
 
     fn is_killed(&self) -> bool {

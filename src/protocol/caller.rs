@@ -7,6 +7,7 @@ use crate::protocol::admission::{Call, Refused, admit, check_level, read};
 use crate::protocol::args::{Args, Span};
 use crate::protocol::command::{self, CommandSpec, Handler, Response, TABLE};
 use crate::protocol::conn_state::{Account, ConnState, Protocol};
+use crate::protocol::monitor::{MonitorLine, shown};
 use crate::protocol::reply::Reply;
 use crate::protocol::server_info::{Limits, ServerInfo};
 use crate::protocol::work::Question;
@@ -55,6 +56,8 @@ pub struct ScriptConn {
     /// The words of the current call.
     request: Vec<u8>,
     spans: Vec<Span>,
+    /// True unless the current call was refused before it ran.
+    is_admitted: bool,
 }
 
 impl Caller {
@@ -97,7 +100,7 @@ impl Caller {
         (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
         conn.select(database);
         (conn.level, conn.clock) = (self.level, self.clock);
-        ScriptConn { conn, request: Vec::new(), spans: Vec::new() }
+        ScriptConn { conn, request: Vec::new(), spans: Vec::new(), is_admitted: false }
     }
 }
 
@@ -122,7 +125,9 @@ impl ScriptConn {
         // A script that goes on after a failed SELECT has caught its error.
         (conn.memory_is_full, conn.has_lost_database) = (!permits.may_grow, false);
         conn.profile.commands = conn.profile.commands.wrapping_add(1);
-        let spec = match admit_to_script(conn, args, permits) {
+        let admitted = admit_to_script(conn, args, permits);
+        self.is_admitted = admitted.is_ok();
+        let spec = match admitted {
             Ok(spec) => spec,
             Err(reply) => return Ok(reply),
         };
@@ -149,6 +154,12 @@ impl ScriptConn {
                 target.answer(&question)?.unwrap_or(Reply::error(NOT_ALLOWED))
             }
         })
+    }
+
+    /// The latest call as MONITOR shows it, if it does.
+    pub fn monitor_line(&self) -> Option<MonitorLine> {
+        let words = self.is_admitted.then(|| shown(Args::new(&self.request, &self.spans)))??;
+        Some(MonitorLine { database: self.conn.profile.database, is_of_script: true, words })
     }
 
     /// True if the client's user may call the command in `words`.

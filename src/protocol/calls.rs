@@ -11,9 +11,10 @@ use crate::protocol::args::{Args, Span};
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::hot_keys::KeyUse;
 use crate::protocol::line::Lines;
+use crate::protocol::monitor::MonitorLine;
 use crate::protocol::reply::ReplyShape;
 use crate::protocol::resp::{Bounds, Parser};
-use crate::types::{Database, Outcome};
+use crate::types::Outcome;
 
 /// The most arguments of a slow command that are kept, as in Redis.
 const SLOW_ARGS_MAX: usize = 32;
@@ -57,8 +58,8 @@ pub struct Answered {
     pub errors: Vec<(Cow<'static, str>, u64)>,
     /// The slow commands, the latest last.
     pub slow: Vec<SlowCall>,
-    /// All requests as MONITOR shows them, with their databases, while any client uses MONITOR.
-    pub shown: Vec<(Database, String)>,
+    /// All requests as MONITOR shows them, while any client uses MONITOR.
+    pub shown: Vec<MonitorLine>,
     /// All requests, while the node counts hot keys.
     pub uses: Vec<KeyUse>,
     /// Keys that were read and existed.
@@ -114,6 +115,8 @@ pub(super) struct Calls {
     pub(super) counts_keys: bool,
     /// Then the length of each reply to the current commands.
     pub(super) reply_lens: Vec<usize>,
+    /// The commands of the current script, which MONITOR shows after its call.
+    pub(super) script_lines: Vec<MonitorLine>,
 }
 
 impl Calls {

@@ -207,7 +207,7 @@ impl Job {
         let keys = if self.tracks_keys { self.forwarded_keys() } else { Vec::new() };
         let read = keys.into_iter().map(|key| (key, KeyState::Present(Version::default())));
         let rest = self.steps.split_off(replies.len().min(self.steps.len()));
-        JobEnd::Done { replies, rest, read: read.collect() }
+        JobEnd::Done { replies, rest, read: read.collect(), shown: Vec::new() }
     }
 }
 

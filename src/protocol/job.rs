@@ -8,6 +8,7 @@ use crate::protocol::args::{Args, Span};
 use crate::protocol::caller::Caller;
 use crate::protocol::command::{level_is_unknown, not_allowed_yet};
 use crate::protocol::conn_state::ConnState;
+use crate::protocol::monitor::MonitorLine;
 use crate::protocol::reply::{Reply, ReplyShape};
 use crate::types::groups::ForeignId;
 use crate::types::{Command, Database, Failure, Key, KeyState, Level, Outcome, Unserved};
@@ -125,6 +126,8 @@ pub enum JobEnd {
         rest: Vec<Step>,
         /// If the client tracks keys: those that the job has read, as it has found them.
         read: Vec<(Key, KeyState)>,
+        /// While a client uses MONITOR: the commands that its scripts have called.
+        shown: Vec<MonitorLine>,
     },
     /// A key of WATCH has changed, and nothing is done.
     Discarded,

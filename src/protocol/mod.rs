@@ -129,6 +129,7 @@ pub use forward::ForwardedEnd;
 pub use hot_keys::{HotKeysOptions, HotKeysQuestion, KeyUse};
 pub use inline::split_words;
 pub use job::{Job, JobEnd, LibraryStep, Queued, ScriptCall, Sight, Step};
+pub use monitor::MonitorLine;
 pub use output::Output;
 pub use parameters::{Changes, Parameters};
 pub use position::Position;

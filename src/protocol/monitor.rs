@@ -4,9 +4,21 @@ use std::fmt::Write;
 
 use crate::protocol::args::Args;
 use crate::protocol::command;
+use crate::types::Database;
 
 /// Shown in place of a password.
 const REDACTED: &str = "(redacted)";
+
+/// A command as MONITOR shows it.
+#[derive(Debug)]
+pub struct MonitorLine {
+    /// The database in which it was called.
+    pub database: Database,
+    /// True if a script has called it.
+    pub is_of_script: bool,
+    /// Its words in quotes.
+    pub words: String,
+}
 
 /// The words of a request in quotes, separated by blanks. `None` for the commands of operators,
 /// which Redis hides too: CONFIG SET may contain a secret.

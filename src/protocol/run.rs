@@ -254,7 +254,8 @@ impl Run {
         sight: Sight,
         conn: &ConnState,
     ) -> bool {
-        let is_full = self.steps.len() >= STEPS_MAX
+        // MONITOR shows the commands of each script right after its call.
+        let is_full = self.steps.len() >= if conn.is_monitored { 1 } else { STEPS_MAX }
             || self.step_bytes + len > conn.server_info.limits.batch_bytes_max;
         // A changed key of WATCH must not discard other scripts with its transaction.
         let joins = self.route == Route::Script(sight) && self.shapes.first() == Some(&shape);
@@ -274,6 +275,11 @@ impl Run {
     /// Takes the steps of a run of scripts.
     pub(super) fn take_steps(&mut self) -> Vec<Step> {
         std::mem::take(&mut self.steps)
+    }
+
+    /// The steps that no job has.
+    pub(super) fn steps(&self) -> &[Step] {
+        &self.steps
     }
 
     /// Takes back the steps that a job has not come to.

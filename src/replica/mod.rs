@@ -488,6 +488,9 @@ impl Replica {
         if let Some(known) = self.peers.get_mut(&peer) {
             known.liveness = liveness;
         }
+        if liveness == Liveness::Suspected {
+            self.void_claims(now, peer, effects);
+        }
         self.report_quorum(effects);
         self.refuse_hopeless(now, effects);
         // The peer may have ranked above this node, so this node's patience changes.

@@ -137,6 +137,11 @@ pub struct Flags {
     pub allow_oom: bool,
 }
 
+/// Returns whether the first line of a script promises that it does not write.
+pub fn has_no_writes(text: &[u8]) -> bool {
+    shebang::split(text).is_ok_and(|(flags, _)| flags.no_writes)
+}
+
 /// Returns the name of a script: the SHA-1 of its text in lower-case hex.
 pub fn sha(text: &[u8]) -> [u8; 40] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";

@@ -319,7 +319,7 @@ impl<'a> Batch<'a> {
                     })
                 })?;
             }
-            Scripted::Claim { .. } => {}
+            Scripted::Claim { .. } | Scripted::LongClaim { .. } => {}
             &Scripted::Publish { is_sharded, channel, message } => {
                 let (channel, message) = (channel.into(), message.into());
                 self.changes.published.push(Publication { is_sharded, channel, message });

@@ -164,6 +164,7 @@ fn commands() -> Vec<u8> {
             libraries: None,
         }),
         Command::Scripted(Scripted::Claim { keys: vec![b"a"] }),
+        Command::Scripted(Scripted::LongClaim { keys: vec![b"a"], millis: 6_000 }),
         Command::Scripted(Scripted::Publish { is_sharded: false, channel: b"c", message: b"m" }),
         Command::Scripted(Scripted::Load { sha: b"name", text: b"return 1", is_kept: true }),
         Command::Scripted(Scripted::Flush),

@@ -187,3 +187,92 @@ fn a_script_returns_a_list_of_40_mb_and_has_more_memory_at_a_larger_node() {
     assert_fails(&repeat("1gb", "300000000"), "256 MB of memory");
     assert_fails(&repeat("0", "600000000"), "512 MB of memory");
 }
+
+/// Counts the fields of a hash, computes for longer than a plain claim lasts, and stores the count.
+const SLOW_COUNT: &str = "local count = redis.call('hlen', 'h') .. redis.call('strlen', 's') \
+    local begun = os.clock() while os.clock() - begun < 0.15 do end \
+    if ARGV[1] then redis.call('set', 'count', count) end return count";
+
+/// Calls `script` while a client of each port repeats the `rival` command, after its `greeting`.
+fn beside_rivals<T>(ports: &[u16], [greeting, rival]: [&[&str]; 2], script: impl Fn() -> T) -> T {
+    let (writes, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    scope(|scope| {
+        let _ends = EndsClients(&is_over);
+        for port in ports {
+            scope.spawn(|| {
+                let mut client = Resp::connect(*port).unwrap();
+                assert_eq!(call(&mut client, greeting).error(), None);
+                while !is_over.load(Ordering::Relaxed) {
+                    assert_eq!(call(&mut client, rival).error(), None);
+                    writes.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        eventually("rivals write", SOON, || (writes.load(Ordering::Relaxed) > 10).then_some(()));
+        script()
+    })
+}
+
+#[test]
+fn a_slow_script_gets_its_keys_from_writers_at_all_nodes() {
+    let _busy = busy();
+    let cluster = Cluster::start(3, &[]);
+    cluster.wait_until_ready();
+    let ports = [0, 1, 2].map(|at| cluster.nodes[at].port);
+    let is_served = |node: usize, mode: &str, words: &[&str]| {
+        let mut client = cluster.nodes[node].resp();
+        assert!(call(&mut client, &["CONSISTENCY", mode]).is_ok());
+        let reply = call(&mut client, words);
+        assert!(reply.number().is_some(), "{mode} {} at node {node}: {reply:?}", words[0]);
+    };
+    let writes = ["EVAL", SLOW_COUNT, "0", "write"];
+    beside_rivals(&ports, [&["PING"], &["HINCRBY", "h", "f", "1"]], || {
+        is_served(0, "strong", &writes);
+        is_served(2, "strong", &writes);
+        is_served(1, "strong", &["EVAL_RO", SLOW_COUNT, "0"]);
+        is_served(1, "eventual", &["EVAL_RO", SLOW_COUNT, "0"]);
+    });
+    beside_rivals(&ports, [&["CONSISTENCY", "eventual"], &["SET", "s", "v"]], || {
+        is_served(0, "strong", &writes);
+    });
+}
+
+#[test]
+fn a_slow_script_gets_a_hash_whose_fields_keep_expiring() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    cluster.wait_until_ready();
+    let mut client = cluster.nodes[0].resp();
+    assert!(call(&mut client, &["CONFIG", "SET", "script-time-limit", "600000"]).is_ok());
+    // For a minute, several fields expire during each run.
+    let fill = "for n = 1, 2000 do redis.call('hsetex', 'h', 'px', 30 * n, 'fields', 1, n, 1) end";
+    assert_eq!(call(&mut client, &["EVAL", fill, "0"]), Reply::Nil);
+    let count = call(&mut client, &["EVAL", SLOW_COUNT, "0", "write"]);
+    assert!(count.number().is_some_and(|count| count > 0), "{count:?}");
+    assert_eq!(call(&mut client, &["GET", "count"]), count);
+}
+
+#[test]
+fn monitor_shows_the_commands_of_a_script_after_its_call() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    cluster.wait_until_ready();
+    let (mut client, mut monitor) = (cluster.nodes[0].resp(), cluster.nodes[0].resp());
+    assert!(call(&mut monitor, &["MONITOR"]).is_ok());
+    let script = "redis.pcall('nothing') redis.call('select', 1) redis.call('set', 'k', ARGV[1])";
+    let eval = |value| vec!["EVAL", script, "0", value];
+    client.pipeline(&[eval("a"), eval("b"), vec!["MULTI"], eval("c"), vec!["EXEC"]]).unwrap();
+    let mut next_line = || match monitor.receive().unwrap() {
+        Reply::Simple(line) => line,
+        other => panic!("{other:?}"),
+    };
+    for value in ["a", "b", "c"] {
+        if value == "c" {
+            assert!(next_line().ends_with(r#"] "MULTI""#));
+        }
+        assert!(next_line().ends_with(&format!(r#"] "EVAL" "{script}" "0" "{value}""#)));
+        assert!(next_line().ends_with(r#" [1 lua] "select" "1""#));
+        assert!(next_line().ends_with(&format!(r#" [1 lua] "set" "k" "{value}""#)));
+    }
+    assert!(next_line().ends_with(r#"] "EXEC""#));
+}

@@ -7,7 +7,7 @@ use crate::protocol::args::Args;
 use crate::protocol::calls::{Answered, for_each_request, slow_calls};
 use crate::protocol::command::{self, CommandSpec};
 use crate::protocol::conn_state::{Profile, Protocol};
-use crate::protocol::monitor::shown;
+use crate::protocol::monitor::{MonitorLine, shown};
 
 impl Session {
     /// The answered commands that are not yet in the node's statistics.
@@ -59,8 +59,10 @@ impl Session {
         }
         if self.conn.is_monitored {
             for_each_request(requests, protocol, |request| {
-                answered.shown.extend(shown(request).map(|text| (database, text)));
+                let line = |words| MonitorLine { database, is_of_script: false, words };
+                answered.shown.extend(shown(request).map(line));
             });
+            answered.shown.append(&mut self.conn.calls.script_lines);
         }
         if self.conn.calls.counts_keys {
             self.conn.calls.note_uses(requests, protocol, took);

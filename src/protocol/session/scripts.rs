@@ -3,7 +3,7 @@
 use super::{InProgress, Session, Taken, WriteResults};
 use crate::protocol::caller::Caller;
 use crate::protocol::command::CommandSpec;
-use crate::protocol::job::{Job, JobEnd, Sight, Step};
+use crate::protocol::job::{Job, JobEnd, ScriptCall, Sight, Step};
 use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::run::Route;
 use crate::types::{Consistency, Outcome};
@@ -39,6 +39,18 @@ impl Session {
         }
     }
 
+    /// True unless each step of the [`Work::Script`](crate::protocol::Work::Script) only reads, or
+    /// `has_no_writes` finds the flag of that name for its call.
+    pub fn job_may_write(&self, has_no_writes: impl Fn(&ScriptCall) -> bool) -> bool {
+        self.run.steps().iter().any(|step| match step {
+            Step::Run(call) => !call.is_read_only && !has_no_writes(call),
+            Step::Store(queued) => queued.command().is_write(),
+            // As in Redis, the texts of scripts do not count as data.
+            Step::Load(_) | Step::Flush => false,
+            step => !step.is_read_only(),
+        })
+    }
+
     /// The job of a [`Work::Script`](crate::protocol::Work::Script).
     pub fn take_job(&mut self) -> Job {
         Job {
@@ -56,11 +68,16 @@ impl Session {
     pub fn finish_job(&mut self, end: JobEnd) {
         debug_assert_eq!(self.in_progress, InProgress::Write);
         let (outcomes, replies) = match end {
-            JobEnd::Done { replies, .. } if self.run.is_exec() => {
+            JobEnd::Done { replies, shown, .. } if self.run.is_exec() => {
+                // As in Redis, MONITOR shows EXEC last.
+                self.conn.calls.answered.shown.extend(shown);
                 self.transaction.take_replies(replies);
                 (vec![Outcome::All(Vec::new())], Vec::new())
             }
-            JobEnd::Done { replies, rest, .. } => {
+            JobEnd::Done { replies, rest, shown, .. } => {
+                if self.conn.is_monitored {
+                    self.conn.calls.script_lines.extend(shown);
+                }
                 self.run.put_steps_back(rest);
                 (Vec::new(), replies)
             }

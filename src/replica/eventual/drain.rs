@@ -91,7 +91,7 @@ impl Replica {
         }
         self.eventual.drain_at = Now(u64::MAX);
         // The next heartbeat schedules the drain again.
-        if !self.may_append() || self.eventual.skew.is_doubted() {
+        if !self.may_append() || self.eventual.skew.is_doubted() || self.is_everything_claimed() {
             return;
         }
         // Reserve ahead of need, so that the next drain does not wait for the disk.

@@ -320,11 +320,17 @@ impl Replica {
 
     /// The leader's stamp for a batch entry.
     pub(super) fn entry_stamp(&mut self, now: Now) -> Stamp {
+        let wall = self.undoubted_wall(now);
+        self.eventual.log_clock.next(now, wall);
+        self.timeless_stamp(now)
+    }
+
+    /// The leader's stamp for a batch entry with which no time passes in the log.
+    pub(super) fn timeless_stamp(&mut self, now: Now) -> Stamp {
         // A doubted clock must not push the versions of the log ahead of all other clocks.
         let trusted = !self.eventual.skew.is_doubted();
         let version = Version::new(self.eventual.clock.next(now, trusted), Version::LOG);
-        let wall = self.undoubted_wall(now);
-        let time = UnixTime(self.eventual.log_clock.next(now, wall));
+        let time = UnixTime(self.eventual.log_clock.latest());
         Stamp { version, time, memory: self.memory_limit() }
     }
 

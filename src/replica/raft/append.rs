@@ -9,7 +9,8 @@ use crate::replica::{
     WalRecord,
 };
 use crate::types::{
-    Entry, Founding, Index, NodeId, Payload, Proposal, Rejected, RequestId, SnapshotMeta, Term,
+    Entry, Founding, Index, NodeId, Payload, Proposal, Rejected, RequestId, SnapshotMeta, Stamp,
+    Term,
 };
 
 impl Replica {
@@ -30,20 +31,24 @@ impl Replica {
             return;
         }
         // A proposal that waits for a claim counts as uncommitted: no copy of it may be refused.
-        if !leader.claims.concern(&proposal) {
-            return self.append_proposal(now, proposal, effects);
+        if leader.claims.concern(&proposal) {
+            return self.offer_to_claims(now, proposal, effects);
         }
-        for proposal in leader.claims.offer(now, proposal) {
-            self.append_proposal(now, proposal, effects);
-        }
+        let stamp = self.entry_stamp(now);
+        self.append_proposal(stamp, proposal, effects);
     }
 
-    /// Stamps a proposal, and makes it the next entry of the leader's log.
-    pub(super) fn append_proposal(&mut self, now: Now, proposal: Proposal, effects: &mut Effects) {
+    /// Makes a proposal the next entry of the leader's log.
+    pub(super) fn append_proposal(
+        &mut self,
+        stamp: Stamp,
+        proposal: Proposal,
+        effects: &mut Effects,
+    ) {
         let Role::Leader(leader) = &mut self.role else { return };
         let (index, term) = (self.log.last_index() + 1, self.hard.term);
         leader.time_start.get_or_insert(index);
-        let payload = Payload::Batch { stamp: self.entry_stamp(now), proposal };
+        let payload = Payload::Batch { stamp, proposal };
         self.append_entry(Entry { index, term, payload }, effects);
     }
 

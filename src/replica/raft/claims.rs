@@ -7,11 +7,14 @@
 //! claim with the script's entry. Claims of several nodes take turns in the order of their arrival.
 //!
 //! A claim decides nothing: the states in the script's entry do. So a claim may end at any time,
-//! and a new leader knows none. No proposal is held back for longer than `HOLD`.
+//! and a new leader knows none. No proposal is held back for longer than `HOLD`. A script that
+//! needs more time takes a [long claim](super::long_claims), which proposals pass after these.
 
 use std::mem;
 use std::time::Duration;
 
+use super::Role;
+use super::long_claims::{LongClaims, Ready};
 use crate::clock::Now;
 use crate::replica::{Effects, Replica};
 use crate::types::{Command, Key, NodeId, Proposal};
@@ -25,6 +28,7 @@ pub struct Claims {
     granted: Vec<Claim>,
     /// In the order of their arrival, each with the end of its wait.
     held: Vec<(Proposal, Now)>,
+    long: LongClaims,
 }
 
 #[derive(Debug)]
@@ -38,7 +42,9 @@ struct Claim {
 impl Claims {
     /// True if a proposal has to pass [`Claims::offer`]. Nearly none has.
     pub fn concern(&self, proposal: &Proposal) -> bool {
-        !self.granted.is_empty() || Command::claim_in(&proposal.commands).is_some()
+        !self.granted.is_empty()
+            || Command::claim_in(&proposal.commands).is_some()
+            || self.long.concern(proposal)
     }
 
     /// Takes a new proposal. Returns the proposals to append now, in order.
@@ -63,10 +69,10 @@ impl Claims {
         ready
     }
 
-    /// The time at which [`Claims::release`] has work.
+    /// The time at which a claim or a wait ends.
     pub fn deadline(&self) -> Now {
         let ends = self.granted.iter().map(|claim| claim.until);
-        ends.chain(self.held.iter().map(|(_, until)| *until)).min().unwrap_or(Now(u64::MAX))
+        ends.chain(self.held.iter().map(|(_, until)| *until)).fold(self.long.deadline(), Now::min)
     }
 
     fn pass_or_hold(&mut self, now: Now, waiting: (Proposal, Now), ready: &mut Vec<Proposal>) {
@@ -96,21 +102,58 @@ impl Claims {
 }
 
 impl Replica {
+    /// Appends a proposal that [concerns](Claims::concern) claims, unless it has to wait.
+    pub(super) fn offer_to_claims(&mut self, now: Now, proposal: Proposal, effects: &mut Effects) {
+        self.change_claims(now, effects, |claims, ready| {
+            claims
+                .offer(now, proposal)
+                .into_iter()
+                .for_each(|it| claims.long.offer(now, it, ready));
+        });
+    }
+
     /// Appends the proposals whose wait for a claim is over.
     pub(in crate::replica) fn release_claims(&mut self, now: Now, effects: &mut Effects) {
-        let Some(leader) = self.leader_state().filter(|it| it.claims.deadline() <= now) else {
-            return;
-        };
-        for proposal in leader.claims.release(now) {
-            self.append_proposal(now, proposal, effects);
+        if self.leader_state().is_some_and(|leader| leader.claims.deadline() <= now) {
+            self.change_claims(now, effects, |claims, ready| {
+                claims.long.release(now, ready);
+                claims.release(now).into_iter().for_each(|it| claims.long.offer(now, it, ready));
+            });
         }
+    }
+
+    /// Appends the proposals that wait for the long claim of a peer that is suspected.
+    pub(in crate::replica) fn void_claims(&mut self, now: Now, of: NodeId, effects: &mut Effects) {
+        self.change_claims(now, effects, |claims, ready| claims.long.forget(now, of, ready));
     }
 
     /// Ends all claims, and appends all that has waited for them.
     pub(super) fn end_claims(&mut self, now: Now, effects: &mut Effects) {
+        self.change_claims(now, effects, |claims, ready| {
+            let Claims { held, long, .. } = mem::take(claims);
+            let all = long.into_held().into_iter().chain(held.into_iter().map(|(it, _)| it));
+            ready.extend(all.map(|proposal| Ready { proposal, keeps_time: false }));
+        });
+    }
+
+    /// True while this node leads, and a script has claimed everything.
+    pub(in crate::replica) fn is_everything_claimed(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.claims.long.holds_everything())
+    }
+
+    /// Lets `change` work on a leader's claims, and appends the proposals that it finds ready.
+    fn change_claims(
+        &mut self,
+        now: Now,
+        effects: &mut Effects,
+        change: impl FnOnce(&mut Claims, &mut Vec<Ready>),
+    ) {
         let Some(leader) = self.leader_state() else { return };
-        for (proposal, _) in mem::take(&mut leader.claims).held {
-            self.append_proposal(now, proposal, effects);
+        let mut ready = Vec::new();
+        change(&mut leader.claims, &mut ready);
+        for Ready { proposal, keeps_time } in ready {
+            let stamp = if keeps_time { self.timeless_stamp(now) } else { self.entry_stamp(now) };
+            self.append_proposal(stamp, proposal, effects);
         }
     }
 }

@@ -43,7 +43,7 @@
 //! **Members** ([`membership`]) come and go one by one (thesis, chapter 4).
 //!
 //! **Claims** ([`claims`]) let a leader hold back writes for a moment, so that a script gets its
-//! turn.
+//! turn; [`long_claims`] for as long as it runs.
 //!
 //! **Left out**: reads by lease.
 
@@ -51,6 +51,7 @@ pub mod append;
 pub mod claims;
 pub mod election;
 pub mod heartbeat;
+pub mod long_claims;
 pub mod membership;
 pub mod read;
 pub mod snapshot;

@@ -1,12 +1,14 @@
 //! The keys that others change too often for a script to get through by itself. The node
-//! [claims](crate::replica::raft::claims) them before each round that needs one.
+//! [claims](crate::replica::raft::claims) them before each round that needs one. A job that loses
+//! all the same gets a [long claim](crate::replica::raft::long_claims) of its own.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use crate::clock::Now;
+use crate::protocol::Sight;
 use crate::store::Store;
-use crate::types::{Key, KeyState};
+use crate::types::{Command, Key, KeyState, Scripted};
 
 /// After this many conflicts of a job its changed keys are claimed; after more, all its keys.
 const CONFLICTS_BEFORE_CLAIM: u32 = 2;
@@ -14,6 +16,12 @@ const CONFLICTS_BEFORE_CLAIM: u32 = 2;
 /// Keys are claimed for this long. Then a round tries without a claim, which saves a round trip if
 /// the others have gone.
 const LIFE: Duration = Duration::from_millis(250);
+
+/// A job gets a long claim after this many conflicts, …
+const CONFLICTS_BEFORE_LONG_CLAIM: u32 = 4;
+
+/// … or once its lost runs have taken this long: it would hardly fit into a plain claim.
+const LOST_BEFORE_LONG_CLAIM: Duration = Duration::from_millis(20);
 
 /// The keys that need a claim.
 #[derive(Debug, Default)]
@@ -50,4 +58,72 @@ impl Contention {
         keys.dedup();
         self.keys = keys.into();
     }
+}
+
+/// The runs of one job that have not counted.
+#[derive(Debug, Default)]
+pub(super) struct Losses {
+    pub conflicts: u32,
+    /// Their time in the interpreter.
+    pub time: Duration,
+    /// The number of long claims that the job has asked for.
+    pub long_claims: u32,
+}
+
+impl Losses {
+    /// True if a job with this sight needs a long claim.
+    pub fn need_long_claim(&self, sight: Sight) -> bool {
+        // A local job runs again at once, so it has many conflicts within one entry of the log.
+        let are_many = sight != Sight::Local && self.conflicts >= CONFLICTS_BEFORE_LONG_CLAIM;
+        are_many || self.time >= LOST_BEFORE_LONG_CLAIM
+    }
+
+    /// The keys of the next long claim, after a conflict with these states. No keys claim
+    /// everything.
+    pub fn next_long_claim(&mut self, store: &Store, watched: &[(Key, KeyState)]) -> Vec<Key> {
+        self.long_claims += 1;
+        // Only a claim of everything stops the log's time.
+        let has_expired = |(key, state): &(Key, KeyState)| {
+            matches!(state, KeyState::Until(_)) && !store.is_unchanged(key, *state)
+        };
+        if self.long_claims > 1 || watched.iter().any(has_expired) {
+            return Vec::new();
+        }
+        watched.iter().map(|(key, _)| key.clone()).collect()
+    }
+}
+
+/// The claim that a node has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ClaimKind {
+    Plain,
+    /// For the job at the front of the queue alone.
+    Long,
+    /// A long claim without a job. The leader may still hold it.
+    Abandoned,
+}
+
+impl ClaimKind {
+    /// The encoded command that ends such a claim.
+    pub fn end(self) -> Vec<u8> {
+        match self {
+            ClaimKind::Plain => claim(&[]),
+            ClaimKind::Long | ClaimKind::Abandoned => long_claim(&[], Duration::ZERO),
+        }
+    }
+}
+
+/// The encoded claim of these keys.
+pub(super) fn claim(keys: &[Key]) -> Vec<u8> {
+    let (keys, mut encoded) = (keys.iter().map(|key| &key[..]).collect(), Vec::new());
+    Command::Scripted(Scripted::Claim { keys }).encode(&mut encoded);
+    encoded
+}
+
+/// The encoded long claim of these keys.
+pub(super) fn long_claim(keys: &[Key], time: Duration) -> Vec<u8> {
+    let (keys, mut encoded) = (keys.iter().map(|key| &key[..]).collect(), Vec::new());
+    let millis = time.as_millis().try_into().unwrap_or(u32::MAX);
+    Command::Scripted(Scripted::LongClaim { keys, millis }).encode(&mut encoded);
+    encoded
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Now;
-use crate::protocol::{Permits, Question, Reply, ScriptCall, ScriptConn, Target, result_bytes};
+use crate::protocol::{
+    MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Target, result_bytes,
+};
 use crate::script::{Host, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::store::slot::slot_number;
@@ -18,6 +20,11 @@ pub(super) const MEMORY_LIMIT_MIN: usize = Trial::BYTES_MAX;
 
 /// … and at most this: nothing interrupts the interpreter while it collects its garbage.
 const MEMORY_LIMIT_MAX: usize = 512 << 20;
+
+/// MONITOR shows this much of a job's commands, each with about this much beside its words. They
+/// come at once, and a client with 32 MB of unread lines is disconnected.
+const SHOWN_BYTES_MAX: usize = 8 << 20;
+const LINE_BYTES: usize = 64;
 
 /// The longest time of a library's top level when it is loaded, as in Redis.
 const LOAD_TIME: Duration = Duration::from_millis(500);
@@ -54,6 +61,11 @@ pub trait ScriptNode {
 
     /// Reports that a task begins, or with `None` that it ends. Only in between can it be killed.
     fn set_task(&self, _: Option<Task<'_>>) {}
+
+    /// True while a client uses MONITOR.
+    fn is_monitored(&self) -> bool {
+        false
+    }
 
     /// True if the running script must end: by SCRIPT KILL, or because the node ends.
     fn is_killed(&self) -> bool {
@@ -122,6 +134,10 @@ pub(super) struct Workspace {
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
     read: Option<BTreeSet<Key>>,
+    /// The commands that the job has called, while a client uses MONITOR, …
+    pub shown: Vec<MonitorLine>,
+    /// … and the bytes that further ones may take.
+    shown_bytes_left: usize,
     /// The reply to TIME, which stands still during a script, as in Redis.
     time: Option<Reply>,
     /// True once the script has called a command that writes, with or without an effect.
@@ -146,6 +162,8 @@ impl Workspace {
             is_fresh,
             slice_end,
             read,
+            shown: Vec::new(),
+            shown_bytes_left: 0,
             time,
             has_called_write: false,
             interrupted,
@@ -156,6 +174,8 @@ impl Workspace {
     pub fn begin_job(&mut self, is_fresh: bool, tracks_keys: bool, slice_end: Option<Now>) {
         (self.is_fresh, self.slice_end) = (is_fresh, slice_end);
         self.read = tracks_keys.then(BTreeSet::new);
+        self.shown.clear();
+        self.shown_bytes_left = if self.node.is_monitored() { SHOWN_BYTES_MAX } else { 0 };
     }
 
     /// Checks that the job may touch a key now.
@@ -234,6 +254,19 @@ impl Workspace {
         self.trial.watched().iter().filter(was_read).cloned().collect()
     }
 
+    /// Keeps the latest call of a script, which had these words, for MONITOR.
+    fn show(&mut self, conn: &ScriptConn, words: &[&[u8]]) {
+        if self.shown_bytes_left == 0 {
+            return;
+        }
+        // Quotes and a blank come with each word. Escapes make it up to four times as long.
+        let bytes = LINE_BYTES + words.iter().map(|word| word.len() + 3).sum::<usize>();
+        let line = (bytes <= self.shown_bytes_left).then(|| conn.monitor_line()).flatten();
+        let bytes = line.as_ref().map_or(bytes, |line| LINE_BYTES + line.words.len());
+        self.shown_bytes_left = self.shown_bytes_left.saturating_sub(bytes);
+        self.shown.extend(line);
+    }
+
     /// Stops the script for this reason.
     fn stop(&mut self, interrupted: Interrupted) -> Stopped {
         self.interrupted = Some(interrupted);
@@ -309,6 +342,7 @@ impl Host for ScriptHost {
         // entry is refused as a whole if it would pass the hard limit.
         permits.may_grow |= workspace.has_called_write;
         let reply = conn.call(words, *permits, workspace)?;
+        workspace.show(conn, words);
         // Half of the limit, because the buffer doubles as it grows.
         let bytes = reply.for_script(is_resp3, workspace.memory_limit / 2);
         bytes.ok_or_else(|| workspace.stop(Interrupted::too_large(workspace.memory_limit)))

@@ -16,7 +16,9 @@
 //!
 //! **Busy keys.** Jobs that wait together run in one [`Round`], and share an entry. A job that
 //! needs a key of an entry under way waits for that entry. If other nodes or plain writes keep
-//! changing a key, the node [claims](crate::replica::raft::claims) it before each round.
+//! changing a key, the node [claims](crate::replica::raft::claims) it before each round. A job
+//! that keeps losing gets a [long claim](crate::replica::raft::long_claims) and a round of its own:
+//! first of its keys, and if that is not enough, of everything.
 //!
 //! ```text
 //!             ┌───────── conflict, or the awaited answer ─────────┐
@@ -47,22 +49,27 @@ use std::mem;
 use std::rc::Rc;
 use std::time::Duration;
 
-use self::contention::Contention;
+use self::contention::{ClaimKind, Contention, Losses, claim, long_claim};
 use self::host::{Blocker, Busy, Interrupted, MEMORY_LIMIT_MIN};
 use self::round::Round;
 use super::completion::{Answer, Ticket};
 use super::shell::{Request, RequestHandle};
 use crate::clock::Now;
-use crate::protocol::{Job, JobEnd, Sight};
+use crate::protocol::{Job, JobEnd, MonitorLine, Sight};
 use crate::script::Engine;
 use crate::store::{Store, Tried};
 use crate::types::groups::{GroupStep, Receipt};
-use crate::types::{
-    Command, Key, KeyState, Outcome, Rejected, Scripted, Unknown, Unserved, Version,
-};
+use crate::types::{Command, Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved, Version};
 
 /// With this many requests under way no round begins. So rounds grow with the load.
 const REQUESTS_MAX: usize = 3;
+
+/// A long claim lasts this much longer than a script may run: for the claim's way through the log,
+/// and the way of the script's entry to the leader.
+const CLAIM_MARGIN: Duration = Duration::from_secs(1);
+
+/// The time of a job's lost runs is added to its deadline up to this many long claims.
+const LONG_CLAIMS_IN_TIME: u32 = 2;
 
 /// The shell, as the scripts of its node use it.
 pub trait ScriptShell {
@@ -89,9 +96,11 @@ pub struct Scripts<L> {
     contention: Contention,
     /// The number of runs that have not counted because a key had changed.
     conflicts: u64,
-    /// True from the answer to a claim to the round that ends it.
-    has_claim: bool,
+    /// The claim that the node has, from its answer to the request that ends it.
+    claim: Option<ClaimKind>,
     ended: Vec<(L, JobEnd)>,
+    /// The commands of other nodes' jobs that have ended, for this node's MONITOR.
+    shown: Vec<MonitorLine>,
 }
 
 /// A job without an end.
@@ -104,11 +113,17 @@ struct Pending<L> {
     is_fresh: bool,
     /// True if it needs a round of its own: more than a slice of time, or perhaps much memory.
     is_slow: bool,
-    conflicts: u32,
+    /// The time of its latest run.
+    took: Duration,
+    losses: Losses,
+    /// The keys of the long claim that it needs before its next run.
+    long_claim: Option<Vec<Key>>,
     /// The slot that its latest run has found elsewhere, if it is another node's job.
     elsewhere: Option<u16>,
     /// The end of its latest run, which counts if the states of the run hold.
     end: Option<JobEnd>,
+    /// The commands of that run, while a client uses MONITOR.
+    shown: Vec<MonitorLine>,
 }
 
 /// A request without an answer.
@@ -125,6 +140,8 @@ struct UnderWay<L> {
     behind: Vec<Pending<L>>,
     /// True if the results of its jobs take much memory.
     is_large: bool,
+    /// True if it begins a long claim, or ends one with the effects of its job.
+    has_long_claim: bool,
 }
 
 enum Purpose {
@@ -157,22 +174,39 @@ impl<L> Scripts<L> {
             next_ticket: 0,
             contention: Contention::default(),
             conflicts: 0,
-            has_claim: false,
+            claim: None,
             ended: Vec::new(),
+            shown: Vec::new(),
         }
     }
 
     /// Takes the job that a client has made at `now`.
     pub fn submit(&mut self, now: Now, way: L, job: Job) {
         let (deadline, is_fresh) = (now + self.timeout, job.sight == Sight::Local);
-        let (is_slow, conflicts, elsewhere, end) = Default::default();
-        let pending = Pending { way, job, deadline, is_fresh, is_slow, conflicts, elsewhere, end };
-        self.queue.push_back(pending);
+        let (is_slow, took, losses, long_claim, elsewhere, end, shown) = Default::default();
+        self.queue.push_back(Pending {
+            way,
+            job,
+            deadline,
+            is_fresh,
+            is_slow,
+            took,
+            losses,
+            long_claim,
+            elsewhere,
+            end,
+            shown,
+        });
     }
 
     /// Takes the jobs that have ended, each as the way to its client.
     pub fn take_ended(&mut self) -> impl Iterator<Item = (L, JobEnd)> {
         self.ended.drain(..)
+    }
+
+    /// Takes the commands that scripts of other nodes' clients have called, for MONITOR.
+    pub fn take_shown(&mut self) -> Vec<MonitorLine> {
+        mem::take(&mut self.shown)
     }
 
     /// The number of runs so far that have not counted because a key had changed.
@@ -188,6 +222,8 @@ impl<L> Scripts<L> {
     /// True if a new job could run at once.
     pub fn has_room(&self) -> bool {
         match self.queue.front() {
+            // Another job would use up the time of the claim, or wait for it at the leader.
+            _ if self.under_way.iter().any(|request| request.has_long_claim) => false,
             _ if self.under_way.iter().any(|request| request.is_large) => false,
             Some(pending) if pending.is_slow => self.under_way.is_empty(),
             _ => self.under_way.len() < REQUESTS_MAX,
@@ -196,7 +232,7 @@ impl<L> Scripts<L> {
 
     /// True if [`Scripts::work`] has a round to run.
     pub fn has_round(&self) -> bool {
-        if self.queue.is_empty() { self.has_claim } else { self.has_room() }
+        if self.queue.is_empty() { self.claim.is_some() } else { self.has_room() }
     }
 
     /// The time at which the oldest request is overdue.
@@ -216,6 +252,12 @@ impl<L> Scripts<L> {
         if !self.has_round() {
             return;
         }
+        if self.claim == Some(ClaimKind::Abandoned) {
+            return self.end_claim(now, shell);
+        }
+        if let Some(pending) = self.queue.pop_front_if(|pending| pending.long_claim.is_some()) {
+            return self.claim_for(node, shell, pending);
+        }
         let contended = self.contention.keys(now);
         let sight = self.queue.front().map_or(Sight::Strong, |pending| pending.job.sight);
         let mut round = Round::new(node, sight, self.busy(sight, &contended));
@@ -233,6 +275,37 @@ impl<L> Scripts<L> {
         }
     }
 
+    /// Asks for the long claim that a job needs. No other request is under way.
+    fn claim_for(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        shell: &mut dyn ScriptShell,
+        mut pending: Pending<L>,
+    ) {
+        let now = node.now();
+        if let Some(end) = pending.end_without_run(node, now) {
+            return self.ended.push((pending.way, end));
+        }
+        self.end_claim(now, shell);
+        let keys = pending.long_claim.take().unwrap_or_default();
+        let claim = long_claim(&keys, node.time_limit().saturating_add(CLAIM_MARGIN));
+        self.ask(
+            now,
+            shell,
+            (Request::Write(claim.into()), Purpose::Claim),
+            vec![pending],
+            Rc::default(),
+        );
+    }
+
+    /// Ends the node's claim, if it has one, by a request of its own.
+    fn end_claim(&mut self, now: Now, shell: &mut dyn ScriptShell) {
+        if let Some(kind) = self.claim.take() {
+            let request = (Request::Write(kind.end().into()), Purpose::Wait);
+            self.ask(now, shell, request, Vec::new(), Rc::default());
+        }
+    }
+
     /// The keys that jobs with this sight have to wait for.
     fn busy(&self, sight: Sight, contended: &Rc<[Key]>) -> Vec<Busy> {
         if sight == Sight::Local {
@@ -240,7 +313,7 @@ impl<L> Scripts<L> {
         }
         let keys_of = |it: &UnderWay<L>| (Blocker::Request(it.ticket), Rc::clone(&it.keys));
         let mut busy: Vec<Busy> = self.under_way.iter().map(keys_of).collect();
-        if !self.has_claim {
+        if self.claim.is_none() {
             // A node has one claim at a time.
             let claim = self.under_way.iter().find(|it| matches!(it.purpose, Purpose::Claim));
             let blocker = claim.map_or(Blocker::Claim, |claim| Blocker::Request(claim.ticket));
@@ -259,10 +332,17 @@ impl<L> Scripts<L> {
             let is_single = pending.is_slow || pending.job.caller.memory_is_full;
             // The log drops a later copy of a forwarded job only if another entry has done it.
             let is_copy = pending.has_copy_in(&sorted.ran);
-            let must_wait = is_single || is_copy || !round.takes(&pending.job, now);
+            // The entry may get the time of the claim, which is too early for a later job.
+            let has_long_claim = self.claim == Some(ClaimKind::Long);
+            let must_wait =
+                is_single || is_copy || has_long_claim || !round.takes(&pending.job, now);
             if !mem::take(&mut is_first) && must_wait {
                 self.queue.push_front(pending);
                 break;
+            }
+            if has_long_claim {
+                // Others have waited for this run, however late its claim was granted.
+                pending.deadline = pending.deadline.max(now);
             }
             if let Some(end) = pending.end_without_run(node, now) {
                 self.ended.push((pending.way, end));
@@ -274,8 +354,15 @@ impl<L> Scripts<L> {
                 continue;
             }
             let is_alone = self.under_way.is_empty() && sorted.ran.is_empty();
-            match round.run(&mut self.engine, &mut pending.job, (pending.is_fresh, is_alone), now) {
-                Ok(end) => sorted.ran.push(Pending { end: Some(end), ..pending }),
+            let end =
+                round.run(&mut self.engine, &mut pending.job, (pending.is_fresh, is_alone), now);
+            pending.took = node.now().since(now);
+            match end {
+                Ok(end) => sorted.ran.push(Pending {
+                    end: Some(end),
+                    shown: round.take_shown(),
+                    ..pending
+                }),
                 Err(Interrupted::Busy(Blocker::Claim)) => sorted.claiming.push(pending),
                 Err(Interrupted::Busy(Blocker::Request(ticket))) => {
                     let request = self.under_way.iter_mut().find(|it| it.ticket == ticket);
@@ -298,7 +385,7 @@ impl<L> Scripts<L> {
                 }
                 Err(Interrupted::Failed(_)) => {
                     // Its other steps have not had their time.
-                    let deadline = pending.deadline + node.now().since(now);
+                    let deadline = pending.deadline + pending.took;
                     self.queue.push_front(Pending { deadline, ..pending });
                 }
             }
@@ -333,14 +420,17 @@ impl<L> Scripts<L> {
         if is_local && is_current {
             self.end(jobs);
         } else if is_local {
+            self.note_loss(&node.store(), &watched, &mut jobs);
             self.run_again(jobs);
         } else if let Some(Err(rejected)) = newest.map(|version| shell.trust(version)) {
             // A version from a wrong clock would win for ever.
             self.refuse(jobs, rejected.into());
         } else if !effects.is_empty() && !jobs.is_empty() {
-            let ends_claim = mem::take(&mut self.has_claim);
             let effects = with_receipts(effects, &jobs);
-            let commands = if ends_claim { [claim(&[]), effects].concat() } else { effects };
+            let commands = match self.claim.take() {
+                Some(kind) => [kind.end(), effects].concat(),
+                None => effects,
+            };
             written.sort_unstable();
             written.dedup();
             let request = (Request::Write(commands.into()), Purpose::Commit(watched));
@@ -351,10 +441,7 @@ impl<L> Scripts<L> {
             let request = (Request::Read, Purpose::Confirm(watched, libraries));
             self.ask(now, shell, request, jobs, Rc::default());
         }
-        if mem::take(&mut self.has_claim) {
-            let request = (Request::Write(claim(&[]).into()), Purpose::Wait);
-            self.ask(now, shell, request, Vec::new(), Rc::default());
-        }
+        self.end_claim(now, shell);
     }
 
     fn ask(
@@ -367,6 +454,8 @@ impl<L> Scripts<L> {
     ) {
         let (ticket, deadline, behind) = (self.next_ticket, now + self.timeout, Vec::new());
         self.next_ticket += 1;
+        let has_long_claim = !jobs.is_empty()
+            && matches!(&request, Request::Write(it) if Command::long_claim_in(it).is_some());
         let handle = shell.ask(request, ticket, deadline);
         self.under_way.push(UnderWay {
             ticket,
@@ -377,6 +466,7 @@ impl<L> Scripts<L> {
             keys,
             behind,
             is_large: false,
+            has_long_claim,
         });
     }
 
@@ -384,8 +474,13 @@ impl<L> Scripts<L> {
     pub fn answered(&mut self, now: Now, store: &Store, ticket: Ticket, answer: Answer) {
         // A read that was cancelled may still get an answer.
         let Some(place) = self.under_way.iter().position(|it| it.ticket == ticket) else { return };
-        let UnderWay { purpose, mut jobs, behind, .. } = self.under_way.remove(place);
+        let UnderWay { purpose, mut jobs, behind, has_long_claim, .. } =
+            self.under_way.remove(place);
         self.run_again(behind);
+        // The leader may have the claim, or may have refused its end with the script's effects.
+        if has_long_claim && matches!(answer, Answer::Unserved(_)) {
+            self.claim = Some(ClaimKind::Abandoned);
+        }
         // An entry of this node is later than all that was committed before it was proposed.
         jobs.iter_mut().for_each(|pending| pending.is_fresh = true);
         match (purpose, answer) {
@@ -394,6 +489,11 @@ impl<L> Scripts<L> {
                 self.refuse(jobs, Unknown::TimedOut.into());
             }
             (Purpose::Commit(_), answer) if lacks_memory(&answer) => self.meet_oom(jobs),
+            // A local job is served without a leader too.
+            (Purpose::Claim, Answer::Unserved(_)) if jobs[0].job.sight == Sight::Local => {
+                jobs[0].losses.time = Duration::ZERO;
+                self.run_again(jobs);
+            }
             (Purpose::Commit(_), Answer::Unserved(unserved))
             | (_, Answer::Unserved(unserved @ Unserved::Rejected(_))) => {
                 self.refuse(jobs, unserved)
@@ -414,10 +514,11 @@ impl<L> Scripts<L> {
             (Purpose::Confirm(watched, libraries), _) => {
                 self.confirm(now, store, (&watched, libraries), jobs)
             }
-            (purpose @ (Purpose::Wait | Purpose::Claim), _) => {
-                self.has_claim |= matches!(purpose, Purpose::Claim);
+            (Purpose::Claim, _) => {
+                self.claim = Some(if has_long_claim { ClaimKind::Long } else { ClaimKind::Plain });
                 self.run_again(jobs);
             }
+            (Purpose::Wait, _) => self.run_again(jobs),
         }
     }
 
@@ -460,25 +561,46 @@ impl<L> Scripts<L> {
         watched: &[(Key, KeyState)],
         jobs: &mut [Pending<L>],
     ) {
-        jobs.iter_mut().for_each(|pending| pending.conflicts += 1);
-        let conflicts = jobs.iter().map(|pending| pending.conflicts).max().unwrap_or(0);
-        self.conflicts += jobs.len() as u64;
+        self.note_loss(store, watched, jobs);
+        let conflicts = jobs.iter().map(|pending| pending.losses.conflicts).max().unwrap_or(0);
         self.contention.note(now, store, watched, conflicts);
+    }
+
+    /// Counts the lost run of these jobs, and lets one that keeps losing ask for a long claim.
+    fn note_loss(&mut self, store: &Store, watched: &[(Key, KeyState)], jobs: &mut [Pending<L>]) {
+        self.conflicts += jobs.len() as u64;
+        for Pending { losses, took, .. } in jobs.iter_mut() {
+            losses.conflicts += 1;
+            losses.time += *took;
+        }
+        let keeps_losing = |Pending { job, losses, .. }: &&mut Pending<L>| {
+            job.caller.level >= Level::BOUNDS && losses.need_long_claim(job.sight)
+        };
+        // One at a time: a long claim costs two round trips that no other job shares.
+        let Some(pending) = jobs.iter_mut().find(keeps_losing) else { return };
+        pending.long_claim = Some(pending.losses.next_long_claim(store, watched));
+        pending.is_slow = true;
+        if pending.losses.long_claims <= LONG_CLAIMS_IN_TIME {
+            pending.deadline = pending.deadline + pending.took;
+        }
     }
 
     /// Puts jobs at the front of the queue, in their order.
     fn run_again(&mut self, jobs: Vec<Pending<L>>) {
         for pending in jobs.into_iter().rev() {
-            self.queue.push_front(Pending { end: None, ..pending });
+            self.queue.push_front(Pending { end: None, shown: Vec::new(), ..pending });
         }
     }
 
     /// Lets the latest runs of these jobs count.
     fn end(&mut self, jobs: Vec<Pending<L>>) {
-        for Pending { way, mut job, end, .. } in jobs {
+        for Pending { way, mut job, end, shown: mut lines, .. } in jobs {
             let mut end = end.expect("the job has run");
-            if let JobEnd::Done { replies, rest, .. } = &mut end {
-                *rest = job.steps.split_off(replies.len());
+            match &mut end {
+                JobEnd::Done { replies, rest, shown, .. } => {
+                    (*rest, *shown) = (job.steps.split_off(replies.len()), lines);
+                }
+                _ => self.shown.append(&mut lines),
             }
             self.ended.push((way, end));
         }
@@ -545,11 +667,4 @@ fn lacks_memory(answer: &Answer) -> bool {
         Answer::Outcomes(all, _) => all.last() == Some(&Outcome::OUT_OF_MEMORY),
         _ => false,
     }
-}
-
-/// The encoded claim of these keys.
-fn claim(keys: &[Key]) -> Vec<u8> {
-    let (keys, mut encoded) = (keys.iter().map(|key| &key[..]).collect(), Vec::new());
-    Command::Scripted(Scripted::Claim { keys }).encode(&mut encoded);
-    encoded
 }

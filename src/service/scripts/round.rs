@@ -11,7 +11,8 @@ use super::host::{Busy, Interrupted, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, T
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::protocol::{
-    Caller, ForwardedEnd, Job, JobEnd, Permits, Reply, ScriptCall, ScriptConn, Sight, Step,
+    Caller, ForwardedEnd, Job, JobEnd, MonitorLine, Permits, Reply, ScriptCall, ScriptConn, Sight,
+    Step,
 };
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
 use crate::store::slot::slot_number;
@@ -104,6 +105,11 @@ impl Round {
         end
     }
 
+    /// Takes the commands of the latest job for MONITOR.
+    pub fn take_shown(&self) -> Vec<MonitorLine> {
+        self.with(|it| std::mem::take(&mut it.shown))
+    }
+
     /// Ends another node's job that has found this slot elsewhere.
     pub fn turn_away(&mut self, job: &Job, slot: u16) -> JobEnd {
         let end = self.for_its_node(job, ForwardedEnd::Elsewhere(slot));
@@ -163,7 +169,8 @@ impl Round {
                 Err(interrupted) => return Err(interrupted),
             }
         }
-        Ok(JobEnd::Done { replies, rest: Vec::new(), read: self.with(Workspace::take_read) })
+        let read = self.with(Workspace::take_read);
+        Ok(JobEnd::Done { replies, rest: Vec::new(), read, shown: Vec::new() })
     }
 
     fn run_step(

@@ -32,7 +32,10 @@ fn judge(layout: &Layout, command: &Command<'_>, may_be_divided: bool) -> Verdic
         // Each of its commands has a verdict of its own.
         Command::Foreign { .. } => return Verdict::Here,
         // They change no key that a client sees.
-        Command::Sweep { .. } | Command::Scripted(Scripted::Claim { .. }) => return Verdict::Here,
+        Command::Sweep { .. }
+        | Command::Scripted(Scripted::Claim { .. } | Scripted::LongClaim { .. }) => {
+            return Verdict::Here;
+        }
         _ => {}
     }
     let needs_all = command.concerns_all_keys();

@@ -380,6 +380,11 @@ impl<'a> Command<'a> {
         Scripted::claim_in(commands.strip_prefix(&[tag::SCRIPTED])?)
     }
 
+    /// The keys and milliseconds of the [long claim](Scripted::LongClaim) at the head of a batch.
+    pub fn long_claim_in(commands: &'a [u8]) -> Option<(Vec<&'a [u8]>, u32)> {
+        Scripted::long_claim_in(commands.strip_prefix(&[tag::SCRIPTED])?)
+    }
+
     /// True if a batch changes users. Only in another group's request is such a change behind
     /// another command.
     pub fn changes_users(commands: &[u8]) -> bool {

@@ -447,6 +447,7 @@ impl<'a> Command<'a> {
             Command::Restore { kind, value, .. } if Collection::has_deadlines_in(*kind, value) => {
                 Level::STREAMS
             }
+            Command::Scripted(Scripted::LongClaim { .. }) => Level::BOUNDS,
             Command::Scripted(Scripted::Effects { libraries: Some(_), .. }) => Level::STREAMS,
             Command::Computed(_) | Command::Range(_) => Level::STREAMS,
             Command::InDatabase { read, .. } => read.level().max(Level::DATABASES),

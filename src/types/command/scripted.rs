@@ -23,6 +23,9 @@ pub enum Scripted<'a> {
     /// → `Done`, and no change. At the head of a batch it asks the leader to hold back other writes
     /// to these keys for a moment. Without keys it ends that moment
     Claim { keys: Vec<&'a [u8]> },
+    /// → `Done`, and no change. At the head of a batch it asks the leader to hold back other writes
+    /// to these keys, or without keys all writes, for up to this time. A time of 0 ends the claim
+    LongClaim { keys: Vec<&'a [u8]>, millis: u32 },
     /// → `Done`. Each node tells its own listeners
     Publish { is_sharded: bool, channel: &'a [u8], message: &'a [u8] },
     /// → `Done`. A text that `is_kept` stays until `Flush`; others give way to newer ones
@@ -38,6 +41,7 @@ mod tag {
     pub const LOAD: u8 = 3;
     pub const FLUSH: u8 = 4;
     pub const EFFECTS_OF_FUNCTIONS: u8 = 50;
+    pub const LONG_CLAIM: u8 = 60;
 }
 
 impl<'a> Scripted<'a> {
@@ -48,7 +52,8 @@ impl<'a> Scripted<'a> {
             Scripted::Effects { libraries: Some(it), .. } if it.adds_library() => true,
             Scripted::Effects { commands, .. } => Command::any_grows(commands),
             Scripted::Load { .. } => true,
-            Scripted::Claim { .. } | Scripted::Publish { .. } | Scripted::Flush => false,
+            Scripted::Claim { .. } | Scripted::LongClaim { .. } => false,
+            Scripted::Publish { .. } | Scripted::Flush => false,
         }
     }
 
@@ -57,7 +62,9 @@ impl<'a> Scripted<'a> {
         match self {
             // A script watches each key that it writes, too.
             Scripted::Effects { watched, .. } => watched.iter().for_each(|(key, _)| see(key)),
-            Scripted::Claim { keys } => keys.iter().for_each(|key| see(key)),
+            Scripted::Claim { keys } | Scripted::LongClaim { keys, .. } => {
+                keys.iter().for_each(|key| see(key))
+            }
             Scripted::Publish { .. } | Scripted::Load { .. } | Scripted::Flush => {}
         }
     }
@@ -73,6 +80,11 @@ impl<'a> Scripted<'a> {
             Scripted::Claim { keys } => {
                 out.put_u8(tag::CLAIM);
                 put_names(out, keys);
+            }
+            Scripted::LongClaim { keys, millis } => {
+                out.put_u8(tag::LONG_CLAIM);
+                put_names(out, keys);
+                out.put_u32_le(*millis);
             }
             Scripted::Publish { is_sharded, channel, message } => {
                 out.extend([tag::PUBLISH, u8::from(*is_sharded)]);
@@ -97,6 +109,10 @@ impl<'a> Scripted<'a> {
                 Scripted::Effects { watched, commands, libraries }
             }
             tag::CLAIM => Scripted::Claim { keys: take_list(reader)? },
+            tag::LONG_CLAIM => Scripted::LongClaim {
+                keys: take_list(reader)?,
+                millis: reader.u32("time of a claim")?,
+            },
             tag::PUBLISH => Scripted::Publish {
                 is_sharded: reader.bool("kind of a channel")?,
                 channel: reader.bytes("channel")?,
@@ -115,5 +131,11 @@ impl<'a> Scripted<'a> {
     /// The keys of a claim, if `encoded` begins with one.
     pub(super) fn claim_in(encoded: &'a [u8]) -> Option<Vec<&'a [u8]>> {
         take_list(&mut Reader::new(encoded.strip_prefix(&[tag::CLAIM])?)).ok()
+    }
+
+    /// The keys and the milliseconds of a long claim, if `encoded` begins with one.
+    pub(super) fn long_claim_in(encoded: &'a [u8]) -> Option<(Vec<&'a [u8]>, u32)> {
+        let reader = &mut Reader::new(encoded.strip_prefix(&[tag::LONG_CLAIM])?);
+        take_list(reader).ok().zip(reader.u32("time of a claim").ok())
     }
 }
