@@ -7,6 +7,9 @@
 
 use rustix::process::{Resource, getrlimit};
 
+/// The addresses of the program, its libraries and the stacks of the dedicated threads.
+const FIXED_BYTES: u64 = 100 << 20;
+
 /// The addresses of a pool thread: its stack, and its pages of the allocator.
 const THREAD_BYTES: u64 = 1 << 20;
 
@@ -19,6 +22,14 @@ const THREADS_MIN: usize = 96;
 /// The lower one of both limits, in bytes.
 pub fn limit() -> Option<u64> {
     [Resource::As, Resource::Data].into_iter().filter_map(|it| getrlimit(it).current).min()
+}
+
+/// The memory that the process can use under `ulimit -v`, in bytes.
+pub fn usable_bytes() -> Option<u64> {
+    // Even under the lowest limit some memory must remain: a `maxmemory` of 0 would be no bound.
+    let heap = |limit: u64| limit.saturating_sub(FIXED_BYTES).max(limit / 4);
+    // A quarter is for pages of the allocator that are reserved and mostly empty.
+    getrlimit(Resource::As).current.map(|limit| heap(limit) / 4 * 3)
 }
 
 /// The most threads of the pool under this limit.

@@ -15,9 +15,8 @@
 use std::fs::read_to_string;
 use std::path::Path;
 
-use rustix::process::{Resource, getrlimit};
-
 use crate::config::Config;
+use crate::node::address_space;
 use crate::node::shared::Shared;
 use crate::replica::Status;
 
@@ -87,7 +86,7 @@ fn bound(bytes: u64) -> usize {
 fn process_bytes() -> u64 {
     let meminfo = read_to_string("/proc/meminfo").unwrap_or_default();
     let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
+    let limits = [address_space::limit(), address_space::usable_bytes()];
     let machine = machine_bytes(&meminfo);
     let group = group_bytes(&groups, |path| read_to_string(path).ok());
     limits.into_iter().flatten().chain(machine).chain(group).min().unwrap_or(u64::MAX)

@@ -42,14 +42,14 @@ fn threads(node: &Node) -> usize {
 #[test]
 fn data_fills_the_chosen_maxmemory_before_the_addresses() {
     let _shared = shared();
-    let cluster = start_limited("-v", 400, &[]);
+    let cluster = start_limited("-v", 300, &[]);
     let mut client = cluster.nodes[0].resp();
     let maxmemory: usize = client.info("maxmemory").parse().unwrap();
     let value = "v".repeat(100_000);
     let mut set = |number: usize| client.call(&["SET", &number.to_string(), &value]).unwrap();
     let (written, refusal) = (0..).map(|at| (at, set(at))).find(|it| !it.1.is_ok()).unwrap();
     assert!(refusal.error().is_some_and(|text| text.starts_with("OOM")), "{refusal:?}");
-    assert!(maxmemory > 100 << 20 && written * value.len() > maxmemory / 2, "{written} keys");
+    assert!(maxmemory == 75 << 20 && written * value.len() > maxmemory / 2, "{written} keys");
 }
 
 #[test]
