@@ -30,7 +30,7 @@ impl Redis {
         let own = ["--dir", dir.path().to_str().unwrap(), "--cluster-port", &bus_port];
         let Ok((process, port)) = start_redis(&[&own, options].concat()) else {
             // Past the capture of the test's output.
-            writeln!(io::stderr(), "SKIPPED: no redis-server 7.0 to import from").unwrap();
+            io::stderr().write_all(b"SKIPPED: no redis-server 7.0 to import from\n").unwrap();
             return None;
         };
         Some(Redis { _process: process, port, bus, _dir: dir })
