@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 
 use super::clients::{ClientMemory, ConnectedClient, Said};
 use crate::protocol::{Push, Reply, RunKeys, Tracking};
-use crate::service::{Stale, TrackedKeys, TrackingCounts, TrackingLimits};
+use crate::service::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits};
 use crate::types::Key;
 
 /// The most memory of the table of tracked keys. A million short keys need half of it.
@@ -128,14 +128,14 @@ impl Caches {
     }
 
     /// Ends the writes of a client, which has their outcomes: see [`TrackedKeys::end_writes`].
-    pub fn end_writes(&self, client: &ConnectedClient, are_done: bool) {
+    pub fn end_writes(&self, client: &ConnectedClient, own: &[ChangeSource]) {
         let tell = |stale, ways| self.tell(stale, ways);
-        self.table.lock().end_writes(client.id, are_done, tell);
+        self.table.lock().end_writes(client.id, own, tell);
     }
 
     /// Reports that the store has changed or deleted these keys.
-    pub fn changed(&self, keys: &[Key]) {
-        self.table.lock().changed(keys, |stale, ways| self.tell(stale, ways));
+    pub fn changed(&self, keys: &[Key], source: ChangeSource) {
+        self.table.lock().changed(keys, source, |stale, ways| self.tell(stale, ways));
     }
 
     /// Reports that the whole state of the store was replaced.

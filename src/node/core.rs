@@ -35,8 +35,8 @@ use crate::replica::greeting::{Greeting, Objection};
 use crate::replica::{Alarm, Envelope, Input, JobNo, Pull, Status, WalRecord};
 use crate::service::groups::Facts;
 use crate::service::{
-    AfterStep, Answer, Answers, ApplyWork, Outside, ReplyTo, Request, RequestHandle, Shell,
-    held_elsewhere,
+    AfterStep, Answer, Answers, ApplyWork, ChangeSource, Outside, ReplyTo, Request, RequestHandle,
+    Shell, held_elsewhere,
 };
 use crate::store::{Snapshot, Store};
 use crate::types::groups::SlotRange;
@@ -216,7 +216,7 @@ impl Core {
     fn tell_caches(&self, writes: &[Write]) {
         if self.caches.are_used() {
             let keys: Vec<Key> = writes.iter().map(|write| Key::from(write.key())).collect();
-            self.caches.changed(&keys);
+            self.caches.changed(&keys, ChangeSource::Other);
         }
     }
 

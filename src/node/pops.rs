@@ -24,14 +24,15 @@ use super::shared::Shared;
 use crate::clock::{Clock, Now};
 use crate::protocol::BlockingPop;
 use crate::service::{
-    Answer, Inbox, Place, PopState, ReplyTo, Request, Served, Ticket, WaitingPops,
+    Answer, Contender, Inbox, Place, PopState, ReplyTo, Request, Served, Ticket, WaitingPops,
 };
-use crate::types::{Command, Key};
+use crate::store::Writer;
+use crate::types::{Command, Key, NodeId};
 
 /// The waiting clients of a node.
 pub struct Pops {
     table: Mutex<WaitingPops<Arc<ConnectedClient>>>,
-    /// False if the table is empty. Then the apply thread need not report changes.
+    /// False if the table is unused. Then the apply thread need not report changes.
     are_there: AtomicBool,
     /// Wakes the thread. It holds one note.
     news: (Sender<()>, Receiver<()>),
@@ -67,7 +68,7 @@ impl Pops {
     fn with<T>(&self, act: impl FnOnce(&mut WaitingPops<Arc<ConnectedClient>>) -> T) -> T {
         let mut table = self.table.lock();
         let result = act(&mut table);
-        self.are_there.store(!table.is_empty(), Ordering::Relaxed);
+        self.are_there.store(!table.is_unused(), Ordering::Relaxed);
         let has_work = table.next_at().is_some();
         drop(table);
         if has_work {
@@ -82,7 +83,7 @@ impl Pops {
         let _ = self.news.0.try_send(());
     }
 
-    /// True if any client waits. Only then must changes be reported.
+    /// True if any client waits, or has waited lately. Only then must changes be reported.
     pub fn are_there(&self) -> bool {
         self.are_there.load(Ordering::Relaxed)
     }
@@ -92,11 +93,26 @@ impl Pops {
         !self.are_there() || self.table.lock().is_idle()
     }
 
-    /// Reports that the store has changed these keys.
-    pub fn changed(&self, keys: &[Key]) {
-        if !keys.is_empty() {
-            self.with(|table| table.changed(keys));
+    /// Reports the keys that the latest entry has changed, and its pops. `proposer` is `None` for
+    /// an entry of this process.
+    pub fn changed(&self, writer: &Writer, proposer: Option<NodeId>) {
+        let (keys, attempts) = (writer.filled(), writer.pop_attempts());
+        if !keys.is_empty() || !attempts.is_empty() {
+            self.with(|table| {
+                table.note_pops(self.clock.now(), proposer, attempts);
+                table.changed(keys);
+            });
         }
+    }
+
+    /// See [`WaitingPops::follow_turns`].
+    pub fn follow_turns(&self) {
+        self.with(WaitingPops::follow_turns);
+    }
+
+    /// See [`WaitingPops::rivals_ahead`].
+    pub fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
+        self.table.lock().rivals_ahead(queue, is_in_line)
     }
 
     /// Reports that any key may have changed.
@@ -151,9 +167,9 @@ pub fn run(shared: &Shared) {
                 let mut table = pops.table.lock();
                 let read = |command: &Command<'_>| shared.store.applied_view(clock).read(command);
                 let request = table.next_request(now, read);
-                let (next_at, readers) = (table.next_at(), table.take_readers());
+                let (next_at, settled) = (table.next_at(), table.take_settled());
                 drop(table);
-                ConnectedClient::wake_all(readers.into_iter());
+                ConnectedClient::wake_all(settled.into_iter());
                 if let Some(commands) = request {
                     let inbox = Arc::clone(pops) as Arc<dyn Inbox>;
                     // The request waits for a new leader as long as its clients do.

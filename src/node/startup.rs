@@ -45,7 +45,7 @@ use crate::clock::Clock;
 use crate::config::{Config, Http, Io, PeerAddress};
 use crate::protocol::{Access, Awaited, Limits, Parameters, Password, REDIS_VERSION, ServerInfo};
 use crate::replica::detector::FailureDetector;
-use crate::replica::{Alarm, Replica, RoleName, Settings, Standing};
+use crate::replica::{Alarm, Input, Replica, RoleName, Settings, Standing};
 use crate::rng::Rng;
 use crate::service::{Feed, Shell};
 use crate::store::Writer;
@@ -240,6 +240,11 @@ fn spawn_all(shared: &Arc<Shared>, owned: Owned) -> Result<Vec<JoinHandle<()>>, 
     let Owned { groups_poll, sweep_sooner, queue_ends, log, writer, .. } = owned;
     let web = web_listener(&shared.config)?;
     let mut threads = Spawner { shared, handles: Vec::new() };
+    // A single new node founds its cluster at its first heartbeat. Before that it would refuse its
+    // first client's commands.
+    if shared.core.latest_members().ids().eq([shared.id]) {
+        shared.core.step_with_clock([Input::Alarm(Alarm::Heartbeat)]);
+    }
     threads.spawn("listener", move |shared| listener::run(shared, &listener, hand_over))?;
     if let Some(web) = web {
         threads.spawn("http", move |shared| listener::run(shared, &web, hand_to_web))?;

@@ -185,6 +185,21 @@ pub(super) fn check_level(command: &Command<'_>, conn: &ConnState) -> Result<(),
     }
 }
 
+/// True if a higher feature level could change the reply to this call in `database`.
+pub(super) fn depends_on_level(call: &Call<'_>, database: Database, conn: &ConnState) -> bool {
+    match call.spec.handler {
+        Handler::Store(_) => {
+            let scope = Scope { database, limits: &conn.server_info.limits, log: Level::NEWEST };
+            let mut names = Vec::new();
+            let parsed = read_in(call.spec, call.args, scope, &mut names);
+            parsed.is_ok_and(|parsed| parsed.command.level() > conn.level)
+        }
+        // A script may call any command.
+        Handler::Script(_) => true,
+        _ => matches!(call.spec.name, "acl|setuser" | "acl|deluser"),
+    }
+}
+
 /// Reads the arguments of a store command, as this client may send it now in `database`. An error
 /// is the reply.
 pub(super) fn read<'a>(

@@ -1,9 +1,15 @@
 //! A command that waits until one of its keys has an element: BLPOP, XREAD and their relatives.
 
+use std::fmt;
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::codec::Reader;
-use crate::types::{Across, Awaited, Command, Key, ReadFrom, StreamSource, Value};
+use crate::protocol::args::{Args, Span};
+use crate::protocol::command::{self, CommandSpec};
+use crate::protocol::conn_state::{Account, ConnState};
+use crate::types::{Across, Awaited, Command, Key, ReadFrom, SharedUsers, StreamSource, Value};
 use crate::values::{Kind, StreamId};
 
 /// A pop that waits until one of its keys has an element. XREAD is one that takes nothing away.
@@ -17,6 +23,30 @@ pub struct BlockingPop {
     pub command: Bytes,
     /// The most elements that it takes: 0 if it only reads.
     pub count: u64,
+    call: Option<Arc<PopCall>>,
+}
+
+/// The request of a pop and its user, whose rights may change while the pop waits.
+struct PopCall {
+    spec: &'static CommandSpec,
+    request: Vec<u8>,
+    words: Vec<Span>,
+    user: Account,
+    users: SharedUsers,
+}
+
+impl PartialEq for PopCall {
+    fn eq(&self, other: &PopCall) -> bool {
+        (&self.request, &self.user) == (&other.request, &other.user)
+    }
+}
+
+impl Eq for PopCall {}
+
+impl fmt::Debug for PopCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {:?}", self.spec.name, self.user)
+    }
 }
 
 impl BlockingPop {
@@ -45,7 +75,39 @@ impl BlockingPop {
             }
             _ => Default::default(),
         };
-        BlockingPop { keys, awaited, command: command.to_vec().into(), count }
+        BlockingPop { keys, awaited, command: command.to_vec().into(), count, call: None }
+    }
+
+    /// The same pop for the client that has sent this request.
+    pub(super) fn called_by(
+        self,
+        conn: &ConnState,
+        (spec, args): (&'static CommandSpec, Args<'_>),
+    ) -> BlockingPop {
+        let (request, words) = args.to_owned();
+        let (user, users) = (conn.profile.user.clone(), conn.server_info.access.users.clone());
+        BlockingPop { call: Some(Arc::new(PopCall { spec, request, words, user, users })), ..self }
+    }
+
+    /// The request of its client.
+    pub(super) fn request(&self) -> Option<(&'static CommandSpec, Args<'_>)> {
+        self.call.as_ref().map(|call| (call.spec, Args::new(&call.request, &call.words)))
+    }
+
+    /// True if its user may call it now. Redis checks that again when it serves a blocked client
+    /// (`unblockClientOnKey` runs the command anew).
+    pub fn is_permitted(&self) -> bool {
+        let Some((call, (spec, args))) = self.call.as_ref().zip(self.request()) else {
+            return true;
+        };
+        let rights = call.users.get().get(call.user.name());
+        rights.is_some_and(|rights| command::check(&rights, spec, args).is_ok())
+    }
+
+    /// The memory of its command and its request.
+    pub fn own_bytes(&self) -> usize {
+        let call = self.call.iter().map(|call| call.request.len() + size_of_val(&call.words[..]));
+        self.command.len() + call.sum::<usize>()
     }
 
     /// The command that pops.
@@ -76,6 +138,6 @@ impl BlockingPop {
                 source.from = StreamId::parse(id, 0).map_or(source.from, ReadFrom::Behind);
             }
         }
-        BlockingPop::new(&command)
+        BlockingPop { call: self.call.clone(), ..BlockingPop::new(&command) }
     }
 }

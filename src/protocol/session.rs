@@ -39,8 +39,9 @@ mod scripts;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::protocol::admission::{Call, admit, check_level, read, too_long};
+use crate::protocol::admission::{Call, admit, check_level, depends_on_level, read, too_long};
 use crate::protocol::args::{Args, Span};
+use crate::protocol::blocking_pop::BlockingPop;
 use crate::protocol::command::{
     self, CommandSpec, Handler, ParsedCommand, Response, TransactionStep,
 };
@@ -95,6 +96,9 @@ pub struct Session {
     held_revision: u64,
     /// True once the client sends no more.
     input_has_ended: bool,
+    /// True if a request in the input has waited for the feature level in vain. The others that
+    /// have come with it do not wait again.
+    is_level_overdue: bool,
 }
 
 /// The work that the driver has taken and not finished yet.
@@ -105,6 +109,7 @@ enum InProgress {
     Stamp,
     Read,
     Ask(ReplyShape),
+    AwaitLevel,
 }
 
 /// The outcomes of writes.
@@ -137,6 +142,8 @@ enum Taken {
     NotYet,
     /// The request needs an answer of the node.
     Ask(Question),
+    /// The request stays in the input until the node knows the feature level.
+    AwaitLevel,
 }
 
 /// Queues a command between MULTI and EXEC. An error is the reply.
@@ -189,6 +196,7 @@ impl Session {
             unread: 0,
             held_revision: 0,
             input_has_ended: false,
+            is_level_overdue: false,
         }
     }
 
@@ -275,6 +283,10 @@ impl Session {
                 // No further request can join the run: launch it.
                 Taken::NotYet => return self.launch(),
                 Taken::Ask(question) => return Work::Ask(question),
+                Taken::AwaitLevel => {
+                    self.in_progress = InProgress::AwaitLevel;
+                    return Work::AwaitLevel;
+                }
             }
         }
     }
@@ -451,6 +463,7 @@ impl Session {
             return Work::WaitFor(pause);
         }
         if self.run.is_empty() {
+            self.is_level_overdue = false;
             return if self.input_has_ended { Work::Close } else { Work::Wait };
         }
         // The line protocol repeats the key of a SET in its reply, so the run must keep its
@@ -576,13 +589,13 @@ impl Session {
     fn execute(&mut self, len: usize) -> Taken {
         let words = Args::new(self.input.unread(), &self.words);
         let Call { spec, args, mode } = match admit(&self.conn, words) {
+            Ok(call) if self.conn.awaits_level && self.must_await_level(&call) => {
+                return if self.run.is_empty() { Taken::AwaitLevel } else { Taken::NotYet };
+            }
             Ok(call) => call,
             Err(refused) => {
                 let reply = refused.reply(&self.conn, self.run.is_empty());
-                return match words.is(0, "exec") {
-                    true => self.refuse_exec(len, reply),
-                    false => self.refuse_request(len, reply),
-                };
+                return self.refuse_request(len, reply);
             }
         };
         if self.transaction.is_open() && !spec.runs_at_once() {
@@ -630,7 +643,8 @@ impl Session {
                 }
                 let mode = mode.unwrap_or_else(|| self.conn.consistency_of(&parsed.command));
                 if let Some(timeout) = spec.timeout(args) {
-                    let question = command::question(&parsed, timeout, mode);
+                    let pop = BlockingPop::new(&parsed.command).called_by(&self.conn, (spec, args));
+                    let question = command::question(pop, parsed.shape, timeout, mode);
                     let response = question.map(|question| Response::Ask(question, parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
@@ -646,8 +660,18 @@ impl Session {
         }
     }
 
+    /// True if a call waits while the node does not know the feature level of its cluster.
+    #[cold]
+    fn must_await_level(&self, call: &Call<'_>) -> bool {
+        let database = self.transaction.database(&self.conn);
+        !self.is_level_overdue && depends_on_level(call, database, &self.conn)
+    }
+
     /// Refuses the first request in the input with this reply.
     fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
+        if Args::new(self.input.unread(), &self.words).is(0, "exec") {
+            return self.refuse_exec(len, reply);
+        }
         self.transaction.spoil();
         let is_refused = self.conn.memory_is_full && self.run.is_empty();
         if is_refused && reply == Reply::Unserved(Rejected::OutOfMemory.into()) {

@@ -58,6 +58,9 @@ pub enum Work {
     },
     /// Answer the question with `finish_ask`.
     Ask(Question),
+    /// The next command may need a higher feature level than the node knows of so far. Wait until
+    /// it knows the level of its cluster, then call `finish_level_wait`.
+    AwaitLevel,
     /// The client has sent a wrong password: delay it before the next call.
     Delay {
         /// The number of wrong passwords in a row on this connection.

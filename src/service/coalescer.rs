@@ -23,6 +23,10 @@ use crate::types::Write;
 /// Lists of requesters that are kept for later requests.
 const SPARE_MAX: usize = 8;
 
+/// The number of outcomes for a write that must not share its log entry. No batch has room for it
+/// beside another request, and it takes all outcomes of its answer.
+pub(super) const WHOLE_ENTRY: usize = usize::MAX / 4;
+
 /// A client whose request was coalesced with others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Requester {

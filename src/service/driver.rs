@@ -31,7 +31,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use self::popping::Popping;
-use self::waiting::waiting_time;
+use self::waiting::{is_level_awaited, waiting_time};
+use super::coalescer::WHOLE_ENTRY;
 use super::completion::ClientAnswer;
 use super::deletion::Deletion;
 use super::effort::{EFFORT_MAX, Portions, effort_made};
@@ -40,6 +41,7 @@ use super::groups::Errand;
 use super::node_view::{AwaitedEntry, Kind, NodeView, Signal};
 use super::shell::Request;
 use super::stamping::Stamping;
+use super::tracking::ChangeSource;
 use super::wait::Wait;
 use crate::clock::Now;
 use crate::protocol::{
@@ -48,7 +50,7 @@ use crate::protocol::{
 use crate::store::{AppliedSizes, Store, Verdict, Walk, serves_all};
 use crate::types::glob::Glob;
 use crate::types::{
-    Command, Failure, Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, Unserved, Value,
+    Command, Failure, Index, Key, MemberChange, NodeId, Outcome, Rejected, Unserved, Value,
 };
 
 /// The most runs of local reads in one call. Each of them may walk the whole store.
@@ -72,6 +74,9 @@ const LOADING_PATIENCE: Duration = Duration::from_millis(100);
 /// takes at most [`LOADING_PATIENCE`], once in the life of a node, so nobody wakes the client.
 const LOADING_STEP: Duration = Duration::from_millis(10);
 
+/// The most entries with which a new or restored cluster begins, up to its first feature level.
+const FOUNDING_ENTRIES: Index = 4;
+
 /// The wait after a first wrong password. Each further one on the same connection doubles it.
 const WRONG_PASSWORD_DELAY_MIN: Duration = Duration::from_millis(100);
 
@@ -91,6 +96,9 @@ pub struct SessionDriver {
     activity: Activity,
     /// The keys that the client would cache, and that an errand reads.
     uncached: Vec<Key>,
+    /// With NOLOOP: the sources of changes that hold only writes of the client's current run.
+    /// `None` if its entries also bring eventual writes into the log: they may be another client's.
+    own_changes: Option<Vec<ChangeSource>>,
 }
 
 /// What a client does or waits for, one thing at a time. [`SessionDriver::go_on`] continues it,
@@ -122,6 +130,8 @@ enum Activity {
     Script,
     /// The client's scripts are on their way to another group.
     Errand,
+    /// A command waits for the feature level, and a ReadIndex is under way for it.
+    AwaitLevel,
     /// WAIT.
     Wait(Wait),
     /// CHANGES.
@@ -165,6 +175,7 @@ impl SessionDriver {
             awaited: None,
             activity: Activity::Idle,
             uncached: Vec::new(),
+            own_changes: None,
         }
     }
 
@@ -243,9 +254,10 @@ impl SessionDriver {
     }
 
     /// The number of outcomes that the answer to the latest [`Request::Write`] must have for this
-    /// client.
+    /// client, or [`WHOLE_ENTRY`].
     pub fn commands_under_way(&self) -> usize {
         match &self.activity {
+            _ if self.own_changes.is_some() => WHOLE_ENTRY,
             Activity::Administer(changes) => *changes,
             Activity::WriteLong(portions) => portions.commands_under_way(),
             Activity::Pop(_) => 1,
@@ -331,6 +343,7 @@ impl SessionDriver {
             under_way @ (Activity::Write
             | Activity::Read
             | Activity::Errand
+            | Activity::AwaitLevel
             | Activity::Administer(_)) => {
                 self.activity = under_way;
                 None
@@ -411,6 +424,7 @@ impl SessionDriver {
                 self.activity = Activity::Script;
             }
             Work::Ask(question) => return self.answer(view, question),
+            Work::AwaitLevel => return self.await_level(view),
         }
         None
     }
@@ -425,7 +439,11 @@ impl SessionDriver {
     ) -> Option<Next> {
         // Before the run enters the log: otherwise a change right after its reads would be missed.
         self.track(view);
+        let own_len = commands.len();
         let commands = if eventual { self.with_undrained(view, commands) } else { Ok(commands) };
+        if self.has_tracked_writes() && commands.as_ref().is_ok_and(|all| all.len() == own_len) {
+            self.own_changes = Some(Vec::new());
+        }
         match commands {
             Ok(commands) if may_take_long => {
                 let has_undrained = view.store().is_some_and(|store| store.overlaid() > 0);
@@ -442,7 +460,7 @@ impl SessionDriver {
                 None => return self.ask(Activity::Write, Request::Write(commands)),
             },
             Err(unserved) => {
-                self.end_tracked_writes(view, false);
+                self.end_tracked_writes(view);
                 self.session.finish_write(Err(unserved), view.leader());
             }
         }
@@ -489,8 +507,8 @@ impl SessionDriver {
                 self.activity = Activity::Follow(Box::new(following));
             }
             Question::Pop { pop, patience, is_strong } => {
-                let deadline = patience.map(|patience| view.now() + patience);
-                self.activity = Activity::Pop(Box::new(Popping::new(pop, deadline, is_strong)));
+                let popping = Popping::new(pop, view.now(), patience, is_strong);
+                self.activity = Activity::Pop(Box::new(popping));
             }
             Question::ChangeUsers(commands) => {
                 let changes = Command::decode_all(&commands).count();
@@ -534,6 +552,7 @@ impl SessionDriver {
             }
             Work::Stamp { .. } => self.session.finish_stamp(Err(unserved), None),
             Work::Ask(_) => self.session.finish_ask(Reply::Unserved(unserved)),
+            Work::AwaitLevel => return self.session.finish_level_wait(true),
             _ => self.session.finish_read(Err(unserved)),
         }
         self.note_time(view);
@@ -542,9 +561,9 @@ impl SessionDriver {
     /// New work of the session. Commands that add data are refused while there is no memory.
     fn new_work(&mut self, view: &impl NodeView) -> Work {
         self.session.set_memory_is_full(view.memory_is_full());
-        // A node that still loads the log may find a higher level there.
-        let may_rise = view.level() < Level::NEWEST && view.awaited().is_some();
-        self.session.set_level(view.level(), view.awaits_level() || may_rise);
+        // In this order: a wait that has just ended must not be paired with the level before it.
+        let is_awaited = is_level_awaited(view);
+        self.session.set_level(view.level(), is_awaited);
         self.session.set_clock(view.clock());
         self.session.set_is_monitored(view.is_monitored());
         self.session.set_counts_keys(view.counts_keys());
@@ -609,6 +628,7 @@ impl SessionDriver {
     pub fn complete(&mut self, view: &impl NodeView, answer: ClientAnswer<'_>) {
         match (mem::take(&mut self.activity), answer) {
             (Activity::Pop(popping), answer) => self.take_pop(view, popping, answer),
+            (Activity::AwaitLevel, answer) => return self.take_read_index(view, &answer),
             (activity, ClientAnswer::Unserved(unserved)) => self.unserved(view, activity, unserved),
             (Activity::Administer(_), ClientAnswer::Outcomes(outcomes, _)) => {
                 self.session.finish_ask(administered(outcomes));
@@ -617,6 +637,9 @@ impl SessionDriver {
             (_, ClientAnswer::Job(end)) => return self.end_job(view, *end),
             (activity, ClientAnswer::Outcomes(outcomes, entry)) => {
                 self.awaited = Some(AwaitedEntry { entry, since: self.launched });
+                if let Some(own) = &mut self.own_changes {
+                    own.push(ChangeSource::Entry(entry));
+                }
                 // `None`: other parts follow.
                 let Some(outcomes) = self.all_outcomes(activity, outcomes) else { return };
                 self.written(view, outcomes);
@@ -665,9 +688,14 @@ impl SessionDriver {
         }
     }
 
-    fn end_tracked_writes(&self, view: &impl NodeView, are_done: bool) {
-        if !self.session.run_keys().written.is_empty() {
-            view.end_tracked_writes(are_done);
+    /// True if the current run writes, and the client wants no messages about its own changes.
+    fn has_tracked_writes(&self) -> bool {
+        !self.session.run_keys().written.is_empty()
+    }
+
+    fn end_tracked_writes(&mut self, view: &impl NodeView) {
+        if self.has_tracked_writes() {
+            view.end_tracked_writes(&self.own_changes.take().unwrap_or_default());
         }
     }
 
@@ -733,7 +761,7 @@ impl SessionDriver {
         if let refused @ 1.. = outcomes.iter().filter(is_refused).count() {
             view.count_refused_for_memory(refused as u64);
         }
-        self.end_tracked_writes(view, outcomes.iter().all(has_surely_written));
+        self.end_tracked_writes(view);
         self.session.finish_write(Ok(outcomes), view.leader());
     }
 
@@ -751,7 +779,12 @@ impl SessionDriver {
         };
         match stamping.done(existed) {
             Some(existed) => {
-                self.end_tracked_writes(view, true);
+                // Each eventual write counts as a change. Without a stamper they have gone to
+                // another group's log instead.
+                if by.is_some() && self.has_tracked_writes() {
+                    self.own_changes = Some(vec![ChangeSource::Other]);
+                }
+                self.end_tracked_writes(view);
                 self.session.finish_stamp(Ok(existed), by);
             }
             None => self.activity = Activity::Stamp(stamping),
@@ -763,7 +796,7 @@ impl SessionDriver {
         if unserved == Rejected::OutOfMemory.into() {
             view.count_refused_for_memory(self.session.commands_under_way() as u64);
         }
-        self.end_tracked_writes(view, false);
+        self.end_tracked_writes(view);
         let unserved = match &activity {
             Activity::Delete(deletion) => deletion.broken_off(unserved),
             Activity::WriteLong(portions) => portions.broken_off(unserved),
@@ -789,6 +822,11 @@ fn is_too_early(view: &impl NodeView, work: &Work) -> bool {
         Work::Read | Work::Write { .. } | Work::Script { .. } | Work::Ask(Question::Pop { .. }) => {
             view.awaited().is_some_and(|index| index < Index::MAX)
         }
+        // A node that only waits for the first entries of a new cluster has nothing to load.
+        Work::AwaitLevel => view.awaited().is_some_and(|index| {
+            let missing = index.saturating_sub(view.store().map_or(0, Store::applied));
+            index < Index::MAX && !(1..=FOUNDING_ENTRIES).contains(&missing)
+        }),
         // A new group waits for its first layout. That brings the users of the first group, which
         // would replace any that it had logged itself.
         Work::Ask(Question::ChangeUsers(_)) => view.awaited() == Some(1),
@@ -812,17 +850,6 @@ fn administered(outcomes: Vec<Outcome>) -> Reply {
         }
     }
     deleted.map_or(Reply::OK, Reply::Integer)
-}
-
-/// True if the outcome proves that the command has changed a key. GETEX, for example, may return a
-/// value without a change.
-fn has_surely_written(outcome: &Outcome) -> bool {
-    match outcome {
-        Outcome::Done => true,
-        Outcome::Integer(number) => *number != 0,
-        Outcome::All(outcomes) => outcomes.iter().all(has_surely_written),
-        _ => false,
-    }
 }
 
 /// The delay after this many wrong passwords in a row.

@@ -30,6 +30,7 @@
 //! | `completion` | answers and where they go; why three tables keep a waiting request |
 //! | `parked_reads` | reads that wait until their index is applied |
 //! | `pops` | the clients that wait for elements of keys: BLPOP and its relatives |
+//! | `turns` | which node pops next when clients of several nodes wait for one key |
 //! | `scripts` | the scripts of a node's clients: their runs, their entries, their conflicts |
 //! | `groups` | commands for the keys of other groups, and moves of slots |
 //! | `feed` | the latest changes, for the command CHANGES |
@@ -61,6 +62,7 @@ mod subscriptions;
 mod supply;
 mod sweeper;
 mod tracking;
+mod turns;
 mod wait;
 
 pub use coalescer::{Coalescer, Requester, SharedAnswer};
@@ -81,5 +83,6 @@ pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
 pub use subscriptions::{Heard, Listeners, Subscriptions};
 pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};
-pub use tracking::{Stale, TrackedKeys, TrackingCounts, TrackingLimits, stale_after};
+pub use tracking::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits, stale_after};
+pub use turns::{Contender, YIELD_MAX, other_proposer};
 pub use wait::{Wait, WaitingForReplicas, held_elsewhere};

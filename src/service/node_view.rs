@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::feed::{Compacted, Page};
 use super::pops::{Place, PopState};
+use super::tracking::ChangeSource;
 use super::wait::Wait;
 use crate::clock::Now;
 use crate::protocol::{
@@ -185,9 +186,9 @@ pub trait NodeView {
     /// Registers the keys of a run that the client, which tracks keys, is about to execute.
     fn track(&self, _: &RunKeys) {}
 
-    /// Ends a tracked run with writes, whose outcomes the client has. `are_done`: each write has
-    /// certainly changed its keys.
-    fn end_tracked_writes(&self, _are_done: bool) {}
+    /// Ends a tracked run with writes, whose outcomes the client has: see
+    /// [`TrackedKeys::end_writes`](super::TrackedKeys::end_writes).
+    fn end_tracked_writes(&self, _own: &[ChangeSource]) {}
 
     /// True while a client uses MONITOR.
     fn is_monitored(&self) -> bool {

@@ -3,8 +3,8 @@
 //! The log never holds a waiting client. A client stands in line for each of its keys, and when one
 //! of them may have elements, the node proposes ordinary pops for the clients in front, all in one
 //! request. They execute in the order in which the clients have come, so first come is first served
-//! on each node. Clients of different nodes compete. If another node was faster, the outcome is nil
-//! and the client keeps its place.
+//! on each node. The nodes take [turns](super::turns). If another node was faster all the same, the
+//! outcome is nil and the client keeps its place.
 //!
 //! Only one request at a time is under way: with a second one, a client behind could get an element
 //! that the first request has missed. Whoever comes meanwhile is served by the next request, so
@@ -26,10 +26,12 @@ use bytes::Bytes;
 
 use super::completion::Answer;
 use super::supply::{Share, Supply};
+use super::turns::{Contender, SHOWN_MAX, Turns, Yields};
 use crate::clock::Now;
 use crate::protocol::BlockingPop;
+use crate::store::PopAttempt;
 use crate::types::{
-    Across, Awaited, CollectionEdit, Command, Database, Key, Outcome, Rejected, ScoredWhen,
+    Across, Awaited, CollectionEdit, Command, Database, Key, NodeId, Outcome, Rejected, ScoredWhen,
     Unserved,
 };
 use crate::values::{Entry, Kind, Score};
@@ -43,12 +45,16 @@ const REQUEST_BYTES: usize = 1 << 20;
 /// The pause after a request that was refused, for example because there was no leader.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
+/// A node follows the turns for this long after its last client has ceased to wait. That client may
+/// be working on a job, and must not be first again when it comes back.
+const TURNS_KEPT: Duration = Duration::from_secs(600);
+
 /// The place of a client in all its lines. A client with a lower one has waited longer.
 pub type Place = u64;
 
 /// The order of a line: true for a client that waits for a list or a sorted set, and its place.
 /// Those that wait for a stream come first, because even a missing key may have an error for them.
-type Turn = (bool, Place);
+type Rank = (bool, Place);
 
 /// The end of a pop: its outcome, or the reason why that is unknown.
 pub type Popped = Result<Outcome, Unserved>;
@@ -62,6 +68,8 @@ pub enum PopState {
     UnderWay,
     /// The client is served, and waits no more.
     Popped(Popped),
+    /// There was an element for it, but its user has lost a right. The client has left its lines.
+    Denied,
 }
 
 /// Clients that wait for elements. `L` is the way to a client.
@@ -69,12 +77,17 @@ pub enum PopState {
 pub struct WaitingPops<L> {
     clients: BTreeMap<Place, Popper<L>>,
     /// The places of the clients that wait for each key, and what they wait for.
-    lines: BTreeMap<Key, BTreeMap<Turn, Awaited>>,
+    lines: BTreeMap<Key, BTreeMap<Rank, Awaited>>,
     /// Keys that may have elements for their lines.
     filled: BTreeSet<Key>,
     under_way: UnderWay,
-    /// The clients that were served by a read, and have not been woken.
-    readers: Vec<Place>,
+    /// The clients that were served by a read or denied, and have not been woken.
+    settled: Vec<Place>,
+    /// `None` while this node has had no waiting client for a long time.
+    turns: Option<Turns>,
+    /// The moment from which on no client has waited, as far as it has been noticed.
+    idle_since: Option<Now>,
+    yields: Yields,
     /// Encoded commands that put elements back.
     returns: VecDeque<Bytes>,
     next_place: Place,
@@ -88,8 +101,8 @@ pub struct WaitingPops<L> {
 struct Popper<L> {
     way: L,
     pop: Arc<BlockingPop>,
-    /// Set once the client is served. Then it stands in no line any more.
-    popped: Option<Popped>,
+    /// Set once the client is served or denied. Then it stands in no line any more.
+    end: Option<PopState>,
 }
 
 /// The request without an answer, with its commands in order. Elements are put back apart from
@@ -100,6 +113,30 @@ enum UnderWay {
     Nothing,
     Returns(Vec<Bytes>),
     Pops(BTreeMap<Place, Arc<BlockingPop>>),
+}
+
+/// The clients that a look at the keys has chosen.
+#[derive(Default)]
+struct Chosen {
+    pops: BTreeMap<Place, Arc<BlockingPop>>,
+    /// The length of the commands of `pops`.
+    bytes: usize,
+    readers: BTreeSet<Place>,
+    denied: BTreeSet<Place>,
+    /// Keys with elements for clients that the request has no room for.
+    unfinished: Vec<Key>,
+}
+
+impl Chosen {
+    /// Adds the pop of a client. False if the request is full.
+    fn add(&mut self, place: Place, pop: &Arc<BlockingPop>) -> bool {
+        let has_room = self.pops.len() < CLIENTS_MAX && self.bytes < REQUEST_BYTES;
+        if has_room {
+            self.bytes += pop.command.len();
+            self.pops.insert(place, Arc::clone(pop));
+        }
+        has_room
+    }
 }
 
 /// What to do after an answer.
@@ -119,7 +156,10 @@ impl<L> Default for WaitingPops<L> {
             lines: BTreeMap::new(),
             filled: BTreeSet::new(),
             under_way: UnderWay::Nothing,
-            readers: Vec::new(),
+            settled: Vec::new(),
+            turns: None,
+            idle_since: None,
+            yields: Yields::default(),
             returns: VecDeque::new(),
             next_place: 0,
             pop_at: Now(0),
@@ -135,14 +175,43 @@ impl<L> WaitingPops<L> {
         let place = self.next_place;
         self.next_place += 1;
         for (key, awaited) in pop.wants() {
-            let own = self.lines.entry(key.clone()).or_default().entry(turn(place, awaited));
+            let own = self.lines.entry(key.clone()).or_default().entry(rank(place, awaited));
             // XREAD may name a key twice: the lower id counts.
             let own = own.or_insert_with(|| awaited.clone());
             *own = awaited.min(own).clone();
             self.filled.insert(key.clone());
         }
-        self.clients.insert(place, Popper { way, pop, popped: None });
+        self.clients.insert(place, Popper { way, pop, end: None });
+        self.follow_turns();
         place
+    }
+
+    /// Begins to follow the turns of the nodes, or goes on with it, because a client waits.
+    pub fn follow_turns(&mut self) {
+        self.turns.get_or_insert_default();
+        self.idle_since = None;
+    }
+
+    /// Takes the pops of an applied entry. `proposer` is `None` for an entry of this process.
+    pub fn note_pops(&mut self, now: Now, proposer: Option<NodeId>, attempts: &[PopAttempt]) {
+        if self.clients.is_empty() && now.since(*self.idle_since.get_or_insert(now)) >= TURNS_KEPT {
+            self.turns = None;
+        }
+        if let Some(turns) = self.turns.as_mut().filter(|_| !attempts.is_empty()) {
+            turns.note(proposer.map_or(Contender::Own, Contender::Member), attempts);
+            // The rivals may have had their turn.
+            self.filled.extend(self.yields.due(Now(u64::MAX)).cloned());
+        }
+    }
+
+    /// See [`Turns::rivals_ahead`].
+    pub fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
+        self.turns.as_ref().map(|turns| turns.rivals_ahead(queue, is_in_line)).unwrap_or_default()
+    }
+
+    /// True if the table needs no report of what the store applies.
+    pub fn is_unused(&self) -> bool {
+        self.is_empty() && self.turns.is_none()
     }
 
     /// True if nobody waits, and nothing is left to be put back.
@@ -153,7 +222,7 @@ impl<L> WaitingPops<L> {
     /// True unless a request is under way, a client has not taken its element, or elements must be
     /// put back.
     pub fn is_idle(&self) -> bool {
-        let is_served = |client: &Popper<L>| client.popped.is_some();
+        let is_served = |client: &Popper<L>| client.end.is_some();
         self.returns.is_empty() && !self.is_under_way() && !self.clients.values().any(is_served)
     }
 
@@ -192,7 +261,8 @@ impl<L> WaitingPops<L> {
     /// The time from which on [`WaitingPops::next_request`] may have one. `None` until something
     /// happens.
     pub fn next_at(&self) -> Option<Now> {
-        let pop_at = (!self.filled.is_empty()).then_some(self.pop_at);
+        let look_at = if self.filled.is_empty() { self.yields.next_at() } else { Some(Now(0)) };
+        let pop_at = look_at.map(|at| at.max(self.pop_at));
         let return_at = (!self.returns.is_empty()).then_some(self.return_at);
         pop_at.into_iter().chain(return_at).min().filter(|_| !self.is_under_way())
     }
@@ -218,31 +288,28 @@ impl<L> WaitingPops<L> {
             self.under_way = UnderWay::Returns(returns);
             return Some(commands);
         }
-        self.next_pops(read)
+        self.next_pops(now, &read)
     }
 
-    fn next_pops(&mut self, read: impl Fn(&Command<'_>) -> Outcome) -> Option<Bytes> {
-        let (mut pops, mut bytes, mut readers) = (BTreeMap::new(), 0, BTreeSet::new());
+    fn next_pops(&mut self, now: Now, read: &dyn Fn(&Command<'_>) -> Outcome) -> Option<Bytes> {
+        let mut chosen = Chosen::default();
+        self.filled.extend(self.yields.due(now).cloned());
         for key in mem::take(&mut self.filled) {
-            let mut supply = Supply::of(&key, &read);
-            for ((_, place), awaited) in self.lines.get(&key).into_iter().flatten() {
-                let pop = &self.clients[place].pop;
-                match supply.share(awaited, pop.count) {
-                    Share::Nothing => {}
-                    Share::NoMore => break,
-                    Share::Some if pop.only_reads() => _ = readers.insert(*place),
-                    Share::Some if pops.len() == CLIENTS_MAX || bytes >= REQUEST_BYTES => {
-                        self.filled.insert(key.clone());
-                        break;
-                    }
-                    Share::Some => {
-                        bytes += pop.command.len();
-                        pops.insert(*place, Arc::clone(pop));
-                    }
-                }
+            let has_yielded = self.choose(&key, now, read, &mut chosen);
+            self.yields.note(&key, has_yielded, now);
+        }
+        let Chosen { pops, readers, denied, unfinished, .. } = chosen;
+        self.filled.extend(unfinished);
+        // The rights may have changed between two keys of a client: then its pop counts.
+        let denied = denied.into_iter().filter(|place| !pops.contains_key(place));
+        denied.for_each(|place| self.settle(place, PopState::Denied));
+        for place in readers {
+            // Its entries may have gone meanwhile.
+            let outcome = read(&self.clients[&place].pop.decoded());
+            if outcome != Outcome::Nil {
+                self.settle(place, PopState::Popped(Ok(outcome)));
             }
         }
-        readers.into_iter().for_each(|place| self.read_for(place, &read));
         if pops.is_empty() {
             return None;
         }
@@ -252,24 +319,89 @@ impl<L> WaitingPops<L> {
         Some(commands)
     }
 
-    /// Serves a client that only reads, unless its entries have gone meanwhile.
-    fn read_for(&mut self, place: Place, read: impl Fn(&Command<'_>) -> Outcome) {
-        let Some(client) = self.clients.get_mut(&place) else { return };
-        let (outcome, pop) = (read(&client.pop.decoded()), Arc::clone(&client.pop));
-        if outcome != Outcome::Nil {
-            client.popped = Some(Ok(outcome));
-            self.readers.push(place);
-            self.leave_lines(place, &pop);
+    /// Chooses the clients that get the elements of a key. True if it leaves some to other nodes.
+    fn choose(
+        &self,
+        key: &Key,
+        now: Now,
+        read: &dyn Fn(&Command<'_>) -> Outcome,
+        chosen: &mut Chosen,
+    ) -> bool {
+        let Some(line) = self.lines.get(key) else { return false };
+        let turns = self.turns.as_ref().filter(|_| !self.yields.is_over(key, now));
+        let is_own = |contender| contender == Contender::Own;
+        let rivals_ahead =
+            |queue| turns.map(|it| it.rivals_ahead(queue, is_own)).unwrap_or_default();
+        let mut supply = Supply::of(key, read).in_turns(&rivals_ahead);
+        // The number of further clients to show, for each queue that has rivals.
+        let mut to_show = BTreeMap::new();
+        for ((_, place), awaited) in line {
+            let pop = &self.clients[place].pop;
+            match supply.peek(awaited) {
+                Share::Nothing => continue,
+                Share::NoMore => break,
+                // Its element stays for the next client.
+                Share::Some if !pop.is_permitted() => {
+                    chosen.denied.insert(*place);
+                    continue;
+                }
+                Share::Some if pop.only_reads() => _ = chosen.readers.insert(*place),
+                Share::Some if !chosen.add(*place, pop) => {
+                    chosen.unfinished.push(key.clone());
+                    break;
+                }
+                Share::Some if self.turns.iter().any(|it| it.has_rivals(awaited.queue(key))) => {
+                    to_show.insert(awaited, SHOWN_MAX);
+                }
+                Share::Some => {}
+            }
+            supply.take(awaited, pop.count);
+        }
+        // A further pop would take the element that is left to another node.
+        if !supply.has_yielded() {
+            self.show(line, to_show, chosen);
+        }
+        supply.has_yielded()
+    }
+
+    /// Adds pops for clients that will get nothing, so that the log shows them to the other nodes.
+    fn show(
+        &self,
+        line: &BTreeMap<Rank, Awaited>,
+        mut to_show: BTreeMap<&Awaited, usize>,
+        chosen: &mut Chosen,
+    ) {
+        for ((_, place), awaited) in line {
+            if to_show.is_empty() {
+                return;
+            }
+            let pop = &self.clients[place].pop;
+            let Some(left) = to_show.get_mut(awaited) else { continue };
+            if !chosen.pops.contains_key(place) && pop.is_permitted() {
+                *left = if chosen.add(*place, pop) { *left - 1 } else { 0 };
+            }
+            if *left == 0 {
+                to_show.remove(awaited);
+            }
         }
     }
 
-    /// The ways to the clients that [`WaitingPops::next_request`] has served by a read.
-    pub fn take_readers(&mut self) -> Vec<L>
+    /// Ends the wait of a client without a pop.
+    fn settle(&mut self, place: Place, end: PopState) {
+        let Some(client) = self.clients.get_mut(&place) else { return };
+        client.end = Some(end);
+        let pop = Arc::clone(&client.pop);
+        self.settled.push(place);
+        self.leave_lines(place, &pop);
+    }
+
+    /// The ways to the clients whose waits [`WaitingPops::next_request`] has ended without a pop.
+    pub fn take_settled(&mut self) -> Vec<L>
     where
         L: Clone,
     {
-        let readers = self.readers.drain(..).filter_map(|place| self.clients.get(&place));
-        readers.map(|client| client.way.clone()).collect()
+        let settled = self.settled.drain(..).filter_map(|place| self.clients.get(&place));
+        settled.map(|client| client.way.clone()).collect()
     }
 
     /// Takes the answer to the latest request.
@@ -325,7 +457,7 @@ impl<L> WaitingPops<L> {
             }
             match (self.clients.get_mut(&place), popped) {
                 (Some(client), popped) => {
-                    client.popped = Some(popped);
+                    client.end = Some(PopState::Popped(popped));
                     served.woken.push(client.way.clone());
                     self.leave_lines(place, &pop);
                 }
@@ -349,7 +481,7 @@ impl<L> WaitingPops<L> {
     fn leave_lines(&mut self, place: Place, pop: &BlockingPop) {
         for (key, awaited) in pop.wants() {
             if let Some(line) = self.lines.get_mut(key) {
-                line.remove(&turn(place, awaited));
+                line.remove(&rank(place, awaited));
                 if line.is_empty() {
                     self.lines.remove(key);
                     self.filled.remove(key);
@@ -361,9 +493,9 @@ impl<L> WaitingPops<L> {
     /// What has become of a client's pop. If `is_over`, the client wants to wait no longer.
     pub fn state(&mut self, place: Place, is_over: bool) -> PopState {
         let Some(client) = self.clients.get_mut(&place) else { return PopState::Nothing };
-        if let Some(popped) = client.popped.take() {
+        if let Some(end) = client.end.take() {
             self.clients.remove(&place);
-            return PopState::Popped(popped);
+            return end;
         }
         if let UnderWay::Pops(pops) = &self.under_way
             && pops.contains_key(&place)
@@ -379,17 +511,19 @@ impl<L> WaitingPops<L> {
     /// Removes a client that has left. Elements that it has got, or will get, are put back: see
     /// [`WaitingPops::answered`].
     pub fn leave(&mut self, place: Place) {
-        if let Some(Popper { pop, popped, .. }) = self.clients.remove(&place) {
-            match popped {
-                Some(Ok(outcome)) => self.returns.extend(put_back(&pop, &outcome)),
-                Some(Err(_)) => {}
+        if let Some(Popper { pop, end, .. }) = self.clients.remove(&place) {
+            match end {
+                Some(PopState::Popped(Ok(outcome))) => {
+                    self.returns.extend(put_back(&pop, &outcome))
+                }
+                Some(_) => {}
                 None => self.leave_lines(place, &pop),
             }
         }
     }
 }
 
-fn turn(place: Place, awaited: &Awaited) -> Turn {
+fn rank(place: Place, awaited: &Awaited) -> Rank {
     (matches!(awaited, Awaited::Elements(_)), place)
 }
 

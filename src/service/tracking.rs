@@ -5,9 +5,10 @@
 //! again. A client in broadcast mode is registered for prefixes instead, and stays registered.
 //!
 //! **NOLOOP.** A client that does not want messages about its own changes names the keys that it is
-//! about to write. The table counts the changes of these keys until the client has the outcome. If
-//! each key has changed once and each write is certainly done, the changes were the client's own.
-//! Otherwise the client gets the messages: one too many does no harm, a missing one does.
+//! about to write, and its writes get a log entry of their own. The table notes the entry that
+//! changes each of these keys, until the client learns which entry was its own. A reply cannot tell
+//! that: LINSERT returns -1 without a change, and SUNIONSTORE changes only one of its keys. In
+//! doubt the client gets the message: one too many does no harm, a missing one does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
@@ -15,7 +16,7 @@ use std::ops::{Bound, ControlFlow};
 use crate::protocol::{RunKeys, Tracking};
 use crate::store::{Change, Event};
 use crate::types::patterns::for_each_prefix;
-use crate::types::{Database, Key, Value};
+use crate::types::{Database, Index, Key, Value};
 
 /// The memory of a tracked key besides its name, and of each client registered for it.
 const KEY_BYTES: usize = 96;
@@ -58,8 +59,24 @@ pub fn stale_after(changes: &[Change], hidden: &[Key]) -> Stale {
 struct Client<L> {
     way: L,
     tracking: Tracking,
-    /// The keys that the client is writing, with the number of changes of each.
-    writes: BTreeMap<Key, usize>,
+    /// The keys that the client is writing, and what has changed each of them meanwhile.
+    writes: BTreeMap<Key, ChangedBy>,
+}
+
+/// The source of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeSource {
+    /// The log entry with this index.
+    Entry(Index),
+    /// An eventual write, or anything else beside the log.
+    Other,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ChangedBy {
+    Nothing,
+    One(ChangeSource),
+    Several,
 }
 
 /// The sizes of the table, for INFO.
@@ -87,9 +104,15 @@ pub struct TrackingLimits {
 }
 
 impl<L> Client<L> {
-    /// Counts a change of a key that the client itself is writing. False if it is not writing it.
-    fn may_write(&mut self, key: &Key) -> bool {
-        self.writes.get_mut(key).map(|changes| *changes += 1).is_some()
+    /// Notes a change of a key that the client itself is writing. False if it is not writing it.
+    fn may_write(&mut self, key: &Key, source: ChangeSource) -> bool {
+        let Some(changed_by) = self.writes.get_mut(key) else { return false };
+        *changed_by = match *changed_by {
+            ChangedBy::Nothing => ChangedBy::One(source),
+            same @ ChangedBy::One(entry @ ChangeSource::Entry(_)) if entry == source => same,
+            _ => ChangedBy::Several,
+        };
+        true
     }
 }
 
@@ -160,7 +183,7 @@ impl<L: Clone> TrackedKeys<L> {
     /// Registers a client for the keys of a run that it is about to execute.
     pub fn note(&mut self, id: u64, run: &RunKeys) {
         let Some(client) = self.clients.get_mut(&id) else { return };
-        client.writes.extend(run.written.iter().map(|key| (key.clone(), 0)));
+        client.writes.extend(run.written.iter().map(|key| (key.clone(), ChangedBy::Nothing)));
         for key in &run.read {
             let Some(ids) = self.keys.get_mut(key) else {
                 self.keys.insert(key.clone(), vec![id]);
@@ -181,20 +204,30 @@ impl<L: Clone> TrackedKeys<L> {
 
     /// Reports changed keys by their stored names. Calls `tell` for each message, with the ways to
     /// all its receivers.
-    pub fn changed(&mut self, keys: &[Key], mut tell: impl FnMut(Stale, Vec<L>)) {
+    pub fn changed(
+        &mut self,
+        keys: &[Key],
+        source: ChangeSource,
+        mut tell: impl FnMut(Stale, Vec<L>),
+    ) {
         // As in Redis, a key is tracked by its name in all databases.
         let keys: Vec<Key> = keys.iter().cloned().map(Database::client_key).collect();
         for key in &keys {
-            self.forget(key, true, &mut tell);
+            self.forget(key, Some(source), &mut tell);
         }
         if !self.prefixes.is_empty() {
-            self.broadcast(&keys, tell);
+            self.broadcast(&keys, source, tell);
         }
     }
 
-    /// Tells the clients that may cache a key to drop it, and removes the key. `has_changed` is
-    /// false if the key is only removed to make room.
-    fn forget(&mut self, key: &Key, has_changed: bool, tell: &mut impl FnMut(Stale, Vec<L>)) {
+    /// Tells the clients that may cache a key to drop it, and removes the key. `change` is `None`
+    /// if the key is only removed to make room.
+    fn forget(
+        &mut self,
+        key: &Key,
+        change: Option<ChangeSource>,
+        tell: &mut impl FnMut(Stale, Vec<L>),
+    ) {
         let Some(ids) = self.keys.remove(key) else { return };
         self.items -= ids.len();
         self.key_bytes -= key.len();
@@ -205,7 +238,7 @@ impl<L: Clone> TrackedKeys<L> {
             let Some(client) = client.filter(|client| client.tracking.prefixes.is_none()) else {
                 continue;
             };
-            if !(has_changed && client.may_write(key)) {
+            if change.is_none_or(|source| !client.may_write(key, source)) {
                 ways.push(client.way.clone());
             }
         }
@@ -215,7 +248,12 @@ impl<L: Clone> TrackedKeys<L> {
     }
 
     /// One message for each prefix, with all its keys.
-    fn broadcast(&mut self, keys: &[Key], mut tell: impl FnMut(Stale, Vec<L>)) {
+    fn broadcast(
+        &mut self,
+        keys: &[Key],
+        source: ChangeSource,
+        mut tell: impl FnMut(Stale, Vec<L>),
+    ) {
         let mut changed: BTreeMap<Value, Vec<Key>> = BTreeMap::new();
         for key in keys {
             let _ = for_each_prefix(&self.prefixes, key, |prefix, _| {
@@ -231,7 +269,7 @@ impl<L: Clone> TrackedKeys<L> {
                     ways.push(client.way.clone());
                     continue;
                 }
-                let others = keys.iter().filter(|key| !client.may_write(key)).cloned();
+                let others = keys.iter().filter(|key| !client.may_write(key, source)).cloned();
                 let others = distinct(others.collect());
                 if !others.is_empty() {
                     tell(Some(others), vec![client.way.clone()]);
@@ -252,13 +290,19 @@ impl<L: Clone> TrackedKeys<L> {
         }
     }
 
-    /// Ends the writes of a client's latest run. `are_done`: each write has certainly changed its
-    /// keys.
-    pub fn end_writes(&mut self, id: u64, are_done: bool, mut tell: impl FnMut(Stale, Vec<L>)) {
+    /// Ends the writes of a client's latest run. `own` are the sources that have certainly made
+    /// no other client's changes.
+    pub fn end_writes(
+        &mut self,
+        id: u64,
+        own: &[ChangeSource],
+        mut tell: impl FnMut(Stale, Vec<L>),
+    ) {
         let Some(client) = self.clients.get_mut(&id) else { return };
-        let is_told = |(key, changes): (Key, usize)| {
-            let is_own = changes == 0 || changes == 1 && are_done;
-            (!is_own).then_some(key)
+        let is_told = |(key, changed_by)| match changed_by {
+            ChangedBy::Nothing => None,
+            ChangedBy::One(source) if own.contains(&source) => None,
+            ChangedBy::One(_) | ChangedBy::Several => Some(key),
         };
         let told: Vec<Key> =
             std::mem::take(&mut client.writes).into_iter().filter_map(is_told).collect();
@@ -276,7 +320,7 @@ impl<L: Clone> TrackedKeys<L> {
             let next = self.keys.range((behind, Bound::Unbounded)).next();
             let Some((key, _)) = next.or_else(|| self.keys.first_key_value()) else { return };
             let key = key.clone();
-            self.forget(&key, false, &mut tell);
+            self.forget(&key, None, &mut tell);
             self.evicted = Some(key);
         }
     }
@@ -298,6 +342,8 @@ mod tests {
     struct Table {
         tracked: TrackedKeys<u64>,
         said: Vec<String>,
+        /// Each change is an entry of its own.
+        applied: Index,
     }
 
     fn keys(names: &str) -> Vec<Key> {
@@ -336,13 +382,15 @@ mod tests {
 
         #[track_caller]
         fn change(&mut self, names: &str, expected: &[&str]) {
-            self.tracked.changed(&keys(names), hear(&mut self.said));
+            self.applied += 1;
+            let source = ChangeSource::Entry(self.applied);
+            self.tracked.changed(&keys(names), source, hear(&mut self.said));
             self.expect(expected);
         }
 
         #[track_caller]
-        fn end_writes(&mut self, id: u64, are_done: bool, expected: &[&str]) {
-            self.tracked.end_writes(id, are_done, hear(&mut self.said));
+        fn end_writes(&mut self, id: u64, entry: Index, expected: &[&str]) {
+            self.tracked.end_writes(id, &[ChangeSource::Entry(entry)], hear(&mut self.said));
             self.expect(expected);
         }
 
@@ -423,21 +471,22 @@ mod tests {
         table.broadcast(2, "k", true);
         table.write(1, "k1");
         table.change("k1 k2", &["1: k2", "2: k1 k2"]);
-        table.end_writes(1, true, &[]);
+        table.end_writes(1, 1, &[]);
         table.change("k1", &["1: k1", "2: k1"]);
         table.write(1, "k1 k2 k3");
         table.change("k1 k3", &["2: k1 k3"]);
         table.change("k1", &["2: k1"]);
-        table.end_writes(1, true, &["1: k1"]);
+        table.end_writes(1, 3, &["1: k1"]);
         table.write(1, "k1 k2");
         table.change("k1", &["2: k1"]);
-        table.end_writes(1, false, &["1: k1"]);
+        // Its own entry has changed nothing.
+        table.end_writes(1, 0, &["1: k1"]);
         table.track(3, Tracking { no_loop: true, ..Tracking::default() });
         table.read(3, "x y");
         table.write(3, "x");
         table.change("x", &[]);
         table.change("y", &["3: y"]);
-        table.end_writes(3, true, &[]);
+        table.end_writes(3, 6, &[]);
     }
 
     #[test]

@@ -14,6 +14,7 @@
 //! until the next one. A few short commands can make a long value again and again. So if the
 //! changes take too much memory, they lose their values.
 
+use super::PopAttempt;
 use crate::types::{
     Command, Database, Edit, Expiry, Index, Key, Publication, Record, UnixTime, Value, Version,
 };
@@ -192,6 +193,8 @@ pub(super) struct Changes {
     pub want_filled: bool,
     /// See [`Writer::filled`](super::Writer::filled).
     pub filled: Vec<Key>,
+    /// See [`Writer::pop_attempts`](super::Writer::pop_attempts).
+    pub pop_attempts: Vec<PopAttempt>,
     /// See [`Writer::has_cleared`](super::Writer::has_cleared).
     pub has_cleared: bool,
     /// The entry that is being applied.
@@ -284,6 +287,7 @@ impl Changes {
         self.list.clear();
         self.hidden.clear();
         self.filled.clear();
+        self.pop_attempts.clear();
         self.published.clear();
         (self.index, self.bytes, self.are_bare, self.has_cleared) = (index, 0, false, false);
     }

@@ -16,6 +16,7 @@ use super::databases::slots_of;
 use super::digest::StateDigest;
 use super::garbage::Garbage;
 use super::ledger::Ledger;
+use super::pop_attempts::PopAttempt;
 use super::prefetch;
 use super::requests::{Admission, AppliedRequests};
 use super::snapshot::Snapshot;
@@ -191,6 +192,11 @@ impl Writer {
     /// or had some in between. For clients that wait for elements: it costs texts nothing.
     pub fn filled(&self) -> &[Key] {
         &self.changes.filled
+    }
+
+    /// The pops of the latest entry, noted along with [`Writer::filled`].
+    pub fn pop_attempts(&self) -> &[PopAttempt] {
+        &self.changes.pop_attempts
     }
 
     /// True if the latest entry has cleared a database. [`Writer::filled`] lacks its streams.

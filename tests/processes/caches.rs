@@ -116,3 +116,38 @@ fn a_client_hears_that_an_eventual_write_was_deleted_before_the_log_had_it() {
         }
     }
 }
+
+#[test]
+fn a_write_that_changes_nothing_hides_no_change_of_another_client_with_noloop() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let other = &mut cluster.nodes[0].resp();
+    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    for (change, idle_write) in [
+        ("RPUSH list a", "LINSERT list BEFORE missing b"),
+        ("HINCRBY hash a 1", "HEXPIRE hash 100 FIELDS 1 missing"),
+        ("RPUSH trimmed a", "LTRIM trimmed 0 -1"),
+        ("ZINCRBY source 1 a", "ZUNIONSTORE union 1 source"),
+    ] {
+        let (change, idle_write) = (words(change), words(idle_write));
+        let mut cache = Cache::new(&cluster.nodes[0], &["NOLOOP"]);
+        other.call(&change).unwrap();
+        // The change must come while the write is under way, which takes some tries.
+        for _ in 0..20 {
+            cache.reader.call(&["EXISTS", change[1]]).unwrap();
+            other.send(&change).unwrap();
+            assert_eq!(cache.reader.call(&idle_write).unwrap().error(), None);
+            other.receive().unwrap();
+            cache.hear(Some(change[1]));
+        }
+    }
+
+    // The client hears nothing of its own changes, whatever their replies are.
+    let mut cache = Cache::new(&cluster.nodes[0], &["BCAST", "NOLOOP"]);
+    for line in ["SET own 1", "GETDEL own", "RPUSH own a b", "LPOP own", "DEL own missing"] {
+        assert_eq!(cache.reader.call(&words(line)).unwrap().error(), None);
+    }
+    other.set("foreign", "1");
+    let first = cache.listener.receive().unwrap();
+    assert_eq!(first.items()[2], Reply::Array(vec![Reply::Bulk("foreign".into())]));
+}

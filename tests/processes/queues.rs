@@ -1,13 +1,15 @@
 //! Clients that wait for elements of lists and sorted sets, through real nodes.
 
 use std::collections::BTreeSet;
+use std::net::Shutdown;
+use std::sync::mpsc;
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use crate::common::client::{Reply, Resp};
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
 
 fn call(client: &mut Resp, line: &str) -> Reply {
@@ -171,4 +173,88 @@ fn no_job_is_done_twice_or_lost_while_leaders_are_killed() {
     let done = done.into_inner();
     let distinct: BTreeSet<u64> = done.iter().copied().collect();
     assert_eq!((done.len(), distinct.len()), (JOBS, JOBS), "done, and distinct");
+}
+
+/// Gives `jobs` jobs, one by one, to workers at these nodes. Returns the number that each has got.
+pub fn share_jobs(nodes: &[&Node], (put, wait): (&str, &str), jobs: usize) -> Vec<usize> {
+    let (mut producer, (report, reports)) = (nodes[0].resp(), mpsc::channel());
+    let (mut workers, mut shares) = (Vec::new(), vec![0; nodes.len()]);
+    nodes.iter().for_each(|node| workers.push(node.resp()));
+    let sockets: Vec<_> = workers.iter().map(|it| it.stream().try_clone().unwrap()).collect();
+    scope(|scope| {
+        for (number, mut worker) in workers.into_iter().enumerate() {
+            let (report, words) = (report.clone(), wait.split(' ').collect::<Vec<_>>());
+            worker.stream().set_read_timeout(Some(SOON * 4)).unwrap();
+            scope.spawn(move || {
+                while worker.call(&words).is_ok_and(|reply| reply.error().is_none()) {
+                    report.send(number).unwrap();
+                }
+            });
+        }
+        let mut askers: Vec<Resp> = nodes.iter().map(|node| node.resp()).collect();
+        for _ in 0..jobs {
+            for (node, asker) in nodes.iter().zip(&mut askers) {
+                has_blocked(asker, nodes.iter().filter(|other| other.port == node.port).count());
+            }
+            assert_eq!(call(&mut producer, put).error(), None);
+            shares[reports.recv_timeout(SOON).expect("a worker gets the job")] += 1;
+        }
+        sockets.iter().for_each(|socket| socket.shutdown(Shutdown::Both).unwrap());
+    });
+    nodes.iter().for_each(|node| has_blocked(&mut node.resp(), 0));
+    shares
+}
+
+#[test]
+fn workers_at_all_nodes_get_their_share_of_jobs_that_come_one_by_one() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    let nodes: Vec<&Node> = cluster.nodes.iter().collect();
+    assert!(call(&mut nodes[0].resp(), "XGROUP CREATE stream workers $ MKSTREAM").is_ok());
+    for commands in [
+        ("RPUSH list job", "BLPOP other list 0"),
+        ("RPUSH source job", "BLMOVE source work LEFT LEFT 0"),
+        ("ZADD sorted 1 job", "BZPOPMIN sorted 0"),
+        ("XADD stream * job 1", "XREADGROUP GROUP workers any BLOCK 0 STREAMS stream >"),
+    ] {
+        // Ten each, unless a busy machine lets a node miss its turn.
+        let shares = share_jobs(&nodes, commands, 30);
+        assert!(shares.iter().all(|jobs| *jobs >= 4), "{commands:?}: {shares:?}");
+    }
+}
+
+#[test]
+fn a_waiting_client_that_has_lost_a_right_is_refused_and_leaves_the_element_to_the_next() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let (node, own) = (&cluster.nodes[0], &mut cluster.nodes[0].resp());
+    assert!(call(own, "XGROUP CREATE s g $ MKSTREAM").is_ok());
+    let key_error = "NOPERM No permissions to access a key";
+    for (wait, put, loss, error) in [
+        ("BLPOP l 0", "RPUSH l job", "resetkeys ~other", key_error),
+        ("BLMOVE l work LEFT LEFT 0", "RPUSH l job", "resetkeys ~l", key_error),
+        ("BZPOPMIN z 0", "ZADD z 1 job", "resetkeys %R~z", key_error),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "XADD s * job 1", "resetkeys", key_error),
+        ("XREAD BLOCK 0 STREAMS s $", "XADD s * job 2", "resetkeys", key_error),
+        (
+            "BRPOP l 0",
+            "RPUSH l job",
+            "-brpop",
+            "NOPERM User worker has no permissions to run the 'brpop' command",
+        ),
+    ] {
+        assert!(call(own, "ACL SETUSER worker on >secret resetkeys ~* +@all").is_ok());
+        let (worker, next) = (&mut node.resp(), &mut node.resp());
+        assert!(call(worker, "AUTH worker secret").is_ok());
+        send(worker, wait);
+        has_blocked(own, 1);
+        send(next, wait);
+        has_blocked(own, 2);
+        assert!(call(own, &format!("ACL SETUSER worker {loss}")).is_ok());
+        assert_eq!(call(own, put).error(), None);
+        assert_eq!(worker.receive().unwrap().error(), Some(error), "{wait}");
+        assert!(format!("{:?}", next.receive().unwrap()).contains("job"), "{wait}");
+        has_blocked(own, 0);
+    }
+    assert!(format!("{:?}", call(own, "ACL LOG 1")).contains("brpop"));
 }

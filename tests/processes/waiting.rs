@@ -1,10 +1,10 @@
 //! Clients that wait for an event of their node, and who wakes them.
 
-use std::thread::scope;
+use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use crate::common::client::{Reply, Resp};
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, busy, eventually, shared};
 
 /// An hour in milliseconds. A client that waits for so long was not woken.
@@ -151,4 +151,69 @@ fn thousands_of_waiting_clients_take_no_processor_time() {
     for client in &mut clients {
         assert!(matches!(client.receive().unwrap(), Reply::Array(_)));
     }
+}
+
+/// A client of a node that has just started, as soon as the node serves a command of the first
+/// feature level.
+fn first_client(node: &Node) -> Resp {
+    eventually("the node serves", SOON, || {
+        let mut client = Resp::connect(node.port).ok()?;
+        client.call(&["DEL", "none"]).ok()?.number().map(|_| client)
+    })
+}
+
+#[test]
+fn commands_wait_for_the_feature_level_of_a_new_cluster() {
+    let _shared = shared();
+    // The leader raises the level some heartbeats after its election.
+    let slow = ["--heartbeat-interval=300", "--election-timeout=1500"];
+    for (size, lines, reply) in [
+        (1, &["HSET hash field value"][..], ":1"),
+        (1, &["MULTI", "SET text value", "XADD stream 1-1 field value", "EXEC"], r#"[+OK, "1-1"]"#),
+        (1, &["EVAL return(7) 0"], ":7"),
+        (1, &["ACL SETUSER worker"], "+OK"),
+        (2, &["RPUSH list job", "BLPOP list 0"], r#"["list", "job"]"#),
+    ] {
+        let mut cluster = Cluster::new(size, &slow);
+        cluster.start_all();
+        let client = &mut first_client(&cluster.nodes[0]);
+        let replies: Vec<Reply> = lines.iter().map(|line| call(client, line)).collect();
+        assert_eq!(format!("{:?}", replies.last().unwrap()), reply, "{replies:?}");
+    }
+}
+
+#[test]
+fn a_single_new_node_refuses_no_command_of_its_first_client() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.start_all();
+    let port = cluster.nodes[0].port;
+    // The client waits in the listener's backlog from the moment at which the port is open.
+    let deadline = Instant::now() + SOON;
+    let mut client = loop {
+        match Resp::connect(port) {
+            Ok(client) => break client,
+            Err(error) => assert!(Instant::now() < deadline, "{error}"),
+        }
+        sleep(Duration::from_millis(1));
+    };
+    assert_eq!(call(&mut client, "HSET hash field value"), Reply::Integer(1));
+}
+
+#[test]
+fn commands_do_not_wait_for_a_feature_level_that_cannot_come() {
+    let _shared = shared();
+    let patient = "--request-timeout=600000";
+    for level in ["--feature-level=1", "--feature-level=4"] {
+        let mut cluster = Cluster::new(1, &[patient, level]);
+        cluster.start_all();
+        let reply = call(&mut first_client(&cluster.nodes[0]), "HSET hash field value");
+        assert!(reply.error().is_some_and(|it| it.contains("all nodes are upgraded")), "{reply:?}");
+    }
+    // A new cluster needs all members once.
+    let mut cluster = Cluster::new(3, &[patient]);
+    cluster.nodes[0].start();
+    let client = &mut eventually("it listens", SOON, || Resp::connect(cluster.nodes[0].port).ok());
+    let reply = call(client, "HSET hash field value");
+    assert!(reply.error().is_some_and(|it| it.starts_with("LOADING ")), "{reply:?}");
 }

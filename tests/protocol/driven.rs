@@ -15,7 +15,8 @@ use nodesync::protocol::{
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
-    Answer, Compacted, Feed, Kind, Next, NodeView, Page, Request, SessionDriver, Signal,
+    Answer, ChangeSource, Compacted, Feed, Kind, Next, NodeView, Page, Request, SessionDriver,
+    Signal,
 };
 use nodesync::store::{Applied, Change, Event, Writer};
 use nodesync::types::groups::{SlotRange, SlotSet};
@@ -312,9 +313,8 @@ impl NodeView for FakeNode {
         }
     }
 
-    fn end_tracked_writes(&self, are_done: bool) {
-        let done = if are_done { "done" } else { "perhaps not done" };
-        self.log.borrow_mut().push(format!("written: {done}"));
+    fn end_tracked_writes(&self, own: &[ChangeSource]) {
+        self.log.borrow_mut().push(format!("written by: {own:?}"));
     }
 }
 

@@ -60,6 +60,7 @@ impl Pause {
             | Work::WaitFor(_)
             | Work::Flush
             | Work::Close
+            | Work::AwaitLevel
             | Work::Delay { .. }
             | Work::Pause(_) => (false, false),
         };

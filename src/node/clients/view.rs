@@ -17,7 +17,8 @@ use crate::protocol::{
 };
 use crate::replica::Status;
 use crate::service::{
-    AwaitedEntry, Compacted, EffortPermit, Kind, NodeView, Page, Place, PopState, Signal,
+    AwaitedEntry, ChangeSource, Compacted, EffortPermit, Kind, NodeView, Page, Place, PopState,
+    Signal,
 };
 use crate::store::Store;
 use crate::types::{
@@ -196,7 +197,7 @@ impl NodeView for ClientView<'_> {
     }
 
     fn invalidate(&self, keys: &[Key]) {
-        self.shared.core.caches.changed(keys);
+        self.shared.core.caches.changed(keys, ChangeSource::Other);
     }
 
     fn has_closed_itself(&self) -> bool {
@@ -238,8 +239,8 @@ impl NodeView for ClientView<'_> {
         self.shared.core.caches.note(self.client, run);
     }
 
-    fn end_tracked_writes(&self, are_done: bool) {
-        self.shared.core.caches.end_writes(self.client, are_done);
+    fn end_tracked_writes(&self, own: &[ChangeSource]) {
+        self.shared.core.caches.end_writes(self.client, own);
     }
 
     fn effort_permit(&self) -> Option<EffortPermit> {

@@ -34,7 +34,7 @@ use super::stop::Fatal;
 use crate::clock::Now;
 use crate::protocol::{Job, ServerInfo};
 use crate::service::groups::{Facts, GroupNode, GroupSettings, Groups, Way};
-use crate::service::{Answer, Inbox, ReplyTo, Request, RequestHandle, Ticket};
+use crate::service::{Answer, Contender, Inbox, ReplyTo, Request, RequestHandle, Ticket};
 use crate::store::Store;
 use crate::types::groups::SlotRange;
 use crate::types::{Index, Publication, Rejected, UnixTime, Version};
@@ -166,6 +166,11 @@ impl GroupNode for Node<'_> {
 
     fn watch_filled(&mut self) {
         self.shared.groups.wants_filled.store(true, Ordering::SeqCst);
+        self.shared.core.pops.follow_turns();
+    }
+
+    fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
+        self.shared.core.pops.rivals_ahead(queue, is_in_line)
     }
 
     fn publish(&mut self, publication: &Publication) {

@@ -16,7 +16,8 @@ use crate::node::users::UserChange;
 use crate::replica::Input;
 use crate::service::groups::GroupInput;
 use crate::service::{
-    Answer, Answers, ApplyWork, Consequence, ParkedReads, consequence, own_request, stale_after,
+    Answer, Answers, ApplyWork, ChangeSource, Consequence, ParkedReads, consequence,
+    other_proposer, own_request, stale_after,
 };
 use crate::store::{Change, StateDigest, Writer};
 use crate::types::{Entry, Index, Level, Members, RequestId};
@@ -156,7 +157,10 @@ impl Applier<'_> {
         match stale_after(self.writer.changes(), self.writer.hidden()).filter(|_| is_noted) {
             None => self.shared.core.caches.all_changed(),
             Some(keys) if keys.is_empty() => {}
-            Some(keys) => self.shared.core.caches.changed(&keys),
+            Some(keys) => {
+                let source = ChangeSource::Entry(self.writer.applied().index);
+                self.shared.core.caches.changed(&keys, source);
+            }
         }
     }
 
@@ -215,7 +219,7 @@ impl Applier<'_> {
             }
             match pops.are_there() {
                 true if are_popped && !self.writer.has_cleared() => {
-                    pops.changed(self.writer.filled());
+                    pops.changed(&self.writer, other_proposer(entry, own));
                 }
                 // The changes are unknown also if the first client has come during the entry.
                 true => pops.all_changed(),

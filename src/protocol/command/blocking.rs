@@ -90,15 +90,16 @@ fn patience(word: &[u8]) -> Result<Option<Duration>, Reply> {
 
 /// The question that lets a command wait. `timeout` is the word with its time-out.
 pub fn question(
-    parsed: &ParsedCommand<'_>,
+    pop: BlockingPop,
+    shape: ReplyShape,
     timeout: &[u8],
     consistency: Consistency,
 ) -> Result<Question, Reply> {
-    let patience = match parsed.shape {
+    let patience = match shape {
         ReplyShape::Streams => streams::patience(timeout)?,
         _ => patience(timeout)?,
     };
-    let pop = Arc::new(BlockingPop::new(&parsed.command));
+    let pop = Arc::new(pop);
     Ok(Question::Pop { pop, patience, is_strong: consistency == Consistency::Strong })
 }
 

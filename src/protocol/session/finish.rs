@@ -2,6 +2,8 @@
 //! replies.
 
 use super::{InProgress, Session, WriteResults};
+use crate::protocol::admission::check_rights;
+use crate::protocol::blocking_pop::BlockingPop;
 use crate::protocol::command::Response;
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::line;
@@ -74,6 +76,23 @@ impl Session {
             }
             _ => self.put(shape, answer),
         }
+    }
+
+    /// Finishes a [`Work::AwaitLevel`](crate::protocol::Work::AwaitLevel). If the wait
+    /// `is_overdue`, the command is judged by the level that the node knows so far.
+    pub fn finish_level_wait(&mut self, is_overdue: bool) {
+        debug_assert_eq!(self.in_progress, InProgress::AwaitLevel);
+        (self.in_progress, self.is_level_overdue) = (InProgress::Nothing, is_overdue);
+    }
+
+    /// Finishes a [`Question::Pop`](crate::protocol::Question::Pop) with NOPERM if the user may no
+    /// longer call its command. Returns true then.
+    pub fn refuse_unpermitted(&mut self, pop: &BlockingPop) -> bool {
+        self.conn.follow_users();
+        let checked = pop.request().map(|(spec, args)| check_rights(&self.conn, spec, args));
+        let Some(Err(refused)) = checked else { return false };
+        self.finish_ask(refused.reply(&self.conn, true));
+        true
     }
 
     /// Finishes a [`Question::Pop`](crate::protocol::Question::Pop).

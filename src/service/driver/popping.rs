@@ -11,8 +11,8 @@ use super::waiting::{UNBLOCKED, waiting_time};
 use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
 use crate::protocol::{BlockingPop, Reply, Unblocked};
-use crate::service::Errand;
 use crate::service::completion::ClientAnswer;
+use crate::service::groups::{Errand, Watch};
 use crate::service::node_view::NodeView;
 use crate::service::pops::{Place, PopState, Popped};
 use crate::service::shell::Request;
@@ -34,6 +34,8 @@ const PLACE_BYTES: usize = 200;
 /// A client's blocking pop.
 pub(super) struct Popping {
     pop: Arc<BlockingPop>,
+    /// The moment at which the command came.
+    since: Now,
     /// `None`: it waits for ever.
     deadline: Option<Now>,
     stage: Stage,
@@ -64,15 +66,21 @@ enum Stage {
 }
 
 impl Popping {
-    pub fn new(pop: Arc<BlockingPop>, deadline: Option<Now>, is_strong: bool) -> Popping {
+    pub fn new(
+        pop: Arc<BlockingPop>,
+        since: Now,
+        patience: Option<Duration>,
+        is_strong: bool,
+    ) -> Popping {
+        let deadline = patience.map(|patience| since + patience);
         let (stage, must_ask) = (Stage::Look { is_sure: !is_strong }, pop.is_of_consumer());
-        Popping { pop, deadline, stage, has_waited: false, must_ask }
+        Popping { pop, since, deadline, stage, has_waited: false, must_ask }
     }
 
     /// The memory of the pop, with its places in line.
     pub fn own_bytes(&self) -> usize {
         let keys = self.pop.keys.iter().map(|key| key.len() + PLACE_BYTES);
-        self.pop.command.len() + keys.sum::<usize>()
+        self.pop.own_bytes() + keys.sum::<usize>()
     }
 }
 
@@ -80,6 +88,12 @@ impl SessionDriver {
     /// Continues a blocking pop. Returns the client's next need until it has its reply.
     pub(super) fn pop(&mut self, view: &impl NodeView, mut popping: Box<Popping>) -> Option<Next> {
         match popping.stage {
+            Stage::Look { .. }
+                if popping.has_waited && self.session.refuse_unpermitted(&popping.pop) =>
+            {
+                self.count_wait(view);
+                None
+            }
             Stage::Look { is_sure: true }
                 if popping.pop.only_reads() && !is_elsewhere(view, &popping.pop) =>
             {
@@ -130,7 +144,7 @@ impl SessionDriver {
                 PopState::UnderWay if view.now() < until => {
                     self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(Some(until)))
                 }
-                PopState::UnderWay | PopState::Nothing => {
+                PopState::UnderWay | PopState::Nothing | PopState::Denied => {
                     view.leave_line(place);
                     self.end_without_element(view)
                 }
@@ -153,10 +167,8 @@ impl SessionDriver {
         let has_gone = is_elsewhere(view, &popping.pop);
         match view.pop_state(place, has_gone) {
             PopState::Popped(popped) => return self.end_pop(view, popped),
-            PopState::Nothing if has_gone => {
-                (popping.stage, popping.has_waited) = (Stage::Look { is_sure: false }, true);
-                return self.pop(view, popping);
-            }
+            PopState::Denied => return self.look_again(view, popping),
+            PopState::Nothing if has_gone => return self.look_again(view, popping),
             // The outcome wakes the client only if it is an element.
             PopState::UnderWay if has_gone => {
                 let soon = Some(view.now() + Duration::from_millis(10));
@@ -166,6 +178,12 @@ impl SessionDriver {
         }
         let until = popping.deadline;
         self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(until))
+    }
+
+    /// Begins a pop anew whose client has left its lines.
+    fn look_again(&mut self, view: &impl NodeView, mut popping: Box<Popping>) -> Option<Next> {
+        (popping.stage, popping.has_waited) = (Stage::Look { is_sure: false }, true);
+        self.pop(view, popping)
     }
 
     /// Lets the group that owns the keys watch them for this long.
@@ -181,7 +199,8 @@ impl SessionDriver {
         }
         view.block();
         (popping.stage, popping.has_waited) = (Stage::Watching, true);
-        let errand = Errand::Watch(Arc::clone(&popping.pop), time);
+        let errand =
+            Errand::Watch(Watch { pop: Arc::clone(&popping.pop), since: popping.since, time });
         self.ask(Activity::Pop(popping), Request::Errand(errand))
     }
 
@@ -206,6 +225,7 @@ impl SessionDriver {
         popping: Box<Popping>,
         answer: ClientAnswer<'_>,
     ) {
+        let may_have_element = matches!(answer, ClientAnswer::MayRead);
         let popped = match answer {
             ClientAnswer::Outcomes(mut outcomes, _) => outcomes.pop().unwrap_or(Outcome::Nil),
             ClientAnswer::Unserved(unserved) => Outcome::Failed(Failure::Unserved(unserved)),
@@ -213,7 +233,9 @@ impl SessionDriver {
         };
         if let Some(mut popping) = self.finish_unless_nil(view, popping, popped) {
             popping.stage = match popping.stage {
-                Stage::Watching => Stage::Woken,
+                Stage::Watching if may_have_element => Stage::Woken,
+                // A pop between two watches could take the element of an earlier client.
+                Stage::Watching => Stage::Missed,
                 _ if is_elsewhere(view, &popping.pop) => Stage::Missed,
                 _ => Stage::Look { is_sure: true },
             };

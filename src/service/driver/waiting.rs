@@ -1,15 +1,17 @@
 //! The part of a driver that waits: for its client, or for events of the node (WAIT, CHANGES,
-//! MEMBER).
+//! MEMBER, the first feature level of a cluster).
 
 use std::time::Duration;
 
-use super::{Activity, Next, SessionDriver};
+use super::{Activity, LOADING_STEP, Next, SessionDriver};
 use crate::clock::Now;
-use crate::protocol::{Reply, Unblocked};
+use crate::protocol::{Reply, Unblocked, Work};
+use crate::service::completion::ClientAnswer;
 use crate::service::feed::{Followed, Following};
 use crate::service::node_view::{NodeView, Signal};
+use crate::service::shell::Request;
 use crate::service::wait::Wait;
-use crate::types::{MemberChange, Unknown};
+use crate::types::{Index, Level, MemberChange, Unknown};
 
 /// The interval at which MEMBER looks at its change again. The change may get lost with a leader,
 /// so somebody must repeat it anyway.
@@ -79,6 +81,32 @@ impl SessionDriver {
         None
     }
 
+    /// Lets a command wait until the node knows the feature level, as long as SET would wait for a
+    /// leader. Returns the client's next need until then.
+    pub(super) fn await_level(&mut self, view: &impl NodeView) -> Option<Next> {
+        let is_awaited = is_level_awaited(view);
+        if !is_awaited || waiting_time(view) >= self.launched + self.request_timeout {
+            self.session.finish_level_wait(is_awaited);
+            return None;
+        }
+        // The node has met no leader yet. The replica holds a read while one may come, and refuses
+        // it at once otherwise.
+        if view.awaited() == Some(Index::MAX) {
+            return self.ask(Activity::AwaitLevel, Request::Read);
+        }
+        self.sleep(Activity::Held(Box::new(Work::AwaitLevel)), Next::Delay(LOADING_STEP))
+    }
+
+    /// Takes the answer to the read of a command that waits for the feature level.
+    pub(super) fn take_read_index(&mut self, view: &impl NodeView, answer: &ClientAnswer<'_>) {
+        // After a ReadIndex the node has the latest level. Only a new cluster has yet to raise it.
+        if matches!(answer, ClientAnswer::MayRead) && view.awaits_level() {
+            self.activity = Activity::Held(Box::new(Work::AwaitLevel));
+        } else {
+            self.session.finish_level_wait(true);
+        }
+    }
+
     /// Continues MEMBER. Returns the client's next need until the change is made.
     pub(super) fn change_members(
         &mut self,
@@ -98,6 +126,12 @@ impl SessionDriver {
         self.note_time(view);
         None
     }
+}
+
+/// True if the feature level may be higher in a moment: a new or restored cluster is about to raise
+/// it, and a node that still loads the log may find a higher one there.
+pub(super) fn is_level_awaited(view: &impl NodeView) -> bool {
+    view.level() < Level::NEWEST && (view.awaited().is_some() || view.awaits_level())
 }
 
 /// The time for a client that waits. If CLIENT UNBLOCK or a stop ends its wait, its time is over.

@@ -22,7 +22,7 @@ use crate::service::effort::{EFFORT_MAX, Withheld, effort_made};
 use crate::service::{Answer, Request, RequestHandle, Ticket};
 use crate::store::{AppliedSizes, Verdict, verdict};
 use crate::types::groups::{ForeignId, GROUPS_MAX, Group, GroupStep, SlotSet};
-use crate::types::{Command, Failure, GroupId, Key, Level, Outcome, Rejected, Unknown};
+use crate::types::{Awaited, Command, Failure, GroupId, Key, Level, Outcome, Rejected, Unknown};
 
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
 const READ_BYTES: usize = 4 << 20;
@@ -119,13 +119,9 @@ impl Gateway {
             }
             Call::Common => self.ask(cx, origin, Request::Read, Then::Describe),
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
-            Call::Watch { wants, millis } => {
-                // Before the look at the keys, so that no element comes unnoticed in between.
-                cx.node.watch_filled();
-                let until = cx.deadline().min(cx.node.now() + Duration::from_millis(millis));
-                let watcher = Watcher { origin, wants: wants.into_iter().collect(), until };
-                let ticket = self.next_ticket();
-                self.watchers.add(cx.node.store(), ticket, watcher).map(|_| Body::Done(true))
+            Call::Watch { wants, millis } => self.watch(cx, origin, wants, millis, 0),
+            Call::WatchInLine { wants, millis, waited_micros } => {
+                self.watch(cx, origin, wants, millis, waited_micros)
             }
             Call::Publish(publications) => {
                 publications.iter().for_each(|publication| cx.node.publish(publication));
@@ -145,6 +141,25 @@ impl Gateway {
         // loaded its layout.
         self.level = cx.node.facts().level.max(Level::GROUPS);
         Command::decode_all(commands).flatten().all(|it| is_allowed(&it, self.level))
+    }
+
+    /// Lets a call wait for an element, unless its client should pop at once.
+    fn watch(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        wants: Vec<(Key, Awaited)>,
+        millis: u64,
+        waited_micros: u64,
+    ) -> Option<Body> {
+        // Before the look at the keys, so that no element comes unnoticed in between.
+        cx.node.watch_filled();
+        let now = cx.node.now();
+        let until = cx.deadline().min(now + Duration::from_millis(millis));
+        let watcher = Watcher { origin, wants: wants.into_iter().collect(), until };
+        // The client may have begun to wait before this node started.
+        let place = (i128::from(now.0) - i128::from(waited_micros), self.next_ticket());
+        self.watchers.add(cx.node.store(), place, watcher).map(|_| Body::Done(true))
     }
 
     fn next_ticket(&mut self) -> Ticket {
@@ -259,7 +274,7 @@ impl Gateway {
     /// Takes keys that may have got elements.
     pub fn filled(&mut self, cx: &mut Context<'_>, keys: &[Key]) {
         for key in keys {
-            let woken = self.watchers.filled(cx.node.store(), key);
+            let woken = self.watchers.filled(&*cx.node, key);
             woken.into_iter().for_each(|origin| respond(cx, origin, Body::Done(true)));
         }
     }
@@ -275,7 +290,11 @@ impl Gateway {
             };
             respond(cx, origin, Body::Unserved(unserved));
         }
-        self.watchers.overdue(now).into_iter().for_each(|it| respond(cx, it, Body::Done(false)));
+        self.filled(cx, &self.watchers.yielded(now));
+        let overdue = self.watchers.overdue(now);
+        // A node without a leader may have missed elements. The client's pop finds another member.
+        let may_have_missed = !overdue.is_empty() && cx.node.facts().leader.is_none();
+        overdue.into_iter().for_each(|origin| respond(cx, origin, Body::Done(may_have_missed)));
         if let Some((origin, mut survey)) = self.surveys.pop_front() {
             match survey.go_on(cx.node.store()) {
                 Some((slots, outcome)) => {

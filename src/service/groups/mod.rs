@@ -54,7 +54,7 @@ use self::mover::Mover;
 pub use self::node::{Facts, GroupNode, GroupSettings, Way};
 use self::relay::Relay;
 use self::router::Router;
-pub use self::router::{Errand, ErrandBox};
+pub use self::router::{Errand, ErrandBox, Watch};
 use super::completion::{Answer, Answers, ReplyTo, Ticket};
 use crate::clock::Now;
 use crate::codec::ByteForm;

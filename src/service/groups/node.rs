@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::clock::Now;
 use crate::protocol::{Job, ServerInfo};
 use crate::replica::Replica;
-use crate::service::{Answer, Request, RequestHandle, Ticket};
+use crate::service::{Answer, Contender, Request, RequestHandle, Ticket};
 use crate::store::Store;
 use crate::types::groups::{Group, SlotRange};
 use crate::types::{Index, Level, NodeId, Publication, Rejected, UnixTime, Version};
@@ -129,8 +129,12 @@ pub trait GroupNode {
     fn submit(&mut self, ticket: Ticket, job: Job);
 
     /// From now on, and while [`Groups::has_watchers`](super::Groups::has_watchers), the keys of
-    /// [`Writer::filled`](crate::store::Writer::filled) come as inputs.
-    fn watch_filled(&mut self) {}
+    /// [`Writer::filled`](crate::store::Writer::filled) come as inputs. The node also follows the
+    /// turns of those who pop.
+    fn watch_filled(&mut self);
+
+    /// See [`WaitingPops::rivals_ahead`](crate::service::WaitingPops::rivals_ahead).
+    fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64>;
 
     /// Tells the listeners of all members of this group.
     fn publish(&mut self, publication: &Publication);

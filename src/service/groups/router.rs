@@ -18,7 +18,8 @@ use crate::rng::Rng;
 use crate::service::{Answer, Answers, ReplyTo};
 use crate::store::slot::slot_number;
 use crate::types::{
-    Command, Expiry, Failure, GroupId, Index, Outcome, Rejected, Unknown, Unserved, When, Write,
+    Command, Expiry, Failure, GroupId, Index, Level, Outcome, Rejected, Unknown, Unserved, When,
+    Write,
 };
 
 /// From this many bytes on, a call takes the commands of no further errand.
@@ -53,8 +54,20 @@ pub enum Errand {
     Rest(Vec<Outcome>, Index),
     /// → [`Answer::Job`].
     Job(Box<Job>),
-    /// → [`Answer::MayRead`] once a key of the pop may have an element, or after this time.
-    Watch(Arc<BlockingPop>, Duration),
+    /// → [`Answer::MayRead`] if a key of the pop may have an element for it, or the outcome nil if
+    /// none has come in its time.
+    Watch(Watch),
+}
+
+/// A client's wait for an element at another group, or a part of it.
+#[derive(Debug)]
+pub struct Watch {
+    /// The pop that waits.
+    pub pop: Arc<BlockingPop>,
+    /// The moment at which its client began to wait.
+    pub since: Now,
+    /// The length of this part.
+    pub time: Duration,
 }
 
 /// Takes errands to [`Groups`](super::Groups), from any thread. It must not block.
@@ -90,7 +103,11 @@ struct Underway {
 enum Task {
     Commands(Trip, Form),
     Job(JobTrip),
-    Watch(Arc<BlockingPop>, Duration),
+    Watch {
+        watch: Watch,
+        /// True if the called group says whether the client has anything to look for.
+        is_in_line: bool,
+    },
 }
 
 /// The kind of errand that commands stem from.
@@ -139,7 +156,7 @@ impl Router {
                     None => Task::Job(trip),
                 }
             }
-            Errand::Watch(pop, patience) => Task::Watch(pop, patience),
+            Errand::Watch(watch) => Task::Watch { watch, is_in_line: false },
         };
         let (number, deadline) = (self.next_number(), cx.deadline());
         self.errands.insert(number, Underway { reply_to, task, deadline, calls: 0, setbacks: 0 });
@@ -178,12 +195,18 @@ impl Router {
                     Err(Unsent::Refused(end)) => self.answer(cx, number, Answer::Job(end)),
                 };
             }
-            Task::Watch(pop, patience) => {
+            Task::Watch { watch: Watch { pop, since, time }, is_in_line } => {
                 let group = cx.hints.owner(pop.keys.first().map_or(0, |key| slot_number(key)));
                 let wants = pop.wants().map(|(key, awaited)| (key.clone(), awaited.clone()));
-                let millis = patience.as_millis() as u64 + 1;
-                let call = Call::Watch { wants: wants.collect(), millis };
-                return cx.call(group, call, purpose, cx.node.now() + *patience + WATCH_SLACK);
+                let (wants, millis) = (wants.collect(), time.as_millis() as u64 + 1);
+                let waited_micros = cx.node.now().since(*since).as_micros() as u64;
+                *is_in_line = cx.hints.level(group) >= Some(Level::BOUNDS);
+                let call = if *is_in_line {
+                    Call::WatchInLine { wants, millis, waited_micros }
+                } else {
+                    Call::Watch { wants, millis }
+                };
+                return cx.call(group, call, purpose, cx.node.now() + *time + WATCH_SLACK);
             }
         };
         let round = trip.next_round(cx.hints, Rng::new(cx.node.now().0 ^ number).bits());
@@ -272,6 +295,9 @@ impl Router {
                 Some(end) => self.answer(cx, number, Answer::Job(Box::new(end))),
                 None => self.round_ended(cx, number),
             },
+            Task::Watch { is_in_line: true, .. } if matches!(ended, Ok(Body::Done(false))) => {
+                self.answer(cx, number, Answer::Outcomes(vec![Outcome::Nil], 0));
+            }
             // Whatever has ended it, the client's next pop finds out.
             _ => self.answer(cx, number, Answer::MayRead),
         }
@@ -327,14 +353,16 @@ impl Router {
 
     /// True if no errand is under way, except for those that only wait for an element.
     pub fn is_idle(&self) -> bool {
-        self.errands.values().all(|errand| matches!(errand.task, Task::Watch(..)))
+        self.errands.values().all(|errand| matches!(errand.task, Task::Watch { .. }))
     }
 
     /// Answers all errands, because the node ends.
     pub fn refuse_all(&mut self, answers: &mut Answers) {
         for Underway { reply_to, task, .. } in mem::take(self).errands.into_values() {
             let unserved = match task {
-                Task::Commands(_, Form::Read { .. }) | Task::Watch(..) => Rejected::Stopping.into(),
+                Task::Commands(_, Form::Read { .. }) | Task::Watch { .. } => {
+                    Rejected::Stopping.into()
+                }
                 _ => Unknown::Stopped.into(),
             };
             answers.push(reply_to, Answer::Unserved(unserved));

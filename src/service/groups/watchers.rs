@@ -5,19 +5,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::gateway::Origin;
+use super::node::GroupNode;
 use crate::clock::Now;
 use crate::service::Ticket;
 use crate::service::supply::{Share, Supply};
+use crate::service::turns::{Contender, Yields};
 use crate::store::Store;
 use crate::types::{Awaited, Command, Key};
+
+/// The place of a call in its lines: the moment at which its client began to wait, in microseconds
+/// of this node's clock. So a client keeps its place from one watch to the next.
+pub(super) type Place = (i128, Ticket);
 
 /// The calls that wait.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
-    by_ticket: BTreeMap<Ticket, Watcher>,
+    by_place: BTreeMap<Place, Watcher>,
     /// For each key the calls that wait for it, the oldest first.
-    lines: BTreeMap<Key, BTreeSet<Ticket>>,
-    ends: BTreeSet<(Now, Ticket)>,
+    lines: BTreeMap<Key, BTreeSet<Place>>,
+    ends: BTreeSet<(Now, Place)>,
+    yields: Yields,
 }
 
 /// A call that waits.
@@ -30,56 +37,72 @@ pub(super) struct Watcher {
 
 impl Watchers {
     /// Lets a call wait. Returns it instead if its client should pop at once.
-    pub fn add(&mut self, store: &Store, ticket: Ticket, watcher: Watcher) -> Option<Origin> {
+    pub fn add(&mut self, store: &Store, place: Place, watcher: Watcher) -> Option<Origin> {
         let read = |command: &Command<'_>| store.read(command);
         let is_worth_a_try = |(key, awaited): (&Key, _)| {
-            !store.serves_key(key) || Supply::of(key, &read).share(awaited, 1) == Share::Some
+            !store.serves_key(key) || Supply::of(key, &read).peek(awaited) == Share::Some
         };
         if watcher.wants.iter().any(is_worth_a_try) {
             return Some(watcher.origin);
         }
         for key in watcher.wants.keys() {
-            self.lines.entry(key.clone()).or_default().insert(ticket);
+            self.lines.entry(key.clone()).or_default().insert(place);
         }
-        self.ends.insert((watcher.until, ticket));
-        self.by_ticket.insert(ticket, watcher);
+        self.ends.insert((watcher.until, place));
+        self.by_place.insert(place, watcher);
         None
     }
 
-    /// Ends as many calls for a key as it has elements.
-    pub fn filled(&mut self, store: &Store, key: &Key) -> Vec<Origin> {
-        let read = |command: &Command<'_>| store.read(command);
-        let (mut supply, mut woken) = (Supply::of(key, &read), Vec::new());
-        for ticket in self.lines.get(key).into_iter().flatten() {
-            let awaited = &self.by_ticket[ticket].wants[key];
-            match supply.share(awaited, u64::from(!matches!(awaited, Awaited::Behind(_)))) {
-                Share::Some => woken.push(*ticket),
+    /// Ends as many calls for a key as it has elements, but leaves the members of this group their
+    /// turns.
+    pub fn filled(&mut self, node: &dyn GroupNode, key: &Key) -> Vec<Origin> {
+        let read = |command: &Command<'_>| node.store().read(command);
+        let is_over = self.yields.is_over(key, node.now());
+        let is_caller = |contender| matches!(contender, Contender::Caller(..));
+        let rivals_ahead =
+            |queue| if is_over { Vec::new() } else { node.rivals_ahead(queue, is_caller) };
+        let (mut supply, mut woken) = (Supply::of(key, &read).in_turns(&rivals_ahead), Vec::new());
+        for place in self.lines.get(key).into_iter().flatten() {
+            let awaited = &self.by_place[place].wants[key];
+            match supply.peek(awaited) {
+                Share::Some => {
+                    supply.take(awaited, u64::from(!matches!(awaited, Awaited::Behind(_))));
+                    woken.push(*place);
+                }
                 Share::Nothing => {}
                 Share::NoMore => break,
             }
         }
-        woken.into_iter().filter_map(|ticket| self.remove(ticket)).collect()
+        let has_yielded = supply.has_yielded();
+        self.yields.note(key, has_yielded, node.now());
+        woken.into_iter().filter_map(|place| self.remove(place)).collect()
+    }
+
+    /// The keys whose elements the members of this group have left for too long.
+    pub fn yielded(&self, now: Now) -> Vec<Key> {
+        self.yields.due(now).cloned().collect()
     }
 
     /// Ends the calls whose time is over.
     pub fn overdue(&mut self, now: Now) -> Vec<Origin> {
-        let over: Vec<Ticket> = self.ends.range(..=(now, Ticket::MAX)).map(|it| it.1).collect();
-        over.into_iter().filter_map(|ticket| self.remove(ticket)).collect()
+        let over: Vec<Place> =
+            self.ends.range(..=(now, (i128::MAX, Ticket::MAX))).map(|it| it.1).collect();
+        over.into_iter().filter_map(|place| self.remove(place)).collect()
     }
 
-    fn remove(&mut self, ticket: Ticket) -> Option<Origin> {
-        let watcher = self.by_ticket.remove(&ticket)?;
-        self.ends.remove(&(watcher.until, ticket));
+    fn remove(&mut self, place: Place) -> Option<Origin> {
+        let watcher = self.by_place.remove(&place)?;
+        self.ends.remove(&(watcher.until, place));
         for key in watcher.wants.keys() {
-            if self.lines.get_mut(key).is_some_and(|line| line.remove(&ticket) && line.is_empty()) {
+            if self.lines.get_mut(key).is_some_and(|line| line.remove(&place) && line.is_empty()) {
                 self.lines.remove(key);
             }
         }
         Some(watcher.origin)
     }
 
-    /// The time at which the next call ends; `None` if none waits.
+    /// The time at which the next call ends or a key is due; `None` if none waits.
     pub fn next_at(&self) -> Option<Now> {
-        self.ends.first().map(|(at, _)| *at)
+        self.ends.first().map(|(at, _)| *at).into_iter().chain(self.yields.next_at()).min()
     }
 }

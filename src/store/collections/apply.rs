@@ -6,6 +6,7 @@ use super::{across, edit, fields, repeat, stream, text};
 use crate::store::apply::Batch;
 use crate::store::changes::Event;
 use crate::store::cost::{ELEMENT_WORK, Estimate, work_of_edit};
+use crate::store::pop_attempts;
 use crate::store::slot::slot_of;
 use crate::types::{
     Across, CollectionEdit, Database, Elements, End, Expiry, Failure, FieldAction, Outcome, Record,
@@ -180,6 +181,15 @@ impl Batch<'_> {
 
     /// A command on several collections that writes.
     pub fn across(&mut self, command: &Across<'_>) -> Outcome {
+        let outcome = self.write_across(command);
+        // In a transaction or a script no command waits.
+        if self.changes.want_filled && self.stage.is_none() {
+            pop_attempts::note(&mut self.changes.pop_attempts, command, &outcome);
+        }
+        outcome
+    }
+
+    fn write_across(&mut self, command: &Across<'_>) -> Outcome {
         let headroom = self.headroom;
         if let Across::JoinSets { .. } | Across::JoinSorted { .. } = command {
             self.store.count_effort(Estimate::new(&*self).work_to_join(command));

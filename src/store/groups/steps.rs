@@ -57,7 +57,11 @@ impl Batch<'_> {
             return Ok(books.outcomes.get(id));
         }
         drop(books);
+        let earlier = self.changes.pop_attempts.len();
         let outcome = Outcome::All(self.outcomes_of(commands)?);
+        for attempt in &mut self.changes.pop_attempts[earlier..] {
+            attempt.caller = Some((id.group, id.request.node));
+        }
         self.store.groups.books.lock().outcomes.keep(id, outcome.clone());
         Ok(outcome)
     }

@@ -38,6 +38,7 @@ impl World {
         if self.failure.is_none() {
             self.serve_fresh_requests();
             self.serve_waiting_clients();
+            self.share_jobs();
             self.look_at_queues();
         }
         self.serve_with_one_full_disk();

@@ -11,7 +11,9 @@ use bytes::Bytes;
 use crate::clock::Now;
 use crate::protocol::{Job, ServerInfo};
 use crate::service::groups::{Facts, GroupInput, GroupNode, GroupSettings, Way};
-use crate::service::{Answer, ReplyTo, Request, RequestHandle, Scripts, Shell, Ticket};
+use crate::service::{
+    Answer, Contender, ReplyTo, Request, RequestHandle, Scripts, Shell, Ticket, WaitingPops,
+};
 use crate::store::Store;
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::events::SimEvent;
@@ -28,6 +30,7 @@ use crate::types::{Index, NodeId, Publication, Rejected, Term, UnixTime, Version
 struct Turn<'a> {
     shell: &'a mut Shell,
     scripts: &'a mut Scripts<usize>,
+    pops: &'a mut WaitingPops<usize>,
     store: &'a Store,
     inbox: &'a Arc<GroupInbox>,
     server_info: &'a dyn Fn() -> Arc<ServerInfo>,
@@ -96,6 +99,14 @@ impl GroupNode for Turn<'_> {
         self.scripts.submit(self.now, FORWARDED + ticket as usize, job);
     }
 
+    fn watch_filled(&mut self) {
+        self.pops.follow_turns();
+    }
+
+    fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
+        self.pops.rivals_ahead(queue, is_in_line)
+    }
+
     fn publish(&mut self, publication: &Publication) {
         self.output.sent.push(Sent::Publication(publication.clone()));
     }
@@ -134,7 +145,6 @@ impl World {
         let settings = GroupSettings { id, boot: process.life, ..membership.settings.clone() };
         let thread = GroupThread::new(settings);
         process.shell.send_errands_to(Arc::clone(&thread.inbox) as _);
-        process.writer.want_filled(true);
         process.groups = Some(Box::new(thread));
     }
 
@@ -214,6 +224,7 @@ impl World {
             let turn = &mut Turn {
                 shell,
                 scripts,
+                pops: pops.get_mut(),
                 store,
                 inbox,
                 server_info,

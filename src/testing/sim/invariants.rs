@@ -349,6 +349,7 @@ impl World {
         }
         self.check_digest(node, entry.index, digest);
         self.check_memory(node, entry, size_before);
+        self.note_pops(node, entry);
         self.note_changes(node, entry.index);
         self.note_filled(node);
         if let (Payload::Batch { proposal, .. }, Applied::Done(_)) = (&entry.payload, &applied) {

@@ -67,6 +67,7 @@
 //! | | `programs` | old and new programs work together |
 //! | checks | `invariants`, `eventual` | the promises that must hold after each step |
 //! | | `ending`, `fresh` | calm and judgement; requests that must be served |
+//! | | `shares` | waiting clients of all nodes get their share of jobs |
 //! | whole runs | `groups/` | several worlds as the groups of one cluster |
 //! | | `run`, `shrink` | one run; the smallest run that fails alike |
 //!
@@ -177,6 +178,7 @@ mod script_calls;
 mod scripts;
 mod seeding;
 mod sessions;
+mod shares;
 mod shrink;
 mod storage;
 mod strikes;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Now;
-use crate::service::{Inbox, ReplyTo, Request, Served};
+use crate::service::{Inbox, ReplyTo, Request, Served, other_proposer, own_request};
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::events::SimEvent;
 use crate::testing::sim::workload::SimClient;
-use crate::types::{Command, UnixTime};
+use crate::types::{Command, Entry, UnixTime};
 
 impl World {
     /// The thread of a node that pops for its clients wakes up.
@@ -34,6 +34,14 @@ impl World {
         self.wake_pops(node);
     }
 
+    /// A node has applied an entry, whose pops may change the turns.
+    pub fn note_pops(&mut self, node: usize, entry: &Entry) {
+        let (now, id) = (self.local(node), self.nodes[node].id);
+        let Some(process) = &self.nodes[node].process else { return };
+        let proposer = other_proposer(entry, own_request(entry, id, process.life));
+        process.pops.borrow_mut().note_pops(now, proposer, process.writer.pop_attempts());
+    }
+
     /// A client that waits for an element leaves soon, while one is on its way.
     fn lose_waiting_client(&mut self, node: usize) {
         let waits = |client: &SimClient| {
@@ -55,7 +63,7 @@ impl World {
     pub fn wake_pops(&mut self, node: usize) {
         let now = self.local(node);
         let Some(process) = &mut self.nodes[node].process else { return };
-        let mut served = process.pops.borrow_mut().take_readers();
+        let mut served = process.pops.borrow_mut().take_settled();
         for (_, answer) in std::mem::take(&mut *process.pop_inbox.0.lock()) {
             let Served { woken, doubtful } = process.pops.borrow_mut().answered(now, answer);
             served.extend(woken);

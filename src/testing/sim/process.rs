@@ -117,6 +117,7 @@ impl Process {
         let (log_model, handed) = (LogModel::new(&recovered), recovered.snapshot.index);
         let (life, last, term) = (settings.boot, log_model.last_index(), recovered.hard.term);
         writer.want_changes(true);
+        writer.want_filled(true);
         let replica = Replica::new(now, settings, recovered, rng);
         Process {
             life,

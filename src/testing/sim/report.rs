@@ -91,6 +91,8 @@ pub struct Coverage {
     pub compacted: u64,
     /// Requests that a node has made for clients that wait.
     pub popped: u64,
+    /// Times that workers at all nodes have shared jobs.
+    pub shared: u64,
     /// Jobs with scripts that have ended.
     pub scripts: u64,
     /// Functions that have moved money, or looked at it.

@@ -73,6 +73,10 @@ impl NodeView for RecordingView<'_> {
         self.process.shell.replica().committed_members().level()
     }
 
+    fn awaits_level(&self) -> bool {
+        self.process.shell.replica().awaits_level()
+    }
+
     fn status(&self) -> Status {
         self.process.shell.replica().status()
     }

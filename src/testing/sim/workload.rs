@@ -193,7 +193,7 @@ impl Workload {
     }
 
     /// A value that no other request writes.
-    fn value(&mut self) -> Vec<u8> {
+    pub fn value(&mut self) -> Vec<u8> {
         self.next_value += 100;
         self.next_value.to_string().into_bytes()
     }

@@ -20,6 +20,17 @@ pub enum Awaited {
 byte_form!(enum Awaited { 0 Elements(kind), 1 Behind(id), 2 Undelivered(group) });
 
 impl Awaited {
+    /// A number for the clients that compete for these elements of a key. Two keys may have the
+    /// same one: it only decides which client pops first.
+    pub fn queue(&self, key: &[u8]) -> u32 {
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(key);
+        if let Awaited::Undelivered(group) = self {
+            hasher.update(group);
+        }
+        hasher.finalize()
+    }
+
     /// The command that counts them.
     pub fn count<'a>(&'a self, key: &'a [u8]) -> Command<'a> {
         let query = match self {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::federation::Federation;
 use crate::protocol::{RunKeys, Tracking};
-use crate::service::{Stale, TrackedKeys, stale_after};
+use crate::service::{ChangeSource, Stale, TrackedKeys, stale_after};
 use crate::store::slot::slot_number;
 use crate::store::{Change, Event};
 use crate::types::groups::{GroupStep, Layout, Owner, SlotSet};
@@ -38,7 +38,7 @@ impl Cache {
             None => keys.clear(),
         };
         match stale_after(changes, &[]) {
-            Some(stale) => table.changed(&stale, forget),
+            Some(stale) => table.changed(&stale, ChangeSource::Other, forget),
             None => table.all_changed(forget),
         }
         let written =

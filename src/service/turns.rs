@@ -1,0 +1,270 @@
+//! Whose turn it is when clients of several nodes wait for the elements of one key.
+//!
+//! Without turns the node nearest to the leader would pop every element. No message says who waits:
+//! the log shows it. A pop that has found nothing stands for a waiting client of its node. So each
+//! node derives the same queue of *seats* from the pops that it applies:
+//!
+//! - A node that has popped moves its first seat to the back.
+//! - A node that has missed `n` times in one entry has `n` waiting seats. To show how many clients
+//!   it has, a node with rivals adds pops for the clients behind those that it can serve.
+//! - A node leaves one element to each waiting seat ahead of its own, for [`YIELD_MAX`].
+//! - A seat that was passed over no longer counts as waiting: its client may have left.
+//!
+//! Turns only delay pops. The log still decides who gets an element, so a wrong turn loses nothing.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use crate::clock::Now;
+use crate::store::{Found, PopAttempt};
+use crate::types::{Entry, Key, NodeId, Payload, RequestId};
+
+/// The longest time for which a node leaves an element to another one. That node's pop only has to
+/// reach the leader meanwhile.
+pub const YIELD_MAX: Duration = Duration::from_millis(50);
+
+/// The most pops that a node adds to show its waiting clients. With more clients it gets the share
+/// of this many.
+pub const SHOWN_MAX: usize = 32;
+
+/// A seat that was passed over this often is dropped. Then a node without rivals adds no pops.
+const PASSES_MAX: u8 = 8;
+
+/// The most seats of a queue.
+const SEATS_MAX: usize = 256;
+
+/// A node remembers at least this many queues, those with the latest pops, and at most double.
+const QUEUES_MIN: usize = 1_024;
+
+/// A node that pops for its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Contender {
+    /// This node.
+    Own,
+    /// Another member of its group.
+    Member(NodeId),
+    /// A node of another group, by the id of that group's log.
+    Caller(u64, NodeId),
+}
+
+/// The node that has proposed an entry, unless it is the `own` request of this process.
+pub fn other_proposer(entry: &Entry, own: Option<RequestId>) -> Option<NodeId> {
+    match &entry.payload {
+        Payload::Batch { proposal, .. } if own.is_none() => Some(proposal.id.node),
+        _ => None,
+    }
+}
+
+/// The seats of the queues that the log has popped lately.
+#[derive(Debug, Default)]
+pub struct Turns {
+    recent: BTreeMap<u32, Seats>,
+    older: BTreeMap<u32, Seats>,
+}
+
+#[derive(Debug, Default)]
+struct Seats(VecDeque<Seat>);
+
+#[derive(Debug)]
+struct Seat {
+    of: Contender,
+    is_waiting: bool,
+    passes: u8,
+}
+
+/// The pops of one node at one queue in one entry, by what they have found.
+#[derive(Clone, Copy, Debug, Default)]
+struct Tally {
+    here: usize,
+    at_other_key: usize,
+    nothing: usize,
+}
+
+impl Turns {
+    /// Takes the pops of an entry that `proposer` has proposed.
+    pub fn note(&mut self, proposer: Contender, attempts: &[PopAttempt]) {
+        let mut tallies: BTreeMap<_, Tally> = BTreeMap::new();
+        for &PopAttempt { queue, caller, found } in attempts {
+            let contender = caller.map_or(proposer, |(log, node)| Contender::Caller(log, node));
+            let tally = tallies.entry((queue, contender)).or_default();
+            match found {
+                Found::Here => tally.here += 1,
+                Found::AtOtherKey => tally.at_other_key += 1,
+                Found::Nothing => tally.nothing += 1,
+            }
+        }
+        for ((queue, contender), tally) in tallies {
+            let revived = || self.older.remove(&queue).unwrap_or_default();
+            self.recent.entry(queue).or_insert_with(revived).take(contender, tally);
+            if self.recent.len() == QUEUES_MIN {
+                self.older = mem::take(&mut self.recent);
+            }
+        }
+    }
+
+    fn seats(&self, queue: u32) -> impl Iterator<Item = &Seat> {
+        self.recent.get(&queue).or_else(|| self.older.get(&queue)).into_iter().flat_map(|it| &it.0)
+    }
+
+    /// True if another node has popped from this queue lately.
+    pub fn has_rivals(&self, queue: u32) -> bool {
+        self.seats(queue).any(|seat| seat.of != Contender::Own)
+    }
+
+    /// For each client in a line: the waiting seats of rivals between it and the client before it.
+    /// `is_in_line` tells the nodes whose clients stand in that line.
+    pub fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
+        let (mut gaps, mut gap) = (Vec::new(), 0);
+        for seat in self.seats(queue) {
+            if is_in_line(seat.of) {
+                gaps.push(mem::take(&mut gap));
+            } else {
+                gap += u64::from(seat.is_waiting);
+            }
+        }
+        // A node without a seat must pop at once: only a pop gives it one.
+        if !gaps.is_empty() {
+            gaps.push(gap);
+        }
+        gaps
+    }
+}
+
+impl Seats {
+    fn take(&mut self, of: Contender, Tally { here, at_other_key, nothing }: Tally) {
+        let served = (here + at_other_key).min(SHOWN_MAX);
+        (0..served).for_each(|nth| self.serve(of, nth < here));
+        let (waiting, seats) = (nothing.min(SHOWN_MAX), &mut self.0);
+        let held = seats.iter().filter(|seat| seat.of == of).count();
+        seats.extend((held..served + waiting).map(|_| Seat { of, is_waiting: false, passes: 0 }));
+        // A lone miss may be that of one new client among many, but a node that has popped has
+        // shown all of its clients.
+        let mut surplus = if here > 0 { held.saturating_sub(served + waiting) } else { 0 };
+        seats.retain(|seat| {
+            let is_surplus = seat.of == of && surplus > 0;
+            surplus -= usize::from(is_surplus);
+            !is_surplus
+        });
+        for seat in seats.iter_mut().filter(|seat| seat.of == of).take(waiting) {
+            (seat.is_waiting, seat.passes) = (true, 0);
+        }
+        seats.drain(..seats.len().saturating_sub(SEATS_MAX));
+    }
+
+    /// Moves the first seat of a node to the back. If its client `has_popped` from this queue, it
+    /// has passed over the seats ahead.
+    fn serve(&mut self, of: Contender, has_popped: bool) {
+        let seats = &mut self.0;
+        let place = seats.iter().position(|seat| seat.of == of).unwrap_or(seats.len());
+        seats.remove(place);
+        for seat in seats.iter_mut().take(if has_popped { place } else { 0 }) {
+            (seat.is_waiting, seat.passes) = (false, seat.passes + 1);
+        }
+        seats.retain(|seat| seat.passes < PASSES_MAX);
+        seats.push_back(Seat { of, is_waiting: false, passes: 0 });
+    }
+}
+
+/// The keys whose elements are left to other nodes, and until when.
+#[derive(Debug, Default)]
+pub struct Yields(BTreeMap<Key, Now>);
+
+impl Yields {
+    /// True if the other nodes have had their time for the elements of this key.
+    pub fn is_over(&self, key: &[u8], now: Now) -> bool {
+        self.0.get(key).is_some_and(|until| *until <= now)
+    }
+
+    /// Notes whether the latest look at a key has left elements to other nodes.
+    pub fn note(&mut self, key: &Key, has_yielded: bool, now: Now) {
+        if has_yielded {
+            self.0.entry(key.clone()).or_insert(now + YIELD_MAX);
+        } else {
+            self.0.remove(key);
+        }
+    }
+
+    /// The keys whose time is over by then.
+    pub fn due(&self, now: Now) -> impl Iterator<Item = &Key> {
+        self.0.iter().filter(move |(_, until)| **until <= now).map(|(key, _)| key)
+    }
+
+    /// The time at which the next key is due.
+    pub fn next_at(&self) -> Option<Now> {
+        self.0.values().min().copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes with this many clients each get jobs one by one. The earlier node wins every race.
+    /// Returns the number of jobs of each node.
+    fn shares(clients: &[usize], jobs: usize) -> Vec<usize> {
+        let mut turns: Vec<Turns> = clients.iter().map(|_| Turns::default()).collect();
+        let mut shares = vec![0; clients.len()];
+        for _ in 0..jobs {
+            let may_pop = |node: &usize| {
+                let gaps = turns[*node].rivals_ahead(7, |it| it == Contender::Own);
+                gaps.first().is_none_or(|gap| *gap == 0)
+            };
+            let pops =
+                |node: usize| (node, if turns[node].has_rivals(7) { clients[node] } else { 1 });
+            let racers: Vec<_> = (0..clients.len()).filter(may_pop).map(pops).collect();
+            shares[racers.first().expect("not all nodes yield").0] += 1;
+            for (place, (node, pops)) in racers.into_iter().enumerate() {
+                let mut attempts = vec![attempt(7, Found::Nothing); pops];
+                if place == 0 {
+                    attempts[0].found = Found::Here;
+                }
+                for (other, turns) in turns.iter_mut().enumerate() {
+                    let member = Contender::Member(NodeId(node as u32));
+                    turns.note(if other == node { Contender::Own } else { member }, &attempts);
+                }
+            }
+        }
+        shares
+    }
+
+    fn attempt(queue: u32, found: Found) -> PopAttempt {
+        PopAttempt { queue, caller: None, found }
+    }
+
+    #[test]
+    fn each_node_gets_the_share_of_its_clients() {
+        for clients in [&[1, 1, 1][..], &[2, 2], &[10, 1], &[1, 10], &[1, 5, 2, 20, 1]] {
+            let shares = shares(clients, 100 * clients.iter().sum::<usize>());
+            for (share, count) in shares.iter().zip(clients) {
+                assert!((90..=110).contains(&(share / count)), "{clients:?}: {shares:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_rival_that_has_left_is_waited_for_once_and_then_forgotten() {
+        let (mut turns, rival) = (Turns::default(), Contender::Member(NodeId(2)));
+        let ahead = |turns: &Turns| turns.rivals_ahead(7, |it| it == Contender::Own)[0];
+        turns.note(rival, &[attempt(7, Found::Nothing); 3]);
+        turns.note(Contender::Own, &[attempt(7, Found::Nothing)]);
+        assert_eq!(ahead(&turns), 3);
+        turns.note(Contender::Own, &[attempt(7, Found::Here)]);
+        assert_eq!((ahead(&turns), turns.has_rivals(7)), (0, true));
+        (1..PASSES_MAX).for_each(|_| turns.note(Contender::Own, &[attempt(7, Found::Here)]));
+        assert!(!turns.has_rivals(7));
+    }
+
+    #[test]
+    fn the_queues_with_the_latest_pops_are_remembered_within_bounds() {
+        let (mut turns, rival) = (Turns::default(), Contender::Member(NodeId(2)));
+        for queue in 1..10_000 {
+            turns.note(rival, &[attempt(queue, Found::Nothing)]);
+            if queue % 1_000 == 1 {
+                turns.note(Contender::Own, &[attempt(1, Found::Nothing)]);
+            }
+        }
+        assert!(turns.has_rivals(1) && !turns.has_rivals(2));
+        assert!(turns.recent.len() + turns.older.len() <= 2 * QUEUES_MIN);
+    }
+}
