@@ -15,7 +15,7 @@
 //! | 5 | lists, hashes, sets and sorted sets, in the log and in snapshots |
 //! | 6 | databases other than 0, also in eventual writes; effects and texts of scripts; groups |
 //! | 7 | streams; deadlines of fields; functions; sorting, places and counts; ranges of keys |
-//! | 8 | a memory limit in the log; slots that a restore has left empty; long claims of scripts; watches in line |
+//! | 8 | memory limit in the log; slots left empty by a restore; long claims; watches in line |
 //!
 //! Whoever adds a tag, a field or a kind of message adds a row here, lets
 //! [`Command::level`](super::Command::level) or the place that writes it ask for the level, and
