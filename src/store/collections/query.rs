@@ -259,7 +259,7 @@ fn drop_hidden_values(collection: CollectionRef<'_>, entries: &mut [Entry<'_>], 
 pub(super) fn distinct(len: usize, count: usize, rng: &mut Rng) -> Vec<usize> {
     let ends = len - count.min(len)..len;
     let draws = ends.map(|end| (rng.below(end as u64 + 1) as usize, end));
-    // Both ways list the same numbers in ascending order: a logged SPOP must draw what it always has.
+    // Both ways list the same numbers in ascending order: the draws of a logged SPOP are frozen.
     let mut numbers: Vec<usize> = if count < len / DENSE_PARTS {
         let mut chosen = BTreeSet::new();
         for (number, end) in draws {
@@ -332,5 +332,29 @@ fn places(
     match count {
         Some(_) => Outcome::All(found),
         None => found.into_iter().next().unwrap_or(Outcome::Nil),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Entries of SPOP hold only a seed, so the draws of released versions are frozen.
+    #[test]
+    fn few_and_many_numbers_are_drawn_as_released_versions_draw_them() {
+        let len = 320;
+        for count in [0, 1, len / DENSE_PARTS - 1, len / DENSE_PARTS, 200, len, len + 1] {
+            let (mut rng, mut chosen) = (Rng::new(7), BTreeSet::new());
+            for end in len - count.min(len)..len {
+                if !chosen.insert(rng.below(end as u64 + 1) as usize) {
+                    chosen.insert(end);
+                }
+            }
+            let mut numbers: Vec<usize> = chosen.into_iter().collect();
+            for at in (1..numbers.len()).rev() {
+                numbers.swap(at, rng.below(at as u64 + 1) as usize);
+            }
+            assert_eq!(distinct(len, count, &mut Rng::new(7)), numbers, "{count}");
+        }
     }
 }
