@@ -89,7 +89,12 @@ pub fn work_of_edit(edit: &CollectionEdit<'_>, count_before: usize, count_after:
         Fields(edit) => edit.names.len(),
         _ => 1,
     };
+    let searches_each = match edit {
+        Stream(edit) => matches!(edit.change, StreamChange::DeleteConsumer(_)),
+        edit => matches!(edit, RemoveEqual { .. }),
+    };
     let each = match edit.kind() {
+        _ if searches_each => ELEMENT_WORK / 2,
         // Their elements come and go side by side, so none needs a search of its own.
         Kind::List | Kind::Stream => 4 * SCAN_WORK,
         Kind::Hash | Kind::Set | Kind::SortedSet => ELEMENT_WORK,
@@ -189,12 +194,19 @@ impl<'a, S: Sizes> Estimate<'a, S> {
             Release { group, ids, .. } => {
                 (0, pending(Claimant { group, consumer: &[] }, ids.len() as u64))
             }
-            CreateGroup { group, .. } => (0, row(group.len()) + row(0)),
+            CreateGroup { group, .. } => {
+                self.new_consumer_groups += 1;
+                (0, row(group.len()) + row(0))
+            }
             CreateConsumer(consumer) => (0, pending(*consumer, 0)),
             SetHead { .. } | Configure { .. } | MoveGroup { .. } => (0, row(0)),
             // Only the feed of changes holds steps, and no session proposes one.
             Step(_) => (0, row(0)),
-            Delete { .. } | DeleteEach { .. } | Acknowledge { .. } => (0, Size::default()),
+            DeleteEach { ids, references, .. } => {
+                let work = self.work_to_ask_groups(key, *references);
+                (work.saturating_mul(ids.len() as u64), Size::default())
+            }
+            Delete { .. } | Acknowledge { .. } => (0, Size::default()),
             DestroyGroup { .. } | DeleteConsumer(_) => (0, Size::default()),
         };
         Cost { work, scratch: 0, growth: self.add(key, Kind::Stream, added) }
@@ -207,14 +219,23 @@ impl<'a, S: Sizes> Estimate<'a, S> {
         Cost { work, scratch: 0, growth: self.add(key, Kind::Stream, pending(to, count)) }
     }
 
-    fn work_to_trim(&mut self, key: &'a [u8], trim: Trim) -> u64 {
-        if trim.references != References::Acknowledged {
+    /// The work to ask each consumer group of a stream about one entry, as ACKED and DELREF do.
+    fn work_to_ask_groups(&self, key: &[u8], references: References) -> u64 {
+        if references == References::Keep {
             return 0;
+        }
+        (self.sizes.consumer_groups(key) + self.new_consumer_groups) * (ELEMENT_WORK / 2)
+    }
+
+    fn work_to_trim(&mut self, key: &'a [u8], trim: Trim) -> u64 {
+        let asked = self.work_to_ask_groups(key, trim.references);
+        if trim.references != References::Acknowledged {
+            return asked;
         }
         let size = self.size(key);
         let work = self.if_repeated(key, size.count.min(LOOKS_MAX) * (ELEMENT_WORK / 2));
         self.written.insert(key, size);
-        work
+        work + asked
     }
 
     /// The work of a command that the store bounds, and that mostly finds little to do. Only the

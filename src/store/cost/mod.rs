@@ -95,6 +95,11 @@ pub trait Sizes {
         self.size(key).count
     }
 
+    /// The number of a stream's consumer groups.
+    fn consumer_groups(&self, key: &[u8]) -> u64 {
+        self.size(key).count
+    }
+
     /// The number of keys.
     fn keys(&self) -> u64;
 }
@@ -112,6 +117,8 @@ pub struct Estimate<'a, S> {
     clear: Option<Command<'a>>,
     /// True after a SWAPDB. Any key may have any size then.
     has_swapped: bool,
+    /// The consumer groups that the commands have created so far, in any stream.
+    new_consumer_groups: u64,
 }
 
 impl Cost {
@@ -199,6 +206,12 @@ impl Sizes for AppliedSizes<'_> {
         self.see(key, |record| count_within(record, span)).unwrap_or(FOREIGN.count)
     }
 
+    fn consumer_groups(&self, key: &[u8]) -> u64 {
+        let count = |record: Option<&Record>| Some(record?.collection()?.stream()?.group_count());
+        // The owner of another group's key judges by the real number.
+        self.see(key, count).flatten().unwrap_or(0) as u64
+    }
+
     fn keys(&self) -> u64 {
         self.0.map_or(0, |store| store.stats().keys)
     }
@@ -207,7 +220,13 @@ impl Sizes for AppliedSizes<'_> {
 impl<'a, S: Sizes> Estimate<'a, S> {
     /// An estimate before the first command.
     pub fn new(sizes: S) -> Estimate<'a, S> {
-        Estimate { sizes, written: BTreeMap::new(), clear: None, has_swapped: false }
+        Estimate {
+            sizes,
+            written: BTreeMap::new(),
+            clear: None,
+            has_swapped: false,
+            new_consumer_groups: 0,
+        }
     }
 
     /// The cost of the next command.

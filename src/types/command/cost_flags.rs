@@ -137,10 +137,10 @@ fn of_stream_change(change: &StreamChange<'_>) -> CostFlags {
         // Each pending entry repeats the names of its group and of its consumer.
         Deliver { .. } | ClaimFrom { .. } => AMPLIFIES | LONG,
         Claim { .. } | Release { .. } => AMPLIFIES,
-        Add { trim: Some(trim), .. } | Trim(trim) => {
-            CostFlags { takes_long: trim.references == References::Acknowledged, ..NONE }
-        }
-        Add { trim: None, .. } | Delete { .. } | DeleteEach { .. } | Acknowledge { .. } => NONE,
+        // ACKED and DELREF ask every group.
+        Add { trim: Some(trim), .. } | Trim(trim) if trim.references != References::Keep => LONG,
+        DeleteEach { references: References::Acknowledged | References::Delete, .. } => LONG,
+        Add { .. } | Trim(_) | Delete { .. } | DeleteEach { .. } | Acknowledge { .. } => NONE,
         SetHead { .. } | Configure { .. } | Step(_) => NONE,
         CreateGroup { .. } | MoveGroup { .. } | DestroyGroup { .. } => NONE,
         CreateConsumer(_) | DeleteConsumer(_) => NONE,

@@ -98,7 +98,7 @@ impl Editor<'_> {
         // Usually these are the oldest ones, which go in one step.
         let oldest = held.ids(rows).zip(&ids).take_while(|(held, id)| held == *id).count();
         let (head, kept) = (held.head(), held.entries().len() - oldest);
-        self.visited += looks;
+        self.visited += looks + held.group_count();
         if oldest > 0 {
             self.take(event, Step::Keep { count: kept as u64 });
         }
@@ -117,6 +117,7 @@ impl Editor<'_> {
             return;
         };
         for group in self.group_names() {
+            self.visited += 1;
             let pending = self.held().pending_within(&group, None, first..=last);
             let ids: Vec<_> = pending.map(|(id, _)| id).collect();
             ids.into_iter().for_each(|id| _ = self.acknowledge(&group, id));
@@ -151,6 +152,9 @@ impl Editor<'_> {
     ) -> i64 {
         if group.is_some_and(|group| !self.acknowledge(group, id)) {
             return -1;
+        }
+        if references != References::Keep {
+            self.visited += self.held().group_count();
         }
         match references {
             References::Acknowledged if self.is_needed(id) => return 2,
