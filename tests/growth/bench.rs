@@ -1,6 +1,7 @@
 //! A store with the data of one size, and the measurement of requests on it.
 
 use nodesync::protocol::Limits;
+use nodesync::store::Cost;
 use nodesync::types::Consistency;
 use nodesync::values::steps;
 
@@ -22,6 +23,21 @@ pub struct Counts {
     pub held: u64,
 }
 
+/// The counts of a case, and what its commands have stated.
+#[derive(Clone, Copy, Debug)]
+pub struct Measured {
+    pub counts: Counts,
+    /// The cost that the commands have stated before they ran.
+    pub stated: Cost,
+    /// The work that the store has noted while it applied them. It makes a snapshot due.
+    pub effort: u64,
+    /// The change of the size that `maxmemory` bounds.
+    pub growth: i64,
+    pub has_written: bool,
+    pub request_len: u64,
+    pub reply_len: u64,
+}
+
 /// A session on a store with the data of size `n`.
 pub struct Bench {
     n: usize,
@@ -35,6 +51,8 @@ pub struct Bench {
 impl Bench {
     pub fn new(n: usize) -> Bench {
         let driven = Driven::new(Limits::default(), None);
+        // A node notes all changes, for CHANGES.
+        driven.node.store.borrow_mut().writer.want_changes(true);
         let pair = |line: &String| {
             let (key, text) = line.split_once(' ').expect("a key and its requests");
             (key.to_owned(), text.to_owned())
@@ -44,7 +62,7 @@ impl Bench {
     }
 
     /// Counts the requests of a case, in a new session on fresh data.
-    pub fn measure(&mut self, text: &str) -> Result<Counts, String> {
+    pub fn measure(&mut self, text: &str) -> Result<Measured, String> {
         self.reconnect();
         self.refresh(text)?;
         let (preparation, measured) = text.split_once("=>").unwrap_or(("", text));
@@ -55,11 +73,24 @@ impl Bench {
         for _ in 0..8 {
             self.run("PING")?;
         }
+        let store = self.driven.node.store.borrow().writer.store();
+        let (size, changes) = (store.stats().memory(), store.changes());
+        store.take_effort();
+        self.driven.node.store.borrow_mut().stated = Some(Cost::default());
         let before = steps::counted();
         let memory = allocation_counter::measure(|| self.serve(&bytes));
         let steps = steps::counted() - before;
+        let stated = self.driven.node.store.borrow_mut().stated.take().unwrap_or_default();
         self.check(&measured)?;
-        Ok(Counts { steps, allocated: memory.bytes_total, held: memory.bytes_max })
+        Ok(Measured {
+            counts: Counts { steps, allocated: memory.bytes_total, held: memory.bytes_max },
+            stated,
+            effort: store.take_effort(),
+            growth: store.stats().memory().cast_signed() - size.cast_signed(),
+            has_written: store.changes() > changes,
+            request_len: bytes.len() as u64,
+            reply_len: self.output.len() as u64,
+        })
     }
 
     /// Runs requests; returns their replies.
@@ -73,6 +104,7 @@ impl Bench {
     fn reconnect(&mut self) {
         let store = self.driven.node.store.take();
         self.driven = Driven::on(store.into(), Limits::default(), None, Consistency::Strong);
+        drop(self.driven.node.store.borrow_mut().writer.take_garbage());
     }
 
     /// Makes the keys that a case names as `data.txt` says, and deletes the key `new`.

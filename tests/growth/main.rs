@@ -3,15 +3,16 @@
 //!
 //! Each line of `cases.txt` runs at two sizes, ten times apart, through the real session, driver,
 //! scripts and store. The test counts steps (`values::steps`) and allocated bytes, never seconds.
-//! `--nocapture` prints the counts.
+//! `costs` compares the counts with what each command states. `--nocapture` prints them.
 //!
-//! Left out: a fake plays the node, so of INFO, CLIENT LIST, PUBLISH and other questions to the node
-//! only the request is counted. Its clock stands still, so nothing expires.
+//! Left out: a fake plays the node, so of INFO, CLIENT LIST, PUBLISH and other questions to the
+//! node only the request is counted. Its clock stands still, so nothing expires.
 
 // Only a build with debug assertions counts steps.
 #![cfg(debug_assertions)]
 
 mod bench;
+mod costs;
 #[expect(dead_code, reason = "the tests of the protocols use all of it")]
 #[path = "../protocol/driven.rs"]
 mod driven;
@@ -87,9 +88,11 @@ impl Case {
         language::requests(measured, SIZES[0]).into_iter().map(names).collect()
     }
 
-    /// Measures the case at both sizes. An error says what grows too fast.
+    /// Measures the case at both sizes. An error says what grows too fast, or is not stated.
     fn check(&self, benches: &mut [Bench; 2]) -> Result<(), String> {
         let (small, large) = (benches[0].measure(&self.text)?, benches[1].measure(&self.text)?);
+        let mut faults = costs::faults(&self.text, &small, &large);
+        let (small, large) = (small.counts, large.counts);
         let counts = [
             ("steps", self.work, small.steps, large.steps, NOISE.steps),
             ("allocated", self.work, small.allocated, large.allocated, NOISE.allocated),
@@ -97,7 +100,6 @@ impl Case {
         ];
         let shown = counts.map(|(name, _, small, large, _)| format!("{name} {small} → {large}"));
         println!("{}: {}", self.text, shown.join(", "));
-        let mut faults = Vec::new();
         for ((_, order, small, large, noise), shown) in counts.into_iter().zip(shown) {
             if large > order.allows(small, noise) {
                 faults.push(format!("{shown} is more than {order:?}"));

@@ -18,7 +18,7 @@ use nodesync::service::{
     Answer, ChangeSource, Compacted, Feed, Kind, Next, NodeView, Page, Request, SessionDriver,
     Signal,
 };
-use nodesync::store::{Applied, Change, Event, Writer};
+use nodesync::store::{Applied, AppliedSizes, Change, Cost, Estimate, Event, Writer};
 use nodesync::types::groups::{SlotRange, SlotSet};
 use nodesync::types::libraries::LibraryChange;
 use nodesync::types::{
@@ -42,21 +42,29 @@ fn endpoints() -> Endpoints {
 
 /// The real store, one entry of the log for each command that writes.
 #[derive(Default)]
-pub struct LoggedStore(Writer);
+pub struct LoggedStore {
+    pub writer: Writer,
+    /// The sum of the costs that commands state, while a test wants it.
+    pub stated: Option<Cost>,
+}
 
 impl LoggedStore {
     fn run(&mut self, command: &Command<'_>) -> Outcome {
+        if let Some(stated) = &mut self.stated {
+            let store = self.writer.store();
+            *stated = *stated + Estimate::new(AppliedSizes(Some(&store))).next(command);
+        }
         if !command.is_write() {
-            return self.0.store().applied_view(NOW).read(command);
+            return self.writer.store().applied_view(NOW).read(command);
         }
         let mut commands = Vec::new();
         command.encode(&mut commands);
-        let index = self.0.applied().index + 1;
+        let index = self.writer.applied().index + 1;
         let id = RequestId { node: NodeId(1), boot: 1, seq: index };
         let proposal = Proposal { id, floor: index, commands: commands.into() };
         let stamp = Stamp::new(Version(index << 8), NOW);
         let entry = Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } };
-        match self.0.apply(&entry, true) {
+        match self.writer.apply(&entry, true) {
             Ok(Applied::Done(outcomes)) => outcomes.into_iter().next().expect("one command"),
             other => panic!("{other:?}"),
         }
@@ -149,7 +157,7 @@ impl FakeNode {
 
     /// All keys with their values.
     pub fn content(&self) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
-        let records = self.store.borrow().0.store().base_records();
+        let records = self.store.borrow().writer.store().base_records();
         let pair = |record: &Record| (record.key().to_vec(), record.value().map(<[u8]>::to_vec));
         records.iter().map(pair).collect()
     }
@@ -258,7 +266,7 @@ impl NodeView for FakeNode {
     }
 
     fn submit(&self, job: Job) {
-        let store = self.store.borrow().0.store();
+        let store = self.store.borrow().writer.store();
         let answer = |request| match request {
             Request::Write(commands) => self.write(&commands),
             _ => {
@@ -349,7 +357,7 @@ impl Driven {
             consistency,
             config: Parameters::new(config.map(|(name, value)| (name, value.to_owned())).to_vec()),
             awaited: Awaited::default(),
-            access: Access::new(node.store.borrow().0.store().users().clone()),
+            access: Access::new(node.store.borrow().writer.store().users().clone()),
             endpoints: endpoints(),
         };
         let session = Session::new(7, Arc::new(server_info));
