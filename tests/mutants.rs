@@ -3,7 +3,7 @@
 //! behind a switch. The source itself knows nothing of them.
 //!
 //! The first test checks that each file still fits the source. The second takes some minutes: it
-//! builds a copy of the project with all mistakes in it, and runs the seeds of
+//! builds a copy of the simulator with all mistakes in it, and runs the seeds of
 //! docs/internals/testing.md.
 //!
 //! ```sh
@@ -36,8 +36,20 @@ const HIGH_SEED: u64 = 1_000_000;
 /// Seeds that one search runs together.
 const SEARCH_STEP: usize = 10;
 
-/// The switch, for the copy of the crate.
-const SWITCH: &str = r#"
+/// The switch, and a `main` that knows only `nodesync sim`, for the copy of the crate.
+const MAIN: &str = r#"
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> std::process::ExitCode {
+    #[derive(clap::Parser)]
+    enum Tool {
+        Sim(tools::sim::SimArgs),
+    }
+    let Tool::Sim(args) = clap::Parser::parse();
+    tools::sim::run(&args).into()
+}
+
 /// True if this mistake is switched on.
 pub fn planted(name: &str) -> bool {
     static ON: std::sync::OnceLock<String> = std::sync::OnceLock::new();
@@ -115,11 +127,11 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Builds the project with all mistakes in it, each behind its switch: the program.
+/// Builds the simulator with all mistakes in it, each behind its switch: the program.
 fn build(mutants: &[Mutant]) -> PathBuf {
     let work = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mutants");
     let _ = fs::remove_dir_all(work.join("source"));
-    for folder in ["src", "tests", "benches"] {
+    for folder in ["src", "benches"] {
         copy(&root().join(folder), &work.join("source").join(folder));
     }
     for file in ["Cargo.toml", "Cargo.lock", "build.rs"] {
@@ -134,7 +146,9 @@ fn build(mutants: &[Mutant]) -> PathBuf {
     }
     let lib = work.join("source/src/lib.rs");
     let text = fs::read_to_string(&lib).unwrap();
-    fs::write(&lib, text + SWITCH).unwrap();
+    // The library becomes the program, because rustc then optimizes only what `main` reaches.
+    fs::write(lib.with_file_name("main.rs"), format!("#![allow(unused)]\n{text}{MAIN}")).unwrap();
+    fs::remove_file(lib).unwrap();
     let optimized = ["--config=profile.dev.package.nodesync.opt-level=1"];
     other_build::build(&work.join("source"), "mutants", &optimized).join("debug/nodesync")
 }
