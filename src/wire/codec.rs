@@ -233,7 +233,7 @@ fn put_append(out: &mut Vec<u8>, append: &Append) {
 }
 
 /// Reads the checked part of a frame.
-pub(super) fn decode(body: &Bytes) -> Result<Frame, Malformed> {
+pub fn decode(body: &Bytes) -> Result<Frame, Malformed> {
     let mut reader = Reader::new(body);
     // A frame of a group that this node does not have comes from a later program.
     if reader.u32("group")? != GROUP {

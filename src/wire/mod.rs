@@ -49,13 +49,6 @@ pub enum FrameError {
     Malformed(#[from] Malformed),
 }
 
-impl Frame {
-    /// Reads the checked part of a frame, behind its length and checksum.
-    pub fn decode(body: &Bytes) -> Result<Frame, Malformed> {
-        codec::decode(body)
-    }
-}
-
 /// Cuts a stream of bytes into frames. Memory grows with the bytes that have arrived, not with the
 /// lengths that they announce.
 ///
@@ -138,7 +131,7 @@ impl FrameReader {
     fn read_on(&mut self) -> Result<Option<Frame>, FrameError> {
         if let Some(long) = self.long.take_if(|long| long.filled == long.len) {
             check(long.checksum, &long.bytes)?;
-            return Ok(Some(Frame::decode(&Bytes::from(long.bytes))?));
+            return Ok(Some(codec::decode(&Bytes::from(long.bytes))?));
         }
         if self.long.is_some() {
             return Ok(None);
@@ -162,9 +155,9 @@ impl FrameReader {
             self.unread.start += HEAD_LEN + len;
             check(checksum, body)?;
             match self.pieces.take(body, self.frame_bytes_max)? {
-                None => return Ok(Some(Frame::decode(&Bytes::copy_from_slice(body))?)),
+                None => return Ok(Some(codec::decode(&Bytes::copy_from_slice(body))?)),
                 Some(None) => {}
-                Some(Some(message)) => return Ok(Some(Frame::decode(&message)?)),
+                Some(Some(message)) => return Ok(Some(codec::decode(&message)?)),
             }
         }
     }

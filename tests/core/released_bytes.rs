@@ -151,7 +151,7 @@ fn recode_frame(bytes: &[u8]) -> Result<Sample, Malformed> {
     let bytes = Bytes::copy_from_slice(bytes);
     let mut len = bytes.len();
     let frame = loop {
-        match Frame::decode(&bytes.slice(..len)) {
+        match wire::codec::decode(&bytes.slice(..len)) {
             Err(Malformed("frame")) => len -= 1,
             result => break result?,
         }
