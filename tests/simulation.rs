@@ -155,6 +155,18 @@ fn a_few_short_runs_keep_the_promises_and_take_every_path() {
 }
 
 #[test]
+fn slow_scripts_keep_the_promises_and_get_their_keys() {
+    let _alone = PROCESSORS.lock();
+    let options = short(Duration::from_secs(2));
+    let had_contests = |seed| {
+        let reports = run_seeds(seed, &options, |it| it == seed);
+        reports.iter().any(|it| it.nodes > 1 && it.coverage.scripts > 0)
+    };
+    // A run fails unless its contests are won. They need scripts, which not every seed has.
+    assert!((1_000_011..1_000_200).step_by(16).any(had_contests), "no run had a contest");
+}
+
+#[test]
 fn scripts_that_are_called_as_functions_keep_the_promises() {
     let _alone = PROCESSORS.lock();
     let options = Options { functions: true, ..short(Duration::from_secs(2)) };

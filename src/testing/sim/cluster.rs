@@ -2,7 +2,7 @@
 //! of their own, and `dispatch` calls them.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::time::Duration;
 
 use crate::clock::Now;
@@ -25,6 +25,7 @@ use crate::testing::sim::process::Process;
 use crate::testing::sim::promises::Promises;
 use crate::testing::sim::recording::Recording;
 use crate::testing::sim::report::Coverage;
+use crate::testing::sim::scripts::SlowRound;
 use crate::testing::sim::trace::Trace;
 use crate::testing::sim::workload::Workload;
 use crate::types::{Index, Level, Members, NodeId};
@@ -125,6 +126,8 @@ pub struct World {
     /// The number of events so far.
     pub steps: u64,
     pub coverage: Coverage,
+    /// The rounds that take time, by node and life of their process.
+    pub slow_rounds: BTreeMap<(usize, u64), SlowRound>,
     /// Its part in a cluster of several groups.
     pub membership: Option<Membership>,
 }
@@ -171,6 +174,7 @@ impl World {
             failure: None,
             steps: 0,
             coverage: Coverage::default(),
+            slow_rounds: BTreeMap::new(),
             membership,
         };
         if options.trace == TraceDetail::Recording {

@@ -1,4 +1,5 @@
 //! Fresh requests, in calm: every node must serve its clients, also while one disk is full.
+//! A slow script must be served although its key keeps changing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,9 +7,11 @@ use std::time::Duration;
 use crate::testing::linearizability::queue::QueueKind::List;
 use crate::testing::linearizability::queue::QueueStep;
 use crate::testing::linearizability::{Action, Condition, Seen};
+use crate::testing::sim::clients::parse;
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::testing::sim::faults::Fault;
+use crate::testing::sim::sessions::encoded;
 use crate::testing::sim::workload::{KeyAction, QUEUES, RequestState};
 
 /// A fresh request is sent this often. A lost result leaves a request unknown, so its client tries
@@ -26,6 +29,12 @@ const FILLING_ROUNDS: u32 = 80;
 
 /// The longest segments that are filled, in bytes.
 const SEGMENT_MAX: u64 = 8_000;
+
+/// It reads a whole hash, and writes. Commands of clients are split at blanks, so it has none.
+const SLOW_SCRIPT: &str = "return(redis.call('INCRBY','contest-sum',redis.call('HLEN','contest')))";
+
+/// The pause between two writes of a rival. Several come during each run of the script.
+const RIVAL_PAUSE: Duration = Duration::from_millis(15);
 
 /// A client, its commands, and whether they are eventual.
 type Fresh = (usize, Vec<KeyAction>, bool);
@@ -55,6 +64,7 @@ impl World {
         if !left.is_empty() && self.failure.is_none() {
             self.fail("fresh requests are served", format!("{left:?}"));
         }
+        self.serve_slow_scripts();
     }
 
     /// At each node a client waits for an element, and gets it soon after a client of another node
@@ -94,6 +104,62 @@ impl World {
         if let Some(request) = waiting.into_iter().find(nothing).filter(|_| is_soon) {
             let how = format!("{:?}", self.load.requests[request]);
             self.fail("a client that waits gets what comes", how);
+        }
+    }
+
+    /// A slow script is served beside writers, and then beside fields that expire.
+    fn serve_slow_scripts(&mut self) {
+        if self.plan.slow_script_every == 0 || !self.has_scripts() || self.failure.is_some() {
+            return;
+        }
+        let every = std::mem::replace(&mut self.plan.slow_script_every, 1);
+        self.contest(|_| "HINCRBY contest count 1".to_owned());
+        self.contest(|number| format!("HSETEX contest PX 100 FIELDS 1 {number} v"));
+        self.plan.slow_script_every = every;
+    }
+
+    /// A client of any node calls the script, while a client of each node sends `rival` commands.
+    fn contest(&mut self, rival: fn(u64) -> String) {
+        let rivals: Vec<usize> = (0..self.nodes.len()).map(|node| self.add_reader(node)).collect();
+        let (mut number, mut replies) = (0, Vec::new());
+        let mut compete = |world: &mut World| {
+            for client in &rivals {
+                number += 1;
+                world.send_line(*client, &rival(number));
+            }
+            world.run_until(world.now + RIVAL_PAUSE);
+        };
+        (0..8).for_each(|_| compete(self));
+        for _ in 0..ATTEMPTS {
+            let node = self.rng.below(self.nodes.len() as u64) as usize;
+            let (client, limit) = (self.add_reader(node), self.now + SERVICE_MAX);
+            let reply = |world: &World| parse(&world.load.clients[client].replies).map(|it| it.0);
+            self.send_line(client, &format!("EVAL {SLOW_SCRIPT} 0"));
+            while self.failure.is_none() && self.now < limit && reply(self).is_none() {
+                compete(self);
+            }
+            if self.failure.is_some() {
+                return;
+            }
+            if matches!(reply(self), Some(Ok(Seen::Integer(_)))) {
+                // The later checks need a cluster at rest.
+                return self.run_until(self.now + self.plan.request_timeout);
+            }
+            replies.push(reply(self));
+        }
+        self.fail("a script that keeps losing gets its keys", format!("{replies:?}"));
+    }
+
+    /// A new client whose replies are kept as bytes.
+    fn add_reader(&mut self, node: usize) -> usize {
+        let client = self.add_client(node);
+        self.load.clients[client].is_inspector = true;
+        client
+    }
+
+    fn send_line(&mut self, client: usize, line: &str) {
+        if let Some(connection) = self.connect_client(client) {
+            self.send_bytes(connection, &encoded(line), false);
         }
     }
 

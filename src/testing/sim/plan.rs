@@ -19,6 +19,12 @@ pub fn has_second_repertoire(seed: u64) -> bool {
     seed >= 1_000_000 && seed % 4 == 3
 }
 
+/// The [`Plan::slow_script_every`] of a seed. It is 0 for the seeds that tests and documents name
+/// for other reasons.
+pub fn slow_script_every(seed: u64) -> u64 {
+    if has_second_repertoire(seed) && seed % 16 == 11 { 10 } else { 0 }
+}
+
 /// The world that a seed draws.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -71,6 +77,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// See [`has_second_repertoire`]. The number of the seed decides it, not a draw.
     pub second_repertoire: bool,
+    /// In one of this many rounds the scripts take time; 0 for none. The seed's number decides it.
+    pub slow_script_every: u64,
 }
 
 impl Plan {
@@ -160,6 +168,7 @@ impl Plan {
             old_programs: any(&[0, 0, 0, 1]) == 1,
             faults: faults::draw(rng),
             second_repertoire: false,
+            slow_script_every: 0,
             held: None,
         }
     }
