@@ -354,7 +354,7 @@ impl SessionDriver {
     /// Begins a piece of work, unless it has to wait. Returns the client's next need, or `None` if
     /// [`SessionDriver::next`] can continue.
     fn begin(&mut self, view: &impl NodeView, work: Work) -> Option<Next> {
-        let (next, refusal) = if let Some(until) = view.paused_until(&work) {
+        let (next, refusal) = if let Some(until) = self.paused_until(view, &work) {
             (Next::Wait(until), view.is_stopping().then_some(Rejected::Stopping))
         } else if is_too_early(view, &work) {
             let is_over = view.now().since(self.launched) >= LOADING_PATIENCE;

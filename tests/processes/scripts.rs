@@ -276,3 +276,26 @@ fn monitor_shows_the_commands_of_a_script_after_its_call() {
     }
     assert!(next_line().ends_with(r#"] "EXEC""#));
 }
+
+#[test]
+fn a_pause_of_writes_lets_scripts_with_no_writes_through() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    cluster.wait_until_ready();
+    let [mut client, mut writer] = [(); 2].map(|()| cluster.nodes[0].resp());
+    let reads = "#!lua flags=no-writes\nreturn redis.call('exists', 'sum')";
+    let library = "#!lua name=lib\nredis.register_function{function_name = 'zero', \
+        flags = {'no-writes'}, callback = function() return 0 end}";
+    assert_eq!(call(&mut client, &["FUNCTION", "LOAD", library]), *"lib");
+    let sha = load(&mut client, reads).to_uppercase();
+    assert!(call(&mut client, &["CLIENT", "PAUSE", "600000", "WRITE"]).is_ok());
+    writer.send(&["EVAL", INCREMENT, "0"]).unwrap();
+    for words in [["EVAL", reads, "0"], ["EVALSHA", &sha, "0"], ["FCALL", "zero", "0"]] {
+        assert_eq!(call(&mut client, &words).number(), Some(0), "{words:?}");
+    }
+    let transaction = [vec!["MULTI"], vec!["GET", "sum"], vec!["EVAL", reads, "0"], vec!["EXEC"]];
+    let replies = client.pipeline(&transaction).unwrap();
+    assert_eq!(replies[3], Reply::Array(vec![Reply::Nil, Reply::Integer(0)]));
+    assert!(call(&mut client, &["CLIENT", "UNPAUSE"]).is_ok());
+    assert_eq!(writer.receive().unwrap().number(), Some(1));
+}

@@ -2,12 +2,27 @@
 //! [`scripts`](crate::service::scripts).
 
 use super::{Activity, Next, SessionDriver};
-use crate::protocol::{JobEnd, RunKeys};
+use crate::clock::Now;
+use crate::protocol::{JobEnd, RunKeys, ScriptCall, Work};
+use crate::script;
 use crate::service::node_view::NodeView;
 use crate::service::{Errand, Request};
+use crate::store::Store;
 use crate::types::{Database, Key, KeyState};
 
 impl SessionDriver {
+    /// The time until which CLIENT PAUSE holds back this work, if it does.
+    #[inline]
+    pub(super) fn paused_until(&self, view: &impl NodeView, work: &Work) -> Option<Now> {
+        let until = view.paused_until(work)?;
+        // The flags of scripts are looked up only during a pause.
+        let only_reads = |store: &Store| !self.session.job_may_write(|it| has_no_writes(store, it));
+        if matches!(work, Work::Script { .. }) && view.store().is_some_and(|it| only_reads(&it)) {
+            return view.paused_until(&Work::Script { may_write: false });
+        }
+        Some(until)
+    }
+
     /// Waits for the end of the client's job. Returns the client's next need until it has come.
     pub(super) fn await_job(&mut self, view: &impl NodeView) -> Option<Next> {
         let Some(end) = view.job_end() else {
@@ -41,4 +56,18 @@ fn track(view: &impl NodeView, read: &[(Key, KeyState)]) {
     let Some(store) = view.store() else { return };
     let changed = read.iter().filter(|(key, state)| !store.is_unchanged(key, *state));
     view.invalidate(&changed.map(|(key, _)| key.clone()).collect::<Vec<_>>());
+}
+
+/// True if the script or function of a call has the flag `no-writes`. As in Redis, an unknown one
+/// may write.
+fn has_no_writes(store: &Store, call: &ScriptCall) -> bool {
+    if call.is_function {
+        let libraries = store.libraries();
+        libraries.function(call.script()).is_some_and(|(_, it)| it.has_flag("no-writes"))
+    } else if call.is_by_sha {
+        let text = store.script(&call.script().to_ascii_lowercase());
+        text.is_some_and(|text| script::has_no_writes(&text))
+    } else {
+        script::has_no_writes(call.script())
+    }
 }

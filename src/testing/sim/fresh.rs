@@ -114,7 +114,8 @@ impl World {
         }
         let every = std::mem::replace(&mut self.plan.slow_script_every, 1);
         self.contest(|_| "HINCRBY contest count 1".to_owned());
-        self.contest(|number| format!("HSETEX contest PX 100 FIELDS 1 {number} v"));
+        // The times are spread, so fields go on expiring while a claim holds back their writers.
+        self.contest(|n| format!("HSETEX contest PX {} FIELDS 1 {n} v", 20 + n * 47 % 500));
         self.plan.slow_script_every = every;
     }
 
