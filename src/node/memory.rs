@@ -26,6 +26,9 @@ const DATA_SHARE: u64 = 2;
 /// … and clients the process's memory divided by this.
 const CLIENT_SHARE: u64 = 8;
 
+/// The result of one read may take the process's memory divided by this while it is computed.
+const RESULT_SHARE: u64 = 4;
+
 /// Writes on their way may take the memory for data divided by this.
 const IN_FLIGHT_PARTS: usize = 8;
 
@@ -68,6 +71,11 @@ impl MemoryLimits {
     /// The bound on writes that wait for a quorum, or for the log.
     pub fn in_flight_bytes(&self, wanted: usize) -> usize {
         wanted.min(bound(self.data) / IN_FLIGHT_PARTS)
+    }
+
+    /// The bound on the result of one read, such as ZUNION or SORT.
+    pub fn result_bytes(&self) -> u64 {
+        self.process / RESULT_SHARE
     }
 
     /// The bound on the clients' memory, `usize::MAX` for none.

@@ -14,6 +14,9 @@
 //! A short command below the soft limit pays one comparison for this. These rules are frozen for
 //! feature level 8, like the figures that they use.
 
+use std::sync::atomic::Ordering;
+
+use super::Store;
 use super::apply::Batch;
 use super::changes::Changes;
 use super::cost::{self, Estimate, Size, Sizes};
@@ -26,7 +29,8 @@ use crate::values::Kind;
 /// small hash of 64 kB a large one.
 const GROWTH_PER_BYTE: u64 = 2 << 10;
 
-/// The memory that a command may still take for its result. Only a dry run has a bound.
+/// The memory that a command may still take for its result. A write that is applied has no bound of
+/// its own, because it was admitted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Headroom(u64);
 
@@ -42,6 +46,18 @@ impl Headroom {
     /// Takes the memory for one element of a new collection.
     pub fn take_element(&mut self, kind: Kind, element: &[u8]) -> Result<(), Failure> {
         self.take(cost::element_bytes(kind, element.len()))
+    }
+}
+
+impl Store {
+    /// Lets the result of a read, or of a script's command, take this much memory. Beyond it the
+    /// command gets OOM. No replicated state depends on it, so each node has its own bound.
+    pub fn let_results_take(&self, bytes: u64) {
+        self.result_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn headroom(&self) -> Headroom {
+        Headroom(self.result_bytes_max.load(Ordering::Relaxed))
     }
 }
 
@@ -128,7 +144,9 @@ impl Batch<'_> {
         let mut limit = self.limit.hard.max(self.size());
         for command in commands {
             let before = batch.size();
-            batch.headroom = Headroom(limit.saturating_sub(before));
+            // The values that a transaction replaces stay in memory until its end.
+            let taken = before.max(self.size() + batch.ledger.built);
+            batch.headroom = Headroom(limit.saturating_sub(taken));
             match &command {
                 Command::Scripted(Scripted::Load { text, .. }) => {
                     if batch.headroom.take(text.len() as u64).is_err() {

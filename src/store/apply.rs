@@ -101,6 +101,10 @@ impl Records for Batch<'_> {
     fn count(&self, database: Database) -> i64 {
         self.ledger.totals_of(database).stats.keys.cast_signed()
     }
+
+    fn headroom(&self) -> Headroom {
+        self.store.headroom()
+    }
 }
 
 impl<'a> Batch<'a> {
@@ -714,8 +718,10 @@ impl<'a> Batch<'a> {
             {
                 self.changes.fill(old);
             }
-            if old.is_large_collection() {
-                self.ledger.garbage.add([old.clone()]);
+            // In a trial or a dry run the store still holds what an earlier batch has written.
+            let is_kept = self.trial_writes.is_some() && old.version() != self.ledger.version;
+            if old.is_large_collection() && !is_kept {
+                self.ledger.discard(old);
             }
         }
         self.ledger.add(record);

@@ -51,6 +51,9 @@ pub(super) struct Ledger {
     tombstones: Vec<BTreeSet<(Version, Key)>>,
     /// See [`Writer::take_garbage`](super::Writer::take_garbage).
     pub garbage: Garbage,
+    /// The weight of the collections that commands have built from stored ones, less that of the
+    /// large collections that the writer has freed itself since: see [`Ledger::discard`].
+    pub built: u64,
     /// Records in chunks, by key, that were written since a digest of the state was last complete.
     unread: BTreeMap<Key, Record>,
 }
@@ -179,6 +182,16 @@ impl Ledger {
         if !record.has_value() {
             let tombstones = self.tombstones_of(Database::of(record.key()));
             tombstones.remove(&(record.version(), record.share_key()));
+        }
+    }
+
+    /// Takes a large collection that was replaced. Another thread frees it as a rule. But a loop of
+    /// ZUNIONSTOREs replaces gigabytes while that thread writes a snapshot, or within one entry. So
+    /// the writer frees as much as it has built, which takes far less time than building.
+    pub fn discard(&mut self, collection: &Record) {
+        match self.built.checked_sub(collection.value_weight() as u64) {
+            Some(left) => self.built = left,
+            None => self.garbage.add([collection.clone()]),
         }
     }
 

@@ -189,6 +189,8 @@ pub struct Store {
     changes: AtomicU64,
     /// See [`Store::take_effort`].
     effort: AtomicU64,
+    /// See [`Store::let_results_take`].
+    result_bytes_max: AtomicU64,
     due: Due,
     /// The floor and the size of each database.
     databases: Box<[Published]>,
@@ -256,6 +258,7 @@ impl Store {
             expired_fields: AtomicU64::new(0),
             changes: AtomicU64::new(0),
             effort: AtomicU64::new(0),
+            result_bytes_max: AtomicU64::new(u64::MAX),
             due: Due::default(),
             databases: Database::all().map(|_| Published::default()).collect(),
             overlaid: AtomicU64::new(0),

@@ -3,6 +3,7 @@
 use parking_lot::RwLock;
 
 use super::Store;
+use super::admission::Headroom;
 use super::databases::slots_of;
 use super::slot::{LockOrder, SLOTS, Slot, slot_of};
 use super::stage::Stage;
@@ -32,6 +33,9 @@ pub(super) trait Records {
 
     /// The number of keys in a database.
     fn count(&self, database: Database) -> i64;
+
+    /// The memory that the result of a read may take.
+    fn headroom(&self) -> Headroom;
 }
 
 /// The outcome of a command that reads keys which it names, or counts them.
@@ -83,7 +87,7 @@ pub(super) fn answer(records: &impl Records, command: &Command<'_>) -> Outcome {
             let (mut keys, mut held) = (Vec::new(), Vec::new());
             across.for_each_key(&mut |key| keys.push(key));
             records.see_all(&keys, |record| held.push(record.cloned()));
-            collections::read_across(across, &held)
+            collections::read_across(across, &held, records.headroom())
         }
         Command::Computed(command) => computed::read(records, command),
         Command::Lcs { keys, form } => common_subsequence(records, keys, *form),
@@ -180,6 +184,10 @@ pub struct View<'a> {
 }
 
 impl Records for View<'_> {
+    fn headroom(&self) -> Headroom {
+        self.store.headroom()
+    }
+
     /// The remaining time of a key is told by the later of the log's time and the node's clock,
     /// because an idle log brings none.
     fn now(&self) -> UnixTime {

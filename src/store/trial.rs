@@ -190,6 +190,7 @@ impl Trial {
         command.fix_time(self.ledger.time());
         let mut batch = Batch::new(&self.store, &mut self.ledger, &mut self.changes, true);
         (batch.stage, batch.trial_writes, batch.layout) = (self.stage.take(), Some(0), None);
+        batch.headroom = self.store.headroom();
         let outcome = batch.run(&command);
         // A write that has left its keys alone needs no entry: scripts often look for work in vain.
         let has_effect = batch.trial_writes > Some(0) || command.is_write() && !names_keys;
@@ -231,7 +232,7 @@ impl Trial {
     /// The outcome of a SORT without its STORE. It touches the keys that the patterns name.
     fn sort(&mut self, key: &[u8], options: &Sort<'_>) -> Result<Outcome, Outdated> {
         let mut touched = Ok(());
-        let sorted = sort(key, options, &mut |name, field| {
+        let sorted = sort(key, options, self.store.headroom(), &mut |name, field| {
             touched = self.touch(name);
             if touched.is_err() || self.watched_bytes > Trial::BYTES_MAX {
                 return Err(Failure::TooMuchToSort);

@@ -31,6 +31,7 @@ pub fn run(
     snapshot_work: &Sender<SnapshotWork>,
 ) {
     writer.let_outcomes_take(shared.server_info.limits.outcomes);
+    shared.store.let_results_take(shared.memory.result_bytes());
     let mut reads = ParkedReads::default();
     let mut applier = Applier {
         shared,

@@ -300,6 +300,7 @@ impl Batch<'_> {
         let count = collection.as_ref().count();
         self.store
             .count_effort(count as u64 * (ELEMENT_WORK / 2) + collection.as_ref().len() as u64);
+        self.ledger.built += collection.as_ref().weight() as u64;
         // Without entries the key is deleted, and that is all there is to tell.
         self.event = match count {
             0 => Event::Delete,

@@ -56,16 +56,21 @@ fn text(bytes: &[u8]) -> Outcome {
 
 /// The outcome of a command on several collections that only reads them; `held` are its keys'
 /// records of one moment.
-pub(super) fn read_across(command: &Across<'_>, held: &[Option<Record>]) -> Outcome {
+pub(super) fn read_across(
+    command: &Across<'_>,
+    held: &[Option<Record>],
+    headroom: Headroom,
+) -> Outcome {
     let joined = match command {
         Across::Streams(read) => return stream::read(read, held).unwrap_or_else(|error| error),
         Across::CountCommon { kind, limit, .. } => {
             return across::count_common(held, *kind, *limit);
         }
-        Across::JoinSets { how, .. } => across::join_sets(held, *how, Headroom::UNLIMITED)
-            .map(|joined| across::shown(&joined, Shown::Set)),
+        Across::JoinSets { how, .. } => {
+            across::join_sets(held, *how, headroom).map(|joined| across::shown(&joined, Shown::Set))
+        }
         Across::JoinSorted { how, weights, aggregate, shown, .. } => {
-            let joined = across::join_sorted(held, *how, weights, *aggregate, Headroom::UNLIMITED);
+            let joined = across::join_sorted(held, *how, weights, *aggregate, headroom);
             joined.map(|joined| across::shown(&joined, *shown))
         }
         _ => unreachable!("other commands write"),

@@ -17,7 +17,11 @@ struct Found<'r> {
 }
 
 /// The outcome of a search that stores nothing.
-pub fn reply(held: Option<&Record>, search: &GeoSearch<'_>) -> Result<Outcome, Failure> {
+pub fn reply(
+    held: Option<&Record>,
+    search: &GeoSearch<'_>,
+    mut headroom: Headroom,
+) -> Result<Outcome, Failure> {
     let (options, text) = (search.options, |bytes: &[u8]| Outcome::Value(bytes.into()));
     let item = |Found { member, score, distance }| {
         if !(options.with_distance || options.with_hash || options.with_place) {
@@ -32,7 +36,8 @@ pub fn reply(held: Option<&Record>, search: &GeoSearch<'_>) -> Result<Outcome, F
         ];
         Outcome::All(parts.into_iter().flatten().collect())
     };
-    let (found, _) = find(held, search, &mut { Headroom::UNLIMITED })?;
+    let (found, _) = find(held, search, &mut headroom)?;
+    found.iter().try_for_each(|found| headroom.take_element(Kind::SortedSet, found.member))?;
     Ok(Outcome::All(found.into_iter().map(item).collect()))
 }
 

@@ -33,9 +33,11 @@ pub(super) fn read(records: &impl Records, computed: &Computed<'_>) -> Outcome {
     let held = || sources(records, computed);
     let outcome = match &computed.formula {
         Formula::Sort(options) => {
-            sort(computed.from[0], options, &mut |key, field| Ok(find(records, key, field)))
+            sort(computed.from[0], options, records.headroom(), &mut |key, field| {
+                Ok(find(records, key, field))
+            })
         }
-        Formula::Search(search) => geo::reply(held()[0].as_ref(), search),
+        Formula::Search(search) => geo::reply(held()[0].as_ref(), search, records.headroom()),
         Formula::CountDistinct => distinct::count(&held()),
         Formula::Probe(probe) => distinct::probe(held()[0].as_ref(), *probe),
         Formula::AddDistinct { .. } | Formula::MergeDistinct { .. } => unreachable!("these write"),

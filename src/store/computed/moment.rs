@@ -26,7 +26,7 @@ impl View<'_> {
     /// `None` if the SORT is long, or if one of its keys has changed meanwhile.
     fn sort_short(&self, key: &[u8], options: &Sort<'_>) -> Option<Result<Outcome, Failure>> {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        let outcome = sort(key, options, &mut |name, field| {
+        let outcome = sort(key, options, self.headroom(), &mut |name, field| {
             bytes += name.len() + field.map_or(0, <[u8]>::len) + NAME_BYTES;
             if bytes > SHORT_BYTES_MAX {
                 return Err(Failure::TooMuchToSort);
@@ -59,7 +59,7 @@ impl View<'_> {
         let slots: Vec<_> = places.clone().map(|at| (at, self.store.slots[at].read())).collect();
         let now = self.time_of_fields();
         let maps: Vec<_> = slots.into_iter().map(|(at, slot)| self.maps(at, &slot)).collect();
-        sort(key, options, &mut |name, field| {
+        sort(key, options, self.headroom(), &mut |name, field| {
             let (base, over) = &maps[slot_of(name) - places.start];
             let held = over.get(name).or_else(|| base.get(name)).filter(|it| it.is_live(now));
             Ok(unless_expired(held, field, now))

@@ -53,8 +53,13 @@ struct Sorter<'f> {
 }
 
 /// The outcome of a SORT without STORE.
-pub fn sort(key: &[u8], options: &Sort<'_>, find: Find<'_>) -> Result<Outcome, Failure> {
-    let values = Sorter::new(key, Headroom::UNLIMITED, find).result(key, options)?;
+pub fn sort(
+    key: &[u8],
+    options: &Sort<'_>,
+    headroom: Headroom,
+    find: Find<'_>,
+) -> Result<Outcome, Failure> {
+    let values = Sorter::new(key, headroom, find).result(key, options)?;
     Ok(match options.gets.is_empty() {
         true => Outcome::Names(values.into_iter().flatten().collect()),
         false => Outcome::Values(values),

@@ -283,3 +283,48 @@ fn one_clients_long_replies_leave_another_client_its_own() {
         assert_eq!((dropped(greedy), dropped(other)), (reads.saturating_sub(16), 0));
     }
 }
+
+#[test]
+fn the_values_that_a_transaction_replaces_count_until_its_end() {
+    let (mut writer, keys) = (filled(), [&b"a"[..], b"b", b"c"]);
+    for key in keys {
+        apply(&mut writer, zunionstore(key));
+    }
+    let limit = above(&writer, 1, 400_000);
+    let others = encoded(&keys.map(zunionstore));
+    assert_eq!(apply_within(&mut writer, limit, &[transaction(&others)]), [REFUSED]);
+    // The transaction's own earlier results are freed at once.
+    let same = encoded(&vec![zunionstore(b"a"); 10]);
+    assert_ne!(apply_within(&mut writer, limit, &[transaction(&same)]), [REFUSED]);
+}
+
+#[test]
+fn results_that_replace_each_other_do_not_wait_for_another_thread() {
+    let mut writer = filled();
+    let round = [zunionstore(b"to"), zunionstore(b"to"), Command::Delete { keys: vec![b"to"] }];
+    apply_within(&mut writer, MemoryLimit::NONE, &[round.clone(), round].concat());
+    assert!(writer.take_garbage().is_none());
+    apply(&mut writer, Command::Delete { keys: vec![b"zset"] });
+    assert!(writer.take_garbage().is_some());
+}
+
+#[test]
+fn a_read_whose_result_the_node_has_no_memory_for_is_refused() {
+    let store = filled().store();
+    let reads = amplifiers().into_iter().filter_map(|mut command| {
+        match &mut command {
+            Command::Across(Across::JoinSets { to, .. } | Across::JoinSorted { to, .. }) => {
+                *to = None;
+            }
+            Command::Computed(computed) => computed.to = None,
+            _ => return None,
+        }
+        Some(command)
+    });
+    for read in reads {
+        store.let_results_take(1_000_000);
+        assert!(!matches!(store.read(&read), Outcome::Failed(_)), "{read:?}");
+        store.let_results_take(10_000);
+        assert_eq!(store.read(&read), REFUSED, "{read:?}");
+    }
+}
