@@ -58,7 +58,7 @@ fn unions_of_many_clients_stop_at_the_bound_of_the_smallest_node() {
     cluster.start_all();
     cluster.wait_until_ready();
     for node in &cluster.nodes {
-        assert_eq!(ask(&mut node.resp(), "DBSIZE").number(), Some(1 + done as u64));
+        assert_eq!(ask(&mut node.resp(), "KEYS d*").items().len(), done);
     }
 }
 

@@ -522,7 +522,7 @@ impl<L> Scripts<L> {
         }
     }
 
-    /// Takes jobs whose entry was refused for want of memory, before the log or where it was applied.
+    /// Takes jobs whose entry was refused for want of memory, before the log or at apply.
     fn meet_oom(&mut self, mut jobs: Vec<Pending<L>>) {
         match &mut jobs[..] {
             [only] if only.job.caller.memory_is_full => {

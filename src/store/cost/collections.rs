@@ -1,5 +1,6 @@
 //! The cost of commands on lists, hashes, sets, sorted sets and streams.
 
+use std::cmp::min_by_key;
 use std::collections::BTreeSet;
 
 use super::{
@@ -65,17 +66,19 @@ pub fn element_bytes(kind: Kind, len: usize) -> u64 {
 
 /// The work to join these distinct sets, without that of storing the result.
 fn join_work(how: Joined, sets: &[Size]) -> u64 {
-    let visited = |set: &Size| match how {
-        Joined::Union => set.count,
+    let smallest = sets.iter().min_by_key(|set| set.count);
+    let walked = |set: &Size| match how {
+        Joined::Union => *set,
         // Of each pair of sets the smaller one is walked.
-        Joined::Intersection => sets.iter().map(|set| set.count).min().unwrap_or(0),
-        Joined::Difference => set.count.min(sets[0].count),
+        Joined::Intersection => *smallest.unwrap_or(set),
+        Joined::Difference => min_by_key(sets[0], *set, |set| set.count),
     };
-    let visits = match (how, sets.first()) {
-        (Joined::Intersection, Some(first)) => visited(first).saturating_mul(sets.len() as u64),
-        _ => sets.iter().map(visited).sum(),
-    };
-    visits.saturating_mul(ELEMENT_WORK / 2)
+    work_to_visit(sets.iter().map(walked).fold(Size::default(), |sum, set| sum + set))
+}
+
+/// The work to hash or to copy these elements once.
+fn work_to_visit(elements: Size) -> u64 {
+    elements.count * (ELEMENT_WORK / 2) + elements.len
 }
 
 /// The work that a change of a large collection has done on the elements that it has named, added
@@ -283,7 +286,10 @@ impl<'a, S: Sizes> Estimate<'a, S> {
                     false => self.sizes.count_within(from, span),
                 };
                 let count = limit.of(0..within as usize, false).len() as u64;
-                (to, Kind::SortedSet, Size { count, ..all })
+                // Any part may hold nearly all bytes, but on average it holds its share of them.
+                let len = all.len / all.count.max(1) * count;
+                let work = work_to_visit(Size { len, count, weight: 0 }).min(COMMAND_WORK_MAX);
+                return Cost { work, ..self.store(to, Kind::SortedSet, Size { count, ..all }) };
             }
         };
         let stored = self.store(to, kind, result);
@@ -295,8 +301,7 @@ impl<'a, S: Sizes> Estimate<'a, S> {
     /// The cost of building a collection from at most these elements, and of storing it.
     pub(super) fn store(&mut self, key: &'a [u8], kind: Kind, from: Size) -> Cost {
         let growth = self.replace(key, elements(kind, from.count, from.len));
-        let work = from.count.saturating_mul(ELEMENT_WORK / 2);
-        Cost { work, scratch: from.count * SCRATCH_BYTES, growth }
+        Cost { work: work_to_visit(from), scratch: from.count * SCRATCH_BYTES, growth }
     }
 
     /// The sizes of these keys, each once, in the order in which they are first named.

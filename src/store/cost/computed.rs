@@ -21,12 +21,12 @@ impl<'a, S: Sizes> Estimate<'a, S> {
         match &computed.formula {
             // The store bounds its work, so only a transaction with several long ones is refused.
             Formula::Sort(sort) => {
-                let all = self.size(computed.from[0]).count;
+                let Size { len, count: all, .. } = self.size(computed.from[0]);
                 let taken = all.min(sort.limit.take.unwrap_or(all));
                 // Even BY nosort sorts a set. Of another type it only walks the part that it takes.
                 let sorted = if sort.keeps_order() { taken.max(all / 8) } else { all };
                 let steps = sorted.saturating_add(taken.saturating_mul(sort.gets.len() as u64));
-                steps.saturating_mul(ELEMENT_WORK).min(COMMAND_WORK_MAX)
+                steps.saturating_mul(ELEMENT_WORK + len / all.max(1)).min(COMMAND_WORK_MAX)
             }
             Formula::Search(_) => {
                 (self.size(computed.from[0]).count * (ELEMENT_WORK / 8)).min(SEARCH_WORK_MAX)

@@ -83,3 +83,19 @@ fn no_size_is_known_after_swapdb() {
     let swap = Command::Swap { databases: [Database(0), Database(1)] };
     assert_eq!(cost(&[swap, sunionstore(vec![b"s"])]).growth, u64::MAX);
 }
+
+#[test]
+fn a_few_long_members_are_as_much_work_as_many_short_ones() {
+    struct LongMembers;
+    impl Sizes for LongMembers {
+        fn size(&self, _: &[u8]) -> Size {
+            Size { len: 100 << 20, count: 100, weight: 300 << 20 }
+        }
+
+        fn keys(&self) -> u64 {
+            1
+        }
+    }
+    let commands = zunionstore(vec![b"z"]).to_vec().repeat(100);
+    assert!(Estimate::new(LongMembers).all(&commands).work > COMMAND_WORK_MAX);
+}
