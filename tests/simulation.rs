@@ -126,12 +126,13 @@ type Path = (&'static str, fn(&Coverage) -> u64);
 
 /// Paths that a later change must not lose unnoticed: without them the simulator would still pass,
 /// and try less.
-const PATHS: [Path; 11] = [
+const PATHS: [Path; 12] = [
     ("a cluster was founded from a state", |c| c.sown),
     ("a client has heard one at another node", |c| c.heard),
     ("a reader has gone on at another node", |c| c.told_elsewhere),
     ("a node has forgotten a change", |c| c.compacted),
     ("a node has popped for a client that waits", |c| c.popped),
+    ("workers at all nodes have shared jobs", |c| c.shared),
     ("a script has ended", |c| c.scripts),
     ("a node has claimed keys for its scripts", |c| c.claims),
     ("requests of several clients were coalesced", |c| c.coalesced),

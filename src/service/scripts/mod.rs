@@ -581,7 +581,7 @@ impl<L> Scripts<L> {
         pending.long_claim = Some(pending.losses.next_long_claim(store, watched));
         pending.is_slow = true;
         if pending.losses.long_claims <= LONG_CLAIMS_IN_TIME {
-            pending.deadline = pending.deadline + pending.took;
+            pending.deadline += pending.took;
         }
     }
 
