@@ -81,7 +81,8 @@ impl Release {
         }
         if !unpack(commit, &source) {
             // Past the capture of the test's output.
-            writeln!(io::stderr(), "SKIPPED: this clone does not have {commit}").unwrap();
+            let note = format!("SKIPPED: this clone does not have {commit}\n");
+            io::stderr().write_all(note.as_bytes()).unwrap();
             return None;
         }
         // With today's settings of the profile, the libraries of `cargo test` serve this build too.

@@ -17,7 +17,7 @@ impl SessionDriver {
         let until = view.paused_until(work)?;
         // The flags of scripts are looked up only during a pause.
         let only_reads = |store: &Store| !self.session.job_may_write(|it| has_no_writes(store, it));
-        if matches!(work, Work::Script { .. }) && view.store().is_some_and(|it| only_reads(&it)) {
+        if matches!(work, Work::Script { .. }) && view.store().is_some_and(only_reads) {
             return view.paused_until(&Work::Script { may_write: false });
         }
         Some(until)

@@ -122,15 +122,7 @@ impl Plan {
             tombstone_horizon: Duration::from_secs(any(&[1, 86_400, 86_400, 86_400, 86_400])),
             ..Settings::new(NodeId(0), Vec::new())
         };
-        let travel = Travel {
-            delay_min_micros: any(&[20, 50, 200, 2_000]),
-            delay_spread_micros: any(&[20, 500, 5_000, 30_000]),
-            spikes: any(&[0, 0, 5, 50]),
-            spike_micros: any(&[50_000, 500_000]),
-            lost: any(&[0, 0, 0, 5, 30, 150]),
-            doubled: any(&[0, 0, 0, 10, 100]),
-            reorder: any(&[0, 0, 1]) == 1,
-        };
+        let travel = draw_travel(&mut any);
         Plan {
             nodes: any(&[1, 3, 3, 3, 3, 5, 5, 5, 7]) as usize,
             clients: any(&[2, 4, 8, 16]) as usize,
@@ -176,5 +168,18 @@ impl Plan {
     /// The error of one clock's speed, in millionths.
     pub fn draw_rate(&self, rng: &mut Rng) -> i64 {
         rng.below(2 * self.rate_ppm_max + 1).cast_signed() - self.rate_ppm_max.cast_signed()
+    }
+}
+
+/// The ways of the network. `any` draws one of its values.
+fn draw_travel(any: &mut impl FnMut(&[u64]) -> u64) -> Travel {
+    Travel {
+        delay_min_micros: any(&[20, 50, 200, 2_000]),
+        delay_spread_micros: any(&[20, 500, 5_000, 30_000]),
+        spikes: any(&[0, 0, 5, 50]),
+        spike_micros: any(&[50_000, 500_000]),
+        lost: any(&[0, 0, 0, 5, 30, 150]),
+        doubled: any(&[0, 0, 0, 10, 100]),
+        reorder: any(&[0, 0, 1]) == 1,
     }
 }
