@@ -14,6 +14,7 @@
 //! A short command below the soft limit pays one comparison for this. These rules are frozen for
 //! feature level 8, like the figures that they use.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use super::Store;
@@ -22,7 +23,7 @@ use super::changes::Changes;
 use super::cost::{self, Estimate, Size, Sizes};
 use super::stage::Stage;
 use super::trial::keep_ahead;
-use crate::types::{Command, Failure, Outcome, Scripted, Span};
+use crate::types::{Across, Command, Failure, Outcome, Scripted, Span};
 use crate::values::Kind;
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
@@ -142,10 +143,11 @@ impl Batch<'_> {
         (batch.stage, batch.trial_writes) = (Some(Stage::default()), Some(0));
         // Above the limit, a script that deletes a job may still add less than it has freed.
         let mut limit = self.limit.hard.max(self.size());
+        let mut results = Results::default();
         for command in commands {
             let before = batch.size();
             // The values that a transaction replaces stay in memory until its end.
-            let taken = before.max(self.size() + batch.ledger.built);
+            let taken = before.max(self.size() + results.weight);
             batch.headroom = Headroom(limit.saturating_sub(taken));
             match &command {
                 Command::Scripted(Scripted::Load { text, .. }) => {
@@ -165,9 +167,40 @@ impl Batch<'_> {
                     if is_refused || may_grow && batch.size() > limit.max(before) {
                         return false;
                     }
+                    results.follow(command, &batch);
                 }
             }
         }
         true
+    }
+}
+
+/// The values that the commands of a dry run have computed, and that its stage still holds.
+#[derive(Default)]
+struct Results<'c> {
+    by_key: BTreeMap<&'c [u8], u64>,
+    /// The sum of their weights.
+    weight: u64,
+}
+
+impl<'c> Results<'c> {
+    /// Notes what a command that has run has stored or deleted.
+    fn follow(&mut self, command: &Command<'c>, sizes: impl Sizes) {
+        let to = match command {
+            Command::Across(Across::JoinSets { to, .. } | Across::JoinSorted { to, .. }) => *to,
+            Command::Across(Across::StoreSpan { to, .. }) | Command::CombineBits { to, .. } => {
+                Some(*to)
+            }
+            Command::Computed(computed) => computed.to,
+            Command::Delete { keys } => return keys.iter().for_each(|key| self.put(key, 0)),
+            _ => None,
+        };
+        if let Some(to) = to {
+            self.put(to, sizes.size(to).weight);
+        }
+    }
+
+    fn put(&mut self, key: &'c [u8], weight: u64) {
+        self.weight = self.weight + weight - self.by_key.insert(key, weight).unwrap_or(0);
     }
 }

@@ -718,9 +718,7 @@ impl<'a> Batch<'a> {
             {
                 self.changes.fill(old);
             }
-            // In a trial or a dry run the store still holds what an earlier batch has written.
-            let is_kept = self.trial_writes.is_some() && old.version() != self.ledger.version;
-            if old.is_large_collection() && !is_kept {
+            if old.is_large_collection() {
                 self.ledger.discard(old);
             }
         }
