@@ -11,9 +11,9 @@ use nodesync::store::Writer;
 use nodesync::types::libraries::{Function, Library, LibraryChange, LibraryEffects};
 use nodesync::types::{
     Across, Aggregate, Amounts, Aspect, CollectionEdit, Command, Counting, Database, Edit, End,
-    Entry, ExpireWhen, Expiry, Joined, KeyState, Limit, NameBound, NodeId, Payload, Proposal,
-    Query, RequestId, ScoredWhen, Scripted, Shown, Span, Stamp, UnixTime, ValueType, Version, When,
-    Write, decode_writes, encode_writes,
+    Entry, ExpireWhen, Expiry, Joined, KeyState, Limit, MemoryLimit, NameBound, NodeId, Payload,
+    Proposal, Query, RequestId, ScoredWhen, Scripted, Shown, Span, Stamp, UnixTime, ValueType,
+    Version, When, Write, decode_writes, encode_writes,
 };
 use nodesync::types::{Centre, Computed, Formula, GeoOptions, GeoSearch, KeyRange, Probe, Sort};
 use nodesync::values::geo::{Area, Unit};
@@ -343,10 +343,15 @@ pub fn entries(index: u64) -> Vec<Entry> {
     let proposal = Proposal { id, floor: 1, commands: commands().into() };
     // An entry of an old log has no time.
     let time = UnixTime(index % 2 * 1_700_000_000_000);
+    let mut stamp = Stamp::new(Version(902 << 8 | 255), time);
+    // The first entries of a log are of a level without memory limits.
+    if index > 1 {
+        stamp.memory = MemoryLimit { soft: 1 << 30, hard: 5 << 28 };
+    }
     let writes = [write(900 << 8, b'a', Some(b"1")), write(901 << 8, b'b', None)];
     let payloads = [
         Payload::Noop,
-        Payload::Batch { stamp: Stamp::new(Version(902 << 8 | 255), time), proposal },
+        Payload::Batch { stamp, proposal },
         Payload::Merge(writes.into()),
         Payload::Checkpoint { floor: Version(800 << 8) },
     ];

@@ -13,7 +13,7 @@ use nodesync::replica::{
 };
 use nodesync::rng::Rng;
 use nodesync::types::{
-    NodeId, Proposal, Publication, Rejected, Relayed, RequestId, SnapshotMeta, Version,
+    MemoryLimit, NodeId, Proposal, Publication, Rejected, Relayed, RequestId, SnapshotMeta, Version,
 };
 use nodesync::wire::{Frame, FrameError, FrameReader, encode, encode_chunk, encode_relayed};
 
@@ -137,6 +137,7 @@ fn heartbeat() -> Heartbeat {
         admitted: true,
         voter: true,
         fit: true,
+        memory_limit: MemoryLimit { soft: 1 << 30, hard: 5 << 28 },
         founder: Some(3),
         clock: 1_700_000_000_000_000,
         drained: Version(5 << 8),

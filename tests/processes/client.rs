@@ -99,10 +99,11 @@ fn a_killed_leader_costs_no_marked_call_and_no_change_is_missed_or_repeated() {
             let value: i64 =
                 String::from_utf8(change.unwrap().value.unwrap()).unwrap().parse().unwrap();
             assert!(value == heard + 1 || value == heard, "{value} behind {heard}");
-            heard = value;
-            if heard == WRITES / 4 {
+            // The write that the death interrupts may come twice.
+            if value == WRITES / 4 && value != heard {
                 cluster.nodes[0].kill();
             }
+            heard = value;
             if heard == WRITES {
                 break;
             }

@@ -195,9 +195,9 @@ fn a_flipped_bit_in_any_byte_of_the_identity_is_noticed() {
 #[test]
 fn a_later_format_is_refused_even_if_nothing_else_is_understood() {
     let scratch = tempfile::tempdir().unwrap();
-    fs::write(scratch.path().join(IDENTITY), "format = 9\nwhat = this\n").unwrap();
+    fs::write(scratch.path().join(IDENTITY), "format = 99\nwhat = this\n").unwrap();
     let error = refused(scratch.path(), &identity());
-    assert!(matches!(error, DataDirError::NewerFormat { found: 9, .. }), "{error}");
+    assert!(matches!(error, DataDirError::NewerFormat { found: 99, .. }), "{error}");
 }
 
 #[test]
