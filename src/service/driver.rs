@@ -99,6 +99,8 @@ pub struct SessionDriver {
     /// With NOLOOP: the sources of changes that hold only writes of the client's current run.
     /// `None` if its entries also bring eventual writes into the log: they may be another client's.
     own_changes: Option<Vec<ChangeSource>>,
+    /// True if a command that waits for the feature level has just got a ReadIndex.
+    has_read_index: bool,
 }
 
 /// What a client does or waits for, one thing at a time. [`SessionDriver::go_on`] continues it,
@@ -176,6 +178,7 @@ impl SessionDriver {
             activity: Activity::Idle,
             uncached: Vec::new(),
             own_changes: None,
+            has_read_index: false,
         }
     }
 

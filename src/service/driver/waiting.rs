@@ -90,8 +90,9 @@ impl SessionDriver {
             return None;
         }
         // The node has met no leader yet. The replica holds a read while one may come, and refuses
-        // it at once otherwise.
-        if view.awaited() == Some(Index::MAX) {
+        // it at once otherwise. A read that is granted at once must not make this a busy loop.
+        let is_next_read_early = std::mem::take(&mut self.has_read_index);
+        if view.awaited() == Some(Index::MAX) && !is_next_read_early {
             return self.ask(Activity::AwaitLevel, Request::Read);
         }
         self.sleep(Activity::Held(Box::new(Work::AwaitLevel)), Next::Delay(LOADING_STEP))
@@ -101,6 +102,7 @@ impl SessionDriver {
     pub(super) fn take_read_index(&mut self, view: &impl NodeView, answer: &ClientAnswer<'_>) {
         // After a ReadIndex the node has the latest level. Only a new cluster has yet to raise it.
         if matches!(answer, ClientAnswer::MayRead) && view.awaits_level() {
+            self.has_read_index = true;
             self.activity = Activity::Held(Box::new(Work::AwaitLevel));
         } else {
             self.session.finish_level_wait(true);
