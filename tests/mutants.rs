@@ -181,7 +181,7 @@ fn broken(program: &Path, mutant: Option<&Mutant>, seeds: Range<u64>) -> Option<
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn each_planted_mistake_is_found_by_the_simulator() {
     let mut table = MutantTable::read("planted");
     let mutants = mutants();

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "long: .ci/run"]
+    #[ignore = "long: .ci/nightly"]
     fn a_smaller_run_breaks_the_same_invariant() {
         for mutant in [Mutant::LyingDisk, Mutant::AckBeforeSync] {
             let options = with(mutant);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "long: .ci/run"]
+    #[ignore = "long: .ci/nightly"]
     fn a_run_that_does_not_fail_is_not_made_smaller() {
         assert!(shrink(0, &Options::default(), &mut |_, _| true).is_none());
     }

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "long: .ci/run"]
+    #[ignore = "long: .ci/nightly"]
     fn a_diagram_shows_each_message_of_its_part_once() {
         let (trace, mut count) = (TraceDetail::Recording, 0);
         for seed in [3, 4] {
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "long: .ci/run"]
+    #[ignore = "long: .ci/nightly"]
     fn a_long_run_is_cut_at_the_end_that_matters_less() {
         let options = Options { trace: TraceDetail::Recording, ..Options::default() };
         let recording = run(3, &options).unwrap().recording;

@@ -115,7 +115,7 @@ fn assert_is_order(history: &PreparedHistory, order: &[usize]) {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn every_verdict_is_that_of_trying_all_orders() {
     let (mut possible, mut impossible, mut smaller) = (0, 0, 0);
     for seed in 0..8_000 {
@@ -240,13 +240,13 @@ fn assert_scale(kind: WorkloadKind, count: usize, part_max: usize) {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn a_long_history_of_a_register_is_judged_and_its_stale_read_explained() {
     assert_scale(WorkloadKind::Register, 20_000, 10);
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn a_long_history_of_many_commands_is_judged_and_its_stale_read_explained() {
     assert_scale(WorkloadKind::Mixed, 2_000, 10);
 }
@@ -257,7 +257,7 @@ fn a_long_history_of_a_counter_is_judged_and_its_stale_read_explained() {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn a_long_history_of_numbers_is_judged_and_its_stale_read_explained() {
     assert_scale(WorkloadKind::Numbers, 1_000, 1_000);
 }
