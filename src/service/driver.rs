@@ -257,7 +257,7 @@ impl SessionDriver {
     }
 
     /// The number of outcomes that the answer to the latest [`Request::Write`] must have for this
-    /// client, or [`WHOLE_ENTRY`].
+    /// client, or `WHOLE_ENTRY`.
     pub fn commands_under_way(&self) -> usize {
         match &self.activity {
             _ if self.own_changes.is_some() => WHOLE_ENTRY,

@@ -204,7 +204,7 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// See [`Turns::rivals_ahead`].
+    /// For each client in a line, the waiting clients of other nodes that come before it.
     pub fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
         self.turns.as_ref().map(|turns| turns.rivals_ahead(queue, is_in_line)).unwrap_or_default()
     }
