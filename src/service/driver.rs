@@ -99,7 +99,7 @@ pub struct SessionDriver {
     /// With NOLOOP: the sources of changes that hold only writes of the client's current run.
     /// `None` if its entries also bring eventual writes into the log: they may be another client's.
     own_changes: Option<Vec<ChangeSource>>,
-    /// True if a command that waits for the feature level has just got a ReadIndex.
+    /// True if a command that waits for the feature level has had a ReadIndex.
     has_read_index: bool,
 }
 
@@ -581,7 +581,7 @@ impl SessionDriver {
             self.report(view);
         }
         if !matches!(work, Work::Wait) {
-            (self.launched, self.awaited) = (view.turn(), None);
+            (self.launched, self.awaited, self.has_read_index) = (view.turn(), None, false);
         }
         work
     }

@@ -90,9 +90,8 @@ impl SessionDriver {
             return None;
         }
         // The node has met no leader yet. The replica holds a read while one may come, and refuses
-        // it at once otherwise. A read that is granted at once must not make this a busy loop.
-        let is_next_read_early = std::mem::take(&mut self.has_read_index);
-        if view.awaited() == Some(Index::MAX) && !is_next_read_early {
+        // it at once otherwise. One read is enough: further ones could be granted in a busy loop.
+        if view.awaited() == Some(Index::MAX) && !self.has_read_index {
             return self.ask(Activity::AwaitLevel, Request::Read);
         }
         self.sleep(Activity::Held(Box::new(Work::AwaitLevel)), Next::Delay(LOADING_STEP))
