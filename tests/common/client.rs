@@ -112,6 +112,12 @@ pub fn request<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
     bytes
 }
 
+/// Sends the blank-separated words of a line, and returns the reply.
+#[track_caller]
+pub fn ask(client: &mut Resp, line: &str) -> Reply {
+    client.call(&line.split(' ').collect::<Vec<_>>()).expect("the node answers")
+}
+
 /// Connection that speaks RESP 2.
 #[derive(Debug)]
 pub struct Resp {

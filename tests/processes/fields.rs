@@ -3,7 +3,7 @@
 
 use std::io::{self, Write as _};
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::Cluster;
 use crate::common::tool::run;
 use crate::common::{Port, SOON, eventually, shared};
@@ -12,10 +12,6 @@ use nodesync::client::Client;
 
 /// Deadlines count on from here, far ahead.
 const LATER: u64 = 4_000_000_000_000;
-
-fn call(client: &mut Resp, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>()).unwrap()
-}
 
 fn numbers(numbers: &[i64]) -> Reply {
     Reply::Array(numbers.iter().map(|number| Reply::Integer(*number)).collect())
@@ -27,12 +23,12 @@ fn fields_expire_without_an_access_after_the_leader_is_killed() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut client, mut listener) = (cluster.nodes[0].resp(), cluster.nodes[1].resp());
     listener.stream().set_read_timeout(Some(SOON)).unwrap();
-    assert!(call(&mut listener, "CONFIG SET notify-keyspace-events Eh").is_ok());
-    call(&mut listener, "SUBSCRIBE __keyevent@0__:hexpired");
-    call(&mut client, "HSET user name Ann");
-    call(&mut client, &format!("HSETEX user PXAT {LATER} FIELDS 1 later 1"));
-    call(&mut client, "HSETEX user PX 1500 FIELDS 2 code 1 token 2");
-    call(&mut client, "HSETEX whole PX 1500 FIELDS 1 only 1");
+    assert!(ask(&mut listener, "CONFIG SET notify-keyspace-events Eh").is_ok());
+    ask(&mut listener, "SUBSCRIBE __keyevent@0__:hexpired");
+    ask(&mut client, "HSET user name Ann");
+    ask(&mut client, &format!("HSETEX user PXAT {LATER} FIELDS 1 later 1"));
+    ask(&mut client, "HSETEX user PX 1500 FIELDS 2 code 1 token 2");
+    ask(&mut client, "HSETEX whole PX 1500 FIELDS 1 only 1");
     cluster.nodes[2].kill();
 
     let mut heard = [(); 2].map(|()| listener.receive().unwrap().items()[2].text());
@@ -44,11 +40,11 @@ fn fields_expire_without_an_access_after_the_leader_is_killed() {
     for node in &cluster.nodes {
         let mut client = node.resp();
         let times = eventually("the node serves reads", SOON, || {
-            let times = call(&mut client, "HPEXPIRETIME user FIELDS 4 name later code token");
+            let times = ask(&mut client, "HPEXPIRETIME user FIELDS 4 name later code token");
             times.error().is_none().then_some(times)
         });
         assert_eq!(times, numbers(&[-1, LATER as i64, -2, -2]));
-        assert_eq!(call(&mut client, "WITH eventual EXISTS whole"), Reply::Integer(0));
+        assert_eq!(ask(&mut client, "WITH eventual EXISTS whole"), Reply::Integer(0));
         assert_eq!(client.info("expired_subkeys"), "3");
     }
 }
@@ -64,22 +60,21 @@ fn field(number: u64) -> String {
 fn fill(client: &mut Resp) {
     for (key, count) in HASHES {
         let pairs: Vec<_> = (0..count).map(|number| format!("{} v", field(number))).collect();
-        assert_eq!(call(client, &format!("HSET new {}", pairs.join(" "))).number(), Some(count));
+        assert_eq!(ask(client, &format!("HSET new {}", pairs.join(" "))).number(), Some(count));
         for rest in 1..3 {
             let fields: Vec<_> = (rest..count).step_by(3).map(field).collect();
             let (at, count, fields) = (LATER + rest, fields.len(), fields.join(" "));
-            call(client, &format!("HPEXPIREAT new {at} FIELDS {count} {fields}"));
+            ask(client, &format!("HPEXPIREAT new {at} FIELDS {count} {fields}"));
         }
-        assert!(call(client, &format!("RENAME new {key}")).is_ok());
+        assert!(ask(client, &format!("RENAME new {key}")).is_ok());
     }
 }
 
 fn assert_filled(client: &mut Resp) {
     for (key, count) in HASHES {
-        assert_eq!(call(client, &format!("HLEN {key}")).number(), Some(count));
+        assert_eq!(ask(client, &format!("HLEN {key}")).number(), Some(count));
         let fields: Vec<_> = (0..count).map(field).collect();
-        let times =
-            call(client, &format!("HPEXPIRETIME {key} FIELDS {count} {}", fields.join(" ")));
+        let times = ask(client, &format!("HPEXPIRETIME {key} FIELDS {count} {}", fields.join(" ")));
         let time = |number| if number % 3 == 0 { -1 } else { (LATER + number % 3) as i64 };
         assert!(times == numbers(&(0..count).map(time).collect::<Vec<_>>()), "{key}");
     }
@@ -94,7 +89,7 @@ fn deadlines_travel_through_changes_exports_and_imports() {
     let follower = Client::connect(&*from).unwrap();
     let mut changes = follower.changes(None).unwrap().with_commands();
     fill(&mut source);
-    call(&mut source, "SET last 1");
+    ask(&mut source, "SET last 1");
     while changes.next().unwrap().unwrap().key != Some(b"last".into()) {
         changes.commands().iter().for_each(|it| assert!(copy.call(it).unwrap().error().is_none()));
     }
@@ -103,7 +98,7 @@ fn deadlines_travel_through_changes_exports_and_imports() {
     let file = clusters[0].scratch.path().join("keys").display().to_string();
     assert_eq!(run(&format!("export --from {from} {file}")).0, Some(0));
     for origin in [file, format!("--from-redis {from}")] {
-        assert!(call(&mut copy, "FLUSHALL").is_ok());
+        assert!(ask(&mut copy, "FLUSHALL").is_ok());
         let (code, _, lines) = run(&format!("import --to {to} {origin}"));
         assert_eq!(code, Some(0), "{lines}");
         assert_filled(&mut copy);
@@ -114,7 +109,7 @@ fn deadlines_travel_through_changes_exports_and_imports() {
 fn an_import_from_a_redis_brings_the_deadlines() {
     let _shared = shared();
     let connect = |port: &Port| Resp::connect(port.number).unwrap();
-    let knows = |port| call(&mut connect(port), "HTTL none FIELDS 1 f").error().is_none();
+    let knows = |port| ask(&mut connect(port), "HTTL none FIELDS 1 f").error().is_none();
     let started = start_redis(&[]);
     let Some((_, port)) = started.as_ref().ok().filter(|(_, port)| knows(port)) else {
         return writeln!(io::stderr(), "SKIPPED: no redis-server 7.4 with expiring fields")

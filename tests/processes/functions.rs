@@ -4,7 +4,7 @@
 use std::io::{self, Write as _};
 use std::thread::scope;
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::Cluster;
 use crate::common::groups::{Groups, LOWER, UPPER, key_in};
 use crate::common::tool::run;
@@ -26,10 +26,6 @@ fn edition(number: u64) -> String {
 
 fn load(client: &mut Resp, code: &str) -> Reply {
     client.call(&["FUNCTION", "LOAD", "REPLACE", code]).expect("the node answers")
-}
-
-fn ask(client: &mut Resp, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>()).expect("the node answers")
 }
 
 #[track_caller]

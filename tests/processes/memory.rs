@@ -1,15 +1,11 @@
 //! Nodes at `maxmemory`, and commands whose work has nothing to do with their length.
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::Cluster;
 use crate::common::groups::Groups;
 use crate::common::{SOON, eventually, shared};
 
 const MIB: u64 = 1 << 20;
-
-fn ask(client: &mut Resp, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>()).unwrap()
-}
 
 fn number(client: &mut Resp, field: &str) -> u64 {
     client.info(field).parse().unwrap()

@@ -8,13 +8,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
-
-fn call(client: &mut Resp, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>()).expect("the node answers")
-}
 
 fn send(client: &mut Resp, line: &str) {
     client.send(&line.split(' ').collect::<Vec<_>>()).unwrap();
@@ -44,14 +40,14 @@ fn clients_are_served_in_the_order_in_which_they_came() {
         }
         // The elements come through another node, first one, then several at once.
         let mut pusher = cluster.nodes[1].resp();
-        assert_eq!(call(&mut pusher, "RPUSH jobs a"), Reply::Integer(1));
+        assert_eq!(ask(&mut pusher, "RPUSH jobs a"), Reply::Integer(1));
         assert_eq!(waiting[0].receive().unwrap(), texts(&["jobs", "a"]));
         has_blocked(&mut own, 4);
-        assert_eq!(call(&mut pusher, "RPUSH jobs b c d e"), Reply::Integer(4));
+        assert_eq!(ask(&mut pusher, "RPUSH jobs b c d e"), Reply::Integer(4));
         for (client, job) in waiting[1..].iter_mut().zip(["b", "c", "d", "e"]) {
             assert_eq!(client.receive().unwrap(), texts(&["jobs", job]), "{io}");
         }
-        assert_eq!(call(&mut own, "EXISTS jobs"), Reply::Integer(0));
+        assert_eq!(ask(&mut own, "EXISTS jobs"), Reply::Integer(0));
         has_blocked(&mut own, 0);
     }
 }
@@ -64,20 +60,20 @@ fn waits_end_with_their_time_by_unblock_and_with_their_client() {
         let node = &cluster.nodes[0];
         let (mut own, mut waiting, mut other) = (node.resp(), node.resp(), node.resp());
         let begun = Instant::now();
-        assert_eq!(call(&mut waiting, "BLPOP jobs 0.05"), Reply::Nil);
+        assert_eq!(ask(&mut waiting, "BLPOP jobs 0.05"), Reply::Nil);
         assert!(begun.elapsed() >= Duration::from_millis(50));
-        let Reply::Integer(id) = call(&mut waiting, "CLIENT ID") else { panic!("a number") };
+        let Reply::Integer(id) = ask(&mut waiting, "CLIENT ID") else { panic!("a number") };
         for (how, expected) in [
             ("", None),
             (" TIMEOUT", None),
             (" ERROR", Some("UNBLOCKED client unblocked via CLIENT UNBLOCK")),
         ] {
-            assert!(call(&mut own, "CONFIG RESETSTAT").is_ok());
+            assert!(ask(&mut own, "CONFIG RESETSTAT").is_ok());
             send(&mut waiting, "BRPOP jobs 0");
             has_blocked(&mut own, 1);
-            assert_eq!(call(&mut own, &format!("CLIENT UNBLOCK {id}{how}")), Reply::Integer(1));
+            assert_eq!(ask(&mut own, &format!("CLIENT UNBLOCK {id}{how}")), Reply::Integer(1));
             assert_eq!(waiting.receive().unwrap().error(), expected);
-            let Reply::Bulk(counted) = call(&mut own, "INFO commandstats") else { panic!("INFO") };
+            let Reply::Bulk(counted) = ask(&mut own, "INFO commandstats") else { panic!("INFO") };
             let counted = String::from_utf8(counted).unwrap();
             let line = counted.lines().find(|line| line.starts_with("cmdstat_brpop:calls=1,"));
             let failed = format!(",failed_calls={}", usize::from(expected.is_some()));
@@ -90,7 +86,7 @@ fn waits_end_with_their_time_by_unblock_and_with_their_client() {
         has_blocked(&mut own, 0);
         send(&mut other, "BLPOP jobs 0");
         has_blocked(&mut own, 1);
-        assert_eq!(call(&mut own, "RPUSH jobs a"), Reply::Integer(1));
+        assert_eq!(ask(&mut own, "RPUSH jobs a"), Reply::Integer(1));
         assert_eq!(other.receive().unwrap(), texts(&["jobs", "a"]));
     }
 }
@@ -113,24 +109,24 @@ fn each_form_pops_what_redis_pops_and_nothing_waits_in_a_transaction() {
         ("BZMPOP 0 1 z MIN", "ZADD z 1 a 2 b", nested("z", Reply::Array(vec![texts(&["a", "1"])]))),
     ] {
         // An element that is there, and one that comes later.
-        assert_eq!(call(&mut own, push), Reply::Integer(2));
-        assert_eq!(call(&mut waiting, wait), expected, "{wait}");
-        assert!(call(&mut own, "FLUSHALL").is_ok());
+        assert_eq!(ask(&mut own, push), Reply::Integer(2));
+        assert_eq!(ask(&mut waiting, wait), expected, "{wait}");
+        assert!(ask(&mut own, "FLUSHALL").is_ok());
         send(&mut waiting, wait);
         has_blocked(&mut own, 1);
-        assert_eq!(call(&mut own, push), Reply::Integer(2));
+        assert_eq!(ask(&mut own, push), Reply::Integer(2));
         assert_eq!(waiting.receive().unwrap(), expected, "{wait}");
-        assert!(call(&mut own, "FLUSHALL").is_ok());
+        assert!(ask(&mut own, "FLUSHALL").is_ok());
         for line in ["MULTI", wait, "EXEC"] {
             send(&mut own, line);
         }
         let replies = [(); 3].map(|()| own.receive().unwrap());
         assert_eq!(replies[2], Reply::Array(vec![Reply::Nil]), "{wait}");
     }
-    assert!(call(&mut own, "SET s x").is_ok());
-    let wrong = call(&mut own, "BLPOP s 0");
+    assert!(ask(&mut own, "SET s x").is_ok());
+    let wrong = ask(&mut own, "BLPOP s 0");
     assert!(wrong.error().is_some_and(|text| text.starts_with("WRONGTYPE ")), "{wrong:?}");
-    let negative = call(&mut own, "BLPOP l -1");
+    let negative = ask(&mut own, "BLPOP l -1");
     assert_eq!(negative.error(), Some("ERR timeout is negative"));
 }
 
@@ -196,7 +192,7 @@ pub fn share_jobs(nodes: &[&Node], (put, wait): (&str, &str), jobs: usize) -> Ve
             for (node, asker) in nodes.iter().zip(&mut askers) {
                 has_blocked(asker, nodes.iter().filter(|other| other.port == node.port).count());
             }
-            assert_eq!(call(&mut producer, put).error(), None);
+            assert_eq!(ask(&mut producer, put).error(), None);
             shares[reports.recv_timeout(SOON).expect("a worker gets the job")] += 1;
         }
         sockets.iter().for_each(|socket| socket.shutdown(Shutdown::Both).unwrap());
@@ -210,7 +206,7 @@ fn workers_at_all_nodes_get_their_share_of_jobs_that_come_one_by_one() {
     let _shared = shared();
     let cluster = Cluster::start(3, &[]);
     let nodes: Vec<&Node> = cluster.nodes.iter().collect();
-    assert!(call(&mut nodes[0].resp(), "XGROUP CREATE stream workers $ MKSTREAM").is_ok());
+    assert!(ask(&mut nodes[0].resp(), "XGROUP CREATE stream workers $ MKSTREAM").is_ok());
     for commands in [
         ("RPUSH list job", "BLPOP other list 0"),
         ("RPUSH source job", "BLMOVE source work LEFT LEFT 0"),
@@ -228,7 +224,7 @@ fn a_waiting_client_that_has_lost_a_right_is_refused_and_leaves_the_element_to_t
     let _shared = shared();
     let cluster = Cluster::start(1, &[]);
     let (node, own) = (&cluster.nodes[0], &mut cluster.nodes[0].resp());
-    assert!(call(own, "XGROUP CREATE s g $ MKSTREAM").is_ok());
+    assert!(ask(own, "XGROUP CREATE s g $ MKSTREAM").is_ok());
     let key_error = "NOPERM No permissions to access a key";
     for (wait, put, loss, error) in [
         ("BLPOP l 0", "RPUSH l job", "resetkeys ~other", key_error),
@@ -243,18 +239,18 @@ fn a_waiting_client_that_has_lost_a_right_is_refused_and_leaves_the_element_to_t
             "NOPERM User worker has no permissions to run the 'brpop' command",
         ),
     ] {
-        assert!(call(own, "ACL SETUSER worker on >secret resetkeys ~* +@all").is_ok());
+        assert!(ask(own, "ACL SETUSER worker on >secret resetkeys ~* +@all").is_ok());
         let (worker, next) = (&mut node.resp(), &mut node.resp());
-        assert!(call(worker, "AUTH worker secret").is_ok());
+        assert!(ask(worker, "AUTH worker secret").is_ok());
         send(worker, wait);
         has_blocked(own, 1);
         send(next, wait);
         has_blocked(own, 2);
-        assert!(call(own, &format!("ACL SETUSER worker {loss}")).is_ok());
-        assert_eq!(call(own, put).error(), None);
+        assert!(ask(own, &format!("ACL SETUSER worker {loss}")).is_ok());
+        assert_eq!(ask(own, put).error(), None);
         assert_eq!(worker.receive().unwrap().error(), Some(error), "{wait}");
         assert!(format!("{:?}", next.receive().unwrap()).contains("job"), "{wait}");
         has_blocked(own, 0);
     }
-    assert!(format!("{:?}", call(own, "ACL LOG 1")).contains("brpop"));
+    assert!(format!("{:?}", ask(own, "ACL LOG 1")).contains("brpop"));
 }

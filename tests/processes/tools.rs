@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::Cluster;
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
@@ -15,22 +15,18 @@ fn with_each_front_end(test: impl Fn(&Cluster)) {
     }
 }
 
-fn call(client: &mut Resp, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>()).expect("the node answers")
-}
-
 #[test]
 fn client_kill_closes_the_named_client_and_the_asking_one_after_its_reply() {
     with_each_front_end(|cluster| {
         let node = &cluster.nodes[0];
         let (mut own, mut other) = (node.resp(), node.resp());
-        let Reply::Integer(id) = call(&mut other, "CLIENT ID") else { panic!("it is a number") };
-        assert_eq!(call(&mut own, &format!("CLIENT KILL ID {id}")), Reply::Integer(1));
+        let Reply::Integer(id) = ask(&mut other, "CLIENT ID") else { panic!("it is a number") };
+        assert_eq!(ask(&mut own, &format!("CLIENT KILL ID {id}")), Reply::Integer(1));
         assert!(other.call(&["PING"]).is_err(), "it is closed");
-        assert_eq!(call(&mut own, &format!("CLIENT KILL ID {id}")), Reply::Integer(0));
-        let Reply::Integer(id) = call(&mut own, "CLIENT ID") else { panic!("it is a number") };
+        assert_eq!(ask(&mut own, &format!("CLIENT KILL ID {id}")), Reply::Integer(0));
+        let Reply::Integer(id) = ask(&mut own, "CLIENT ID") else { panic!("it is a number") };
         let kill = format!("CLIENT KILL ID {id} SKIPME no");
-        assert_eq!(call(&mut own, &kill), Reply::Integer(1));
+        assert_eq!(ask(&mut own, &kill), Reply::Integer(1));
         assert!(own.call(&["PING"]).is_err(), "it is closed, too");
     });
 }
@@ -40,19 +36,19 @@ fn client_pause_holds_writes_back_until_unpause() {
     with_each_front_end(|cluster| {
         let node = &cluster.nodes[0];
         let (mut own, mut writer) = (node.resp(), node.resp());
-        assert!(call(&mut own, "CLIENT PAUSE 60000 WRITE").is_ok());
-        assert_eq!(call(&mut own, "GET k"), Reply::Nil, "reads go on");
+        assert!(ask(&mut own, "CLIENT PAUSE 60000 WRITE").is_ok());
+        assert_eq!(ask(&mut own, "GET k"), Reply::Nil, "reads go on");
         std::thread::scope(|scope| {
-            let write = scope.spawn(|| call(&mut writer, "SET k v"));
+            let write = scope.spawn(|| ask(&mut writer, "SET k v"));
             eventually("the write waits", SOON, || {
                 (own.info("blocked_clients") == "1").then_some(())
             });
             assert!(!write.is_finished());
-            assert_eq!(call(&mut own, "GET k"), Reply::Nil);
-            assert!(call(&mut own, "CLIENT UNPAUSE").is_ok());
+            assert_eq!(ask(&mut own, "GET k"), Reply::Nil);
+            assert!(ask(&mut own, "CLIENT UNPAUSE").is_ok());
             assert!(write.join().expect("it has its reply").is_ok());
         });
-        assert_eq!(call(&mut own, "GET k"), *"v");
+        assert_eq!(ask(&mut own, "GET k"), *"v");
     });
 }
 
@@ -60,13 +56,13 @@ fn client_pause_holds_writes_back_until_unpause() {
 fn slow_commands_are_kept_with_their_words_and_their_time() {
     with_each_front_end(|cluster| {
         let mut client = cluster.nodes[0].resp();
-        assert!(call(&mut client, "CONFIG SET slowlog-log-slower-than 150000").is_ok());
-        assert!(call(&mut client, "CLIENT SETNAME sleeper").is_ok());
-        assert!(call(&mut client, "SLOWLOG RESET").is_ok());
+        assert!(ask(&mut client, "CONFIG SET slowlog-log-slower-than 150000").is_ok());
+        assert!(ask(&mut client, "CLIENT SETNAME sleeper").is_ok());
+        assert!(ask(&mut client, "SLOWLOG RESET").is_ok());
         let began = Instant::now();
-        assert!(call(&mut client, "DEBUG SLEEP 0.2").is_ok());
+        assert!(ask(&mut client, "DEBUG SLEEP 0.2").is_ok());
         assert!(began.elapsed() >= Duration::from_millis(200));
-        let Reply::Array(entries) = call(&mut client, "SLOWLOG GET") else { panic!("a list") };
+        let Reply::Array(entries) = ask(&mut client, "SLOWLOG GET") else { panic!("a list") };
         let [Reply::Array(entry)] = &entries[..] else { panic!("one command: {entries:?}") };
         assert!(entry[2].number() >= Some(200_000), "{entry:?}");
         let words = ["DEBUG", "SLEEP", "0.2"].map(|word| Reply::Bulk(word.into()));
@@ -80,10 +76,10 @@ fn a_slow_write_tells_where_it_has_waited() {
     with_each_front_end(|cluster| {
         for node in &cluster.nodes {
             let mut client = node.resp();
-            assert!(call(&mut client, "CONFIG SET slowlog-log-slower-than 0").is_ok());
-            assert!(call(&mut client, "SET k v").is_ok());
-            assert_eq!(call(&mut client, "GET k"), *"v");
-            let Reply::Array(calls) = call(&mut client, "SLOWLOG STAGES 2") else {
+            assert!(ask(&mut client, "CONFIG SET slowlog-log-slower-than 0").is_ok());
+            assert!(ask(&mut client, "SET k v").is_ok());
+            assert_eq!(ask(&mut client, "GET k"), *"v");
+            let Reply::Array(calls) = ask(&mut client, "SLOWLOG STAGES 2") else {
                 panic!("a list")
             };
             let [Reply::Array(get), Reply::Array(set)] = &calls[..] else { panic!("{calls:?}") };
@@ -102,11 +98,11 @@ fn a_slow_write_tells_where_it_has_waited() {
 fn a_walk_through_all_keys_counts_with_its_time() {
     with_each_front_end(|cluster| {
         let mut client = cluster.nodes[0].resp();
-        assert!(call(&mut client, "SET k v").is_ok());
-        assert!(call(&mut client, "CONFIG SET slowlog-log-slower-than 1").is_ok());
-        assert!(call(&mut client, "SLOWLOG RESET").is_ok());
-        assert_eq!(call(&mut client, "KEYS k"), Reply::Array(vec![Reply::Bulk("k".into())]));
-        let text = format!("{:?}", call(&mut client, "SLOWLOG GET"));
+        assert!(ask(&mut client, "SET k v").is_ok());
+        assert!(ask(&mut client, "CONFIG SET slowlog-log-slower-than 1").is_ok());
+        assert!(ask(&mut client, "SLOWLOG RESET").is_ok());
+        assert_eq!(ask(&mut client, "KEYS k"), Reply::Array(vec![Reply::Bulk("k".into())]));
+        let text = format!("{:?}", ask(&mut client, "SLOWLOG GET"));
         assert!(text.contains(r#"["KEYS", "k"]"#), "{text}");
     });
 }
@@ -115,14 +111,14 @@ fn a_walk_through_all_keys_counts_with_its_time() {
 fn a_changed_maxmemory_refuses_writes_at_once_and_statistics_count_them() {
     with_each_front_end(|cluster| {
         let mut client = cluster.nodes[0].resp();
-        assert!(call(&mut client, "SET k v").is_ok());
-        assert!(call(&mut client, "CONFIG SET maxmemory 1").is_ok());
-        assert!(call(&mut client, "CONFIG RESETSTAT").is_ok());
-        let refused = call(&mut client, "SET k w");
+        assert!(ask(&mut client, "SET k v").is_ok());
+        assert!(ask(&mut client, "CONFIG SET maxmemory 1").is_ok());
+        assert!(ask(&mut client, "CONFIG RESETSTAT").is_ok());
+        let refused = ask(&mut client, "SET k w");
         assert!(refused.error().is_some_and(|text| text.starts_with("OOM ")), "{refused:?}");
-        assert!(call(&mut client, "CONFIG SET maxmemory 0").is_ok());
-        assert!(call(&mut client, "SET k w").is_ok());
-        let Reply::Bulk(text) = call(&mut client, "INFO commandstats errorstats") else {
+        assert!(ask(&mut client, "CONFIG SET maxmemory 0").is_ok());
+        assert!(ask(&mut client, "SET k w").is_ok());
+        let Reply::Bulk(text) = ask(&mut client, "INFO commandstats errorstats") else {
             panic!("a text");
         };
         let text = String::from_utf8(text).expect("INFO is text");

@@ -8,7 +8,7 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use crate::common::client::{Reply, Resp, request};
+use crate::common::client::{Reply, Resp, ask, request};
 use crate::common::cluster::Cluster;
 use crate::common::tool::run;
 use crate::common::{Port, SOON, eventually, shared};
@@ -20,10 +20,6 @@ use nodesync::rng::Rng;
 const COUNTS: [u64; 5] = [1, 5, 100, 2_000, 30_000];
 
 const DIGESTS: [&str; 2] = ["--enable-debug-command", "yes"];
-
-fn call(client: &mut Resp, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>()).unwrap()
-}
 
 /// Words of bytes that are no text, numbers, and a long one now and then.
 fn word(rng: &mut Rng, number: u64) -> Vec<u8> {
@@ -63,7 +59,7 @@ fn fill(redis: &mut Resp) -> Vec<String> {
             }
             assert!(redis.call(&words).unwrap().error().is_none());
             if rng.chance(1, 2) {
-                call(redis, &format!("PEXPIREAT {key} {}", 4_000_000_500_000 + count));
+                ask(redis, &format!("PEXPIREAT {key} {}", 4_000_000_500_000 + count));
             }
             keys.push(key);
         }
@@ -75,9 +71,9 @@ fn fill(redis: &mut Resp) -> Vec<String> {
 /// so they differ by some milliseconds.
 fn digests(redis: &mut Resp, keys: &[String]) -> Vec<(Reply, Option<u64>)> {
     let digest = |key: &String| {
-        let digest = call(redis, &format!("DEBUG DIGEST-VALUE {key}"));
+        let digest = ask(redis, &format!("DEBUG DIGEST-VALUE {key}"));
         assert!(digest.error().is_none(), "{digest:?}");
-        let deadline = call(redis, &format!("PEXPIRETIME {key}")).number();
+        let deadline = ask(redis, &format!("PEXPIRETIME {key}")).number();
         (digest, deadline.map(|at| at / 1_000_000))
     };
     keys.iter().map(digest).collect()
@@ -126,8 +122,8 @@ fn a_redis_that_repeats_all_changes_has_equal_values() {
     let long: Vec<String> = (0..90_000).map(|number| format!("{number:050}")).collect();
     let words = ["RPUSH", "long"].into_iter().chain(long.iter().map(String::as_str));
     assert_eq!(source.call(&words.collect::<Vec<_>>()).unwrap(), Reply::Integer(90_000));
-    assert!(call(&mut source, "RENAME long renamed").is_ok());
-    assert!(call(&mut source, "SET last 1").is_ok());
+    assert!(ask(&mut source, "RENAME long renamed").is_ok());
+    assert!(ask(&mut source, "SET last 1").is_ok());
 
     let (mut copy, mut parts) = (Resp::connect(first.number).unwrap(), 0);
     while let Some(change) = changes.next() {
@@ -147,9 +143,9 @@ fn a_redis_that_repeats_all_changes_has_equal_values() {
     assert_eq!(run(&format!("export {from} --form resp {path}")).0, Some(0));
     pipe(&file, &second);
     let mut exported = Resp::connect(second.number).unwrap();
-    let Reply::Array(keys) = call(&mut exported, "KEYS *") else { panic!("no list") };
+    let Reply::Array(keys) = ask(&mut exported, "KEYS *") else { panic!("no list") };
     assert!(keys.len() > 12);
-    assert_eq!(call(&mut copy, "DBSIZE"), Reply::Integer(keys.len() as i64));
+    assert_eq!(ask(&mut copy, "DBSIZE"), Reply::Integer(keys.len() as i64));
     let text = |key| match key {
         Reply::Bulk(key) => String::from_utf8(key).unwrap(),
         other => panic!("{other:?}"),
@@ -186,7 +182,7 @@ fn all_types_go_from_a_redis_through_a_cluster_into_another_one_unchanged() {
     };
     let mut redis = Resp::connect(source.number).unwrap();
     let mut keys = fill(&mut redis);
-    call(&mut redis, "XADD stream * field value");
+    ask(&mut redis, "XADD stream * field value");
     keys.push("stream".into());
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
@@ -232,9 +228,9 @@ fn an_import_survives_the_leader_with_every_element_once() {
     fs::write(&file, names.chunks(10).enumerate().map(part).collect::<String>()).unwrap();
     let line = format!("import --to 127.0.0.1:{} {}", cluster.nodes[0].port, file.display());
     let mut client = cluster.nodes[1].resp();
-    assert!(call(&mut client, "FLUSHALL").is_ok());
+    assert!(ask(&mut client, "FLUSHALL").is_ok());
     let importing = std::thread::spawn(move || run(&line));
-    eventually("the import has begun", SOON, || match call(&mut client, "KEYS jobs:import:*") {
+    eventually("the import has begun", SOON, || match ask(&mut client, "KEYS jobs:import:*") {
         Reply::Array(keys) if !keys.is_empty() => Some(()),
         _ => None,
     });
@@ -242,6 +238,6 @@ fn an_import_survives_the_leader_with_every_element_once() {
     let (code, _, lines) = importing.join().unwrap();
     assert_eq!((code, lines.trim_end()), (Some(0), "imported 1 of 1 keys"));
     let expected = names.into_iter().map(|name| Reply::Bulk(name.into())).collect();
-    assert_eq!(call(&mut client, "LRANGE jobs 0 -1"), Reply::Array(expected));
-    assert_eq!(call(&mut client, "DBSIZE"), Reply::Integer(1));
+    assert_eq!(ask(&mut client, "LRANGE jobs 0 -1"), Reply::Array(expected));
+    assert_eq!(ask(&mut client, "DBSIZE"), Reply::Integer(1));
 }

@@ -3,19 +3,15 @@
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, busy, eventually, shared};
 
 /// An hour in milliseconds. A client that waits for so long was not woken.
 const FOR_EVER: &str = "3600000";
 
-fn call(client: &mut Resp, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>()).expect("the node answers")
-}
-
 fn id(client: &mut Resp) -> i64 {
-    let Reply::Integer(id) = call(client, "CLIENT ID") else { panic!("it is a number") };
+    let Reply::Integer(id) = ask(client, "CLIENT ID") else { panic!("it is a number") };
     id
 }
 
@@ -34,19 +30,19 @@ fn a_change_and_client_unblock_wake_those_who_follow() {
         let (mut own, mut follower) = (cluster.nodes[0].resp(), cluster.nodes[0].resp());
         let id = id(&mut follower);
         let unblock = format!("CLIENT UNBLOCK {id}");
-        assert_eq!(call(&mut own, &unblock), Reply::Integer(0), "it does not wait");
+        assert_eq!(ask(&mut own, &unblock), Reply::Integer(0), "it does not wait");
         let follow = "CHANGES SINCE $ MATCH k* BLOCK 3600000";
         let mut wait = |own: &mut Resp, end: &str| {
             scope(|scope| {
-                let reply = scope.spawn(|| call(&mut follower, follow));
+                let reply = scope.spawn(|| ask(&mut follower, follow));
                 has_blocked(own, 1);
-                let Reply::Bulk(listed) = call(own, &format!("CLIENT LIST ID {id}")) else {
+                let Reply::Bulk(listed) = ask(own, &format!("CLIENT LIST ID {id}")) else {
                     panic!("it is a text")
                 };
                 let listed = String::from_utf8_lossy(&listed).into_owned();
                 assert!(listed.contains("flags=b "), "{listed}");
-                assert!(call(own, "SET other v").is_ok(), "this wakes nobody for good");
-                assert!(call(own, end).error().is_none());
+                assert!(ask(own, "SET other v").is_ok(), "this wakes nobody for good");
+                assert!(ask(own, end).error().is_none());
                 reply.join().expect("it has its reply")
             })
         };
@@ -72,9 +68,9 @@ fn wait_ends_when_a_node_that_was_missing_has_the_writes() {
         cluster.nodes[0].kill();
         let (mut own, mut writer) = (cluster.nodes[2].resp(), cluster.nodes[2].resp());
         writer.set("k", "v");
-        assert_eq!(call(&mut writer, "WAIT 2 50"), Reply::Integer(1));
+        assert_eq!(ask(&mut writer, "WAIT 2 50"), Reply::Integer(1));
         scope(|scope| {
-            let held = scope.spawn(|| call(&mut writer, "WAIT 2 0"));
+            let held = scope.spawn(|| ask(&mut writer, "WAIT 2 0"));
             has_blocked(&mut own, 1);
             cluster.nodes[0].start();
             assert_eq!(held.join().expect("it has its reply"), Reply::Integer(2));
@@ -95,11 +91,11 @@ fn writes_that_a_pause_holds_back_are_done_after_it() {
         for (line, expected) in
             writes.into_iter().chain([("WITH eventual DEL k", Reply::Integer(0))])
         {
-            assert!(call(&mut own, "CLIENT PAUSE 3600000 WRITE").is_ok());
+            assert!(ask(&mut own, "CLIENT PAUSE 3600000 WRITE").is_ok());
             scope(|scope| {
-                let held = scope.spawn(|| call(&mut writer, line));
+                let held = scope.spawn(|| ask(&mut writer, line));
                 has_blocked(&mut own, 1);
-                assert!(call(&mut own, "CLIENT UNPAUSE").is_ok());
+                assert!(ask(&mut own, "CLIENT UNPAUSE").is_ok());
                 assert_eq!(held.join().expect("it has its reply"), expected);
             });
         }
@@ -114,10 +110,10 @@ fn a_stop_ends_all_waits_with_a_reply() {
         let mut cluster = Cluster::start(1, &flags);
         let node = &cluster.nodes[0];
         let (mut own, mut follower, mut writer) = (node.resp(), node.resp(), node.resp());
-        assert!(call(&mut own, "CLIENT PAUSE 3600000 WRITE").is_ok());
+        assert!(ask(&mut own, "CLIENT PAUSE 3600000 WRITE").is_ok());
         scope(|scope| {
-            let page = scope.spawn(|| call(&mut follower, "CHANGES SINCE $ BLOCK 3600000"));
-            let write = scope.spawn(|| call(&mut writer, "SET k v"));
+            let page = scope.spawn(|| ask(&mut follower, "CHANGES SINCE $ BLOCK 3600000"));
+            let write = scope.spawn(|| ask(&mut writer, "SET k v"));
             has_blocked(&mut own, 2);
             cluster.nodes[0].stop();
             assert!(matches!(page.join().expect("it has its reply"), Reply::Array(_)));
@@ -177,7 +173,7 @@ fn commands_wait_for_the_feature_level_of_a_new_cluster() {
         let mut cluster = Cluster::new(size, &slow);
         cluster.start_all();
         let client = &mut first_client(&cluster.nodes[0]);
-        let replies: Vec<Reply> = lines.iter().map(|line| call(client, line)).collect();
+        let replies: Vec<Reply> = lines.iter().map(|line| ask(client, line)).collect();
         assert_eq!(format!("{:?}", replies.last().unwrap()), reply, "{replies:?}");
     }
 }
@@ -197,7 +193,7 @@ fn a_single_new_node_refuses_no_command_of_its_first_client() {
         }
         sleep(Duration::from_millis(1));
     };
-    assert_eq!(call(&mut client, "HSET hash field value"), Reply::Integer(1));
+    assert_eq!(ask(&mut client, "HSET hash field value"), Reply::Integer(1));
 }
 
 #[test]
@@ -207,13 +203,13 @@ fn commands_do_not_wait_for_a_feature_level_that_cannot_come() {
     for level in ["--feature-level=1", "--feature-level=4"] {
         let mut cluster = Cluster::new(1, &[patient, level]);
         cluster.start_all();
-        let reply = call(&mut first_client(&cluster.nodes[0]), "HSET hash field value");
+        let reply = ask(&mut first_client(&cluster.nodes[0]), "HSET hash field value");
         assert!(reply.error().is_some_and(|it| it.contains("all nodes are upgraded")), "{reply:?}");
     }
     // A new cluster needs all members once.
     let mut cluster = Cluster::new(3, &[patient]);
     cluster.nodes[0].start();
     let client = &mut eventually("it listens", SOON, || Resp::connect(cluster.nodes[0].port).ok());
-    let reply = call(client, "HSET hash field value");
+    let reply = ask(client, "HSET hash field value");
     assert!(reply.error().is_some_and(|it| it.starts_with("LOADING ")), "{reply:?}");
 }

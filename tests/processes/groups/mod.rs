@@ -21,7 +21,7 @@ use std::ops::RangeInclusive;
 
 use nodesync::store::slot::slot_number;
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::Node;
 use crate::common::groups::{Groups, LOWER, UPPER, key_in};
 use crate::common::{SOON, eventually};
@@ -54,12 +54,6 @@ impl Side<'_> {
     fn foreign(&self, name: &str) -> String {
         key_in(self.foreign_slots.clone(), &format!("{name}:foreign"))
     }
-}
-
-/// Sends the blank-separated words of a line, and returns the reply.
-#[track_caller]
-fn ask(client: &mut Resp, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>()).unwrap()
 }
 
 /// Fails unless the reply to a line prints as `expected`: `+OK`, `:1`, `["a", nil]`.
