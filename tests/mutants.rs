@@ -21,9 +21,11 @@ mod other_build;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, kill_process};
 
 use mutant_table::MutantTable;
 
@@ -35,6 +37,9 @@ const HIGH_SEED: u64 = 1_000_000;
 
 /// Seeds that one search runs together.
 const SEARCH_STEP: usize = 10;
+
+/// A mutant can make a run spin at one moment of virtual time. Its seeds are given up after this.
+const HUNG_AFTER: Duration = Duration::from_secs(120);
 
 /// The switch, and a `main` that knows only `nodesync sim`, for the copy of the crate.
 const MAIN: &str = r#"
@@ -160,14 +165,24 @@ fn with_import(text: &str, import: &str) -> String {
 }
 
 /// Runs seeds with a mutant: the first seed that breaks an invariant, and the invariant.
-fn broken(program: &Path, mutant: Option<&Mutant>, seeds: Range<u64>) -> Option<(u64, String)> {
-    let (name, groups) = mutant.map_or(("", "1"), |mutant| (&mutant.name, &mutant.groups));
-    let output = Command::new(program)
+fn broken(program: &Path, mutant: &Mutant, seeds: Range<u64>) -> Option<(u64, String)> {
+    let (name, groups) = (&mutant.name, &mutant.groups);
+    let child = Command::new(program)
         .args(["sim", "--seeds", &format!("{}..{}", seeds.start, seeds.end - 1)])
         .args(["--groups", groups])
         .env("NODESYNC_PLANTED", name)
-        .output()
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
         .unwrap();
+    let (pid, (ended, end)) = (Pid::from_child(&child), crossbeam_channel::bounded(1));
+    std::thread::spawn(move || ended.send(child.wait_with_output().unwrap()));
+    let Ok(output) = end.recv_timeout(HUNG_AFTER) else {
+        // SIGTERM would wait for the end of the run.
+        kill_process(pid, Signal::KILL).unwrap();
+        eprintln!("{name}, seeds {seeds:?}: no end within {HUNG_AFTER:?}");
+        return None;
+    };
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     match output.status.code() {
         Some(0) => None,
@@ -186,11 +201,12 @@ fn each_planted_mistake_is_found_by_the_simulator() {
     let mut table = MutantTable::read("planted");
     let mutants = mutants();
     let program = build(&mutants);
-    assert_eq!(broken(&program, None, 0..4), None, "without a mutant nothing is wrong");
+    let unchanged = Command::new(&program).args(["sim", "--seeds", "0..3"]).output().unwrap();
+    assert!(unchanged.status.success(), "without a mutant nothing is wrong: {unchanged:?}");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         let known = std::mem::take(&mut table.rows);
         for mutant in &mutants {
-            let (name, mutant) = (mutant.name.clone(), Some(mutant));
+            let name = mutant.name.clone();
             let row = known.iter().find(|(known, ..)| *known == name);
             let still = row.and_then(|&(_, seed, _)| broken(&program, mutant, seed..seed + 1));
             // Only high seeds have the second repertoire.
@@ -199,6 +215,7 @@ fn each_planted_mistake_is_found_by_the_simulator() {
             let search = |from| broken(&program, mutant, from..from + SEARCH_STEP as u64);
             let found = still.or_else(|| steps.find_map(search));
             let (seed, invariant) = found.unwrap_or_else(|| panic!("no seed finds {name}"));
+            eprintln!("{name}: seed {seed}");
             table.rows.push((name, seed, invariant));
         }
         return table.write();
@@ -207,7 +224,7 @@ fn each_planted_mistake_is_found_by_the_simulator() {
     let rows = Mutex::new(table.rows.into_iter());
     let work = || {
         while let Some((name, seed, invariant)) = { rows.lock().next() } {
-            let mutant = mutants.iter().find(|mutant| mutant.name == name);
+            let mutant = mutants.iter().find(|mutant| mutant.name == name).unwrap();
             let found = broken(&program, mutant, seed..seed + 1);
             assert_eq!(found, Some((seed, invariant)), "{name}");
         }
