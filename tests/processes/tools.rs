@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::client::{Reply, Resp, ask};
+use crate::common::client::{Reply, ask};
 use crate::common::cluster::Cluster;
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};

@@ -5,8 +5,7 @@ use std::io::{self, Write as _};
 
 use tempfile::TempDir;
 
-use super::call;
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, KillOnDrop, Node};
 use crate::common::tool::run;
 use crate::common::{Port, SOON, eventually, shared};
@@ -41,8 +40,8 @@ impl Redis {
     }
 
     #[track_caller]
-    fn call(&self, line: &str) -> Reply {
-        let reply = call(&mut self.resp(), line);
+    fn ask(&self, line: &str) -> Reply {
+        let reply = ask(&mut self.resp(), line);
         assert!(reply.error().is_none(), "{line}: {reply:?}");
         reply
     }
@@ -56,7 +55,7 @@ impl Redis {
 /// An empty cluster of one node.
 fn empty_cluster(flags: &[&str]) -> Cluster {
     let cluster = Cluster::start(1, flags);
-    assert!(call(&mut cluster.nodes[0].resp(), "FLUSHALL").is_ok());
+    assert!(ask(&mut cluster.nodes[0].resp(), "FLUSHALL").is_ok());
     cluster
 }
 
@@ -93,12 +92,12 @@ fn all_masters_of_a_redis_cluster_are_imported_or_the_import_fails() {
     }
     assert_import(&upper, node, 0, "imported 100 of 100 keys\nimported 1 of 1 libraries");
     let mut client = node.resp();
-    keys.iter().for_each(|key| assert_eq!(call(&mut client, &format!("LPOP {key}")), **key));
+    keys.iter().for_each(|key| assert_eq!(ask(&mut client, &format!("LPOP {key}")), **key));
 
     // A slot without keys moves while the import waits for the paused cluster.
     let slot = (0..).find(|slot| keys.iter().all(|key| slot_number(key.as_bytes()) != *slot));
     let (slot, name) = (slot.unwrap(), upper.call("CLUSTER MYID").text());
-    assert!(call(&mut client, "CLIENT PAUSE 600000 WRITE").is_ok());
+    assert!(ask(&mut client, "CLIENT PAUSE 600000 WRITE").is_ok());
     lower.call("CONFIG RESETSTAT");
     std::thread::scope(|scope| {
         scope.spawn(|| assert_import(&upper, node, 1, "slots have moved meanwhile"));
@@ -106,7 +105,7 @@ fn all_masters_of_a_redis_cluster_are_imported_or_the_import_fails() {
         for redis in [&upper, &lower] {
             redis.call(&format!("CLUSTER SETSLOT {slot} NODE {name}"));
         }
-        assert!(call(&mut client, "CLIENT UNPAUSE").is_ok());
+        assert!(ask(&mut client, "CLIENT UNPAUSE").is_ok());
     });
     lower.call(&format!("CLUSTER SETSLOT 8191 MIGRATING {name}"));
     assert_import(&upper, node, 1, "is moving slot 8191");
@@ -150,7 +149,7 @@ fn a_key_whose_expiry_is_not_known_is_not_imported_for_ever() {
         assert_import(&redis, node, 1, "refuses: NOPERM");
         redis.call("DEL key");
     }
-    assert_eq!(call(&mut node.resp(), "DBSIZE"), Reply::Integer(0));
+    assert_eq!(ask(&mut node.resp(), "DBSIZE"), Reply::Integer(0));
 }
 
 #[test]
@@ -178,9 +177,9 @@ fn a_collection_may_be_larger_than_the_longest_value() {
     assert_import(&redis, node, 1, "imported 3 of 4 keys\nnodesync: 1 keys were refused");
     let mut client = node.resp();
     for line in ["LRANGE list 0 -1", "XRANGE stream - +", "HLEN hash", "HGET hash 0000000059"] {
-        assert!(call(&mut client, line) == redis.call(line), "{line}");
+        assert!(ask(&mut client, line) == redis.call(line), "{line}");
     }
-    assert!((8_000..=9_000).contains(&call(&mut client, "TTL list").number().unwrap()));
-    assert_eq!(call(&mut client, "TTL hash"), Reply::Integer(-1));
-    assert_eq!(call(&mut client, "DBSIZE"), Reply::Integer(3));
+    assert!((8_000..=9_000).contains(&ask(&mut client, "TTL list").number().unwrap()));
+    assert_eq!(ask(&mut client, "TTL hash"), Reply::Integer(-1));
+    assert_eq!(ask(&mut client, "DBSIZE"), Reply::Integer(3));
 }
