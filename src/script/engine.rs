@@ -9,7 +9,7 @@ use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use super::convert::{self, Tags};
 use super::functions::{self, Declared, split_library};
 use super::run::Run;
-use super::{Aborted, Call, Flags, Host, Resp, library, shebang, source};
+use super::{Aborted, COMPILE_ERROR, Call, Flags, Host, Resp, library, shebang, source};
 
 /// The cache holds at most this many scripts,
 const CACHE_SCRIPTS_MAX: usize = 2000;
@@ -202,7 +202,7 @@ impl Machine {
                 false => ("script (new function)", "user_script", self.globals.clone()),
             };
             let failed =
-                |problem| error_reply(&format!("Error compiling {kind}: {name}:{problem}"));
+                |problem| error_reply(&format!("{COMPILE_ERROR} {kind}: {name}:{problem}"));
             let bytecode = source::compile(text).map_err(failed)?;
             // Start again when it is full: the few scripts in frequent use come back at once.
             if self.cache.len() >= CACHE_SCRIPTS_MAX || self.cache_bytes > CACHE_BYTES_MAX {

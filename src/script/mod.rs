@@ -40,6 +40,9 @@ pub use functions::{Declared, split_library};
 /// The stack that a thread needs to run any script. Luau, its compiler and the libraries recurse.
 pub const STACK_BYTES_MIN: usize = 8 << 20;
 
+/// How the message of a text that does not compile begins, as in Redis.
+const COMPILE_ERROR: &str = "Error compiling";
+
 /// The result of a script, as a value of the Redis protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Resp {
@@ -140,6 +143,11 @@ pub struct Flags {
 /// Returns whether the first line of a script promises that it does not write.
 pub fn has_no_writes(text: &[u8]) -> bool {
     shebang::split(text).is_ok_and(|(flags, _)| flags.no_writes)
+}
+
+/// Returns whether an error reply says that its script does not compile.
+pub fn is_compile_error(error: &str) -> bool {
+    error.strip_prefix("ERR ").is_some_and(|message| message.starts_with(COMPILE_ERROR))
 }
 
 /// Returns the name of a script: the SHA-1 of its text in lower-case hex.

@@ -155,8 +155,7 @@ impl JobTrip {
         for (step, reply) in self.job.steps.iter().zip(replies) {
             let Step::Run(call) = step else { continue };
             // Redis keeps a text that compiles, also if the script then fails.
-            let is_broken =
-                matches!(reply, Reply::Error(it) if it.starts_with("ERR Error compiling"));
+            let is_broken = matches!(reply, Reply::Error(it) if script::is_compile_error(it));
             if call.is_by_sha || call.is_function || is_broken || self.asked == cx.hints.own() {
                 continue;
             }
