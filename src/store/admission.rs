@@ -85,8 +85,11 @@ impl Batch<'_> {
     /// True if a single write may run.
     #[inline]
     pub fn admits(&self, command: &Command<'_>) -> bool {
+        if !self.limit.is_set() {
+            return true;
+        }
         let (flags, is_full) = (command.cost_flags(), self.size() >= self.limit.soft);
-        if !is_full && !flags.amplifies || !self.limit.is_set() {
+        if !is_full && !flags.amplifies {
             return true;
         }
         !(is_full && flags.grows) && self.has_memory_for(command)

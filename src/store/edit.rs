@@ -8,12 +8,9 @@ use std::borrow::Cow;
 use super::bits::{self, WINDOW_LEN};
 use super::float;
 use crate::types::{
-    BitAction, BitOperation, CHUNKED_LEN_MIN, Chunks, Content, Edit, Failure, Outcome,
-    VALUE_LEN_MAX, Value, parse_integer,
+    BitAction, BitOperation, CHUNKED_LEN_MIN, Chunks, Content, Edit, FLOAT_LEN_END, Failure,
+    Outcome, VALUE_LEN_MAX, Value, parse_integer,
 };
-
-/// From this length on no text is a float, as in Redis (`MAX_LONG_DOUBLE_CHARS`).
-const FLOAT_LEN_END: usize = 5 << 10;
 
 /// A new value, told by its difference from the old one. The old value is cut to `len` bytes, or
 /// extended by zeros, and `bytes` are written at `at`.

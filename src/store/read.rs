@@ -107,7 +107,7 @@ fn ask(records: &impl Records, key: &[u8], kind: Kind, query: &Query<'_>) -> Out
         let time = held.and_then(Record::timed_hash).and_then(|hash| {
             Some(records.time_of_fields()).filter(|time| hash.has_expired(time.0))
         });
-        match time.is_some() || query.may_take_long() {
+        match time.is_some() || query.touches_many_entries() {
             false => Ok(plain(held)),
             true => Err((held.cloned(), time)),
         }

@@ -2,6 +2,9 @@
 //! for stored values. No blanks, no plus sign, no leading zeros, no minus zero: a number has one
 //! spelling.
 
+/// The length of the longest spelling, which is that of `i64::MIN`.
+pub const INTEGER_LEN_MAX: usize = "-9223372036854775808".len();
+
 /// The number that `text` spells; `None` if it spells none or one beyond 64 bits.
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {

@@ -27,10 +27,10 @@ pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use command::{
     Across, Aggregate, Allowance, Amounts, Aspect, Awaited, BITS_MAX, BitAction, BitOperation,
     BitSpan, Claim, Claimant, CollectionEdit, Combine, Command, CostFlags, Counting, Delivered,
-    Edit, Elements, End, ExpireWhen, Expiry, Failure, FieldAction, FieldEdit, Joined, Kept,
-    KeyState, LcsForm, Lifetime, Limit, NameBound, NewId, Once, Outcome, Overflow, Query, ReadFrom,
-    Recount, References, ScoredWhen, Scripted, Shown, Span, StreamChange, StreamEdit, StreamQuery,
-    StreamRead, StreamSource, Trim, VALUE_LEN_MAX, Value, ValueType, When,
+    Edit, Elements, End, ExpireWhen, Expiry, FLOAT_LEN_END, Failure, FieldAction, FieldEdit,
+    Joined, Kept, KeyState, LcsForm, Lifetime, Limit, NameBound, NewId, Once, Outcome, Overflow,
+    Query, ReadFrom, Recount, References, ScoredWhen, Scripted, Shown, Span, StreamChange,
+    StreamEdit, StreamQuery, StreamRead, StreamSource, Trim, VALUE_LEN_MAX, Value, ValueType, When,
 };
 pub use command::{
     Centre, Computed, Formula, GeoOptions, GeoSearch, KeyPattern, KeyRange, Probe, Sort,
@@ -39,7 +39,7 @@ pub use database::Database;
 pub use endpoints::{Endpoint, EndpointKind, Endpoints};
 pub use entry::{Entry, Payload, Proposal, SnapshotMeta};
 pub use founding::{Founding, conflict};
-pub use integer::parse_integer;
+pub use integer::{INTEGER_LEN_MAX, parse_integer};
 pub use level::Level;
 pub use members::{Member, MemberChange, Members, Unchangeable};
 pub use memory_limit::MemoryLimit;

@@ -5,10 +5,7 @@ use crate::protocol::command::errors::syntax_error;
 use crate::protocol::command::expiry::TimeOption;
 use crate::protocol::command::spec::{Parsed, parsed};
 use crate::protocol::reply::{Reply, ReplyShape};
-use crate::types::{Amounts, Command, Counting, Expiry, parse_integer};
-
-/// From this length on no text is a float, as in Redis (`MAX_LONG_DOUBLE_CHARS`).
-const FLOAT_LEN_END: usize = 5 << 10;
+use crate::types::{Amounts, Command, Counting, Expiry, FLOAT_LEN_END, parse_integer};
 
 const REVERSED: &str = "ERR LBOUND can't be greater than UBOUND";
 

@@ -93,7 +93,7 @@ impl Batch<'_> {
         let (store, mut freed) = (self.store, Vec::new());
         let mut slot = None;
         let taken = match &mut self.stage {
-            _ if change.may_take_long() => None,
+            _ if change.touches_many_entries() => None,
             Some(stage) => stage.take(key),
             None => slot.insert(store.slots[place].write()).base.take(key, &mut freed),
         };

@@ -21,7 +21,7 @@ use crate::values::{Collection, CollectionRef, Entry, Kind};
 
 pub(super) use fields::{for_each_field, query_at};
 pub(super) use query::{query, range_of, whole};
-pub(super) use stream::query as query_stream;
+pub(super) use stream::{DELIVERED_MAX, TRIM_LOOKUPS_MAX, query as query_stream};
 
 use edit::edit;
 use repeat::repeat;

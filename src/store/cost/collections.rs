@@ -3,13 +3,11 @@
 use std::cmp::min_by_key;
 use std::collections::BTreeSet;
 
-use super::{
-    COMMAND_WORK_MAX, Cost, ELEMENT_WORK, Estimate, NUMBER_LEN_MAX, SCAN_WORK, Size, Sizes,
-    record_bytes,
-};
+use super::{COMMAND_WORK_MAX, Cost, ELEMENT_WORK, Estimate, SCAN_WORK, Size, Sizes, record_bytes};
+use crate::store::collections::{DELIVERED_MAX, TRIM_LOOKUPS_MAX};
 use crate::types::{
-    Across, Claimant, CollectionEdit, Expiry, FieldAction, FieldEdit, Joined, Query, References,
-    StreamChange, StreamQuery, Trim,
+    Across, Claimant, CollectionEdit, Expiry, FLOAT_LEN_END, FieldAction, FieldEdit,
+    INTEGER_LEN_MAX, Joined, Query, References, StreamChange, StreamQuery, Trim,
 };
 use crate::values::Kind;
 
@@ -26,12 +24,6 @@ const SMALL_LEN_MAX: u64 = 512 * 2 * 65;
 
 /// The most that a stream's head, a group or a consumer takes beside its names.
 const STREAM_ROW_BYTES: u64 = 256;
-
-/// The most entries that one command delivers or claims (`collections/stream/groups.rs`).
-const DELIVERED_MAX: u64 = 1 << 17;
-
-/// The most pending entries that a trim asks the groups for (`collections/stream/entries.rs`).
-const LOOKS_MAX: u64 = 1_000_000;
 
 /// The work for each member of a sorted set that a union visits once more.
 const REPEAT_WORK: u64 = ELEMENT_WORK / 16;
@@ -144,8 +136,8 @@ impl<'a, S: Sizes> Estimate<'a, S> {
             SetFields { fields, .. } => {
                 listed(kind, fields.iter().map(|(name, value)| name.len() + value.len()))
             }
-            Increment { field, .. } => one(field.len() + i64::MIN.to_string().len()),
-            IncrementFloat { field, .. } => one(field.len() + NUMBER_LEN_MAX as usize),
+            Increment { field, .. } => one(field.len() + INTEGER_LEN_MAX),
+            IncrementFloat { field, .. } => one(field.len() + FLOAT_LEN_END),
             SetScores { members, .. } => listed(kind, members.iter().map(|(_, name)| name.len())),
             Fields(edit) => added_to_fields(edit),
             Stream(edit) => return self.change_stream(key, &edit.change),
@@ -236,7 +228,8 @@ impl<'a, S: Sizes> Estimate<'a, S> {
             return asked;
         }
         let size = self.size(key);
-        let work = self.if_repeated(key, size.count.min(LOOKS_MAX) * (ELEMENT_WORK / 2));
+        let work =
+            self.if_repeated(key, size.count.min(TRIM_LOOKUPS_MAX as u64) * (ELEMENT_WORK / 2));
         self.written.insert(key, size);
         work + asked
     }

@@ -26,7 +26,7 @@ use std::ops::Add;
 use super::collections::range_of;
 use super::read::Records;
 use super::{RECORD_OVERHEAD_BYTES, Store};
-use crate::types::{Command, Edit, Record, Scripted, Span, When};
+use crate::types::{Command, Edit, FLOAT_LEN_END, INTEGER_LEN_MAX, Record, Scripted, Span, When};
 use crate::values::Kind;
 
 pub(super) use collections::{element_bytes, work_of_edit};
@@ -52,9 +52,6 @@ const COMPARISON_WORK: u64 = 8;
 
 /// The most work of LCS, and of a search for places, which mostly visits a small part of its set.
 const SEARCH_WORK_MAX: u64 = 64 << 20;
-
-/// The longest text of a number that INCRBYFLOAT stores.
-const NUMBER_LEN_MAX: u64 = 5 << 10;
 
 /// No value is larger. Bounds of bounds are cut here, so that sums of them cannot overflow.
 const SIZE_MAX: u64 = 1 << 40;
@@ -231,10 +228,9 @@ impl<'a, S: Sizes> Estimate<'a, S> {
 
     /// The cost of the next command.
     pub fn next(&mut self, command: &Command<'a>) -> Cost {
-        let cost = match command.is_write() {
-            true => self.of_write(command),
-            false => Cost::of_work(self.work_of_read(command)),
-        };
+        // A read between two FLUSHALLs leaves the second one nothing to do.
+        let clear = if command.is_write() { self.clear.take() } else { None };
+        let cost = self.cost_of(command, clear);
         let is_unknown = self.has_swapped && command.cost_flags().amplifies;
         if is_unknown { Cost { growth: u64::MAX, ..cost } } else { cost }
     }
@@ -261,33 +257,23 @@ impl<'a, S: Sizes> Estimate<'a, S> {
         size.weight.saturating_add(record_bytes(key))
     }
 
-    fn work_of_read(&self, command: &Command<'a>) -> u64 {
+    /// `clear` is the write before this command, if that was a FLUSHALL or a FLUSHDB.
+    fn cost_of(&mut self, command: &Command<'a>, clear: Option<Command<'a>>) -> Cost {
         use Command::*;
         match command {
-            Inspect { key, aspect } => aspect.bytes_read(|| self.size(key).len),
+            Get { .. } | GetMany { .. } | Length { .. } | Exists { .. } => Cost::BY_LENGTH,
+            TypeOf { .. } | Lifetime { .. } | Count | States { .. } | RandomKey => Cost::BY_LENGTH,
+            Inspect { key, aspect } => Cost::of_work(aspect.bytes_read(|| self.size(key).len)),
             // LCS refuses longer values before it compares them.
             Lcs { keys: [a, b], .. } => {
                 let pairs = self.size(a).len.saturating_mul(self.size(b).len);
-                pairs.saturating_mul(COMPARISON_WORK).min(SEARCH_WORK_MAX)
+                Cost::of_work(pairs.saturating_mul(COMPARISON_WORK).min(SEARCH_WORK_MAX))
             }
-            Query { key, query, .. } => self.work_of_query(key, query),
-            Across(across) => self.work_to_join(across),
-            Computed(computed) => self.work_to_compute(computed),
-            Range(range) if range.has_one_slot() => 0,
-            Keys { .. } | Range(_) => (self.sizes.keys() * SCAN_WORK).min(COMMAND_WORK_MAX),
-            Scan { count, .. } => (self.sizes.keys().min(*count) * SCAN_WORK).min(COMMAND_WORK_MAX),
-            InDatabase { read, .. } => self.work_of_read(read),
-            read => {
-                debug_assert!(!read.may_take_long(), "{read:?} must state its work");
-                0
-            }
-        }
-    }
-
-    fn of_write(&mut self, command: &Command<'a>) -> Cost {
-        use Command::*;
-        let clear = self.clear.take();
-        match command {
+            Query { key, query, .. } => Cost::of_work(self.work_of_query(key, query)),
+            Range(range) if range.has_one_slot() => Cost::BY_LENGTH,
+            Keys { .. } | Range(_) => self.scan_keys(u64::MAX),
+            Scan { count, .. } => self.scan_keys(*count),
+            InDatabase { read, .. } => self.cost_of(read, clear),
             Set { key, value, when, .. } => {
                 let work = when.digest().map_or(0, |_| self.size(key).len);
                 Cost { work, ..self.set(&[(key, value)], *when) }
@@ -296,7 +282,7 @@ impl<'a, S: Sizes> Estimate<'a, S> {
             SetMany { pairs, only_new: true } => self.set(pairs, When::Absent),
             SetManyIf { pairs, when, .. } => self.set(pairs, *when),
             CountWithin { key, .. } => {
-                Cost::of_growth(self.may_replace(key, Size::of_string(NUMBER_LEN_MAX)))
+                Cost::of_growth(self.may_replace(key, Size::of_string(FLOAT_LEN_END as u64)))
             }
             Edit { key, edit } => self.edit(key, edit),
             EditCollection { key, edit } => self.edit_collection(key, edit),
@@ -331,13 +317,12 @@ impl<'a, S: Sizes> Estimate<'a, S> {
             Scripted(self::Scripted::Load { text, .. }) => Cost::of_growth(text.len() as u64),
             // A move of slots reserves the memory for its records before it begins.
             Scripted(_) | Merge { .. } | Members { .. } | User { .. } | Group(_) => Cost::BY_LENGTH,
-            Get { .. } | GetMany { .. } | Length { .. } | Exists { .. } | TypeOf { .. } => {
-                no_write()
-            }
-            Lifetime { .. } | Inspect { .. } | Lcs { .. } | Count | States { .. } => no_write(),
-            RandomKey | Keys { .. } | Scan { .. } | Range(_) | InDatabase { .. } => no_write(),
-            Query { .. } => no_write(),
         }
+    }
+
+    /// The cost of comparing up to `count_max` keys with a pattern.
+    fn scan_keys(&self, count_max: u64) -> Cost {
+        Cost::of_work((self.sizes.keys().min(count_max) * SCAN_WORK).min(COMMAND_WORK_MAX))
     }
 
     fn set(&mut self, pairs: &[(&'a [u8], &'a [u8])], when: When<'_>) -> Cost {
@@ -360,8 +345,8 @@ impl<'a, S: Sizes> Estimate<'a, S> {
                 (u64::from(*offset) + value.len() as u64, *len_max)
             }
             Edit::SetBit { .. } | Edit::BitField { .. } => (edit.len_min(), u32::MAX),
-            Edit::Increment { .. } => (i64::MIN.to_string().len() as u64, u32::MAX),
-            Edit::IncrementFloat { .. } => (NUMBER_LEN_MAX, u32::MAX),
+            Edit::Increment { .. } => (INTEGER_LEN_MAX as u64, u32::MAX),
+            Edit::IncrementFloat { .. } => (FLOAT_LEN_END as u64, u32::MAX),
         };
         // Beyond the limit the store refuses the edit, and the value stays.
         if len > u64::from(len_max) {
@@ -387,8 +372,4 @@ impl<'a, S: Sizes> Estimate<'a, S> {
 /// The memory of a record without its value, with an expiry.
 fn record_bytes(key: &[u8]) -> u64 {
     key.len() as u64 + RECORD_OVERHEAD_BYTES + 8
-}
-
-fn no_write() -> Cost {
-    unreachable!("`next` passes only writes")
 }

@@ -5,6 +5,9 @@ use bytes::BufMut;
 use super::VALUE_LEN_MAX;
 use crate::codec::{Malformed, Reader, put_bytes};
 
+/// From this length on no string is a float, as in Redis (`MAX_LONG_DOUBLE_CHARS`).
+pub const FLOAT_LEN_END: usize = 5 << 10;
+
 /// A change of the value of a key. A missing key has an empty value.
 ///
 /// Limits are settings of the node that proposes, and nodes may differ. So they travel with the

@@ -43,7 +43,8 @@ pub use computed::{Centre, Computed, Formula, GeoOptions, GeoSearch, KeyPattern,
 pub use cost_flags::CostFlags;
 pub use counter::{Amounts, Counting};
 pub use edit::{
-    Aspect, BITS_MAX, BitAction, BitOperation, BitSpan, Combine, Edit, LcsForm, Overflow,
+    Aspect, BITS_MAX, BitAction, BitOperation, BitSpan, Combine, Edit, FLOAT_LEN_END, LcsForm,
+    Overflow,
 };
 pub use key_range::KeyRange;
 pub use outcome::{Failure, Lifetime, Outcome};

@@ -8,8 +8,8 @@ use super::{Answer, Editor, error, id_text};
 use crate::types::{Failure, Kept, NewId, Once, Outcome, References, Trim};
 use crate::values::{Head, Step, StreamId};
 
-/// The most looks at pending entries of one trim that asks the groups: about half a second.
-const LOOKS_MAX: usize = 1_000_000;
+/// The most pending entries that one trim looks up in the groups: about half a second.
+pub const TRIM_LOOKUPS_MAX: usize = 1_000_000;
 
 impl Editor<'_> {
     pub(super) fn add(
@@ -91,7 +91,7 @@ impl Editor<'_> {
             let waiting = held.groups().position(|(name, _)| held.pending(name, id).is_some());
             looks += waiting.map_or(held.group_count(), |place| place + 1);
             ids.extend(waiting.is_none().then_some(id));
-            if ids.len() == count || looks >= LOOKS_MAX {
+            if ids.len() == count || looks >= TRIM_LOOKUPS_MAX {
                 break;
             }
         }

@@ -14,6 +14,9 @@ pub const ROOM: u64 = 64 << 20;
 const ENTRY_WEIGHT: u64 = 512;
 const WORD_WEIGHT: u64 = 64;
 
+/// The most entries that one command delivers or claims.
+pub const DELIVERED_MAX: u64 = ROOM / ENTRY_WEIGHT;
+
 /// XAUTOCLAIM looks at up to this many times COUNT entries, as in Redis.
 const ATTEMPTS_FACTOR: u64 = 10;
 
@@ -125,7 +128,7 @@ impl Editor<'_> {
         needs_ack: bool,
     ) -> Answer {
         let group = self.group(to.group, super::read::IN_XREADGROUP)?;
-        let count = usize::try_from(count.min(ROOM / ENTRY_WEIGHT)).unwrap_or(usize::MAX);
+        let count = usize::try_from(count.min(DELIVERED_MAX)).unwrap_or(usize::MAX);
         let entries = match behind {
             Some(behind) => self.deliver_again(to, behind, count),
             None => self.deliver_new(to, group, count, needs_ack),

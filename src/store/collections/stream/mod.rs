@@ -7,6 +7,8 @@ mod info;
 mod query;
 mod read;
 
+pub(in crate::store) use entries::TRIM_LOOKUPS_MAX;
+pub(in crate::store) use groups::DELIVERED_MAX;
 pub(in crate::store) use query::query;
 pub(super) use read::read;
 

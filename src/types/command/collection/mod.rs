@@ -282,9 +282,9 @@ impl Limit {
 
 impl Query<'_> {
     /// True if it reads so many entries that no writer may wait for it.
-    pub fn may_take_long(&self) -> bool {
+    pub fn touches_many_entries(&self) -> bool {
         matches!(self, Query::Places { .. } | Query::Random { .. } | Query::Scan { .. })
-            || matches!(self, Query::Stream(query) if query.may_take_long())
+            || matches!(self, Query::Stream(query) if query.touches_many_entries())
     }
 }
 
@@ -308,7 +308,7 @@ impl CollectionEdit<'_> {
     }
 
     /// True if it touches so many entries that no reader may wait for it.
-    pub fn may_take_long(&self) -> bool {
+    pub fn touches_many_entries(&self) -> bool {
         /// These take some milliseconds. Several times as long, and memory for a new page each,
         /// would a new version cost that shares the other pages.
         const ENTRIES_MAX: usize = 1024;
@@ -325,7 +325,7 @@ impl CollectionEdit<'_> {
             Pop { count, .. } | PopRandom { count, .. } | PopScored { count, .. } => {
                 count.is_some_and(|count| count > ENTRIES_MAX as u64)
             }
-            Stream(edit) => edit.change.may_take_long(),
+            Stream(edit) => edit.change.touches_many_entries(),
             SetElement { .. } | Increment { .. } | IncrementFloat { .. } => false,
         }
     }

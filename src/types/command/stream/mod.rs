@@ -6,8 +6,8 @@ mod codec;
 use crate::types::UnixTime;
 use crate::values::{Step, StreamId};
 
-/// A command that touches more entries than this may take long: see
-/// [`CollectionEdit::may_take_long`](super::CollectionEdit::may_take_long).
+/// A command on more entries than this holds no lock while it works: see
+/// [`CollectionEdit::touches_many_entries`](super::CollectionEdit::touches_many_entries).
 const SHORT_MAX: u64 = 1024;
 
 /// The id that XADD gives to its entry.
@@ -246,18 +246,18 @@ impl Trim {
         self.limit.or(usual).filter(|limit| *limit > 0).unwrap_or(u64::MAX)
     }
 
-    fn may_take_long(self) -> bool {
+    fn touches_many_entries(self) -> bool {
         self.references != References::Keep || self.count_max() > 10 * SHORT_MAX
     }
 }
 
 impl StreamChange<'_> {
     /// True if it may touch so many rows that no reader may wait for it.
-    pub fn may_take_long(&self) -> bool {
+    pub fn touches_many_entries(&self) -> bool {
         use StreamChange::*;
         match self {
-            Add { trim, .. } => trim.is_some_and(|trim| trim.may_take_long()),
-            Trim(trim) => trim.may_take_long(),
+            Add { trim, .. } => trim.is_some_and(|trim| trim.touches_many_entries()),
+            Trim(trim) => trim.touches_many_entries(),
             Delete { ids } | Acknowledge { ids, .. } | Release { ids, .. } | Claim { ids, .. } => {
                 ids.len() as u64 > SHORT_MAX
             }
@@ -277,7 +277,7 @@ impl StreamChange<'_> {
 
 impl StreamQuery<'_> {
     /// True if it may read so many rows that no writer may wait for it.
-    pub fn may_take_long(&self) -> bool {
+    pub fn touches_many_entries(&self) -> bool {
         use StreamQuery::*;
         !matches!(self, Length | Range { .. } | Behind(_) | Undelivered { .. })
     }
