@@ -40,7 +40,7 @@ impl Redis {
     }
 
     #[track_caller]
-    fn ask(&self, line: &str) -> Reply {
+    fn call(&self, line: &str) -> Reply {
         let reply = ask(&mut self.resp(), line);
         assert!(reply.error().is_none(), "{line}: {reply:?}");
         reply
