@@ -140,6 +140,23 @@ fn a_node_without_a_majority_lists_all_members_of_other_groups() {
     eventually("a minority lists all", SOON, || (listed(&groups) == [2, 2]).then_some(()));
 }
 
+/// node-redis connects to every master before it sends a command.
+#[test]
+fn a_node_without_a_majority_stays_a_master_while_it_hears_a_serving_group() {
+    let _shared = shared();
+    let mut groups = Groups::halved([3, 1], &[]);
+    groups.first.nodes[1..].iter_mut().for_each(Node::kill);
+    let survivor = &groups.first.nodes[0];
+    eventually("it names itself, and lists its silent peers", SOON, || {
+        let has_no_majority = text(survivor, "NODES").matches(" slave,fail? ").count() == 2;
+        (has_no_majority && own_line(survivor)[2] == "myself,master").then_some(())
+    });
+    groups.second.nodes[0].kill();
+    eventually("it may be cut off, and names a peer", SOON, || {
+        (own_line(survivor)[2] == "myself,slave").then_some(())
+    });
+}
+
 /// Each program knows only the leader, prints `running` after a first write, and writes again when
 /// its standard input has ended.
 #[test]

@@ -24,7 +24,7 @@ pub fn answer(shared: &Shared, question: ShardQuestion) -> Reply {
     // Only a majority knows that a silent node has failed. Without one, this node may be cut off.
     let silent = if status.quorum { Condition::Fail } else { Condition::Suspected };
     let shard = |group: &GroupView| match group.is_own {
-        true => own_shard(shared, &status, group, groups.len() == 1, silent),
+        true => own_shard(shared, &status, group, &groups, silent),
         false => other_shard(group, silent),
     };
     let (cluster, shards) = (shared.config.cluster.clone(), groups.iter().map(shard).collect());
@@ -36,27 +36,30 @@ fn own_shard(
     shared: &Shared,
     status: &Status,
     group: &GroupView,
-    is_alone: bool,
+    groups: &[GroupView],
     silent: Condition,
 ) -> Shard {
     let peers = status.peers.iter().map(|peer| peer_node(shared, peer, silent));
     let mut nodes: Vec<ShardNode> = peers.chain([own_node(shared, status)]).collect();
     nodes.sort_by_key(|node| node.id);
-    let master = master(shared, status, &nodes);
+    let master = master(shared, status, &nodes, groups);
     // The terms of different groups cannot be compared, but the epochs of their slots can.
-    let epoch = if is_alone { status.term } else { group.epoch };
+    let epoch = if groups.len() == 1 { status.term } else { group.epoch };
     let is_ok = status.quorum && matches!(group.state, "serving" | "leaderless");
     Shard { group: group.number, slots: group.slots.clone(), master, epoch, is_ok, nodes }
 }
 
 /// The member of this node's group to which clients should send their writes.
-fn master(shared: &Shared, status: &Status, nodes: &[ShardNode]) -> NodeId {
+fn master(shared: &Shared, status: &Status, nodes: &[ShardNode], groups: &[GroupView]) -> NodeId {
     let serves = |id: &NodeId| {
         nodes.iter().any(|node| node.id == *id && node.condition == Condition::Online)
     };
+    // A node that hears a serving group is not cut off, so its silent peers are probably dead.
+    // node-redis connects to every master first: a dead one would keep it from that group, too.
+    let hears_serving_group = groups.iter().any(|group| !group.is_own && group.state == "serving");
     // During an election this node holds requests for the next leader, and eventual writes need no
-    // majority. In both cases it is a better master than the last leader, which is gone.
-    if status.quorum || shared.config.consistency == Consistency::Eventual {
+    // majority. In each case it is a better master than the last leader, which is gone.
+    if status.quorum || shared.config.consistency == Consistency::Eventual || hears_serving_group {
         return leader(shared).filter(serves).unwrap_or(shared.id);
     }
     // This node would answer CLUSTERDOWN. If there is a majority elsewhere, the nodes that this one
