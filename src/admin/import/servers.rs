@@ -22,6 +22,8 @@ enum State {
     Single,
     /// A replica has the keys that its master had when their link broke.
     CutOff,
+    /// A replica refuses INFO, so the state of its link is unknown.
+    UncheckedReplica,
     /// These masters share the slots.
     Cluster(Vec<Master>),
 }
@@ -54,7 +56,7 @@ impl Servers {
     /// The addresses of the servers to copy.
     pub fn addresses(&self) -> Vec<&str> {
         match &self.state {
-            State::Single | State::CutOff => vec![&self.named],
+            State::Single | State::CutOff | State::UncheckedReplica => vec![&self.named],
             State::Cluster(masters) => masters.iter().map(|it| it.address.as_str()).collect(),
         }
     }
@@ -71,6 +73,11 @@ impl Servers {
             Ok(state) if state == State::CutOff || self.state == State::CutOff => {
                 format!("{} is a replica that has lost the link to its master", self.named)
             }
+            Ok(state) if [&state, &self.state].contains(&&State::UncheckedReplica) => format!(
+                "{} is a replica, and without INFO its link to its master cannot be checked: \
+                 allow INFO, or import from the master",
+                self.named
+            ),
             Ok(state) if state != self.state => "slots have moved meanwhile: import again".into(),
             Ok(_) => return None,
         };
@@ -80,10 +87,7 @@ impl Servers {
     fn examine(&self) -> Result<State, Failure> {
         let named = self.named.as_str();
         let info = Info::ask(&mut self.connect(named)?).map_err(Failure::at(named.as_ref()))?;
-        let Some(info) = info else {
-            // A proxy knows neither INFO nor CLUSTER. A user may lack the right to INFO alone.
-            return self.masters_by(named)?.map_or(Ok(State::Single), |it| self.cluster(it));
-        };
+        let Some(info) = info else { return self.examine_without_info() };
         // Each NodeSync node answers for its whole cluster, or refuses.
         if info.field("nodesync_version").is_some() {
             return Ok(State::Single);
@@ -104,6 +108,24 @@ impl Servers {
             )));
         }
         Ok(State::CutOff)
+    }
+
+    /// Examines a proxy, or a server whose user lacks the right to INFO. Every user may send HELLO.
+    fn examine_without_info(&self) -> Result<State, Failure> {
+        let named = self.named.as_str();
+        let hello = self.connect(named)?.call(&["HELLO", "2"]);
+        let Reply::Array(fields) = hello.map_err(Failure::at(named.as_ref()))? else {
+            // A proxy knows neither HELLO nor CLUSTER. Redis before version 6 knows only CLUSTER.
+            return self.masters_by(named)?.map_or(Ok(State::Single), |it| self.cluster(it));
+        };
+        let has_field = |name: &str, value: &str| {
+            let field = [name, value].map(|text| Reply::Bulk(text.into()));
+            fields.chunks(2).any(|pair| pair == field)
+        };
+        if has_field("mode", "cluster") {
+            return self.cluster(self.masters_by(named)?.map_err(|error| refuses(named, &error))?);
+        }
+        Ok(if has_field("role", "replica") { State::UncheckedReplica } else { State::Single })
     }
 
     /// Asks each of the listed masters for its own slots, which together must be all.

@@ -94,6 +94,12 @@ fn all_masters_of_a_redis_cluster_are_imported_or_the_import_fails() {
     let mut client = node.resp();
     keys.iter().for_each(|key| assert_eq!(ask(&mut client, &format!("LPOP {key}")), **key));
 
+    upper.call("ACL SETUSER default -info");
+    assert_import(&upper, node, 0, "imported 100 of 100 keys");
+    upper.call("ACL SETUSER default -cluster|nodes");
+    assert_import(&upper, node, 1, "refuses CLUSTER NODES: NOPERM");
+    upper.call("ACL SETUSER default +@all");
+
     // A slot without keys moves while the import waits for the paused cluster.
     let slot = (0..).find(|slot| keys.iter().all(|key| slot_number(key.as_bytes()) != *slot));
     let (slot, name) = (slot.unwrap(), upper.call("CLUSTER MYID").text());
@@ -123,6 +129,12 @@ fn a_replica_counts_as_whole_only_while_it_follows_its_master() {
     master.call("MSET a 1 b 2");
     replica.call(&format!("REPLICAOF 127.0.0.1 {}", nobody.number));
     assert_import(&replica, node, 1, "has not synchronized with its master");
+    for redis in [&master, &replica] {
+        redis.call("ACL SETUSER default -info");
+    }
+    assert_import(&replica, node, 1, "its link to its master cannot be checked");
+    assert_import(&master, node, 0, "imported 2 of 2 keys");
+    replica.call("ACL SETUSER default +info");
     replica.call(&format!("REPLICAOF 127.0.0.1 {}", master.port.number));
     replica.wait_for("INFO replication", "master_link_status:up");
     assert_import(&replica, node, 0, "imported 2 of 2 keys");
