@@ -89,12 +89,14 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     let now = UnixTime(wall_micros() / 1000);
     let (keys, index) = (summary.stats.keys, summary.meta.index);
     eprintln!("{now}: backup of {keys} keys, {} bytes, as of index {index}", stream.total);
-    summary.layout.iter().for_each(|layout| eprintln!("{}", share(layout)));
+    if let Some(layout) = &summary.layout {
+        eprintln!("{}", share(layout, &summary.restored_empty));
+    }
     Ok(())
 }
 
 /// Says which part of its cluster the backup of one group holds.
-pub fn share(layout: &Layout) -> String {
+pub fn share(layout: &Layout, restored_empty: &SlotSet) -> String {
     let mut text = format!("It holds only {}.", layout.share());
     if let Some(moving) = moving(layout) {
         text += &format!(
@@ -102,7 +104,16 @@ pub fn share(layout: &Layout) -> String {
              groups may be in neither, so back up both groups after the move."
         );
     }
+    if let Some(loss) = earlier_loss(restored_empty) {
+        text += &format!("\n{loss}");
+    }
     text
+}
+
+/// Says which slots of a state have lost their keys in a restore, if any have.
+pub fn earlier_loss(restored_empty: &SlotSet) -> Option<String> {
+    (!restored_empty.is_empty())
+        .then(|| format!("Slots {restored_empty} came back empty in an earlier restore."))
 }
 
 /// The move that a group takes part in, as far as its log knows.
@@ -264,7 +275,7 @@ fn describe(path: &Path) -> Result<(), Failure> {
     } else {
         Snapshot::verify(&mut File::open(path).map_err(Failure::at(path))?)
     };
-    let Summary { meta, founding, stats, written, layout, .. } =
+    let Summary { meta, founding, stats, written, layout, restored_empty, .. } =
         summary.map_err(Failure::snapshot(path))?;
     println!("{}: sound", path.display());
     println!("cluster     {}", founding.map_or("unknown".into(), |founding| founding.to_string()));
@@ -272,6 +283,9 @@ fn describe(path: &Path) -> Result<(), Failure> {
         println!("group       {} of {}", layout.own, layout.groups.len());
         println!("slots       {}", layout.held());
         moving(&layout).iter().for_each(|moving| println!("move        {moving}"));
+        if !restored_empty.is_empty() {
+            println!("lost        slots {restored_empty} came back empty in an earlier restore");
+        }
     }
     println!("index       {} (term {})", meta.index, meta.term);
     println!("last write  {written}");

@@ -85,7 +85,7 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         eprintln!("exported {} libraries of functions", summary.libraries.iter().len());
     }
     if let Some((path, layout)) = args.backup.as_ref().zip(summary.layout) {
-        eprintln!("{}: {}", path.display(), share(&layout));
+        eprintln!("{}: {}", path.display(), share(&layout, &summary.restored_empty));
     }
     Ok(())
 }

@@ -49,7 +49,7 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     let keys = snapshot.stats().keys;
     let aside = aside(&config);
     fs::rename(dir, &aside).map_err(Failure::at(dir))?;
-    let (snapshot, role) = seed::among_groups(snapshot, args.alone);
+    let (snapshot, role) = seed::among_groups(&config, snapshot, args.alone);
     let founding = seed::sow(&config, snapshot).inspect_err(|_| {
         // Sowing has failed, so put the old directory back.
         let _ = fs::rename(&aside, dir);

@@ -30,7 +30,7 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
     let mut file = File::open(&args.file).map_err(Failure::at(&args.file))?;
     let snapshot = Snapshot::read(&mut file).map_err(Failure::snapshot(&args.file))?;
     let (index, keys) = (snapshot.meta().index, snapshot.stats().keys);
-    let (snapshot, role) = seed::among_groups(snapshot, args.alone);
+    let (snapshot, role) = seed::among_groups(&config, snapshot, args.alone);
     let founding = seed::sow(&config, snapshot)?;
     println!("Restored {keys} keys as of index {index}.");
     println!("{}{role}", seed::next_steps(&config, founding));

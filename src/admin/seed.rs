@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::Failure;
+use super::backup::earlier_loss;
 use crate::clock::wall_micros;
 use crate::config::Config;
 use crate::replica::{HardState, WalRecord};
@@ -68,6 +69,7 @@ fn fill(
     };
     let (mut log, _) = Wal::open(Arc::clone(&disk), options).map_err(Failure::log(dir))?;
     let index = index_ahead(&snapshot, founding.at_ms);
+    let level = if keeps_restored_empty(config, &snapshot) { Level::BOUNDS } else { Level::FIRST };
     let snapshot = snapshot.refounded(founding, index);
     let meta = snapshot.meta();
     // The state belongs to this term, so the term has begun. The node itself has made no promise
@@ -77,25 +79,39 @@ fn fill(
     log.close().map_err(Failure::log(dir))?;
     let snapshots = Snapshots::new(disk);
     let mut file = snapshots.begin().map_err(Failure::at(dir))?;
-    snapshot.write(&mut file).map_err(Failure::at(dir))?;
+    snapshot.write_at(level, &mut file).map_err(Failure::at(dir))?;
     snapshots.finish(file, meta).map_err(Failure::at(dir))?;
-    data_dir.note_cluster(founding, Level::FIRST);
+    data_dir.note_cluster(founding, level);
     Ok(data_dir.begin()?)
 }
 
+/// True if the seed names slots that came back empty. Programs below level 8 refuse such a
+/// snapshot. So the old cluster must have reached that level, and the new one must be allowed to.
+fn keeps_restored_empty(config: &Config, snapshot: &Snapshot) -> bool {
+    !snapshot.restored_empty().is_empty() && snapshot.level().min(config.level_max) >= Level::BOUNDS
+}
+
 /// The state to found a cluster with, and for one group of several a line that says what follows.
-pub fn among_groups(snapshot: Snapshot, is_alone: bool) -> (Snapshot, String) {
+pub fn among_groups(config: &Config, snapshot: Snapshot, is_alone: bool) -> (Snapshot, String) {
     let Some((own, share)) = snapshot.layout().map(|layout| (layout.own, layout.share())) else {
         return (snapshot, String::new());
     };
     let held = format!("\nIt holds only {share}.");
+    let report = if !is_alone && keeps_restored_empty(config, &snapshot) {
+        "`nodesync status` names them until `nodesync slots accept`."
+    } else {
+        "The new cluster does not report them."
+    };
+    let loss = earlier_loss(&snapshot.restored_empty());
+    let loss = loss.map(|loss| format!("\n{loss} {report}")).unwrap_or_default();
     if is_alone {
-        return (snapshot.alone(), format!("{held} It owns all slots: the others are empty."));
+        let role = format!("{held} It owns all slots: the others are empty.{loss}");
+        return (snapshot.alone(), role);
     }
     let role = format!(
         "{held}\nIt takes the place of group {own}, and serves its slots once all other groups \
          have confirmed them. Slots that the group has got since come back empty: `nodesync \
-         status` then names them. For a separate cluster, repeat this with --alone."
+         status` then names them. For a separate cluster, repeat this with --alone.{loss}"
     );
     (snapshot, role)
 }

@@ -85,6 +85,10 @@ impl GroupsSnapshot {
         &self.layout
     }
 
+    pub fn restored_empty(&self) -> &SlotSet {
+        &self.restored_empty
+    }
+
     /// See [`Layout::restored`].
     pub fn restored(self, founding: Founding) -> GroupsSnapshot {
         let layout = Arc::new(Layout::clone(&self.layout).restored(founding));

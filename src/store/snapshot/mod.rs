@@ -76,9 +76,9 @@ use super::scripts::Scripts;
 use super::slot::Maps;
 use super::totals::Totals;
 use crate::codec::{ByteForm, Malformed, Reader};
-use crate::types::groups::Layout;
+use crate::types::groups::{Layout, SlotSet};
 use crate::types::libraries::Libraries;
-use crate::types::{Founding, Index, Members, Record, SnapshotMeta, UnixTime, Users};
+use crate::types::{Founding, Index, Level, Members, Record, SnapshotMeta, UnixTime, Users};
 
 use records::SlotsBuilder;
 use section::{SectionReader, SectionWriter, decode_whole};
@@ -140,6 +140,8 @@ pub struct Summary {
     pub libraries: Arc<Libraries>,
     /// The layout, which names the group and its slots; `None` in a cluster of one group.
     pub layout: Option<Layout>,
+    /// The slots that came back empty in a restore, and whose loss no operator has accepted.
+    pub restored_empty: SlotSet,
 }
 
 /// Why bytes hold no snapshot that this program can use.
@@ -185,6 +187,16 @@ impl Snapshot {
         self.groups.as_ref().map(GroupsSnapshot::layout)
     }
 
+    /// The slots that came back empty in a restore, and whose loss no operator has accepted.
+    pub fn restored_empty(&self) -> SlotSet {
+        self.groups.as_ref().map(|groups| groups.restored_empty().clone()).unwrap_or_default()
+    }
+
+    /// The feature level of the cluster.
+    pub fn level(&self) -> Level {
+        self.members.as_ref().map(Members::level).unwrap_or_default()
+    }
+
     /// The same keys as the state of a cluster of one group, which owns all slots.
     pub fn alone(self) -> Snapshot {
         Snapshot { groups: None, ..self }
@@ -223,8 +235,14 @@ impl Snapshot {
     /// Writes the byte form, in pieces of at least a section, and returns its length in bytes. Does
     /// not flush.
     pub fn write(self, out: &mut dyn Write) -> io::Result<u64> {
+        let level = self.level();
+        self.write_at(level, out)
+    }
+
+    /// Writes the byte form for programs that know `level`. A [refounded](Snapshot::refounded)
+    /// state needs this, because it has lost its level with its members.
+    pub fn write_at(self, level: Level, out: &mut dyn Write) -> io::Result<u64> {
         let Snapshot { meta, founding, members, users, requests, slots, totals, unread, .. } = self;
-        let level = members.as_ref().map(Members::level).unwrap_or_default();
         let mut sink = SectionWriter { out, offset: 0 };
         sink.head(meta, founding)?;
         let mut content = Vec::with_capacity(SECTION_LEN);
@@ -290,8 +308,9 @@ impl Snapshot {
     ) -> Result<Summary, SnapshotError> {
         let snapshot = Snapshot::read_into(SlotsBuilder::that_shows(see), input)?;
         let (written, layout) = (snapshot.written(), snapshot.layout().cloned());
-        let Snapshot { meta, founding, members, totals, libraries, .. } = snapshot;
-        Ok(Summary { members, meta, founding, stats: totals.stats, written, libraries, layout })
+        let (stats, restored_empty) = (snapshot.stats(), snapshot.restored_empty());
+        let Snapshot { meta, founding, members, libraries, .. } = snapshot;
+        Ok(Summary { members, meta, founding, stats, written, libraries, layout, restored_empty })
     }
 
     fn read_into(

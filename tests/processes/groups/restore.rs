@@ -116,11 +116,33 @@ fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() 
     expect(&mut groups.node(1).resp(), &format!("EXISTS {lost} {kept}"), ":1");
 
     // A backup makes a snapshot, so the restart does not apply the entries again.
-    back_up(&groups, 2);
+    let said = back_up(&groups, 2);
+    let loss = "Slots 8000-8191 came back empty in an earlier restore.";
+    assert!(said.contains(loss) && said.contains("lost        slots 8000-8191 came"), "{said}");
     groups.second.nodes[0].stop();
     groups.start_all();
     groups.wait_until_ready();
     assert_reported(&groups);
+
+    let backup = file(2);
+    for command in [&["recover", "--yes"][..], &["restore", &backup]] {
+        let node = &mut groups.second.nodes[0];
+        node.kill();
+        if command[0] == "restore" {
+            fs::remove_dir_all(&node.dir).unwrap();
+        }
+        let (code, page, lines) = for_node(command, node);
+        let is_named = page.contains(&format!("{loss} `nodesync status` names them"));
+        assert!(code == Some(0) && is_named, "{page}{lines}");
+        groups.start_all();
+        groups.wait_until_ready();
+        assert_reported(&groups);
+    }
+    for flag in ["--alone", "--feature-level=7"] {
+        let (_, page, lines) =
+            for_node(&["restore", flag, &backup], &Cluster::new(1, &[]).nodes[0]);
+        assert!(page.contains(&format!("{loss} The new cluster does not report")), "{page}{lines}");
+    }
     assert_eq!(run(&format!("slots accept --at {first}")).0, Some(0));
     eventually("all is well", SOON, || (run(&format!("status {first}")).0? == 0).then_some(()));
 }
