@@ -14,14 +14,17 @@ use crate::admin::info::Info;
 use crate::admin::transfer::{Content, Item, PART_BYTES, add, expire};
 use crate::client::{Connection, Reply};
 use crate::clock::wall_micros;
-use crate::types::UnixTime;
+use crate::types::{UnixTime, VALUE_LEN_MAX};
 use crate::values::{Collection, DEADLINE_MAX, Kind};
 
 /// A collection of up to this many elements is short. The server needs some milliseconds for it.
 const SHORT_MAX: i64 = 20_000;
 
-/// It also takes at most this much of the server's memory, so that one reply can hold it.
-const SHORT_BYTES_MAX: i64 = 64 << 20;
+/// Short collections that are read together take at most this much of the server's memory.
+const BATCH_BYTES_MAX: i64 = 64 << 20;
+
+/// A server needs at most this many bytes of memory for each byte of a long RESTORE payload.
+const MEMORY_PER_PAYLOAD_BYTE: usize = 4;
 
 /// The elements in the first part of a long one, whose size tells how many the next may have.
 const FIRST_PART_COUNT: usize = 16;
@@ -232,6 +235,7 @@ impl<'a> Copying<'a> {
             [words(count(*kind), key), vec!["MEMORY".into(), "USAGE".into(), key.to_vec()]]
         };
         let sizes = self.ask_all(&known.iter().flat_map(measure).collect::<Vec<_>>())?;
+        let short_bytes_max = self.short_bytes_max();
         let (mut short, mut total_count, mut total_bytes) = (Vec::new(), 0, 0);
         for ((key, kind), [count, bytes]) in known.into_iter().zip(sizes.as_chunks().0) {
             // A proxy may not know MEMORY. Then the count alone decides.
@@ -239,9 +243,9 @@ impl<'a> Copying<'a> {
             match *count {
                 // No single reply has all of a stream.
                 Reply::Integer(count @ ..=SHORT_MAX)
-                    if kind != Kind::Stream && bytes <= SHORT_BYTES_MAX =>
+                    if kind != Kind::Stream && bytes <= short_bytes_max =>
                 {
-                    if total_count + count > SHORT_MAX || total_bytes + bytes > SHORT_BYTES_MAX {
+                    if total_count + count > SHORT_MAX || total_bytes + bytes > BATCH_BYTES_MAX {
                         self.copy_short(&std::mem::take(&mut short))?;
                         (total_count, total_bytes) = (0, 0);
                     }
@@ -252,6 +256,13 @@ impl<'a> Copying<'a> {
             }
         }
         self.copy_short(&short)
+    }
+
+    /// The most memory that a short collection takes in the server. One reply must hold it. Within
+    /// that bound, a collection that may fit into one RESTORE is short: parts need more rights.
+    fn short_bytes_max(&self) -> i64 {
+        let restorable = self.target.value_bytes_max.saturating_mul(MEMORY_PER_PAYLOAD_BYTE);
+        (restorable.min(VALUE_LEN_MAX) as i64).max(BATCH_BYTES_MAX)
     }
 
     fn copy_short(&mut self, keys: &[(&Key, Kind)]) -> Result<(), Failure> {

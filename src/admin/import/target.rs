@@ -8,7 +8,7 @@ use super::{PATIENCE, PAUSE};
 use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item, loading};
 use crate::client::{Client, Connection, Error, Options, Reply};
-use crate::types::UnixTime;
+use crate::types::{UnixTime, VALUE_LEN_MAX};
 
 /// The most items of one part.
 const PART_ITEMS: usize = 512;
@@ -16,9 +16,8 @@ const PART_ITEMS: usize = 512;
 /// The size from which on a part is sent, in bytes.
 const PART_BYTES: usize = 1 << 20;
 
-/// The longest request that restores a collection whole, unless the cluster's limit is lower. A
-/// longer collection goes in parts, which hold up no other client.
-const RESTORE_BYTES_MAX: usize = 4 << 20;
+/// These words are in a node's error for an argument above its limit.
+const TOO_LONG: &str = "--max-value-size allows";
 
 /// The most refused items that are listed with their reason.
 const REFUSALS_SHOWN: u64 = 10;
@@ -34,8 +33,8 @@ pub struct Target {
     /// The database of the next items.
     database: u32,
     keeps: bool,
-    /// The longest request that restores a collection whole.
-    restore_bytes_max: usize,
+    /// The node's `--max-value-size`, or its highest setting if the user may not read it.
+    pub value_bytes_max: usize,
     /// The requests of the next part, and their number.
     part: (Vec<u8>, usize),
     /// The value that comes in parts of its own.
@@ -78,7 +77,7 @@ impl Target {
             client: Some(client),
             database: 0,
             keeps,
-            restore_bytes_max: limit.unwrap_or(usize::MAX).min(RESTORE_BYTES_MAX),
+            value_bytes_max: limit.unwrap_or(VALUE_LEN_MAX),
             part: (Vec::new(), 0),
             long: None,
             written: 0,
@@ -100,17 +99,43 @@ impl Target {
     /// Adds an item, or a part of a value.
     pub fn add(&mut self, item: &Item) -> Result<(), Failure> {
         let is_whole = !item.has_more && self.long.is_none();
-        let fits = |request: &Vec<u8>| {
-            matches!(item.value, Content::Text(_)) || request.len() <= self.restore_bytes_max
-        };
-        let Some(request) = is_whole.then(|| item.request(self.keeps)).filter(fits) else {
-            self.add_part(&item.key, &item.value)?;
-            return if item.has_more { Ok(()) } else { self.end_parts(item.deadline) };
-        };
+        if is_whole {
+            let request = item.request(self.keeps);
+            let is_short = request.len() <= self.value_bytes_max.min(PART_BYTES);
+            if is_short || matches!(item.value, Content::Text(_)) {
+                return self.add_request(request);
+            }
+            // RESTORE comes first: parts need the rights to more commands and to temporary keys.
+            if self.try_restore(request)? {
+                return Ok(());
+            }
+        }
+        self.add_part(&item.key, &item.value)?;
+        if item.has_more { Ok(()) } else { self.end_parts(item.deadline) }
+    }
+
+    /// Adds a request to the current part, and sends the part if it is full.
+    fn add_request(&mut self, request: Vec<u8>) -> Result<(), Failure> {
         self.part.0.extend(request);
         self.part.1 += 1;
         let is_full = self.part.0.len() >= PART_BYTES || self.part.1 >= PART_ITEMS;
         if is_full { self.finish() } else { Ok(()) }
+    }
+
+    /// Sends a long RESTORE as a part of its own. False if its payload is above the node's limit.
+    fn try_restore(&mut self, request: Vec<u8>) -> Result<bool, Failure> {
+        // At this length a node closes the connection instead of answering.
+        if request.len() > VALUE_LEN_MAX {
+            return Ok(false);
+        }
+        self.finish()?;
+        self.part = (request, 1);
+        let taken = self.send_patiently()?;
+        let is_too_long = taken.refused.iter().any(|error| error.contains(TOO_LONG));
+        if !is_too_long {
+            self.count(&taken);
+        }
+        Ok(!is_too_long)
     }
 
     /// Loads a library of functions. The current part must be finished.
@@ -150,6 +175,12 @@ impl Target {
         Ok(())
     }
 
+    fn count(&mut self, taken: &Taken) {
+        self.written += taken.written;
+        taken.refused.iter().for_each(|text| self.count_refused(text));
+        self.report();
+    }
+
     fn count_refused(&mut self, error: &str) {
         if self.refused < REFUSALS_SHOWN {
             eprintln!("not imported: {error}");
@@ -162,17 +193,19 @@ impl Target {
         self.long.take().map_or(Ok(()), LongValue::abandon)
     }
 
-    /// Sends the current part until the cluster accepts it.
+    /// Sends the current part, and counts its items.
     pub fn finish(&mut self) -> Result<(), Failure> {
+        self.send_patiently().map(|taken| self.count(&taken))
+    }
+
+    /// Sends the current part until the cluster accepts it.
+    fn send_patiently(&mut self) -> Result<Taken, Failure> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             match self.send() {
-                Ok(Taken { written, refused }) => {
-                    self.written += written;
-                    refused.iter().for_each(|text| self.count_refused(text));
+                Ok(taken) => {
                     self.part = (Vec::new(), 0);
-                    self.report();
-                    return Ok(());
+                    return Ok(taken);
                 }
                 Err(Refusal::ForNow(_)) if Instant::now() < deadline => std::thread::sleep(PAUSE),
                 Err(Refusal::ForNow(text) | Refusal::ForGood(text)) => {

@@ -195,3 +195,29 @@ fn a_collection_may_be_larger_than_the_longest_value() {
     assert_eq!(ask(&mut client, "TTL hash"), Reply::Integer(-1));
     assert_eq!(ask(&mut client, "DBSIZE"), Reply::Integer(3));
 }
+
+#[test]
+fn a_collection_goes_in_parts_only_if_restore_cannot_take_it() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&[]) else { return };
+    let cluster = empty_cluster(&["--max-value-size", "5mb"]);
+    let (node, element) = (&cluster.nodes[0], "x".repeat(100_000));
+    let (mut source, mut client) = (redis.resp(), node.resp());
+    let import = format!(
+        "import --to 127.0.0.1:{} --from-redis 127.0.0.1:{} --user importer --requirepass secret",
+        node.port, redis.port.number,
+    );
+    // The first two users cannot build a value in parts. The last one cannot read the limit.
+    for (rights, count) in
+        [("~* +set +restore +select", 50), ("~jobs +@all", 51), ("~* +@all -config", 60)]
+    {
+        assert!(
+            ask(&mut client, &format!("ACL SETUSER importer reset on >secret {rights}")).is_ok()
+        );
+        redis.call("DEL jobs");
+        source.pipeline(&vec![vec!["RPUSH", "jobs", &element]; count]).unwrap();
+        let (code, _, lines) = run(&import);
+        assert!(code == Some(0) && lines.contains("imported 1 of 1 keys"), "{rights}: {lines}");
+        assert_eq!(ask(&mut client, "LLEN jobs").number(), Some(count as u64));
+    }
+}
