@@ -26,6 +26,9 @@ const BATCH_BYTES_MAX: i64 = 64 << 20;
 /// A server needs at most this many bytes of memory for each byte of a long RESTORE payload.
 const MEMORY_PER_PAYLOAD_BYTE: usize = 4;
 
+/// A proxy may accept SELECT with any number. No NodeSync cluster has more databases than this.
+const DATABASES_TRIED_MAX: u32 = 256;
+
 /// The elements in the first part of a long one, whose size tells how many the next may have.
 const FIRST_PART_COUNT: usize = 16;
 
@@ -123,19 +126,21 @@ impl<'a> Copying<'a> {
     /// Database 0, and the others that have keys.
     fn databases(&mut self) -> Result<BTreeSet<u32>, Failure> {
         let mut databases = BTreeSet::from([0]);
-        let Some(info) = Info::ask(&mut self.source).map_err(|error| self.failed(&error))? else {
-            eprintln!("{} does not list its databases: only database 0 is copied", self.address);
-            return Ok(databases);
-        };
-        if info.groups().is_empty() {
+        let info = Info::ask(&mut self.source).map_err(|error| self.failed(&error))?;
+        if let Some(info) = info.as_ref().filter(|info| info.groups().is_empty()) {
             databases.extend(info.numbered("db").map(|(number, _)| number));
             return Ok(databases);
         }
-        // In a NodeSync cluster INFO counts the keys of one group, and DBSIZE those of all.
-        for database in 1_u32.. {
+        // Try each database: INFO is refused, or counts the keys of only one NodeSync group.
+        for database in 1..DATABASES_TRIED_MAX {
             let selected = self.source.call(&["SELECT", &database.to_string()]);
             match selected.map_err(|error| self.failed(&error))? {
                 Reply::Error(text) if text.contains("out of range") => break,
+                // A proxy, a Redis Cluster, or a user who can reach no other database.
+                Reply::Error(text) if info.is_none() && database == 1 => {
+                    eprintln!("{}: only database 0 is copied: {text}", self.address);
+                    return Ok(databases);
+                }
                 Reply::Error(text) => return Err(self.refused(&text)),
                 _ if self.ask(&["DBSIZE"])? == Reply::Integer(0) => {}
                 _ => _ = databases.insert(database),

@@ -145,6 +145,17 @@ fn a_replica_counts_as_whole_only_while_it_follows_its_master() {
 }
 
 #[test]
+fn a_server_that_refuses_info_is_asked_for_each_database() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&[]) else { return };
+    let cluster = empty_cluster(&[]);
+    for line in ["MSET a 1 b 2", "MOVE b 15", "ACL SETUSER default -info"] {
+        assert_eq!(redis.call(line).error(), None);
+    }
+    assert_import(&redis, &cluster.nodes[0], 0, "imported 2 of 2 keys");
+}
+
+#[test]
 fn a_key_whose_expiry_is_not_known_is_not_imported_for_ever() {
     let _shared = shared();
     // With DECR in the place of PTTL, a key with the value -1 seems to expire right after its GET.
