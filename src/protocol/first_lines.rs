@@ -5,15 +5,21 @@
 //! have the right form. Only the end mark of `redis-cli --pipe`, an ECHO in RESP, tells them apart.
 //!
 //! So if a connection begins with a write, the node reads ahead before it answers. With the end
-//! mark, the lines are Redis's inline commands. In every other case they are the line protocol:
-//! when the input ends or pauses, after [`READ_AHEAD_BYTES_MAX`], and after [`READ_AHEAD_MAX`].
+//! mark, the lines are Redis's inline commands. If the input ends without it, they are the line
+//! protocol. So they are if the client pauses, because it may wait for its replies.
+//!
+//! A slow source pauses too, and the line protocol would store its quotes and options as values. So
+//! the node goes on reading ahead if the lines [look like a load](Load). At its bounds,
+//! [`READ_AHEAD_BYTES_MAX`] and [`READ_AHEAD_MAX`], it takes a load for Redis's commands.
 
 use std::time::Duration;
 
-use memchr::{memchr, memchr_iter, memmem};
+use memchr::{memchr, memchr_iter, memmem, memrchr};
 
-use crate::protocol::command::{self, CommandSpec};
+use crate::protocol::args::Args;
+use crate::protocol::command::{self, CommandSpec, Handler};
 use crate::protocol::conn_state::ConnState;
+use crate::protocol::inline::unquote;
 use crate::types::UnixTime;
 
 /// The most bytes that the node reads ahead.
@@ -36,6 +42,12 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// The longest wait for more bytes. It is below the shortest time-out of `nc -w`.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
+/// A program writes whole pages into a pipe, so it does not pause before this many bytes.
+const LOAD_BYTES_MIN: usize = 4 << 10;
+
+/// The bytes at the start of the input whose lines are parsed for [`Load`].
+const SAMPLE_BYTES: usize = 64 << 10;
+
 /// The bytes that `redis-cli --pipe` sends after its input. A random text of 20 bytes follows.
 const END_MARK: &[u8] = b"\r\n*2\r\n$4\r\nECHO\r\n$20\r\n";
 
@@ -52,6 +64,15 @@ pub(super) enum Speaker {
     Unclear(Duration),
 }
 
+/// Many lines, all of which Redis would accept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Load {
+    /// A user of the line protocol may have written them too.
+    Plain,
+    /// A SET has options, such as `EX 60`. The line protocol knows none.
+    WithOptions,
+}
+
 /// The search for the end mark. It looks at each byte once, however many reads bring them.
 #[derive(Debug, Default)]
 pub(super) struct FirstLines {
@@ -61,6 +82,8 @@ pub(super) struct FirstLines {
     lines: usize,
     /// The time at which the first line was complete.
     since: UnixTime,
+    /// True if the node has no memory to read further ahead.
+    pub is_cut_short: bool,
 }
 
 impl FirstLines {
@@ -84,14 +107,26 @@ impl FirstLines {
         self.lines += memchr_iter(b'\n', &bytes[from..]).count();
         let has_paused = from == bytes.len();
         // Before AUTH a client must not fill the node's memory, and its writes are refused anyway.
-        let bytes_max =
-            if conn.profile.is_authenticated { READ_AHEAD_BYTES_MAX } else { line_bytes_max };
-        let waited = Duration::from_millis(conn.clock.0.saturating_sub(self.since.0));
-        if has_paused || bytes.len() >= bytes_max || waited >= READ_AHEAD_MAX {
+        if !conn.profile.is_authenticated && (has_paused || bytes.len() >= line_bytes_max) {
             return Speaker::Lines;
         }
         // A client that waits for a reply has ended its line.
-        if !bytes.ends_with(b"\n") {
+        let is_within_line = !bytes.ends_with(b"\n");
+        let waited = Duration::from_millis(conn.clock.0.saturating_sub(self.since.0));
+        let (is_long, is_overdue) = (bytes.len() >= READ_AHEAD_BYTES_MAX, waited >= READ_AHEAD_MAX);
+        if has_paused || is_long || is_overdue {
+            let is_load = match load_of(bytes) {
+                Some(Load::WithOptions) => true,
+                Some(Load::Plain) => !self.is_cut_short && (is_within_line || is_long),
+                None => false,
+            };
+            return match is_load {
+                false => Speaker::Lines,
+                true if is_long || is_overdue || self.is_cut_short => Speaker::Redis,
+                true => Speaker::Unclear(PAUSE_MAX),
+            };
+        }
+        if is_within_line {
             return Speaker::Unclear(PAUSE_MAX);
         }
         let earned = PATIENCE + PATIENCE_PER_LINE * u32::try_from(self.lines).unwrap_or(u32::MAX);
@@ -109,6 +144,31 @@ fn begins_a_load(line: &[u8]) -> bool {
     let is_first = |spec: &CommandSpec| spec.is_write() || matches!(spec.name, "select" | "multi");
     let name = line.split(u8::is_ascii_whitespace).find(|word| !word.is_empty());
     name.and_then(command::find).is_some_and(is_first)
+}
+
+/// The kind of load that the first complete lines are, if they are one. A value of several words
+/// without quotes is valid only in the line protocol: for Redis it has too many arguments.
+fn load_of(bytes: &[u8]) -> Option<Load> {
+    if bytes.len() < LOAD_BYTES_MIN {
+        return None;
+    }
+    let sample = &bytes[..bytes.len().min(SAMPLE_BYTES)];
+    let (mut load, mut spans) = (Load::Plain, Vec::new());
+    for line in sample[..memrchr(b'\n', sample)?].split(|byte| *byte == b'\n') {
+        let mut line = line.to_vec();
+        spans.clear();
+        unquote(&mut line, &mut spans)?;
+        let args = Args::new(&line, &spans);
+        let Some(name) = args.rest(0).next() else { continue };
+        let spec = command::find(name)?.resolve(args).ok()?;
+        if let Handler::Store(parse) = spec.handler {
+            parse(args).ok()?;
+        }
+        if spec.name == "set" && spans.len() > 3 {
+            load = Load::WithOptions;
+        }
+    }
+    Some(load)
 }
 
 #[cfg(test)]
@@ -200,6 +260,22 @@ mod tests {
     }
 
     #[test]
+    fn a_load_may_pause_where_no_client_of_the_line_protocol_would() {
+        let many = |line: &str| line.repeat(600);
+        for (text, after_pause, at_bound) in [
+            (many("SET a \"b c\" EX 9\n"), waits(500), Speaker::Redis),
+            (many("SET a 1\n") + "SET", waits(500), Speaker::Redis),
+            (many("SET a \"b c\"\n"), Speaker::Lines, Speaker::Lines),
+            (many("SET a b c d\n") + "SET", Speaker::Lines, Speaker::Lines),
+            ("SET a b EX 9\n".into(), Speaker::Lines, Speaker::Lines),
+        ] {
+            let mut client = Client::new();
+            client.send(0, &text);
+            assert_eq!([client.send(500, ""), client.send(9_500, "")], [after_pause, at_bound]);
+        }
+    }
+
+    #[test]
     fn reading_ahead_ends_at_its_bounds() {
         let lines = "SET a 1\n".repeat(1_000);
         let mut endless = Client::new();
@@ -212,6 +288,8 @@ mod tests {
         long.bytes = vec![0; READ_AHEAD_BYTES_MAX - 2];
         long.first_lines.searched = long.bytes.len();
         assert_eq!([long.send(0, "v"), long.send(0, "v")], [waits(500), Speaker::Lines]);
+        long.bytes[..SAMPLE_BYTES].copy_from_slice("SET a 1\n".repeat(SAMPLE_BYTES / 8).as_bytes());
+        assert_eq!(long.send(0, "\n"), Speaker::Redis);
 
         let password = Some(Password::new(b"secret"));
         let mut stranger = Client::of(ServerInfo { password, ..ServerInfo::new(NodeId(1), "1") });

@@ -72,7 +72,7 @@ impl Inline {
 
 /// Finds the words of `line` and removes their quotes (Redis: `sdssplitargs`). `None` if a quote is
 /// not closed, or if anything but a blank follows it.
-fn unquote(line: &mut [u8], spans: &mut Vec<Span>) -> Option<()> {
+pub(super) fn unquote(line: &mut [u8], spans: &mut Vec<Span>) -> Option<()> {
     let mut from = 0;
     loop {
         from += line[from..].iter().take_while(|&&byte| is_blank(byte)).count();

@@ -221,6 +221,11 @@ impl Session {
         self.input.filled(len);
     }
 
+    /// Notes that the node has no memory for more of the first lines, after `WaitFor`.
+    pub fn stop_reading_ahead(&mut self) {
+        self.first_lines.is_cut_short = true;
+    }
+
     /// Notes that the client sends no more. Call it when its bytes have ended and `next` has
     /// returned `Wait`. Returns true if there is one more request: the last line counts without a
     /// line feed too, as `printf 'GET k' | nc` sends it (POSIX: an incomplete line). Then call

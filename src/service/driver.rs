@@ -192,6 +192,11 @@ impl SessionDriver {
         self.session.filled(len);
     }
 
+    /// Makes the session choose its protocol by the bytes that it has.
+    pub fn stop_reading_ahead(&mut self) {
+        self.session.stop_reading_ahead();
+    }
+
     /// See [`Session::end_input`].
     pub fn end_input(&mut self) -> bool {
         self.session.end_input()

@@ -4,6 +4,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpStream};
 use std::thread;
+use std::time::Duration;
 
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, shared};
@@ -76,5 +77,19 @@ fn redis_cli_pipes_a_long_file_of_plain_commands() {
         let Some(printed) = cli(node, &["--pipe"], writes(500, 2_000).as_bytes()) else { return };
         assert!(printed.contains("errors: 0, replies: 500"), "{printed}");
         assert_eq!(node.resp().get("key499"), Some("v".repeat(2_000)));
+    });
+}
+
+#[test]
+fn a_load_with_options_may_pause() {
+    with_each_front_end(&[], |node| {
+        let mut client = node.resp();
+        client.send_bytes("SET key \"a b\" EX 100\n".repeat(300).as_bytes()).unwrap();
+        // Longer than the node waits for a client of the line protocol.
+        thread::sleep(Duration::from_millis(700));
+        client.send_bytes(b"\r\n").unwrap();
+        client.send(&["ECHO", "the mark of 20 bytes"]).unwrap();
+        (0..300).for_each(|_| assert!(client.receive().unwrap().is_ok()));
+        assert_eq!(node.resp().get("key").as_deref(), Some("a b"));
     });
 }

@@ -462,7 +462,7 @@ impl ServingLoop<'_> {
                     client.awaits = Awaits::Delay(until);
                     return self.watched.watch_until(key, until);
                 }
-                Next::ReadFor(_) if !client.charge.may_read_ahead(&client.driver) => continue,
+                Next::ReadFor(_) if !client.charge.may_read_ahead(&mut client.driver) => continue,
                 Next::ReadFor(time) => {
                     let until = Instant::now() + time;
                     client.awaits = Awaits::BytesUntil(until);

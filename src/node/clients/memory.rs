@@ -207,9 +207,13 @@ impl Charge {
 
     /// Updates the memory of a client that would read ahead. False if its buffer, which may double,
     /// would take more than half of the free memory: then it must go on with the bytes that it has.
-    pub fn may_read_ahead(&mut self, driver: &SessionDriver) -> bool {
+    pub fn may_read_ahead(&mut self, driver: &mut SessionDriver) -> bool {
         self.update(driver, false);
-        self.memory.bytes().saturating_add(2 * self.own) <= self.memory.max()
+        let has_memory = self.memory.bytes().saturating_add(2 * self.own) <= self.memory.max();
+        if !has_memory {
+            driver.stop_reading_ahead();
+        }
+        has_memory
     }
 
     fn set_own(&mut self, own: usize) {

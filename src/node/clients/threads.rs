@@ -217,7 +217,7 @@ impl ClientThread<'_> {
                 Next::Yield if self.shared.stop.is_set() => return Ok(Some(Ended::Closed)),
                 Next::Yield => {}
                 Next::Flush => self.flush(wire)?,
-                Next::ReadFor(_) if !self.charge.may_read_ahead(&self.driver) => {}
+                Next::ReadFor(_) if !self.charge.may_read_ahead(&mut self.driver) => {}
                 Next::ReadFor(time) => {
                     self.read_for(wire, time)?;
                     view.turn = TurnTime::begin(self.shared);
