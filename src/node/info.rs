@@ -15,7 +15,7 @@ use crate::node::clients::ConnectedClient;
 use crate::node::configure::configure;
 use crate::node::logging::dropped_lines;
 use crate::node::members;
-use crate::node::memory::MemoryParts;
+use crate::node::memory::{MemoryParts, resident_bytes};
 use crate::node::peers::link::LinkNote;
 use crate::node::shared::Shared;
 use crate::node::users::new_password;
@@ -475,13 +475,6 @@ fn human(bytes: u64) -> String {
         || format!("{bytes}B"),
         |(shift, unit)| format!("{:.2}{unit}", bytes as f64 / (1u64 << shift) as f64),
     )
-}
-
-/// The resident memory of this process in bytes. 0 if the system does not report it.
-fn resident_bytes() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
-    pages.unwrap_or(0) * rustix::param::page_size() as u64
 }
 
 fn persistence(shared: &Shared, status: &Status, out: &mut String) {

@@ -100,6 +100,24 @@ fn process_bytes() -> u64 {
     limits.into_iter().flatten().chain(machine).chain(group).min().unwrap_or(u64::MAX)
 }
 
+/// The resident memory of this process in bytes. 0 if the system does not report it.
+pub fn resident_bytes() -> u64 {
+    statm_bytes(1)
+}
+
+/// The bytes of this process that count against its limit: addresses under `ulimit -v` and `-d`,
+/// else resident memory. 0 if the system does not report them.
+pub fn process_used_bytes() -> u64 {
+    // proc_pid_statm(5): field 5 has the addresses of data and stacks.
+    if address_space::limit().is_some() { statm_bytes(5) } else { resident_bytes() }
+}
+
+fn statm_bytes(field: usize) -> u64 {
+    let statm = read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = statm.split(' ').nth(field).and_then(|pages| pages.parse::<u64>().ok());
+    pages.unwrap_or(0) * rustix::param::page_size() as u64
+}
+
 /// The machine's memory, from the text of `/proc/meminfo`.
 fn machine_bytes(meminfo: &str) -> Option<u64> {
     let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;

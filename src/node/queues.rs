@@ -57,8 +57,8 @@ pub enum ApplyJob {
 
 /// Work for the snapshot thread.
 pub enum SnapshotWork {
-    /// Write this snapshot.
-    Write(Box<Snapshot>),
+    /// Write this snapshot, and drop the sender once the values that only it held are freed.
+    Write(Box<Snapshot>, Sender<()>),
     /// Verify a snapshot of which all chunks have arrived.
     Arrived {
         /// The peer that has sent it.

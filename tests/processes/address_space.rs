@@ -53,6 +53,22 @@ fn data_fills_the_chosen_maxmemory_before_the_addresses() {
 }
 
 #[test]
+fn values_that_are_replaced_during_a_snapshot_do_not_use_up_the_addresses() {
+    let _shared = shared();
+    // Work brings one snapshot after the other, and all data is replaced during each.
+    let cluster = start_limited("-d", 300, &["--snapshot-log", "1mb"]);
+    let mut client = cluster.nodes[0].resp();
+    let keys: Vec<String> = (0..34).map(|number| number.to_string()).collect();
+    for key in &keys {
+        assert_eq!(client.call(&["SETRANGE", key, "4000000", "x"]).unwrap().error(), None);
+    }
+    let invert = keys.iter().cycle().take(4 * keys.len()).map(|key| vec!["BITOP", "NOT", key, key]);
+    for reply in client.pipeline(&invert.collect::<Vec<_>>()).expect("the node lives") {
+        assert_eq!(reply.number(), Some(4_000_001), "{reply:?}");
+    }
+}
+
+#[test]
 fn connections_that_need_a_thread_do_not_use_up_the_addresses() {
     let _shared = shared();
     let (head, peer) =

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{human, line, resident_bytes};
+use super::{human, line};
 use crate::node::clients::ConnectedClient;
 use crate::node::memory::MemoryParts;
+use crate::node::memory::resident_bytes;
 use crate::node::shared::Shared;
 use crate::protocol::{ClientKind, Protocol, Reply};
 use crate::replica::Status;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 
+use super::running_snapshot::RunningSnapshot;
 use crate::node::groups::news::LayoutNews;
 use crate::node::queues::{ApplyJob, SnapshotWork};
 use crate::node::shared::Shared;
@@ -41,6 +42,7 @@ pub fn run(
         failed: false,
         noted: None,
         digest: Weak::new(),
+        snapshot: None,
         layout_news: LayoutNews::default(),
     };
     let mut watchdog = shared.supervisor.watchdog();
@@ -86,6 +88,8 @@ struct Applier<'a> {
     noted: Option<Level>,
     /// The latest digest that the snapshot thread still computes.
     digest: Weak<StateDigest>,
+    /// The snapshot that is being written.
+    snapshot: Option<RunningSnapshot>,
     layout_news: LayoutNews,
 }
 
@@ -126,7 +130,9 @@ impl Applier<'_> {
             ApplyWork::Snapshot(meta) => {
                 debug_assert_eq!(meta, self.writer.applied());
                 let snapshot = Box::new(self.writer.snapshot());
-                let _ = self.snapshot_work.send(SnapshotWork::Write(snapshot));
+                let (under_way, ended) = crossbeam_channel::bounded(0);
+                let _ = self.snapshot_work.send(SnapshotWork::Write(snapshot, under_way));
+                self.snapshot = Some(RunningSnapshot::new(ended));
             }
             ApplyWork::Read(..) | ApplyWork::RefuseReads(_) => {
                 debug_assert!(false, "reads are parked, not applied");
@@ -199,6 +205,7 @@ impl Applier<'_> {
         let (are_heard, are_kept) = (pubsub.wants_changes(), self.shared.config.feed_bytes_max > 0);
         self.writer.let_changes_take(self.shared.config.feed_bytes_max);
         for entry in entries {
+            self.snapshot.take_if(|snapshot| snapshot.throttle(self.shared));
             let own = own_request(entry, *id, *boot);
             let (caches, pops) = (&self.shared.core.caches, &self.shared.core.pops);
             let (are_cached, are_popped) = (caches.are_used(), pops.are_there());

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `wal` | writes records, syncs, releases the messages that wait for the sync |
 //! | `apply` | applies committed entries to the store, answers clients |
+//! | `running_snapshot` | makes `apply` wait for a snapshot if memory is short |
 //! | `snapshot` | writes and verifies snapshots, makes spare log segments |
 //! | `backups` | copies snapshots into another directory now and then |
 //! | `sweep` | on the leader: time for the log, and removal of expired keys |
@@ -12,6 +13,7 @@
 
 pub mod apply;
 pub mod backups;
+mod running_snapshot;
 pub mod snapshot;
 pub mod sweep;
 pub mod timers;

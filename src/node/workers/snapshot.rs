@@ -87,9 +87,10 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     shared.samples.dir_bytes.store(watch.bytes(), Ordering::Relaxed);
     loop {
         match work.recv_timeout(LOOK_INTERVAL) {
-            Ok(SnapshotWork::Write(snapshot)) => {
+            Ok(SnapshotWork::Write(snapshot, under_way)) => {
                 write_own(shared, *snapshot);
                 shared.store.fold_deltas().free(&mut held);
+                drop(under_way);
                 // The log up to the snapshot is freed, and an idle node would keep its pages.
                 mimalloc::collect(true);
             }
