@@ -9,8 +9,8 @@
 //! - Without a write, they execute on the client's thread. After the same amount of work, other
 //!   clients of that thread get their turn.
 //!
-//! A single command and a transaction are never cut. If one would block the cluster for seconds, it
-//! is refused ([`COMMAND_WORK_MAX`]).
+//! A single command and a transaction are never cut. If one is certain to block the cluster for
+//! seconds, it is refused ([`COMMAND_WORK_MAX`]).
 
 use bytes::Bytes;
 
@@ -51,6 +51,25 @@ pub(super) fn effort_made(command: &Command<'_>, outcome: &Outcome, sizes: impl 
     }
 }
 
+/// The most work of each of these encoded commands, or the refusal of one that is too much work.
+fn work_of_each(commands: &[u8], sizes: impl Sizes) -> Vec<Result<u64, Failure>> {
+    let decoded = || Command::decode_all(commands).map_while(Result::ok);
+    let mut worst_case = Estimate::new(&sizes);
+    let mut works: Vec<_> = decoded().map(|command| Ok(worst_case.next(&command).work)).collect();
+    // The worst case may be far off: 32 unions of two sets into each other double the bound each
+    // time, and LREM mostly finds its element at once. So only the best case refuses a command.
+    if works.iter().flatten().any(|work| *work > COMMAND_WORK_MAX) {
+        let mut best_case = Estimate::best_case(&sizes);
+        for (command, work) in decoded().zip(&mut works) {
+            *work = match best_case.next(&command).work {
+                ..=COMMAND_WORK_MAX => work.map(|work| work.min(COMMAND_WORK_MAX)),
+                _ => Err(Failure::TooMuchWork),
+            };
+        }
+    }
+    works
+}
+
 /// The commands of another group's request that are too much work. That group has had to guess the
 /// sizes of their keys.
 ///
@@ -68,11 +87,11 @@ impl Withheld {
         if !Command::cost_flags_of_all(&commands).takes_long {
             return (commands, Withheld::default());
         }
-        let (mut estimate, mut proposed) = (Estimate::new(sizes), Vec::new());
-        let (mut position, mut positions) = (0, Vec::new());
+        let (mut proposed, mut position, mut positions) = (Vec::new(), 0, Vec::new());
+        let mut works = work_of_each(&commands, sizes).into_iter();
         for command in Command::decode_all(&commands).map_while(Result::ok) {
             let mut key = None;
-            if estimate.next(&command).work > COMMAND_WORK_MAX {
+            if works.next() == Some(Err(Failure::TooMuchWork)) {
                 command.for_each_key(&mut |named| key = Some(named));
             }
             if let Some(key) = key {
@@ -129,7 +148,7 @@ impl Portions {
     /// writes that the log lacks, which a SWAPDB would leave behind.
     pub fn cut(commands: &Bytes, sizes: impl Sizes, has_undrained: bool) -> Portions {
         let (mut portions, mut reader) = (Vec::new(), Reader::new(commands));
-        let mut estimate = Estimate::new(sizes);
+        let mut works = work_of_each(commands, sizes).into_iter();
         let (mut start, mut count, mut sum) = (0, 0, 0);
         let portion = |from: usize, to: usize, count: usize, sum: u64| Portion::Propose {
             commands: commands.slice(from..to),
@@ -139,10 +158,11 @@ impl Portions {
         while !reader.is_empty() {
             let at = commands.len() - reader.rest().len();
             let Ok(command) = Command::decode(&mut reader) else { break };
-            let more = estimate.next(&command).work;
-            let refusal = match has_undrained && swaps(&command) {
-                true => Some(Failure::SwapBesideEventual),
-                false => (more > COMMAND_WORK_MAX).then_some(Failure::TooMuchWork),
+            let work = works.next().expect("each command that decodes has its work");
+            let (more, refusal) = match work {
+                _ if has_undrained && swaps(&command) => (0, Some(Failure::SwapBesideEventual)),
+                Ok(work) => (work, None),
+                Err(failure) => (0, Some(failure)),
             };
             if (sum + more > EFFORT_MAX && count > 0) || (refusal.is_some() && start < at) {
                 portions.push(portion(start, at, count, sum));

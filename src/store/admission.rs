@@ -11,10 +11,13 @@
 //!    get a dry run on a stage that is thrown away. They run if the dry run has stayed within the
 //!    hard limit.
 //!
+//! Until a transaction ends, readers see the values that it replaces, so each changed value is in
+//! memory twice. These copies count against the hard limit too.
+//!
 //! A short command below the soft limit pays one comparison for this. These rules are frozen for
 //! feature level 8, like the figures that they use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use super::Store;
@@ -23,12 +26,24 @@ use super::changes::Changes;
 use super::cost::{self, Estimate, Size, Sizes};
 use super::stage::Stage;
 use super::trial::keep_ahead;
-use crate::types::{Across, Command, Failure, Outcome, Scripted, Span};
+use crate::types::{Across, CHUNKED_LEN_MIN, Command, Edit, Failure, Outcome, Scripted, Span};
 use crate::values::Kind;
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
 /// small hash of 64 kB a large one.
 const GROWTH_PER_BYTE: u64 = 2 << 10;
+
+/// The copies that a transaction may hold however full the store is: workers must drain their
+/// queues.
+const COPIES_MIN: u64 = 16 << 20;
+
+/// The copied bytes for each element of a large collection that changes: its page and the branches
+/// above it, in up to two trees.
+const COPY_PER_ELEMENT: u64 = 4 << 10;
+
+/// The copied bytes for each change of a string: all of a short one, or a chunk of a long one.
+const COPY_PER_EDIT: u64 = 32 << 10;
+const _: () = assert!(CHUNKED_LEN_MIN as u64 <= COPY_PER_EDIT);
 
 /// The memory that a command may still take for its result. A write that is applied has no bound of
 /// its own, because it was admitted.
@@ -62,7 +77,7 @@ impl Store {
     }
 }
 
-impl Sizes for &Batch<'_> {
+impl Sizes for Batch<'_> {
     fn size(&self, key: &[u8]) -> Size {
         Size::of(self.find(key).as_ref())
     }
@@ -78,7 +93,7 @@ impl Sizes for &Batch<'_> {
 
 impl Batch<'_> {
     /// The size that the limit bounds.
-    fn size(&self) -> u64 {
+    fn used(&self) -> u64 {
         self.ledger.totals.stats.memory()
     }
 
@@ -88,7 +103,7 @@ impl Batch<'_> {
         if !self.limit.is_set() {
             return true;
         }
-        let (flags, is_full) = (command.cost_flags(), self.size() >= self.limit.soft);
+        let (flags, is_full) = (command.cost_flags(), self.used() >= self.limit.soft);
         if !is_full && !flags.amplifies {
             return true;
         }
@@ -125,17 +140,34 @@ impl Batch<'_> {
             return true;
         }
         let flags = Command::cost_flags_of_all(commands);
-        if flags.grows && !allows_oom && self.size() >= self.limit.soft {
+        if flags.grows && !allows_oom && self.used() >= self.limit.soft {
             return false;
         }
-        !flags.amplifies && self.fits(commands.len() as u64 * GROWTH_PER_BYTE)
-            || self.fits(Estimate::new(self).all(commands).memory())
+        let by_length = commands.len() as u64 * GROWTH_PER_BYTE;
+        let growth = match !flags.amplifies && self.fits(by_length) {
+            true => by_length,
+            false => Estimate::new(self).all(commands).memory(),
+        };
+        // While all data could be copied, no key needs a look.
+        self.fits(growth.saturating_add(self.used()))
+            || self.fits(growth.saturating_add(self.weight_of_written(commands)))
             || self.passes_dry_run(decoded)
+    }
+
+    /// The weight of the values that the writes among these encoded commands name. No transaction
+    /// copies more.
+    fn weight_of_written(&self, commands: &[u8]) -> u64 {
+        let mut keys = BTreeSet::new();
+        for command in Command::decode_all(commands).map_while(Result::ok).filter(Command::is_write)
+        {
+            command.for_each_key(&mut |key| _ = keys.insert(key));
+        }
+        keys.into_iter().map(|key| self.size(key).weight).sum()
     }
 
     /// True if this many more bytes stay within the hard limit. No bytes always do.
     fn fits(&self, bytes: u64) -> bool {
-        bytes <= self.limit.hard.saturating_sub(self.size())
+        bytes <= self.limit.hard.saturating_sub(self.used())
     }
 
     /// Runs the writes among `commands` on a stage and an account of their own. True if none of
@@ -145,12 +177,12 @@ impl Batch<'_> {
         let mut batch = Batch::new(self.store, &mut ledger, &mut changes, false);
         (batch.stage, batch.trial_writes) = (Some(Stage::default()), Some(0));
         // Above the limit, a script that deletes a job may still add less than it has freed.
-        let mut limit = self.limit.hard.max(self.size());
-        let mut results = Results::default();
+        let mut limit = self.limit.hard.max(self.used());
+        let mut staged = Staged::default();
         for command in commands {
-            let before = batch.size();
+            let before = batch.used();
             // The values that a transaction replaces stay in memory until its end.
-            let taken = before.max(self.size() + results.weight);
+            let taken = before.max(self.used() + staged.bytes);
             batch.headroom = Headroom(limit.saturating_sub(taken));
             match &command {
                 Command::Scripted(Scripted::Load { text, .. }) => {
@@ -167,10 +199,13 @@ impl Batch<'_> {
                 command => {
                     let may_grow = Estimate::new(&batch).next(command).growth > 0;
                     let is_refused = batch.write(command) == Outcome::OUT_OF_MEMORY;
-                    if is_refused || may_grow && batch.size() > limit.max(before) {
+                    if is_refused || may_grow && batch.used() > limit.max(before) {
                         return false;
                     }
-                    results.follow(command, &batch);
+                    staged.follow(command, self, &batch);
+                    if staged.bytes > limit.saturating_sub(self.used()).max(COPIES_MIN) {
+                        return false;
+                    }
                 }
             }
         }
@@ -178,32 +213,75 @@ impl Batch<'_> {
     }
 }
 
-/// The values that the commands of a dry run have computed, and that its stage still holds.
+/// The memory of the values on the stage of a dry run, as far as the store does not share it.
+///
+/// The real figure depends on a node's pages and chunks, which differ after a restart. This one
+/// follows from the sizes alone, so all replicas count alike.
 #[derive(Default)]
-struct Results<'c> {
-    by_key: BTreeMap<&'c [u8], u64>,
-    /// The sum of their weights.
-    weight: u64,
+struct Staged<'c> {
+    by_key: BTreeMap<&'c [u8], StagedValue>,
+    /// The sum of their bytes.
+    bytes: u64,
 }
 
-impl<'c> Results<'c> {
-    /// Notes what a command that has run has stored or deleted.
-    fn follow(&mut self, command: &Command<'c>, sizes: impl Sizes) {
-        let to = match command {
-            Command::Across(Across::JoinSets { to, .. } | Across::JoinSorted { to, .. }) => *to,
-            Command::Across(Across::StoreSpan { to, .. }) | Command::CombineBits { to, .. } => {
-                Some(*to)
-            }
-            Command::Computed(computed) => computed.to,
-            Command::Delete { keys } => return keys.iter().for_each(|key| self.put(key, 0)),
+#[derive(Clone, Copy)]
+struct StagedValue {
+    /// The number of its elements.
+    count: u64,
+    /// The bytes that the store does not share.
+    bytes: u64,
+}
+
+impl<'c> Staged<'c> {
+    /// Counts the values that a command has just written in `dry_run`. `real` has not changed.
+    fn follow(&mut self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) {
+        let (computed, named) = (destination(command), named_elements(command));
+        let moved = match command {
+            Command::Move { from, .. } => self.by_key.get(from).copied(),
             _ => None,
         };
-        if let Some(to) = to {
-            self.put(to, sizes.size(to).weight);
-        }
+        command.for_each_key(&mut |key| {
+            if dry_run.stage.as_ref().is_none_or(|stage| stage.get(key).is_none()) {
+                return;
+            }
+            let Size { count, weight, .. } = dry_run.size(key);
+            // The first change copies all of a small collection.
+            let (first, each) = match count {
+                0 => (0, COPY_PER_EDIT),
+                _ => (cost::SMALL_LEN_MAX, COPY_PER_ELEMENT),
+            };
+            let copied = match command {
+                _ if computed == Some(key) => weight,
+                Command::Move { .. } => moved.map_or(first + each, |moved| moved.bytes),
+                _ => {
+                    let unchanged = || StagedValue { count: real.size(key).count, bytes: first };
+                    let before = self.by_key.get(key).copied().unwrap_or_else(unchanged);
+                    before.bytes + named.max(count.abs_diff(before.count)) * each
+                }
+            };
+            let after = StagedValue { count, bytes: copied.min(weight) };
+            self.bytes += after.bytes;
+            self.bytes -= self.by_key.insert(key, after).map_or(0, |before| before.bytes);
+        });
     }
+}
 
-    fn put(&mut self, key: &'c [u8], weight: u64) {
-        self.weight = self.weight + weight - self.by_key.insert(key, weight).unwrap_or(0);
+/// The key at which a command stores a value that it has computed from others.
+fn destination<'c>(command: &Command<'c>) -> Option<&'c [u8]> {
+    match command {
+        Command::Across(Across::JoinSets { to, .. } | Across::JoinSorted { to, .. }) => *to,
+        Command::Across(Across::StoreSpan { to, .. }) | Command::CombineBits { to, .. } => Some(to),
+        Command::Computed(computed) => computed.to,
+        _ => None,
     }
+}
+
+/// The number of places in a value that a command names.
+fn named_elements(command: &Command<'_>) -> u64 {
+    let named = match command {
+        Command::EditCollection { edit, .. } => cost::named_elements(edit),
+        Command::Edit { edit: Edit::BitField { operations, .. }, .. } => operations.len(),
+        _ => 1,
+    };
+    named as u64
 }

@@ -470,6 +470,7 @@ impl<'a> Batch<'a> {
         if held.as_ref().is_some_and(|held| !held.is_text()) {
             return Outcome::Failed(Failure::WrongType);
         }
+        let held = held.map(|held| self.shareable_on_stage(held));
         let old = held.as_ref().and_then(Record::content).unwrap_or_default();
         let (change, outcome) = match edit(change, old, held.is_some()) {
             Ok(edited) => edited,
@@ -506,11 +507,11 @@ impl<'a> Batch<'a> {
         if old != new {
             // Redis: a deadline that is now deletes the key at once.
             let is_over = new.is_some_and(|deadline| deadline <= self.now());
-            let version = self.ledger.version;
-            self.put(match is_over {
-                true => Record::new(version, key, None),
-                false => Record::with_value_of(&held, version, key, new),
-            });
+            let record = match is_over {
+                true => Record::new(self.ledger.version, key, None),
+                false => self.sharing_value_of(held.clone(), key, new),
+            };
+            self.put(record);
         }
         outcome(Some(&held), true)
     }
@@ -528,14 +529,30 @@ impl<'a> Batch<'a> {
             return Outcome::Integer(0);
         }
         if from != to {
-            let version = self.ledger.version;
+            let (version, deadline) = (self.ledger.version, held.deadline());
             let held = if copy { self.in_chunks(held) } else { held };
-            let moved = Record::with_value_of(&held, version, to, held.deadline());
+            let moved = self.sharing_value_of(held, to, deadline);
             // The old name goes first, as in Redis's notifications.
             let gone = (!copy).then(|| Record::new(version, from, None));
             self.put_all(gone.into_iter().chain([moved]).collect());
         }
         Outcome::Integer(1)
+    }
+
+    /// A new record with the value of `held`, for EXPIRE, RENAME and COPY.
+    fn sharing_value_of(&mut self, held: Record, key: &[u8], deadline: Option<UnixTime>) -> Record {
+        // Both records share all pages, so one of them is cheap to free. If it waited for another
+        // thread, it would keep each page alive that later commands replace.
+        if held.is_large_collection() {
+            self.ledger.built += held.value_weight() as u64;
+        }
+        Record::with_value_of(&self.shareable_on_stage(held), self.ledger.version, key, deadline)
+    }
+
+    /// In a transaction the old version of a string stays until the end. In chunks, a long one
+    /// shares its bytes with the new version.
+    fn shareable_on_stage(&mut self, held: Record) -> Record {
+        if self.stage.is_some() { self.in_chunks(held) } else { held }
     }
 
     /// The same record, with a long value in chunks, so that its copies share them. It also takes

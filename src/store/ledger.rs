@@ -51,8 +51,8 @@ pub(super) struct Ledger {
     tombstones: Vec<BTreeSet<(Version, Key)>>,
     /// See [`Writer::take_garbage`](super::Writer::take_garbage).
     pub garbage: Garbage,
-    /// The weight of the collections that commands have built from stored ones, less that of the
-    /// large collections that the writer has freed itself since: see [`Ledger::discard`].
+    /// The weight of the collections that commands have built or copied from stored ones, less that
+    /// of the large collections that the writer has freed itself since: see [`Ledger::discard`].
     pub built: u64,
     /// Records in chunks, by key, that were written since a digest of the state was last complete.
     unread: BTreeMap<Key, Record>,

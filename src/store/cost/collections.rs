@@ -20,7 +20,7 @@ const PACKING_BYTES: u64 = 20;
 const SCRATCH_BYTES: u64 = 48;
 
 /// The longest small collection: 512 fields of a hash with names and values of 64 bytes.
-const SMALL_LEN_MAX: u64 = 512 * 2 * 65;
+pub const SMALL_LEN_MAX: u64 = 512 * 2 * 65;
 
 /// The most that a stream's head, a group or a consumer takes beside its names.
 const STREAM_ROW_BYTES: u64 = 256;
@@ -73,17 +73,22 @@ fn work_to_visit(elements: Size) -> u64 {
     elements.count * (ELEMENT_WORK / 2) + elements.len
 }
 
-/// The work that a change of a large collection has done on the elements that it has named, added
-/// or removed. The length of the command accounts for the first element.
-pub fn work_of_edit(edit: &CollectionEdit<'_>, count_before: usize, count_after: usize) -> u64 {
+/// The number of elements that a change names, or 1 if it has no list of them.
+pub fn named_elements(edit: &CollectionEdit<'_>) -> usize {
     use CollectionEdit::*;
-    let named = match edit {
+    match edit {
         Add { members: names } | Remove { names, .. } => names.len(),
         SetFields { fields, .. } => fields.len(),
         SetScores { members, .. } => members.len(),
         Fields(edit) => edit.names.len(),
         _ => 1,
-    };
+    }
+}
+
+/// The work that a change of a large collection has done on the elements that it has named, added
+/// or removed. The length of the command accounts for the first element.
+pub fn work_of_edit(edit: &CollectionEdit<'_>, count_before: usize, count_after: usize) -> u64 {
+    use CollectionEdit::*;
     let searches_each = match edit {
         Stream(edit) => matches!(edit.change, StreamChange::DeleteConsumer(_)),
         edit => matches!(edit, RemoveEqual { .. }),
@@ -94,7 +99,7 @@ pub fn work_of_edit(edit: &CollectionEdit<'_>, count_before: usize, count_after:
         Kind::List | Kind::Stream => 4 * SCAN_WORK,
         Kind::Hash | Kind::Set | Kind::SortedSet => ELEMENT_WORK,
     };
-    named.max(count_before.abs_diff(count_after)).saturating_sub(1) as u64 * each
+    named_elements(edit).max(count_before.abs_diff(count_after)).saturating_sub(1) as u64 * each
 }
 
 /// The size of pending entries of one consumer. Each has a row for its group and one for its owner.
@@ -105,18 +110,18 @@ fn pending(Claimant { group, consumer }: Claimant<'_>, count: u64) -> Size {
 
 impl<'a, S: Sizes> Estimate<'a, S> {
     pub(super) fn work_of_query(&self, key: &[u8], query: &Query<'_>) -> u64 {
-        let visited_max = match query {
-            Query::Places { len_max: 0, .. } => u64::MAX,
-            Query::Places { len_max: count, .. } | Query::Scan { count, .. } => *count,
+        match query {
+            Query::Scan { count, .. } => self.scan_work(key, *count),
+            Query::Places { len_max: 0, .. } => self.at_worst(self.scan_work(key, u64::MAX)),
+            Query::Places { len_max, .. } => self.at_worst(self.scan_work(key, *len_max)),
             // The filter may skip every pending entry.
             Query::Stream(query)
                 if matches!(**query, StreamQuery::Pending { idle_min: 1.., .. }) =>
             {
-                u64::MAX
+                self.at_worst(self.scan_work(key, u64::MAX))
             }
-            _ => return 0,
-        };
-        self.scan_work(key, visited_max)
+            _ => 0,
+        }
     }
 
     /// The work to compare up to `count_max` elements of a collection.
@@ -145,7 +150,10 @@ impl<'a, S: Sizes> Estimate<'a, S> {
             Pop { .. } | PopRandom { .. } | PopScored { .. } => Size::default(),
         };
         let scans = matches!(edit, InsertBeside { .. } | RemoveEqual { .. });
-        let work = if scans { self.scan_work(key, u64::MAX) } else { 0 };
+        let work = if scans { self.at_worst(self.scan_work(key, u64::MAX)) } else { 0 };
+        if !edit.grows() {
+            self.may_remove(key);
+        }
         Cost { work, scratch: 0, growth: self.add(key, kind, added) }
     }
 
@@ -238,7 +246,7 @@ impl<'a, S: Sizes> Estimate<'a, S> {
     /// size of the stream is known here, and by that every poll of a long stream would wait for a
     /// permit. So the first such command on a key is free, and further ones pay.
     fn if_repeated(&self, key: &[u8], work: u64) -> u64 {
-        if self.written.contains_key(key) { work } else { 0 }
+        if self.written.contains_key(key) { self.at_worst(work) } else { 0 }
     }
 
     pub(super) fn restore(&mut self, key: &'a [u8], kind: Kind, value: &[u8]) -> Cost {
@@ -282,7 +290,11 @@ impl<'a, S: Sizes> Estimate<'a, S> {
                 // Any part may hold nearly all bytes, but on average it holds its share of them.
                 let len = all.len / all.count.max(1) * count;
                 let work = work_to_visit(Size { len, count, weight: 0 }).min(COMMAND_WORK_MAX);
-                return Cost { work, ..self.store(to, Kind::SortedSet, Size { count, ..all }) };
+                let len = if self.is_best_case { len } else { all.len };
+                return Cost {
+                    work,
+                    ..self.store(to, Kind::SortedSet, Size { len, count, ..all })
+                };
             }
         };
         let stored = self.store(to, kind, result);
@@ -293,7 +305,8 @@ impl<'a, S: Sizes> Estimate<'a, S> {
 
     /// The cost of building a collection from at most these elements, and of storing it.
     pub(super) fn store(&mut self, key: &'a [u8], kind: Kind, from: Size) -> Cost {
-        let growth = self.replace(key, elements(kind, from.count, from.len));
+        let result = if self.is_best_case { from } else { elements(kind, from.count, from.len) };
+        let growth = self.replace(key, result);
         Cost { work: work_to_visit(from), scratch: from.count * SCRATCH_BYTES, growth }
     }
 
@@ -303,10 +316,12 @@ impl<'a, S: Sizes> Estimate<'a, S> {
         keys.iter().filter(|key| seen.insert(**key)).map(|key| self.size(key)).collect()
     }
 
-    /// An upper bound of the result of a join.
+    /// The size of the result of a join.
     fn joined(&self, how: Joined, keys: &[&[u8]]) -> Size {
         let mut sets = self.distinct(keys).into_iter();
         match how {
+            Joined::Union if self.is_best_case => sets.fold(Size::default(), Size::max),
+            _ if self.is_best_case => Size::default(),
             Joined::Union => sets.fold(Size::default(), |sum, set| sum + set),
             Joined::Intersection => sets.min_by_key(|set| set.count).unwrap_or_default(),
             Joined::Difference => sets.next().unwrap_or_default(),
@@ -318,6 +333,7 @@ impl<'a, S: Sizes> Estimate<'a, S> {
         use Across::*;
         let (how, keys) = match across {
             JoinSets { how, keys, .. } | JoinSorted { how, keys, .. } => (*how, keys),
+            CountCommon { limit: 1.., .. } if self.is_best_case => return 0,
             CountCommon { keys, .. } => (Joined::Intersection, keys),
             PopFirst { .. } | MoveElement { .. } | MoveMember { .. } => return 0,
             StoreSpan { .. } | Streams(_) => return 0,

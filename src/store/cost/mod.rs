@@ -29,10 +29,11 @@ use super::{RECORD_OVERHEAD_BYTES, Store};
 use crate::types::{Command, Edit, FLOAT_LEN_END, INTEGER_LEN_MAX, Record, Scripted, Span, When};
 use crate::values::Kind;
 
-pub(super) use collections::{element_bytes, work_of_edit};
+pub(super) use collections::{SMALL_LEN_MAX, element_bytes, named_elements, work_of_edit};
 pub(super) use computed::sort_bytes;
 
-/// The most work of one command or transaction that is proposed. It takes some three seconds.
+/// The most work of a command or transaction that is proposed, in its
+/// [best case](Estimate::best_case). It takes some three seconds.
 pub const COMMAND_WORK_MAX: u64 = 8 << 30;
 
 /// The work of clearing a database, which locks and changes each of its slots.
@@ -101,6 +102,24 @@ pub trait Sizes {
     fn keys(&self) -> u64;
 }
 
+impl<S: Sizes> Sizes for &S {
+    fn size(&self, key: &[u8]) -> Size {
+        (**self).size(key)
+    }
+
+    fn count_within(&self, key: &[u8], span: &Span<'_>) -> u64 {
+        (**self).count_within(key, span)
+    }
+
+    fn consumer_groups(&self, key: &[u8]) -> u64 {
+        (**self).consumer_groups(key)
+    }
+
+    fn keys(&self) -> u64 {
+        (**self).keys()
+    }
+}
+
 /// The sizes of the values that a node has applied. Without a store no key exists.
 pub struct AppliedSizes<'s>(pub Option<&'s Store>);
 
@@ -116,6 +135,8 @@ pub struct Estimate<'a, S> {
     has_swapped: bool,
     /// The consumer groups that the commands have created so far, in any stream.
     new_consumer_groups: u64,
+    /// True if it assumes the best case instead of the worst: see [`Estimate::best_case`].
+    is_best_case: bool,
 }
 
 impl Cost {
@@ -223,6 +244,25 @@ impl<'a, S: Sizes> Estimate<'a, S> {
             clear: None,
             has_swapped: false,
             new_consumer_groups: 0,
+            is_best_case: false,
+        }
+    }
+
+    /// An estimate of the work that the commands cannot avoid: searches end at once, and results
+    /// are as small as their sources allow. Its figures of memory mean nothing.
+    pub fn best_case(sizes: S) -> Estimate<'a, S> {
+        Estimate { is_best_case: true, ..Estimate::new(sizes) }
+    }
+
+    /// Work that a command does only in the worst case.
+    fn at_worst(&self, work: u64) -> u64 {
+        if self.is_best_case { 0 } else { work }
+    }
+
+    /// Notes that a command may remove the whole value of a key.
+    fn may_remove(&mut self, key: &'a [u8]) {
+        if self.is_best_case {
+            self.written.insert(key, Size::default());
         }
     }
 
@@ -297,7 +337,11 @@ impl<'a, S: Sizes> Estimate<'a, S> {
             }
             // These free memory, so they are never refused. An expiry adds 8 bytes once for a key,
             // and a tombstone goes with the next checkpoint.
-            Expire { .. } | Take { .. } | Delete { .. } | Sweep { .. } => Cost::BY_LENGTH,
+            Expire { .. } | Take { .. } | Sweep { .. } => Cost::BY_LENGTH,
+            Delete { keys } => {
+                keys.iter().for_each(|key| self.may_remove(key));
+                Cost::BY_LENGTH
+            }
             DeleteIf { key, when } => {
                 Cost::of_work(when.digest().map_or(0, |_| self.size(key).len))
             }
@@ -365,7 +409,7 @@ impl<'a, S: Sizes> Estimate<'a, S> {
         }
         // A copy shares its pages, but it pays for the later removal of its elements.
         let work = size.count.saturating_mul(ELEMENT_WORK).min(COMMAND_WORK_MAX);
-        Cost { work, scratch: 0, growth }
+        Cost { work: self.at_worst(work), scratch: 0, growth }
     }
 }
 

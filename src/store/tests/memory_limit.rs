@@ -1,13 +1,14 @@
 //! The memory limit of an entry, the work that a restart would repeat, and the budget of replies.
 
 use super::{apply, entry, set};
+use crate::store::slot::slot_of;
 use crate::store::{Applied, AppliedSizes, Estimate, Writer};
 use crate::types::libraries::LibraryEffects;
 use crate::types::{
     Across, Aggregate, Allowance, Centre, Claimant, CollectionEdit, Combine, Command, Computed,
-    Edit, End, Formula, GeoOptions, GeoSearch, Joined, Limit, MemoryLimit, NewId, Outcome, Payload,
-    Query, ReadFrom, ScoredWhen, Scripted, Shown, Sort, Span, StreamChange, StreamEdit, StreamRead,
-    StreamSource,
+    Edit, End, ExpireWhen, Expiry, Formula, GeoOptions, GeoSearch, Joined, Limit, MemoryLimit,
+    NewId, Outcome, Payload, Query, ReadFrom, ScoredWhen, Scripted, Shown, Sort, Span,
+    StreamChange, StreamEdit, StreamRead, StreamSource,
 };
 use crate::values::geo::{Area, Unit};
 use crate::values::{Kind, Score, StreamId};
@@ -306,6 +307,78 @@ fn results_that_replace_each_other_do_not_wait_for_another_thread() {
     assert!(writer.take_garbage().is_none());
     apply(&mut writer, Command::Delete { keys: vec![b"zset"] });
     assert!(writer.take_garbage().is_some());
+}
+
+fn expire(key: &[u8]) -> Command<'_> {
+    Command::Expire { key, expiry: Expiry::After(60_000), when: ExpireWhen::Always, get: false }
+}
+
+fn rename<'a>(from: &'a [u8], to: &'a [u8]) -> Command<'a> {
+    Command::Move { from, to, replace: true, copy: false }
+}
+
+#[test]
+fn the_copies_of_a_transaction_count_against_the_hard_limit() {
+    let mut writer = Writer::new();
+    let keys: Vec<_> = (0..700_u32).map(u32::to_le_bytes).collect();
+    for key in &keys {
+        apply(&mut writer, set(key, &[0; 30_000]));
+    }
+    let append = |key| Command::Edit { key, edit: Edit::Append { value: b"x", len_max: u32::MAX } };
+    let expires: Vec<_> = keys.iter().map(|key| expire(key)).collect();
+    let appends: Vec<_> = keys.iter().map(|key| append(key)).collect();
+    for commands in [expires, appends] {
+        let mut is_refused = |count: usize, free| {
+            let (limit, commands) = (above(&writer, 1, free), encoded(&commands[..count]));
+            apply_within(&mut writer, limit, &[transaction(&commands)]) == [REFUSED]
+        };
+        // All values have 21 MB, and 500 of them less than the 16 MB that are always allowed.
+        assert!(is_refused(700, 20_000_000));
+        assert!(!is_refused(500, 100_000) && !is_refused(700, 22_000_000));
+    }
+}
+
+#[test]
+fn a_transaction_pays_for_the_part_of_a_large_collection_that_it_changes() {
+    let mut writer = Writer::new();
+    let members: Vec<_> = (0..20_000).map(|number| format!("{number:0900}")).collect();
+    let members = members.iter().map(String::as_bytes).collect();
+    apply(&mut writer, edit(b"set", CollectionEdit::Add { members }));
+    let mut is_refused = |count| {
+        let pop = edit(b"renamed", CollectionEdit::PopRandom { count: Some(count), seed: 1 });
+        let commands = encoded(&[rename(b"set", b"renamed"), pop, rename(b"renamed", b"set")]);
+        let limit = above(&writer, 0, 100_000);
+        apply_within(&mut writer, limit, &[transaction(&commands)]) == [REFUSED]
+    };
+    assert_eq!([100, 4_500].map(&mut is_refused), [false, true]);
+}
+
+#[test]
+fn a_long_string_shares_its_bytes_with_its_version_in_a_transaction() {
+    for command in [expire(b"string"), rename(b"string", b"other")] {
+        let mut writer = filled();
+        let store = writer.store();
+        let commands = encoded(&[command, zunionstore(b"too much")]);
+        let limit = above(&writer, 1, 1_000);
+        // The dry run has left the string in chunks, and the real run would share them.
+        assert_eq!(apply_within(&mut writer, limit, &[transaction(&commands)]), [REFUSED]);
+        assert!(store.slots[slot_of(b"string")].read().base.get(b"string").unwrap().is_chunked());
+    }
+}
+
+#[test]
+fn versions_that_share_their_pages_do_not_wait_for_another_thread() {
+    let pop = |key| edit(key, CollectionEdit::PopRandom { count: Some(130), seed: 1 });
+    let copy = Command::Move { from: b"set", to: b"copy", replace: true, copy: true };
+    for commands in [
+        vec![copy, pop(b"copy"), Command::Delete { keys: vec![b"copy"] }],
+        vec![expire(b"set"), pop(b"set")],
+        vec![rename(b"set", b"other"), pop(b"other")],
+    ] {
+        let mut writer = filled();
+        apply_within(&mut writer, MemoryLimit::NONE, &commands);
+        assert!(writer.take_garbage().is_none(), "{commands:?}");
+    }
 }
 
 #[test]
