@@ -44,12 +44,22 @@ pub(crate) struct MemoryMeter {
     store: u64,
     /// The part of them that is data.
     data: u64,
-    /// The memory that was in use when the bound was last changed.
-    used_when_bounded: u64,
+    /// The least memory in use since the bound was last changed, or since data arrived that was
+    /// written under a higher one.
+    used_least: u64,
+    /// The last index of the log that the node has started with, until the store is measured there.
+    replays_upto: Option<Index>,
     /// The total length of all entries that the log had taken when the store held them.
     applied_bytes: u64,
     /// The latest state that was reported as an event.
     reported_full: bool,
+}
+
+impl MemoryMeter {
+    /// The meter of a node that starts with a log up to this index.
+    pub(super) fn new(last_index: Index) -> MemoryMeter {
+        MemoryMeter { replays_upto: Some(last_index), ..MemoryMeter::default() }
+    }
 }
 
 impl Replica {
@@ -66,6 +76,14 @@ impl Replica {
         let unapplied: usize = unapplied.into_iter().flatten().map(Entry::encoded_len).sum();
         (self.memory.store, self.memory.data) = (bytes, data);
         self.memory.applied_bytes = self.log.bytes_taken() - unapplied as u64;
+        // No command may pass the hard limit, so such data is older than this node's bound: it was
+        // replayed, or came in a snapshot. Workers need memory above it to drain their queues.
+        let is_still_replaying = self.memory.replays_upto.is_some() && self.memory.used_least > 0;
+        if self.settings.memory_max > 0 && (data > self.hard_limit() || is_still_replaying) {
+            self.memory.used_least = u64::MAX;
+        }
+        self.memory.used_least = self.memory.used_least.min(self.memory_used());
+        self.memory.replays_upto.take_if(|last| applied >= *last);
         // A full node takes no writes, so its log would never grow enough for the next snapshot.
         if self.own_memory_is_full() && !self.is_full_at(self.memory_used() - self.log_bytes()) {
             self.shrink_log(effects);
@@ -82,7 +100,7 @@ impl Replica {
     pub(super) fn bound_memory(&mut self, now: Now, bytes: u64, effects: &mut Effects) {
         let before = (self.own_memory_is_full(), self.own_memory_limit());
         self.settings.memory_max = bytes;
-        self.memory.used_when_bounded = self.memory_used();
+        self.memory.used_least = self.memory_used();
         if (self.own_memory_is_full(), self.own_memory_limit()) != before {
             for peer in self.settings.peers() {
                 effects.send.push(self.heartbeat(now, peer));
@@ -111,11 +129,15 @@ impl Replica {
         if max == 0 || self.committed_members().level() < Level::BOUNDS {
             return MemoryLimit::NONE;
         }
-        // A bound that is lowered below the data must still let workers drain their queues.
-        let held = max.max(self.memory.used_when_bounded);
-        let hard = held.saturating_add((held / RESERVE_PART).max(self.settings.memory_reserve_min));
-        let beside = self.memory_beside_data();
+        let (hard, beside) = (self.hard_limit(), self.memory_beside_data());
         MemoryLimit { soft: max.saturating_sub(beside), hard: hard.saturating_sub(beside) }
+    }
+
+    /// The bytes that no command may make this node use.
+    fn hard_limit(&self) -> u64 {
+        // A bound that is lowered below the data must still let workers drain their queues.
+        let held = self.settings.memory_max.max(self.memory.used_least);
+        held.saturating_add((held / RESERVE_PART).max(self.settings.memory_reserve_min))
     }
 
     /// The size of data that all live members have memory for.

@@ -172,6 +172,7 @@ impl Replica {
             membership.append(entry);
         }
         let log = Log::new(snapshot, entries);
+        let memory = MemoryMeter::new(log.last_index());
         let peer = PeerState { liveness: Liveness::Alive, heartbeat: None, heard_at: now };
         let mut replica = Replica {
             testimony: greeting::Testimony::of(settings.id, &hard),
@@ -209,7 +210,7 @@ impl Replica {
             snapshot_bytes: 0,
             snapshot_under_way: false,
             disk_full: false,
-            memory: MemoryMeter::default(),
+            memory,
             disk_watch: DiskWatch::default(),
             stopping: false,
             unfit_until: now,

@@ -96,6 +96,51 @@ fn a_transaction_of_minutes_is_refused_also_through_another_group() {
 }
 
 #[test]
+fn a_transaction_is_not_refused_for_work_that_it_does_not_do() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let mut client = cluster.nodes[0].resp();
+    zadd(&mut client, "a", 2, 1);
+    zadd(&mut client, "b", 2, 1);
+    zadd(&mut client, "large", 5_000, 5);
+    let push = [vec!["RPUSH", "list"], vec!["x"; 100_000]].concat();
+    assert_eq!(client.call(&push).unwrap().number(), Some(100_000));
+    for (lines, times) in [
+        (&["ZUNIONSTORE a 2 a b", "ZUNIONSTORE b 2 a b"][..], 20),
+        (&["LREM list 1 x"], 3_000),
+        (&["ZINTERCARD 1 large LIMIT 1", "SET k v"], 2_000),
+    ] {
+        let lines = ["MULTI"].into_iter().chain(lines.repeat(times)).chain(["EXEC"]);
+        let requests: Vec<Vec<_>> = lines.map(|line| line.split(' ').collect()).collect();
+        let exec = client.pipeline(&requests).unwrap().pop().unwrap();
+        assert_eq!(exec.error(), None, "{:?}", requests[1]);
+    }
+}
+
+#[test]
+fn a_worker_drains_its_queue_after_a_start_with_a_lower_bound() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &[]);
+    let mut client = cluster.nodes[0].resp();
+    for line in ["SETRANGE a 12000000 x", "SETRANGE b 12000000 x", "XADD jobs * n 1"] {
+        assert_eq!(ask(&mut client, line).error(), None);
+    }
+    assert!(ask(&mut client, "XGROUP CREATE jobs workers 0").is_ok());
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    let mut command = node.command();
+    command.args(["--maxmemory", "2mb"]);
+    node.start_by(command);
+    node.wait_until_ready();
+    let mut client = node.resp();
+    let is_measured = || node.log().contains("Memory is full").then_some(());
+    eventually("the node has measured its data", SOON, is_measured);
+    assert!(is_oom(&ask(&mut client, "SET full 1")));
+    assert_eq!(ask(&mut client, "XREADGROUP GROUP workers w STREAMS jobs >").items().len(), 1);
+    assert!(ask(&mut client, "RENAME a renamed").is_ok());
+}
+
+#[test]
 fn a_node_that_is_full_of_log_takes_a_snapshot() {
     let _shared = shared();
     let cluster = Cluster::start(3, &[]);
