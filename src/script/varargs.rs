@@ -3,6 +3,8 @@
 //! A function with `...` among its parameters has a local variable `arg`. It holds the extra
 //! arguments and their number `n`, unless the function's own body uses `...`: then it is nil. This
 //! file follows the tokens of a source, and declares the variable in the functions that name it.
+//!
+//! Left out: a function with Luau's `if` expression, which has no `end`. No Lua 5.1 script has one.
 
 /// The global that packs arguments into a table. The prelude knows it by this name.
 pub const PACK: &str = "__pack_arguments";
