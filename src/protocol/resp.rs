@@ -314,7 +314,19 @@ enum Length {
     Is(i64, usize),
 }
 
+#[inline]
 fn length_line(line: &[u8]) -> Length {
+    // Nearly every length is below 100, and a request has one for each word.
+    match *line {
+        [ones @ b'0'..=b'9', b'\r', b'\n', ..] => Length::Is((ones - b'0').into(), 3),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Length::Is(((tens - b'0') * 10 + (ones - b'0')).into(), 4)
+        }
+        _ => any_length_line(line),
+    }
+}
+
+fn any_length_line(line: &[u8]) -> Length {
     let window = &line[..line.len().min(LENGTH_LINE_BYTES_MAX)];
     let Some(end) = window.iter().position(|&byte| byte == b'\r' || byte == b'\n') else {
         return if window.len() < LENGTH_LINE_BYTES_MAX {

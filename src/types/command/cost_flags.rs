@@ -7,6 +7,7 @@ use std::ops::BitOr;
 
 use super::{
     Across, Aspect, CollectionEdit, Command, Edit, Query, References, StreamChange, StreamQuery,
+    When,
 };
 
 /// What a command may cost beyond its own length.
@@ -44,6 +45,16 @@ impl Command<'_> {
     /// What it may cost beyond its own length.
     #[inline]
     pub fn cost_flags(&self) -> CostFlags {
+        // Each request is asked twice, and the whole match is too large to be inlined.
+        match self {
+            Command::Get { .. } => NONE,
+            Command::Set { when: When::Always, .. } => GROWS,
+            Command::Edit { edit, .. } => of_edit(edit),
+            _ => self.cost_flags_of_any(),
+        }
+    }
+
+    fn cost_flags_of_any(&self) -> CostFlags {
         use Command::*;
         match self {
             Get { .. } | GetMany { .. } | Length { .. } | Exists { .. } | TypeOf { .. } => NONE,
