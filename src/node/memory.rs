@@ -237,7 +237,9 @@ mod tests {
         let full = Some(Rejected::OutOfMemory.into());
         eventually("it is full", || ask(&shared.core, request(), &waiter, SOON).err() == full);
         let parts = MemoryParts::of(shared, &shared.core.status());
-        assert!(parts.feed > 2 * MIB && parts.dataset < MIB, "{parts:?}");
+        // Until a snapshot is written, the log holds the same values as the feed.
+        let is_full_by_feed = parts.feed > MIB && parts.dataset + parts.log < 3 * MIB;
+        assert!(is_full_by_feed && parts.dataset < MIB, "{parts:?}");
         assert!(parts.total() >= parts.feed + parts.dataset, "{parts:?}");
     }
 
