@@ -64,6 +64,13 @@ fn a_restored_group_serves_only_the_slots_that_have_not_moved_since() {
     }
 }
 
+fn assert_restores_that_end_the_report_say_so(backup: &str, loss: &str) {
+    for flag in ["--alone", "--feature-level=7"] {
+        let (_, page, lines) = for_node(&["restore", flag, backup], &Cluster::new(1, &[]).nodes[0]);
+        assert!(page.contains(&format!("{loss} The new cluster does not report")), "{page}{lines}");
+    }
+}
+
 /// Slots move after the backup of their destination and before that of their source, so that
 /// neither backup has them.
 #[test]
@@ -138,11 +145,7 @@ fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() 
         groups.wait_until_ready();
         assert_reported(&groups);
     }
-    for flag in ["--alone", "--feature-level=7"] {
-        let (_, page, lines) =
-            for_node(&["restore", flag, &backup], &Cluster::new(1, &[]).nodes[0]);
-        assert!(page.contains(&format!("{loss} The new cluster does not report")), "{page}{lines}");
-    }
+    assert_restores_that_end_the_report_say_so(&backup, loss);
     assert_eq!(run(&format!("slots accept --at {first}")).0, Some(0));
     eventually("all is well", SOON, || (run(&format!("status {first}")).0? == 0).then_some(()));
 }
