@@ -176,6 +176,7 @@ impl Batch<'_> {
         let (mut ledger, mut changes) = (self.ledger.for_dry_run(), Changes::default());
         let mut batch = Batch::new(self.store, &mut ledger, &mut changes, false);
         (batch.stage, batch.trial_writes) = (Some(Stage::default()), Some(0));
+        batch.throttle = self.throttle;
         // Above the limit, a script that deletes a job may still add less than it has freed.
         let mut limit = self.limit.hard.max(self.used());
         let mut staged = Staged::default();

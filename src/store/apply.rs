@@ -77,6 +77,10 @@ pub(super) struct Batch<'a> {
     pub layout: Option<Arc<Layout>>,
     /// True once a command had the outcome `Elsewhere`.
     pub has_refused: bool,
+    /// Called before each write while no slot is locked: see [`Writer::apply_throttled`].
+    ///
+    /// [`Writer::apply_throttled`]: super::Writer::apply_throttled
+    pub throttle: Option<&'a dyn Fn()>,
 }
 
 /// The records as the batch's own commands see them. No lock is needed for one moment, because
@@ -130,6 +134,7 @@ impl<'a> Batch<'a> {
             trial_writes,
             layout,
             has_refused,
+            throttle: None,
         }
     }
 
@@ -199,6 +204,9 @@ impl<'a> Batch<'a> {
 
     /// Performs a write that holds no other commands.
     pub fn write(&mut self, command: &Command<'_>) -> Outcome {
+        if let Some(throttle) = self.throttle {
+            throttle();
+        }
         self.event = Event::of(command);
         match command {
             Command::Set { key, value, when, get, expiry } => {

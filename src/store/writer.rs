@@ -216,6 +216,17 @@ impl Writer {
     /// nothing. Without `want_outcomes` its reads are skipped: only the node whose client waits
     /// needs them.
     pub fn apply(&mut self, entry: &Entry, want_outcomes: bool) -> Result<Applied, ApplyError> {
+        self.apply_throttled(entry, want_outcomes, None)
+    }
+
+    /// Applies the next entry like [`Writer::apply`], and calls `throttle` before each write. One
+    /// entry can replace all data, so the caller may have to wait for memory in the middle of it.
+    pub fn apply_throttled(
+        &mut self,
+        entry: &Entry,
+        want_outcomes: bool,
+        throttle: Option<&dyn Fn()>,
+    ) -> Result<Applied, ApplyError> {
         // State Machine Safety (§5.4.3): every replica applies the same entry at each index.
         let expected = self.applied.index.saturating_add(1);
         if entry.index != expected {
@@ -241,7 +252,7 @@ impl Writer {
                         Applied::Done(vec![if is_next { Outcome::Done } else { Outcome::Nil }])
                     }
                     Admission::Fresh => self
-                        .run(*stamp, &proposal.commands, want_outcomes)
+                        .run(*stamp, &proposal.commands, want_outcomes, throttle)
                         .map(Applied::Done)
                         .map_err(|malformed| ApplyError::Malformed {
                             index: entry.index,
@@ -263,6 +274,7 @@ impl Writer {
         stamp: Stamp,
         commands: &[u8],
         want_outcomes: bool,
+        throttle: Option<&dyn Fn()>,
     ) -> Result<Vec<Outcome>, Malformed> {
         let mut outcomes = Vec::new();
         self.ledger.begin(stamp);
@@ -271,6 +283,7 @@ impl Writer {
         self.store.time.store(self.ledger.time().0, Ordering::Relaxed);
         let mut batch = Batch::new(&self.store, &mut self.ledger, &mut self.changes, want_outcomes);
         (batch.allowance, batch.commands, batch.limit) = (self.allowance, commands, stamp.memory);
+        batch.throttle = throttle;
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.
         let (mut rest, mut group) = (Command::decode_all(commands).peekable(), Vec::new());

@@ -205,7 +205,6 @@ impl Applier<'_> {
         let (are_heard, are_kept) = (pubsub.wants_changes(), self.shared.config.feed_bytes_max > 0);
         self.writer.let_changes_take(self.shared.config.feed_bytes_max);
         for entry in entries {
-            self.snapshot.take_if(|snapshot| snapshot.throttle(self.shared));
             let own = own_request(entry, *id, *boot);
             let (caches, pops) = (&self.shared.core.caches, &self.shared.core.pops);
             let (are_cached, are_popped) = (caches.are_used(), pops.are_there());
@@ -215,8 +214,11 @@ impl Applier<'_> {
             let users = UserChange::begin(self.shared, entry);
             // Listeners may have heard the messages of older entries before this node started.
             let is_news = self.shared.core.awaited().is_none();
+            self.snapshot.take_if(|snapshot| snapshot.has_ended());
+            let throttle = self.snapshot.as_ref().map(|snapshot| || snapshot.throttle(self.shared));
+            let throttle = throttle.as_ref().map(|throttle| throttle as &dyn Fn());
             // Outcomes cost memory, so collect them only for requests of this process.
-            let applied = self.writer.apply(entry, own.is_some());
+            let applied = self.writer.apply_throttled(entry, own.is_some(), throttle);
             let applied = applied.map_err(|broken| Fatal::Bug(broken.to_string()))?;
             // After each entry: a node that starts gets all of its log at once.
             if let Some(garbage) = self.writer.take_garbage() {

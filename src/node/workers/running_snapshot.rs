@@ -5,6 +5,7 @@
 //! watches the memory of the process, and waits for the snapshot before that runs out. Clients see
 //! slow writes, and no error.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError};
@@ -25,31 +26,33 @@ pub struct RunningSnapshot {
     ended: Receiver<()>,
     /// The memory of the process when the snapshot began.
     used_at_start: u64,
-    measured_at: Instant,
+    measured_at: Cell<Instant>,
 }
 
 impl RunningSnapshot {
     /// A snapshot that begins now.
     pub fn new(ended: Receiver<()>) -> RunningSnapshot {
-        RunningSnapshot { ended, used_at_start: process_used_bytes(), measured_at: Instant::now() }
+        let (used_at_start, measured_at) = (process_used_bytes(), Cell::new(Instant::now()));
+        RunningSnapshot { ended, used_at_start, measured_at }
     }
 
-    /// Waits for the end of the snapshot if memory is short. Returns true if it has ended.
-    pub fn throttle(&mut self, shared: &Shared) -> bool {
-        if self.ended.try_recv() == Err(TryRecvError::Disconnected) {
-            return true;
+    /// True once the snapshot holds no values any more.
+    pub fn has_ended(&self) -> bool {
+        self.ended.try_recv() == Err(TryRecvError::Disconnected)
+    }
+
+    /// Waits for the end of the snapshot if memory is short.
+    pub fn throttle(&self, shared: &Shared) {
+        if self.measured_at.get().elapsed() < MEASURE_INTERVAL {
+            return;
         }
-        if self.measured_at.elapsed() < MEASURE_INTERVAL {
-            return false;
+        self.measured_at.set(Instant::now());
+        let used = process_used_bytes();
+        if is_short(used, self.used_at_start, shared.memory.process) && !self.has_ended() {
+            shared.folds.warn("Memory is short: writes wait until the snapshot is written");
+            // A long snapshot must not look like a hung node to the service manager.
+            shared.supervisor.watchdog().next(&self.ended, || {});
         }
-        self.measured_at = Instant::now();
-        if !is_short(process_used_bytes(), self.used_at_start, shared.memory.process) {
-            return false;
-        }
-        shared.folds.warn("Memory is short: writes wait until the snapshot is written");
-        // A long snapshot must not look like a hung node to the service manager.
-        shared.supervisor.watchdog().next(&self.ended, || {});
-        true
     }
 }
 

@@ -1,5 +1,7 @@
 //! The memory limit of an entry, the work that a restart would repeat, and the budget of replies.
 
+use std::cell::Cell;
+
 use super::{apply, entry, set};
 use crate::store::slot::slot_of;
 use crate::store::{Applied, AppliedSizes, Estimate, Writer};
@@ -364,6 +366,17 @@ fn a_long_string_shares_its_bytes_with_its_version_in_a_transaction() {
         assert_eq!(apply_within(&mut writer, limit, &[transaction(&commands)]), [REFUSED]);
         assert!(store.slots[slot_of(b"string")].read().base.get(b"string").unwrap().is_chunked());
     }
+}
+
+#[test]
+fn the_caller_may_wait_before_each_write_of_a_transaction_and_of_its_dry_run() {
+    let (mut writer, calls) = (filled(), Cell::new(0));
+    let commands = encoded(&[expire(b"string"), expire(b"set"), expire(b"list")]);
+    let mut entry = entry(&writer, &[transaction(&commands)]);
+    let Payload::Batch { stamp, .. } = &mut entry.payload else { unreachable!() };
+    stamp.memory = above(&writer, 1, 1_000);
+    writer.apply_throttled(&entry, false, Some(&|| calls.set(calls.get() + 1))).unwrap();
+    assert_eq!(calls.get(), 2 * 3);
 }
 
 #[test]
