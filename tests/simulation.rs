@@ -1,13 +1,13 @@
 //! Seeded runs of the simulator. `cargo test` makes a few short ones. `.ci/run` adds fixed seeds
-//! and mutants, deliberate bugs each of which must be caught. `.ci/nightly` adds fresh seeds. This
-//! runs them all:
+//! and mutants, deliberate bugs each of which must be caught. `.ci/nightly` adds further and fresh
+//! seeds. This runs them all:
 //!
 //! ```sh
 //! cargo long --test simulation -- --ignored
 //! ```
 //!
 //! A failing seed prints the command that replays it. For longer runs `NODESYNC_SEEDS=1000..4999`
-//! chooses the fixed seeds, and `NODESYNC_SIM_SECONDS=3600` the time for fresh ones. The table in
+//! chooses further seeds, and `NODESYNC_SIM_SECONDS=3600` the time for fresh ones. The table in
 //! `docs/internals/testing.md` says which seed catches which mutant; `UPDATE_GOLDENFILES=1`
 //! rewrites it.
 
@@ -31,11 +31,12 @@ use mutant_table::MutantTable;
 /// Seeds of the short runs, as many as it takes.
 const SHORT_SEEDS: RangeInclusive<u64> = 0..=19;
 
-/// Seeds of the long run.
-const FIXED_SEEDS: RangeInclusive<u64> = 0..=199;
+/// Seeds of the long runs. Only the high ones use streams and fields that expire, and sixteen of
+/// them in a row have every kind of load.
+const FIXED_SEEDS: [RangeInclusive<u64>; 2] = [0..=15, 1_000_000..=1_000_015];
 
-/// Further seeds of the long run. Only such high ones use streams and fields that expire.
-const HIGH_SEEDS: RangeInclusive<u64> = 1_000_000..=1_000_039;
+/// The seeds after these, for `.ci/nightly`; `NODESYNC_SEEDS` overrides them.
+const FURTHER_SEEDS: [RangeInclusive<u64>; 2] = [16..=199, 1_000_016..=1_000_039];
 
 /// Seed of the short run of two groups.
 const SHORT_GROUP_SEED: u64 = 1;
@@ -59,8 +60,8 @@ fn from_environment<T: FromStr>(name: &str, default: T) -> T {
     text.parse().unwrap_or_else(|_| panic!("{name} has a wrong value: {text}"))
 }
 
-fn seeds() -> Vec<RangeInclusive<u64>> {
-    let Ok(text) = std::env::var("NODESYNC_SEEDS") else { return vec![FIXED_SEEDS, HIGH_SEEDS] };
+fn further_seeds() -> Vec<RangeInclusive<u64>> {
+    let Ok(text) = std::env::var("NODESYNC_SEEDS") else { return FURTHER_SEEDS.into() };
     let bounds = text.split_once("..").and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     let (first, last) = bounds.expect("NODESYNC_SEEDS has the form 1000..1999");
     vec![first..=last]
@@ -187,13 +188,23 @@ fn the_promises_hold_while_memory_is_short() {
     assert!((1_000_014..1_000_100).step_by(16).any(is_full), "no run has reached its limit");
 }
 
-#[test]
-#[ignore = "long: .ci/run"]
-fn the_promises_hold_in_every_seeded_run() {
+fn run_ranges(ranges: &[RangeInclusive<u64>]) {
     let _alone = PROCESSORS.lock();
-    for seeds in seeds() {
+    for seeds in ranges {
         run_seeds(*seeds.start(), &Options::default(), |seed| seed <= *seeds.end());
     }
+}
+
+#[test]
+#[ignore = "long: .ci/run"]
+fn the_promises_hold_for_fixed_seeds() {
+    run_ranges(&FIXED_SEEDS);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn the_promises_hold_for_further_seeds() {
+    run_ranges(&further_seeds());
 }
 
 #[test]

@@ -86,7 +86,7 @@ impl Release {
             return None;
         }
         // With today's settings of the profile, the libraries of `cargo test` serve this build too.
-        let settings = ["opt-level=0", "lto='off'", "debug=false"];
+        let settings = ["opt-level=0", "lto='off'", "debug=false", "debug-assertions=false"];
         let settings = settings.map(|setting| format!("--config=profile.dev.{setting}"));
         let arguments = settings.each_ref().map(String::as_str);
         let target = other_build::build(&source, &format!("commit-{commit}"), &arguments);

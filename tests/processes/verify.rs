@@ -34,7 +34,7 @@ fn logs(dir: &str) -> Option<Vec<(u16, String)>> {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn a_cluster_of_its_own_is_proven_linearizable_under_faults() {
     let _busy = busy();
     let scratch = tempfile::tempdir().unwrap();
@@ -49,7 +49,7 @@ fn a_cluster_of_its_own_is_proven_linearizable_under_faults() {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn two_groups_are_proven_linearizable_while_slots_move() {
     let _busy = busy();
     let line = "--spawn 2 --groups 2 --seconds 4 --clients 4 --seed 1 --faults move,kill";

@@ -263,8 +263,8 @@ fn prefetching_many_keys_changes_nothing_and_blocks_no_other_thread() {
         passes.fetch_add(1, Ordering::Relaxed);
     };
     with_reader(prefetch, || {
-        let mut i = 0;
-        while i < 2_000 || passes.load(Ordering::Relaxed) < 2_000 {
+        let (mut i, end) = (0, rounds(2_000));
+        while i < end || passes.load(Ordering::Relaxed) < end {
             i += 1;
             let value = i.to_string();
             let pairs = keys.iter().map(|&key| (key, value.as_bytes())).collect();
