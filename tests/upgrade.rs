@@ -209,13 +209,13 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_and_back() {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn a_cluster_of_the_last_release_is_upgraded_node_by_node_and_back() {
     upgrade_and_go_back(&LAST_RELEASE, check_width_of_floats);
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn two_groups_of_the_last_release_serve_each_other_while_they_are_upgraded() {
     let release = &LAST_RELEASE;
     let Some(old) = release.program() else { return };

@@ -34,7 +34,7 @@ fn a_seed_gives_the_same_hash_in_every_process() {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn a_range_of_seeds_is_summed_up() {
     let _shared = shared();
     let (code, page, lines) = run("sim --seeds 1..3 --steps 500 --jobs 2");
@@ -103,7 +103,7 @@ fn a_diagram_goes_to_standard_output_or_into_a_file() {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn options_change_the_run() {
     let _shared = shared();
     let hashes = ["", "--nodes 5", "--only none --without crash-voters", "--gentle"]
@@ -163,7 +163,7 @@ fn violation(line: &str) -> (String, String, String) {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn a_violation_names_the_command_that_reproduces_it() {
     let _shared = shared();
     let (page, broken, again) = violation("sim --seeds 0..2 --mutant ack-before-sync --nodes 3");
@@ -177,7 +177,7 @@ fn a_violation_names_the_command_that_reproduces_it() {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn shrinking_makes_a_violation_smaller() {
     let _shared = shared();
     let steps = |page: &str| -> u64 {
@@ -196,7 +196,7 @@ fn shrinking_makes_a_violation_smaller() {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn a_signal_ends_a_run_early_without_a_proof() {
     let _shared = shared();
     let mut child = command("sim --seeds 0..1000000").spawn().unwrap();
@@ -214,7 +214,7 @@ fn a_signal_ends_a_run_early_without_a_proof() {
 
 /// `UPDATE_GOLDENFILES=1` draws the diagrams anew; then look at them.
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn the_diagrams_of_the_lessons_are_those_of_the_commands_below_them() {
     let _shared = shared();
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");

@@ -168,10 +168,12 @@ fn number(outcome: &Outcome) -> u64 {
     }
 }
 
-#[test]
-fn each_coalesced_request_is_answered_once_and_as_its_own_whenever_its_time_is_over() {
-    let played = in_time("all is settled", || {
-        let timeouts = [0, 300, 1_000, 2_000, 3_000, 5_000, 10_000].map(Duration::from_micros);
+/// Lets players with time-outs of up to `scale` times 10 ms race the node. Returns for each the
+/// number of requests that were served, cancelled, and answered after that.
+fn race(scale: u64) -> Vec<(u64, u64, usize)> {
+    in_time("all is settled", || {
+        let micros = [0, 300, 1_000, 2_000, 3_000, 5_000, 10_000];
+        let timeouts = micros.map(|micros| Duration::from_micros(micros * scale));
         let timeouts = [&timeouts[..], &[PATIENCE]].concat();
         let scratch = tempfile::tempdir().unwrap();
         let node = start(scratch.path(), &[]);
@@ -199,11 +201,20 @@ fn each_coalesced_request_is_answered_once_and_as_its_own_whenever_its_time_is_o
         assert_eq!(shared.core.status().pending, (0, 0));
         node.stop().unwrap();
         played
-    });
-    println!("served, cancelled, answered after that: {played:?}");
-    let served: u64 = played.iter().map(|(served, ..)| served).sum();
-    let overdue: u64 = played.iter().map(|(_, overdue, _)| overdue).sum();
-    assert!(served > REQUESTS && overdue > REQUESTS / 10, "{played:?}");
-    // The last player has long time-outs: a lost wake-up would have cost it a request.
-    assert_eq!(played.last(), Some(&(REQUESTS, 0, 0)));
+    })
+}
+
+#[test]
+fn each_coalesced_request_is_answered_once_and_as_its_own_whenever_its_time_is_over() {
+    let has_raced = |scale| {
+        let played = race(scale);
+        println!("served, cancelled, answered after that: {played:?}");
+        // The last player has long time-outs: a lost wake-up would have cost it a request.
+        assert_eq!(played.last(), Some(&(REQUESTS, 0, 0)));
+        let served: u64 = played.iter().map(|(served, ..)| served).sum();
+        let overdue: u64 = played.iter().map(|(_, overdue, _)| overdue).sum();
+        served > REQUESTS && overdue > REQUESTS / 10
+    };
+    // On a busy machine the node misses every short time-out, and only longer ones are a race.
+    assert!([1, 10, 100].into_iter().any(has_raced), "no answer has come in time");
 }
