@@ -149,7 +149,7 @@ impl Bench {
     /// Takes the replies. An unexpected error would make a case measure nothing.
     fn check(&mut self, requests: &[Request]) -> Result<(), String> {
         self.output = std::mem::take(&mut self.driven.output);
-        drop((self.driven.take_log(), self.driven.take_commands()));
+        drop(self.driven.take_log());
         let error = lines(&self.output).find(|(line, _)| line.starts_with(b"-"));
         match (error, requests.iter().any(|request| request.must_fail)) {
             (Some((error, _)), false) => Err(error.escape_ascii().to_string()),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync::clock::Now;
-use nodesync::codec::Reader;
 use nodesync::protocol::{
     Access, Awaited, Condition, Job, JobEnd, Limits, Listening, Parameters, Password, Profile,
     Protocol, Push, Question, Reply, RunKeys, ServerInfo, Session, Shard, ShardNode, Topology,
@@ -20,11 +19,10 @@ use nodesync::service::{
 };
 use nodesync::store::{Applied, AppliedSizes, Change, Cost, Estimate, Event, Writer};
 use nodesync::types::groups::{SlotRange, SlotSet};
-use nodesync::types::libraries::LibraryChange;
 use nodesync::types::{
-    Command, Consistency, Database, Edit, Endpoint, Endpoints, Entry, Expiry, GroupId, Index, Key,
-    Level, NodeId, Outcome, Payload, Proposal, Record, Rejected, RequestId, Scripted, Stamp,
-    UnixTime, Unserved, Value, Version, When, Write,
+    Command, Consistency, Endpoint, Endpoints, Entry, Expiry, GroupId, Index, Key, Level, NodeId,
+    Outcome, Payload, Proposal, Record, Rejected, RequestId, Stamp, UnixTime, Unserved, Value,
+    Version, When, Write,
 };
 
 /// The node's clock, and the time of its log.
@@ -57,11 +55,9 @@ impl LoggedStore {
         if !command.is_write() {
             return self.writer.store().applied_view(NOW).read(command);
         }
-        let mut commands = Vec::new();
-        command.encode(&mut commands);
         let index = self.writer.applied().index + 1;
         let id = RequestId { node: NodeId(1), boot: 1, seq: index };
-        let proposal = Proposal { id, floor: index, commands: commands.into() };
+        let proposal = Proposal { id, floor: index, commands: command.to_vec().into() };
         let stamp = Stamp::new(Version(index << 8), NOW);
         let entry = Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } };
         match self.writer.apply(&entry, true) {
@@ -73,7 +69,7 @@ impl LoggedStore {
     /// Applies an eventual write; true if the key existed before.
     fn put_overlay(&mut self, write: &Write) -> bool {
         let key = write.key();
-        let existed = self.run(&Command::Exists { keys: vec![key] }) != Outcome::Integer(0);
+        let existed = self.writer.store().newest(key).is_some_and(|record| record.is_live(NOW));
         let expiry = write.deadline().map_or(Expiry::Never, Expiry::At);
         match write.value() {
             Some(value) => {
@@ -85,6 +81,53 @@ impl LoggedStore {
     }
 }
 
+/// The way that a run of commands takes to the store.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Route {
+    /// One entry of the log.
+    Log,
+    /// One entry of the log, after the node's undrained eventual writes to the same keys.
+    EventualLog,
+    /// Strong reads, after a ReadIndex.
+    ReadIndex,
+    /// Eventual reads of the node's own state.
+    Local,
+}
+
+/// Something that the session has asked of its node or of its connection.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Action {
+    /// Commands that share a run, each in its byte form.
+    Run(Route, Vec<Vec<u8>>),
+    Stamp(Vec<Write>),
+    Ask(Question),
+    Listen(Listening),
+    TrackReads(Vec<Key>),
+    TrackWrites(Vec<Key>),
+    EndTrackedWrites(Vec<ChangeSource>),
+    WaitForReplicas,
+    WaitForEver,
+    Delay(Duration),
+    Flush,
+    Close,
+}
+
+/// Splits the runs of a log into single commands and writes, so that batching makes no difference.
+/// A strong read counts as logged, because it joins the entry of any write next to it.
+pub fn unbatched(log: &[Action]) -> Vec<Action> {
+    let split = |action: &Action| match action {
+        Action::Run(route, commands) => {
+            let route = if *route == Route::ReadIndex { Route::Log } else { *route };
+            commands.iter().map(|command| Action::Run(route, vec![command.clone()])).collect()
+        }
+        Action::Stamp(writes) => {
+            writes.iter().map(|write| Action::Stamp(vec![write.clone()])).collect()
+        }
+        _ => Vec::new(),
+    };
+    log.iter().flat_map(split).collect()
+}
+
 /// Node without peers. Its store is both the log's state and the overlay: all modes reply alike.
 pub struct FakeNode {
     pub store: RefCell<LoggedStore>,
@@ -94,12 +137,9 @@ pub struct FakeNode {
     pub level: Level,
     now: Cell<Now>,
     status: Status,
-    /// Requests of the session, one line for each.
-    log: RefCell<Vec<String>>,
-    /// Store commands in execution order; the route precedes each one that is not strong.
-    commands: RefCell<Vec<String>>,
-    /// Commands of the read in progress.
-    reading: RefCell<Vec<String>>,
+    log: RefCell<Vec<Action>>,
+    /// Encoded commands of the read in progress.
+    reading: RefCell<Vec<Vec<u8>>>,
     /// True once the driver has read undrained writes: the next batch is an eventual session's.
     is_update: Cell<bool>,
     /// The end of the client's job.
@@ -142,7 +182,6 @@ impl FakeNode {
             now: Cell::default(),
             status: replica.status(),
             log: RefCell::default(),
-            commands: RefCell::default(),
             reading: RefCell::default(),
             is_update: Cell::default(),
             job_end: RefCell::default(),
@@ -162,60 +201,54 @@ impl FakeNode {
         records.iter().map(pair).collect()
     }
 
-    /// Records a request and its commands.
-    fn note(&self, name: &str, prefix: &str, shown: &[String]) {
-        self.log.borrow_mut().push(format!("{name}: {}", shown.join(" · ")));
-        let commands = shown.iter().map(|command| format!("{prefix}{command}"));
-        self.commands.borrow_mut().extend(commands);
+    fn note(&self, action: Action) {
+        self.log.borrow_mut().push(action);
     }
 
-    /// Records the read that has ended, if there is one.
-    fn note_read(&self, name: &str, prefix: &str) {
-        let shown = self.reading.take();
-        if !shown.is_empty() {
-            self.note(name, prefix, &shown);
+    /// Records the local read that has ended, if there is one.
+    fn note_local_read(&self) {
+        let commands = self.reading.take();
+        if !commands.is_empty() {
+            self.note(Action::Run(Route::Local, commands));
         }
     }
 
     fn run_read(&self, command: &Command<'_>) -> Outcome {
         assert!(!command.is_write(), "a read must not write");
-        self.reading.borrow_mut().push(show(command));
+        self.reading.borrow_mut().push(command.to_vec());
         self.store.borrow_mut().run(command)
     }
 
     fn write(&self, commands: &[u8]) -> Answer {
         let is_update = self.is_update.take();
-        let mut reader = Reader::new(commands);
-        let (mut outcomes, mut shown) = (Vec::new(), Vec::new());
-        while !reader.is_empty() {
-            let command = Command::decode(&mut reader).expect("batches can be decoded");
+        let (mut outcomes, mut encoded) = (Vec::new(), Vec::new());
+        for command in Command::decode_all(commands) {
+            let command = command.expect("batches can be decoded");
             let blind = command.is_blind_write() || !command.is_write();
             assert!(!is_update || !blind, "an eventual batch holds nothing but updates");
-            shown.push(show(&command));
+            encoded.push(command.to_vec());
             if self.refuse.is_none() {
                 outcomes.push(self.store.borrow_mut().run(&command));
             }
         }
-        let (name, prefix) = if is_update { ("update", "update ") } else { ("write", "") };
-        self.note(name, prefix, &shown);
+        self.note(Action::Run(if is_update { Route::EventualLog } else { Route::Log }, encoded));
         self.refuse.map_or(Answer::Outcomes(outcomes, 1), Answer::Unserved)
     }
 
     fn stamp(&self, writes: &[Write]) -> Answer {
         assert!(!writes.is_empty());
-        let (mut existed, mut shown) = (Vec::new(), Vec::new());
+        let mut existed = Vec::new();
         for write in writes {
             assert_eq!(
                 write.version(),
                 Version::default(),
                 "only the stamping node gives a version"
             );
-            shown.push(show_write(write.key(), write.value()));
             if self.refuse.is_none() {
                 existed.push(self.store.borrow_mut().put_overlay(write));
             }
         }
-        self.note("stamp", "stamp ", &shown);
+        self.note(Action::Stamp(writes.to_vec()));
         let stamped = Answer::Stamped { existed, by: self.leader };
         self.refuse.map_or(stamped, Answer::Unserved)
     }
@@ -232,7 +265,7 @@ impl NodeView for FakeNode {
 
     fn wake_at(&self, signal: &Signal) {
         if matches!(signal, Signal::Replicas(_)) {
-            self.log.borrow_mut().push("wait".into());
+            self.note(Action::WaitForReplicas);
         }
     }
 
@@ -270,7 +303,7 @@ impl NodeView for FakeNode {
         let answer = |request| match request {
             Request::Write(commands) => self.write(&commands),
             _ => {
-                self.log.borrow_mut().push("read index".into());
+                self.note(Action::Run(Route::ReadIndex, Vec::new()));
                 self.refuse.map_or(Answer::MayRead, Answer::Unserved)
             }
         };
@@ -283,12 +316,12 @@ impl NodeView for FakeNode {
 
     /// Notices that a piece of work begins, so a local read before it has ended.
     fn count(&self, _: Kind) {
-        self.note_read("local", "local ");
+        self.note_local_read();
     }
 
     fn answer(&self, _: &Profile, question: &Question) -> Reply {
-        self.note_read("local", "local ");
-        self.log.borrow_mut().push(format!("ask: {question:?}"));
+        self.note_local_read();
+        self.note(Action::Ask(question.clone()));
         self.reply(question)
     }
 
@@ -302,27 +335,22 @@ impl NodeView for FakeNode {
     }
 
     fn listen(&self, listening: &Listening, _: &mut dyn FnMut(&Push)) {
-        self.note_read("local", "local ");
-        let Listening { begins, topics, ends_tracking } = listening;
-        let names = topics.iter().map(|(kind, name)| format!(" {kind:?} {}", name.escape_ascii()));
-        let (word, names) = (if *begins { "listen" } else { "end" }, names.collect::<String>());
-        let keys = if *ends_tracking { " and all keys" } else { "" };
-        self.log.borrow_mut().push(format!("{word}:{names}{keys}"));
+        self.note_local_read();
+        self.note(Action::Listen(listening.clone()));
     }
 
     fn track(&self, run: &RunKeys) {
-        self.note_read("local", "local ");
-        for (word, keys) in [("may cache", &run.read), ("is about to write", &run.written)] {
-            if !keys.is_empty() {
-                let keys: String =
-                    keys.iter().map(|key| format!(" {}", key.escape_ascii())).collect();
-                self.log.borrow_mut().push(format!("{word}:{keys}"));
-            }
+        self.note_local_read();
+        if !run.read.is_empty() {
+            self.note(Action::TrackReads(run.read.clone()));
+        }
+        if !run.written.is_empty() {
+            self.note(Action::TrackWrites(run.written.clone()));
         }
     }
 
     fn end_tracked_writes(&self, own: &[ChangeSource]) {
-        self.log.borrow_mut().push(format!("written by: {own:?}"));
+        self.note(Action::EndTrackedWrites(own.to_vec()));
     }
 }
 
@@ -377,14 +405,9 @@ impl Driven {
         self.driver.profile().protocol
     }
 
-    /// Requests of the session since the last call, one line for each.
-    pub fn take_log(&self) -> Vec<String> {
+    /// The actions of the session since the last call.
+    pub fn take_log(&self) -> Vec<Action> {
         self.node.log.take()
-    }
-
-    /// Store commands since the last call, in execution order.
-    pub fn take_commands(&self) -> Vec<String> {
-        self.node.commands.take()
     }
 
     /// Feeds bytes, in as many reads as the offered space requires.
@@ -425,29 +448,26 @@ impl Driven {
     pub fn serve(&mut self) {
         loop {
             let next = self.driver.next(&self.node);
-            self.node.note_read("local", "local ");
+            self.node.note_local_read();
             match next {
                 Next::Read => break self.flush(),
                 Next::Flush => {
                     assert!(!self.driver.output().is_empty(), "there is something to flush");
-                    self.node.log.borrow_mut().push("flush".into());
+                    self.node.note(Action::Flush);
                     self.flush();
                 }
                 Next::Close => {
                     if !std::mem::replace(&mut self.closed, true) {
-                        self.node.log.borrow_mut().push("close".into());
+                        self.node.note(Action::Close);
                     }
                     break self.flush();
                 }
                 Next::Yield | Next::ReadFor(_) => {}
-                Next::Delay(delay) => {
-                    let delay = format!("delay {} ms", delay.as_millis());
-                    self.node.log.borrow_mut().push(delay);
-                }
+                Next::Delay(delay) => self.node.note(Action::Delay(delay)),
                 // The time passes, and nothing happens.
                 Next::Wait(until) | Next::WaitWhileOpen(Some(until)) => self.node.now.set(until),
                 Next::WaitWhileOpen(None) => {
-                    self.node.log.borrow_mut().push("waits for ever".into());
+                    self.node.note(Action::WaitForEver);
                     break self.flush();
                 }
                 Next::Ask(request) => self.answer(request),
@@ -467,7 +487,7 @@ impl Driven {
         };
         self.driver.complete(&self.node, answer.for_one_client());
         if is_read {
-            self.node.note("read", "", &self.node.reading.take());
+            self.node.note(Action::Run(Route::ReadIndex, self.node.reading.take()));
         }
     }
 
@@ -536,97 +556,6 @@ impl FakeNode {
     }
 }
 
-/// Shows a write to be stamped: `k=v`, or `k=-` for a deletion.
-pub fn show_write(key: &[u8], value: Option<&[u8]>) -> String {
-    let value = value.map_or("-".into(), |value| value.escape_ascii().to_string());
-    shortened(format!("{}={value}", show_name(key)))
-}
-
-/// Shows a stored name: `k`, or `1/k` in database 1.
-fn show_name(stored: &[u8]) -> String {
-    match Database::split(stored) {
-        (Database::ZERO, key) => key.escape_ascii().to_string(),
-        (database, key) => format!("{database}/{}", key.escape_ascii()),
-    }
-}
-
-/// Shows a store command in few words.
-pub fn show(command: &Command<'_>) -> String {
-    let list =
-        |words: &[&[u8]]| words.iter().map(|word| show_name(word)).collect::<Vec<_>>().join(" ");
-    let text = match *command {
-        Command::Get { key } => format!("get {}", list(&[key])),
-        Command::GetMany { ref keys } => format!("get-many {}", list(keys)),
-        Command::Length { key } => format!("length {}", list(&[key])),
-        Command::Exists { ref keys } => format!("exists {}", list(keys)),
-        Command::Count => "count".into(),
-        Command::Range(_) => "range".into(),
-        Command::Computed(ref computed) => {
-            let to = computed.to.map(|to| format!(" to {}", show_name(to))).unwrap_or_default();
-            format!("compute {}", list(&computed.from)).trim_end().to_owned() + &to
-        }
-        Command::Keys { pattern } => format!("keys {}", list(&[pattern])),
-        Command::Scan { cursor, pattern, count, .. } => {
-            format!("scan {cursor} {} {count}", list(&[pattern.unwrap_or(b"-")]))
-        }
-        Command::Set { key, value, when, get, expiry } => {
-            let expiry = match expiry {
-                Expiry::Never => String::new(),
-                expiry => format!(" {expiry:?}"),
-            };
-            let get = if get { " get" } else { "" };
-            format!("set {} {when:?}{get}{expiry}", list(&[key, value]))
-        }
-        Command::SetMany { ref pairs, only_new } => {
-            let name = if only_new { "set-many-new" } else { "set-many" };
-            let words: Vec<_> = pairs.iter().flat_map(|&(k, v)| [k, v]).collect();
-            format!("{name} {}", list(&words))
-        }
-        Command::Edit { key, edit: Edit::Append { value, .. } } => {
-            format!("append {}", list(&[key, value]))
-        }
-        Command::Edit { key, edit: Edit::Increment { by } } => {
-            format!("increment {} {by}", list(&[key]))
-        }
-        Command::Take { key } => format!("take {}", list(&[key])),
-        Command::Delete { ref keys } => format!("delete {}", list(keys)),
-        Command::Clear => "clear".into(),
-        Command::ClearDatabase { database } => format!("clear {database}"),
-        Command::InDatabase { database, ref read } => format!("{} in {database}", show(read)),
-        Command::Move { from, to, replace, copy } => {
-            let (name, replace) =
-                (if copy { "copy" } else { "move" }, if replace { " replace" } else { "" });
-            format!("{name} {}{replace}", list(&[from, to]))
-        }
-        Command::States { ref keys } => format!("states {}", list(keys)),
-        Command::Lifetime { key } => format!("lifetime {}", list(&[key])),
-        Command::Scripted(Scripted::Effects { ref watched, commands, ref libraries }) => {
-            let changes = libraries.iter().flat_map(|it| &it.changes).map(|change| match change {
-                LibraryChange::Put(library) => format!(", put {}", library.name),
-                LibraryChange::Delete(name) => format!(", delete {name}"),
-                LibraryChange::Flush => ", flush".into(),
-            });
-            let transaction = show(&Command::Transaction { watched: watched.clone(), commands });
-            format!("effects of {transaction}{}", changes.collect::<String>())
-        }
-        Command::Scripted(Scripted::Load { is_kept, .. }) => format!("load kept={is_kept}"),
-        Command::Scripted(Scripted::Publish { .. }) => "publish".into(),
-        Command::Transaction { ref watched, commands } => {
-            let watched: Vec<_> = watched.iter().map(|(key, _)| *key).collect();
-            let commands: Vec<_> =
-                Command::decode_all(commands).map(|command| show(&command.unwrap())).collect();
-            format!("transaction watched=[{}] [{}]", list(&watched), commands.join(", "))
-        }
-        Command::Merge { .. } | Command::Sweep { .. } => panic!("no client can ask for this"),
-        ref other => format!("{other:?}"),
-    };
-    shortened(text)
-}
-
-fn shortened(text: String) -> String {
-    if text.len() < 100 { text } else { format!("{}… ({} bytes)", &text[..20], text.len()) }
-}
-
 /// Encodes a RESP request.
 pub fn request(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
@@ -685,6 +614,7 @@ fn resp_reply<'a>(output: &'a [u8], parts: &mut Vec<String>) -> &'a [u8] {
     rest
 }
 
-fn readable(bytes: &[u8]) -> String {
+/// Escapes all bytes but printable ones.
+pub fn readable(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string().replace("\\'", "'").replace("\\\"", "\"")
 }

@@ -14,18 +14,17 @@
 //! - `node leader=none refuse=NoQuorum level=3` changes the answers of the node; `profile` shows
 //!   the profile
 //!
-//! The transcript shows, for each command, the work that the session hands out and, behind `<`, its
-//! output: one line for each reply, with a blank in place of RESP's CRLF.
+//! `transcript.rs` explains the expected output.
 
 mod driven;
 mod limits;
 mod modes;
 mod scripted;
+mod transcript;
 
 use std::error::Error;
-use std::fmt::Write as _;
 
-use driven::{Driven, replies, request};
+use driven::{Action, Driven, replies, request, unbatched};
 use limits::tight;
 use nodesync::protocol::Limits;
 use nodesync::types::{Consistency, Level, NodeId, Rejected, Unknown, Unserved};
@@ -40,31 +39,28 @@ fn bytes_of(text: &str) -> Vec<u8> {
 struct Script(Driven);
 
 impl Script {
-    /// Serves the bytes sent so far and returns the transcript.
-    fn served(&mut self) -> Result<String, Box<dyn Error>> {
+    /// Serves the bytes sent so far, which hold these requests, and returns their transcript.
+    fn serve(&mut self, requests: &[String]) -> String {
         let driven = &mut self.0;
         driven.serve();
-        let mut text = String::new();
-        for line in driven.take_log() {
-            writeln!(text, "{line}")?;
-        }
-        for reply in replies(&driven.output, driven.protocol()) {
-            match reply.len() {
-                0..=1000 => writeln!(text, "< {reply}")?,
-                len => writeln!(text, "< {}… ({len} characters)", &reply[..20])?,
-            }
-        }
-        driven.output.clear();
-        Ok(text)
+        let replies = replies(&std::mem::take(&mut driven.output), driven.protocol());
+        transcript::exchange(requests, &replies, &driven.take_log())
     }
 
-    fn requests(&mut self, requests: &[Vec<Vec<u8>>]) -> Result<String, Box<dyn Error>> {
-        let mut bytes = Vec::new();
+    /// Sends RESP requests together.
+    fn requests(&mut self, requests: &[Vec<Vec<u8>>]) -> String {
         for words in requests {
-            bytes.extend(request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()));
+            self.0.receive(&request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()));
         }
-        self.0.receive(&bytes);
-        self.served()
+        self.serve(&requests.iter().map(transcript::words).collect::<Vec<_>>())
+    }
+
+    /// Sends lines together.
+    fn lines(&mut self, lines: &[Vec<u8>]) -> String {
+        for line in lines {
+            self.0.receive(&[line, &b"\n"[..]].concat());
+        }
+        self.serve(&lines.iter().map(|line| driven::readable(line)).collect::<Vec<_>>())
     }
 
     fn open(&mut self, settings: &[(String, String)]) -> Result<(), Box<dyn Error>> {
@@ -159,44 +155,35 @@ impl goldenscript::Runner for Script {
             }
         }
         let split = |text: &Vec<u8>| text.split(|&byte| byte == b' ').map(<[u8]>::to_vec).collect();
-        match command.name.as_str() {
-            "session" => self.open(&settings).map(|()| String::new()),
-            "node" => self.node(&settings).map(|()| String::new()),
-            "profile" => Ok(format!("{:?}", self.0.profile())),
-            "resp" => self.requests(&[words]),
-            "pipeline" => self.requests(&words.iter().map(split).collect::<Vec<_>>()),
-            "lines" => {
-                self.0.receive(
-                    &words.iter().flat_map(|line| [line, &b"\n"[..]].concat()).collect::<Vec<_>>(),
-                );
-                self.served()
-            }
+        let output = match command.name.as_str() {
+            "resp" => return Ok(self.requests(&[words])),
+            "pipeline" => return Ok(self.requests(&words.iter().map(split).collect::<Vec<_>>())),
+            "lines" => return Ok(self.lines(&words)),
+            "session" => self.open(&settings).map(|()| String::new())?,
+            "node" => self.node(&settings).map(|()| String::new())?,
+            "profile" => transcript::profile(self.0.profile()),
             "send" => {
                 self.0.receive(&words.concat());
-                self.served()
+                self.serve(&[])
             }
             "push" => {
                 self.0.push(&words);
-                self.served()
+                self.serve(&[])
             }
             "invalidate" => {
                 self.0.invalidate(&words);
-                self.served()
+                self.serve(&[])
             }
-            "end" => match self.0.end_input() {
-                true => self.served(),
-                false => Ok("nothing is left\n".into()),
-            },
+            "end" if self.0.end_input() => self.serve(&[]),
+            "end" => "    nothing is left\n".into(),
             "fill" => {
                 let len = String::from_utf8_lossy(&words[0]).parse()?;
                 self.0.receive(&words[1].repeat(len));
-                self.served()
+                self.serve(&[])
             }
-            line => {
-                self.0.receive(&bytes_of(&format!("{line}\n")));
-                self.served()
-            }
-        }
+            line => return Ok(self.lines(&[bytes_of(line)])),
+        };
+        Ok(format!("{command}\n{output}"))
     }
 }
 
@@ -221,15 +208,15 @@ fn trace(
     limits: &Limits,
     password: Option<&str>,
     pieces: &[&[u8]],
-) -> (Vec<String>, Vec<u8>, bool) {
+) -> (Vec<Action>, Vec<u8>, bool) {
     let mut driven = Driven::new(limits.clone(), password);
     for piece in pieces {
         driven.receive(piece);
         driven.serve();
     }
-    let asked = driven.take_log().into_iter().filter(|line| line.starts_with("ask"));
-    let mut commands = driven.take_commands();
-    commands.extend(asked);
+    let log = driven.take_log();
+    let mut commands = unbatched(&log);
+    commands.extend(log.into_iter().filter(|action| matches!(action, Action::Ask(_))));
     (commands, driven.output, driven.closed)
 }
 

@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::iter::zip;
 
 use nodesync::protocol::{Limits, Protocol};
-use nodesync::types::Consistency;
+use nodesync::types::{Consistency, Version, Write};
 use proptest::prelude::*;
 
-use super::driven::{Driven, replies, request, show_write};
+use super::driven::{Action, Driven, Route, replies, request, unbatched};
 
 /// Commands that set or return a session's mode.
 pub const SWITCHES: [&str; 6] =
@@ -107,25 +107,28 @@ impl Model {
         with: Option<Consistency>,
         kind: CommandKind,
         text: &str,
-        plain: &str,
-    ) -> Vec<String> {
+        plain: &Action,
+    ) -> Vec<Action> {
+        let Action::Run(Route::Log, command) = plain else { panic!("not strong: {plain:?}") };
         let eventual = match (with, kind) {
             (Some(mode), _) => mode == Consistency::Eventual,
             (None, CommandKind::Read) => self.readonly || self.chosen == Consistency::Eventual,
             (None, _) => self.chosen == Consistency::Eventual,
         };
         match kind {
-            _ if !eventual => vec![plain.to_owned()],
-            CommandKind::Read => vec![format!("local {plain}")],
-            CommandKind::Update => vec![format!("update {plain}")],
+            _ if !eventual => vec![plain.clone()],
+            CommandKind::Read => vec![Action::Run(Route::Local, command.clone())],
+            CommandKind::Update => vec![Action::Run(Route::EventualLog, command.clone())],
             CommandKind::Blind => {
                 let words = words(text);
                 let (name, args) = words.split_first().expect("there is a name");
                 let deletes =
                     !name.eq_ignore_ascii_case(b"set") && !name.eq_ignore_ascii_case(b"mset");
                 let (step, value) = if deletes { (1, None) } else { (2, Some(1)) };
-                let write = |part: &[Vec<u8>]| show_write(&part[0], value.map(|at| &part[at][..]));
-                args.chunks(step).map(|part| format!("stamp {}", write(part))).collect()
+                let write = |part: &[Vec<u8>]| {
+                    Write::new(Version::default(), &part[0], value.map(|at| &part[at][..]))
+                };
+                args.chunks(step).map(|part| Action::Stamp(vec![write(part)])).collect()
             }
         }
     }
@@ -191,7 +194,7 @@ proptest! {
         prop_assert_eq!(expected.len(), steps.len());
 
         let mut model = Model { start, chosen: start, readonly: false };
-        let ran = reference.take_commands();
+        let ran = unbatched(&reference.take_log());
         let (mut served, mut commands) = (Vec::new(), ran.iter());
         for (step, reply) in zip(&steps, &mut expected) {
             match *step {
@@ -203,7 +206,7 @@ proptest! {
             }
         }
         prop_assert_eq!(replies, expected);
-        prop_assert_eq!(&driven.take_commands(), &served);
+        prop_assert_eq!(unbatched(&driven.take_log()), served);
         prop_assert_eq!(driven.node.content(), reference.node.content());
     }
 }
