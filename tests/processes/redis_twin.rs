@@ -2,41 +2,61 @@
 //! byte: all types, keys, databases, deadlines and transactions, with odd arguments, in RESP2 and
 //! RESP3, from a client and from a script.
 //!
-//! It needs a `redis-server` on the path, of version 7.0 or newer. NodeSync replies as Redis 7.2
-//! does, and `commands.txt` says what 7.0 does otherwise. A failure names its seed and the commands
-//! before it.
+//! One test replays the conversations with Redis 8.8 in `recorded/`, and needs no Redis. The other
+//! one holds new conversations with the `redis-server` on the path, of version 7.0 or newer.
+//! `commands.txt` says which commands need a later one. A failure names the commands before it.
+//!
+//! After a change of `commands.txt`, record anew:
+//!
+//! ```sh
+//! RECORD_REDIS=/path/to/redis-server cargo test --test processes -- redis_twin::recorded
+//! ```
 
+mod connection;
 pub mod language;
-pub mod reply;
+mod recorder;
+mod recording;
+mod replay;
+mod reply;
 pub mod twins;
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::process::{Command, Stdio};
+use std::time::SystemTime;
 
 use crate::common::cluster::{Cluster, KillOnDrop};
 use crate::common::{Port, SOON, eventually, long, shared};
-use language::{Language, Speaker};
-use twins::{Connection, Difference, Twins};
+use connection::{Connection, Manner};
+use language::{GROUPS, Language, Speaker};
+use recorder::{Recorder, without_result};
+use recording::Recording;
+use replay::Replay;
+pub use twins::converse;
 
-/// Conversations, each with a seed of its own, and the rounds of each.
-const SEEDS: u64 = 12;
+/// Conversations with a running Redis. Three have RESP2, RESP3 and calls from scripts.
+const SEEDS: u64 = 3;
 const SEEDS_LONG: u64 = 90;
-const ROUNDS: usize = 8;
 
 /// Pairs of a node and a Redis that share the seeds of the long version.
 const PAIRS_LONG: usize = 3;
 
-/// Commands that are sent together in a round.
-const PIPELINE: usize = 50;
+/// The recordings must have each command that this version of Redis knows.
+const RECORDED_VERSION: &str = "8.8";
 
-/// Commands with chance in them, in a round.
-const DRAWS: usize = 3;
+/// The rounds of a recorded conversation. In every third one, scripts call the commands.
+const RECORDED_ROUNDS: usize = 6;
 
-/// The version of the `redis-server` on the path, or the reason why it is not used.
-fn redis_version() -> Result<String, String> {
-    let said = Command::new("redis-server").arg("--version").output();
-    let said = said.map_err(|error| format!("redis-server: {error}"))?;
+/// The Redis on the path.
+const REDIS: &str = "redis-server";
+
+/// Redis looks this often for clients whose wait is over.
+const QUICK_TIMEOUTS: [&str; 2] = ["--hz", "500"];
+
+/// The version of a `redis-server`, or the reason why it is not used.
+fn redis_version(program: &str) -> Result<String, String> {
+    let said = Command::new(program).arg("--version").output();
+    let said = said.map_err(|error| format!("{program}: {error}"))?;
     let said = String::from_utf8_lossy(&said.stdout).trim().to_owned();
     let version = said.split("v=").nth(1).and_then(|rest| rest.split(' ').next());
     let is_known = |version: &&str| !version.starts_with(|digit| digit < '7');
@@ -48,9 +68,13 @@ fn redis_version() -> Result<String, String> {
 
 /// A Redis of its own, or the reason why there is none.
 pub fn start_redis(options: &[&str]) -> Result<(KillOnDrop, Port), String> {
-    redis_version()?;
+    start(REDIS, options)
+}
+
+fn start(program: &str, options: &[&str]) -> Result<(KillOnDrop, Port), String> {
+    redis_version(program)?;
     let port = Port::take();
-    let mut command = Command::new("redis-server");
+    let mut command = Command::new(program);
     command.args(["--port", &port.number.to_string(), "--bind", "127.0.0.1"]);
     command.args(["--save", "", "--appendonly", "no"]).args(options).stdout(Stdio::null());
     // SORT … ALPHA follows the locale there.
@@ -60,12 +84,67 @@ pub fn start_redis(options: &[&str]) -> Result<(KillOnDrop, Port), String> {
     Ok((redis, port))
 }
 
+/// Seconds since 1970.
+fn now() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed()
+}
+
+#[test]
+fn recorded_commands_have_the_replies_of_redis() {
+    let _shared = shared();
+    if let Ok(program) = std::env::var("RECORD_REDIS") {
+        record(&program);
+    }
+    let cluster = Cluster::start(1, &[]);
+    let (language, mut differences) = (Language::new(RECORDED_VERSION), String::new());
+    for (group, resp) in recordings() {
+        let path = Recording::path(group, resp);
+        let Recording { time, exchanges, .. } = Recording::read(&path);
+        let mut node = Replay::begin(cluster.nodes[0].port, resp, now() - time);
+        if let Err(difference) = exchanges.iter().try_for_each(|it| node.compare(it)) {
+            writeln!(differences, "{path}: {difference}").unwrap();
+        }
+        let missing = without_result(&language.commands(group), &exchanges);
+        if !missing.is_empty() {
+            writeln!(differences, "{path} has no result of {missing:?}: record anew").unwrap();
+        }
+    }
+    assert!(differences.is_empty(), "\n{differences}");
+}
+
+/// Each group of commands is the favourite of one recording in each version of RESP.
+fn recordings() -> impl Iterator<Item = (&'static str, u64)> {
+    GROUPS.into_iter().flat_map(|group| [(group, 2), (group, 3)])
+}
+
+/// Replaces the recordings by conversations with this `redis-server`.
+fn record(program: &str) {
+    let version = redis_version(program).unwrap();
+    let (_redis, port) = start(program, &QUICK_TIMEOUTS).unwrap();
+    let language = Language::new(&version);
+    for (seed, (group, resp)) in (SEEDS_LONG..).zip(recordings()) {
+        let mut speaker = Speaker::new(&language, seed);
+        speaker.favourite = group;
+        let (mut redis, time) = (Recorder::begin(port.number, resp), now());
+        for round in 0..RECORDED_ROUNDS {
+            redis.round(
+                &mut speaker,
+                if round % 3 == 2 { Manner::Scripts } else { Manner::Pipeline },
+            );
+        }
+        redis.cover(&mut speaker, &language.commands(group));
+        redis.inspect_databases();
+        let recording = Recording { version: version.clone(), time, exchanges: redis.exchanges };
+        recording.write(&Recording::path(group, resp));
+    }
+}
+
 #[test]
 fn random_commands_have_the_replies_of_redis() {
     let _shared = shared();
-    if let Err(reason) = redis_version() {
+    if let Err(reason) = redis_version(REDIS) {
         // Past the capture of the test's output.
-        writeln!(io::stderr(), "SKIPPED: no comparison with Redis: {reason}").unwrap();
+        writeln!(io::stderr(), "SKIPPED: no comparison with a running Redis: {reason}").unwrap();
         return;
     }
     // A conversation keeps one processor busy at most, so the long version has several at once.
@@ -80,11 +159,10 @@ fn random_commands_have_the_replies_of_redis() {
 
 /// Starts a node and a Redis, and holds a conversation for each seed. Returns the differences.
 fn compare(seeds: impl Iterator<Item = u64>) -> String {
-    // Redis looks this often for clients whose wait is over.
-    let (_redis, port) = start_redis(&["--hz", "500"]).unwrap();
+    let (_redis, port) = start_redis(&QUICK_TIMEOUTS).unwrap();
     let cluster = Cluster::start(1, &[]);
     let ports = [cluster.nodes[0].port, port.number];
-    let language = Language::new(&redis_version().unwrap());
+    let language = Language::new(&redis_version(REDIS).unwrap());
     let mut differences = String::new();
     for seed in seeds {
         if let Err(difference) = converse(seed, &language, ports) {
@@ -92,28 +170,4 @@ fn compare(seeds: impl Iterator<Item = u64>) -> String {
         }
     }
     differences
-}
-
-/// Holds a conversation up to the first difference.
-pub fn converse(seed: u64, language: &Language, ports: [u16; 2]) -> Result<(), Difference> {
-    let mut speaker = Speaker::new(language, seed);
-    let mut twins = Twins::meet(ports, if seed.is_multiple_of(2) { 2 } else { 3 });
-    for _ in 0..ROUNDS {
-        let mut commands: Vec<_> = (0..PIPELINE).map(|_| speaker.command()).collect();
-        commands.push(vec![b"DISCARD".into()]);
-        twins.by_scripts = seed % 3 == 2;
-        twins.compare(commands)?;
-        twins.by_scripts = false;
-        for _ in 0..DRAWS {
-            twins.draw(speaker.command_of("draws"))?;
-        }
-        twins.walk(speaker.command_of("walks"))?;
-        twins.copy(speaker.command_of("copies"))?;
-        twins.compare_keys()?;
-    }
-    for database in ["0", "1", "15"] {
-        twins.compare(vec![vec![b"SELECT".into(), database.into()]])?;
-        twins.compare_keys()?;
-    }
-    Ok(())
 }

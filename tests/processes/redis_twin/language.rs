@@ -1,6 +1,6 @@
 //! Draws commands from the language of `commands.txt`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use nodesync::rng::Rng;
 
@@ -8,7 +8,7 @@ use nodesync::rng::Rng;
 pub type Words = Vec<Vec<u8>>;
 
 /// The groups from which most commands come, and that of transactions and of the connection itself.
-const GROUPS: [&str; 8] =
+pub const GROUPS: [&str; 8] =
     ["computed", "strings", "lists", "hashes", "sets", "sorted-sets", "streams", "keys"];
 const CONNECTION: &str = "connection";
 
@@ -38,6 +38,12 @@ impl Language {
         }
         Language(choices)
     }
+
+    /// The names of the commands in a group.
+    pub fn commands(&self, group: &str) -> BTreeSet<&'static str> {
+        let names = self.0[group].iter().filter_map(|choice| choice.split(' ').next());
+        names.filter(|name| name.starts_with(char::is_uppercase)).collect()
+    }
 }
 
 /// Draws commands; the same seed draws the same ones.
@@ -45,7 +51,7 @@ pub struct Speaker<'a> {
     language: &'a Language,
     pub rng: Rng,
     /// Half of the commands come from this group.
-    favourite: &'static str,
+    pub favourite: &'static str,
     /// The last `<next>`.
     number: u64,
 }
@@ -133,6 +139,18 @@ impl<'a> Speaker<'a> {
 
 fn one_of<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
     choices[rng.below(choices.len() as u64) as usize]
+}
+
+/// A command with a key behind its name. In the end of the line are its other words.
+pub fn about(name: &str, key: &[u8], others: &str) -> Words {
+    let mut words = vec![name.into(), key.into()];
+    words.extend(others.split_terminator(' ').map(Vec::from));
+    words
+}
+
+/// The words of a line.
+pub fn words(line: &str) -> Words {
+    line.split(' ').map(Vec::from).collect()
 }
 
 /// The name of a command in capitals.

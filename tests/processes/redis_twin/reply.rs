@@ -35,7 +35,7 @@ impl Reply {
                 let mut text = Vec::new();
                 from.take(len + 2).read_to_end(&mut text).expect("the text");
                 text.truncate(len as usize);
-                Reply::One(kind, without_sign(text))
+                Reply::One(kind, without_registers(without_sign(text)))
             }
             (_, Ok(count)) => Reply::Many(kind, (0..count).map(|_| Reply::read(from)).collect()),
         }
@@ -43,6 +43,10 @@ impl Reply {
 
     pub fn is_error(&self) -> bool {
         matches!(self, Reply::One('-', _))
+    }
+
+    pub fn is_queued(&self) -> bool {
+        matches!(self, Reply::One('+', text) if text == b"QUEUED")
     }
 
     pub fn items(&self) -> &[Reply] {
@@ -97,11 +101,25 @@ fn without_sign(text: Vec<u8>) -> Vec<u8> {
     if text == b"-0" { b"0".into() } else { text }
 }
 
-/// True if both replies say the same.
-pub fn are_alike(command: &Words, own: &Reply, redis: &Reply) -> bool {
+/// Replaces the registers of a large HyperLogLog by their checksum (FNV-1a). Their 12 KB of bits
+/// would fill the recordings, and tell a reader nothing.
+fn without_registers(text: Vec<u8>) -> Vec<u8> {
+    if !text.starts_with(b"HYLL") || text.len() < 100 {
+        return text;
+    }
+    let (header, registers) = text.split_at(16);
+    let checksum = registers.iter().fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
+        (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
+    });
+    let summary = format!("({} bytes with checksum {checksum:016x})", registers.len());
+    [header, summary.as_bytes()].concat()
+}
+
+/// True if both replies say the same. Redis has given its reply `age` seconds earlier.
+pub fn are_alike(command: &Words, own: &Reply, redis: &Reply, age: i64) -> bool {
     own == redis
         || in_order(command, own) == in_order(command, redis)
-        || tells_time(command) && differ_in_time(own, redis)
+        || differ_in_time(&name(command), own, redis, age)
         || name(command) == "OBJECT" && is_same_encoding(own, redis)
         || name(command).starts_with("GEO") && differ_in_digits(own, redis)
         || name(command) == "GET" && differ_in_cached_count(own, redis)
@@ -126,6 +144,7 @@ fn differ_in_cached_count(own: &Reply, redis: &Reply) -> bool {
 fn in_order(command: &Words, reply: &Reply) -> Reply {
     let name = name(command);
     let with_values = match &name[..] {
+        "HSCAN" if command.iter().any(|word| word == b"NOVALUES") => false,
         "HGETALL" | "HSCAN" | "ZSCAN" => true,
         // In RESP3 each pair is an item.
         "HRANDFIELD" | "ZRANDMEMBER" => {
@@ -149,25 +168,31 @@ fn in_order(command: &Words, reply: &Reply) -> Reply {
     }
 }
 
-/// True if the reply depends on the moment at which a server got this command, or an earlier one.
-fn tells_time(command: &Words) -> bool {
-    ["TTL", "EXPIRETIME", "PEXPIRETIME"].contains(&name(command).trim_start_matches('H'))
-}
-
-/// True if two times differ by less than this test may take.
-fn differ_in_time(own: &Reply, redis: &Reply) -> bool {
+/// True if both tell the same TTL or expiry time, but for the moment at which they were asked.
+fn differ_in_time(name: &str, own: &Reply, redis: &Reply, age: i64) -> bool {
+    /// The time that the test may take between two commands, in seconds.
+    const TOLERANCE: i64 = 60;
+    // An expiry at a given time has come nearer since Redis was asked. One that counts from its
+    // command is later by as much.
+    let (shift, unit) = match name.trim_start_matches('H') {
+        "TTL" => (-age, 1),
+        "PTTL" => (-age, 1000),
+        "EXPIRETIME" => (age, 1),
+        "PEXPIRETIME" => (age, 1000),
+        _ => return false,
+    };
     // One for each field.
     if let (Reply::Many(_, own), Reply::Many(_, redis)) = (own, redis) {
-        let is_near = |(own, redis)| own == redis || differ_in_time(own, redis);
+        let is_near = |(own, redis)| own == redis || differ_in_time(name, own, redis, age);
         return own.len() == redis.len() && own.iter().zip(redis).all(is_near);
     }
-    let number = |reply: &Reply| match reply {
-        Reply::One(':', digits) => str::from_utf8(digits).ok()?.parse::<u64>().ok(),
-        _ => None,
+    // Smaller numbers are codes, such as -1 for a key that does not expire.
+    let time = |reply: &Reply| match reply {
+        Reply::One(':', digits) => str::from_utf8(digits).ok()?.parse().ok().filter(|it| *it > 50),
+        _ => None::<i64>,
     };
-    let (Some(own), Some(redis)) = (number(own), number(redis)) else { return false };
-    let is_in_millis = own > 100_000_000_000;
-    own > 50 && own.abs_diff(redis) <= if is_in_millis { 60_000 } else { 60 }
+    let (Some(own), Some(redis)) = (time(own), time(redis)) else { return false };
+    [0, shift].iter().any(|shift| (own - redis - shift * unit).abs() <= TOLERANCE * unit)
 }
 
 /// True if Redis's encoding differs from ours by the history of the value: it tells how a text was
