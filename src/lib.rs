@@ -60,10 +60,10 @@
 //!
 //! Only `node` and `tools` name threads, channels and sockets (and [`client`] with `tls`, which are
 //! a socket). Only the disk and the data directory of `wal`, `admin` and `tools` name files; beside
-//! them, `config` reads the files of passwords, `tls` those of certificates, and `node/info.rs`
-//! `/proc`. Only `clock` reads a real clock for the rooms below `node`. `replica` and `service`
-//! depend on nothing but their inputs, so that the simulator runs the very code of the server.
-//! `tests/tidy.rs` checks all of this.
+//! them, `config` reads the files of passwords, `tls` those of certificates, and two files of
+//! `node` read `/proc`. Only `clock` reads a real clock for the rooms below `node`. `replica` and
+//! `service` depend on nothing but their inputs, so that the simulator runs the very code of the
+//! server. `tests/tidy.rs` checks all of this.
 //!
 //! # The features
 //!

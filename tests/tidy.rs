@@ -176,13 +176,13 @@ const EXCEPTIONS: &[Exception] = &[
     ),
     except(
         "files",
-        "src/node/info.rs",
+        "src/node/server_commands/info.rs",
         "std::fs::read_to_string",
         "INFO reads the process's memory from /proc",
     ),
     except(
         "files",
-        "src/node/memory.rs",
+        "src/node/process/memory.rs",
         "std::fs::read_to_string",
         "the memory that the process may use is in /proc and in the control group's files",
     ),
@@ -491,7 +491,7 @@ fn the_rules_find_what_breaks_them() {
     assert!(uses("src/protocol/run.rs", "fn f(x: crate::replica::Replica) {}"));
     assert!(uses("src/protocol/run.rs", "use crate::clock::Now;"));
     assert!(uses("src/testing/sim/mod.rs", "use crate::node;"));
-    assert!(uses("src/node/core.rs", "use crate::testing::sim::Cluster;"));
+    assert!(uses("src/node/state/core.rs", "use crate::testing::sim::Cluster;"));
     assert!(uses("src/service/shell.rs", "use crate::wal::Wal;"));
     assert!(uses("src/main.rs", "use nodesync::store::Store;"));
     assert!(uses("src/newcomer.rs", ""));
@@ -507,7 +507,7 @@ fn the_rules_find_what_breaks_them() {
     assert!(names("src/replica/mod.rs", "use std::collections::HashMap;"));
     assert!(names("src/service/shell.rs", "use std::sync::{Arc, Mutex};"));
     assert!(!names("src/service/shell.rs", "use std::sync::Arc;"));
-    assert!(!names("src/node/core.rs", "use std::thread;"));
+    assert!(!names("src/node/state/core.rs", "use std::thread;"));
     assert!(names("src/nodes.rs", "use std::thread;"));
     let shape = |text: &str| shapeless(&Source::new("src/x.rs", text));
     assert_eq!(shape(&format!("//!\n// {}\n", "ä".repeat(COLUMNS_MAX - 3))), [""; 0]);

@@ -1,13 +1,35 @@
 //! A node: the only room with threads, channels and sockets.
 //!
+//! # Folders
+//!
+//! A folder uses only folders below it in this table. The upper ones hold the code of threads, the
+//! lower ones the state that threads share. `tests/tidy.rs` refuses a circle of imports between
+//! folders, and between the files of each.
+//!
+//! | folder | what it holds |
+//! |---|---|
+//! | `lifecycle` | recovery, `--join`, the start of all threads, the notice before a stop |
+//! | `frontend` | the threads that accept connections and serve clients |
+//! | `web` | HTTP: the live page, metrics, health checks |
+//! | `workers` | the threads for the log, the store, snapshots, timers, scripts and pops |
+//! | `server_commands` | INFO, CONFIG SET, CLIENT, MEMBER, BACKUP: commands about the node |
+//! | `groups` | the thread that talks with other groups |
+//! | `peers` | the threads that talk with the other members, and the failure detector |
+//! | `state` | `Shared`, the core's lock, the queues to threads, publish and subscribe |
+//! | `monitoring` | statistics, samples and events |
+//! | `clients` | the tables of connected, blocked and caching clients, and their memory |
+//! | `links` | the outbound link to each member, which any thread may write to |
+//! | `threading` | the pool of threads, their ways to wait, and [`Stop`] |
+//! | `process` | memory limits, files, logging, the service manager |
+//!
 //! # Thread map
 //!
 //! | thread | waits for | does | file |
 //! |---|---|---|---|
-//! | `listener` | a connection | gives it to a front end | `clients/listener.rs` |
-//! | `http` | a connection | the same for `--http ADDRESS` | `clients/listener.rs` |
-//! | `poll-i` | clients, answers | serves many (`--io poll`), or listeners | `clients/loops.rs` |
-//! | `client-i` | its client, its answer | serves one (`--io threads`) | `clients/threads.rs` |
+//! | `listener` | a connection | gives it to a front end | `frontend/listener.rs` |
+//! | `http` | a connection | the same for `--http ADDRESS` | `frontend/listener.rs` |
+//! | `poll-i` | clients, answers | serves many (`--io poll`), subscribers | `frontend/loops.rs` |
+//! | `client-i` | its client, its answer | serves one (`--io threads`) | `frontend/threads.rs` |
 //! | `client-i` | a browser, a scraper | speaks HTTP, or relays a session | `web/mod.rs` |
 //! | `reader-p` | frames of peer p | decodes them, steps the core | `peers/receiver.rs` |
 //! | `replicate-p` | notes of its link | owns the stream to peer p | `peers/sender.rs` |
@@ -20,14 +42,14 @@
 //! | `snapshot` | jobs | snapshots, spare log segments, digests | `workers/snapshot.rs` |
 //! | `backup` | `--backup-every` | copies snapshots elsewhere | `workers/backups.rs` |
 //! | `sweep` | the next deadline of a key | lets time pass in the log | `workers/sweep.rs` |
-//! | `pop` | elements of keys | pops for the clients that wait for them | `pops.rs` |
-//! | `script` | jobs, answers | runs the scripts of this node's clients | `scripts.rs` |
+//! | `pop` | elements of keys | pops for the clients that wait for them | `workers/pop.rs` |
+//! | `script` | jobs, answers | runs the scripts of this node's clients | `workers/script.rs` |
 //! | `groups` | errands, calls | talks with other groups, moves slots | `groups/mod.rs` |
-//! | `log` | lines of the log | writes them to standard error | `logging.rs` |
+//! | `log` | lines of the log | writes them to standard error | `process/logging.rs` |
 //!
-//! `client-i` and `reader-p` are threads of one pool (`clients/pool.rs`). `log` belongs to the
-//! process and is never joined. All others are spawned by `startup.rs`. The thread that calls
-//! [`Node::run_until_stopped`] waits for the end.
+//! `client-i` and `reader-p` are threads of one pool (`threading/pool.rs`). `log` belongs to the
+//! process and is never joined. All others are spawned by `lifecycle/startup.rs`. The thread that
+//! calls [`Node::run_until_stopped`] waits for the end.
 //!
 //! ```text
 //!   poll-i, client-i ──┐                    ┌──▶ wal ──────┐ released messages
@@ -40,23 +62,23 @@
 //! ```
 //!
 //! The waits have no cycle. Clients wait for `apply`, `snapshot` waits for `wal` (by
-//! `durable_snapshot` in `core.rs`), and `wal` and `apply` wait for no other thread. Queues are
-//! unbounded, so no send blocks (`queues.rs`).
+//! `durable_snapshot` in `state/core.rs`), and `wal` and `apply` wait for no other thread. Queues
+//! are unbounded, so no send blocks (`state/queues.rs`).
 //!
 //! # Lock order
 //!
 //! A thread that holds a lock takes only locks further down:
 //!
-//! 1. a link's output (`peers/link.rs`): only the link's thread waits for it, all others try it;
-//! 2. the core's shell (`core.rs`);
+//! 1. a link's output (`links/link.rs`): only the link's thread waits for it, all others try it;
+//! 2. the core's shell (`state/core.rs`);
 //! 3. a link's posted messages;
 //! 4. the numbers of publications, or the table of listeners or of cached keys with a client's
-//!    messages and a mailbox behind it (`pubsub.rs`, `caches.rs`), or the clients that wait for
-//!    elements (`pops.rs`);
+//!    messages and a mailbox behind it (`state/pubsub.rs`, `clients/caches.rs`), or the clients
+//!    that wait for elements (`clients/pops.rs`);
 //! 5. the rest, each of them alone: inboxes, the store's slots (several in ascending order), the
 //!    tables of clients, strangers, contacts and pool threads, mailboxes, repeated warnings, lines
-//!    of the log (`logging.rs`), the log's spare segments (`wal/spare.rs`), and the cause, the
-//!    request and the sockets of [`Stop`] (`stop.rs`).
+//!    of the log (`process/logging.rs`), the log's spare segments (`wal/spare.rs`), and the cause,
+//!    the request and the sockets of [`Stop`] (`threading/stop.rs`).
 //!
 //! No lock is held across blocking I/O, except for a link's output. The link's thread holds that
 //! while it writes to the peer, and while it reads the chunks of a snapshot from the disk. Other
@@ -70,72 +92,21 @@
 //! waiting thread; the client sees the answer only if its connection is still open. Then all
 //! threads end, in this order: clients and readers, the listener and the loops, the timers and the
 //! detector, the links, and finally `apply`, `wal` and `snapshot`. Each is joined.
-//!
-//! # Import order
-//!
-//! A file imports only files of the lines above its own, so no two files need each other. (Only
-//! `startup` builds the [`Node`] of this file.)
-//!
-//! ```text
-//!   address_space   files   hot_keys   supervisor   timeline   clients/traffic
-//!   clients/{memory pushes registry pool waiter watched descriptors}   peers/{contacts cuts}
-//!   folds   logging   samples   stages   statistics   stop   watchers   wishes   newcomer
-//!   clients/mailbox   groups/mailbox   peers/{output relay}   events   recovery
-//!   clients/strangers   peers/link
-//!   queues   caches   waits
-//!   core
-//!   shared
-//!   configure   members   backup
-//!   info   pubsub   pops   workers/*   peers/{dial detector}
-//!   farewell   scripts   groups/{handshake news}
-//!   groups/{links mod}
-//!   clients/view   peers/sender
-//!   peers/roster
-//!   peers/receiver   web
-//!   clients/connection
-//!   clients/{conn threads external}
-//!   clients/{loops listener}
-//!   startup
-//! ```
 
-mod address_space;
-mod backup;
-mod caches;
-pub(crate) mod clients;
-mod configure;
-mod core;
-mod events;
-mod farewell;
-mod files;
-mod folds;
+mod clients;
+mod frontend;
 mod groups;
-mod hot_keys;
-mod info;
-mod logging;
-mod members;
-mod memory;
-mod newcomer;
+mod lifecycle;
+mod links;
+mod monitoring;
 mod peers;
-mod pops;
-mod pubsub;
-mod queues;
-mod recovery;
-mod samples;
-mod scripts;
-mod shared;
-mod stages;
-mod startup;
-mod statistics;
-mod stop;
-mod supervisor;
+mod process;
+mod server_commands;
+mod state;
 #[cfg(test)]
 mod tests;
-mod timeline;
-mod users;
-mod waits;
-mod watchers;
+mod threading;
 mod web;
-mod wishes;
 mod workers;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
@@ -148,17 +119,19 @@ use crossbeam_channel::Sender;
 
 use crate::config::{Config, Http};
 use crate::replica::Input;
-#[doc(hidden)] // For the program of this crate.
-pub use address_space::limit as address_limit;
-use clients::listener;
 #[doc(hidden)] // For front ends outside of this crate, such as the one of a benchmark.
-pub use clients::{ExternalClient, ExternalNext};
-pub use logging::{Log, LogStyle};
-pub use memory::MemoryLimits;
-use peers::contacts::Sign;
-use queues::SnapshotWork;
-use shared::Shared;
-pub use stop::{Fatal, Stop};
+pub use frontend::external::{ExternalClient, ExternalNext};
+use frontend::listener;
+use lifecycle::{maintenance, recovery, startup};
+use links::contacts::Sign;
+#[doc(hidden)] // For the program of this crate.
+pub use process::address_space::limit as address_limit;
+use process::logging;
+pub use process::logging::{Log, LogStyle};
+pub use process::memory::MemoryLimits;
+use state::queues::SnapshotWork;
+use state::shared::Shared;
+pub use threading::stop::{Fatal, Stop};
 
 /// The longest time that an orderly stop waits for the transfer of the leadership and for current
 /// requests.
@@ -243,7 +216,7 @@ impl Node {
         // Their waits end, and they get their replies.
         shared.clients.wake();
         if !shared.stop.has_failed() {
-            farewell::say(shared);
+            maintenance::say(shared);
         }
         // A leader transfers its leadership (thesis §3.10), so that the others need no time-out.
         shared.core.step([Input::Stop]);
@@ -283,7 +256,7 @@ impl Node {
         // queues.
         shared.core.stop_workers();
         let _ = shared.snapshot_work.send(SnapshotWork::Stop);
-        shared.folds.finish();
+        shared.log_limiter.finish();
         let links = std::mem::take(&mut *shared.link_threads.lock());
         for thread in links.into_iter().chain(threads) {
             if thread.join().is_err() {

@@ -24,7 +24,7 @@ pub enum ApplyWork {
 /// Carries out the decisions of a step. [`Shell::route`](super::Shell::route) calls its methods
 /// under the core's lock, in the order that the effects need. So no method may block.
 ///
-/// There is one call without the lock: after a sync, `Core::release` (node/core.rs) posts the
+/// There is one call without the lock: after a sync, `Core::release` (node/state/core.rs) posts the
 /// messages that waited for the disk. That is sound because a replica accepts messages in any
 /// order.
 pub trait Outside {

@@ -2,8 +2,8 @@
 //! steps the [`Replica`], keeps the client of each waiting request, and passes the [`Effects`] of a
 //! step to the [`Outside`] in the order that they need.
 //!
-//! A node keeps its shell behind one lock (`node/core.rs`); the simulator keeps one for each of its
-//! nodes. A caller's turn has three parts:
+//! A node keeps its shell behind one lock (`node/state/core.rs`); the simulator keeps one for each
+//! of its nodes. A caller's turn has three parts:
 //!
 //! 1. under the lock: [`Shell::begin_turn`], then [`Shell::step`], [`Shell::ask`] and the like;
 //! 2. still under the lock: [`Shell::route`]. So two turns can never reorder work for the log, for

@@ -36,8 +36,9 @@ fn every_function_that_is_named_exists() {
     assert_none("a function is not there", &pages.iter().flat_map(wrong_steps).collect::<Vec<_>>());
     let count: usize = pages.iter().map(|page| page.text.matches(".rs:").count()).sum();
     assert!(count > 100, "only {count} references to functions");
-    let text = "`src/node/core.rs:walk` and `src/core.rs:ask`, not `src/node/core.rs:ask`";
-    let expected = ["src/node/core.rs:walk", "src/core.rs:ask"];
+    let text =
+        "`src/node/state/core.rs:walk` and `src/core.rs:ask`, not `src/node/state/core.rs:ask`";
+    let expected = ["src/node/state/core.rs:walk", "src/core.rs:ask"];
     assert_eq!(
         wrong_steps(&Page::new("a", text)),
         expected.map(|it| format!("a:1: there is no {it}"))

@@ -5,12 +5,13 @@
 //! have to stop. So clients never get the last ones: what the log, the snapshots and the links to
 //! the peers may need at a time is set aside, and `--maxclients` is lowered to the rest.
 //!
-//! A limit on addresses (`address_space.rs`) lowers the number of connections that need a thread.
+//! A limit on addresses (`process/address_space.rs`) lowers the number of connections that need a
+//! thread.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::{Config, Io, PeerAddress};
-use crate::node::address_space;
+use crate::node::process::address_space;
 
 /// Connections that are served beyond `maxclients`. Only the first byte tells a peer from a client,
 /// so the node must accept first. A refused client must also be able to read the reason.

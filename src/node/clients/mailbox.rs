@@ -6,14 +6,16 @@
 //! mail takes the mark and wakes the loop.
 
 use std::io;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mio::Waker;
 use parking_lot::Mutex;
 
-use super::registry::{ConnectedClient, NewConnection};
+use super::counted::Counted;
 use crate::service::{Answer, Inbox, SessionDriver, Ticket};
+use crate::tls::Tls;
 
 /// The loops of a node, for the listener.
 pub struct Loops {
@@ -36,10 +38,23 @@ pub struct Eviction {
     pub reason: &'static [u8],
 }
 
+/// A new connection on its way to a front end.
+pub struct NewConnection {
+    /// The socket.
+    pub stream: TcpStream,
+    /// Its TLS, if it uses any.
+    pub tls: Option<Tls>,
+    /// The other end's address.
+    pub address: SocketAddr,
+    /// Counts the connection as long as it is open.
+    pub counted: Counted,
+}
+
 /// A client on its way from its thread to a loop, which can send it messages at any time.
 pub struct MovedClient {
     pub connection: NewConnection,
-    pub client: Arc<ConnectedClient>,
+    /// The id of the client, which stays in the registry meanwhile.
+    pub id: u64,
     pub driver: SessionDriver,
 }
 

@@ -1,8 +1,8 @@
 //! The messages that wait for one client, which no request has asked for.
 //!
 //! The sender makes one [`Said`] for all receivers and puts it into the queue of each
-//! ([`ConnectedClient::tell`](super::ConnectedClient::tell)). That never waits. The client's loop
-//! writes the messages between two replies (`conn.rs`).
+//! ([`ConnectedClient::tell`](super::registry::ConnectedClient::tell)). That never waits. The
+//! client's loop writes the messages between two replies (`frontend/conn.rs`).
 //!
 //! A thread of `--io threads` sleeps in `read` and cannot write messages meanwhile. So a client
 //! moves from its thread to a loop when it begins to listen. Then there is only one way of

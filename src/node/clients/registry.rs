@@ -10,15 +10,15 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use super::commands::{Blocked, Pause};
+use super::counted::Counted;
 use super::mailbox::Mailbox;
 use super::memory::ClientMemory;
+use super::pause::Pause;
 use super::pushes::{Added, Pushes, Said};
 use super::traffic::{NetBytes, Traffic};
-use crate::node::files::OutgoingSnapshot;
-use crate::protocol::{Answered, JobEnd, Profile};
+use crate::node::process::files::OutgoingSnapshot;
+use crate::protocol::{Answered, JobEnd, Profile, Unblocked};
 use crate::service::Inbox;
-use crate::tls::Tls;
 use crate::types::Index;
 
 /// The clients of a node, and its counters for INFO.
@@ -107,6 +107,18 @@ pub enum BackupState {
     Wanted(Index, Counted),
     /// It reads this snapshot.
     Open(OutgoingSnapshot, Counted),
+}
+
+/// Whether a command of a client waits for an event, so that CLIENT UNBLOCK can end it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Blocked {
+    /// The client does not wait, or cannot be unblocked.
+    #[default]
+    No,
+    /// The client waits.
+    Yes,
+    /// CLIENT UNBLOCK has ended the wait, and the client has no reply yet.
+    Ended(Unblocked),
 }
 
 /// One client.
@@ -282,39 +294,6 @@ impl ConnectedClient {
     pub fn take_uncounted(&self) -> Option<Answered> {
         let uncounted = &mut self.latest.lock().uncounted;
         (!uncounted.is_empty()).then(|| std::mem::take(uncounted))
-    }
-}
-
-/// A new connection on its way to a front end.
-pub struct NewConnection {
-    /// The socket.
-    pub stream: TcpStream,
-    /// Its TLS, if it uses any.
-    pub tls: Option<Tls>,
-    /// The other end's address.
-    pub address: SocketAddr,
-    /// Counts the connection as long as it is open.
-    pub counted: Counted,
-}
-
-/// Counts one, for as long as this value lives.
-pub struct Counted(Arc<AtomicUsize>);
-
-impl Counted {
-    fn new(counter: &Arc<AtomicUsize>) -> Counted {
-        counter.fetch_add(1, Ordering::Relaxed);
-        Counted(Arc::clone(counter))
-    }
-
-    fn up_to(max: usize, counter: &Arc<AtomicUsize>) -> Option<Counted> {
-        let counted = Counted::new(counter);
-        (counter.load(Ordering::Relaxed) <= max).then_some(counted)
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

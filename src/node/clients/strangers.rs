@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::mailbox::{Eviction, Mailbox};
-use crate::node::peers::output::AT_ONCE;
+use crate::node::links::output::AT_ONCE;
 
 /// The longest time that a connection may stay a stranger.
 pub const PATIENCE: Duration = Duration::from_secs(10);

@@ -11,9 +11,9 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
-use super::handshake;
-use super::mailbox::{LinkNews, Linked};
-use crate::node::shared::Shared;
+use crate::node::peers::group_handshake;
+use crate::node::state::groups_thread::{LinkNews, Linked};
+use crate::node::state::shared::Shared;
 use crate::service::groups::{GroupInput, Way};
 use crate::tls::{Tls, Wire};
 use crate::wire::calls::{put_frame, take_frame};
@@ -75,7 +75,7 @@ impl Links {
         match news {
             LinkNews::Accepted(linked) => {
                 if let Err(error) = self.add(linked, None) {
-                    shared.folds.warn(&format!("Cannot serve another group: {error}"));
+                    shared.log_limiter.warn(&format!("Cannot serve another group: {error}"));
                 }
             }
             LinkNews::Dialled(address, linked) => {
@@ -88,7 +88,7 @@ impl Links {
                             error.kind(),
                             ErrorKind::PermissionDenied | ErrorKind::InvalidData
                         ) {
-                            shared.folds.warn(&format!("No calls to {address}: {error}"));
+                            shared.log_limiter.warn(&format!("No calls to {address}: {error}"));
                         }
                         self.inputs.extend(calls.iter().map(|(it, _)| GroupInput::Unsent(*it)));
                     }
@@ -119,7 +119,7 @@ impl Links {
             return self.put_call(*way, number, &bytes);
         }
         if !self.dialling.contains_key(address) {
-            handshake::dial(shared, address);
+            group_handshake::dial(shared, address);
         }
         self.dialling.entry(address.to_owned()).or_default().push((number, bytes));
     }
@@ -201,7 +201,7 @@ impl Links {
         let _ = self.registry.deregister(&mut link.stream);
         self.readable.remove(&way);
         if error.kind() == ErrorKind::InvalidData {
-            shared.folds.warn(&format!("A link between groups is closed: {error}"));
+            shared.log_limiter.warn(&format!("A link between groups is closed: {error}"));
         }
         if let Some(address) = link.address {
             self.dialled.remove(&address);

@@ -13,9 +13,7 @@
 //! 3. `src/service/groups/router.rs:ended` gives them to the client, or sends again what was
 //!    elsewhere.
 
-pub mod handshake;
 mod links;
-pub mod mailbox;
 pub mod news;
 
 use std::io::{self, ErrorKind};
@@ -27,11 +25,12 @@ use bytes::Bytes;
 use mio::{Events, Poll, Token, Waker};
 
 use self::links::Links;
-use self::mailbox::GroupsMailbox;
-use super::scripts::JobOwner;
-use super::shared::Shared;
-use super::stop::Fatal;
 use crate::clock::Now;
+use crate::node::state::groups_thread::GroupsMailbox;
+use crate::node::state::pubsub;
+use crate::node::state::script_thread::JobOwner;
+use crate::node::state::shared::Shared;
+use crate::node::threading::stop::Fatal;
 use crate::protocol::{Job, ServerInfo};
 use crate::service::groups::{Facts, GroupNode, GroupSettings, Groups, Way};
 use crate::service::{Answer, Contender, Inbox, ReplyTo, Request, RequestHandle, Ticket};
@@ -174,7 +173,7 @@ impl GroupNode for Node<'_> {
     }
 
     fn publish(&mut self, publication: &Publication) {
-        self.shared.pubsub.publish_in_group(self.shared, publication);
+        pubsub::publish_in_group(self.shared, publication);
     }
 
     fn call(&mut self, address: &str, number: u64, bytes: Bytes) {
@@ -186,7 +185,7 @@ impl GroupNode for Node<'_> {
     }
 
     fn log(&mut self, line: String) {
-        self.shared.folds.warn(&line);
+        self.shared.log_limiter.warn(&line);
     }
 
     fn fail(&mut self, reason: String) {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::node::shared::Shared;
+use crate::node::state::shared::Shared;
 use crate::types::Term;
 use crate::types::groups::{Layout, SlotSet, Title};
 

@@ -1,13 +1,13 @@
 //! The detector thread: owns the [`FailureDetector`], and tells the core and the log which peers
-//! are suspected and which have recovered. Signs of life reach it through `contacts.rs`.
+//! are suspected and which have recovered. Signs of life reach it through `links/contacts.rs`.
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use log::Level;
 
-use super::contacts::Sign;
 use crate::clock::Now;
-use crate::node::shared::Shared;
+use crate::node::links::contacts::Sign;
+use crate::node::state::shared::Shared;
 use crate::replica::Input;
 use crate::replica::detector::{FailureDetector, Liveness};
 use crate::types::NodeId;

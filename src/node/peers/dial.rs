@@ -4,9 +4,9 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
-use super::contacts::Sign;
 use crate::config::PeerAddress;
-use crate::node::shared::Shared;
+use crate::node::links::contacts::Sign;
+use crate::node::state::shared::Shared;
 use crate::tls::Wire;
 use crate::types::NodeId;
 use crate::wire::handshake::{self, HandshakeError};

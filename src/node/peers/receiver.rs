@@ -9,12 +9,13 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use super::dial::{HANDSHAKE_TIMEOUT, dial, gone, nonce, read_message, refuse};
-use super::link::LinkNote;
-use crate::node::clients::Stranger;
-use crate::node::files::IncomingSnapshot;
-use crate::node::groups;
-use crate::node::queues::SnapshotWork;
-use crate::node::shared::Shared;
+use super::group_handshake;
+use crate::node::clients::strangers::Stranger;
+use crate::node::links::link::LinkNote;
+use crate::node::process::files::IncomingSnapshot;
+use crate::node::state::pubsub;
+use crate::node::state::queues::SnapshotWork;
+use crate::node::state::shared::Shared;
 use crate::replica::{Envelope, Input};
 use crate::tls::{Demand, Tls, Wire};
 use crate::types::NodeId;
@@ -44,7 +45,7 @@ pub fn serve(
     let peer = match accept(shared, wire, &mut claimed) {
         Ok(Some(peer)) => peer,
         // Without a descriptor the stream closes, and its caller asks another member.
-        Ok(None) => return drop(groups::handshake::hand_over(shared, stream, tls)),
+        Ok(None) => return drop(group_handshake::hand_over(shared, stream, tls)),
         Err(error) => return log_refusal(shared, address.ip(), claimed, &error),
     };
     drop(stranger);
@@ -58,7 +59,7 @@ pub fn serve(
     if let Err(error) = read_frames(shared, wire, peer)
         && !shared.stop.is_set()
     {
-        shared.folds.warn(&format!("Link from {peer} closed: {error}"));
+        shared.log_limiter.warn(&format!("Link from {peer} closed: {error}"));
     }
     probe(shared, peer);
 }
@@ -102,7 +103,7 @@ fn log_refusal(shared: &Shared, address: IpAddr, node: Option<NodeId>, error: &i
         ErrorKind::UnexpectedEof => "it has closed within the handshake".to_owned(),
         _ => error.to_string(),
     };
-    shared.folds.warn(&format!("{end} was turned away: {reason}"));
+    shared.log_limiter.warn(&format!("{end} was turned away: {reason}"));
 }
 
 /// Does the handshake, and returns the peer's id; `None` for a caller, whose stream goes to the
@@ -122,7 +123,7 @@ fn accept(
         return refuse(wire, HandshakeError::Unsuitable(objection.into()));
     }
     if handshake::groups::is_hello(&hello) {
-        return groups::handshake::accept(shared, wire, &hello).map(|()| None);
+        return group_handshake::accept(shared, wire, &hello).map(|()| None);
     }
     let accepted = Acceptor::hello(shared.handshake_identity(), nonce()?, &hello);
     let (acceptor, welcome) = accepted.or_else(|error| refuse(wire, error))?;
@@ -186,14 +187,16 @@ fn read_frames(shared: &Shared, wire: &mut Wire<'_, TcpStream>, peer: NodeId) ->
                     let envelope = Envelope { from: peer, to: shared.id, term, message };
                     inputs.push(Input::Message(envelope));
                 }
-                Frame::Relayed(relayed) => shared.pubsub.relayed(shared, peer, &relayed),
+                Frame::Relayed(relayed) => pubsub::relayed(shared, peer, &relayed),
                 Frame::Chunk(chunk) => {
                     let taken =
                         IncomingSnapshot::take(&mut incoming, &shared.snapshots, peer, &chunk);
                     // A snapshot can be sent again. So a failed write, for example on a full disk,
                     // ends this attempt and not the link.
                     let complete = taken.unwrap_or_else(|error| {
-                        shared.folds.warn(&format!("Cannot store a snapshot's chunk: {error}"));
+                        shared
+                            .log_limiter
+                            .warn(&format!("Cannot store a snapshot's chunk: {error}"));
                         incoming = None;
                         None
                     });

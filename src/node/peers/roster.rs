@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use crossbeam_channel::unbounded;
 
-use super::contacts::Sign;
-use super::link::{LinkNote, PeerLink};
 use super::sender;
 use crate::config::PeerAddress;
-use crate::node::shared::{Shared, spawn};
-use crate::node::stop::Fatal;
+use crate::node::links::contacts::Sign;
+use crate::node::links::link::{LinkNote, PeerLink};
+use crate::node::state::shared::{Shared, spawn};
+use crate::node::threading::stop::Fatal;
 use crate::types::NodeId;
 
 /// The peers that this node has links to, and their addresses.

@@ -1,7 +1,7 @@
 //! `replicate-p`: the thread that owns the link to peer p. It connects, backs off, and does the
-//! part of sending that may block (`link.rs`): it waits for a slow peer, and it sends bulk data.
-//! Heartbeats and votes have priority: a snapshot and a long message are sent in small parts, with
-//! all other messages in between.
+//! part of sending that may block (`links/link.rs`): it waits for a slow peer, and it sends bulk
+//! data. Heartbeats and votes have priority: a snapshot and a long message are sent in small parts,
+//! with all other messages in between.
 
 use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use super::dial::{dial, gone, nonce, read_message};
-use super::link::{LinkNote, PeerLink};
-use super::output::LinkOutput;
 use crate::clock::Now;
 use crate::config::PeerAddress;
-use crate::node::files::OutgoingSnapshot;
-use crate::node::shared::Shared;
+use crate::node::links::link::{LinkNote, PeerLink};
+use crate::node::links::output::LinkOutput;
+use crate::node::process::files::OutgoingSnapshot;
+use crate::node::state::shared::Shared;
 use crate::replica::Input;
 use crate::tls::{Tls, Wire};
 use crate::types::{MemberChange, NodeId, SnapshotMeta};
@@ -53,7 +53,7 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
                 if let Some(moved) = moved {
                     let address = moved.address();
                     log::info!(target: "NodeSync", "{} has moved to {address}", peer.id);
-                    shared.wish(&MemberChange::Move { id: peer.id, address });
+                    shared.request_change(&MemberChange::Move { id: peer.id, address });
                 }
                 log::debug!(target: "NodeSync", "Connected to {}", peer.id);
                 let since = shared.clock.now();
@@ -81,7 +81,7 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => {
                 let (peer, address) = (peer.id, peer.address());
-                shared.folds.warn(&format!("No link to {peer} at {address}: {error}"));
+                shared.log_limiter.warn(&format!("No link to {peer} at {address}: {error}"));
             }
         }
         if wait(notes, back_off).is_err() {

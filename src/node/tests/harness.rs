@@ -9,9 +9,10 @@ use clap::Parser;
 use super::time::{SOON, eventually};
 use crate::config::{Config, NodeArgs};
 use crate::node::Node;
-use crate::node::clients::{Waiter, listener};
-use crate::node::core::Core;
-use crate::node::shared::Shared;
+use crate::node::frontend::listener;
+use crate::node::state::core::Core;
+use crate::node::state::shared::Shared;
+use crate::node::threading::waiter::Waiter;
 use crate::service::{Answer, Request};
 use crate::types::Unserved;
 

@@ -22,11 +22,12 @@ use crossbeam_channel::{bounded, unbounded};
 use parking_lot::RwLock;
 
 use crate::clock::{Clock, wall_micros};
-use crate::node::caches::Caches;
-use crate::node::clients::{Clients, Waiter};
-use crate::node::core::Core;
-use crate::node::queues::Queues;
-use crate::node::shared::Shared;
+use crate::node::clients::caches::Caches;
+use crate::node::clients::registry::Clients;
+use crate::node::state::core::Core;
+use crate::node::state::queues::Queues;
+use crate::node::state::shared::Shared;
+use crate::node::threading::waiter::Waiter;
 use crate::replica::{
     Envelope, HardState, Heartbeat, Input, Message, Recovered, Replica, Settings, Standing,
 };

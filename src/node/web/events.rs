@@ -10,7 +10,7 @@ use crossbeam_channel::RecvTimeoutError;
 
 use super::request::Request;
 use super::{COMMON, Timed, allow, allowed_origin, report};
-use crate::node::shared::Shared;
+use crate::node::state::shared::Shared;
 use crate::tls::Wire;
 
 /// The interval between two `state` events.

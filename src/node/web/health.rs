@@ -1,7 +1,7 @@
 //! `/livez` and `/readyz`, for probes of containers and load balancers.
 
 use super::Response;
-use crate::node::shared::Shared;
+use crate::node::state::shared::Shared;
 use crate::replica::RoleName;
 
 /// `/livez`: always 200, because a node that answers is alive.

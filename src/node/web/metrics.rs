@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use super::Response;
-use crate::node::info;
-use crate::node::info::groups::groups;
-use crate::node::shared::Shared;
-use crate::node::stages::Times;
+use crate::node::monitoring::stages::Times;
+use crate::node::server_commands::info;
+use crate::node::server_commands::info::groups::groups;
+use crate::node::state::shared::Shared;
 use crate::replica::RoleName;
 use crate::types::{COMMIT, VERSION};
 

@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | `/` | `page` | the live page of the cluster |
 //! | `/events` | `events` | what happens on this node, as server-sent events |
-//! | `/socket` | `socket`, `relay`, `frames` | a client's session for the page, as a WebSocket |
+//! | `/socket` | `socket`, `relay`, `relayed`, `frames` | the page's session, as a WebSocket |
 //! | `/api/status` | `report` | this node's view of the cluster, as JSON |
 //! | `/metrics` | `metrics` | figures for Prometheus |
 //! | `/livez`, `/readyz` | `health` | whether the node works, and whether it serves |
@@ -33,6 +33,7 @@ mod metrics;
 mod page;
 mod receive;
 mod relay;
+mod relayed;
 mod report;
 mod request;
 mod socket;
@@ -42,11 +43,12 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::clients::{Place, Stranger, close_gently};
-use super::info::host_and_port;
-use super::shared::Shared;
-use super::watchers::Connection;
 use crate::clock::wall_micros;
+use crate::node::clients::lingering::close_gently;
+use crate::node::clients::strangers::{Place, Stranger};
+use crate::node::monitoring::watchers::Connection;
+use crate::node::server_commands::info::host_and_port;
+use crate::node::state::shared::Shared;
 use crate::protocol::Visit;
 use crate::service::wrong_password_delay;
 use crate::tls::{Tls, Wire};

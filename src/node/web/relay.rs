@@ -11,7 +11,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
 use super::frames::{self, BINARY, End, Frames, PONG};
-use crate::node::clients::{PATIENCE, Relayed, Stranger};
+use super::relayed::Relayed;
+use crate::node::clients::strangers::{PATIENCE, Stranger};
 use crate::tls::Wire;
 
 /// Bytes of one read.

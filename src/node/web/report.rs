@@ -10,10 +10,9 @@ use serde_json::{Value, json};
 use super::request::Request;
 use super::{Response, lab};
 use crate::clock::wall_micros;
-use crate::node::info::groups::{GroupView, groups};
-use crate::node::info::host_and_port;
-use crate::node::memory::MemoryParts;
-use crate::node::shared::Shared;
+use crate::node::server_commands::info::groups::{GroupView, groups};
+use crate::node::server_commands::info::host_and_port;
+use crate::node::state::shared::Shared;
 use crate::types::groups::SlotSet;
 use crate::types::{NodeId, VERSION};
 
@@ -113,7 +112,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "lag_ms": shared.lag(&status).as_millis() as u64,
         "disk_full": status.disk_full,
         "memory_full": status.memory_full,
-        "memory_bytes": MemoryParts::of(shared, &status).total(),
+        "memory_bytes": shared.memory_parts(&status).total(),
         "disk_bytes": shared.samples.dir_bytes.load(std::sync::atomic::Ordering::Relaxed),
         "keys": stats.keys,
         "keys_with_deadline": stats.expires,

@@ -10,13 +10,13 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use sha1::{Digest, Sha1};
 
+use super::relayed::Relayed;
 use super::request::Request;
 use super::{LOADING, Response, Visitor, relay, waiting};
 use crate::client::host_of;
 use crate::config::Http;
-use crate::node::clients::Relayed;
-use crate::node::info::host_and_port;
-use crate::node::shared::Shared;
+use crate::node::server_commands::info::host_and_port;
+use crate::node::state::shared::Shared;
 use crate::protocol::Visit;
 use crate::tls::Wire;
 use crate::types::Users;

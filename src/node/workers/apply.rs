@@ -10,10 +10,11 @@ use crossbeam_channel::{Receiver, Sender};
 
 use super::running_snapshot::RunningSnapshot;
 use crate::node::groups::news::LayoutNews;
-use crate::node::queues::{ApplyJob, SnapshotWork};
-use crate::node::shared::Shared;
-use crate::node::stop::Fatal;
-use crate::node::users::UserChange;
+use crate::node::server_commands::users::UserChange;
+use crate::node::state::pubsub;
+use crate::node::state::queues::{ApplyJob, SnapshotWork};
+use crate::node::state::shared::Shared;
+use crate::node::threading::stop::Fatal;
 use crate::replica::Input;
 use crate::service::groups::GroupInput;
 use crate::service::{
@@ -179,7 +180,7 @@ impl Applier<'_> {
             groups.give(GroupInput::Filled(filled.to_vec()));
         }
         for publication in self.writer.published().iter().filter(|_| is_own) {
-            self.shared.pubsub.tell_other_groups(self.shared, publication);
+            pubsub::tell_other_groups(self.shared, publication);
         }
     }
 
@@ -201,8 +202,8 @@ impl Applier<'_> {
     /// Applies the entries. Returns the time that it took.
     fn apply_entries(&mut self, entries: &[Entry]) -> Result<Duration, Fatal> {
         let begun = Instant::now();
-        let Shared { id, boot, pubsub, .. } = self.shared;
-        let (are_heard, are_kept) = (pubsub.wants_changes(), self.shared.config.feed_bytes_max > 0);
+        let Shared { id, boot, config, .. } = self.shared;
+        let (are_heard, are_kept) = (self.shared.pubsub.wants_changes(), config.feed_bytes_max > 0);
         self.writer.let_changes_take(self.shared.config.feed_bytes_max);
         for entry in entries {
             let own = own_request(entry, *id, *boot);
@@ -239,10 +240,10 @@ impl Applier<'_> {
             users.iter().for_each(|change| change.log(self.shared));
             // Before the client that has made the changes gets its answer.
             if are_heard {
-                pubsub.tell_changes(self.shared, self.writer.changes());
+                pubsub::tell_changes(self.shared, self.writer.changes());
             }
             for publication in self.writer.published().iter().filter(|_| is_news) {
-                pubsub.deliver(self.shared, publication);
+                pubsub::deliver(self.shared, publication);
             }
             if are_kept {
                 let mut feed = self.shared.feed.write();

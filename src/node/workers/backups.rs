@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use crate::clock::wall_micros;
 use crate::config::BackupPlan;
-use crate::node::backup::open;
-use crate::node::clients::Waiter;
-use crate::node::files::OutgoingSnapshot;
-use crate::node::shared::Shared;
+use crate::node::process::files::OutgoingSnapshot;
+use crate::node::server_commands::backup::open;
+use crate::node::state::shared::Shared;
+use crate::node::threading::waiter::Waiter;
 use crate::service::{Answer, Request};
 use crate::types::UnixTime;
 use crate::types::groups::Layout;

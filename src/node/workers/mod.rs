@@ -1,5 +1,5 @@
-//! The threads that carry out the replica's decisions and raise its alarms. Each waits for one
-//! thing.
+//! The threads that carry out the replica's decisions, raise its alarms, and make proposals in the
+//! background. Each waits for one thing.
 //!
 //! | file | idea |
 //! |---|---|
@@ -9,11 +9,15 @@
 //! | `snapshot` | writes and verifies snapshots, makes spare log segments |
 //! | `backups` | copies snapshots into another directory now and then |
 //! | `sweep` | on the leader: time for the log, and removal of expired keys |
+//! | `pop` | pops for the clients that wait for elements |
+//! | `script` | runs the scripts of this node's clients |
 //! | `timers` | the heartbeat, election and drain alarms |
 
 pub mod apply;
 pub mod backups;
+pub mod pop;
 mod running_snapshot;
+pub mod script;
 pub mod snapshot;
 pub mod sweep;
 pub mod timers;

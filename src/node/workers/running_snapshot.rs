@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError};
 
-use crate::node::memory::process_used_bytes;
-use crate::node::shared::Shared;
+use crate::node::process::memory::process_used_bytes;
+use crate::node::state::shared::Shared;
 
 /// The least time between two measurements. One takes some microseconds.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(1);
@@ -49,7 +49,7 @@ impl RunningSnapshot {
         self.measured_at.set(Instant::now());
         let used = process_used_bytes();
         if is_short(used, self.used_at_start, shared.memory.process) && !self.has_ended() {
-            shared.folds.warn("Memory is short: writes wait until the snapshot is written");
+            shared.log_limiter.warn("Memory is short: writes wait until the snapshot is written");
             // A long snapshot must not look like a hung node to the service manager.
             shared.supervisor.watchdog().next(&self.ended, || {});
         }

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
-use crate::node::files::{FileSnapshots, SnapshotFile};
-use crate::node::queues::SnapshotWork;
-use crate::node::shared::Shared;
-use crate::node::stop::{Fatal, Stop};
+use crate::node::process::files::{FileSnapshots, SnapshotFile};
+use crate::node::state::queues::SnapshotWork;
+use crate::node::state::shared::Shared;
+use crate::node::threading::stop::{Fatal, Stop};
 use crate::replica::Input;
 use crate::store::{Garbage, Snapshot, SnapshotError};
 use crate::types::{NodeId, SnapshotMeta};
@@ -173,7 +173,7 @@ fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile
         // The peer's bytes are wrong, or the disk is full. Nothing was replaced, and the leader
         // sends it again.
         Err(error) => {
-            shared.folds.warn(&format!("Snapshot from {from} refused: {error}"));
+            shared.log_limiter.warn(&format!("Snapshot from {from} refused: {error}"));
         }
     }
 }
@@ -184,7 +184,7 @@ fn remove_older(shared: &Shared) {
     if let Some(relied_on) = shared.core.durable_snapshot()
         && let Err(error) = shared.snapshots.remove_older(relied_on)
     {
-        shared.folds.warn(&format!("Cannot remove an old snapshot: {error}"));
+        shared.log_limiter.warn(&format!("Cannot remove an old snapshot: {error}"));
     }
 }
 
@@ -227,9 +227,9 @@ mod tests {
     use super::*;
     use crate::config::{Config, NodeArgs};
     use crate::node::Node;
-    use crate::node::clients::Waiter;
-    use crate::node::recovery::load;
+    use crate::node::lifecycle::recovery::load;
     use crate::node::tests::harness::ask;
+    use crate::node::threading::waiter::Waiter;
     use crate::service::Request;
     use crate::store::Writer;
     use crate::types::{Command, Entry, Payload};

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
-use crate::node::clients::PATIENCE;
+use crate::node::clients::strangers::PATIENCE;
 use crate::node::peers::roster::{self, Roster};
-use crate::node::shared::Shared;
-use crate::node::supervisor::StatusLine;
-use crate::node::users::UserWatch;
+use crate::node::process::supervisor::StatusLine;
+use crate::node::server_commands::users::UserWatch;
+use crate::node::state::shared::Shared;
 use crate::replica::{Alarm, Input};
 
 /// After this time, a node that waits for other members logs it. It logs again when the missing
@@ -52,21 +52,21 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
             let patience = PATIENCE.as_secs();
             let text =
                 format!("Closed a connection from {address}: no {lacks} within {patience} s");
-            shared.folds.warn(&text);
+            shared.log_limiter.warn(&text);
         }
         if looked_at.elapsed() >= IDLE_STEP {
             looked_at = Instant::now();
             close_idle(shared);
         }
         users.look(shared);
-        shared.folds.report();
+        shared.log_limiter.report();
         status_line.refresh(&shared.supervisor, || described(shared));
         if is_founding {
             let text = waits_for_members(shared);
             is_founding = text.is_some();
             if started.elapsed() >= WAITS_AFTER && text != told {
                 let news = text.iter().map(|text| format!("This data directory is new: {text}"));
-                news.for_each(|news| shared.folds.warn(&news));
+                news.for_each(|news| shared.log_limiter.warn(&news));
                 told = text;
             }
         }

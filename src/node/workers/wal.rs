@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 
-use crate::node::files::FileWal;
-use crate::node::queues::{SnapshotWork, WalWork};
-use crate::node::shared::Shared;
-use crate::node::stop::Fatal;
+use crate::node::process::files::FileWal;
+use crate::node::state::queues::{SnapshotWork, WalWork};
+use crate::node::state::shared::Shared;
+use crate::node::threading::stop::Fatal;
 use crate::replica::{Envelope, Input, JobNo, WalRecord};
 use crate::types::{Entry, Index};
 use crate::wal::WalError;

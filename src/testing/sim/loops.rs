@@ -1,6 +1,6 @@
 //! The loops that serve a node's clients, with the real [`Coalescer`](crate::service::Coalescer):
-//! `node/clients/loops.rs` does the same with sockets. A seed chooses whether all clients of a node
-//! share one or two loops, or each client has a loop of its own, as if by a thread.
+//! `node/frontend/loops.rs` does the same with sockets. A seed chooses whether all clients of a
+//! node share one or two loops, or each client has a loop of its own, as if by a thread.
 //!
 //! A loop sleeps until bytes or answers come or a deadline passes, and wakes up a little late. The
 //! requests that become ready in the meantime are coalesced.

@@ -1,0 +1,165 @@
+//! Client-side caching: when a key changes on this node, tells the clients of this node that cache
+//! it. The write may have come through any node.
+//!
+//! The table registers a client for a key before the client reads the key ([`Caches::note`]).
+//! Messages about a change are sent after the store has the new value ([`Caches::changed`]). So a
+//! client that has read the old value gets the message, and gets it after the reply: one thread or
+//! loop writes both.
+//!
+//! # The path of an invalidation
+//!
+//! 1. `CLIENT TRACKING ON`: `src/protocol/command/tracking.rs:tracking` reads the options, and
+//!    `track` notes the client.
+//! 2. GET: `src/protocol/tracking.rs:note` keeps the key in the session. Right before the store is
+//!    read, `src/service/driver.rs:track` names it to the node's table
+//!    (`src/service/tracking.rs:note`).
+//! 3. A write: `src/store/changes.rs:note` lists the changed keys, and
+//!    `src/node/workers/apply.rs:tell_caches` hands them to `src/service/tracking.rs:changed`. For
+//!    eventual writes `src/node/state/core.rs:tell_caches` does so.
+//! 4. The message leaves like a published one (`state/pubsub.rs`), and never before a reply that is
+//!    still being written (`src/protocol/session.rs:push`).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+
+use super::memory::ClientMemory;
+use super::pushes::Said;
+use super::registry::ConnectedClient;
+use crate::protocol::{Push, Reply, RunKeys, Tracking};
+use crate::service::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits};
+use crate::types::Key;
+
+/// The most memory of the table of tracked keys. A million short keys need half of it.
+const BYTES_MAX: usize = 256 << 20;
+
+/// The table may also take at most `--max-client-memory` divided by this. It does not count for
+/// `--maxmemory`: otherwise clients that only read could cause the writes of others to be refused.
+const CLIENTS_PART: usize = 2;
+
+/// The caches of a node's clients.
+pub struct Caches {
+    /// Lock order: this one, then that of a client's messages, then that of a loop's mailbox.
+    /// Nothing else is waited for while it is held.
+    table: Mutex<TrackedKeys<Way>>,
+    /// True if any client tracks keys. Relaxed is enough: a client sets it before it reads, and a
+    /// writer checks it after its write. If the client has read the old value, it held the lock of
+    /// the key's slot before the writer did, so the writer sees the flag.
+    are_used: AtomicBool,
+    /// `tracking-table-max-keys`. 0 means no limit.
+    keys_max: AtomicUsize,
+    memory: Arc<ClientMemory>,
+    push_bytes_max: usize,
+    /// The number of clients closed since the start because they did not read their messages.
+    pub closed: AtomicU64,
+}
+
+/// The way to a client that tracks keys.
+#[derive(Clone)]
+struct Way {
+    client: Arc<ConnectedClient>,
+    /// The client that gets the messages instead.
+    redirect: Option<Arc<ConnectedClient>>,
+}
+
+impl Caches {
+    /// No client tracks keys yet.
+    pub fn new(memory: Arc<ClientMemory>, push_bytes_max: usize) -> Caches {
+        Caches {
+            table: Mutex::default(),
+            are_used: AtomicBool::new(false),
+            keys_max: AtomicUsize::new(0),
+            memory,
+            push_bytes_max,
+            closed: AtomicU64::new(0),
+        }
+    }
+
+    /// True if any client tracks keys. Only then must changes be reported.
+    pub fn are_used(&self) -> bool {
+        self.are_used.load(Ordering::Relaxed)
+    }
+
+    /// Replaces the tracking options of a client. `redirect` is the client that they name.
+    pub fn track(
+        &self,
+        client: &Arc<ConnectedClient>,
+        redirect: Option<Arc<ConnectedClient>>,
+        tracking: Option<Tracking>,
+    ) {
+        client.has_lost_redirect.store(false, Ordering::Relaxed);
+        let mut table = self.table.lock();
+        let way = Way { client: Arc::clone(client), redirect };
+        table.change(client.id, way, tracking);
+        self.are_used.store(!table.is_unused(), Ordering::Relaxed);
+    }
+
+    /// Answers CLIENT TRACKINGINFO.
+    pub fn describe(&self, client: &ConnectedClient, is_called: bool) -> Reply {
+        let is_broken = client.has_lost_redirect.load(Ordering::Relaxed);
+        Tracking::describe(self.table.lock().tracking(client.id), is_called, is_broken)
+    }
+
+    /// The numbers for INFO.
+    pub fn counts(&self) -> TrackingCounts {
+        self.table.lock().counts()
+    }
+
+    /// Sets the most keys that are tracked. 0 means no limit.
+    pub fn set_keys_max(&self, keys_max: usize) {
+        self.keys_max.store(keys_max, Ordering::Relaxed);
+        self.make_room(&mut self.table.lock());
+    }
+
+    /// Registers a client for the keys of a run that it is about to execute.
+    pub fn note(&self, client: &ConnectedClient, run: &RunKeys) {
+        let mut table = self.table.lock();
+        table.note(client.id, run);
+        self.make_room(&mut table);
+    }
+
+    fn make_room(&self, table: &mut TrackedKeys<Way>) {
+        let keys_max = match self.keys_max.load(Ordering::Relaxed) {
+            0 => usize::MAX,
+            keys_max => keys_max,
+        };
+        let bytes_max = BYTES_MAX.min(self.memory.max() / CLIENTS_PART);
+        let limits = TrackingLimits { keys_max, bytes_max };
+        table.make_room(limits, |stale, ways| self.tell(stale, ways));
+    }
+
+    /// Ends the writes of a client, which has their outcomes: see [`TrackedKeys::end_writes`].
+    pub fn end_writes(&self, client: &ConnectedClient, own: &[ChangeSource]) {
+        let tell = |stale, ways| self.tell(stale, ways);
+        self.table.lock().end_writes(client.id, own, tell);
+    }
+
+    /// Reports that the store has changed or deleted these keys.
+    pub fn changed(&self, keys: &[Key], source: ChangeSource) {
+        self.table.lock().changed(keys, source, |stale, ways| self.tell(stale, ways));
+    }
+
+    /// Reports that the whole state of the store was replaced.
+    pub fn all_changed(&self) {
+        self.table.lock().all_changed(|stale, ways| self.tell(stale, ways));
+    }
+
+    fn tell(&self, stale: Stale, ways: Vec<Way>) {
+        let said = Said::new(Push::invalidation(stale), &self.memory);
+        for Way { client, redirect } in ways {
+            let is_open = match redirect {
+                None => client.tell(&said, self.push_bytes_max),
+                Some(other) if !other.has_left.load(Ordering::Relaxed) => {
+                    other.tell(&said, self.push_bytes_max)
+                }
+                Some(other) => {
+                    client.has_lost_redirect.store(true, Ordering::Relaxed);
+                    let push = Push::broken_redirect(other.id.cast_signed());
+                    client.tell(&Said::new(push, &self.memory), self.push_bytes_max)
+                }
+            };
+            self.closed.fetch_add(u64::from(!is_open), Ordering::Relaxed);
+        }
+    }
+}

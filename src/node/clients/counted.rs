@@ -1,0 +1,27 @@
+//! A guard that counts connections, or clients in some state.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Counts one, for as long as this value lives.
+pub struct Counted(Arc<AtomicUsize>);
+
+impl Counted {
+    /// Adds one to `counter`.
+    pub(super) fn new(counter: &Arc<AtomicUsize>) -> Counted {
+        counter.fetch_add(1, Ordering::Relaxed);
+        Counted(Arc::clone(counter))
+    }
+
+    /// Adds one to `counter`. `None` if it would exceed `max`.
+    pub(super) fn up_to(max: usize, counter: &Arc<AtomicUsize>) -> Option<Counted> {
+        let counted = Counted::new(counter);
+        (counter.load(Ordering::Relaxed) <= max).then_some(counted)
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,332 @@
+//! Client eviction: charges each client for its memory, and closes clients above the limit.
+//!
+//! Above `--max-client-memory`, the client with the most memory is closed first, then the next
+//! (Redis: `maxmemory-clients`). Clients with CLIENT NO-EVICT stay. For this order, a client counts
+//! with all its values, shared or not.
+//!
+//! A client is charged when it waits for its next bytes or for room in its socket. So a request
+//! that is answered at once costs only a comparison.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::memory::ClientMemory;
+use super::registry::{Clients, ConnectedClient};
+use crate::service::SessionDriver;
+use crate::types::Value;
+
+/// A smaller record is counted for each client that shares it, because looking it up would cost too
+/// much.
+const SMALL_BYTES: usize = 4 << 10;
+
+/// The memory of one client. Dropping it frees the whole charge.
+pub struct Charge {
+    memory: Arc<ClientMemory>,
+    client: Arc<ConnectedClient>,
+    own: usize,
+    /// The bytes of small records.
+    small: usize,
+    /// The address and length of each larger record, ascending.
+    pins: Vec<(usize, usize)>,
+    /// The revision of the session for which `small` and `pins` were computed.
+    revision: u64,
+}
+
+impl Charge {
+    /// A client without memory yet.
+    pub fn new(memory: &Arc<ClientMemory>, client: &Arc<ConnectedClient>) -> Charge {
+        Charge {
+            memory: Arc::clone(memory),
+            client: Arc::clone(client),
+            own: 0,
+            small: 0,
+            pins: Vec::new(),
+            revision: 0,
+        }
+    }
+
+    /// Updates the memory of a client that waits. `is_blocked` is false if all its replies are
+    /// written. Returns true if all clients together now exceed the limit.
+    pub fn update(&mut self, driver: &SessionDriver, is_blocked: bool) -> bool {
+        let before = (self.own, self.revision);
+        let revision = if is_blocked { driver.held_revision() } else { 0 };
+        // Within one revision, values can only disappear, so the old charge is an upper bound.
+        if revision != self.revision {
+            self.revision = revision;
+            let (small, pins) = if is_blocked { held(driver) } else { (0, Vec::new()) };
+            self.memory.exchange_pins(&self.pins, &pins);
+            (self.small, self.pins) = (small, pins);
+        }
+        self.set_own(driver.own_bytes() + self.small);
+        if before != (self.own, self.revision) {
+            let shared: usize = self.pins.iter().map(|(_, bytes)| bytes).sum();
+            self.client.set_memory(self.own + shared);
+            self.memory.note_peak();
+        }
+        self.memory.is_over()
+    }
+
+    /// Updates the memory of a client that would read ahead. False if its buffer, which may double,
+    /// would take more than half of the free memory: then it must go on with the bytes that it has.
+    pub fn may_read_ahead(&mut self, driver: &mut SessionDriver) -> bool {
+        self.update(driver, false);
+        let has_memory = self.memory.bytes().saturating_add(2 * self.own) <= self.memory.max();
+        if !has_memory {
+            driver.stop_reading_ahead();
+        }
+        has_memory
+    }
+
+    fn set_own(&mut self, own: usize) {
+        self.memory.exchange_own(self.own, own);
+        self.own = own;
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set_own(0);
+        if !self.pins.is_empty() {
+            self.memory.exchange_pins(&self.pins, &[]);
+        }
+        self.client.set_memory(0);
+    }
+}
+
+/// The values in a session's waiting replies: the bytes of the small ones, and the address and
+/// length of each larger record.
+fn held(driver: &SessionDriver) -> (usize, Vec<(usize, usize)>) {
+    let (mut small, mut pins, mut latest) = (0, Vec::new(), 0);
+    driver.for_each_held(|value: &Value| {
+        let (address, bytes) = (value.record_address(), value.record_bytes());
+        // MGET may name one key many times in a row.
+        if address == latest {
+            return;
+        }
+        latest = address;
+        if bytes < SMALL_BYTES {
+            small += bytes;
+        } else {
+            pins.push((address, bytes));
+        }
+    });
+    pins.sort_unstable();
+    pins.dedup_by_key(|(address, _)| *address);
+    (small, pins)
+}
+
+impl Clients {
+    /// If the clients exceed the limit, closes those with the most memory until the others are
+    /// below it. Their memory is freed only when their front ends close them. It counts as freed at
+    /// once, so that no more clients are closed than necessary.
+    pub fn make_room(&self) {
+        let memory = &self.memory;
+        if !memory.is_over() {
+            return;
+        }
+        let mut closing = memory.closing.lock();
+        let (gone, mut clients): (Vec<_>, Vec<_>) =
+            self.list().into_iter().partition(|client| client.is_evicted());
+        clients.retain(|client| !client.latest().1.is_kept);
+        let mut expected = memory.bytes();
+        let mut forget = |client: &ConnectedClient| {
+            expected = expected.saturating_sub(client.memory());
+            expected <= memory.max()
+        };
+        if gone.iter().map(|client| forget(client)).last().unwrap_or(false) {
+            return;
+        }
+        clients.sort_unstable_by_key(|client| std::cmp::Reverse(client.memory()));
+        for client in clients {
+            let bytes = client.memory();
+            if bytes == 0 {
+                break;
+            }
+            client.evict();
+            memory.evicted.fetch_add(1, Ordering::Relaxed);
+            closing.add(bytes);
+            if forget(&client) {
+                break;
+            }
+        }
+        closing.report(memory.max());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+    use crate::protocol::{Limits, ServerInfo, Session};
+    use crate::types::{Consistency, KeyState, NodeId, Outcome, Version};
+
+    const MIB: usize = 1 << 20;
+
+    fn session() -> Session {
+        let server_info = ServerInfo {
+            limits: Limits { output_bytes_max: usize::MAX, ..Limits::default() },
+            consistency: Consistency::Eventual,
+            ..ServerInfo::new(NodeId(1), "1")
+        };
+        Session::new(1, Arc::new(server_info))
+    }
+
+    /// A session that has received and parsed these bytes.
+    fn received(bytes: &[u8]) -> Session {
+        let mut session = session();
+        session.space()[..bytes.len()].copy_from_slice(bytes);
+        session.filled(bytes.len());
+        session.next();
+        session
+    }
+
+    /// A driver whose output holds replies to GETs of these values.
+    fn reader(values: &[Value]) -> SessionDriver {
+        let mut session = session();
+        if !values.is_empty() {
+            session = received(&b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".repeat(values.len()));
+            let mut values = values.iter();
+            session.finish_read(Ok(&mut |_, _| Outcome::Value(values.next().unwrap().clone())));
+        }
+        SessionDriver::new(session, Duration::from_secs(1))
+    }
+
+    fn value(bytes: usize) -> Value {
+        Value::from(vec![b'v'; bytes])
+    }
+
+    fn client(clients: &Clients) -> (Arc<ConnectedClient>, Charge) {
+        let client = clients.enter(([127, 0, 0, 1], 1).into(), usize::MAX).unwrap();
+        let charge = Charge::new(&clients.memory, &client);
+        (client, charge)
+    }
+
+    #[test]
+    fn a_value_counts_once_for_the_node_and_in_full_for_each_client() {
+        let clients = Clients::new(100 * MIB);
+        let big = value(MIB);
+        let mut all: Vec<_> = (0..50).map(|_| client(&clients)).collect();
+        for (client, charge) in &mut all {
+            assert!(!charge.update(&reader(&vec![big.clone(); 5]), true));
+            assert!((MIB..MIB + 20_000).contains(&client.memory()), "{}", client.memory());
+        }
+        let bytes = clients.memory.bytes();
+        assert!((MIB..MIB + 50 * 20_000).contains(&bytes), "{bytes}");
+        let (_, mut last) = all.pop().unwrap();
+        drop(all);
+        assert!(clients.memory.bytes() > MIB, "the last reader still refers to it");
+        last.update(&reader(&[]), false);
+        assert!(clients.memory.bytes() < 20_000);
+        drop(last);
+        assert_eq!((clients.memory.bytes(), clients.memory.peak()), (0, bytes));
+    }
+
+    #[test]
+    fn values_that_differ_count_each() {
+        let clients = Clients::new(100 * MIB);
+        let (_, mut charge) = client(&clients);
+        let values: Vec<Value> = (0..60).map(|_| value(MIB)).collect();
+        assert!(!charge.update(&reader(&values), true));
+        assert!(clients.memory.bytes() >= 60 * MIB);
+        let (_, mut other) = client(&clients);
+        let values: Vec<Value> = (0..60).map(|_| value(MIB)).collect();
+        assert!(other.update(&reader(&values), true));
+    }
+
+    #[test]
+    fn the_clients_with_the_most_memory_are_closed_first_and_no_more_than_needed() {
+        let clients = Clients::new(10 * MIB);
+        // The readers keep their values alive, and two live values never share an address.
+        let readers: Vec<_> = (1..=6).map(|size| reader(&[value(size * MIB)])).collect();
+        let mut all: Vec<_> = readers
+            .iter()
+            .map(|reader| {
+                let (client, mut charge) = client(&clients);
+                charge.update(reader, true);
+                (client, charge)
+            })
+            .collect();
+        let evicted = |all: &[(Arc<ConnectedClient>, Charge)]| -> Vec<usize> {
+            let evicted = all.iter().filter(|(client, _)| client.is_evicted());
+            evicted.map(|(client, _)| client.memory() / MIB).collect()
+        };
+        // 21 MiB of 10: without the two largest it is a little more than 10.
+        for _ in 0..3 {
+            clients.make_room();
+            assert_eq!(evicted(&all), [4, 5, 6]);
+        }
+        all.retain(|(client, _)| !client.is_evicted());
+        clients.make_room();
+        assert!(evicted(&all).is_empty());
+        assert_eq!(clients.memory.evicted.load(Ordering::Relaxed), 3);
+    }
+
+    #[test]
+    fn a_longer_value_at_the_address_of_one_that_was_read_counts_in_full() {
+        let memory = ClientMemory::new(10 * MIB);
+        memory.exchange_pins(&[], &[(0x1000, MIB)]);
+        // The first client has read its value, which is freed, but its charge is not updated yet.
+        memory.exchange_pins(&[], &[(0x1000, 8 * MIB)]);
+        assert!(memory.bytes() >= 8 * MIB);
+        memory.exchange_pins(&[(0x1000, MIB)], &[]);
+        assert_eq!(memory.bytes(), 8 * MIB);
+        memory.exchange_pins(&[(0x1000, 8 * MIB)], &[]);
+        assert_eq!(memory.bytes(), 0);
+    }
+
+    /// A client that watches this many keys.
+    fn watcher(keys: usize) -> SessionDriver {
+        let names: String = (0..keys).map(|key| format!("$7\r\n{key:07}\r\n")).collect();
+        let mut session = session();
+        let mut request = format!("*{}\r\n$5\r\nWATCH\r\n{names}", keys + 1).into_bytes();
+        while !request.is_empty() {
+            let space = session.space();
+            let len = space.len().min(request.len());
+            space[..len].copy_from_slice(&request[..len]);
+            session.filled(len);
+            request.drain(..len);
+        }
+        session.next();
+        let states = vec![KeyState::Absent(Version::default()); keys];
+        session.finish_read(Ok(&mut |_, _| Outcome::States(states.clone())));
+        SessionDriver::new(session, Duration::from_secs(1))
+    }
+
+    /// Every command of a client updates its charge.
+    #[test]
+    fn a_client_is_charged_as_quickly_with_many_watched_keys_as_with_few() {
+        let clients = Clients::new(usize::MAX);
+        let (_, mut charge) = client(&clients);
+        // Take the best of several runs, because other processes may use the processor meanwhile.
+        let mut time = |driver: &SessionDriver| {
+            let once = |_| {
+                let begun = Instant::now();
+                (0..100).for_each(|_| _ = charge.update(driver, false));
+                begun.elapsed()
+            };
+            (0..20).map(once).min().unwrap()
+        };
+        let [few, many] = [1_000, 100_000].map(watcher);
+        assert!(many.own_bytes() > 100 * few.own_bytes() / 2, "{}", many.own_bytes());
+        let [few, many] = [&few, &many].map(&mut time);
+        assert!(many < 10 * few, "{few:?} with few keys, {many:?} with a hundred times as many");
+    }
+
+    #[test]
+    fn received_bytes_count_as_they_arrive() {
+        let clients = Clients::new(10 * MIB);
+        let (_, mut charge) = client(&clients);
+        let begin = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", 100 * MIB);
+        let session = received(begin.as_bytes());
+        let mut driver = SessionDriver::new(session, Duration::from_secs(1));
+        let mut received = 0;
+        while !charge.update(&driver, false) {
+            assert!(received < 11 * MIB);
+            let len = driver.space().len().min(64 << 10);
+            driver.filled(len);
+            received += len;
+        }
+        assert!(received > 4 * MIB);
+    }
+}

@@ -1,0 +1,176 @@
+//! The clients of this node that wait for elements of keys. The thread `pop` pops for them
+//! (`workers/pop.rs`).
+//!
+//! A client that finds no element registers, then the thread looks at its keys, and after that the
+//! apply thread reports their changes. So no element is missed: see [`waits`](super::waits).
+//!
+//! # The path of a blocking pop
+//!
+//! 1. `BLPOP jobs 0` finds nothing (`src/service/driver/popping.rs:may_pop`), even after the node
+//!    has applied all that was committed before. So `line_up` queues the client, and its loop
+//!    forgets it.
+//! 2. The apply thread reports the keys of an `LPUSH` to `changed`. The thread `pop` proposes pops
+//!    for the clients in front, all in one request (`src/service/pops.rs:next_request`).
+//! 3. The outcomes come back in that order, and `src/service/pops.rs:answered` wakes the clients.
+//!    If a client has left, `src/service/pops.rs:put_back` returns its element.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use crossbeam_channel::{Receiver, Sender, bounded};
+use parking_lot::Mutex;
+
+use super::registry::ConnectedClient;
+use crate::clock::{Clock, Now};
+use crate::protocol::BlockingPop;
+use crate::service::{Answer, Contender, Inbox, Place, PopState, Served, Ticket, WaitingPops};
+use crate::store::Writer;
+use crate::types::{Command, Key, NodeId, Outcome};
+
+/// The waiting clients of a node.
+pub struct Pops {
+    table: Mutex<WaitingPops<Arc<ConnectedClient>>>,
+    /// False if the table is unused. Then the apply thread need not report changes.
+    are_there: AtomicBool,
+    /// Wakes the thread. It holds one note.
+    news: (Sender<()>, Receiver<()>),
+    clock: Clock,
+}
+
+impl Inbox for Pops {
+    fn put(&self, _: Ticket, answer: Answer) -> bool {
+        let Served { woken, doubtful } =
+            self.with(|table| table.answered(self.clock.now(), answer));
+        woken.iter().for_each(|client| client.wake());
+        if doubtful > 0 {
+            log::warn!(
+                target: "FAILURE",
+                "{doubtful} clients have left while elements were popped for them: these elements \
+                 may be lost"
+            );
+        }
+        false
+    }
+
+    fn wake(&self) {}
+}
+
+impl Pops {
+    /// Nobody waits yet.
+    pub fn new(clock: Clock) -> Pops {
+        let (table, are_there) = (Mutex::default(), AtomicBool::new(false));
+        Pops { table, are_there, news: bounded(1), clock }
+    }
+
+    /// Uses the table, and wakes the thread if there is work for it afterwards.
+    fn with<T>(&self, act: impl FnOnce(&mut WaitingPops<Arc<ConnectedClient>>) -> T) -> T {
+        let mut table = self.table.lock();
+        let result = act(&mut table);
+        self.are_there.store(!table.is_unused(), Ordering::Relaxed);
+        let has_work = table.next_at().is_some();
+        drop(table);
+        if has_work {
+            self.wake_thread();
+        }
+        result
+    }
+
+    /// Lets the thread look for work.
+    pub fn wake_thread(&self) {
+        // If the queue is full, there is a note already.
+        let _ = self.news.0.try_send(());
+    }
+
+    /// Sleeps until there may be work, at most until `deadline`. Only the thread calls it.
+    pub fn sleep(&self, deadline: Option<Now>) {
+        let news = &self.news.1;
+        match deadline {
+            Some(at) => _ = news.recv_deadline(self.clock.instant(at)),
+            None => _ = news.recv(),
+        }
+    }
+
+    /// The pops to propose now, and the time of the thread's next work. Wakes the clients whose
+    /// waits are settled. See [`WaitingPops::next_request`].
+    pub fn next_request(
+        &self,
+        now: Now,
+        read: impl Fn(&Command<'_>) -> Outcome,
+    ) -> (Option<Bytes>, Option<Now>) {
+        let mut table = self.table.lock();
+        let request = table.next_request(now, read);
+        let (next_at, settled) = (table.next_at(), table.take_settled());
+        drop(table);
+        ConnectedClient::wake_all(settled.into_iter());
+        (request, next_at)
+    }
+
+    /// True if any client waits, or has waited lately. Only then must changes be reported.
+    pub fn are_there(&self) -> bool {
+        self.are_there.load(Ordering::Relaxed)
+    }
+
+    /// True unless elements must still be put back.
+    pub fn is_idle(&self) -> bool {
+        !self.are_there() || self.table.lock().is_idle()
+    }
+
+    /// Reports the keys that the latest entry has changed, and its pops. `proposer` is `None` for
+    /// an entry of this process.
+    pub fn changed(&self, writer: &Writer, proposer: Option<NodeId>) {
+        let (keys, attempts) = (writer.filled(), writer.pop_attempts());
+        if !keys.is_empty() || !attempts.is_empty() {
+            self.with(|table| {
+                table.note_pops(self.clock.now(), proposer, attempts);
+                table.changed(keys);
+            });
+        }
+    }
+
+    /// See [`WaitingPops::follow_turns`].
+    pub fn follow_turns(&self) {
+        self.with(WaitingPops::follow_turns);
+    }
+
+    /// See [`WaitingPops::rivals_ahead`].
+    pub fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
+        self.table.lock().rivals_ahead(queue, is_in_line)
+    }
+
+    /// Reports that any key may have changed.
+    pub fn all_changed(&self) {
+        self.with(WaitingPops::all_changed);
+    }
+
+    /// Wakes all clients, because their keys may have gone to another group.
+    pub fn wake_clients(&self) {
+        let clients: Vec<_> = self.table.lock().ways().cloned().collect();
+        ConnectedClient::wake_all(clients.into_iter());
+    }
+
+    /// True if clients stand in line for any of these keys.
+    pub fn have_line(&self, keys: &[Key]) -> bool {
+        self.are_there() && self.table.lock().have_line(keys)
+    }
+
+    /// See [`WaitingPops::count_keys`].
+    pub fn count_keys(&self) -> (usize, usize) {
+        self.table.lock().count_keys()
+    }
+
+    /// Puts a client in line.
+    pub fn line_up(&self, client: &Arc<ConnectedClient>, pop: &Arc<BlockingPop>) -> Place {
+        self.with(|table| table.join(Arc::clone(client), Arc::clone(pop)))
+    }
+
+    /// See [`WaitingPops::state`].
+    pub fn state(&self, place: Place, is_over: bool) -> PopState {
+        self.with(|table| table.state(place, is_over))
+    }
+
+    /// See [`WaitingPops::leave`].
+    pub fn leave(&self, place: Place) {
+        self.with(|table| table.leave(place));
+    }
+}

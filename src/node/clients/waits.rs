@@ -1,0 +1,137 @@
+//! The clients that wait for an event of this node. The thread that brings the event wakes them.
+//!
+//! | event | who waits | who wakes |
+//! |---|---|---|
+//! | a change of a key | CHANGES | the apply thread |
+//! | other nodes hold a write | WAIT | the turn in which the leader learns of it |
+//! | a permit for long work is free | BITOP and others | the client that gives it back |
+//!
+//! **No event is missed.** A client registers first, then it looks. The thread that brings an event
+//! makes it visible under a lock, then it reads a flag here. The client looks under the same lock.
+//! So if it has not seen the event, it had the lock earlier, and the thread sees its flag. That
+//! holds for relaxed flags too, and while nobody waits an event costs one load.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use super::registry::ConnectedClient;
+use crate::service::{EFFORTS_MAX, Signal, WaitingForReplicas};
+use crate::types::Index;
+
+/// The clients of a node that wait.
+#[derive(Default)]
+pub struct Waits {
+    /// They wait for a change.
+    changes: Bell,
+    /// They wait for a permit.
+    permits: Bell,
+    /// The number of permits that are in use.
+    in_use: Mutex<usize>,
+    /// They wait for other nodes.
+    replicas: Mutex<WaitingForReplicas<Arc<ConnectedClient>>>,
+    /// True if any client waits for other nodes.
+    want_replicas: AtomicBool,
+}
+
+/// Clients that wait for the same event.
+#[derive(Default)]
+struct Bell {
+    clients: Mutex<BTreeMap<u64, Arc<ConnectedClient>>>,
+    /// True if there are any.
+    is_awaited: AtomicBool,
+}
+
+impl Bell {
+    fn add(&self, client: &Arc<ConnectedClient>) {
+        let mut clients = self.clients.lock();
+        clients.insert(client.id, Arc::clone(client));
+        self.is_awaited.store(true, Ordering::Relaxed);
+    }
+
+    fn remove(&self, id: u64) {
+        let mut clients = self.clients.lock();
+        clients.remove(&id);
+        self.is_awaited.store(!clients.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Wakes all of them. Whoever still waits then registers again.
+    fn ring(&self) {
+        if self.is_awaited.load(Ordering::Relaxed) {
+            let mut clients = self.clients.lock();
+            self.is_awaited.store(false, Ordering::Relaxed);
+            let woken = std::mem::take(&mut *clients);
+            drop(clients);
+            woken.values().for_each(|client| client.wake());
+        }
+    }
+}
+
+/// A permit to propose long work.
+pub struct Permit(Arc<Waits>);
+
+impl std::fmt::Debug for Permit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Permit")
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        *self.0.in_use.lock() -= 1;
+        self.0.permits.ring();
+    }
+}
+
+impl Waits {
+    /// Lets the next such event wake the client. Call it before the client looks.
+    pub fn add(&self, client: &Arc<ConnectedClient>, signal: &Signal) {
+        match signal {
+            Signal::Change => self.changes.add(client),
+            Signal::Permit => self.permits.add(client),
+            Signal::Replicas(wait) => {
+                let mut replicas = self.replicas.lock();
+                replicas.add(client.id, Arc::clone(client), wait);
+                self.want_replicas.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Removes a client, whose wait has ended.
+    pub fn remove(&self, client: &ConnectedClient) {
+        self.changes.remove(client.id);
+        self.permits.remove(client.id);
+        let mut replicas = self.replicas.lock();
+        replicas.remove(client.id);
+        self.want_replicas.store(!replicas.is_empty(), Ordering::Relaxed);
+    }
+
+    /// There are new changes in the feed.
+    pub fn changed(&self) {
+        self.changes.ring();
+    }
+
+    /// True if any client waits for other nodes.
+    pub fn want_replicas(&self) -> bool {
+        self.want_replicas.load(Ordering::Relaxed)
+    }
+
+    /// Wakes the clients whose writes are held by enough other nodes.
+    pub fn replicated(&self, held: &[Index]) {
+        let mut replicas = self.replicas.lock();
+        let woken = replicas.reached(held);
+        self.want_replicas.store(!replicas.is_empty(), Ordering::Relaxed);
+        drop(replicas);
+        woken.iter().for_each(|client| client.wake());
+    }
+
+    /// A permit to propose long work, unless all are in use.
+    pub fn permit(self: &Arc<Waits>) -> Option<Permit> {
+        let mut in_use = self.in_use.lock();
+        let is_free = *in_use < EFFORTS_MAX;
+        *in_use += usize::from(is_free);
+        is_free.then(|| Permit(Arc::clone(self)))
+    }
+}

@@ -1,0 +1,274 @@
+//! One connection of a loop: its stage of life, and what its client waits for.
+
+use std::io::{self, ErrorKind, Write};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use mio::Registry;
+use mio::event::Event;
+use mio::net::TcpStream;
+
+use super::connection::{
+    Caller, STUCK_AFTER, UNREAD_TIMEOUT, WRITE_TIMEOUT, by_a_web_thread, by_the_pool, serve_peer,
+    serve_web,
+};
+use crate::node::clients::counted::Counted;
+use crate::node::clients::eviction::Charge;
+use crate::node::clients::lingering::{Lingering, Lingers};
+use crate::node::clients::mailbox::NewConnection;
+use crate::node::clients::memory::ClientMemory;
+use crate::node::clients::registry::ConnectedClient;
+use crate::node::clients::strangers::Stranger;
+use crate::node::state::shared::Shared;
+use crate::service::SessionDriver;
+use crate::tls::{Tls, Wire};
+
+/// From this much waiting output on, no message is added: the client must read first.
+const PUSHED_BYTES: usize = 64 << 10;
+
+/// If at least this much of a client's input waits here, the client may be blocked in a write. The
+/// system buffers much more before that happens.
+const WAITING_BYTES: usize = 16 << 10;
+
+/// A connection of a loop.
+pub struct Conn {
+    pub stream: TcpStream,
+    pub tls: Option<Tls>,
+    pub address: SocketAddr,
+    pub counted: Counted,
+    /// There may be bytes to read.
+    pub is_readable: bool,
+    /// The other end has closed its direction or the whole connection. After the last byte is read,
+    /// the connection ends.
+    pub has_hung_up: bool,
+    pub stage: Stage,
+    /// Set until the connection has authenticated or shown its kind, see `clients/strangers.rs`.
+    pub stranger: Option<Stranger>,
+}
+
+/// The stages of a connection's life.
+pub enum Stage {
+    /// The first byte has not come yet. It tells a peer from a client. If there is a time, it must
+    /// come by then.
+    New(Option<Instant>),
+    Client(Box<ConnClient>),
+    /// The connection is closing.
+    Lingering(Lingering),
+}
+
+/// A client of a loop.
+pub struct ConnClient {
+    pub client: Arc<ConnectedClient>,
+    pub driver: SessionDriver,
+    pub charge: Charge,
+    pub awaits: Awaits,
+    /// How the loop treats replies that the client does not read.
+    pub unread: Unread,
+    /// Drops the client's input while its last replies are written.
+    pub lingering: Lingering,
+    /// Counts the client as busy from its first command to its last reply.
+    pub busy: Option<Counted>,
+}
+
+/// How the loop treats replies that a client does not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unread {
+    /// The loop reads no more requests until the client has taken its replies.
+    Block,
+    /// The client has sent more for [`STUCK_AFTER`] without taking a byte. The node keeps the
+    /// replies and executes further requests.
+    Keep,
+    /// The replies exceed what the node keeps, and [`UNREAD_TIMEOUT`] is over: the connection ends
+    /// after them.
+    End,
+}
+
+/// What a client waits for.
+pub enum Awaits {
+    /// Bytes from the client.
+    Bytes,
+    /// Bytes from the client, until this time at the latest.
+    BytesUntil(Instant),
+    /// Its next turn in the loop, because this turn has taken long.
+    Turn,
+    /// The answer to its request.
+    Answer,
+    /// An event of the node, until this time at the latest.
+    Event(Instant),
+    /// An element of a key. `None`: for ever. The wait also ends when the client leaves.
+    Element(Option<Instant>),
+    /// The end of a delay, because it has sent a wrong password.
+    Delay(Instant),
+    /// Room in the socket for its replies, since `since`. Then the connection closes, or the client
+    /// continues.
+    Room { since: Instant, is_closing: bool },
+    /// Bytes from the client, or room for its replies, since `since`: the client sends more and
+    /// does not read.
+    BytesOrRoom { since: Instant },
+}
+
+/// The result of writing to a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Flushed {
+    All,
+    /// The socket is full.
+    Blocked,
+}
+
+impl Conn {
+    /// A new connection, which has not sent a byte. If `until` is set, the first byte must come by
+    /// then.
+    pub fn new(
+        stream: TcpStream,
+        tls: Option<Tls>,
+        address: SocketAddr,
+        counted: Counted,
+        until: Option<Instant>,
+    ) -> Conn {
+        let (is_readable, has_hung_up) = (false, false);
+        let stage = Stage::New(until);
+        Conn { stream, tls, address, counted, is_readable, has_hung_up, stage, stranger: None }
+    }
+
+    /// Records a report of the system about the socket. True if the stream has ended, in one
+    /// direction or both.
+    pub fn note(&mut self, event: &Event) -> bool {
+        let has_ended = event.is_read_closed() || event.is_write_closed() || event.is_error();
+        self.has_hung_up |= has_ended;
+        self.is_readable |= has_ended || event.is_readable();
+        has_ended
+    }
+
+    /// The deadline after which this connection is closed, if it has one.
+    pub fn close_at(&self) -> Option<Instant> {
+        match &self.stage {
+            Stage::New(until) => *until,
+            Stage::Lingering(lingering) => Some(lingering.close_at()),
+            Stage::Client(client) => match client.awaits {
+                Awaits::Room { since, .. } | Awaits::BytesOrRoom { since } => {
+                    Some(since + WRITE_TIMEOUT)
+                }
+                Awaits::Bytes | Awaits::Turn | Awaits::Answer => None,
+                Awaits::BytesUntil(_) | Awaits::Event(_) => None,
+                Awaits::Delay(_) | Awaits::Element(_) => None,
+            },
+        }
+    }
+
+    /// True if a client that reads no replies should get its next requests executed. It is blocked
+    /// in a write, because its input here has filled the system's buffers. `bytes_max` is the most
+    /// that the node keeps.
+    pub fn is_stuck(&mut self, now: Instant, bytes_max: usize) -> bool {
+        let Stage::Client(client) = &mut self.stage else { return false };
+        let Awaits::Room { since, is_closing: false } = client.awaits else { return false };
+        let (patience, unread) = match client.driver.output().len() < bytes_max {
+            true => (STUCK_AFTER, Unread::Keep),
+            false => (UNREAD_TIMEOUT, Unread::End),
+        };
+        let may_be_stuck = since + patience <= now && self.is_readable && !self.has_hung_up;
+        let mut bytes = [0; WAITING_BYTES];
+        let is_stuck =
+            may_be_stuck && self.stream.peek(&mut bytes).is_ok_and(|len| len == bytes.len());
+        if is_stuck {
+            client.unread = unread;
+        }
+        is_stuck
+    }
+
+    /// Reads from a closing connection and drops the bytes.
+    pub fn linger_on(&mut self) -> Lingers {
+        match &mut self.stage {
+            Stage::Lingering(lingering) => lingering.read_on(&mut self.stream),
+            _ => Lingers::Over,
+        }
+    }
+
+    /// Gives the connection of a peer or a browser to a thread of the pool, which blocks.
+    ///
+    /// # Errors
+    /// If there is no thread for it.
+    pub fn hand_to_the_pool(
+        self,
+        shared: &Arc<Shared>,
+        registry: &Registry,
+        caller: Caller,
+    ) -> io::Result<()> {
+        let Conn { mut stream, tls, address, counted, .. } = self;
+        registry.deregister(&mut stream)?;
+        let stream = std::net::TcpStream::from(stream);
+        stream.set_nonblocking(false)?;
+        let connection = NewConnection { stream, tls, address, counted };
+        match caller {
+            Caller::Peer => by_the_pool(shared, connection, serve_peer),
+            Caller::Web | Caller::Client => by_a_web_thread(shared, connection, serve_web),
+        }
+    }
+}
+
+impl ConnClient {
+    /// A client that has just been admitted.
+    pub fn new(
+        memory: &Arc<ClientMemory>,
+        client: Arc<ConnectedClient>,
+        driver: SessionDriver,
+    ) -> ConnClient {
+        let charge = Charge::new(memory, &client);
+        let lingering = Lingering::begin();
+        let (awaits, unread) = (Awaits::Bytes, Unread::Block);
+        ConnClient { client, driver, charge, awaits, unread, lingering, busy: None }
+    }
+
+    /// True if the session may continue although the socket takes no more output. `bytes_max` is
+    /// the most that the node keeps.
+    pub fn goes_on_unread(&mut self, bytes_max: usize) -> bool {
+        match self.unread {
+            Unread::Block => false,
+            Unread::Keep => self.driver.output().len() < bytes_max,
+            Unread::End => true,
+        }
+    }
+
+    /// Adds messages to the output, after the replies, as far as there is room.
+    pub fn take_pushes(&mut self) {
+        let driver = &mut self.driver;
+        self.client.pushes.take(|push| driver.output().len() < PUSHED_BYTES && driver.push(push));
+    }
+
+    /// Marks the client as idle: it has all replies, and may send its next request.
+    pub fn rest(&mut self) {
+        self.awaits = Awaits::Bytes;
+        self.busy = None;
+        self.client.rests.store(true, Ordering::Relaxed);
+    }
+
+    /// Records the client's profile for CLIENT LIST.
+    pub fn publish(&self) {
+        self.client.publish(self.driver.profile());
+    }
+
+    /// Writes as much of the output as the socket takes.
+    ///
+    /// # Errors
+    /// The errors of the socket. After one, the connection must be closed.
+    pub fn flush(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Flushed> {
+        let output = self.driver.output();
+        loop {
+            let is_last = output.is_empty();
+            let written = if is_last { wire.flush().map(|()| 0) } else { output.write_to(wire) };
+            match written {
+                Ok(len) => {
+                    self.client.traffic.add_output(len);
+                    self.unread = Unread::Block;
+                    if is_last {
+                        return Ok(Flushed::All);
+                    }
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Flushed::Blocked),
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! The rules for a connection that both front ends share: its thread, the first byte, time-outs.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::view::{ClientView, TurnTime};
+use crate::config::Http;
+use crate::node::clients::lingering::close_gently;
+use crate::node::clients::mailbox::NewConnection;
+use crate::node::clients::registry::ConnectedClient;
+use crate::node::clients::strangers::Place;
+use crate::node::peers::receiver;
+use crate::node::state::shared::{PanicWatch, Shared};
+use crate::node::web::{self, Timed};
+use crate::service::SessionDriver;
+use crate::tls::{self, Peek, Tls, Wire};
+use crate::wire::handshake;
+
+/// A client is closed if it has taken no byte of its replies for this long and sends nothing.
+pub const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A client that has taken no byte of its replies for this long, but sends more, may want to send a
+/// whole pipeline before it reads.
+pub const STUCK_AFTER: Duration = Duration::from_millis(100);
+
+/// If a client leaves more replies unread than the node keeps, and still sends, it has this long to
+/// take a byte. It may just be slow, so it is not closed earlier.
+pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A connection beyond `--maxclients` must send its first byte within this time.
+pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The most threads that serve HTTP. Few of them may wait for a request. But a thread whose
+/// connection was closed for a newer one takes a moment to end, and a flood can outrun it.
+const WEB_THREADS_MAX: usize = 512;
+
+/// Serves a connection until either side ends it.
+pub trait Serve: FnOnce(&Shared, TcpStream, Option<Tls>, SocketAddr) + Send + 'static {}
+
+impl<F: FnOnce(&Shared, TcpStream, Option<Tls>, SocketAddr) + Send + 'static> Serve for F {}
+
+/// Runs `serve` on a thread of the pool. If that thread panics, the node stops.
+///
+/// # Errors
+/// There is no thread for it.
+pub fn by_the_pool(
+    shared: &Arc<Shared>,
+    connection: NewConnection,
+    serve: impl Serve,
+) -> io::Result<()> {
+    let for_the_task = Arc::clone(shared);
+    let task = move || {
+        let watch = PanicWatch(&for_the_task);
+        let NewConnection { stream, tls, address, counted } = connection;
+        serve(watch.0, stream, tls, address);
+        drop(counted);
+    };
+    shared.pool.run_within(shared.room.threads, Box::new(task))
+}
+
+/// Runs `serve` on one of the pool's threads for HTTP.
+///
+/// # Errors
+/// There is no thread for it.
+pub fn by_a_web_thread(
+    shared: &Arc<Shared>,
+    connection: NewConnection,
+    serve: impl Serve,
+) -> io::Result<()> {
+    // The other half of a small pool remains for peers.
+    let max = WEB_THREADS_MAX.min(shared.room.threads / 2);
+    let too_many = || io::Error::other(format!("{max} connections speak HTTP already"));
+    let counted = shared.clients.web_thread(max).ok_or_else(too_many)?;
+    by_the_pool(shared, connection, move |shared: &Shared, stream, tls, address| {
+        serve(shared, stream, tls, address);
+        drop(counted);
+    })
+}
+
+/// Serves a peer until its stream ends.
+pub fn serve_peer(shared: &Shared, stream: TcpStream, tls: Option<Tls>, address: SocketAddr) {
+    let stream = Arc::new(stream);
+    let _registered = shared.stop.register(&stream);
+    let place = Place::Socket { stream: Arc::downgrade(&stream), tell: false };
+    let stranger = shared.strangers.take_in(Instant::now(), address.ip(), place);
+    receiver::serve(shared, (&stream, tls), address, stranger);
+}
+
+/// Serves a browser or a scraper until its stream ends.
+pub fn serve_web(shared: &Shared, stream: TcpStream, tls: Option<Tls>, address: SocketAddr) {
+    let stream = Arc::new(stream);
+    let _registered = shared.stop.register(&stream);
+    web::serve(shared, &stream, tls, address);
+}
+
+/// The reply to a clear-text request on a node that only serves TLS.
+const CLEAR_TEXT: &[u8] = b"-ERR this node serves TLS connections only\r\n";
+
+/// True if the node can send clear text before the client has sent a byte. With a certificate it
+/// cannot, because the client may expect TLS.
+pub fn speaks_first(shared: &Shared) -> bool {
+    shared.config.tls.files.certificate.is_none()
+}
+
+/// Serves a connection to the address of `--http`.
+pub fn serve_own_web(
+    shared: &Shared,
+    stream: TcpStream,
+    mut tls: Option<Tls>,
+    address: SocketAddr,
+) {
+    let stream = Arc::new(stream);
+    let _registered = shared.stop.register(&stream);
+    let waiting = web::waiting(shared, &stream, address.ip());
+    // The first byte and the TLS handshake must come in time.
+    match look(shared, &Timed::new(&stream), &mut tls, &mut [0]) {
+        Ok(0) | Err(_) => {}
+        Ok(_) if shared.config.tls.only && tls.is_none() => {
+            let _ = (&*stream).write(CLEAR_TEXT).and_then(|_| close_gently(&stream));
+        }
+        Ok(_) => {
+            drop(waiting);
+            web::serve(shared, &stream, tls, address);
+        }
+    }
+}
+
+/// The kind of the other end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller {
+    /// Another node of the cluster.
+    Peer,
+    /// A client that sends commands.
+    Client,
+    /// A client that speaks HTTP: a browser, a scraper, a health check.
+    Web,
+}
+
+/// Reads the first bytes without removing them. Returns their number, or 0 if the other end has
+/// closed. If they begin TLS, sets `tls`, and `first` gets the decrypted bytes.
+///
+/// # Errors
+/// The errors of the socket, such as `WouldBlock` before the first byte has come.
+fn look<'a, S: Peek>(
+    shared: &Shared,
+    socket: &'a S,
+    tls: &'a mut Option<Tls>,
+    first: &mut [u8],
+) -> io::Result<usize>
+where
+    for<'b> &'b S: Read + Write,
+{
+    loop {
+        match Wire::new(socket, tls).peek(first) {
+            Ok(len) if len > 0 && first[0] == tls::FIRST_BYTE && tls.is_none() => {
+                *tls = Some(shared.begin_tls()?);
+            }
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            seen => return seen.inspect_err(|error| note_refusal(shared, error)),
+        }
+    }
+}
+
+fn note_refusal(shared: &Shared, error: &io::Error) {
+    if error.kind() == ErrorKind::InvalidData {
+        shared.log_limiter.warn(&format!("A connection by TLS was turned away: {error}"));
+    }
+}
+
+/// Finishes the handshake, if the first byte begins TLS. `limit` makes the guard that ends a
+/// handshake after its time. The socket must block.
+///
+/// # Errors
+/// The errors of the socket.
+pub fn shake_hands<L>(
+    shared: &Shared,
+    socket: &TcpStream,
+    tls: &mut Option<Tls>,
+    limit: impl FnOnce() -> L,
+) -> io::Result<()> {
+    let mut first = [0];
+    while let Err(error) = socket.peek(&mut first) {
+        if error.kind() != ErrorKind::Interrupted {
+            return Err(error);
+        }
+    }
+    if first[0] != tls::FIRST_BYTE {
+        return Ok(());
+    }
+    *tls = Some(shared.begin_tls()?);
+    let _limited = limit();
+    let shaken = Wire::new(socket, tls).shake();
+    shaken.inspect_err(|error| note_refusal(shared, error))
+}
+
+/// Detects by the first bytes which kind of client has connected. `None` if the other end has
+/// closed, or was refused: then close the connection gently. If the bytes begin TLS, sets `tls`,
+/// and the decrypted bytes decide.
+///
+/// # Errors
+/// The errors of the socket, such as `WouldBlock` before the first byte has come.
+pub fn caller<'a, S: Peek>(
+    shared: &Shared,
+    socket: &'a S,
+    tls: &'a mut Option<Tls>,
+) -> io::Result<Option<Caller>>
+where
+    for<'b> &'b S: Read + Write,
+{
+    // HTTP needs its whole first line, because `GET key` is a command. A first line that comes in
+    // pieces, or is longer than this, counts as a command. If it is HTTP after all, the session
+    // closes the connection.
+    let mut first = [0; 1024];
+    let len = look(shared, socket, tls, &mut first)?;
+    let caller = match first[0] {
+        _ if len == 0 => return Ok(None),
+        handshake::MAGIC_BYTE => Caller::Peer,
+        _ if shared.config.http == Http::On && is_http(&first[..len]) => Caller::Web,
+        _ => Caller::Client,
+    };
+    // A peer in clear text gets its refusal in the handshake.
+    if shared.config.tls.only && tls.is_none() && caller != Caller::Peer {
+        let _ = { socket }.write(CLEAR_TEXT);
+        return Ok(None);
+    }
+    Ok(Some(caller))
+}
+
+/// True if the first line is that of an HTTP request.
+fn is_http(bytes: &[u8]) -> bool {
+    let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else { return false };
+    let line = bytes[..end].trim_ascii_end();
+    (line.starts_with(b"GET ") || line.starts_with(b"HEAD "))
+        && (line.ends_with(b" HTTP/1.1") || line.ends_with(b" HTTP/1.0"))
+}
+
+/// Removes a client that has left from the registry, and ends its subscriptions.
+pub fn leave(shared: &Shared, client: &Arc<ConnectedClient>, driver: &mut SessionDriver) {
+    driver.leave(&ClientView { shared, client, turn: TurnTime::begin(shared) });
+    let listening = driver.end_listening();
+    shared.pubsub.listen(client, &listening);
+    if listening.ends_tracking {
+        shared.core.caches.track(client, None, None);
+    }
+    if client.is_blocked() {
+        shared.core.waits.remove(client);
+    }
+    shared.statistics.collect(std::slice::from_ref(client));
+    shared.clients.leave(client.id);
+}

@@ -1,0 +1,125 @@
+//! The listener thread: accepts connections and gives them to a front end. It never reads and never
+//! waits for a client. A connection beyond the limit gets one line and is closed.
+
+use std::io::{self, ErrorKind, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+
+use super::connection::{by_a_web_thread, by_the_pool, serve_own_web, speaks_first};
+use super::threads;
+use crate::config::Io;
+use crate::node::clients::descriptors::RESERVED;
+use crate::node::clients::mailbox::NewConnection;
+use crate::node::clients::strangers::TOO_MANY_CLIENTS;
+use crate::node::state::shared::Shared;
+
+/// The number of connections that the system queues for `accept`: the most that Linux allows by
+/// default (`net.core.somaxconn`). After a failover all clients connect at once. Beyond the queue
+/// they wait a second for the next SYN, or get a SYN cookie, which may end in a reset.
+const BACKLOG: i32 = 4096;
+
+/// After this time without traffic, the system probes whether the other end still exists.
+const KEEPALIVE: Duration = Duration::from_secs(300);
+
+/// Binds and listens, but does not accept yet. It also works while connections of an earlier
+/// process still linger on the address.
+///
+/// # Errors
+/// The errors of the system, such as an address in use.
+pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Gives a new connection to its front end.
+pub type Hand = fn(&Arc<Shared>, TcpStream, SocketAddr) -> io::Result<()>;
+
+/// Accepts until the node ends.
+pub fn run(shared: &Arc<Shared>, listener: &TcpListener, hand: Hand) {
+    while !shared.stop.is_set() {
+        match listener.accept() {
+            // This connection only wakes the thread, or it came too late.
+            Ok((stream, _)) if shared.stop.is_set() => drop(stream),
+            Ok((stream, address)) => admit(shared, stream, address, hand),
+            Err(error) if is_about_one_connection(error.kind()) => {}
+            Err(error) => {
+                // Most likely there is no free descriptor. The connection stays in the backlog, so
+                // a retry without a pause would use a whole processor. Clients that leave free
+                // their descriptors.
+                shared.log_limiter.warn(&format!("Cannot accept: {error}"));
+                if shared.stop.wait_for(Duration::from_millis(100)) {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// True if only this connection has failed, not the listener.
+fn is_about_one_connection(kind: ErrorKind) -> bool {
+    matches!(
+        kind,
+        ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset | ErrorKind::Interrupted
+    )
+}
+
+/// Gives a new connection to its front end, or refuses it.
+fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: Hand) {
+    let room = (shared.places() + RESERVED).saturating_sub(shared.clients.connections());
+    // This may be a peer, and peers must always get in: close a stranger for it.
+    if room <= RESERVED / 2 {
+        _ = shared.visitors.make_room() || shared.strangers.make_room();
+    }
+    if room == 0 {
+        shared.clients.refused.fetch_add(1, Ordering::Relaxed);
+        if speaks_first(shared) {
+            refuse(&stream);
+        }
+        return;
+    }
+    // Replies are written when they are complete, so Nagle's algorithm (RFC 896) would only delay.
+    let _ = stream.set_nodelay(true);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
+    let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
+    if let Err(error) = hand(shared, stream, address) {
+        shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
+    }
+}
+
+/// Gives a new connection to the front end of `--io`.
+///
+/// # Errors
+/// The system has no thread for it.
+pub fn hand_over(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -> io::Result<()> {
+    let counted = shared.clients.connect();
+    let connection = NewConnection { stream, tls: None, address, counted };
+    match shared.config.io {
+        Io::Threads => by_the_pool(shared, connection, threads::serve),
+        Io::Poll => shared.loops.take(connection),
+    }
+}
+
+/// Gives a new connection to a thread that speaks HTTP.
+///
+/// # Errors
+/// The system has no thread for it.
+pub fn hand_to_web(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -> io::Result<()> {
+    let counted = shared.clients.connect();
+    let connection = NewConnection { stream, tls: None, address, counted };
+    by_a_web_thread(shared, connection, serve_own_web)
+}
+
+/// Tells the client why it is refused, and closes the connection. Never waits, because the listener
+/// serves all connections. Only this refusal and that of `state/admission.rs:admit` bypass the
+/// front ends.
+fn refuse(stream: &TcpStream) {
+    let _ = stream.set_nonblocking(true);
+    let _ = (&*stream).write(TOO_MANY_CLIENTS);
+}

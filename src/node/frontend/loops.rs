@@ -1,0 +1,736 @@
+//! `--io poll`: a few loops, each of which serves many clients through readiness.
+//!
+//! A loop sleeps until clients have sent bytes or answers have come. It reads from all clients that
+//! are ready, asks the core once for all their requests (`service/coalescer.rs`), and writes the
+//! replies. It is woken once, however many answers come.
+//!
+//! Readiness is edge-triggered: the system reports only changes. So a connection remembers that
+//! there may be more to read, and is registered only once.
+//!
+//! While a client does not read its replies, the loop normally reads no more of its requests. But
+//! some clients send a whole pipeline before they read, and both sides would wait for ever. So if
+//! the client has taken nothing for [`STUCK_AFTER`](super::connection::STUCK_AFTER) and has sent
+//! more, the loop continues and keeps the replies, up to a share of the memory for clients
+//! ([`unread_max`](crate::node::clients::memory::ClientMemory::unread_max)).
+//!
+//! A connection stays until its request is answered, even if the other end has closed. So its key
+//! in the loop still means the same client when the answer comes.
+
+use std::io::{self, ErrorKind, Read};
+use std::mem;
+use std::net::{IpAddr, Shutdown};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use mio::event::Event;
+use mio::net::TcpStream;
+use mio::{Events, Interest, Poll, Registry, Token, Waker};
+use slab::Slab;
+
+use super::conn::{Awaits, Conn, ConnClient, Flushed, Stage, Unread};
+use super::connection::{Caller, FIRST_BYTE_TIMEOUT, caller, leave, speaks_first};
+use super::view::{ClientView, TurnTime};
+use super::watched::Watched;
+use crate::clock::Now;
+use crate::node::clients::lingering::{Lingering, Lingers};
+use crate::node::clients::mailbox::{Eviction, Mail, Mailbox, MovedClient, NewConnection};
+use crate::node::clients::strangers::{Place, Stranger, TOO_MANY_CLIENTS};
+use crate::node::state::admission::{admit, is_crowded, is_strange};
+use crate::node::state::shared::Shared;
+use crate::node::threading::stop::Fatal;
+use crate::service::{Answer, ClientAnswer, Coalescer, Gathering, Inbox, Next, SharedAnswer};
+use crate::tls::{Tls, Wire};
+
+/// The token of the waker. No connection has it.
+const WAKER: Token = Token(usize::MAX);
+
+/// The most events that one call takes from the system.
+const EVENTS: usize = 256;
+
+/// From this many ready clients on, eventual reads wait for the next turn, and for its prefetch.
+const CROWD: usize = 8;
+
+/// In one turn the core is asked at most this often.
+const ASKS_MAX: usize = 4;
+
+/// The most reads from a stranger before it is closed.
+const EVICTED_READS: usize = 16;
+
+/// The number of full outputs, 64 KB each, that a client may get in one turn.
+const FLUSHES_MAX: u32 = 8;
+
+/// A loop that does not serve yet.
+pub struct PollLoop {
+    pub(super) poll: Poll,
+    pub(super) mailbox: Arc<Mailbox>,
+}
+
+impl PollLoop {
+    /// Creates a loop and its mailbox.
+    ///
+    /// # Errors
+    /// The system has no descriptors for them.
+    pub fn new() -> io::Result<(PollLoop, Arc<Mailbox>)> {
+        let poll = Poll::new()?;
+        let mailbox = Arc::new(Mailbox::new(Waker::new(poll.registry(), WAKER)?));
+        Ok((PollLoop { poll, mailbox: Arc::clone(&mailbox) }, mailbox))
+    }
+
+    /// Serves clients until the node stops.
+    pub fn run(self, shared: &Arc<Shared>) {
+        let PollLoop { mut poll, mailbox } = self;
+        let inbox = Arc::clone(&mailbox) as Arc<dyn Inbox>;
+        let (timeout, limits) = (shared.config.request_timeout, &shared.server_info.limits);
+        let coalescer = Coalescer::new(inbox, timeout, limits);
+        let mut serving = ServingLoop {
+            shared,
+            mailbox: &mailbox,
+            mail: Mail::default(),
+            conns: Slab::new(),
+            coalescer,
+            ready: Vec::new(),
+            gathering: Gathering::default(),
+            watched: Watched::new(),
+            turn: TurnTime::begin(shared),
+        };
+        let mut events = Events::with_capacity(EVENTS);
+        while !shared.stop.is_set() {
+            match poll.poll(&mut events, serving.timeout()) {
+                // Without readiness, this loop can serve no client any more.
+                Err(error) if error.kind() != ErrorKind::Interrupted => {
+                    shared.stop.fail(Fatal::Io(format!("cannot wait for clients: {error}")));
+                    break;
+                }
+                _ => {}
+            }
+            serving.take_mail(poll.registry());
+            events.iter().for_each(|event| serving.note(event));
+            serving.check_watched();
+            serving.serve(poll.registry());
+            shared.scripts.call();
+        }
+        mailbox.close();
+        serving.end();
+    }
+}
+
+/// Registers a connection of a loop as a stranger.
+fn stranger(shared: &Shared, mailbox: &Arc<Mailbox>, key: usize, address: IpAddr) -> Stranger {
+    let place = Place::Loop { mailbox: Arc::clone(mailbox), key };
+    shared.strangers.take_in(Instant::now(), address, place)
+}
+
+/// A loop that serves.
+struct ServingLoop<'a> {
+    shared: &'a Arc<Shared>,
+    mailbox: &'a Arc<Mailbox>,
+    mail: Mail,
+    conns: Slab<Conn>,
+    coalescer: Coalescer,
+    /// Connections that may have bytes to read in the next turn.
+    ready: Vec<usize>,
+    gathering: Gathering,
+    watched: Watched,
+    turn: TurnTime,
+}
+
+impl ServingLoop<'_> {
+    /// The longest time to sleep.
+    fn timeout(&self) -> Option<Duration> {
+        // Check `may_sleep` last: it tells other threads that the loop sleeps.
+        if !self.ready.is_empty() || self.coalescer.has_requests() || !self.mailbox.may_sleep() {
+            return Some(Duration::ZERO);
+        }
+        let deadline = self.coalescer.deadline().map(|at| self.shared.clock.instant(at));
+        let next = deadline.into_iter().chain(self.watched.check_at()).min()?;
+        // epoll_wait takes whole milliseconds and rounds down. Without one more, the loop would
+        // wake too early many times in a row.
+        Some(next.saturating_duration_since(Instant::now()) + Duration::from_millis(1))
+    }
+
+    /// Takes connections and answers that other threads have put into the mailbox.
+    fn take_mail(&mut self, registry: &Registry) {
+        self.turn = TurnTime::begin(self.shared);
+        self.close_evicted();
+        self.mailbox.empty_into(&mut self.mail);
+        for connection in mem::take(&mut self.mail.connections) {
+            self.take(registry, connection);
+        }
+        for eviction in mem::take(&mut self.mail.evictions) {
+            self.evict(&eviction);
+        }
+        for moved in mem::take(&mut self.mail.moved) {
+            self.adopt(registry, moved);
+        }
+        let mut told = mem::take(&mut self.mail.told);
+        for (key, id) in told.drain(..) {
+            self.tell(key, id);
+        }
+        self.mail.told = told;
+        let mut answers = mem::take(&mut self.mail.answers);
+        for (ticket, answer) in answers.drain(..) {
+            // `None`: the request was cancelled, and its clients already have their replies.
+            if let Some(answer) = self.coalescer.answered(ticket, answer) {
+                self.settle(answer);
+            }
+        }
+        self.mail.answers = answers; // Reuse the memory for the next mail.
+    }
+
+    /// Adds a new connection.
+    fn take(&mut self, registry: &Registry, connection: NewConnection) {
+        let NewConnection { stream, tls, address, counted } = connection;
+        let is_crowded = is_crowded(self.shared);
+        let until = is_crowded.then(|| Instant::now() + FIRST_BYTE_TIMEOUT);
+        let mut stream = TcpStream::from_std(stream);
+        let entry = self.conns.vacant_entry();
+        let (key, both) = (entry.key(), Interest::READABLE | Interest::WRITABLE);
+        if let Err(error) = registry.register(&mut stream, Token(key), both) {
+            self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
+            return;
+        }
+        let conn = entry.insert(Conn::new(stream, tls, address, counted, until));
+        if is_strange(self.shared) {
+            conn.stranger = Some(stranger(self.shared, self.mailbox, key, address.ip()));
+        }
+        if is_crowded {
+            self.watched.watch(key);
+        }
+    }
+
+    /// Adds a client that a thread has served until now.
+    fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
+        let MovedClient { connection, id, driver } = moved;
+        let client = self.shared.clients.get(id).expect("only its front end removes a client");
+        let NewConnection { stream, tls, address, counted } = connection;
+        let mut stream = TcpStream::from_std(stream);
+        let entry = self.conns.vacant_entry();
+        let (key, both) = (entry.key(), Interest::READABLE | Interest::WRITABLE);
+        let mut client = ConnClient::new(&self.shared.clients.memory, client, driver);
+        if let Err(error) = registry.register(&mut stream, Token(key), both) {
+            self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
+            return leave(self.shared, &client.client, &mut client.driver);
+        }
+        client.client.set_place(self.mailbox, key);
+        // A stop must wait for the replies that it may still have.
+        client.busy = Some(self.shared.clients.busy());
+        let conn = entry.insert(Conn::new(stream, tls, address, counted, None));
+        conn.stage = Stage::Client(Box::new(client));
+        self.go_on(key);
+    }
+
+    /// There is news for a client: waiting messages, or the event that it waits for. If it has a
+    /// request under way, messages come after the reply.
+    fn tell(&mut self, key: usize, id: u64) {
+        if let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get(key)
+            && client.client.id == id
+            && matches!(client.awaits, Awaits::Bytes | Awaits::Event(_) | Awaits::Element(_))
+        {
+            self.go_on(key);
+        }
+    }
+
+    /// Closes a stranger and tells it why. There is no time to linger, because its place is needed.
+    /// But its input is read: unread bytes would turn the end into a reset, which loses the reason.
+    fn evict(&mut self, eviction: &Eviction) {
+        let Some(conn) = self.conns.get_mut(eviction.key) else { return };
+        if conn.stranger.as_ref().is_some_and(|stranger| stranger.number == eviction.number) {
+            let mut lingering = Lingering::begin();
+            let mut drop_more = || lingering.read_on(&mut conn.stream) == Lingers::Readable;
+            let _ = (0..EVICTED_READS).all(|_| drop_more());
+            self.dismiss(eviction.key, eviction.reason);
+        }
+    }
+
+    /// Tells the other end why it is closed, if it can read clear text.
+    fn dismiss(&mut self, key: usize, reason: &[u8]) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let is_silent = matches!(conn.stage, Stage::New(_)) && conn.tls.is_none();
+        if !is_silent || speaks_first(self.shared) {
+            Wire::new(&conn.stream, &mut conn.tls).end_with(reason);
+        }
+        self.remove(key);
+    }
+
+    /// Records an event of the system for a connection.
+    fn note(&mut self, event: &Event) {
+        let key = event.token().0;
+        // The event belongs to the waker, or to a connection that was removed in this turn.
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let has_ended = conn.note(event);
+        match &conn.stage {
+            Stage::Client(client) => match client.awaits {
+                Awaits::Room { is_closing, .. } if has_ended || event.is_writable() => {
+                    self.write_on(key, is_closing);
+                }
+                Awaits::BytesOrRoom { .. } if has_ended || event.is_writable() => {
+                    self.write_on(key, false);
+                }
+                // Nobody would read the element.
+                Awaits::Element(_) if has_ended => self.remove(key),
+                Awaits::BytesOrRoom { .. } | Awaits::Room { is_closing: true, .. }
+                    if conn.is_readable =>
+                {
+                    self.ready.push(key);
+                }
+                Awaits::Bytes | Awaits::BytesUntil(_) if conn.is_readable => self.ready.push(key),
+                // Any other client reads later: `is_readable` remembers this edge.
+                _ => {}
+            },
+            Stage::New(_) | Stage::Lingering(_) if conn.is_readable => self.ready.push(key),
+            Stage::New(_) | Stage::Lingering(_) => {}
+        }
+    }
+
+    /// One turn: reads once from each client that is ready, and passes their requests to the core.
+    fn serve(&mut self, registry: &Registry) {
+        self.turn.has_crowd = self.ready.len() >= CROWD;
+        if self.turn.has_crowd {
+            self.prefetch(self.ready.iter().copied());
+        }
+        for key in mem::take(&mut self.ready) {
+            let Some(conn) = self.conns.get_mut(key) else { continue };
+            match &conn.stage {
+                Stage::New(_) => self.identify(registry, key),
+                Stage::Client(client) => match client.awaits {
+                    Awaits::Turn => self.go_on(key),
+                    Awaits::Room { is_closing: true, .. } => self.drop_input(key),
+                    _ => self.read(key),
+                },
+                Stage::Lingering(_) => match conn.linger_on() {
+                    Lingers::Readable => self.ready.push(key),
+                    Lingers::Silent => {}
+                    Lingers::Over => self.remove(key),
+                },
+            }
+        }
+        self.cancel_overdue();
+        if self.gathering.goes_on(self.coalescer.gathered()) {
+            return;
+        }
+        // Some answers come at once, and their clients may ask for more. The bound gives mail and
+        // new bytes their turn in between.
+        for _ in 0..ASKS_MAX {
+            if !self.coalescer.has_requests() {
+                return;
+            }
+            let core = &self.shared.core;
+            self.coalescer.ask(self.turn.now, |requests| core.ask(requests));
+            self.take_mail(registry);
+        }
+    }
+
+    /// Cancels overdue requests. Their clients learn whether the request is certainly not done, or
+    /// may be done.
+    fn cancel_overdue(&mut self) {
+        let now = self.turn.now;
+        if self.coalescer.deadline().is_some_and(|deadline| deadline <= now) {
+            let core = &self.shared.core;
+            for answer in self.coalescer.cancel_overdue(now, |handle| core.cancel(handle)) {
+                self.settle(answer);
+            }
+        }
+    }
+
+    /// Detects the kind of a connection by its first bytes. Keeps a client, and gives any other
+    /// kind to a thread of the pool.
+    fn identify(&mut self, registry: &Registry, key: usize) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let caller = match caller(self.shared, &conn.stream, &mut conn.tls) {
+            Ok(Some(caller)) => caller,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                conn.is_readable = false;
+                // A handshake must end in time, also on a node without a password.
+                match conn.tls.as_ref().map(Tls::is_handshaking) {
+                    Some(true) if conn.stranger.is_none() => {
+                        let ip = conn.address.ip();
+                        conn.stranger = Some(stranger(self.shared, self.mailbox, key, ip));
+                    }
+                    Some(false) if !is_strange(self.shared) => conn.stranger = None,
+                    _ => {}
+                }
+                return;
+            }
+            Ok(None) => return self.linger(key),
+            Err(_) => return self.remove(key),
+        };
+        if caller != Caller::Client {
+            let conn = self.conns.remove(key);
+            let address = conn.address.ip();
+            if let Err(error) = conn.hand_to_the_pool(self.shared, registry, caller) {
+                self.shared.log_limiter.warn(&format!("Cannot serve {address}: {error}"));
+            }
+            return;
+        }
+        match admit(self.shared, &mut Wire::new(&conn.stream, &mut conn.tls), conn.address) {
+            Some((client, driver)) => {
+                client.note_socket(&conn.stream);
+                client.set_place(self.mailbox, key);
+                match &conn.stranger {
+                    Some(stranger) if !driver.is_authenticated() => stranger.set_is_client(true),
+                    _ => conn.stranger = None,
+                }
+                let memory = &self.shared.clients.memory;
+                conn.stage = Stage::Client(Box::new(ConnClient::new(memory, client, driver)));
+                self.ready.push(key);
+            }
+            None => self.linger(key),
+        }
+    }
+
+    /// Reads once from a client, if the client waits for bytes.
+    fn read(&mut self, key: usize) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let Stage::Client(client) = &mut conn.stage else { return };
+        // Back pressure: read no more commands while a request or replies of the client wait.
+        let may_read = match client.awaits {
+            Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::BytesOrRoom { .. } => true,
+            Awaits::Turn | Awaits::Answer | Awaits::Event(_) => false,
+            Awaits::Delay(_) | Awaits::Element(_) | Awaits::Room { .. } => false,
+        };
+        if !may_read {
+            return;
+        }
+        let space = client.driver.space();
+        let room = space.len();
+        match Wire::new(&conn.stream, &mut conn.tls).read(space) {
+            Ok(0) if client.driver.end_input() => {
+                conn.is_readable = false;
+                self.go_on(key);
+            }
+            Ok(0) => self.remove(key),
+            Ok(len) => {
+                // A short read has emptied the socket, and the system will report new bytes. But it
+                // reports the end of the stream only once. And TLS may hold more decrypted bytes
+                // than one read returns.
+                conn.is_readable = len == room || conn.has_hung_up || conn.tls.is_some();
+                client.driver.filled(len);
+                client.client.traffic.add_input(len);
+                client.client.rests.store(false, Ordering::Relaxed);
+                if client.busy.is_none() {
+                    client.busy = Some(self.shared.clients.busy());
+                }
+                self.go_on(key);
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => conn.is_readable = false,
+            Err(error) if error.kind() == ErrorKind::Interrupted => self.ready.push(key),
+            Err(error) => {
+                log::debug!(target: "NodeSync", "Client {}: {error}", conn.address);
+                self.remove(key);
+            }
+        }
+    }
+
+    /// Runs a client's driver until the client must wait.
+    fn go_on(&mut self, key: usize) {
+        let mut flushes = 0;
+        loop {
+            let Some(conn) = self.conns.get_mut(key) else { return };
+            let Stage::Client(client) = &mut conn.stage else { return };
+            let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
+            let next = client.driver.next(&view);
+            // Do this before anything that waits, because a stranger may be closed at any time.
+            if conn.stranger.is_some() && client.driver.is_authenticated() {
+                conn.stranger = None;
+            }
+            match next {
+                Next::Ask(request) => {
+                    client.awaits = Awaits::Answer;
+                    let commands = client.driver.commands_under_way();
+                    return self.coalescer.add(key, request, commands);
+                }
+                Next::Wait(until) if !client.client.pushes.are_waiting() => {
+                    client.publish();
+                    let until = self.shared.clock.instant(until);
+                    client.awaits = Awaits::Event(until);
+                    return self.watched.watch_until(key, until);
+                }
+                Next::WaitWhileOpen(_) if conn.has_hung_up => return self.remove(key),
+                Next::WaitWhileOpen(until) if !client.client.pushes.are_waiting() => {
+                    return self.await_element(key, until);
+                }
+                Next::Yield => {
+                    client.awaits = Awaits::Turn;
+                    return self.ready.push(key);
+                }
+                Next::Delay(delay) => {
+                    // A stop does not wait for a client with a wrong password.
+                    client.busy = None;
+                    let until = Instant::now() + delay;
+                    client.awaits = Awaits::Delay(until);
+                    return self.watched.watch_until(key, until);
+                }
+                Next::ReadFor(_) if !client.charge.may_read_ahead(&mut client.driver) => continue,
+                Next::ReadFor(time) => {
+                    let until = Instant::now() + time;
+                    client.awaits = Awaits::BytesUntil(until);
+                    if conn.is_readable {
+                        self.ready.push(key);
+                    }
+                    return self.watched.watch_until(key, until);
+                }
+                // A client that waits for an event gets its messages first.
+                Next::Wait(_) | Next::WaitWhileOpen(_) => {}
+                Next::Read => client.driver.rest(&view),
+                Next::Flush | Next::Close => {}
+            }
+            if !self.write(key, &next, &mut flushes) {
+                return;
+            }
+        }
+    }
+
+    /// Lets a client wait for an element.
+    fn await_element(&mut self, key: usize, until: Option<Now>) {
+        let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get_mut(key) else {
+            return;
+        };
+        client.publish();
+        // A stop does not wait for it.
+        client.busy = None;
+        let until = until.map(|until| self.shared.clock.instant(until));
+        client.awaits = Awaits::Element(until);
+        let is_over = client.charge.update(&client.driver, false);
+        until.iter().for_each(|until| self.watched.watch_until(key, *until));
+        self.make_room(is_over);
+    }
+
+    /// Writes a client's output before `next`. True if its driver can continue at once. `flushes`
+    /// counts how often that was so in this turn.
+    fn write(&mut self, key: usize, next: &Next, flushes: &mut u32) -> bool {
+        let Some(conn) = self.conns.get_mut(key) else { return false };
+        let Stage::Client(client) = &mut conn.stage else { return false };
+        let is_closing = matches!(next, Next::Close);
+        if !is_closing {
+            client.take_pushes();
+        }
+        let unread_max = self.shared.clients.memory.unread_max();
+        match client.flush(&mut Wire::new(&conn.stream, &mut conn.tls)) {
+            Err(error) => {
+                log::debug!(target: "NodeSync", "Client {}: {error}", conn.address);
+                self.remove(key);
+            }
+            Ok(Flushed::Blocked) if !is_closing && client.goes_on_unread(unread_max) => {
+                let is_over = client.charge.update(&client.driver, true);
+                let ends = client.driver.go_on_unread(unread_max);
+                *flushes += 1;
+                if matches!(next, Next::Read) && !ends {
+                    client.awaits = Awaits::BytesOrRoom { since: Instant::now() };
+                    self.watched.watch(key);
+                } else if is_over || *flushes > FLUSHES_MAX {
+                    client.awaits = Awaits::Turn;
+                } else {
+                    return true;
+                }
+                if conn.is_readable || matches!(client.awaits, Awaits::Turn) {
+                    self.ready.push(key);
+                }
+                self.make_room(is_over);
+            }
+            Ok(Flushed::Blocked) => {
+                client.awaits = Awaits::Room { since: Instant::now(), is_closing };
+                client.lingering = Lingering::begin();
+                if conn.is_readable && is_closing {
+                    self.ready.push(key);
+                }
+                let is_over = client.charge.update(&client.driver, true);
+                self.watched.watch(key);
+                self.make_room(is_over);
+            }
+            Ok(Flushed::All) if is_closing => self.linger(key),
+            // There was no room for all messages.
+            Ok(Flushed::All) if client.client.pushes.are_waiting() => return true,
+            Ok(Flushed::All) if matches!(next, Next::Read) => {
+                client.rest();
+                // Bytes may have come while the client waited for its reply: the system has
+                // reported them then.
+                let is_over = client.charge.update(&client.driver, false);
+                if conn.is_readable {
+                    self.ready.push(key);
+                }
+                self.make_room(is_over);
+            }
+            // After this many outputs, other clients get their turn, even if this one reads fast.
+            Ok(Flushed::All) if *flushes == FLUSHES_MAX => {
+                client.awaits = Awaits::Turn;
+                self.ready.push(key);
+            }
+            Ok(Flushed::All) => {
+                *flushes += 1;
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Writes the rest of a client's replies, because the socket has room again.
+    fn write_on(&mut self, key: usize, is_closing: bool) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let Stage::Client(client) = &mut conn.stage else { return };
+        match client.flush(&mut Wire::new(&conn.stream, &mut conn.tls)) {
+            // There was no room after all. The same event may have reported bytes to read.
+            Ok(Flushed::Blocked) if client.unread != Unread::Block => {
+                if conn.is_readable {
+                    self.ready.push(key);
+                }
+            }
+            Ok(Flushed::Blocked) => {
+                // The client has taken some bytes, so its time-out begins again.
+                client.awaits = Awaits::Room { since: Instant::now(), is_closing };
+            }
+            Ok(Flushed::All) if is_closing => self.linger(key),
+            Ok(Flushed::All) => self.go_on(key),
+            Err(_) => self.remove(key),
+        }
+    }
+
+    /// Drops the input of a client that is being closed: many clients read replies only after they
+    /// have sent all.
+    fn drop_input(&mut self, key: usize) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let Stage::Client(client) = &mut conn.stage else { return };
+        let lingers = client.lingering.read_on(&mut conn.stream);
+        conn.is_readable = lingers == Lingers::Readable;
+        if conn.is_readable {
+            self.ready.push(key);
+        }
+    }
+
+    /// If `is_over`, closes clients, because all clients together take too much memory.
+    fn make_room(&mut self, is_over: bool) {
+        if is_over {
+            self.shared.clients.make_room();
+            // Close them at once, because other clients of this turn will take more memory.
+            self.close_evicted();
+        }
+    }
+
+    /// Closes the clients of this loop that were chosen to free memory.
+    fn close_evicted(&mut self) {
+        for (key, id) in self.mailbox.take_evicted() {
+            let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get(key) else {
+                continue;
+            };
+            // If the client has left, its key may belong to another one. A client that waits for an
+            // answer is closed when the answer comes, see `complete`.
+            if client.client.id == id && !matches!(client.awaits, Awaits::Answer) {
+                self.remove(key);
+            }
+        }
+    }
+
+    /// Gives each client its part of an answer, and continues its driver.
+    fn settle(&mut self, answer: SharedAnswer) {
+        if matches!(answer.answer(), Answer::MayRead) {
+            self.prefetch(answer.clients());
+        }
+        let requesters = answer.split(|key, own| self.complete(key, own));
+        self.coalescer.reuse(requesters);
+    }
+
+    /// Brings the keys that these clients are about to read into the cache.
+    fn prefetch(&self, clients: impl Iterator<Item = usize>) {
+        let reads = clients.filter_map(|key| match &self.conns.get(key)?.stage {
+            Stage::Client(client) => client.driver.short_reads(),
+            Stage::New(_) | Stage::Lingering(_) => None,
+        });
+        self.shared.store.prefetch_commands(reads);
+    }
+
+    fn complete(&mut self, key: usize, answer: ClientAnswer<'_>) {
+        // A client that waits for an answer is never removed, so the key still means this client.
+        if let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get_mut(key) {
+            let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
+            client.driver.complete(&view, answer);
+            if client.client.is_evicted() {
+                return self.remove(key);
+            }
+            self.go_on(key);
+        }
+    }
+
+    /// Checks the deadlines of connections.
+    fn check_watched(&mut self) {
+        let now = Instant::now();
+        let unread_max = self.shared.clients.memory.unread_max();
+        for key in self.watched.take_due(now) {
+            let Some(conn) = self.conns.get_mut(key) else { continue };
+            if conn.is_stuck(now, unread_max) {
+                self.go_on(key);
+                continue;
+            }
+            if let Stage::Client(client) = &conn.stage {
+                let until = match client.awaits {
+                    Awaits::Event(until) | Awaits::Delay(until) | Awaits::BytesUntil(until) => {
+                        Some(until)
+                    }
+                    Awaits::Element(until) => until,
+                    _ => None,
+                };
+                // The client has not paused if its bytes came while this loop was busy.
+                let has_bytes = conn.is_readable && matches!(client.awaits, Awaits::BytesUntil(_));
+                match until {
+                    Some(until) if until <= now && !has_bytes => {
+                        self.go_on(key);
+                        continue;
+                    }
+                    Some(until) => self.watched.watch_until(key, until),
+                    None => {}
+                }
+            }
+            match conn.close_at() {
+                Some(at) if at <= now => self.time_out(key),
+                Some(_) => self.watched.watch(key),
+                None => {}
+            }
+        }
+    }
+
+    /// Closes a connection whose deadline has passed.
+    fn time_out(&mut self, key: usize) {
+        match self.conns.get(key) {
+            Some(Conn { stage: Stage::New(_), .. }) => self.dismiss(key, TOO_MANY_CLIENTS),
+            _ => self.remove(key),
+        }
+    }
+
+    /// Closes a connection gently, so that the client can read its last replies. A stranger stays
+    /// registered as one, because its place may be needed meanwhile.
+    fn linger(&mut self, key: usize) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let mut before = mem::replace(&mut conn.stage, Stage::Lingering(Lingering::begin()));
+        conn.stranger.iter().for_each(|stranger| stranger.set_is_client(false));
+        Wire::new(&conn.stream, &mut conn.tls).end();
+        let has_shut_down = conn.stream.shutdown(Shutdown::Write).is_ok();
+        self.leave(&mut before);
+        if !has_shut_down {
+            return self.remove(key);
+        }
+        self.ready.push(key);
+        self.watched.watch(key);
+    }
+
+    /// Removes the client of a connection from the registry.
+    fn leave(&self, stage: &mut Stage) {
+        if let Stage::Client(client) = stage {
+            client.publish();
+            leave(self.shared, &client.client, &mut client.driver);
+        }
+    }
+
+    fn remove(&mut self, key: usize) {
+        if let Some(mut conn) = self.conns.try_remove(key) {
+            Wire::new(&conn.stream, &mut conn.tls).end();
+            self.leave(&mut conn.stage);
+        }
+    }
+
+    /// Removes all clients, because the node has stopped.
+    fn end(&mut self) {
+        for (_, mut conn) in mem::take(&mut self.conns) {
+            Wire::new(&conn.stream, &mut conn.tls).end();
+            self.leave(&mut conn.stage);
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! The front ends: how clients' bytes come in and how replies go out.
+//!
+//! Both front ends drive the same [`SessionDriver`](crate::service::SessionDriver). A peer's
+//! connection always gets a thread of the pool (`peers/receiver.rs`).
+//!
+//! | file | idea |
+//! |---|---|
+//! | `listener` | accepts, counts, gives each connection to a front end |
+//! | `connection` | rules for a new connection; the first bytes tell its kind |
+//! | `loops` | `--io poll`: a few loops, each serves many clients through readiness |
+//! | `conn` | one connection of a loop, and what it waits for |
+//! | `watched` | the connections of a loop that have a deadline |
+//! | `threads` | `--io threads`: a blocking pool thread for each live client |
+//! | `external` | clients of a front end outside this crate |
+//! | `view` | a client's view of its node |
+
+mod conn;
+mod connection;
+pub mod external;
+pub mod listener;
+pub mod loops;
+#[cfg(test)]
+mod tests;
+mod threads;
+mod view;
+mod watched;

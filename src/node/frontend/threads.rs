@@ -1,0 +1,295 @@
+//! `--io threads`: a pool thread serves one client. It reads, runs the client's driver, and writes
+//! the replies. It waits for the client, then for the answer to its request, and for nothing else.
+//!
+//! There are clients that a blocking thread cannot serve, so they move to a loop. A thread that
+//! sleeps in `read` cannot write messages, so a client moves when it begins to listen to channels
+//! (`pushes`). A thread that sleeps in `write` cannot read. So a client also moves when it has
+//! taken no byte of its replies for [`STUCK_AFTER`]: it may want to send a whole pipeline before it
+//! reads. And a client may wait for an element for ever: a thread that sleeps meanwhile would not
+//! see that it has left.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::connection::{
+    Caller, FIRST_BYTE_TIMEOUT, STUCK_AFTER, caller, leave, shake_hands, speaks_first,
+};
+use super::view::{ClientView, TurnTime};
+use crate::node::clients::eviction::Charge;
+use crate::node::clients::lingering::close_gently;
+use crate::node::clients::mailbox::{MovedClient, NewConnection};
+use crate::node::clients::registry::ConnectedClient;
+use crate::node::clients::strangers::{Place, Stranger, TOO_MANY_CLIENTS};
+use crate::node::peers::receiver;
+use crate::node::state::admission::{admit, is_crowded, is_strange};
+use crate::node::state::shared::Shared;
+use crate::node::threading::waiter::Waiter;
+use crate::node::web;
+use crate::service::{Next, NodeView, Request, SessionDriver};
+use crate::tls::{Tls, Wire};
+
+/// Serves a client or a peer until either side ends the connection.
+pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: SocketAddr) {
+    let socket = Arc::new(stream);
+    // Register the socket, so that a stop ends a read or a write of this thread.
+    let _registered = shared.stop.register(&socket);
+    let stream = &*socket;
+    if is_crowded(shared) {
+        let _ = stream.set_read_timeout(Some(FIRST_BYTE_TIMEOUT));
+    }
+    let place = |tell| Place::Socket { stream: Arc::downgrade(&socket), tell };
+    let take_in = |tell| shared.strangers.take_in(Instant::now(), address.ip(), place(tell));
+    let mut stranger = is_strange(shared).then(|| take_in(speaks_first(shared)));
+    // A handshake must end in time, also on a node without a password.
+    let limit = || stranger.is_none().then(|| take_in(false));
+    let Some(caller) = greet(shared, stream, &mut tls, limit) else { return };
+    match caller {
+        Caller::Client => {}
+        Caller::Peer => {
+            drop(stranger);
+            return receiver::serve(shared, (stream, tls), address, take_in(false));
+        }
+        Caller::Web => {
+            drop(stranger);
+            return web::serve(shared, &socket, tls, address);
+        }
+    }
+    let mut wire = Wire::new(&*socket, &mut tls);
+    let Some((client, driver)) = admit(shared, &mut wire, address) else {
+        wire.end();
+        let _ = close_gently(&socket);
+        return;
+    };
+    match &stranger {
+        Some(stranger) if !driver.is_authenticated() => {
+            stranger.set_is_client(true);
+            stranger.set_tell(wire.tls.is_none());
+        }
+        _ => stranger = None,
+    }
+    client.note_socket(&*socket);
+    client.set_thread(Arc::downgrade(&socket));
+    let charge = Charge::new(&shared.clients.memory, &client);
+    let (client, waiter) = (&client, Arc::default());
+    let mut thread = ClientThread { shared, client, driver, charge, waiter, stranger };
+    let ready = stream.set_read_timeout(None);
+    let ready = ready.and_then(|()| stream.set_write_timeout(Some(STUCK_AFTER)));
+    let ended = match ready.and_then(|()| thread.run(&mut wire)) {
+        Ok(Ended::Closed) => Ok(()),
+        Ok(Ended::NeedsLoop) => return thread.move_to_a_loop(&socket, tls),
+        // Only a write can block here, because a read has no time limit.
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            return thread.move_to_a_loop(&socket, tls);
+        }
+        Err(error) => Err(error),
+    };
+    leave(shared, client, &mut thread.driver);
+    let ClientThread { driver, charge, stranger, .. } = thread;
+    // The client may take a while to see the end. Free its memory before that.
+    drop((driver, charge));
+    stranger.iter().for_each(|stranger| stranger.set_is_client(false));
+    wire.end();
+    if let Err(error) = ended.and_then(|()| close_gently(&socket)) {
+        log::debug!(target: "NodeSync", "Client {address}: {error}");
+    }
+    drop(stranger);
+}
+
+/// Waits for the first bytes, and detects by them the kind of the connection. `None` if the
+/// connection has ended. `limit` is for [`shake_hands`].
+fn greet<L>(
+    shared: &Shared,
+    mut stream: &TcpStream,
+    tls: &mut Option<Tls>,
+    limit: impl FnOnce() -> L,
+) -> Option<Caller> {
+    let shaken = shake_hands(shared, stream, tls, limit);
+    match shaken.and_then(|()| caller(shared, stream, tls)) {
+        Ok(Some(caller)) => return Some(caller),
+        Ok(None) => {
+            Wire::new(stream, tls).end();
+            let _ = close_gently(stream);
+        }
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            if tls.is_none() && speaks_first(shared) {
+                let _ = stream.write(TOO_MANY_CLIENTS);
+            }
+        }
+        Err(_) => {}
+    }
+    None
+}
+
+/// Why a thread no longer serves a client.
+enum Ended {
+    /// The connection is closed.
+    Closed,
+    /// The client listens to channels or waits for an element, so a loop must serve it.
+    NeedsLoop,
+}
+
+/// A client with the thread that serves it.
+struct ClientThread<'a> {
+    shared: &'a Shared,
+    client: &'a Arc<ConnectedClient>,
+    driver: SessionDriver,
+    charge: Charge,
+    waiter: Arc<Waiter>,
+    /// Set until the client has authenticated.
+    stranger: Option<Stranger>,
+}
+
+impl ClientThread<'_> {
+    fn run(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Ended> {
+        loop {
+            let len = match wire.read(self.driver.space()) {
+                Ok(0) if self.driver.end_input() => 0,
+                Ok(0) => return Ok(Ended::Closed),
+                Ok(len) => len,
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => return Err(error),
+            };
+            self.filled(len);
+            self.client.rests.store(false, Ordering::Relaxed);
+            // A stop waits for busy clients until their replies are written.
+            let busy = self.shared.clients.busy();
+            let ended = self.execute(wire)?;
+            self.flush(wire)?;
+            drop(busy);
+            if let Some(ended) = ended {
+                return Ok(ended);
+            }
+            self.client.rests.store(true, Ordering::Relaxed);
+            self.charge(false);
+            // Messages may also wait because another client redirects its own to this one.
+            if self.driver.listens() || self.client.pushes.are_waiting() {
+                return Ok(Ended::NeedsLoop);
+            }
+        }
+    }
+
+    /// Moves the client to a loop, with the bytes that it has sent and the session has not parsed.
+    /// A thread that sleeps in `read` cannot write messages to its client.
+    fn move_to_a_loop(self, socket: &TcpStream, tls: Option<Tls>) {
+        let ClientThread { shared, client, mut driver, charge, .. } = self;
+        // The loop makes a charge of its own.
+        drop(charge);
+        let stream = socket.try_clone().and_then(|stream| {
+            stream.set_nonblocking(true)?;
+            Ok(stream)
+        });
+        match stream {
+            Ok(stream) => {
+                let (address, counted) = (client.address, shared.clients.connect());
+                let connection = NewConnection { stream, tls, address, counted };
+                let moved = MovedClient { connection, id: client.id, driver };
+                shared.loops.adopt(moved);
+            }
+            Err(error) => {
+                shared.log_limiter.warn(&format!("Cannot serve {}: {error}", client.address.ip()));
+                leave(shared, client, &mut driver);
+            }
+        }
+    }
+
+    /// Executes all commands that have arrived. `None`: the thread reads on.
+    fn execute(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Option<Ended>> {
+        let turn = TurnTime::begin(self.shared);
+        let mut view = ClientView { shared: self.shared, client: self.client, turn };
+        loop {
+            let next = self.driver.next(&view);
+            if self.stranger.is_some() && self.driver.is_authenticated() {
+                self.stranger = None;
+            }
+            match next {
+                Next::Read => {
+                    self.driver.rest(&view);
+                    return Ok(None);
+                }
+                Next::Close => return Ok(Some(Ended::Closed)),
+                Next::WaitWhileOpen(_) => return Ok(Some(Ended::NeedsLoop)),
+                // Other clients have threads of their own, so there is no need to yield. But a stop
+                // must not wait for a client that never ends.
+                Next::Yield if self.shared.stop.is_set() => return Ok(Some(Ended::Closed)),
+                Next::Yield => {}
+                Next::Flush => self.flush(wire)?,
+                Next::ReadFor(_) if !self.charge.may_read_ahead(&mut self.driver) => {}
+                Next::ReadFor(time) => {
+                    self.read_for(wire, time)?;
+                    view.turn = TurnTime::begin(self.shared);
+                }
+                // True means that the node stops. It does not wait for a client with a wrong
+                // password.
+                Next::Delay(delay) if self.shared.stop.wait_for(delay) => {
+                    return Ok(Some(Ended::Closed));
+                }
+                Next::Delay(_) => {}
+                // A stop does not wait for a pipeline with more requests either, because their
+                // answers are no longer certain.
+                Next::Ask(_) if self.shared.stop.is_set() => return Ok(Some(Ended::Closed)),
+                Next::Ask(request) => {
+                    self.ask(&view, request);
+                    view.turn = TurnTime::begin(self.shared);
+                }
+                Next::Wait(_) if self.client.is_evicted() => return Ok(Some(Ended::Closed)),
+                Next::Wait(until) => {
+                    self.shared.scripts.call();
+                    self.client.publish(self.driver.profile());
+                    let until = self.shared.clock.instant(until);
+                    thread::park_timeout(until.saturating_duration_since(Instant::now()));
+                    view.turn = TurnTime::begin(self.shared);
+                }
+            }
+        }
+    }
+
+    /// Reads once, if bytes come within this time.
+    fn read_for(&mut self, wire: &mut Wire<'_, TcpStream>, time: Duration) -> io::Result<()> {
+        wire.socket.set_read_timeout(Some(time))?;
+        match wire.read(self.driver.space()) {
+            Ok(0) => _ = self.driver.end_input(),
+            Ok(len) => self.filled(len),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+        wire.socket.set_read_timeout(None)
+    }
+
+    fn filled(&mut self, len: usize) {
+        self.driver.filled(len);
+        self.client.traffic.add_input(len);
+    }
+
+    fn ask(&mut self, view: &ClientView<'_>, request: Request) {
+        let deadline = view.now() + self.shared.config.request_timeout;
+        let mut answer = self.shared.core.ask_and_wait(request, &self.waiter, deadline);
+        self.driver.complete(view, answer.for_one_client());
+    }
+
+    /// Updates the memory of the client before it waits.
+    fn charge(&mut self, is_blocked: bool) {
+        if self.charge.update(&self.driver, is_blocked) {
+            self.shared.clients.make_room();
+        }
+    }
+
+    fn flush(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<()> {
+        // The write may wait for the client.
+        if !self.driver.output().is_empty() {
+            self.charge(true);
+        }
+        let output = self.driver.output();
+        while !output.is_empty() {
+            match output.write_to(wire) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                written => self.client.traffic.add_output(written?),
+            }
+        }
+        wire.flush()
+    }
+}

@@ -1,0 +1,284 @@
+//! The node as a client's driver sees it: the core and the store.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::clock::Now;
+use crate::node::clients::registry::{Blocked, ConnectedClient};
+use crate::node::server_commands::{self, members};
+use crate::node::state::pubsub;
+use crate::node::state::script_thread::JobOwner;
+use crate::node::state::shared::Shared;
+use crate::protocol::{
+    Answered, BlockingPop, Job, JobEnd, Listening, Profile, Push, Question, Reply, RunKeys,
+    Unblocked, Work,
+};
+use crate::replica::Status;
+use crate::service::{
+    AwaitedEntry, ChangeSource, Compacted, EffortPermit, Kind, NodeView, Page, Place, PopState,
+    Signal,
+};
+use crate::store::Store;
+use crate::types::{
+    Command, Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version,
+};
+
+/// The time on both clocks at the beginning of a loop's turn. All clients of the turn share it,
+/// because reading the clocks costs as much as looking up a key.
+#[derive(Clone, Copy)]
+pub struct TurnTime {
+    /// The time on the node's monotonic clock.
+    pub now: Now,
+    wall: UnixTime,
+    /// See [`NodeView::is_in_crowd`].
+    pub has_crowd: bool,
+}
+
+impl TurnTime {
+    /// The time of a turn that begins now.
+    pub fn begin(shared: &Shared) -> TurnTime {
+        TurnTime { now: shared.clock.now(), wall: shared.core.time(), has_crowd: false }
+    }
+}
+
+/// The node as one client sees it.
+pub struct ClientView<'a> {
+    /// The node.
+    pub shared: &'a Shared,
+    /// The client.
+    pub client: &'a Arc<ConnectedClient>,
+    /// The beginning of this turn.
+    pub turn: TurnTime,
+}
+
+impl NodeView for ClientView<'_> {
+    fn now(&self) -> Now {
+        self.shared.clock.now()
+    }
+
+    fn clock(&self) -> UnixTime {
+        self.turn.wall
+    }
+
+    fn turn(&self) -> Now {
+        self.turn.now
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        self.shared.core.leader()
+    }
+
+    fn status(&self) -> Status {
+        self.shared.core.status()
+    }
+
+    fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
+        self.shared.store.applied_view(clock).read(command)
+    }
+
+    fn read_local(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
+        self.shared.store.newest_view(clock).read(command)
+    }
+
+    fn store(&self) -> Option<&Store> {
+        Some(&self.shared.store)
+    }
+
+    fn prefetch(&self, commands: &[u8]) {
+        self.shared.store.prefetch_commands([commands]);
+    }
+
+    fn is_in_crowd(&self) -> bool {
+        self.turn.has_crowd
+    }
+
+    fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
+        self.shared.store.undrained(commands)
+    }
+
+    fn trust(&self, version: Version) -> Result<(), Rejected> {
+        self.shared.core.trust(version)
+    }
+
+    fn answer(&self, profile: &Profile, question: &Question) -> Reply {
+        // Then CLIENT LIST includes this very command.
+        self.client.publish(profile);
+        server_commands::answer(self.shared, self.client, question)
+    }
+
+    fn count_answered(
+        &self,
+        profile: &Profile,
+        answered: &Answered,
+        awaited: Option<AwaitedEntry>,
+    ) {
+        let ConnectedClient { id, address, .. } = **self.client;
+        let awaited = awaited.filter(|_| !answered.slow.is_empty());
+        let stops = awaited.and_then(|awaited| self.shared.core.timeline.stops(awaited));
+        self.shared.statistics.record(id, address, profile, answered, stops);
+        if !answered.shown.is_empty() {
+            pubsub::show(self.shared, address, &answered.shown);
+        }
+    }
+
+    fn rest(&self, profile: &Profile, answered: &mut Answered) {
+        self.client.rest(self.shared.clock.instant(self.turn.now), profile, answered);
+    }
+
+    fn paused_until(&self, work: &Work) -> Option<Now> {
+        let holds = || self.shared.clients.pause.holds(|| self.now(), work);
+        let is_paused = &self.client.is_paused;
+        if holds().is_some() {
+            is_paused.store(true, Ordering::Relaxed);
+            // Whoever ends the pause wakes the clients with this flag. So look again behind it.
+            if let Some(until) = holds() {
+                return Some(until);
+            }
+        }
+        // The value is nearly always the same: then do not write to the shared cache line.
+        if is_paused.load(Ordering::Relaxed) {
+            is_paused.store(false, Ordering::Relaxed);
+        }
+        None
+    }
+
+    fn wake_at(&self, signal: &Signal) {
+        if !matches!(signal, Signal::Permit) {
+            self.client.block();
+        }
+        self.shared.core.waits.add(self.client, signal);
+    }
+
+    fn block(&self) {
+        self.client.block();
+    }
+
+    fn end_wait(&self) {
+        *self.client.blocked.lock() = Blocked::No;
+        self.shared.core.waits.remove(self.client);
+    }
+
+    fn unblocked(&self) -> Option<Unblocked> {
+        match *self.client.blocked.lock() {
+            Blocked::Ended(how) => Some(how),
+            Blocked::No | Blocked::Yes => None,
+        }
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.shared.stop.wait_for(Duration::ZERO)
+    }
+
+    fn have_line(&self, keys: &[Key]) -> bool {
+        self.shared.core.pops.have_line(keys)
+    }
+
+    fn line_up(&self, pop: &Arc<BlockingPop>) -> Place {
+        self.client.block();
+        self.shared.core.pops.line_up(self.client, pop)
+    }
+
+    fn pop_state(&self, place: Place, is_over: bool) -> PopState {
+        self.shared.core.pops.state(place, is_over)
+    }
+
+    fn leave_line(&self, place: Place) {
+        self.shared.core.pops.leave(place);
+    }
+
+    fn submit(&self, job: Job) {
+        self.shared.scripts.submit(self.now(), JobOwner::Client(Arc::clone(self.client)), job);
+    }
+
+    fn job_end(&self) -> Option<JobEnd> {
+        self.client.job_end.lock().take()
+    }
+
+    fn invalidate(&self, keys: &[Key]) {
+        self.shared.core.caches.changed(keys, ChangeSource::Other);
+    }
+
+    fn has_closed_itself(&self) -> bool {
+        self.client.closes_itself.load(Ordering::Relaxed)
+    }
+
+    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
+        let feed = self.shared.feed.read();
+        feed.is_on().then(|| feed.page(since, count))
+    }
+
+    fn change_members(&self, change: &MemberChange) -> Option<Reply> {
+        members::change_members(self.shared, change)
+    }
+
+    fn listen(&self, listening: &Listening, say: &mut dyn FnMut(&Push)) {
+        self.shared.pubsub.listen(self.client, listening);
+        if listening.ends_tracking {
+            self.shared.core.caches.track(self.client, None, None);
+        }
+        // The first messages of a topic must come after the reply that confirms the subscription.
+        if !listening.begins {
+            self.client.pushes.take(|push| {
+                say(push);
+                true
+            });
+        }
+    }
+
+    fn is_monitored(&self) -> bool {
+        self.shared.pubsub.is_monitored()
+    }
+
+    fn counts_keys(&self) -> bool {
+        self.shared.statistics.hot_keys.is_on()
+    }
+
+    fn track(&self, run: &RunKeys) {
+        self.shared.core.caches.note(self.client, run);
+    }
+
+    fn end_tracked_writes(&self, own: &[ChangeSource]) {
+        self.shared.core.caches.end_writes(self.client, own);
+    }
+
+    fn effort_permit(&self) -> Option<EffortPermit> {
+        self.shared.core.waits.permit().map(|permit| Arc::new(permit) as EffortPermit)
+    }
+
+    fn memory_is_full(&self) -> bool {
+        self.shared.core.memory_is_full()
+    }
+
+    fn level(&self) -> Level {
+        self.shared.core.level()
+    }
+
+    fn awaits_level(&self) -> bool {
+        self.shared.core.awaits_level()
+    }
+
+    fn awaited(&self) -> Option<Index> {
+        // A new group serves nothing before the entry that brings its layout, whichever that is.
+        self.shared.is_outside().then_some(1).or_else(|| self.shared.core.awaited())
+    }
+
+    fn count_refused_for_memory(&self, commands: u64) {
+        self.shared.clients.refused_for_memory.fetch_add(commands, Ordering::Relaxed);
+    }
+
+    fn note_wrong_password(&self) {
+        self.shared.note_wrong_password(self.client.address.ip());
+    }
+
+    fn count(&self, kind: Kind) {
+        let clients = &self.shared.clients;
+        let counter = match kind {
+            Kind::Write => &clients.writes,
+            Kind::Read => &clients.reads,
+            Kind::Stamp => &clients.stamps,
+            Kind::ReadLocal => &clients.local_reads,
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+}

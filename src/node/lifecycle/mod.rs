@@ -1,0 +1,13 @@
+//! The start of a node, and its notice to clients before it stops.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `startup` | builds the shared state, and spawns the threads |
+//! | `recovery` | opens the data directory, the log and the snapshot |
+//! | `join` | `--join`: asks a member of the cluster to add this node |
+//! | `maintenance` | tells clients to connect to another node |
+
+mod join;
+pub mod maintenance;
+pub mod recovery;
+pub mod startup;

@@ -1,0 +1,254 @@
+//! Recovery: opens the data directory, the log and the snapshot, and decides the incarnation in
+//! which the node takes part. Nothing is written before everything has been found sound.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::join;
+use crate::clock::wall_micros;
+use crate::config::{Config, PeerAddress};
+use crate::node::process::files::{FileSnapshots, FileWal};
+use crate::node::threading::stop::Fatal;
+use crate::replica::{HardState, Recovered, WalRecord};
+use crate::store::{Snapshot, SnapshotError, Writer};
+use crate::types::{Command, Entry, Index, Level, Members, NodeId, Payload, SnapshotMeta};
+use crate::wal::{DataDir, DataDirError, FileDisk, Identity, WalError, WalOptions};
+
+/// A node's durable state, opened.
+pub struct Recovery {
+    /// The members that the cluster was founded with.
+    pub founders: Vec<NodeId>,
+    /// Holds the directory's lock.
+    pub data_dir: DataDir,
+    /// The log, ready for records.
+    pub log: FileWal,
+    /// The snapshots' files.
+    pub snapshots: FileSnapshots,
+    /// The store as of the snapshot, with the undrained eventual writes in its overlay.
+    pub writer: Writer,
+    /// The replica's durable state.
+    pub recovered: Recovered,
+    /// The incarnation in which the node takes part.
+    pub incarnation: u64,
+    /// The last index of the log.
+    pub last: Index,
+    /// The time that recovery took.
+    pub took: Duration,
+}
+
+impl Recovery {
+    /// Opens the directory of `config`.
+    ///
+    /// # Errors
+    /// [`Fatal`], and nothing has been written, if the directory belongs to another node or
+    /// cluster, is in use, or holds data that cannot be trusted.
+    pub fn open(config: &Config) -> Result<Recovery, Fatal> {
+        let started = Instant::now();
+        let identity = Identity {
+            cluster: config.cluster.clone(),
+            members: founders_of(config)?,
+            node: config.id,
+        };
+        let opened = DataDir::open(&config.dir, &identity, wall_micros() / 1000);
+        let mut data_dir = opened.map_err(|e| data_dir_error(&e))?;
+        if config.id == NodeId(0) {
+            log::warn!(
+                target: "NodeSync",
+                "This node has id 0, which means \"no leader\" in metrics: replace it by a node \
+                 with another id"
+            );
+        }
+        let options = WalOptions {
+            segment_bytes: config.segment_bytes as u64,
+            ..WalOptions::new(data_dir.incarnation())
+        };
+        let disk = Arc::new(FileDisk::new(&config.dir));
+        let opened = FileWal::open(Arc::clone(&disk), options);
+        let (mut log, mut recovered) = opened.map_err(|e| wal_error(config, &e))?;
+        let snapshots = FileSnapshots::new(disk);
+        let mut writer = Writer::new();
+        if recovered.snapshot.index > 0 {
+            writer.restore(load(&snapshots, config, recovered.snapshot)?);
+        }
+        for founding in [recovered.hard.founding, writer.founding()] {
+            data_dir.check_founding(founding).map_err(|e| data_dir_error(&e))?;
+        }
+        recovered.hard.founding = recovered.hard.founding.or(writer.founding());
+        writer.store().put_overlay(&recovered.held);
+        // The users may have changed while this node was down, so do not use their old rights.
+        let users = writer.store().users().clone();
+        if !users.get().are_none() || recovered.entries.iter().any(changes_users) {
+            users.wait_for(Index::MAX);
+        }
+        // New versions of this node must be higher than all that it has given or seen (hybrid
+        // clock).
+        recovered.logged = writer.latest();
+        // Everything is verified. From here on, the directory is written to.
+        if let Some(founding) = recovered.hard.founding {
+            let level = writer.members().map_or(Level::FIRST, Members::level);
+            data_dir.note_cluster(founding, level);
+        }
+        if !config.peers.is_empty() {
+            data_dir.note_peers(config.peers.iter().map(PeerAddress::to_string).collect());
+        }
+        data_dir.claim().map_err(|e| data_dir_error(&e))?;
+        if let Some(former) = data_dir.former_format() {
+            let dir = config.dir.display();
+            log::info!(
+                target: "NodeSync",
+                "Upgraded {dir} from format {former}: older programs cannot read it any more"
+            );
+        }
+        snapshots.remove_unfinished().map_err(|e| Fatal::Io(e.to_string()))?;
+        let incarnation = incarnation(&data_dir, &mut log).map_err(|e| wal_error(config, &e))?;
+        if !data_dir.has_begun() {
+            data_dir.begin().map_err(|e| data_dir_error(&e))?;
+        }
+        // A log without entries after its snapshot ends with the snapshot.
+        let last = recovered.entries.last().map_or(recovered.snapshot.index, |entry| entry.index);
+        let (founders, took) = (data_dir.founders(), started.elapsed());
+        Ok(Recovery {
+            founders,
+            data_dir,
+            log,
+            snapshots,
+            writer,
+            recovered,
+            incarnation,
+            last,
+            took,
+        })
+    }
+}
+
+fn changes_users(entry: &Entry) -> bool {
+    matches!(&entry.payload, Payload::Batch { proposal, .. }
+        if Command::changes_users(&proposal.commands))
+}
+
+/// The id of a node that was started with port 0 and without an id. `port` is the one that it got.
+pub fn choose_id(config: &Config, port: u16) -> NodeId {
+    // The next start gets another port, but a directory belongs to one id.
+    if let Some((owner, _)) = DataDir::owner(&config.dir) {
+        return owner;
+    }
+    let is_free = |id: &NodeId| config.peers.iter().all(|peer| peer.id != *id);
+    (port.into()..).map(NodeId).find(is_free).expect("a cluster has fewer members than ids")
+}
+
+/// The founders according to the command line. An existing directory knows them better.
+fn founders_of(config: &Config) -> Result<Vec<NodeId>, Fatal> {
+    match &config.join {
+        Some(at) if !DataDir::exists(&config.dir) => join::founders(config, at),
+        _ => Ok(config.members()),
+    }
+}
+
+/// The directory's incarnation. If the directory is old but its log is gone, a new one: the node
+/// has lost its votes with its log, so the others must not treat it as the member that they knew
+/// ([`crate::replica::joining`]). The log of a new directory gets its first record here, before any
+/// other node sees the incarnation. So an empty log later means a lost log.
+fn incarnation(data_dir: &DataDir, log: &mut FileWal) -> Result<u64, WalError> {
+    if !log.is_new() {
+        return Ok(data_dir.incarnation());
+    }
+    // The first start. If an earlier one failed before `DataDir::begin`, this still counts as the
+    // first.
+    if !data_dir.has_begun() {
+        log.append(&[WalRecord::Hard(HardState::default())]);
+        log.commit()?;
+        return Ok(data_dir.incarnation());
+    }
+    log::warn!(target: "NodeSync", "This directory has lost its log: joining as if it were empty");
+    Ok(getrandom::u64().map_err(std::io::Error::other)?)
+}
+
+/// The error for a data directory that cannot be used.
+fn data_dir_error(error: &DataDirError) -> Fatal {
+    match error {
+        DataDirError::Io { .. } => Fatal::Io(error.to_string()),
+        DataDirError::Corrupt { .. }
+        | DataDirError::Mixed { .. }
+        | DataDirError::NewerFormat { .. } => Fatal::Data(error.to_string()),
+        _ => Fatal::Config(error.to_string()),
+    }
+}
+
+/// The error for a log that cannot be used.
+fn wal_error(config: &Config, error: &WalError) -> Fatal {
+    let text = format!("{}: {error}", config.dir.display());
+    match error {
+        WalError::Corrupt { .. } | WalError::NewerFormat { .. } | WalError::OlderFormat { .. } => {
+            Fatal::Data(text)
+        }
+        WalError::Full | WalError::Io(_) => Fatal::Io(text),
+    }
+}
+
+/// Loads the snapshot that the log relies on. Without it the node cannot start: the log holds no
+/// entries from before the snapshot.
+pub fn load(
+    snapshots: &FileSnapshots,
+    config: &Config,
+    meta: SnapshotMeta,
+) -> Result<Snapshot, Fatal> {
+    let path = config.dir.join(FileSnapshots::name(meta));
+    let path = path.display();
+    let remedy = "Move this node's data directory away and start it with an empty one, so that it \
+                  learns from its peers";
+    let mut file = snapshots.open(meta).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => {
+            Fatal::Data(format!("{path}: missing, but the log relies on it. {remedy}"))
+        }
+        _ => Fatal::Io(error.to_string()),
+    })?;
+    match Snapshot::read(&mut file) {
+        Ok(snapshot) if snapshot.meta() == meta => Ok(snapshot),
+        Ok(_) => Err(Fatal::Data(format!("{path}: holds another snapshot. {remedy}"))),
+        Err(SnapshotError::Io(error)) => Err(Fatal::Io(format!("{path}: {error}"))),
+        Err(error @ SnapshotError::NewerFormat(_)) => {
+            Err(Fatal::Data(format!("{path}: {error}: upgrade this program")))
+        }
+        Err(error) => Err(Fatal::Data(format!("{path}: {error}. {remedy}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::types::NodeId;
+    use crate::wal::{FileDisk, Identity, Wal, WalOptions};
+
+    #[test]
+    fn a_failed_first_start_is_not_taken_for_a_lost_log() {
+        let scratch = tempfile::tempdir().unwrap();
+        let identity = Identity { cluster: "c".into(), members: vec![NodeId(1)], node: NodeId(1) };
+        let open = || {
+            let data_dir = DataDir::open(scratch.path(), &identity, 1).unwrap();
+            data_dir.claim().unwrap();
+            let disk = Arc::new(FileDisk::new(scratch.path()));
+            let (log, _) = Wal::open(disk, WalOptions::new(data_dir.incarnation())).unwrap();
+            (data_dir, log)
+        };
+        // The first start creates the directory, and then has no room for the log.
+        let (data_dir, _) = open();
+        let first = data_dir.incarnation();
+        drop(data_dir);
+        let (mut data_dir, mut log) = open();
+        assert_eq!(incarnation(&data_dir, &mut log).unwrap(), first);
+        data_dir.begin().unwrap();
+        drop((data_dir, log));
+        for file in fs::read_dir(scratch.path()).unwrap() {
+            let path = file.unwrap().path();
+            if path.to_string_lossy().contains("wal-") {
+                fs::remove_file(path).unwrap();
+            }
+        }
+        let (data_dir, mut log) = open();
+        assert_ne!(incarnation(&data_dir, &mut log).unwrap(), first, "a lost log was not noticed");
+    }
+}

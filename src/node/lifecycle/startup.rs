@@ -1,0 +1,455 @@
+//! Startup: recovers a node, builds the state that its threads share, and spawns them.
+
+use std::net::{SocketAddr, TcpListener};
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::thread::{JoinHandle, available_parallelism};
+use std::time::Instant;
+
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use mio::Poll;
+use parking_lot::{Mutex, RwLock};
+
+use super::join;
+use super::recovery::Recovery;
+use crate::clock::Clock;
+use crate::config::{Config, Http, Io, PeerAddress};
+use crate::node::Node;
+use crate::node::clients::caches::Caches;
+use crate::node::clients::descriptors::Room;
+use crate::node::clients::mailbox::Loops;
+use crate::node::clients::registry::Clients;
+use crate::node::clients::strangers::Strangers;
+use crate::node::frontend::listener::{self, hand_over, hand_to_web};
+use crate::node::frontend::loops::PollLoop;
+use crate::node::groups;
+use crate::node::links::contacts::{Contacts, Sign};
+use crate::node::links::cuts::Cuts;
+use crate::node::monitoring::samples::Samples;
+use crate::node::monitoring::statistics::Statistics;
+use crate::node::peers::detector;
+use crate::node::peers::roster::{self, Roster};
+use crate::node::process::files::FileWal;
+use crate::node::process::log_limiter::LogLimiter;
+use crate::node::process::memory::MemoryLimits;
+use crate::node::process::supervisor::Supervisor;
+use crate::node::server_commands::config_set::level_name;
+use crate::node::server_commands::members::differing_peers;
+use crate::node::state::core::Core;
+use crate::node::state::groups_thread::GroupsMailbox;
+use crate::node::state::member_changes::PendingMemberChanges;
+use crate::node::state::queues::{ApplyJob, Queues, SnapshotWork, WalWork};
+use crate::node::state::shared::{Shared, spawn};
+use crate::node::state::subscriptions::PubSub;
+use crate::node::state::sweep_alarm::SweepAlarm;
+use crate::node::threading::pool::Pool;
+use crate::node::threading::stop::{Fatal, Stop};
+use crate::node::web::WAITING_MAX;
+use crate::node::workers::{apply, backups, pop, script, snapshot, sweep, timers, wal};
+use crate::protocol::{Access, Awaited, Limits, Parameters, Password, REDIS_VERSION, ServerInfo};
+use crate::replica::detector::FailureDetector;
+use crate::replica::{Alarm, Input, Replica, RoleName, Settings, Standing};
+use crate::rng::Rng;
+use crate::service::{Feed, Shell};
+use crate::store::Writer;
+use crate::tls::Certificates;
+use crate::types::{Allowance, Index, Members};
+
+/// Starts a node on a socket that is bound and listening.
+///
+/// # Errors
+/// See [`Node::start`].
+pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
+    let started = Instant::now();
+    let Means { certificates, port, room, maxclients_asked, memory } =
+        means(&mut config, &listener)?;
+    // Clients that connect from now on wait in the listener's backlog until the recovery is done.
+    let mut recovery = Recovery::open(&config)?;
+    let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
+    let clock = Clock::start();
+    let replica = replica(&config, &memory, clock, &mut recovery)?;
+    let Recovery { founders, data_dir, log, snapshots, writer, last, took, .. } = recovery;
+    let (shell, groups_poll, groups) = shell(replica, &writer)?;
+    let ((signs, sign_queue), (snapshot_work, snapshot_queue)) = (unbounded(), unbounded());
+    let ((sweep, sweep_sooner), (heartbeat, heartbeat_stop)) = (bounded(1), bounded(1));
+    let server_info = server_info(&config, port, &memory, &writer);
+    let clients = Clients::new(memory.clients_max());
+    let caches = caches(&clients, &server_info);
+    let shared = Arc::new(Shared {
+        id: config.id,
+        certificates,
+        peer_secrets: Mutex::new(std::mem::take(&mut config.peer_secrets)),
+        boot: data_dir.boot(),
+        named_peers: data_dir.peers().iter().filter_map(|peer| peer.parse().ok()).collect(),
+        data_dir: Mutex::new(data_dir),
+        port,
+        found_at: Mutex::default(),
+        clock,
+        started,
+        recovery: took,
+        core: Core::new(shell, queues, clock, writer.store(), caches, Arc::clone(&stop)),
+        feed: RwLock::new(Feed::new(config.feed_bytes_max, writer.applied().index)),
+        store: writer.store(),
+        snapshots,
+        snapshot_work,
+        sweep: SweepAlarm::new(sweep),
+        contacts: Contacts::new(signs.clone()),
+        cuts: Cuts::default(),
+        link_threads: Mutex::default(),
+        founders,
+        member_changes: PendingMemberChanges::default(),
+        clients,
+        scripts: Arc::default(),
+        groups,
+        pubsub: PubSub::default(),
+        statistics: statistics(&server_info),
+        maxclients: AtomicUsize::new(room.clients),
+        room,
+        strangers: Strangers::new(room.strangers),
+        visitors: Strangers::new(WAITING_MAX.min(room.strangers)),
+        memory,
+        samples: Samples::new(started),
+        server_info: Arc::new(server_info),
+        pool: Pool::default(),
+        log_limiter: LogLimiter::new(),
+        loops,
+        stop,
+        supervisor: Supervisor::of_environment(),
+        config,
+    });
+    announce(&shared, last, maxclients_asked);
+    let owned = Owned {
+        listener,
+        idle_loops,
+        groups_poll,
+        heartbeat_stop,
+        sign_queue,
+        snapshot_queue,
+        sweep_sooner,
+        queue_ends,
+        log,
+        writer,
+    };
+    Ok(Node { threads: spawn_all(&shared, owned)?, shared, signs, heartbeat })
+}
+
+/// What the settings and the system give a node, before it looks at its directory.
+struct Means {
+    certificates: Certificates,
+    /// The port that it listens on.
+    port: u16,
+    /// The number of connections that the system allows.
+    room: Room,
+    /// `--maxclients`, which may be more.
+    maxclients_asked: usize,
+    memory: MemoryLimits,
+}
+
+/// Reads the certificates and finds the limits. `config` gets the `maxclients` that is possible.
+fn means(config: &mut Config, listener: &TcpListener) -> Result<Means, Fatal> {
+    let certificates = config.tls.load()?;
+    // The system always gives the lowest free number, so this is about the number of open
+    // descriptors.
+    let taken = listener.as_raw_fd() as u64 + 1;
+    let room = Room::make(config, io_loops(config), taken).map_err(Fatal::Config)?;
+    let maxclients_asked = std::mem::replace(&mut config.maxclients, room.clients);
+    let memory = MemoryLimits::new(config).map_err(Fatal::Config)?;
+    let port = listener.local_addr().map_err(|e| Fatal::Io(e.to_string()))?.port();
+    Ok(Means { certificates, port, room, maxclients_asked, memory })
+}
+
+/// The shell, and the two ends of the way by which its errands reach the thread `groups`.
+fn shell(replica: Replica, writer: &Writer) -> Result<(Shell, Poll, Arc<GroupsMailbox>), Fatal> {
+    let (poll, mailbox) =
+        groups::prepare().map_err(|e| Fatal::Io(format!("cannot wait for other groups: {e}")))?;
+    let mut shell = Shell::new(replica, writer.store());
+    shell.send_errands_to(Arc::clone(&mailbox) as _);
+    Ok((shell, poll, mailbox))
+}
+
+fn random() -> Result<Rng, Fatal> {
+    let seed = getrandom::u64().map_err(|e| Fatal::Io(format!("no random numbers: {e}")))?;
+    Ok(Rng::new(seed))
+}
+
+fn caches(clients: &Clients, server_info: &ServerInfo) -> Caches {
+    let caches = Caches::new(Arc::clone(&clients.memory), server_info.limits.push_bytes_max);
+    caches.set_keys_max(server_info.config.get("tracking-table-max-keys").parse().unwrap_or(0));
+    caches
+}
+
+fn statistics(server_info: &ServerInfo) -> Statistics {
+    let statistics = Statistics::default();
+    statistics.configure(&server_info.config);
+    statistics
+}
+
+/// The receiving ends of [`Queues`].
+struct QueueEnds {
+    wal: Receiver<WalWork>,
+    apply: Receiver<ApplyJob>,
+    election: Receiver<()>,
+    drain: Receiver<()>,
+}
+
+/// Values that will each belong to one thread, until that thread is spawned.
+struct Owned {
+    listener: TcpListener,
+    idle_loops: Vec<PollLoop>,
+    groups_poll: Poll,
+    heartbeat_stop: Receiver<()>,
+    sign_queue: Receiver<Sign>,
+    snapshot_queue: Receiver<SnapshotWork>,
+    sweep_sooner: Receiver<()>,
+    queue_ends: QueueEnds,
+    log: FileWal,
+    writer: Writer,
+}
+
+/// The queues and their receiving ends.
+fn queues() -> (Queues, QueueEnds) {
+    let (wal_sender, wal) = unbounded();
+    let (apply_sender, apply) = unbounded();
+    // One note is enough, see `Queues::poke`.
+    let (election_sender, election) = bounded(1);
+    let (drain_sender, drain) = bounded(1);
+    let queues = Queues {
+        wal: wal_sender,
+        apply: apply_sender,
+        links: RwLock::default(),
+        election: election_sender,
+        drain: drain_sender,
+    };
+    (queues, QueueEnds { wal, apply, election, drain })
+}
+
+/// The loops that serve clients.
+fn loops(config: &Config) -> Result<(Loops, Vec<PollLoop>), Fatal> {
+    let (mut idle, mut mailboxes) = (Vec::new(), Vec::new());
+    for _ in 0..io_loops(config) {
+        let made = PollLoop::new();
+        let (poll_loop, mailbox) =
+            made.map_err(|e| Fatal::Io(format!("cannot wait for clients: {e}")))?;
+        idle.push(poll_loop);
+        mailboxes.push(mailbox);
+    }
+    Ok((Loops::new(mailboxes), idle))
+}
+
+/// Spawns the dedicated threads. At the end they are joined in this order, each after those that
+/// give it work.
+fn spawn_all(shared: &Arc<Shared>, owned: Owned) -> Result<Vec<JoinHandle<()>>, Fatal> {
+    let Owned { listener, idle_loops, heartbeat_stop, sign_queue, snapshot_queue, .. } = owned;
+    let Owned { groups_poll, sweep_sooner, queue_ends, log, writer, .. } = owned;
+    let web = web_listener(&shared.config)?;
+    let mut threads = Spawner { shared, handles: Vec::new() };
+    // A single new node founds its cluster at its first heartbeat. Before that it would refuse its
+    // first client's commands.
+    if shared.core.latest_members().ids().eq([shared.id]) {
+        shared.core.step_with_clock([Input::Alarm(Alarm::Heartbeat)]);
+    }
+    threads.spawn("listener", move |shared| listener::run(shared, &listener, hand_over))?;
+    if let Some(web) = web {
+        threads.spawn("http", move |shared| listener::run(shared, &web, hand_to_web))?;
+    }
+    for (number, poll_loop) in idle_loops.into_iter().enumerate() {
+        threads.spawn(&format!("poll-{number}"), move |shared| poll_loop.run(shared))?;
+    }
+    let mut roster = Roster::default();
+    roster::follow(shared, &mut roster)?;
+    threads.spawn("heartbeat", move |shared| {
+        timers::run_heartbeat(shared, roster, &heartbeat_stop);
+    })?;
+    for (name, alarm, sooner) in [
+        ("election", Alarm::Election, queue_ends.election),
+        ("drain", Alarm::Drain, queue_ends.drain),
+    ] {
+        threads.spawn(name, move |shared| timers::run(shared, alarm, &sooner))?;
+    }
+    threads.spawn("sweep", move |shared| sweep::run(shared, &sweep_sooner))?;
+    threads.spawn("pop", move |shared| pop::run(shared))?;
+    threads.spawn("script", script::run)?;
+    threads.spawn("groups", move |shared| groups::run(shared, groups_poll))?;
+    if let Some(plan) = shared.config.backups.clone() {
+        threads.spawn("backup", move |shared| backups::run(shared, &plan))?;
+    }
+    let timeout = shared.config.election_timeout;
+    let failures = FailureDetector::new(shared.clock.now(), timeout, []);
+    threads.spawn("detector", move |shared| detector::run(shared, failures, &sign_queue))?;
+    let (for_apply, for_wal): (Sender<SnapshotWork>, Sender<SnapshotWork>) =
+        (shared.snapshot_work.clone(), shared.snapshot_work.clone());
+    threads
+        .spawn("apply", move |shared| apply::run(shared, writer, &queue_ends.apply, &for_apply))?;
+    threads.spawn("wal", move |shared| wal::run(shared, log, &queue_ends.wal, &for_wal))?;
+    threads.spawn("snapshot", move |shared| snapshot::run(shared, &snapshot_queue))?;
+    shared.core.check_spare();
+    Ok(threads.handles)
+}
+
+/// The socket of `--http`, if it has an address of its own.
+fn web_listener(config: &Config) -> Result<Option<TcpListener>, Fatal> {
+    let Http::At(address) = config.http else { return Ok(None) };
+    let listener = listener::bind(address)
+        .map_err(|error| Fatal::Io(format!("cannot listen on {address}: {error}")))?;
+    Ok(Some(listener))
+}
+
+/// Spawns threads and collects their handles. A thread that panics stops the node.
+struct Spawner<'a> {
+    shared: &'a Arc<Shared>,
+    handles: Vec<JoinHandle<()>>,
+}
+
+impl Spawner<'_> {
+    fn spawn(
+        &mut self,
+        name: &str,
+        run: impl FnOnce(&Arc<Shared>) + Send + 'static,
+    ) -> Result<(), Fatal> {
+        self.handles.push(spawn(self.shared, name, run)?);
+        Ok(())
+    }
+}
+
+/// The replica's settings.
+fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Settings {
+    let Recovery { data_dir, incarnation, .. } = recovery;
+    let settings = Settings {
+        boot: data_dir.boot(),
+        boots: data_dir.boots(),
+        directory: data_dir.incarnation(),
+        incarnation: *incarnation,
+        level_max: config.level_max,
+        heartbeat_interval: config.heartbeat_interval,
+        election_timeout: config.election_timeout,
+        disk_timeout: config.disk_timeout,
+        // A follower of higher rank gets the leadership only after it has kept up for this long.
+        takeover_delay: 2 * config.election_timeout,
+        pending_bytes_max: memory.in_flight_bytes(config.pending_bytes_max),
+        memory_max: memory.data,
+        clock_offset_max: config.clock_offset_max,
+        version_lead_max: config.version_lead_max,
+        backlog_bytes_max: memory.in_flight_bytes(config.backlog_bytes_max),
+        tombstone_horizon: config.tombstone_horizon,
+        snapshot_log_bytes: config.snapshot_log_bytes,
+        // Entries before the snapshot that stay, for peers that lag only a little.
+        log_retain_bytes: config.snapshot_log_bytes / 4,
+        ..Settings::new(config.id, recovery.founders.clone())
+    };
+    match recovery.writer.members() {
+        Some(members) => Settings { members: members.clone(), ..settings },
+        None => settings,
+    }
+}
+
+/// The replica, which continues from the recovered state.
+fn replica(
+    config: &Config,
+    memory: &MemoryLimits,
+    clock: Clock,
+    recovery: &mut Recovery,
+) -> Result<Replica, Fatal> {
+    let heard_members = let_in(config, recovery)?;
+    // Both of one moment: the replica counts the time from there.
+    let now = clock.now();
+    let wall_micros = clock.wall_at(now);
+    let settings = Settings { heard_members, wall_micros, ..settings(config, memory, recovery) };
+    let joins = config.join.is_some() || recovery.recovered.hard.founding.is_some();
+    let recovered = std::mem::take(&mut recovery.recovered);
+    let replica = Replica::new(now, settings, recovered, random()?);
+    // The cluster has users that this node does not know yet, or no longer knows.
+    if joins && replica.status().role == RoleName::Joining {
+        recovery.writer.store().users().wait_for(Index::MAX);
+    }
+    Ok(replica)
+}
+
+/// With `--join`, asks the members to add this node. Returns the members.
+fn let_in(config: &Config, recovery: &Recovery) -> Result<Members, Fatal> {
+    let is_new = recovery.recovered.hard.standing == Standing::Blank;
+    match &config.join {
+        Some(at) if is_new => join::join(config, at, recovery.incarnation),
+        _ => Ok(Members::default()),
+    }
+}
+
+/// The number of loops that serve clients. The default is one for two cores, because the log, the
+/// store and the links need the others. (On two cores, one loop served 20 to 30 % more small
+/// requests than two.) With `--io threads`, one loop serves the clients that listen to channels.
+fn io_loops(config: &Config) -> usize {
+    match (config.io, config.io_loops) {
+        (Io::Threads, _) => 1,
+        (Io::Poll, 0) => available_parallelism().map_or(1, |cores| (cores.get() / 2).clamp(1, 4)),
+        (Io::Poll, loops) => loops,
+    }
+}
+
+/// The identity, limits and settings that all sessions of this node share.
+fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Writer) -> ServerInfo {
+    let limits = Limits {
+        databases: config.databases,
+        key_bytes_max: config.key_bytes_max,
+        value_bytes_max: config.value_bytes_max,
+        outcomes: Allowance::new(memory.clients_max()),
+        ..Limits::default()
+    };
+    // With port 0, the system has chosen the port. The limits may be shares of this process's
+    // memory.
+    let mut described = config.describe();
+    for (name, value) in &mut described {
+        match *name {
+            "port" => *value = port.to_string(),
+            "maxmemory" => *value = memory.data.to_string(),
+            "max-client-memory" | "maxmemory-clients" => *value = memory.clients.to_string(),
+            _ => {}
+        }
+    }
+    described.extend(level_name(log::max_level()).map(|name| ("loglevel", name.into())));
+    ServerInfo {
+        node: config.id,
+        version: REDIS_VERSION,
+        password: config.password.as_ref().map(|password| Password::new(password.as_bytes())),
+        limits,
+        consistency: config.consistency,
+        config: Parameters::new(described),
+        awaited: Awaited::default(),
+        access: Access::new(writer.store().users().clone()),
+        endpoints: config.endpoints.clone(),
+    }
+}
+
+/// Logs that the node is ready. Call it after the recovery.
+fn announce(shared: &Shared, last: Index, maxclients_asked: usize) {
+    let config = &shared.config;
+    let peers: Vec<String> = config.peers.iter().map(PeerAddress::address).collect();
+    let peers = if peers.is_empty() { "none".into() } else { peers.join(", ") };
+    let address = SocketAddr::new(config.bind, shared.port);
+    log::info!(target: "NodeSync", "Node {} listening on {address}, peers: {peers}", shared.id);
+    log::info!(
+        target: "NodeSync",
+        "Recovered up to index {last} from {} in {} ms",
+        config.dir.display(),
+        shared.recovery.as_millis()
+    );
+    if let Some(differing) = differing_peers(shared) {
+        log::warn!(target: "NodeSync", "{differing}");
+    }
+    let level = shared.core.latest_members().level();
+    if config.level_max < level {
+        log::warn!(
+            target: "NodeSync",
+            "--feature-level {} comes too late: the cluster is at level {level}, and stays there",
+            config.level_max
+        );
+    }
+    match shared.room.limit {
+        None => log::info!(target: "NodeSync", "Up to {} clients", shared.room.clients),
+        Some(limit) => log::warn!(
+            target: "NodeSync",
+            "Up to {} clients instead of --maxclients {maxclients_asked}: the limit on open files \
+             is {limit} (ulimit -n)",
+            shared.room.clients
+        ),
+    }
+}

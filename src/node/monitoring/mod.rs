@@ -1,0 +1,19 @@
+//! What a node records about itself, for INFO, SLOWLOG, `/metrics`, the live page and the log.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `statistics` | calls, errors and latency of each command |
+//! | `hot_keys` | HOTKEYS |
+//! | `samples` | figures that need regular samples |
+//! | `stages` | the duration of each stage of strong writes |
+//! | `timeline` | when the latest entries have passed each stage |
+//! | `events` | the replica's events as lines of the log |
+//! | `watchers` | the clients of `/events` |
+
+pub mod events;
+mod hot_keys;
+pub mod samples;
+pub mod stages;
+pub mod statistics;
+pub mod timeline;
+pub mod watchers;

@@ -1,0 +1,525 @@
+//! The statistics of commands since the start or the latest CONFIG RESETSTAT: COMMANDSTATS,
+//! ERRORSTATS and LATENCYSTATS of INFO, SLOWLOG and LATENCY.
+//!
+//! Sessions count their own commands, and report several at a time. The table has shards, so that
+//! front ends seldom wait for the same lock. An idle client may keep a few commands, so whoever
+//! shows or resets the statistics calls [`Statistics::collect`] first.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use foldhash::fast::RandomState;
+use parking_lot::Mutex;
+
+use super::hot_keys::HotKeys;
+use super::timeline::Stops;
+use crate::clock::wall_micros;
+use crate::node::clients::registry::ConnectedClient;
+use crate::protocol::{Answered, CallCount, Parameters, Profile, Reply, SlowCall};
+
+/// The number of shards of the table, each with a lock.
+const SHARDS: usize = 8;
+
+/// The most first words of errors that are counted, as in Redis. It limits the memory that clients
+/// can fill with invented words.
+const ERRORS_MAX: usize = 128;
+
+/// The event of LATENCY: a command that took longer than `latency-monitor-threshold`.
+const COMMAND_EVENT: &str = "command";
+
+/// The samples that an event keeps, as in Redis.
+const SAMPLES_MAX: usize = 160;
+
+/// The statistics of a node.
+#[derive(Default)]
+pub struct Statistics {
+    commands: [Mutex<HashMap<&'static str, Usage, RandomState>>; SHARDS],
+    errors: Mutex<BTreeMap<String, u64>>,
+    /// The number of read keys that existed, and of those that did not.
+    hits: AtomicU64,
+    misses: AtomicU64,
+    rate: Mutex<Rate>,
+    slow: Mutex<SlowLog>,
+    samples: Mutex<Samples>,
+    /// `latency-monitor-threshold` in milliseconds. 0 means off.
+    threshold_ms: AtomicU64,
+    /// True for `latency-tracking no`.
+    is_untracked: AtomicBool,
+    /// The time of the latest scheduled backup, in seconds since 1970. 0 if there is none.
+    pub last_backup: AtomicU64,
+    /// The counts of HOTKEYS.
+    pub hot_keys: HotKeys,
+}
+
+/// The calls of one command.
+#[derive(Clone, Debug, Default)]
+pub struct Usage {
+    pub calls: u64,
+    pub failed: u64,
+    pub rejected: u64,
+    pub micros: u64,
+    latencies: Histogram,
+}
+
+/// The rate of commands, sampled about every second.
+#[derive(Default)]
+struct Rate {
+    /// The time of the latest sample, and the number of calls up to then.
+    sampled: Option<(Instant, u64)>,
+    per_second: u64,
+}
+
+/// A histogram of latencies in microseconds. The width of a bucket is at most an eighth of its
+/// values.
+#[derive(Clone, Debug, Default)]
+struct Histogram(Vec<u64>);
+
+/// The latest slow commands, the newest first.
+#[derive(Default)]
+struct SlowLog {
+    next_id: i64,
+    /// `slowlog-max-len`
+    len_max: usize,
+    entries: VecDeque<SlowEntry>,
+}
+
+struct SlowEntry {
+    id: i64,
+    since_epoch: Duration,
+    call: SlowCall,
+    address: String,
+    name: String,
+    stops: Option<Stops>,
+}
+
+/// The samples of an event as seconds since 1970 and milliseconds, the latest last. Also the
+/// longest latency ever.
+#[derive(Default)]
+struct Samples {
+    latest: VecDeque<(i64, i64)>,
+    max_ms: i64,
+}
+
+impl Statistics {
+    /// Adds the answered commands of the client `id` at `address`. `stops`: how long each stage of
+    /// a slow write has taken.
+    pub fn record(
+        &self,
+        id: u64,
+        address: SocketAddr,
+        profile: &Profile,
+        answered: &Answered,
+        stops: Option<Stops>,
+    ) {
+        let is_tracked = !self.is_untracked.load(Ordering::Relaxed);
+        let threshold_ms = self.threshold_ms.load(Ordering::Relaxed);
+        let mut slowest = Duration::ZERO;
+        let mut commands = self.commands[id as usize % SHARDS].lock();
+        for count in &answered.calls {
+            commands.entry(count.name).or_default().add(count, is_tracked);
+            slowest = slowest.max(count.took);
+        }
+        drop(commands);
+        if answered.hits + answered.misses > 0 {
+            self.hits.fetch_add(answered.hits, Ordering::Relaxed);
+            self.misses.fetch_add(answered.misses, Ordering::Relaxed);
+        }
+        if threshold_ms > 0 && slowest.as_millis() >= threshold_ms.into() {
+            self.samples.lock().add(slowest);
+        }
+        if !answered.errors.is_empty() {
+            let mut errors = self.errors.lock();
+            for (code, count) in &answered.errors {
+                if errors.len() < ERRORS_MAX || errors.contains_key(&**code) {
+                    *errors.entry(code.to_string()).or_default() += count;
+                }
+            }
+        }
+        if !answered.uses.is_empty() {
+            self.hot_keys.record(&answered.uses);
+        }
+        if !answered.slow.is_empty() {
+            self.slow.lock().add(&answered.slow, address, &profile.name, stops);
+        }
+    }
+
+    /// Adds the commands that these clients have kept since they became idle.
+    pub fn collect(&self, clients: &[Arc<ConnectedClient>]) {
+        for client in clients {
+            if let Some(answered) = client.take_uncounted() {
+                // Only SLOWLOG needs the profile, and no slow command is kept.
+                self.record(client.id, client.address, &Profile::default(), &answered, None);
+            }
+        }
+    }
+
+    /// Applies parameters that CONFIG SET has changed.
+    pub fn configure(&self, parameters: &Parameters) {
+        let threshold = parameters.get("latency-monitor-threshold").parse().unwrap_or(0);
+        self.threshold_ms.store(threshold, Ordering::Relaxed);
+        self.is_untracked.store(parameters.get("latency-tracking") == "no", Ordering::Relaxed);
+        let mut slow = self.slow.lock();
+        slow.len_max = parameters.get("slowlog-max-len").parse().unwrap_or(0);
+    }
+
+    /// CONFIG RESETSTAT. It does not reset SLOWLOG and LATENCY, which have commands for that.
+    pub fn reset(&self) {
+        self.commands.iter().for_each(|shard| shard.lock().clear());
+        self.errors.lock().clear();
+        self.hits.store(0, Ordering::Relaxed);
+        self.misses.store(0, Ordering::Relaxed);
+        *self.rate.lock() = Rate::default();
+    }
+
+    /// Measures the commands per second, if at least a second has passed. Called at each heartbeat.
+    pub fn sample(&self) {
+        self.hot_keys.end_if_due();
+        let mut rate = self.rate.lock();
+        let elapsed = rate.sampled.map(|(at, _)| at.elapsed());
+        if elapsed.is_some_and(|elapsed| elapsed < Duration::from_secs(1)) {
+            return;
+        }
+        let calls = self.calls();
+        if let (Some((_, before)), Some(elapsed)) = (rate.sampled, elapsed) {
+            let new = calls.saturating_sub(before);
+            rate.per_second = (new as f64 / elapsed.as_secs_f64()).round() as u64;
+        }
+        rate.sampled = Some((Instant::now(), calls));
+    }
+
+    /// The commands per second as of the latest sample.
+    pub fn per_second(&self) -> u64 {
+        self.rate.lock().per_second
+    }
+
+    /// The number of calls of all commands.
+    pub fn calls(&self) -> u64 {
+        self.total().calls
+    }
+
+    /// All commands together, without their latencies.
+    pub fn total(&self) -> Usage {
+        let mut total = Usage::default();
+        for shard in &self.commands {
+            for usage in shard.lock().values() {
+                total.calls += usage.calls;
+                total.failed += usage.failed;
+                total.micros = total.micros.saturating_add(usage.micros);
+            }
+        }
+        total
+    }
+
+    /// The number of read keys that existed, and of those that did not.
+    pub fn lookups(&self) -> (u64, u64) {
+        (self.hits.load(Ordering::Relaxed), self.misses.load(Ordering::Relaxed))
+    }
+
+    /// The usage of each command, by name.
+    pub fn commands(&self) -> BTreeMap<&'static str, Usage> {
+        let mut all = BTreeMap::<&'static str, Usage>::new();
+        for shard in &self.commands {
+            for (name, usage) in shard.lock().iter() {
+                all.entry(name).or_default().merge(usage);
+            }
+        }
+        all
+    }
+
+    /// The number of replies by the first word of their error.
+    pub fn errors(&self) -> BTreeMap<String, u64> {
+        self.errors.lock().clone()
+    }
+
+    /// SLOWLOG LEN
+    pub fn slow_len(&self) -> Reply {
+        Reply::Integer(self.slow.lock().entries.len() as i64)
+    }
+
+    /// SLOWLOG RESET
+    pub fn reset_slow(&self) -> Reply {
+        self.slow.lock().entries.clear();
+        Reply::OK
+    }
+
+    /// SLOWLOG GET: id, time, microseconds, arguments, address and name of the client.
+    ///
+    /// SLOWLOG STAGES: id, microseconds, arguments, and those microseconds by stage.
+    pub fn slow(&self, count: usize, stages: bool) -> Reply {
+        let log = self.slow.lock();
+        let entry = |entry: &SlowEntry| {
+            let SlowCall { args, took } = &entry.call;
+            let args = Reply::Array(args.iter().map(|arg| Reply::bulk(arg)).collect());
+            let id = Reply::Integer(entry.id);
+            if stages {
+                return Reply::Array(vec![id, micros(*took), args, entry.stages()]);
+            }
+            let time = Reply::Integer(entry.since_epoch.as_secs() as i64);
+            let (address, name) = (entry.address.clone(), entry.name.clone());
+            let client = [address, name].map(Reply::text);
+            Reply::Array([id, time, micros(*took), args].into_iter().chain(client).collect())
+        };
+        Reply::Array(log.entries.iter().take(count).map(entry).collect())
+    }
+
+    /// LATENCY HISTOGRAM: for each command its calls, and how many took up to 1, 2, 4 … µs.
+    pub fn histograms(&self, names: &[String]) -> Reply {
+        let is_wanted = |name: &str| {
+            // The name of a family also means its subcommands.
+            let family = name.split('|').next();
+            names.is_empty() || names.iter().any(|own| own == name || Some(&**own) == family)
+        };
+        let commands = self.commands().into_iter();
+        let used = commands.filter(|(name, usage)| is_wanted(name) && usage.latencies.len() > 0);
+        let entry = |(name, usage): (&'static str, Usage)| {
+            let counts = usage.latencies.by_powers_of_two().into_iter();
+            let counts =
+                counts.map(|(up_to, count)| (Reply::Integer(up_to), Reply::Integer(count)));
+            let details = vec![
+                (Reply::text("calls"), Reply::Integer(usage.latencies.len() as i64)),
+                (Reply::text("histogram_usec"), Reply::Map(counts.collect())),
+            ];
+            (Reply::text(name), Reply::Map(details))
+        };
+        Reply::Map(used.map(entry).collect())
+    }
+
+    /// LATENCY LATEST: event, time, latest and longest latency.
+    pub fn latest(&self) -> Reply {
+        let samples = self.samples.lock();
+        let event = samples.latest.back().map(|&(at, ms)| {
+            let numbers = [at, ms, samples.max_ms].map(Reply::Integer);
+            Reply::Array([Reply::text(COMMAND_EVENT)].into_iter().chain(numbers).collect())
+        });
+        Reply::Array(event.into_iter().collect())
+    }
+
+    /// LATENCY HISTORY: time and latency of each sample.
+    pub fn history(&self, event: &str) -> Reply {
+        let samples = self.samples.lock();
+        let known = samples.latest.iter().filter(|_| event == COMMAND_EVENT);
+        let pair = |&(at, ms): &(i64, i64)| Reply::Array([at, ms].map(Reply::Integer).into());
+        Reply::Array(known.map(pair).collect())
+    }
+
+    /// LATENCY RESET: the number of events that had samples.
+    pub fn reset_events(&self, events: &[String]) -> Reply {
+        if !events.is_empty() && !events.iter().any(|event| event == COMMAND_EVENT) {
+            return Reply::Integer(0);
+        }
+        let samples = std::mem::take(&mut *self.samples.lock());
+        Reply::Integer(i64::from(!samples.latest.is_empty()))
+    }
+
+    /// LATENCY DOCTOR
+    pub fn doctor(&self) -> Reply {
+        let threshold = self.threshold_ms.load(Ordering::Relaxed);
+        let samples = self.samples.lock();
+        Reply::Verbatim(match samples.latest.back() {
+            None if threshold == 0 => "Latency monitoring is off. CONFIG SET \
+                 latency-monitor-threshold <milliseconds> turns it on.\n"
+                .into(),
+            None => format!("No command has taken {threshold} ms.\n"),
+            Some((_, latest)) => format!(
+                "{} times commands have taken {threshold} ms or more, the latest {latest} ms, the \
+                 longest {} ms. SLOWLOG GET names them.\n",
+                samples.latest.len(),
+                samples.max_ms
+            ),
+        })
+    }
+}
+
+fn micros(time: Duration) -> Reply {
+    Reply::Integer(time.as_micros() as i64)
+}
+
+impl Usage {
+    fn add(&mut self, count: &CallCount, is_tracked: bool) {
+        let micros = u64::try_from(count.took.as_micros()).unwrap_or(u64::MAX);
+        self.calls += count.calls;
+        self.failed += count.failed;
+        self.rejected += count.rejected;
+        self.micros = self.micros.saturating_add(micros.saturating_mul(count.calls));
+        if is_tracked && count.calls > 0 {
+            self.latencies.add(micros, count.calls);
+        }
+    }
+
+    fn merge(&mut self, other: &Usage) {
+        self.calls += other.calls;
+        self.failed += other.failed;
+        self.rejected += other.rejected;
+        self.micros = self.micros.saturating_add(other.micros);
+        for (bucket, count) in other.latencies.0.iter().enumerate() {
+            self.latencies.add_to(bucket, *count);
+        }
+    }
+
+    /// The number of calls in the histogram.
+    pub fn tracked(&self) -> u64 {
+        self.latencies.len()
+    }
+
+    /// The number of calls that took less than `micros`, which must be a power of two.
+    pub fn below(&self, micros: u64) -> u64 {
+        let buckets = self.latencies.0.iter().enumerate();
+        buckets.filter(|(at, _)| Histogram::highest(*at) < micros).map(|(_, count)| count).sum()
+    }
+
+    /// The latency in microseconds that `percent` of the calls did not exceed. `None` without
+    /// calls.
+    pub fn percentile(&self, percent: f64) -> Option<u64> {
+        let len = self.latencies.len();
+        let wanted = ((percent / 100.0 * len as f64).ceil() as u64).max(1);
+        let mut below = 0;
+        let reached = self.latencies.0.iter().position(|count| {
+            below += count;
+            below >= wanted
+        });
+        reached.map(Histogram::highest)
+    }
+}
+
+impl Histogram {
+    fn add(&mut self, micros: u64, calls: u64) {
+        // Up to 7 µs, each value has a bucket. From there on, each power of two has eight.
+        let micros = micros.min(u32::MAX.into());
+        let shift = 60u32.saturating_sub(micros.leading_zeros());
+        self.add_to(8 * shift as usize + (micros >> shift) as usize, calls);
+    }
+
+    fn add_to(&mut self, bucket: usize, calls: u64) {
+        if self.0.len() <= bucket {
+            self.0.resize(bucket + 1, 0);
+        }
+        self.0[bucket] += calls;
+    }
+
+    fn len(&self) -> u64 {
+        self.0.iter().sum()
+    }
+
+    /// The highest latency in a bucket.
+    fn highest(bucket: usize) -> u64 {
+        let shift = (bucket / 8).saturating_sub(1);
+        let top = (bucket - 8 * shift) as u64;
+        ((top + 1) << shift) - 1
+    }
+
+    /// For each power of two, the number of calls up to it. Only where that number rises.
+    fn by_powers_of_two(&self) -> Vec<(i64, i64)> {
+        let mut counts: Vec<(i64, i64)> = Vec::new();
+        let mut sum = 0;
+        for (bucket, count) in self.0.iter().enumerate().filter(|(_, count)| **count > 0) {
+            sum += *count as i64;
+            let up_to = Histogram::highest(bucket).max(1).next_power_of_two() as i64;
+            match counts.last_mut() {
+                Some(last) if last.0 == up_to => last.1 = sum,
+                _ => counts.push((up_to, sum)),
+            }
+        }
+        counts
+    }
+}
+
+impl SlowEntry {
+    /// Its time by stage. Empty for a command that did not wait for a log entry.
+    fn stages(&self) -> Reply {
+        let Some(Stops { queue, log, quorum }) = self.stops else { return Reply::Map(vec![]) };
+        let apply = self.call.took.saturating_sub(queue + log + quorum);
+        let stages = [("queue", queue), ("log", log), ("quorum", quorum), ("apply", apply)];
+        Reply::Map(stages.map(|(name, time)| (Reply::text(name), micros(time))).into())
+    }
+}
+
+impl SlowLog {
+    fn add(&mut self, calls: &[SlowCall], address: SocketAddr, name: &str, stops: Option<Stops>) {
+        for call in calls {
+            let entry = SlowEntry {
+                id: self.next_id,
+                since_epoch: Duration::from_micros(wall_micros()),
+                call: call.clone(),
+                address: address.to_string(),
+                name: name.into(),
+                stops,
+            };
+            self.next_id += 1;
+            self.entries.push_front(entry);
+        }
+        // As in Redis, a smaller limit takes effect with the next entry.
+        self.entries.truncate(self.len_max);
+    }
+}
+
+impl Samples {
+    /// As in Redis, only the longest latency of each second is kept.
+    fn add(&mut self, took: Duration) {
+        let at = (wall_micros() / 1_000_000) as i64;
+        let ms = took.as_millis() as i64;
+        self.max_ms = self.max_ms.max(ms);
+        match self.latest.back_mut() {
+            Some(last) if last.0 == at => last.1 = last.1.max(ms),
+            _ => self.latest.push_back((at, ms)),
+        }
+        if self.latest.len() > SAMPLES_MAX {
+            self.latest.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_percentile_is_at_most_an_eighth_above_its_latency() {
+        for micros in (0..100).chain((7..32).map(|power| (1 << power) + 3)) {
+            let mut usage = Usage::default();
+            usage.latencies.add(micros, 5);
+            for percent in [0.0, 50.0, 100.0] {
+                let found = usage.percentile(percent).expect("there are calls");
+                assert!(found >= micros && found <= micros + micros / 8, "{micros}: {found}");
+            }
+        }
+        assert_eq!(Usage::default().percentile(50.0), None);
+        let mut usage = Usage::default();
+        [3, 4, 7, 8, 1 << 20].into_iter().for_each(|micros| usage.latencies.add(micros, 1));
+        assert_eq!([1, 4, 8, 16, 1 << 20, 1 << 21].map(|end| usage.below(end)), [0, 1, 3, 4, 4, 5]);
+    }
+
+    #[test]
+    fn percentiles_and_powers_of_two_follow_the_calls() {
+        let mut usage = Usage::default();
+        for (micros, calls) in [(1, 50), (3, 40), (100, 9), (5_000, 1)] {
+            usage.latencies.add(micros, calls);
+        }
+        let percentiles = [50.0, 90.0, 99.0, 99.9].map(|percent| usage.percentile(percent));
+        assert_eq!(percentiles, [Some(1), Some(3), Some(103), Some(5_119)]);
+        let counts = usage.latencies.by_powers_of_two();
+        assert_eq!(counts, [(1, 50), (4, 90), (128, 99), (8192, 100)]);
+    }
+
+    #[test]
+    fn the_log_of_slow_commands_keeps_the_latest() {
+        let statistics = Statistics::default();
+        let slow = (0..5).map(|number: u8| SlowCall {
+            args: vec![vec![b'0' + number]],
+            took: Duration::from_millis(20),
+        });
+        let answered = Answered { slow: slow.collect(), ..Answered::default() };
+        let parameters = Parameters::new(vec![("slowlog-max-len", "3".into())]);
+        statistics.configure(&parameters);
+        let address = SocketAddr::from(([127, 0, 0, 1], 5));
+        statistics.record(1, address, &Profile::default(), &answered, None);
+        assert_eq!(statistics.slow_len(), Reply::Integer(3));
+        let Reply::Array(entries) = statistics.slow(1, false) else { panic!("it is a list") };
+        let [Reply::Array(entry)] = &entries[..] else { panic!("there is one") };
+        assert_eq!(entry[0], Reply::Integer(4));
+        assert_eq!(entry[2], Reply::Integer(20_000));
+        assert_eq!(entry[3], Reply::Array(vec![Reply::bulk(b"4")]));
+    }
+}

@@ -1,0 +1,217 @@
+//! Repeated warnings, folded: the log gets the first one, and later only the number of repetitions.
+//! A stranger, or a member with a wrong setting, can cause the same line thousands of times a
+//! second, or five times a second for ever.
+//!
+//! Two warnings are the same if their text is. So a text names the address of the other end, but
+//! not what differs each time, such as its port.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// The time until the first report of repetitions. While they continue, each interval is twice as
+/// long as the one before.
+const INTERVAL_MIN: Duration = Duration::from_secs(10);
+
+/// The longest interval between two reports of the same line.
+const INTERVAL_MAX: Duration = Duration::from_secs(640);
+
+/// The number of different lines that are counted one by one. All further lines are counted
+/// together, so that a stranger who causes a new text each time fills neither the log nor the
+/// memory.
+const LINES_MAX: usize = 64;
+
+/// The text for all lines beyond [`LINES_MAX`].
+const OTHERS: &str = "Warnings of many kinds";
+
+/// The warnings of a node that may repeat.
+pub struct LogLimiter {
+    folder: Mutex<Folder>,
+}
+
+impl LogLimiter {
+    /// No line has been written.
+    pub fn new() -> LogLimiter {
+        LogLimiter { folder: Mutex::new(Folder::default()) }
+    }
+
+    /// Logs a warning. If the same one was logged shortly before, only counts it.
+    pub fn warn(&self, text: &str) {
+        let said = self.folder.lock().note(Instant::now(), text);
+        if let Some(text) = said {
+            log::warn!(target: "NodeSync", "{text}");
+        }
+    }
+
+    /// Logs the number of repetitions that are due. The heartbeat thread calls it.
+    pub fn report(&self) {
+        self.log(|folder| folder.take_due(Instant::now()));
+    }
+
+    /// Logs all remaining numbers, because the node ends.
+    pub fn finish(&self) {
+        self.log(|folder| folder.take_all(Instant::now()));
+    }
+
+    fn log(&self, take: impl FnOnce(&mut Folder) -> Vec<String>) {
+        let lines = take(&mut self.folder.lock());
+        lines.iter().for_each(|line| log::warn!(target: "NodeSync", "{line}"));
+    }
+}
+
+/// The lines that were written recently.
+#[derive(Default)]
+struct Folder {
+    lines: HashMap<String, FoldedLine>,
+    /// No report is due before this time.
+    due: Option<Instant>,
+}
+
+/// A line, and the number of repetitions since it was last written or reported.
+struct FoldedLine {
+    reported: Instant,
+    interval: Duration,
+    more: u64,
+}
+
+impl FoldedLine {
+    fn due(&self) -> Instant {
+        self.reported + self.interval
+    }
+
+    fn report(&self, text: &str, now: Instant) -> String {
+        let seconds = now.saturating_duration_since(self.reported).as_secs().max(1);
+        format!("… {} more of this in the last {seconds} s: {text}", with_commas(self.more))
+    }
+}
+
+impl Folder {
+    /// Counts a line. Returns the text to write, if any.
+    fn note<'a>(&mut self, now: Instant, text: &'a str) -> Option<&'a str> {
+        let text = match self.lines.contains_key(text) || self.lines.len() < LINES_MAX {
+            true => text,
+            false => OTHERS,
+        };
+        if let Some(line) = self.lines.get_mut(text) {
+            line.more += 1;
+            return None;
+        }
+        let line = FoldedLine { reported: now, interval: INTERVAL_MIN, more: 0 };
+        self.due = Some(self.due.map_or(line.due(), |due| due.min(line.due())));
+        self.lines.insert(text.to_owned(), line);
+        Some(text)
+    }
+
+    /// The reports that are due. A line without repetitions is forgotten, so it will be written the
+    /// next time.
+    fn take_due(&mut self, now: Instant) -> Vec<String> {
+        if self.due.is_none_or(|due| now < due) {
+            return Vec::new();
+        }
+        let mut reports = Vec::new();
+        self.lines.retain(|text, line| {
+            if now < line.due() {
+                return true;
+            }
+            if line.more == 0 {
+                return false;
+            }
+            reports.push(line.report(text, now));
+            let interval = (line.interval * 2).min(INTERVAL_MAX);
+            *line = FoldedLine { reported: now, interval, more: 0 };
+            true
+        });
+        self.due = self.lines.values().map(FoldedLine::due).min();
+        reports.sort();
+        reports
+    }
+
+    /// The reports of all lines, due or not. Forgets all lines.
+    fn take_all(&mut self, now: Instant) -> Vec<String> {
+        let lines = std::mem::take(&mut self.lines);
+        self.due = None;
+        let again = lines.iter().filter(|(_, line)| line.more > 0);
+        let mut reports: Vec<String> = again.map(|(text, line)| line.report(text, now)).collect();
+        reports.sort();
+        reports
+    }
+}
+
+/// A number with a comma between thousands.
+fn with_commas(number: u64) -> String {
+    let digits = number.to_string();
+    let groups: Vec<&str> = digits
+        .as_bytes()
+        .rchunks(3)
+        .rev()
+        .map(|group| std::str::from_utf8(group).expect("digits are ASCII"))
+        .collect();
+    groups.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn seconds(count: u64) -> Duration {
+        Duration::from_secs(count)
+    }
+
+    #[test]
+    fn a_repeated_line_is_written_once_and_then_counted_ever_more_rarely() {
+        let (mut folder, start) = (Folder::default(), Instant::now());
+        assert_eq!(folder.note(start, "refused"), Some("refused"));
+        for _ in 0..5_310 {
+            assert_eq!(folder.note(start + seconds(1), "refused"), None);
+        }
+        assert!(folder.take_due(start + seconds(9)).is_empty());
+        let reports = folder.take_due(start + seconds(10));
+        assert_eq!(reports, ["… 5,310 more of this in the last 10 s: refused"]);
+        // Five times a second for a day.
+        let mut written = 0;
+        for second in 11..86_400 {
+            let now = start + seconds(second);
+            assert!((0..5).all(|_| folder.note(now, "refused").is_none()));
+            written += folder.take_due(now).len();
+        }
+        assert!((130..150).contains(&written), "{written} lines");
+    }
+
+    #[test]
+    fn a_line_that_has_not_come_for_a_while_is_written_again() {
+        let (mut folder, start) = (Folder::default(), Instant::now());
+        folder.note(start, "refused");
+        folder.note(start + seconds(2), "refused");
+        assert_eq!(folder.note(start + seconds(2), "another"), Some("another"));
+        assert_eq!(folder.take_due(start + seconds(12)).len(), 1);
+        // Reported at 12, then silent for twice ten seconds.
+        assert!(folder.take_due(start + seconds(31)).is_empty());
+        assert_eq!(folder.note(start + seconds(31), "another"), Some("another"));
+        assert!(folder.take_due(start + seconds(32)).is_empty());
+        assert_eq!(folder.note(start + seconds(32), "refused"), Some("refused"));
+    }
+
+    #[test]
+    fn lines_that_differ_each_time_are_counted_together() {
+        let (mut folder, start) = (Folder::default(), Instant::now());
+        let written: Vec<String> = (0..100_000)
+            .filter_map(|n| folder.note(start, &format!("line {n}")).map(str::to_owned))
+            .collect();
+        assert_eq!(written.len(), LINES_MAX + 1);
+        assert_eq!(written.last().map(String::as_str), Some(OTHERS));
+        assert_eq!(folder.lines.len(), LINES_MAX + 1);
+        let reports = folder.take_due(start + seconds(10));
+        assert_eq!(reports, ["… 99,935 more of this in the last 10 s: Warnings of many kinds"]);
+    }
+
+    #[test]
+    fn the_end_tells_what_is_counted() {
+        let (mut folder, start) = (Folder::default(), Instant::now());
+        folder.note(start, "once");
+        (0..3).for_each(|_| _ = folder.note(start, "thrice"));
+        let reports = folder.take_all(start + seconds(2));
+        assert_eq!(reports, ["… 2 more of this in the last 2 s: thrice"]);
+        assert!(folder.take_all(start).is_empty());
+    }
+}

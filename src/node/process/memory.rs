@@ -1,0 +1,254 @@
+//! The memory of a node: how much the process may use, the limits of data and clients, and the
+//! present use.
+//!
+//! | bound | holds | above it |
+//! |---|---|---|
+//! | `--maxmemory` | data, latest changes, log, eventual writes | `-OOM` for writes that add |
+//! | `--max-client-memory` | requests and replies of clients | the greediest client is closed |
+//! | half of that | the table of the keys that clients cache | keys leave the table |
+//!
+//! Each bound has its own memory, so that clients that do not read cannot have writes refused. The
+//! rest of the process's memory is for what no bound counts: frames on their way to peers,
+//! snapshots that are written or installed, the allocator's gaps. An installed snapshot stands
+//! beside the data that it replaces, so data may take no more than half by default.
+
+use std::fs::read_to_string;
+use std::path::Path;
+
+use super::address_space;
+use crate::config::Config;
+
+/// By default data may take the process's memory divided by this, …
+const DATA_SHARE: u64 = 2;
+
+/// … and clients the process's memory divided by this.
+const CLIENT_SHARE: u64 = 8;
+
+/// The result of one read may take the process's memory divided by this while it is computed.
+const RESULT_SHARE: u64 = 4;
+
+/// Writes on their way may take the memory for data divided by this.
+const IN_FLIGHT_PARTS: usize = 8;
+
+/// The bounds on the memory of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryLimits {
+    /// The memory that the process may use, in bytes.
+    pub process: u64,
+    /// `--maxmemory`, in bytes; 0 for no bound.
+    pub data: u64,
+    /// `--max-client-memory`, in bytes; 0 for no bound.
+    pub clients: u64,
+}
+
+impl MemoryLimits {
+    /// The bounds that the configuration asks for; where it does not, shares of the memory that the
+    /// process may use.
+    ///
+    /// # Errors
+    /// The latest changes alone would fill the memory for data: in the end the node would refuse
+    /// all writes, whatever its clients delete.
+    pub fn new(config: &Config) -> Result<MemoryLimits, String> {
+        MemoryLimits::within(process_bytes(), config)
+    }
+
+    fn within(process: u64, config: &Config) -> Result<MemoryLimits, String> {
+        let share = |wanted: Option<usize>, part| wanted.map_or(process / part, |max| max as u64);
+        let limits = MemoryLimits {
+            process,
+            data: share(config.memory_max, DATA_SHARE),
+            clients: share(config.client_memory_max, CLIENT_SHARE),
+        };
+        if config.feed_bytes_max >= bound(limits.data) {
+            let (feed, data) = (config.feed_bytes_max, limits.data);
+            return Err(format!("--feed-memory {feed} leaves no room within --maxmemory {data}"));
+        }
+        Ok(limits)
+    }
+
+    /// The bound on writes that wait for a quorum, or for the log.
+    pub fn in_flight_bytes(&self, wanted: usize) -> usize {
+        wanted.min(bound(self.data) / IN_FLIGHT_PARTS)
+    }
+
+    /// The bound on the result of one read, such as ZUNION or SORT.
+    pub fn result_bytes(&self) -> u64 {
+        self.process / RESULT_SHARE
+    }
+
+    /// The bound on the clients' memory, `usize::MAX` for none.
+    pub fn clients_max(&self) -> usize {
+        bound(self.clients)
+    }
+}
+
+/// A limit in bytes, as `usize`. 0 means no limit.
+fn bound(bytes: u64) -> usize {
+    if bytes == 0 { usize::MAX } else { usize::try_from(bytes).unwrap_or(usize::MAX) }
+}
+
+/// The memory that this process may use: that of the machine, or less if a control group or a
+/// process limit says so.
+fn process_bytes() -> u64 {
+    let meminfo = read_to_string("/proc/meminfo").unwrap_or_default();
+    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let limits = [address_space::limit(), address_space::usable_bytes()];
+    let machine = machine_bytes(&meminfo);
+    let group = group_bytes(&groups, |path| read_to_string(path).ok());
+    limits.into_iter().flatten().chain(machine).chain(group).min().unwrap_or(u64::MAX)
+}
+
+/// The resident memory of this process in bytes. 0 if the system does not report it.
+pub fn resident_bytes() -> u64 {
+    statm_bytes(1)
+}
+
+/// The bytes of this process that count against its limit: addresses under `ulimit -v` and `-d`,
+/// else resident memory. 0 if the system does not report them.
+pub fn process_used_bytes() -> u64 {
+    // proc_pid_statm(5): field 5 has the addresses of data and stacks.
+    if address_space::limit().is_some() { statm_bytes(5) } else { resident_bytes() }
+}
+
+fn statm_bytes(field: usize) -> u64 {
+    let statm = read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = statm.split(' ').nth(field).and_then(|pages| pages.parse::<u64>().ok());
+    pages.unwrap_or(0) * rustix::param::page_size() as u64
+}
+
+/// The machine's memory, from the text of `/proc/meminfo`.
+fn machine_bytes(meminfo: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    Some(kib << 10)
+}
+
+/// The lowest memory limit of the process's control groups. `groups` is the text of
+/// `/proc/self/cgroup`: version 2 has one line, `0::/path`, version 1 has a line for each
+/// controller.
+fn group_bytes(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let mut least = None;
+    for line in groups.lines() {
+        let mut fields = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else { continue };
+        let (root, file) = if controllers.is_empty() {
+            ("/sys/fs/cgroup", "memory.max")
+        } else if controllers.split(',').any(|controller| controller == "memory") {
+            ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+        } else {
+            continue;
+        };
+        // The limits of all parent groups hold too. In a container, the path may name a group that
+        // only the host sees; then the root has the container's limit.
+        let group = Path::new(root).join(path.trim_start_matches('/'));
+        for place in group.ancestors().take_while(|place| place.starts_with(root)) {
+            let text = read(&place.join(file));
+            // The text is "max" or a number.
+            let limit = text.and_then(|text| text.trim().parse::<u64>().ok());
+            least = [least, limit].into_iter().flatten().min();
+        }
+    }
+    least
+}
+
+/// The memory of a node by its use, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemoryParts {
+    /// Keys, values and their records.
+    pub dataset: u64,
+    /// Log entries in memory.
+    pub log: u64,
+    /// Writes of this node's clients that wait for a quorum, and eventual writes that are not in
+    /// the log yet.
+    pub pending: u64,
+    /// Requests and replies of clients.
+    pub clients: u64,
+    /// The latest changes of keys, for CHANGES.
+    pub feed: u64,
+    /// The table of the keys that clients cache.
+    pub tracking: u64,
+}
+
+impl MemoryParts {
+    /// The sum.
+    pub fn total(&self) -> u64 {
+        self.dataset + self.log + self.pending + self.clients + self.feed + self.tracking
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::node::tests::harness::{ask, start, wait_until_it_serves};
+    use crate::node::tests::time::{SOON, eventually};
+    use crate::service::Request;
+    use crate::types::{Command, Rejected};
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn the_machines_memory_is_read_from_meminfo() {
+        let text = "MemTotal:       24689508 kB\nMemFree:        20000000 kB\n";
+        assert_eq!(machine_bytes(text), Some(24_689_508 << 10));
+        assert_eq!(machine_bytes("MemFree: 1 kB"), None);
+    }
+
+    #[test]
+    fn the_least_limit_of_all_groups_around_the_process_holds() {
+        let files = |path: &Path| match path.to_str()? {
+            "/sys/fs/cgroup/a/b/memory.max" => Some("max\n".to_string()),
+            "/sys/fs/cgroup/a/memory.max" => Some(format!("{}\n", 300 * MIB)),
+            "/sys/fs/cgroup/memory/docker/x/memory.limit_in_bytes" => None,
+            "/sys/fs/cgroup/memory/memory.limit_in_bytes" => Some(format!("{}\n", 200 * MIB)),
+            _ => None,
+        };
+        assert_eq!(group_bytes("0::/a/b\n", files), Some(300 * MIB));
+        assert_eq!(group_bytes("0::/\n", files), None);
+        assert_eq!(group_bytes("3:cpu,memory:/docker/x\n2:pids:/y\n", files), Some(200 * MIB));
+        assert_eq!(group_bytes("", files), None);
+    }
+
+    #[test]
+    fn the_latest_changes_count_as_data() {
+        let scratch = tempfile::tempdir().unwrap();
+        let node = start(scratch.path(), &["--maxmemory", "4mb", "--feed-memory", "4000kb"]);
+        let shared = &node.shared;
+        wait_until_it_serves(shared);
+        // A single key never fills the memory, but all values of its waiting writes together do.
+        let (value, waiter, mut commands) = (vec![b'v'; 100_000], Arc::default(), Vec::new());
+        Command::set(b"key", &value).encode(&mut commands);
+        let request = || Request::Write(commands.clone().into());
+        let full = Some(Rejected::OutOfMemory.into());
+        eventually("it is full", || ask(&shared.core, request(), &waiter, SOON).err() == full);
+        let parts = shared.memory_parts(&shared.core.status());
+        // Until a snapshot is written, the log holds the same values as the feed.
+        let is_full_by_feed = parts.feed > MIB && parts.dataset + parts.log < 3 * MIB;
+        assert!(is_full_by_feed && parts.dataset < MIB, "{parts:?}");
+        assert!(parts.total() >= parts.feed + parts.dataset, "{parts:?}");
+    }
+
+    #[test]
+    fn a_bound_of_zero_is_none_and_a_missing_one_a_share() {
+        use clap::Parser;
+        let try_limits = |flags: &str| {
+            let line = format!("nodesync 5000 {flags}");
+            let args = crate::config::NodeArgs::parse_from(line.split_whitespace());
+            MemoryLimits::within(800 * MIB, &Config::new(args).unwrap())
+        };
+        let limits = |flags: &str| try_limits(flags).unwrap();
+        let shares = MemoryLimits { process: 800 * MIB, data: 400 * MIB, clients: 100 * MIB };
+        assert_eq!(limits(""), shares);
+        assert_eq!(shares.clients_max(), 100 << 20);
+        let none = limits("--maxmemory 0 --max-client-memory 0");
+        assert_eq!((none.data, none.clients, none.clients_max()), (0, 0, usize::MAX));
+        let own = limits("--maxmemory 1gb --max-client-memory 3mb");
+        assert_eq!((own.data, own.clients), (1 << 30, 3 * MIB));
+        assert_eq!(own.in_flight_bytes(256 << 20), 128 << 20);
+        assert_eq!(none.in_flight_bytes(1 << 30), 1 << 30);
+        let error = try_limits("--maxmemory 1mb --feed-memory 1mb").unwrap_err();
+        assert_eq!(error, "--feed-memory 1048576 leaves no room within --maxmemory 1048576");
+        assert!(try_limits("--maxmemory 0 --feed-memory 1gb").is_ok());
+    }
+}

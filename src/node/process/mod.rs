@@ -1,0 +1,17 @@
+//! What the operating system gives the process: memory, files, standard error, a service manager.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `address_space` | what fits under `ulimit -v` and `ulimit -d` |
+//! | `memory` | the memory that the process may use, and the limits of data and clients |
+//! | `files` | the types of the log and the snapshots on the file system |
+//! | `logging` | the lines of the log, and the thread that writes them to standard error |
+//! | `log_limiter` | logs a repeated warning once, and later the number of repetitions |
+//! | `supervisor` | reports to systemd |
+
+pub mod address_space;
+pub mod files;
+pub mod log_limiter;
+pub mod logging;
+pub mod memory;
+pub mod supervisor;

@@ -1,0 +1,499 @@
+//! The state of the node and its cluster as text: INFO, ROLE, NODES, LEADER.
+
+pub mod groups;
+pub(super) mod shard;
+pub(super) mod usage;
+
+use std::fmt::Write;
+use std::sync::atomic::Ordering;
+
+use crate::clock::wall_micros;
+use crate::node::process::logging::dropped_lines;
+use crate::node::process::memory::resident_bytes;
+use crate::node::state::shared::Shared;
+use crate::protocol::{REDIS_VERSION, Reason, Reply};
+use crate::replica::{PeerStatus, RoleName, Status};
+use crate::types::{COMMIT, Database, Index, Level, NodeId, VERSION};
+use usage::{command_stats, error_stats, latency_stats, stage_stats};
+
+/// The leader. Without a live majority, the node that stamps eventual writes.
+pub(super) fn leader(shared: &Shared) -> Option<NodeId> {
+    shared.core.leader().or_else(|| {
+        let status = shared.core.status();
+        status.stamper.filter(|_| !status.quorum)
+    })
+}
+
+/// The host and port of a member. The host has no brackets, because clients pass it to
+/// `getaddrinfo`.
+fn address(shared: &Shared, node: NodeId) -> (String, u16) {
+    if node == shared.id {
+        return shared.advertised();
+    }
+    let peer = shared.contacts.advertised(node).or_else(|| shared.address_of(node));
+    peer.map(|peer| (peer.bare_host().to_string(), peer.port)).unwrap_or_default()
+}
+
+/// `HOST:PORT` of a member, with brackets around an IPv6 address.
+pub fn host_and_port(shared: &Shared, node: NodeId) -> String {
+    let (host, port) = address(shared, node);
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// ROLE (Redis): a leader is a master with its live replicas, any other node a slave of the leader.
+pub(super) fn role(shared: &Shared) -> Reply {
+    let status = shared.core.status();
+    let number = |n: u64| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX));
+    if let Some(replicas) = replicas(shared, &status) {
+        let replicas = replicas.into_iter().map(|peer| {
+            let (host, port) = address(shared, peer.id);
+            let offset = peer.progress.map_or(0, |(matched, _)| matched).to_string();
+            Reply::Array(vec![
+                Reply::text(host),
+                Reply::text(port.to_string()),
+                Reply::text(offset),
+            ])
+        });
+        let replicas = replicas.collect();
+        // ROLE of a Redis master: its replication offset, then each replica's.
+        return Reply::Array(vec![
+            Reply::text("master"),
+            number(status.commit),
+            Reply::Array(replicas),
+        ]);
+    }
+    // ROLE of a Redis replica. It reports "connect" while it looks for its master.
+    let (host, port) = status.leader.map(|leader| address(shared, leader)).unwrap_or_default();
+    let state = if status.leader.is_some() { "connected" } else { "connect" };
+    Reply::Array(vec![
+        Reply::text("slave"),
+        Reply::text(host),
+        Reply::Integer(port.into()),
+        Reply::text(state),
+        number(status.commit),
+    ])
+}
+
+/// The replicas, if this node is a master for clients of Redis. The leader is one. With
+/// `--cluster-enabled no`, every node is.
+fn replicas<'a>(shared: &Shared, status: &'a Status) -> Option<Vec<&'a PeerStatus>> {
+    if !shared.config.cluster_enabled {
+        return Some(Vec::new());
+    }
+    let alive = status.peers.iter().filter(|peer| peer.alive);
+    (status.role == RoleName::Leader).then(|| alive.collect())
+}
+
+/// NODES: a map for each member. `match` is the index up to which its durable log is known to equal
+/// the leader's. `lag` is the number of the leader's entries that it lacks. The leader knows both
+/// from acknowledgements. The other nodes know them from heartbeats, which are a little older and
+/// count the leader's whole log.
+pub(super) fn nodes(shared: &Shared) -> Reply {
+    let status = shared.core.status();
+    let mut members: Vec<(NodeId, Reply)> =
+        status.peers.iter().map(|peer| (peer.id, peer_map(shared, &status, peer))).collect();
+    members.push((shared.id, own_map(shared, &status)));
+    members.sort_by_key(|(id, _)| *id);
+    Reply::Array(members.into_iter().map(|(_, map)| map).collect())
+}
+
+fn member_map(
+    shared: &Shared,
+    id: NodeId,
+    alive: bool,
+    role: &'static str,
+    matched: Option<Index>,
+    status: &Status,
+) -> Reply {
+    let number = |n: Option<Index>| {
+        n.map_or(Reply::Null, |n| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX)))
+    };
+    Reply::Map(vec![
+        (Reply::text("id"), Reply::Integer(id.0.into())),
+        (Reply::text("address"), Reply::text(host_and_port(shared, id))),
+        (Reply::text("alive"), Reply::text(if alive { "yes" } else { "no" })),
+        (Reply::text("role"), Reply::text(role)),
+        (Reply::text("match"), number(matched)),
+        (
+            Reply::text("lag"),
+            number(matched.map(|matched| status.leader_last.saturating_sub(matched))),
+        ),
+    ])
+}
+
+fn own_map(shared: &Shared, status: &Status) -> Reply {
+    let durable = Some(status.durable);
+    member_map(shared, shared.id, true, status.role.as_str(), durable, status)
+}
+
+fn peer_map(shared: &Shared, status: &Status, peer: &PeerStatus) -> Reply {
+    let role = match (status.leader == Some(peer.id), peer.alive) {
+        (true, _) => "leader",
+        (false, true) => "follower",
+        (false, false) => "unknown",
+    };
+    member_map(shared, peer.id, peer.alive, role, peer.matched, status)
+}
+
+/// Appends a section's lines.
+type Section = fn(&Shared, &Status, &mut String);
+
+/// The sections that INFO shows only by name, or for `all` and `everything`.
+const ON_REQUEST: [&str; 3] = ["Commandstats", "Latencystats", "Stages"];
+
+/// INFO (Redis): the requested sections, or the default ones.
+pub fn info(shared: &Shared, wanted: &[String]) -> String {
+    let sections: [(&str, Section); 17] = [
+        ("Server", server),
+        ("Clients", clients),
+        ("Memory", memory),
+        ("Persistence", persistence),
+        ("Stats", stats),
+        ("Replication", replication),
+        ("CPU", cpu),
+        ("Modules", |_, _, _| {}),
+        ("Commandstats", command_stats),
+        ("Errorstats", error_stats),
+        ("Latencystats", latency_stats),
+        ("Stages", stage_stats),
+        // `redis-cli --cluster` needs this 1. Other clients read `redis_mode`: if it were
+        // `cluster`, they would refuse commands on keys of several slots.
+        ("Cluster", |shared, _, out| {
+            line(out, "cluster_enabled", u8::from(shared.config.cluster_enabled));
+        }),
+        ("Raft", raft),
+        ("Eventual", eventual),
+        ("Groups", groups::section),
+        ("Keyspace", keyspace),
+    ];
+    let is_named = |names: &[&str]| wanted.iter().any(|own| names.contains(&&**own));
+    let all = is_named(&["all", "everything"]);
+    let default = wanted.is_empty() || is_named(&["default"]);
+    // This visits every client, which health checks with `INFO replication` need not pay for.
+    if all || default || is_named(&["stats", "commandstats", "latencystats"]) {
+        shared.statistics.collect(&shared.clients.list());
+    }
+    let status = shared.core.status();
+    let mut out = String::new();
+    for (name, section) in sections {
+        let is_default = default && !ON_REQUEST.contains(&name);
+        if all || is_default || is_named(&[&name.to_ascii_lowercase()]) {
+            if !out.is_empty() {
+                out.push_str("\r\n");
+            }
+            out.push_str(&format!("# {name}\r\n"));
+            section(shared, &status, &mut out);
+        }
+    }
+    out
+}
+
+/// One `name:value` line.
+fn line(out: &mut String, name: &str, value: impl std::fmt::Display) {
+    write!(out, "{name}:{value}\r\n").expect("writing to a string cannot fail");
+}
+
+fn server(shared: &Shared, _: &Status, out: &mut String) {
+    line(out, "redis_version", REDIS_VERSION);
+    line(out, "redis_git_sha1", "00000000");
+    line(out, "redis_git_dirty", 0);
+    line(out, "redis_mode", "standalone");
+    line(out, "nodesync_version", VERSION);
+    line(out, "nodesync_commit", COMMIT);
+    line(out, "os", std::env::consts::OS);
+    line(out, "arch_bits", usize::BITS);
+    line(out, "multiplexing_api", "epoll");
+    line(out, "process_id", std::process::id());
+    // As in Redis, it differs for each run and has 40 digits.
+    line(out, "run_id", format!("{:08x}{:032x}", shared.id.0, shared.boot));
+    line(out, "node_id", shared.id);
+    line(out, "boot", shared.boot);
+    line(out, "cluster", &shared.config.cluster);
+    let founding = shared.core.greeting().founding;
+    let id = founding.map_or("none".into(), |founding| format!("{:016x}", founding.id));
+    line(out, "cluster_id", id);
+    line(out, "feature_level", shared.core.level());
+    line(out, "feature_level_known", Level::NEWEST);
+    line(out, "tcp_port", shared.port);
+    line(out, "uptime_in_seconds", shared.started.elapsed().as_secs());
+    line(out, "uptime_in_days", shared.started.elapsed().as_secs() / 86_400);
+    line(out, "server_time_usec", wall_micros());
+    line(out, "hz", shared.server_info.config.get("hz"));
+    line(out, "config_file", "");
+}
+
+fn clients(shared: &Shared, status: &Status, out: &mut String) {
+    line(out, "connected_clients", shared.clients.count());
+    line(out, "maxclients", shared.maxclients());
+    let limit = match (shared.room.address_limit, shared.room.limit) {
+        (Some(bytes), _) => format!("addresses {bytes}"),
+        (None, Some(files)) => format!("nofile {files}"),
+        (None, None) => "none".into(),
+    };
+    line(out, "maxclients_lowered_by", limit);
+    line(out, "maxclients_unauthenticated", shared.room.strangers);
+    let unknown = shared.strangers.count() + shared.visitors.count();
+    line(out, "unauthenticated_connections", unknown);
+    line(out, "blocked_clients", status.pending.0 + shared.clients.blocked());
+    let (awaited_keys, awaited_streams) = shared.core.pops.count_keys();
+    line(out, "total_blocking_keys", awaited_keys);
+    line(out, "total_blocking_keys_on_nokey", awaited_streams);
+    line(out, "tracking_clients", shared.core.caches.counts().clients);
+    line(out, "cluster_connections", 0);
+    line(out, "connections", shared.clients.connections());
+}
+
+fn memory(shared: &Shared, status: &Status, out: &mut String) {
+    let parts = shared.memory_parts(status);
+    let (used, limits, clients) = (parts.total(), &shared.memory, &shared.clients.memory);
+    let peak = shared.samples.memory_peak.note(used);
+    line(out, "used_memory", used);
+    line(out, "used_memory_human", human(used));
+    let resident = resident_bytes();
+    line(out, "used_memory_rss", resident);
+    line(out, "used_memory_rss_human", human(resident));
+    line(out, "used_memory_peak", peak);
+    line(out, "used_memory_peak_human", human(peak));
+    line(out, "used_memory_peak_perc", percent(used, peak));
+    line(out, "used_memory_overhead", used - parts.dataset);
+    line(out, "used_memory_startup", 0);
+    line(out, "used_memory_dataset", parts.dataset);
+    line(out, "used_memory_dataset_perc", percent(parts.dataset, used));
+    line(out, "used_memory_log", parts.log);
+    line(out, "used_memory_pending", parts.pending);
+    line(out, "used_memory_feed", parts.feed);
+    line(out, "used_memory_tracking", parts.tracking);
+    line(out, "used_memory_lua", shared.scripts.lua_bytes.load(Ordering::Relaxed));
+    line(out, "number_of_cached_scripts", shared.store.scripts());
+    let libraries = shared.store.libraries();
+    line(out, "number_of_functions", libraries.functions());
+    line(out, "number_of_libraries", libraries.iter().len());
+    line(out, "mem_clients_normal", parts.clients);
+    line(out, "mem_clients_peak", clients.peak());
+    line(out, "pending_bytes", status.pending.1);
+    line(out, "total_system_memory", limits.process);
+    line(out, "total_system_memory_human", human(limits.process));
+    let bound = shared.server_info.config.get("maxmemory").parse().unwrap_or(0);
+    line(out, "maxmemory", bound);
+    line(out, "maxmemory_human", human(bound));
+    line(out, "maxmemory_policy", "noeviction");
+    line(out, "maxmemory_reached", if status.memory_full { "yes" } else { "no" });
+    let bound = clients.max();
+    line(out, "maxmemory_clients", if bound == usize::MAX { 0 } else { bound });
+    let fragmentation = resident as f64 / used.max(1) as f64;
+    line(out, "mem_fragmentation_ratio", format!("{fragmentation:.2}"));
+    line(out, "mem_fragmentation_bytes", resident as i64 - used as i64);
+    line(out, "mem_allocator", "mimalloc");
+    line(out, "lazyfree_pending_objects", 0);
+}
+
+fn percent(part: u64, whole: u64) -> String {
+    format!("{:.2}%", 100.0 * part as f64 / whole.max(1) as f64)
+}
+
+/// A number of bytes in the form of Redis's INFO, such as `1.50M`.
+fn human(bytes: u64) -> String {
+    let units = [(30, "G"), (20, "M"), (10, "K")];
+    let unit = units.into_iter().find(|(shift, _)| bytes >> shift > 0);
+    unit.map_or_else(
+        || format!("{bytes}B"),
+        |(shift, unit)| format!("{:.2}{unit}", bytes as f64 / (1u64 << shift) as f64),
+    )
+}
+
+fn persistence(shared: &Shared, status: &Status, out: &mut String) {
+    // ioredis and others send no command while this is 1.
+    line(out, "loading", u8::from(shared.core.awaited().is_some()));
+    line(out, "async_loading", 0);
+    // Every change is in the log at once, and there is no other save. So count from the start.
+    line(out, "rdb_changes_since_last_save", shared.store.changes());
+    line(out, "rdb_bgsave_in_progress", 0);
+    line(out, "rdb_last_save_time", shared.samples.saved_at.load(Ordering::Relaxed));
+    line(out, "rdb_last_bgsave_status", "ok");
+    line(out, "aof_enabled", 1);
+    line(out, "aof_rewrite_in_progress", 0);
+    line(out, "aof_rewrite_scheduled", 0);
+    line(out, "aof_last_bgrewrite_status", "ok");
+    line(out, "aof_last_write_status", if status.disk_full { "err" } else { "ok" });
+    if let Some(plan) = &shared.config.backups {
+        let last = shared.statistics.last_backup.load(Ordering::Relaxed);
+        let age = (wall_micros() / 1_000_000).saturating_sub(last);
+        line(out, "backup_interval_seconds", plan.every.as_secs());
+        line(out, "backup_last_time", last);
+        line(out, "backup_age_seconds", if last == 0 { -1 } else { age.cast_signed() });
+    }
+    line(out, "snapshot_index", status.snapshot);
+    line(out, "durable_index", status.durable);
+    line(out, "dir_bytes", shared.samples.dir_bytes.load(Ordering::Relaxed));
+    line(out, "recovery_ms", shared.recovery.as_millis());
+}
+
+fn stats(shared: &Shared, _: &Status, out: &mut String) {
+    let clients = &shared.clients;
+    let errors: u64 = shared.statistics.errors().values().sum();
+    line(out, "total_connections_received", clients.accepted.load(Ordering::Relaxed));
+    line(out, "rejected_connections", clients.refused.load(Ordering::Relaxed));
+    line(out, "oom_refused_commands", clients.refused_for_memory.load(Ordering::Relaxed));
+    line(out, "expired_keys", shared.store.expired());
+    line(out, "expired_subkeys", shared.store.expired_fields());
+    line(out, "evicted_clients", clients.memory.evicted.load(Ordering::Relaxed));
+    line(out, "total_commands_processed", shared.statistics.calls());
+    line(out, "instantaneous_ops_per_sec", shared.statistics.per_second());
+    let net_bytes = clients.net_bytes();
+    line(out, "total_net_input_bytes", net_bytes.input);
+    line(out, "total_net_output_bytes", net_bytes.output);
+    let (hits, misses) = shared.statistics.lookups();
+    line(out, "keyspace_hits", hits);
+    line(out, "keyspace_misses", misses);
+    line(out, "evicted_keys", 0);
+    line(out, "total_error_replies", errors);
+    let wrong_passwords = clients.wrong_passwords.load(Ordering::Relaxed);
+    line(out, "acl_access_denied_auth", wrong_passwords);
+    for (name, reason) in [
+        ("acl_access_denied_cmd", Reason::Command),
+        ("acl_access_denied_key", Reason::Key),
+        ("acl_access_denied_channel", Reason::Channel),
+    ] {
+        line(out, name, shared.server_info.access.refused(reason));
+    }
+    line(out, "strong_write_batches", clients.writes.load(Ordering::Relaxed));
+    line(out, "strong_read_batches", clients.reads.load(Ordering::Relaxed));
+    line(out, "eventual_write_batches", clients.stamps.load(Ordering::Relaxed));
+    line(out, "eventual_read_batches", clients.local_reads.load(Ordering::Relaxed));
+    let closed = [&shared.strangers, &shared.visitors];
+    let closed: u64 = closed.iter().map(|them| them.closed.load(Ordering::Relaxed)).sum();
+    line(out, "closed_unauthenticated_connections", closed);
+    line(out, "log_lines_dropped", dropped_lines());
+    let [channels, patterns, shard_channels] = shared.pubsub.counts();
+    line(out, "pubsub_channels", channels);
+    line(out, "pubsub_patterns", patterns);
+    line(out, "pubsubshard_channels", shard_channels);
+    let closed = [&shared.pubsub.closed, &shared.core.caches.closed];
+    let closed: u64 = closed.iter().map(|count| count.load(Ordering::Relaxed)).sum();
+    line(out, "client_output_buffer_limit_disconnections", closed);
+    let lost = shared.pubsub.lost.load(Ordering::Relaxed);
+    line(out, "pubsub_messages_not_relayed", lost);
+    line(out, "script_conflicts", shared.scripts.conflicts.load(Ordering::Relaxed));
+    let tracked = shared.core.caches.counts();
+    line(out, "tracking_total_keys", tracked.keys);
+    line(out, "tracking_total_items", tracked.items);
+    line(out, "tracking_total_prefixes", tracked.prefixes);
+}
+
+fn cpu(_: &Shared, _: &Status, out: &mut String) {
+    let (user, system) = processor_seconds();
+    line(out, "used_cpu_sys", format!("{system:.6}"));
+    line(out, "used_cpu_user", format!("{user:.6}"));
+    line(out, "used_cpu_sys_children", "0.000000");
+    line(out, "used_cpu_user_children", "0.000000");
+}
+
+/// The processor time of this process in user and in system mode, in seconds. 0 if the system does
+/// not report it.
+pub(super) fn processor_seconds() -> (f64, f64) {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    // Skip the second field, the program's name, which may contain blanks and parentheses.
+    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+    let mut ticks = fields.skip(11).map(|field| field.parse::<f64>().unwrap_or(0.0));
+    let mut seconds =
+        || ticks.next().unwrap_or(0.0) / rustix::param::clock_ticks_per_second() as f64;
+    (seconds(), seconds())
+}
+
+fn replication(shared: &Shared, status: &Status, out: &mut String) {
+    let replicas = replicas(shared, status);
+    let leads = replicas.is_some();
+    line(out, "role", if leads { "master" } else { "slave" });
+    if let Some(replicas) = replicas {
+        line(out, "connected_slaves", replicas.len());
+        for (number, peer) in replicas.into_iter().enumerate() {
+            let (host, port) = address(shared, peer.id);
+            let offset = peer.progress.map_or(0, |(matched, _)| matched);
+            let value = format!("ip={host},port={port},state=online,offset={offset},lag=0");
+            line(out, &format!("slave{number}"), value);
+        }
+    } else if let Some(leader) = status.leader {
+        let (host, port) = address(shared, leader);
+        line(out, "master_host", host);
+        line(out, "master_port", port);
+    }
+    if !leads {
+        let state = if status.leader.is_some() { "up" } else { "down" };
+        line(out, "master_link_status", state);
+        if status.leader.is_none() {
+            let seconds = shared.core.leaderless_for().as_secs();
+            line(out, "master_link_down_since_seconds", seconds);
+        }
+        line(out, "master_sync_in_progress", 0);
+        line(out, "slave_repl_offset", status.commit);
+        line(out, "slave_read_only", 0);
+        line(out, "connected_slaves", 0);
+    }
+    line(out, "master_failover_state", "no-failover");
+    line(out, "master_repl_offset", status.commit);
+}
+
+fn raft(shared: &Shared, status: &Status, out: &mut String) {
+    line(out, "raft_role", status.role.as_str());
+    let leader = status.leader.map(|leader| leader.to_string());
+    line(out, "raft_leader_id", leader.as_deref().unwrap_or("none"));
+    line(out, "raft_current_term", status.term);
+    line(out, "raft_last_index", status.last);
+    line(out, "raft_commit_index", status.commit);
+    let applied = shared.store.applied();
+    line(out, "raft_applied_index", applied);
+    line(out, "raft_lag_entries", status.leader_last.saturating_sub(applied));
+    line(out, "raft_lag_ms", shared.lag(status).as_millis());
+    line(out, "raft_voter", if status.role == RoleName::Joining { "no" } else { "yes" });
+    let awaited = shared.server_info.awaited.ids();
+    line(out, "raft_waits_for", awaited.as_deref().unwrap_or("none"));
+    let has_caught_up = if shared.has_caught_up(status) { "yes" } else { "no" };
+    line(out, "raft_caught_up", has_caught_up);
+    let quorum = if status.quorum { "yes" } else { "no" };
+    line(out, "raft_quorum_alive", quorum);
+    line(out, "raft_heartbeat_interval_ms", shared.config.heartbeat_interval.as_millis());
+    line(out, "raft_election_timeout_ms", shared.config.election_timeout.as_millis());
+    let cause = status.last_election_cause.map_or("none", |cause| cause.as_str());
+    line(out, "raft_last_election_cause", cause);
+    for peer in &status.peers {
+        let address = host_and_port(shared, peer.id);
+        let heard_ms = shared.silence(peer.id).as_millis();
+        let state = peer.progress.map_or("unknown", |(_, state)| state);
+        let matched = peer.matched.unwrap_or(0);
+        let yes_or_no = |is: bool| if is { "yes" } else { "no" };
+        let (alive, voter) = (yes_or_no(peer.alive), yes_or_no(peer.voter));
+        let value = format!(
+            "addr={address},alive={alive},voter={voter},state={state},match={matched},\
+             heard_ms={heard_ms}"
+        );
+        line(out, &format!("raft_node{}", peer.id), value);
+    }
+}
+
+fn eventual(shared: &Shared, status: &Status, out: &mut String) {
+    let stamper = status.stamper.map(|stamper| stamper.to_string());
+    line(out, "eventual_acceptor", stamper.as_deref().unwrap_or("none"));
+    line(out, "eventual_backlog_writes", status.backlog.0);
+    line(out, "eventual_backlog_bytes", status.backlog.1);
+    line(out, "eventual_unsynced_writes", status.unsynced);
+    line(out, "eventual_overlaid_keys", shared.store.overlaid());
+    line(out, "eventual_late_writes", shared.store.late());
+    line(out, "tombstones", shared.store.stats().tombstones);
+    line(out, "clock_trusted", if status.clock_trusted { "yes" } else { "no" });
+    line(out, "eventual_version_lead_ms", status.version_lead.as_millis());
+    let (index, digest) = status.checkpoint.unwrap_or_default();
+    line(out, "mark_index", index);
+    line(out, "mark_digest", format!("{digest:016x}"));
+}
+
+fn keyspace(shared: &Shared, _: &Status, out: &mut String) {
+    let now = shared.core.time().max(shared.store.time());
+    for database in Database::all() {
+        let stats = shared.store.stats_of(database);
+        let (keys, expires, avg_ttl) = (stats.keys, stats.expires, stats.mean_ttl(now));
+        if keys > 0 {
+            let size = format!("keys={keys},expires={expires},avg_ttl={avg_ttl}");
+            line(out, &format!("db{database}"), size);
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! The groups of the cluster, as this node knows them: SLOTS LIST, and a section of INFO.
+
+use std::time::Duration;
+
+use super::line;
+use crate::node::groups::facts;
+use crate::node::state::shared::Shared;
+use crate::protocol::Reply;
+use crate::replica::Status;
+use crate::types::groups::{Group, Layout, Owner, SlotRange, SlotSet, Title};
+use crate::types::{GroupId, Index, NodeId};
+
+/// A group that has not described itself for this long counts as silent.
+const SILENCE: Duration = Duration::from_secs(2);
+
+/// One group.
+#[derive(Clone, Debug, Default)]
+pub struct GroupView {
+    pub number: GroupId,
+    pub is_own: bool,
+    /// `serving`, `silent`, `leaderless`, `unconfirmed` or `replaced`.
+    pub state: &'static str,
+    pub slots: SlotSet,
+    /// The latest epoch of its slots.
+    pub epoch: u64,
+    pub keys: u64,
+    /// The last entry that the describing member had applied.
+    pub applied: Index,
+    /// The age of another group's latest description, if one has come.
+    pub silence: Option<Duration>,
+    pub leader: Option<NodeId>,
+    pub members: Vec<(NodeId, String)>,
+    /// The members that the others do not hear.
+    pub away: Vec<NodeId>,
+    /// The slots that it has yet to give away, and their destination.
+    pub moving: Option<(SlotSet, GroupId)>,
+    /// What that move waits for, or why the latest one has ended early.
+    pub note: String,
+}
+
+/// All groups, ascending. Empty while a new group has not entered its cluster.
+pub fn groups(shared: &Shared) -> Vec<GroupView> {
+    let facts = facts(shared);
+    let mut own = GroupView {
+        number: GroupId::FIRST,
+        is_own: true,
+        state: state(&Title::Valid, facts.leader),
+        slots: SlotSet::of(SlotRange::ALL),
+        keys: shared.store.stats().keys,
+        leader: facts.leader,
+        members: facts.group.map(|group| group.members).unwrap_or_default(),
+        away: facts.away,
+        applied: shared.store.applied(),
+        ..GroupView::default()
+    };
+    let Some(layout) = shared.store.layout() else {
+        return Some(own).filter(|_| !shared.is_outside()).into_iter().collect();
+    };
+    let picture = shared.groups.picture.lock().clone();
+    let told = picture.as_ref().map_or(&layout.owners, |picture| &picture.owners);
+    let owners = layout.owners.zip(told, Owner::later);
+    own.follow(&layout, picture.as_ref().map_or("", |picture| &picture.waits_for));
+    let other = |number: GroupId, group: &Group| {
+        let members = group.members.clone();
+        let mut view = GroupView { state: "silent", members, ..GroupView::default() };
+        if let Some((at, heard)) = picture.as_ref().and_then(|it| it.others.get(&number)) {
+            (view.keys, view.applied, view.leader) = (heard.keys, heard.told.applied, heard.leader);
+            (view.members, view.away) = (heard.told.group.members.clone(), heard.away.clone());
+            view.follow(&heard.told.layout, &heard.waits_for);
+            view.silence = Some(shared.clock.now().since(*at));
+            if view.silence > Some(SILENCE) {
+                view.state = "silent";
+            }
+        }
+        view
+    };
+    let view = |(&number, group): (&GroupId, &Group)| {
+        let view = if number == layout.own { own.clone() } else { other(number, group) };
+        let owned = owners.runs().filter(|(_, owner)| owner.group == number);
+        let epoch = owned.map(|(_, owner)| owner.epoch).max().unwrap_or(0);
+        GroupView { number, slots: owners.map(|owner| owner.group == number), epoch, ..view }
+    };
+    layout.groups.iter().map(view).collect()
+}
+
+impl GroupView {
+    /// Takes in what the group's own log says.
+    fn follow(&mut self, layout: &Layout, waits_for: &str) {
+        self.state = state(&layout.title, self.leader);
+        self.moving = layout.order.map(|order| (layout.ordered(), order.to));
+        self.note = match layout.order {
+            Some(_) if !waits_for.is_empty() => format!("waits for {waits_for}"),
+            _ => layout.failure.clone(),
+        };
+    }
+}
+
+fn state(title: &Title, leader: Option<NodeId>) -> &'static str {
+    match title {
+        Title::Valid if leader.is_some() => "serving",
+        Title::Valid => "leaderless",
+        Title::Unconfirmed(_) => "unconfirmed",
+        Title::Replaced => "replaced",
+    }
+}
+
+/// SLOTS LIST
+pub fn list(shared: &Shared) -> Reply {
+    let texts = |texts: Vec<String>| Reply::Array(texts.into_iter().map(Reply::text).collect());
+    let ranges = |slots: &SlotSet| texts(slots.ranges().map(|it| it.to_string()).collect());
+    let row = |group: GroupView| {
+        let members = group.members.iter().map(|(id, address)| format!("{id}={address}"));
+        let (moving, to) = group.moving.unzip();
+        let fields = [
+            ("group", Reply::Integer(group.number.0.into())),
+            ("state", Reply::text(group.state)),
+            ("slots", ranges(&group.slots)),
+            ("keys", Reply::Integer(group.keys.cast_signed())),
+            ("leader", Reply::leader(group.leader)),
+            ("members", texts(members.collect())),
+            ("moving", ranges(&moving.unwrap_or_default())),
+            ("to", to.map_or(Reply::Null, |to| Reply::Integer(to.0.into()))),
+            ("note", Reply::text(group.note)),
+        ];
+        Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).into())
+    };
+    Reply::Array(groups(shared).into_iter().map(row).collect())
+}
+
+/// The section Groups of INFO: this node's group, then a line for each group.
+pub fn section(shared: &Shared, _: &Status, out: &mut String) {
+    let groups = groups(shared);
+    let own = groups.iter().find(|group| group.is_own).cloned().unwrap_or_default();
+    line(out, "group_id", own.number);
+    line(out, "groups_known", groups.len());
+    line(out, "groups_serving", groups.iter().filter(|group| group.state == "serving").count());
+    line(out, "slots_owned", own.slots.len());
+    line(out, "slots_moving", own.moving.map_or(0, |(slots, _)| slots.len()));
+    // Clients split such a line at each `,` and `=`. So no value has one, and lists have blanks.
+    let ranges = |slots: &SlotSet| slots.ranges().map(|it| it.to_string()).collect::<Vec<_>>();
+    let empty = shared.store.restored_empty();
+    line(out, "slots_restored_empty", empty.len());
+    line(out, "slots_restored_empty_ranges", ranges(&empty).join(" "));
+    for group in groups {
+        let members = group.members.iter().map(|(id, address)| format!("{id}@{address}"));
+        let (moving, to) = group.moving.unzip();
+        let fields = [
+            ("state", group.state.into()),
+            ("slots", ranges(&group.slots).join(" ")),
+            ("keys", group.keys.to_string()),
+            ("leader", group.leader.map_or("none".into(), |id| id.to_string())),
+            ("members", members.collect::<Vec<_>>().join(" ")),
+            ("moving", ranges(&moving.unwrap_or_default()).join(" ")),
+            ("to", to.map_or("none".into(), |to| to.to_string())),
+            ("note", group.note.replace([',', '='], "")),
+        ];
+        let fields = fields.map(|(name, value)| format!("{name}={value}"));
+        line(out, &format!("group{}", group.number), fields.join(","));
+    }
+}

@@ -1,0 +1,118 @@
+//! The members of the cluster, in the form that clients of Redis Cluster expect.
+
+use std::time::Duration;
+
+use super::groups::{GroupView, groups};
+use super::{address, leader};
+use crate::clock::wall_micros;
+use crate::node::state::shared::Shared;
+use crate::protocol::{Condition, Reply, Shard, ShardNode, ShardQuestion, Topology};
+use crate::replica::{PeerStatus, RoleName, Status};
+use crate::types::{Consistency, NodeId};
+
+/// CLUSTER (Redis).
+pub fn answer(shared: &Shared, question: ShardQuestion) -> Reply {
+    if !shared.config.cluster_enabled {
+        return Reply::error("ERR This instance has cluster support disabled");
+    }
+    let groups = groups(shared);
+    // Without its number a new group knows neither its names nor the owners of the slots.
+    let Some(own) = groups.iter().find(|group| group.is_own) else {
+        return Reply::error("LOADING this group has not entered its cluster yet");
+    };
+    let status = shared.core.status();
+    // Only a majority knows that a silent node has failed. Without one, this node may be cut off.
+    let silent = if status.quorum { Condition::Fail } else { Condition::Suspected };
+    let shard = |group: &GroupView| match group.is_own {
+        true => own_shard(shared, &status, group, &groups, silent),
+        false => other_shard(group, silent),
+    };
+    let (cluster, shards) = (shared.config.cluster.clone(), groups.iter().map(shard).collect());
+    Topology { cluster, own_group: own.number, own: shared.id, shards }.answer(question)
+}
+
+/// This node's group. `silent` is the condition of a node that is not heard.
+fn own_shard(
+    shared: &Shared,
+    status: &Status,
+    group: &GroupView,
+    groups: &[GroupView],
+    silent: Condition,
+) -> Shard {
+    let peers = status.peers.iter().map(|peer| peer_node(shared, peer, silent));
+    let mut nodes: Vec<ShardNode> = peers.chain([own_node(shared, status)]).collect();
+    nodes.sort_by_key(|node| node.id);
+    let master = master(shared, status, &nodes, groups);
+    // The terms of different groups cannot be compared, but the epochs of their slots can.
+    let epoch = if groups.len() == 1 { status.term } else { group.epoch };
+    let is_ok = status.quorum && matches!(group.state, "serving" | "leaderless");
+    Shard { group: group.number, slots: group.slots.clone(), master, epoch, is_ok, nodes }
+}
+
+/// The member of this node's group to which clients should send their writes.
+fn master(shared: &Shared, status: &Status, nodes: &[ShardNode], groups: &[GroupView]) -> NodeId {
+    let serves = |id: &NodeId| {
+        nodes.iter().any(|node| node.id == *id && node.condition == Condition::Online)
+    };
+    // A node that hears a serving group is not cut off, so its silent peers are probably dead.
+    // node-redis connects to every master first: a dead one would keep it from that group, too.
+    let hears_serving_group = groups.iter().any(|group| !group.is_own && group.state == "serving");
+    // During an election this node holds requests for the next leader, and eventual writes need no
+    // majority. In each case it is a better master than the last leader, which is gone.
+    if status.quorum || shared.config.consistency == Consistency::Eventual || hears_serving_group {
+        return leader(shared).filter(serves).unwrap_or(shared.id);
+    }
+    // This node would answer CLUSTERDOWN. If there is a majority elsewhere, the nodes that this one
+    // hears are hardly a part of it, and its voter with the highest id leads.
+    let leader = status.leader.filter(serves);
+    let rank = |peer: &&PeerStatus| (leader == Some(peer.id), !peer.alive, peer.voter, peer.id);
+    status.peers.iter().max_by_key(rank).map_or(shared.id, |peer| peer.id)
+}
+
+/// Another group, by its latest description. `silent` is the condition of a node that is not heard.
+fn other_shard(group: &GroupView, silent: Condition) -> Shard {
+    let is_alive = |id: &NodeId| group.state != "silent" && !group.away.contains(id);
+    let silence_ms = |silence: Duration| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
+    let heard_ms = group.silence.map_or(0, |silence| now_ms().saturating_sub(silence_ms(silence)));
+    let node = |(id, address): &(NodeId, String)| {
+        let (host, port) = address.rsplit_once(':').unwrap_or_default();
+        let (host, port) = (host.trim_matches(['[', ']']).into(), port.parse().unwrap_or(0));
+        let condition = if is_alive(id) { Condition::Online } else { silent };
+        // A description has one index for the whole group.
+        ShardNode { id: *id, host, port, condition, offset: group.applied, heard_ms }
+    };
+    // Each range needs a master. Without a leader, the live member with the highest id is the next.
+    let rank = |id: &NodeId| (is_alive(id), group.leader == Some(*id), *id);
+    let master = group.members.iter().map(|(id, _)| *id).max_by_key(rank);
+    Shard {
+        group: group.number,
+        slots: group.slots.clone(),
+        master: master.unwrap_or(NodeId(0)),
+        epoch: group.epoch,
+        is_ok: group.state == "serving",
+        nodes: group.members.iter().map(node).collect(),
+    }
+}
+
+fn own_node(shared: &Shared, status: &Status) -> ShardNode {
+    let (host, port) = address(shared, shared.id);
+    let is_loading = status.role == RoleName::Joining || shared.core.awaited().is_some();
+    let condition = if is_loading { Condition::Loading } else { Condition::Online };
+    ShardNode { id: shared.id, host, port, condition, offset: status.last, heard_ms: now_ms() }
+}
+
+fn peer_node(shared: &Shared, peer: &PeerStatus, silent: Condition) -> ShardNode {
+    let (host, port) = address(shared, peer.id);
+    let condition = match (peer.alive, peer.voter) {
+        (false, _) => silent,
+        (true, false) => Condition::Loading,
+        (true, true) => Condition::Online,
+    };
+    let silence_ms = u64::try_from(shared.silence(peer.id).as_millis()).unwrap_or(u64::MAX);
+    let heard_ms = now_ms().saturating_sub(silence_ms);
+    ShardNode { id: peer.id, host, port, condition, offset: peer.last.unwrap_or(0), heard_ms }
+}
+
+fn now_ms() -> u64 {
+    wall_micros() / 1000
+}

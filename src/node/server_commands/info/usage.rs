@@ -1,0 +1,135 @@
+//! The resources of clients and commands: CLIENT LIST, the statistics of commands in INFO, MEMORY.
+
+use std::sync::atomic::Ordering;
+
+use super::{human, line};
+use crate::node::clients::registry::ConnectedClient;
+use crate::node::process::memory::resident_bytes;
+use crate::node::state::shared::Shared;
+use crate::protocol::{ClientKind, Protocol, Reply};
+use crate::replica::Status;
+
+/// A line of CLIENT LIST, with all fields of Redis 7. `tot-mem` includes all buffers. Fields for
+/// buffers that do not exist here are 0.
+pub fn client_line(client: &ConnectedClient, asking: &ConnectedClient) -> String {
+    let (active, profile) = client.latest();
+    let is_asking = client.id == asking.id;
+    // Any other client has no current request, and this would show its previous one.
+    let request_bytes = if is_asking { profile.request_bytes } else { 0 };
+    let resp = if profile.protocol == Protocol::Resp3 { 3 } else { 2 };
+    let flags = [
+        (profile.topics[3] > 0, 'O'),
+        (client.kind() == ClientKind::PubSub, 'P'),
+        (profile.queued.is_some(), 'x'),
+        (client.is_blocked(), 'b'),
+        (profile.redirect.is_some(), 't'),
+        (client.has_lost_redirect.load(Ordering::Relaxed), 'R'),
+        (profile.broadcasts, 'B'),
+        (profile.is_kept, 'e'),
+    ];
+    let flags: String = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, f)| f).collect();
+    format!(
+        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} \
+         ssub={} multi={} qbuf={} qbuf-free=0 argv-mem={} multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 \
+         omem=0 tot-mem={} events=r cmd={} user={} redir={} resp={resp} lib-name={} lib-ver={} \
+         tot-cmds={}\n",
+        client.id,
+        client.address,
+        client.local_address(),
+        client.descriptor(),
+        profile.name,
+        client.since.elapsed().as_secs(),
+        active.elapsed().as_secs(),
+        if flags.is_empty() { "N" } else { &flags },
+        profile.database,
+        profile.topics[0],
+        profile.topics[1],
+        profile.topics[2],
+        profile.queued.map_or(-1, usize::cast_signed),
+        request_bytes,
+        request_bytes,
+        client.memory(),
+        if profile.last_command.is_empty() { "NULL" } else { profile.last_command },
+        profile.user.name(),
+        profile.redirect.unwrap_or(-1),
+        profile.library,
+        profile.library_version,
+        profile.commands,
+    )
+}
+
+/// As in Redis, but `usec` is the time that clients have waited, including the log and the other
+/// nodes.
+pub fn command_stats(shared: &Shared, _: &Status, out: &mut String) {
+    for (name, usage) in shared.statistics.commands() {
+        let average = usage.micros as f64 / usage.calls.max(1) as f64;
+        let value = format!(
+            "calls={},usec={},usec_per_call={average:.2},rejected_calls={},failed_calls={}",
+            usage.calls, usage.micros, usage.rejected, usage.failed
+        );
+        line(out, &format!("cmdstat_{name}"), value);
+    }
+}
+
+pub fn error_stats(shared: &Shared, _: &Status, out: &mut String) {
+    for (code, count) in shared.statistics.errors() {
+        line(out, &format!("errorstat_{code}"), format!("count={count}"));
+    }
+}
+
+pub fn latency_stats(shared: &Shared, _: &Status, out: &mut String) {
+    let percents = shared.server_info.config.get("latency-tracking-info-percentiles");
+    for (name, usage) in shared.statistics.commands() {
+        let value = percents.split(' ').filter_map(|text| {
+            let micros = usage.percentile(text.parse().ok()?)?;
+            Some(format!("p{text}={micros}.000"))
+        });
+        let value = value.collect::<Vec<_>>().join(",");
+        if !value.is_empty() {
+            line(out, &format!("latency_percentiles_usec_{name}"), value);
+        }
+    }
+}
+
+/// The stages of strong writes: see [`crate::node::monitoring::stages`].
+pub fn stage_stats(shared: &Shared, _: &Status, out: &mut String) {
+    for (name, times) in shared.core.stages.all() {
+        let (count, micros) = times.totals();
+        line(out, &format!("stage_{name}"), format!("calls={count},usec={micros}"));
+    }
+}
+
+/// MEMORY STATS, with the fields that exist here.
+pub fn memory_stats(shared: &Shared) -> Reply {
+    let parts = shared.memory_parts(&shared.core.status());
+    let (used, keys) = (parts.total(), shared.store.stats().keys);
+    let resident = resident_bytes();
+    let entry = |(name, number): (&'static str, u64)| {
+        (Reply::text(name), Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX)))
+    };
+    let entries = [
+        ("peak.allocated", shared.samples.memory_peak.note(used)),
+        ("total.allocated", used),
+        ("replication.backlog", parts.log),
+        ("clients.normal", parts.clients),
+        ("clients.tracking", parts.tracking),
+        ("feed", parts.feed),
+        ("overhead.total", used - parts.dataset),
+        ("keys.count", keys),
+        ("keys.bytes-per-key", parts.dataset / keys.max(1)),
+        ("dataset.bytes", parts.dataset),
+        ("allocator.resident", resident),
+        ("fragmentation.bytes", resident.saturating_sub(used)),
+    ];
+    Reply::Map(entries.into_iter().map(entry).collect())
+}
+
+pub fn memory_doctor(shared: &Shared) -> Reply {
+    let status = shared.core.status();
+    let used = human(shared.memory_parts(&status).total());
+    Reply::Verbatim(if status.memory_full {
+        format!("Memory is full at {used}: writes that add data are refused. See INFO memory.\n")
+    } else {
+        format!("Nothing is wrong: data, log and clients take {used}. See INFO memory.\n")
+    })
+}

@@ -1,0 +1,195 @@
+//! The commands about the node itself, which need no key: [`answer`] finds the file for each.
+//!
+//! | file | commands |
+//! |---|---|
+//! | `info` | INFO, ROLE, NODES, LEADER, MEMORY, the lines of CLIENT LIST, the view of CLUSTER |
+//! | `config_set` | CONFIG SET |
+//! | `members` | MEMBER |
+//! | `backup` | BACKUP |
+//! | `users` | ACL GENPASS, and what follows on this node when users change |
+
+pub mod backup;
+pub mod config_set;
+pub mod info;
+pub mod members;
+pub mod users;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::wall_micros;
+use crate::node::clients::registry::ConnectedClient;
+use crate::node::links::link::LinkNote;
+use crate::node::state::pubsub;
+use crate::node::state::shared::Shared;
+use crate::protocol::{Question, Reply, Tracking};
+use crate::types::NodeId;
+use config_set::configure;
+use info::usage::{client_line, memory_doctor, memory_stats};
+use info::{groups, host_and_port, info, leader, nodes, processor_seconds, role, shard};
+use users::new_password;
+
+/// Answers a question of `client`.
+pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Question) -> Reply {
+    let (clients, statistics) = (&shared.clients, &shared.statistics);
+    if concerns_counted_commands(question) {
+        statistics.collect(&clients.list());
+    }
+    match question {
+        Question::Role => role(shared),
+        Question::KillScript { is_function } => shared.scripts.kill(*is_function),
+        Question::FunctionStats => {
+            shared.scripts.function_stats(shared.clock.now(), &shared.store.libraries())
+        }
+        Question::ClientList { .. }
+        | Question::ClientInfo
+        | Question::Kill { .. }
+        | Question::Pause { .. }
+        | Question::Unpause
+        | Question::Unblock(..) => answer_about_clients(shared, client, question),
+        Question::Stop => {
+            shared.stop.ask();
+            Reply::OK
+        }
+        Question::Backup => backup::prepare(shared, client),
+        Question::BackupRead => backup::read(client),
+        Question::Configure(changes) => configure(shared, changes),
+        Question::ResetStatistics => {
+            statistics.reset();
+            clients.reset_counters();
+            Reply::OK
+        }
+        Question::SlowLog { count, stages } => statistics.slow(*count, *stages),
+        Question::SlowLogLen => statistics.slow_len(),
+        Question::ResetSlowLog => statistics.reset_slow(),
+        Question::LatencyHistogram { names } => statistics.histograms(names),
+        Question::LatencyLatest => statistics.latest(),
+        Question::LatencyHistory { event } => statistics.history(event),
+        Question::ResetLatency { events } => statistics.reset_events(events),
+        Question::LatencyDoctor => statistics.doctor(),
+        Question::HotKeys(question) => statistics.hot_keys.answer(*question, processor_seconds),
+        Question::MemoryStats => memory_stats(shared),
+        Question::MemoryDoctor => memory_doctor(shared),
+        Question::Publish(_) => pubsub::answer(shared, question),
+        Question::Track(tracking) => track(shared, client, tracking),
+        Question::TrackingInfo { is_called } => shared.core.caches.describe(client, *is_called),
+        Question::NewPassword { digits } => new_password(*digits),
+        Question::Links { peer, are_cut } => cut_links(shared, *peer, *are_cut),
+        Question::Members => members::list(shared, |id| host_and_port(shared, id)),
+        Question::Groups => groups::list(shared),
+        Question::Founders => members::founders(shared),
+        question => describe(shared, question).unwrap_or_else(|| {
+            debug_assert!(false, "the driver answers this itself");
+            Reply::Integer(0)
+        }),
+    }
+}
+
+/// True if a question other than INFO shows or resets what the node has counted of commands.
+fn concerns_counted_commands(question: &Question) -> bool {
+    matches!(
+        question,
+        Question::ResetStatistics
+            | Question::LatencyHistogram { .. }
+            | Question::LatencyLatest
+            | Question::LatencyHistory { .. }
+            | Question::ResetLatency { .. }
+            | Question::LatencyDoctor
+    )
+}
+
+/// Answers a question that a script may ask too: it changes nothing, and concerns no client. `None`
+/// for all others.
+pub fn describe(shared: &Shared, question: &Question) -> Option<Reply> {
+    Some(match question {
+        Question::Info { sections } => Reply::Verbatim(info(shared, sections)),
+        Question::Leader => Reply::leader(leader(shared)),
+        Question::Nodes => nodes(shared),
+        Question::Shard(question) => shard::answer(shared, *question),
+        Question::Time => Reply::time(Duration::from_micros(wall_micros())),
+        Question::ActiveChannels { .. } | Question::Listeners { .. } | Question::Patterns => {
+            pubsub::answer(shared, question)
+        }
+        _ => return None,
+    })
+}
+
+/// Answers a question of `client` about the clients of this node.
+fn answer_about_clients(
+    shared: &Shared,
+    client: &Arc<ConnectedClient>,
+    question: &Question,
+) -> Reply {
+    let clients = &shared.clients;
+    match question {
+        Question::ClientList { ids, kind } => {
+            let wanted = |client: &ConnectedClient| {
+                kind.is_none_or(|kind| kind == client.kind())
+                    && ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
+            };
+            client_list(&clients.list(), client, wanted)
+        }
+        Question::ClientInfo => Reply::Verbatim(client_line(client, client)),
+        Question::Kill { victims, is_one } => match clients.kill(client, victims) {
+            0 if *is_one => Reply::error("ERR No such client"),
+            _ if *is_one => Reply::OK,
+            killed => Reply::Integer(killed),
+        },
+        Question::Pause { timeout_ms, only_writes } => {
+            let now = shared.clock.now();
+            clients.pause.begin(now, (now + Duration::from_millis(*timeout_ms), *only_writes));
+            Reply::OK
+        }
+        Question::Unpause => {
+            clients.unpause();
+            Reply::OK
+        }
+        Question::Unblock(id, how) => {
+            let was_blocked = clients.get(*id).is_some_and(|client| client.unblock(*how));
+            Reply::Integer(was_blocked.into())
+        }
+        _ => {
+            debug_assert!(false, "this is no question about clients");
+            Reply::OK
+        }
+    }
+}
+
+/// CLIENT LIST for the client `asking`.
+fn client_list(
+    listed: &[Arc<ConnectedClient>],
+    asking: &ConnectedClient,
+    wanted: impl Fn(&ConnectedClient) -> bool,
+) -> Reply {
+    let lines = listed.iter().filter(|client| wanted(client));
+    Reply::Verbatim(lines.map(|client| client_line(client, asking)).collect())
+}
+
+/// CLIENT TRACKING: sets the client's options, unless the client to redirect to does not exist.
+fn track(shared: &Shared, client: &Arc<ConnectedClient>, tracking: &Option<Tracking>) -> Reply {
+    let redirect = tracking.as_ref().and_then(|tracking| tracking.redirect);
+    let other = redirect.and_then(|id| shared.clients.get(id));
+    if redirect.is_some() && other.is_none() {
+        return Reply::error("ERR The client ID you want redirect to does not exist");
+    }
+    shared.core.caches.track(client, other, tracking.clone());
+    Reply::OK
+}
+
+/// DEBUG LINK: cuts or heals the link to one peer, or those to all.
+fn cut_links(shared: &Shared, peer: Option<NodeId>, are_cut: bool) -> Reply {
+    if !shared.config.is_lab {
+        return Reply::error("ERR links can be cut on nodes that were started with --lab yes");
+    }
+    let (_, peers) = shared.core.peers();
+    let chosen: Vec<NodeId> =
+        peers.into_iter().filter(|id| peer.is_none_or(|peer| peer == *id)).collect();
+    if chosen.is_empty() {
+        return Reply::error("ERR there is no such peer");
+    }
+    shared.cuts.set(&chosen, are_cut);
+    for link in chosen.iter().filter_map(|peer| shared.core.link(*peer)) {
+        link.note(LinkNote::Reconnect);
+    }
+    Reply::OK
+}

@@ -1,0 +1,171 @@
+//! The users of the cluster on this node: closes connections whose users change, makes passwords,
+//! and logs changes of users.
+
+use std::sync::Arc;
+
+use crate::clock::wall_micros;
+use crate::node::state::shared::Shared;
+use crate::protocol::Reply;
+use crate::replica::{RoleName, Status};
+use crate::types::{Command, Entry, Index, Payload, Proposal, SharedUsers, User, Users};
+
+/// An older change comes from the log of a restarted node, which has reported it before.
+const NEWS_MILLIS: u64 = 60_000;
+
+/// The most new rules of a user that one line of the log shows.
+const RULES_SHOWN: usize = 20;
+
+/// ACL GENPASS: a random text of hexadecimal digits.
+pub fn new_password(digits: usize) -> Reply {
+    let mut bytes = vec![0; digits.div_ceil(2)];
+    if let Err(error) = getrandom::fill(&mut bytes) {
+        return Reply::error(format!("ERR no random numbers: {error}"));
+    }
+    let mut text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    text.truncate(digits);
+    Reply::text(text)
+}
+
+/// An entry that changes users, while it is applied.
+pub struct UserChange<'a> {
+    proposal: &'a Proposal,
+    /// The named users before the change, in the order of the entry. Keeping the list of all users
+    /// instead would make the change copy it.
+    before: Vec<Option<Arc<User>>>,
+}
+
+impl UserChange<'_> {
+    /// `None` if `entry` changes no users, or is old.
+    pub fn begin<'a>(shared: &Shared, entry: &'a Entry) -> Option<UserChange<'a>> {
+        let Payload::Batch { stamp, proposal } = &entry.payload else { return None };
+        let is_new = || stamp.time.0 + NEWS_MILLIS > wall_micros() / 1000;
+        if !Command::changes_users(&proposal.commands) || !is_new() {
+            return None;
+        }
+        let users = shared.store.users().get();
+        let before = changes(proposal).map(|(_, name, _)| find(&users, name)).collect();
+        Some(UserChange { proposal, before })
+    }
+
+    /// Logs which user has changed which other one. The length is limited, as for all lines that
+    /// clients cause.
+    pub fn log(&self, shared: &Shared) {
+        let after = shared.store.users().get();
+        for ((by, name, rules), before) in changes(self.proposal).zip(&self.before) {
+            if *before == find(&after, name) {
+                continue;
+            }
+            let (node, by, name) = (self.proposal.id.node, shown(by), shown(name));
+            let change = rules.map_or("deleted".into(), |rules| describe(&rules));
+            shared.log_limiter.warn(&format!("User {name} was {change} (by {by} on node {node})"));
+        }
+    }
+}
+
+/// The user who makes the change, the changed user, and its new rules. `None` if it is deleted.
+type Change<'a> = (&'a [u8], &'a [u8], Option<Vec<&'a [u8]>>);
+
+fn changes(proposal: &Proposal) -> impl Iterator<Item = Change<'_>> {
+    let commands = Command::decode_all(&proposal.commands).map_while(Result::ok);
+    let commands = commands.flat_map(|command| match command {
+        Command::Foreign { commands, .. } => Command::decode_all(commands).flatten().collect(),
+        command => vec![command],
+    });
+    commands.filter_map(|command| match command {
+        Command::User { by, name, rules } => Some((by, name, rules)),
+        _ => None,
+    })
+}
+
+fn find(users: &Users, name: &[u8]) -> Option<Arc<User>> {
+    users.get(std::str::from_utf8(name).ok()?)
+}
+
+fn shown(word: &[u8]) -> String {
+    String::from_utf8_lossy(word).escape_debug().to_string()
+}
+
+/// Rules without the digests of passwords.
+fn describe(rules: &[&[u8]]) -> String {
+    let rule = |rule: &&[u8]| match rule.first() {
+        Some(b'#' | b'!') => format!("{}(digest)", char::from(rule[0])),
+        _ => shown(rule),
+    };
+    let listed: Vec<String> = rules.iter().take(RULES_SHOWN).map(rule).collect();
+    let more = if rules.len() > RULES_SHOWN { " …" } else { "" };
+    format!("changed: {}{more}", listed.join(" "))
+}
+
+/// Checks whether the node knows the latest users again: those that the cluster had when this node
+/// met the leader.
+fn learn(users: &SharedUsers, status: &Status, applied: Index) {
+    // Without a majority, the node continues with the users that it knows.
+    let has_met = status.leader.is_some() || !status.quorum;
+    let last = status.last.max(status.leader_last);
+    if users.waits_for_all() && status.role != RoleName::Joining && has_met {
+        users.wait_for(last.max(1));
+    }
+    if !users.waits_for_all() {
+        users.applied(applied);
+        // The awaited entry may have been truncated from the log.
+        if applied >= last {
+            users.complete();
+        }
+    }
+}
+
+/// Closes connections whose users have changed. A session that executes commands does that by
+/// itself; this is for those that only wait or listen.
+#[derive(Default)]
+pub struct UserWatch {
+    revision: u64,
+    /// The number of remaining checks. One is not enough: a session may have subscribed with its
+    /// old rights, and not have registered that yet.
+    looks: u8,
+    /// True if the log has already warned that clients need another password than that of the node.
+    has_told: bool,
+}
+
+impl UserWatch {
+    /// Closes connections whose users have changed. The heartbeat thread calls it.
+    pub fn look(&mut self, shared: &Shared) {
+        let users = shared.store.users();
+        let status = shared.core.status();
+        // A node that has lost its directory now gets the state of a cluster that has users.
+        if users.are_known() && status.role == RoleName::Joining && status.last > 0 {
+            users.wait_for(Index::MAX);
+        }
+        if !users.are_known() {
+            learn(users, &status, shared.store.applied());
+        }
+        let revision = users.revision();
+        if revision != self.revision {
+            (self.revision, self.looks) = (revision, 2);
+            self.compare_passwords(shared);
+        }
+        if self.looks > 0 {
+            self.looks -= 1;
+            let (users, clients) = (users.get(), shared.clients.list());
+            let ended = clients.iter().filter(|client| client.latest().1.is_ended_by(&users));
+            ended.for_each(|client| client.evict());
+        }
+    }
+
+    /// Warns if clients can no longer use `--requirepass`: the users in the log have priority over
+    /// it.
+    fn compare_passwords(&mut self, shared: &Shared) {
+        let users = shared.store.users();
+        let (Some(node), true) = (&shared.server_info.password, users.are_known()) else { return };
+        let default = users.get().get(Users::DEFAULT).unwrap_or_default();
+        let is_other = !default.accepts(&node.digest(), Some(&node.digest()));
+        if is_other && !self.has_told {
+            log::warn!(
+                target: "NodeSync",
+                "The password of --requirepass is not one of the user default any more: clients \
+                 and tools need the one that the cluster was given since (ACL SETUSER, CONFIG SET \
+                 requirepass)"
+            );
+        }
+        self.has_told = is_other;
+    }
+}

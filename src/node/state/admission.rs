@@ -1,0 +1,60 @@
+//! Admission: whether the node has a place for a new client.
+
+use std::io::Write;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::shared::Shared;
+use crate::node::clients::descriptors::RESERVED;
+use crate::node::clients::registry::ConnectedClient;
+use crate::node::clients::strangers::TOO_MANY_CLIENTS;
+use crate::protocol::Session;
+use crate::service::SessionDriver;
+
+/// True if a new connection counts as a stranger until it has authenticated.
+pub fn is_strange(shared: &Shared) -> bool {
+    shared.needs_login() || is_crowded(shared)
+}
+
+/// True if a new connection must send its first byte soon. Beyond `--maxclients`, the remaining
+/// places are for peers, and silent connections must not take them.
+pub fn is_crowded(shared: &Shared) -> bool {
+    shared.clients.connections() > shared.places()
+}
+
+/// Registers a client and returns its driver. If there are too many clients, tells it so.
+pub fn admit(
+    shared: &Shared,
+    stream: &mut impl Write,
+    address: SocketAddr,
+) -> Option<(Arc<ConnectedClient>, SessionDriver)> {
+    let max = shared.places();
+    // Places beyond `max` are for peers, which have up to two connections each. Strangers and
+    // visitors are closed when a peer needs a place, other connections are not. So if those use the
+    // peers' places, admit no client, even if fewer than `max` are registered.
+    let giving_way = shared.strangers.count() + shared.visitors.count();
+    let staying = shared.clients.connections().saturating_sub(giving_way);
+    let is_full = staying > max + 2 * shared.config.peers.len();
+    let max = if is_full { 0 } else { max };
+    let mut client = shared.clients.enter(address, max);
+    // Close a client that has not authenticated, and give its place to this one. It leaves in a
+    // moment.
+    if client.is_none() && !is_full && shared.strangers.make_room_for_a_client() {
+        client = shared.clients.enter(address, max + RESERVED);
+    }
+    if client.is_none() {
+        shared.clients.refused.fetch_add(1, Ordering::Relaxed);
+        let _ = stream.write(TOO_MANY_CLIENTS);
+    }
+    client.map(|client| {
+        let driver = new_driver(shared, &client);
+        (client, driver)
+    })
+}
+
+/// A driver with a new session, for a registered client.
+pub fn new_driver(shared: &Shared, client: &ConnectedClient) -> SessionDriver {
+    let session = Session::new(client.id, Arc::clone(&shared.server_info));
+    SessionDriver::new(session, shared.config.request_timeout)
+}

@@ -1,0 +1,584 @@
+//! The core: one lock around the [`Shell`].
+//!
+//! A thread with news for the replica takes a *turn*: lock, step, route, unlock. It routes the
+//! effects before it releases the lock, and only by sends that cannot block. So no two threads can
+//! reorder work for the log, for a peer or for the store. The lock is held for about a microsecond
+//! and never across I/O. After the unlock, the same thread writes to the peers as much as their
+//! sockets take at once (`links/link.rs`), completes stamped writes and wakes clients.
+//!
+//! **A panic under the lock.** The lock does not poison: while the panicking thread unwinds, other
+//! threads may find a half-finished step. `Shell::begin_turn` detects that. The panic stops the
+//! node ([`PanicWatch`](super::shared::PanicWatch)) and its cause is kept, so this state lasts only
+//! for moments.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use crossbeam_channel::bounded;
+use parking_lot::Mutex;
+
+use super::queues::{ApplyJob, Queues, WalWork};
+use crate::clock::{Clock, Now, wall_micros};
+use crate::node::clients::caches::Caches;
+use crate::node::clients::pops::Pops;
+use crate::node::clients::waits::Waits;
+use crate::node::links::link::{LinkNote, PeerLink};
+use crate::node::monitoring::events::{self, Journal};
+use crate::node::monitoring::stages::Stages;
+use crate::node::monitoring::timeline::Timeline;
+use crate::node::threading::stop::Stop;
+use crate::node::threading::waiter::Waiter;
+use crate::replica::greeting::{Greeting, Objection};
+use crate::replica::{Alarm, Envelope, Input, JobNo, Pull, Status, WalRecord};
+use crate::service::groups::Facts;
+use crate::service::{
+    AfterStep, Answer, Answers, ApplyWork, ChangeSource, Outside, ReplyTo, Request, RequestHandle,
+    Shell, held_elsewhere,
+};
+use crate::store::{Snapshot, Store};
+use crate::types::groups::SlotRange;
+use crate::types::{
+    Index, Key, Level, MemberChange, Members, NodeId, Rejected, Relayed, RequestId, SnapshotMeta,
+    Stamp, Term, Unchangeable, UnixTime, Version, Write,
+};
+
+/// From this many waiting requests on, a client's thread leaves sending to the link's thread, which
+/// batches: by the time it is awake, other clients have added their requests. (When each of 64
+/// threads sent its own messages, the node served 15 % fewer writes a second.)
+const CROWD: usize = 4;
+
+/// The value of [`Core::leader`] while no leader is known.
+const NO_LEADER: u64 = u64::MAX;
+
+/// One lock around the shell, and the queues of the threads that carry out its decisions.
+pub struct Core {
+    shell: Mutex<Shell>,
+    queues: Queues,
+    clock: Clock,
+    store: Arc<Store>,
+    /// The keys that this node's clients cache.
+    pub caches: Caches,
+    /// The clients that wait for an event.
+    pub waits: Arc<Waits>,
+    /// The clients that wait for elements.
+    pub pops: Arc<Pops>,
+    /// The events of the replica, for the log and for watchers.
+    pub journal: Journal,
+    /// The duration of each stage of strong writes.
+    pub stages: Stages,
+    /// The time of each stage of the latest entries.
+    pub timeline: Timeline,
+    stop: Arc<Stop>,
+    /// The leader's id as of the latest turn, readable without the lock.
+    leader: AtomicU64,
+    /// The time at which the leader last changed.
+    leader_since: AtomicU64,
+    /// True while memory is full, as of the latest turn.
+    memory_is_full: AtomicBool,
+    /// The cluster's feature level, as of the latest turn.
+    level: AtomicU8,
+    /// True while a new cluster waits for its first feature level.
+    awaits_level: AtomicBool,
+    /// The index that the store must reach before this node serves; 0 once it has.
+    awaited: AtomicU64,
+    /// See [`Core::time`].
+    clock_correction: AtomicI64,
+}
+
+/// The queues during one turn, and the links that have got work in it.
+struct Turn<'a> {
+    queues: &'a Queues,
+    journal: &'a Journal,
+    now: Now,
+    /// The links that this thread flushes after the turn.
+    links: BTreeSet<NodeId>,
+    /// True to leave pulling to the links' threads, see [`CROWD`].
+    links_gather: bool,
+}
+
+// Sends to a thread that has ended are dropped, see `queues.rs`.
+impl Outside for Turn<'_> {
+    fn persist(&mut self, records: Vec<WalRecord>, after: Vec<Envelope>, job: JobNo) {
+        let _ = self.queues.wal.send(WalWork::Job { records, after, job, at: self.now });
+    }
+
+    fn post(&mut self, envelope: Envelope) {
+        self.journal.post(&envelope);
+        if let Some(link) = self.queues.link(envelope.to) {
+            self.links.insert(envelope.to);
+            link.post(envelope);
+        }
+    }
+
+    fn pull(&mut self, peer: NodeId) {
+        let Some(link) = self.queues.link(peer) else { return };
+        link.want_pull();
+        if self.links_gather {
+            link.wake_thread();
+        } else {
+            self.links.insert(peer);
+        }
+    }
+
+    fn apply(&mut self, work: ApplyWork) {
+        let _ = self.queues.apply.send(ApplyJob::Work(work));
+    }
+
+    fn poke(&mut self, alarm: Alarm) {
+        self.queues.poke(alarm);
+    }
+}
+
+impl Core {
+    /// A core without a turn yet.
+    pub fn new(
+        shell: Shell,
+        queues: Queues,
+        clock: Clock,
+        store: Arc<Store>,
+        caches: Caches,
+        stop: Arc<Stop>,
+    ) -> Core {
+        let leader = AtomicU64::new(NO_LEADER);
+        let leader_since = AtomicU64::new(clock.now().0);
+        let memory_is_full = AtomicBool::new(false);
+        Core {
+            shell: Mutex::new(shell),
+            queues,
+            clock,
+            store,
+            caches,
+            waits: Arc::default(),
+            pops: Arc::new(Pops::new(clock)),
+            journal: Journal::default(),
+            stages: Stages::default(),
+            timeline: Timeline::default(),
+            stop,
+            leader,
+            leader_since,
+            memory_is_full,
+            level: AtomicU8::new(Level::FIRST.0),
+            awaits_level: AtomicBool::new(false),
+            awaited: AtomicU64::new(Index::MAX),
+            clock_correction: AtomicI64::new(0),
+        }
+    }
+
+    /// One turn: locks, lets `act` use the shell, routes the effects, unlocks, completes.
+    fn turn<T>(&self, act: impl FnOnce(&mut Shell, Now) -> T) -> T {
+        self.turn_in_crowd(usize::MAX, act)
+    }
+
+    /// One turn. If at least `crowd` requests already wait, it leaves pulling to the links'
+    /// threads.
+    fn turn_in_crowd<T>(&self, crowd: usize, act: impl FnOnce(&mut Shell, Now) -> T) -> T {
+        let mut after = AfterStep::default();
+        let mut shell = self.shell.lock();
+        let links_gather = shell.waiting().len() >= crowd;
+        // Read the time under the lock, so that the replica never sees it go back.
+        let now = self.clock.now();
+        let mut turn = self.begin_turn(now, links_gather);
+        shell.begin_turn();
+        let result = act(&mut shell, now);
+        shell.route(&mut turn, &mut after);
+        let term = self.publish(&shell, now);
+        let held = self.waits.want_replicas().then(|| held_elsewhere(&shell.replica().status()));
+        drop(shell);
+        // After the unlock: writing to a socket is I/O, and pulling takes the lock again.
+        turn.links.into_iter().for_each(|peer| self.flush(peer));
+        self.complete(after, term);
+        held.iter().for_each(|held| self.waits.replicated(held));
+        result
+    }
+
+    fn begin_turn(&self, now: Now, links_gather: bool) -> Turn<'_> {
+        let Core { queues, journal, .. } = self;
+        Turn { queues, journal, now, links: BTreeSet::new(), links_gather }
+    }
+
+    /// The part of a turn that needs no lock.
+    fn complete(&self, mut after: AfterStep, term: Term) {
+        // An invariant is broken or the state has diverged, so this node's decisions can no longer
+        // be trusted.
+        if let Some(failure) = after.failure.take() {
+            self.stop.fail(events::fatal(&failure));
+        }
+        let events = std::mem::take(&mut after.events);
+        after.complete(&self.store, |writes| self.tell_caches(writes));
+        // Write the log last: a log line may block, and clients wait for their answers.
+        self.journal.take(&events, term);
+    }
+
+    /// Tells the clients that cache these keys about new eventual writes.
+    fn tell_caches(&self, writes: &[Write]) {
+        if self.caches.are_used() {
+            let keys: Vec<Key> = writes.iter().map(|write| Key::from(write.key())).collect();
+            self.caches.changed(&keys, ChangeSource::Other);
+        }
+    }
+
+    /// Publishes the values that sessions read without the lock. Returns the term.
+    fn publish(&self, shell: &Shell, now: Now) -> Term {
+        let leader = shell.replica().leader().map_or(NO_LEADER, |leader| leader.0.into());
+        // Compare first: a store at every turn would take the cache line from all readers. Relaxed
+        // is enough, because the value only guides replies and proves no leadership.
+        if self.leader.load(Ordering::Relaxed) != leader {
+            self.leader.store(leader, Ordering::Relaxed);
+            self.leader_since.store(now.0, Ordering::Relaxed);
+        }
+        let is_full = shell.replica().memory_is_full();
+        if self.memory_is_full.load(Ordering::Relaxed) != is_full {
+            self.memory_is_full.store(is_full, Ordering::Relaxed);
+        }
+        let level = shell.replica().committed_members().level();
+        if self.level.load(Ordering::Relaxed) != level.0 {
+            self.level.store(level.0, Ordering::Relaxed);
+        }
+        let awaits_level = shell.replica().awaits_level();
+        if self.awaits_level.load(Ordering::Relaxed) != awaits_level {
+            self.awaits_level.store(awaits_level, Ordering::Relaxed);
+        }
+        if self.awaited.load(Ordering::Relaxed) != 0 {
+            self.await_start(shell.replica().awaited());
+        }
+        let correction = shell.replica().clock_correction(now);
+        if self.clock_correction.load(Ordering::Relaxed) != correction {
+            self.clock_correction.store(correction, Ordering::Relaxed);
+        }
+        let (term, last, commit) = shell.replica().position();
+        let committed = self.timeline.note_log(now, last, commit);
+        if let Some(took) = committed.filter(|_| shell.replica().is_leader()) {
+            self.stages.quorum.note(took);
+        }
+        term
+    }
+
+    /// Makes the node wait with serving until its store has reached this index. It waits only once.
+    fn await_start(&self, index: Index) {
+        let has_reached = self.store.applied() >= index;
+        self.awaited.store(if has_reached { 0 } else { index }, Ordering::Relaxed);
+    }
+
+    /// The index that the store must reach before this node serves. `Index::MAX` while the index is
+    /// unknown. `None` once the node serves.
+    pub fn awaited(&self) -> Option<Index> {
+        match self.awaited.load(Ordering::Relaxed) {
+            0 => None,
+            // The store may have reached the index since the latest turn.
+            index => Some(index).filter(|index| self.store.applied() < *index),
+        }
+    }
+
+    /// The present moment.
+    #[cfg(test)]
+    pub fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    /// Steps the replica with `inputs`, in one turn.
+    pub fn step(&self, inputs: impl IntoIterator<Item = Input>) {
+        self.turn(|shell, now| inputs.into_iter().for_each(|input| shell.step(now, input)));
+    }
+
+    /// The same after a reading of the wall clock. The reading is taken under the lock: the replica
+    /// takes it for the time of this turn, however long this thread has waited for it.
+    pub fn step_with_clock(&self, inputs: impl IntoIterator<Item = Input>) {
+        self.turn(|shell, now| {
+            shell.step(now, Input::Clock(self.clock.wall_at(now)));
+            inputs.into_iter().for_each(|input| shell.step(now, input));
+        });
+    }
+
+    /// Passes all of `requests` to the shell in one turn. The answers go to their inboxes, some of
+    /// them before this returns.
+    pub fn ask(&self, requests: Vec<(Request, ReplyTo)>) -> Vec<RequestHandle> {
+        self.turn(|shell, now| {
+            let ask = |(request, reply_to)| shell.ask(now, request, reply_to);
+            requests.into_iter().map(ask).collect()
+        })
+    }
+
+    /// Passes one request to the shell and waits for the answer. At `deadline` it cancels the
+    /// request; the answer then says whether the request is certainly not done or may be done.
+    pub fn ask_and_wait(&self, request: Request, waiter: &Arc<Waiter>, deadline: Now) -> Answer {
+        let reply_to = waiter.open(deadline);
+        let handle = self.turn_in_crowd(CROWD, |shell, now| shell.ask(now, request, reply_to));
+        let answer = waiter.wait_until(self.clock.instant(deadline));
+        // A time-out alone says nothing about the request. The shell knows whether it has left this
+        // node: if not, it is certainly not done (`Rejected`); else it may be done (`Unknown`).
+        let answer = answer.or_else(|| self.cancel(handle));
+        // Neither answered in time nor cancelled: another thread has already removed the request
+        // from the shell's table and is about to deliver its answer. So this wait is short and
+        // certain to end.
+        answer.unwrap_or_else(|| waiter.wait())
+    }
+
+    /// Cancels a request and returns its answer. `None` if another answer is already on its way.
+    pub fn cancel(&self, handle: RequestHandle) -> Option<Answer> {
+        self.turn(|shell, now| shell.cancel(now, handle))
+    }
+
+    /// See [`Shell::trust`].
+    ///
+    /// # Errors
+    /// The reason why the version must not enter the log now.
+    pub fn trust(&self, version: Version) -> Result<(), Rejected> {
+        self.shell.lock().trust(self.clock.now(), version)
+    }
+
+    /// See [`Shell::drain`].
+    pub fn drain(&self, freeze: Index, slots: SlotRange) -> bool {
+        self.turn(|shell, now| shell.drain(now, freeze, slots))
+    }
+
+    /// This node's group. The addresses of founders may be missing.
+    pub fn facts(&self) -> Facts {
+        Facts::of(self.shell.lock().replica())
+    }
+
+    /// Answers the clients whose requests the store has applied.
+    pub fn applied(&self, requests: &mut Vec<(RequestId, Answer)>) {
+        if requests.is_empty() {
+            return;
+        }
+        let mut answers = Answers::default();
+        // This is no turn: nothing is stepped, so there are no effects to route.
+        self.shell.lock().applied(requests.drain(..), &mut answers);
+        answers.deliver();
+    }
+
+    /// See [`Shell::restored`].
+    pub fn restored(&self, latest: Stamp, was_applied: impl Fn(RequestId) -> bool) {
+        let mut answers = Answers::default();
+        self.shell.lock().restored(latest, was_applied, &mut answers);
+        answers.deliver();
+    }
+
+    /// Tells the replica that a peer's snapshot is verified and durable on this node.
+    pub fn snapshot_arrived(&self, from: NodeId, snapshot: Box<Snapshot>) {
+        self.turn(|shell, now| shell.snapshot_arrived(now, from, snapshot));
+    }
+
+    /// See [`Shell::pull`].
+    pub fn pull(&self, peer: NodeId, bytes_max: usize) -> Option<Pull> {
+        self.shell.lock().pull(self.clock.now(), peer, bytes_max)
+    }
+
+    /// The deadline of `alarm`, for the one thread that watches it.
+    pub fn watch(&self, alarm: Alarm) -> Instant {
+        let at = self.shell.lock().watch(alarm);
+        self.clock.instant(at)
+    }
+
+    /// The replica's state at this moment.
+    pub fn status(&self) -> Status {
+        self.shell.lock().replica().status()
+    }
+
+    /// What this node tells a peer about its directory in the handshake.
+    pub fn greeting(&self) -> Greeting {
+        self.shell.lock().replica().greeting()
+    }
+
+    /// Checks the greeting of a peer that has proved the password, and passes it to the replica.
+    /// Returns the reason if the peer is turned away.
+    pub fn meet(&self, peer: NodeId, greeting: &Greeting) -> Option<Objection> {
+        self.turn(|shell, now| {
+            let objection = shell.replica().objection(peer, greeting);
+            let input = match objection {
+                None => Input::Greeted { peer, greeting: greeting.clone() },
+                Some(Objection::Foreign { theirs, .. }) => {
+                    let own = shell.replica().status().id;
+                    let counts_on_us = greeting.members.get(own).is_some();
+                    Input::Foreign { peer, founding: theirs, counts_on_us }
+                }
+                Some(
+                    Objection::RolledBack(_)
+                    | Objection::Removed
+                    | Objection::Stranger
+                    | Objection::Outdated(..),
+                ) => return objection,
+            };
+            shell.step(now, input);
+            objection
+        })
+    }
+
+    /// The timestamp that a new entry would get now. `None` if this node does not lead.
+    pub fn entry_time(&self) -> Option<UnixTime> {
+        self.shell.lock().replica().entry_time(self.clock.now())
+    }
+
+    /// The leader that this node follows, or this node itself if it leads.
+    pub fn leader(&self) -> Option<NodeId> {
+        u32::try_from(self.leader.load(Ordering::Relaxed)).ok().map(NodeId)
+    }
+
+    /// The time since this node lost its leader, or since it started without one.
+    pub fn leaderless_for(&self) -> Duration {
+        self.clock.now().since(Now(self.leader_since.load(Ordering::Relaxed)))
+    }
+
+    /// True while this node, or another live one, has no memory left for data.
+    pub fn memory_is_full(&self) -> bool {
+        self.memory_is_full.load(Ordering::Relaxed)
+    }
+
+    /// The cluster's feature level.
+    pub fn level(&self) -> Level {
+        Level(self.level.load(Ordering::Relaxed))
+    }
+
+    /// True while a new cluster is about to get its first feature level.
+    pub fn awaits_level(&self) -> bool {
+        self.awaits_level.load(Ordering::Relaxed)
+    }
+
+    /// The time for the expiry of keys. It is the wall clock, unless that has jumped and the
+    /// replica does not trust it. Then the log does not use it either.
+    pub fn time(&self) -> UnixTime {
+        let correction = self.clock_correction.load(Ordering::Relaxed);
+        UnixTime(wall_micros().saturating_add_signed(correction) / 1000)
+    }
+
+    /// The latest snapshot that is durable on this node.
+    pub fn snapshot(&self) -> SnapshotMeta {
+        self.shell.lock().replica().snapshot()
+    }
+
+    /// The members that a node with an empty directory still waits to hear from.
+    pub fn unanswered(&self) -> Vec<NodeId> {
+        self.shell.lock().replica().unanswered()
+    }
+
+    /// True if this node has no unfinished work.
+    pub fn is_idle(&self) -> bool {
+        self.shell.lock().is_idle()
+    }
+
+    /// Answers every waiting request, because the node stops.
+    pub fn cancel_all(&self) {
+        let mut answers = Answers::default();
+        let mut shell = self.shell.lock();
+        shell.cancel_all(&mut answers);
+        // Reads are parked by sends under this lock. A read before this job in the queue is refused
+        // by it. A read after it is refused by the apply thread at once.
+        let _ = self.queues.apply.send(ApplyJob::RefuseReads);
+        drop(shell);
+        answers.deliver();
+    }
+
+    /// Sends messages that waited until the log was durable.
+    pub fn release(&self, envelopes: impl IntoIterator<Item = Envelope>) {
+        let mut turn = self.begin_turn(self.clock.now(), false);
+        envelopes.into_iter().for_each(|envelope| turn.post(envelope));
+        turn.links.into_iter().for_each(|peer| self.flush(peer));
+    }
+
+    /// Waits until the snapshot that the log relies on is durable, and returns it. `None` if the
+    /// wal thread ends first, or if the replica has failed: then an older snapshot may still be
+    /// needed.
+    pub fn durable_snapshot(&self) -> Option<SnapshotMeta> {
+        // The snapshot's record was queued under the lock, so it comes before the barrier.
+        let snapshot = self.shell.lock().snapshot()?;
+        let (sender, durable) = bounded(1);
+        let _ = self.queues.wal.send(WalWork::Barrier(sender));
+        // If the wal thread has ended, the barrier is dropped with its sender, and this returns.
+        durable.recv().ok().map(|()| snapshot)
+    }
+
+    /// Queues a publication for all peers. Returns the number of peers that will not get it.
+    pub fn relay(&self, relayed: &Arc<Relayed>) -> usize {
+        self.queues.all_links().iter().filter(|link| !link.relay(relayed)).count()
+    }
+
+    /// Writes waiting messages to a peer, as much as its socket takes at once.
+    fn flush(&self, peer: NodeId) {
+        if let Some(link) = self.link(peer) {
+            link.flush(|bytes_max| self.pull(peer, bytes_max));
+        }
+    }
+
+    /// The link to `peer`; `None` if there is no such peer.
+    pub fn link(&self, peer: NodeId) -> Option<Arc<PeerLink>> {
+        self.queues.link(peer)
+    }
+
+    /// True if this node has any peer.
+    pub fn has_links(&self) -> bool {
+        !self.queues.links.read().is_empty()
+    }
+
+    /// Adds the link to a new peer.
+    pub fn add_link(&self, peer: NodeId, link: Arc<PeerLink>) {
+        self.queues.links.write().insert(peer, link);
+    }
+
+    /// Removes the link to a peer.
+    pub fn remove_link(&self, peer: NodeId) -> Option<Arc<PeerLink>> {
+        self.queues.links.write().remove(&peer)
+    }
+
+    /// The nodes that the replica talks to, and a number that changes whenever they do.
+    pub fn peers(&self) -> (u64, Vec<NodeId>) {
+        let shell = self.shell.lock();
+        (shell.replica().peers_revision(), shell.replica().peers().collect())
+    }
+
+    /// See [`Replica::address_of`](crate::replica::Replica::address_of).
+    pub fn address_of(&self, id: NodeId) -> Option<String> {
+        self.shell.lock().replica().address_of(id).map(str::to_owned)
+    }
+
+    /// The newest list of members that is known to be committed.
+    pub fn members(&self) -> Members {
+        self.shell.lock().replica().committed_members().clone()
+    }
+
+    /// The latest members in this node's log, committed or not.
+    pub fn latest_members(&self) -> Members {
+        self.shell.lock().replica().members().clone()
+    }
+
+    /// See [`Replica::plan_change`](crate::replica::Replica::plan_change).
+    ///
+    /// # Errors
+    /// The change is impossible, or would do harm.
+    pub fn plan_change(
+        &self,
+        change: &MemberChange,
+        address_of: &dyn Fn(NodeId) -> Option<String>,
+    ) -> Result<Option<Bytes>, Unchangeable> {
+        self.shell.lock().replica().plan_change(change, address_of)
+    }
+
+    /// See [`Replica::propose_own_change`](crate::replica::Replica::propose_own_change).
+    pub fn own_change(&self) -> Option<Bytes> {
+        self.shell.lock().replica().propose_own_change(self.clock.now())
+    }
+
+    /// Lets the wal thread check whether the log needs a spare segment.
+    pub fn check_spare(&self) {
+        let _ = self.queues.wal.send(WalWork::CheckSpare);
+    }
+
+    /// Ends the links' threads.
+    pub fn stop_links(&self) {
+        self.queues.all_links().iter().for_each(|link| link.note(LinkNote::Stop));
+    }
+
+    /// Wakes the watchers of the alarms, because the node has stopped.
+    pub fn poke_alarms(&self) {
+        self.queues.poke(Alarm::Election);
+        self.queues.poke(Alarm::Drain);
+    }
+
+    /// Ends the wal and the apply thread after their queued work.
+    pub fn stop_workers(&self) {
+        let _ = self.queues.wal.send(WalWork::Stop);
+        let _ = self.queues.apply.send(ApplyJob::Stop);
+    }
+}

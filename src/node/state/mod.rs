@@ -1,0 +1,25 @@
+//! The state that all threads share, and the ways by which they give each other work.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `shared` | `Shared`, which holds everything else |
+//! | `core` | the lock around the replica |
+//! | `queues` | from the core to the threads that carry out its decisions |
+//! | `script_thread` | the way to the thread `script` |
+//! | `groups_thread` | the way to the thread `groups` |
+//! | `sweep_alarm` | the way to wake the thread `sweep` |
+//! | `member_changes` | changes of the members that wait for that thread |
+//! | `subscriptions` | the table of subscribers |
+//! | `pubsub` | sends a message to the subscribers on all nodes |
+//! | `admission` | whether there is a place for a new client |
+
+pub mod admission;
+pub mod core;
+pub mod groups_thread;
+pub mod member_changes;
+pub mod pubsub;
+pub mod queues;
+pub mod script_thread;
+pub mod shared;
+pub mod subscriptions;
+pub mod sweep_alarm;

@@ -1,0 +1,149 @@
+//! Publish and subscribe: messages to the clients of this node, and to the other nodes over the
+//! links.
+//!
+//! All publishers share the lock of the table of listeners. Lock order: this one, then that of a
+//! client's messages, then that of a loop's mailbox. Nothing else is waited for while it is held.
+//!
+//! # The path of a message
+//!
+//! 1. SUBSCRIBE: `src/protocol/command/pubsub.rs:subscribe` notes the channel in the session, and
+//!    `src/node/state/subscriptions.rs:listen` notes the client in the node's table
+//!    (`src/service/subscriptions.rs:change`). With `--io threads` the client moves to a poll loop
+//!    (`src/node/frontend/threads.rs:move_to_a_loop`).
+//! 2. PUBLISH: `publish` serves this node's listeners, numbers the message and gives it to each
+//!    link (`src/node/state/core.rs:relay`). No replica takes part. `src/node/links/link.rs:gather`
+//!    sends the message behind the replica's messages (`src/node/links/relay.rs:put_part`).
+//! 3. On the other nodes `relayed` takes it; `src/service/subscriptions.rs:is_news` drops late
+//!    messages and copies.
+//! 4. `src/service/subscriptions.rs:publish` finds the listeners.
+//!    `src/node/clients/registry.rs:tell` queues the message for each, and closes a client that
+//!    does not read. Keyspace notifications come the same way, from the apply thread of each node
+//!    (`tell_changes`).
+//! 5. `src/node/frontend/loops.rs:tell` and `src/node/frontend/conn.rs:take_pushes` write it
+//!    between two replies. `src/protocol/push.rs:encoded` makes its bytes once for each protocol.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::shared::Shared;
+use super::subscriptions::{ClientListeners, ClientSubscriptions};
+use crate::clock::wall_micros;
+use crate::node::clients::pushes::Said;
+use crate::protocol::{EventClasses, MonitorLine, Push, Question, Reply};
+use crate::service::groups::GroupInput;
+use crate::service::notify;
+use crate::store::Change;
+use crate::types::{NodeId, Publication, Relayed};
+
+/// Sends commands to the clients that use MONITOR: those of the client at `address`, if it is
+/// this node's, and those of its scripts.
+pub fn show(shared: &Shared, address: impl Into<Option<SocketAddr>>, lines: &[MonitorLine]) {
+    let (address, micros) = (address.into(), wall_micros());
+    let (seconds, micros) = (micros / 1_000_000, micros % 1_000_000);
+    tell(shared, |subscriptions, tell| {
+        for MonitorLine { database, is_of_script, words } in lines {
+            let address = address.filter(|_| !is_of_script);
+            let caller = address.map_or("lua".to_owned(), |address| address.to_string());
+            let line = format!("{seconds}.{micros:06} [{database} {caller}] {words}");
+            tell(Push::new(Reply::Status(line)), subscriptions.monitors());
+        }
+    });
+}
+
+/// Answers PUBLISH and PUBSUB.
+pub fn answer(shared: &Shared, question: &Question) -> Reply {
+    let number = |count: usize| Reply::Integer(count as i64);
+    match question {
+        Question::Publish(publication) => number(publish(shared, publication)),
+        Question::ActiveChannels { kind, pattern } => {
+            let names = shared.pubsub.subscriptions.read().active(*kind, pattern.as_deref());
+            Reply::Array(names.into_iter().map(Reply::Bulk).collect())
+        }
+        Question::Listeners { kind, names } => {
+            let subscriptions = shared.pubsub.subscriptions.read();
+            let count = |name| number(subscriptions.listeners(*kind, name));
+            let pairs = names.iter().flat_map(|name| [Reply::Bulk(name.clone()), count(name)]);
+            Reply::Array(pairs.collect())
+        }
+        _ => number(shared.pubsub.counts()[1]),
+    }
+}
+
+/// Sends a client's message to the listeners on all nodes. Returns the number of listeners on
+/// this node, as in a Redis Cluster: to count the others, the publisher would have to wait for
+/// them.
+fn publish(shared: &Shared, publication: &Publication) -> usize {
+    tell_other_groups(shared, publication);
+    publish_in_group(shared, publication)
+}
+
+/// Sends a message to the listeners in all other groups.
+pub fn tell_other_groups(shared: &Shared, publication: &Publication) {
+    if shared.store.layout_revision() > 0 {
+        shared.groups.give(GroupInput::Published(publication.clone()));
+    }
+}
+
+/// Sends a message to the listeners in this group. Returns their number on this node.
+pub fn publish_in_group(shared: &Shared, publication: &Publication) -> usize {
+    let count = deliver(shared, publication);
+    if shared.core.has_links() {
+        let mut latest = shared.pubsub.latest.lock();
+        *latest += 1;
+        let (boot, number, publication) = (shared.boot, *latest, publication.clone());
+        let lost = shared.core.relay(&Arc::new(Relayed { boot, number, publication }));
+        shared.pubsub.lost.fetch_add(lost as u64, Ordering::Relaxed);
+    }
+    count
+}
+
+/// Delivers a publication of another node.
+pub fn relayed(shared: &Shared, from: NodeId, relayed: &Relayed) {
+    let mut heard = shared.pubsub.heard.lock();
+    if heard.is_news(from, relayed) {
+        deliver(shared, &relayed.publication);
+    }
+}
+
+/// Sends keyspace notifications to the listeners on this node. The other nodes apply the same
+/// log and notify their own clients.
+pub fn tell_changes(shared: &Shared, changes: &[Change]) {
+    let classes = EventClasses::from_bits(shared.pubsub.events.load(Ordering::Relaxed));
+    if shared.pubsub.counts()[..2] == [0, 0] {
+        return;
+    }
+    for change in changes {
+        notify(classes, change, |publication| _ = deliver(shared, publication));
+    }
+}
+
+/// Delivers a message to the listeners on this node. Returns their number.
+pub fn deliver(shared: &Shared, publication: &Publication) -> usize {
+    tell(shared, |subscriptions, tell| subscriptions.publish(publication, tell))
+}
+
+/// Lets `say` deliver messages, and closes clients that do not read theirs.
+fn tell<T>(
+    shared: &Shared,
+    say: impl FnOnce(&ClientSubscriptions, &mut dyn FnMut(Push, &ClientListeners)) -> T,
+) -> T {
+    let (memory, bytes_max) = (&shared.clients.memory, shared.server_info.limits.push_bytes_max);
+    let mut closed = Vec::new();
+    let result = say(&shared.pubsub.subscriptions.read(), &mut |push, listeners| {
+        let said = Said::new(push, memory);
+        closed.extend(listeners.values().filter(|client| !client.tell(&said, bytes_max)).cloned());
+    });
+    for client in closed {
+        shared.pubsub.closed.fetch_add(1, Ordering::Relaxed);
+        shared.log_limiter.warn(&format!(
+            "Closed a client at {}: it did not read its messages",
+            client.address.ip()
+        ));
+    }
+    // Each of these clients may be below its limit, and all together above theirs.
+    if memory.is_over() {
+        shared.clients.make_room();
+    }
+    result
+}

@@ -1,0 +1,122 @@
+//! The queues between the core and the threads that carry out the replica's decisions.
+//!
+//! Every queue is unbounded, so that a send never blocks: sends happen under the core's lock. The
+//! replica limits the work instead, by refusing requests beyond `pending_bytes_max` and
+//! `backlog_bytes_max` of its [`Settings`](crate::replica::Settings). The queues of the two alarms
+//! hold only one note, because a second one would add nothing.
+//!
+//! A send fails only if the receiving thread has ended, and then the node stops. The work is
+//! dropped, which is safe: a job of the log that is never reported never counts as durable, and a
+//! message may always get lost.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crossbeam_channel::Sender;
+use parking_lot::RwLock;
+
+use crate::clock::Now;
+use crate::node::links::link::PeerLink;
+use crate::node::process::files::SnapshotFile;
+use crate::replica::{Alarm, Envelope, JobNo, WalRecord};
+use crate::service::ApplyWork;
+use crate::store::{Garbage, Snapshot, StateDigest};
+use crate::types::{Index, NodeId, SnapshotMeta};
+use crate::wal::{FileDisk, SpareJob};
+
+/// Work for the thread that owns the log.
+pub enum WalWork {
+    /// Write the records, sync, release the messages, report the job.
+    Job {
+        /// See [`Effects::persist`](crate::replica::Effects::persist).
+        records: Vec<WalRecord>,
+        /// See [`Effects::after_persist`](crate::replica::Effects::after_persist).
+        after: Vec<Envelope>,
+        /// See [`Effects::job`](crate::replica::Effects::job).
+        job: JobNo,
+        /// The time at which the replica has decided to write.
+        at: Now,
+    },
+    /// Check whether the log needs a spare segment.
+    CheckSpare,
+    /// Report once all earlier work is durable.
+    Barrier(Sender<()>),
+    /// Finish the queued work and end.
+    Stop,
+}
+
+/// Work for the thread that owns the store.
+pub enum ApplyJob {
+    /// A decision of the replica.
+    Work(ApplyWork),
+    /// The node is about to stop: refuse all parked reads, and every read from now on.
+    RefuseReads,
+    /// End.
+    Stop,
+}
+
+/// Work for the snapshot thread.
+pub enum SnapshotWork {
+    /// Write this snapshot, and drop the sender once the values that only it held are freed.
+    Write(Box<Snapshot>, Sender<()>),
+    /// Verify a snapshot of which all chunks have arrived.
+    Arrived {
+        /// The peer that has sent it.
+        from: NodeId,
+        /// The snapshot that the peer says it is.
+        meta: SnapshotMeta,
+        /// The file with the chunks.
+        part: SnapshotFile,
+    },
+    /// Compute the digest at the checkpoint of this index.
+    Digest(Index, Arc<StateDigest>),
+    /// Free the memory of a state that has been replaced.
+    Discard(Box<dyn Send>),
+    /// Free what the writer has replaced.
+    Free(Garbage),
+    /// Make a spare log segment.
+    Spare(SpareJob<FileDisk>),
+    /// The log has a spare segment, made here or by the log itself.
+    SpareReady,
+    /// End.
+    Stop,
+}
+
+/// The queues into which effects are routed.
+pub struct Queues {
+    /// To the thread that owns the log.
+    pub wal: Sender<WalWork>,
+    /// To the thread that owns the store.
+    pub apply: Sender<ApplyJob>,
+    /// To each peer.
+    pub links: RwLock<BTreeMap<NodeId, Arc<PeerLink>>>,
+    /// Tells the election thread that its deadline is now earlier.
+    pub election: Sender<()>,
+    /// Tells the drain thread that its deadline is now earlier.
+    pub drain: Sender<()>,
+}
+
+impl Queues {
+    /// The link to `peer`. `None` if there is none. The lock is released at once: a thread must not
+    /// wait for the core's lock while it holds the links.
+    pub fn link(&self, peer: NodeId) -> Option<Arc<PeerLink>> {
+        self.links.read().get(&peer).map(Arc::clone)
+    }
+
+    /// The links to all peers.
+    pub fn all_links(&self) -> Vec<Arc<PeerLink>> {
+        self.links.read().values().map(Arc::clone).collect()
+    }
+
+    /// Makes the watcher of `alarm` read its deadline again.
+    pub fn poke(&self, alarm: Alarm) {
+        // If the queue is full, the watcher will read the deadline after it takes the present note.
+        // So a second note would add nothing.
+        let _ = match alarm {
+            // The watcher of the heartbeat reads its deadline each time.
+            Alarm::Heartbeat => return,
+            Alarm::Election => self.election.try_send(()),
+            Alarm::Drain => self.drain.try_send(()),
+        };
+    }
+}

@@ -1,0 +1,160 @@
+//! The thread `script` (`workers/script.rs`) as other threads see it: its mailbox, and what its
+//! interpreter runs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::groups_thread::GroupsMailbox;
+use crate::clock::{Clock, Now};
+use crate::node::clients::registry::ConnectedClient;
+use crate::protocol::{Job, JobEnd, Reply};
+use crate::service::groups::GroupInput;
+use crate::service::{Answer, Inbox, Task, Ticket};
+use crate::types::Rejected;
+use crate::types::libraries::Libraries;
+
+/// The states of the interpreter.
+const IDLE: u8 = 0;
+const RUNNING: u8 = 1;
+const RUNNING_FUNCTION: u8 = 2;
+const KILLED: u8 = 3;
+
+/// FUNCTION STATS shows this many words of a call, and this many bytes of each.
+const SHOWN_MAX: (usize, usize) = (16, 256);
+
+/// Who waits for the end of a job.
+pub enum JobOwner {
+    /// A client of this node.
+    Client(Arc<ConnectedClient>),
+    /// A call of another node.
+    Call(Arc<GroupsMailbox>, Ticket),
+}
+
+impl JobOwner {
+    /// Hands the end over. Returns the client that has to be woken for it.
+    pub fn tell(self, end: JobEnd) -> Option<Arc<ConnectedClient>> {
+        match self {
+            JobOwner::Client(client) => {
+                *client.job_end.lock() = Some(end);
+                Some(client)
+            }
+            JobOwner::Call(mailbox, ticket) => {
+                mailbox.give(GroupInput::JobEnded(ticket, end));
+                None
+            }
+        }
+    }
+}
+
+/// Jobs and answers on their way to the thread.
+#[derive(Default)]
+pub struct ScriptMailbox {
+    pub mail: Mutex<Mail>,
+    pub has_come: Condvar,
+    state: AtomicU8,
+    /// The function that runs: when it has begun, and the first words of its call.
+    function: Mutex<Option<(Now, Vec<Vec<u8>>)>>,
+    /// See [`Scripts::conflicts`](crate::service::Scripts::conflicts).
+    pub conflicts: AtomicU64,
+    /// See [`Scripts::lua_bytes`](crate::service::Scripts::lua_bytes).
+    pub lua_bytes: AtomicU64,
+}
+
+#[derive(Default)]
+pub struct Mail {
+    pub jobs: Vec<(Now, JobOwner, Job)>,
+    pub answers: Vec<(Ticket, Answer)>,
+    /// True while the thread could run no new job: then only an answer wakes it.
+    pub is_full: bool,
+    pub is_closed: bool,
+}
+
+impl Inbox for ScriptMailbox {
+    fn put(&self, ticket: Ticket, answer: Answer) -> bool {
+        self.mail.lock().answers.push((ticket, answer));
+        true
+    }
+
+    fn wake(&self) {
+        self.has_come.notify_one();
+    }
+}
+
+impl ScriptMailbox {
+    /// Takes a job. The thread does not see it before [`ScriptMailbox::call`].
+    pub fn submit(&self, now: Now, owner: JobOwner, job: Job) {
+        let mut mail = self.mail.lock();
+        match mail.is_closed {
+            true => _ = owner.tell(JobEnd::Unserved(Rejected::Stopping.into())),
+            false => mail.jobs.push((now, owner, job)),
+        }
+    }
+
+    /// Wakes the thread if it can run submitted jobs. A loop calls it once for all its clients, so
+    /// that they share a round.
+    pub fn call(&self) {
+        let mail = self.mail.lock();
+        let is_needed = !mail.jobs.is_empty() && !mail.is_full;
+        drop(mail);
+        if is_needed {
+            self.wake();
+        }
+    }
+
+    /// Records what the interpreter runs from now on.
+    pub fn set_task(&self, clock: &Clock, task: Option<Task<'_>>) {
+        let (state, function) = match task {
+            None => (IDLE, None),
+            Some(Task::Script) => (RUNNING, None),
+            Some(Task::Load) => (RUNNING_FUNCTION, None),
+            Some(Task::Function(call)) => {
+                let cut = |word: &[u8]| word[..word.len().min(SHOWN_MAX.1)].to_vec();
+                let words = call.words().take(SHOWN_MAX.0).map(cut).collect();
+                (RUNNING_FUNCTION, Some((clock.now(), words)))
+            }
+        };
+        self.state.store(state, Ordering::Relaxed);
+        *self.function.lock() = function;
+    }
+
+    /// True if a client has killed the running script or function.
+    pub fn is_killed(&self) -> bool {
+        self.state.load(Ordering::Relaxed) == KILLED
+    }
+
+    /// Answers SCRIPT KILL, or FUNCTION KILL.
+    pub fn kill(&self, is_function: bool) -> Reply {
+        let running = if is_function { RUNNING_FUNCTION } else { RUNNING };
+        match self.state.compare_exchange(running, KILLED, Ordering::Relaxed, Ordering::Relaxed) {
+            Ok(_) | Err(KILLED) => Reply::OK,
+            Err(_) => Reply::NOT_BUSY,
+        }
+    }
+
+    /// Answers FUNCTION STATS.
+    pub fn function_stats(&self, now: Now, libraries: &Libraries) -> Reply {
+        let map = |fields: Vec<(&'static str, Reply)>| {
+            Reply::Map(fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())
+        };
+        let running = self.function.lock().as_ref().map_or(Reply::Null, |(begun, words)| {
+            map(vec![
+                ("name", Reply::bulk(&words[1])),
+                ("command", Reply::Array(words.iter().map(|word| Reply::bulk(word)).collect())),
+                ("duration_ms", Reply::Integer(now.since(*begun).as_millis() as i64)),
+            ])
+        });
+        let counts = map(vec![
+            ("libraries_count", Reply::Integer(libraries.iter().len() as i64)),
+            ("functions_count", Reply::Integer(libraries.functions() as i64)),
+        ]);
+        map(vec![("running_script", running), ("engines", map(vec![("LUA", counts)]))])
+    }
+
+    /// Ends the thread. It answers all jobs that it has.
+    pub fn close(&self) {
+        self.mail.lock().is_closed = true;
+        self.wake();
+    }
+}

@@ -1,0 +1,362 @@
+//! The state that all threads of a node share.
+
+use std::io;
+use std::net::IpAddr;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use crossbeam_channel::Sender;
+use parking_lot::{Mutex, RwLock};
+
+use super::core::Core;
+use super::groups_thread::GroupsMailbox;
+use super::member_changes::PendingMemberChanges;
+use super::queues::SnapshotWork;
+use super::script_thread::ScriptMailbox;
+use super::subscriptions::PubSub;
+use super::sweep_alarm::SweepAlarm;
+use crate::clock::Clock;
+use crate::config::{AdvertisedAddress, Config, PeerAddress, read_peer_secrets};
+use crate::node::clients::descriptors::Room;
+use crate::node::clients::mailbox::Loops;
+use crate::node::clients::registry::Clients;
+use crate::node::clients::strangers::Strangers;
+use crate::node::links::contacts::Contacts;
+use crate::node::links::cuts::Cuts;
+use crate::node::monitoring::samples::{Moment, Samples};
+use crate::node::monitoring::statistics::Statistics;
+use crate::node::process::files::FileSnapshots;
+use crate::node::process::log_limiter::LogLimiter;
+use crate::node::process::memory::{MemoryLimits, MemoryParts};
+use crate::node::process::supervisor::Supervisor;
+use crate::node::threading::pool::Pool;
+use crate::node::threading::stop::{Fatal, Stop};
+use crate::protocol::ServerInfo;
+use crate::replica::Status;
+use crate::script::STACK_BYTES_MIN;
+use crate::service::Feed;
+use crate::store::Store;
+use crate::tls::{Certificates, Demand, Tls};
+use crate::types::{MemberChange, NodeId, Unchangeable};
+use crate::wal::DataDir;
+use crate::wire::handshake;
+
+/// The room in a frame besides the longest request and the longest batch: heads, ids, lengths.
+const FRAME_SLACK_BYTES: usize = 4 << 20;
+
+/// With a longer lag, a node is not ready for clients.
+const LAG_MAX: Duration = Duration::from_secs(5);
+
+/// A node, as its threads see it.
+pub(crate) struct Shared {
+    pub config: Config,
+    /// The certificates for TLS. Changed files are loaded while the node runs.
+    pub certificates: Certificates,
+    /// The secrets of the nodes, this node's own first. A changed file is loaded while the node
+    /// runs.
+    pub peer_secrets: Mutex<Vec<String>>,
+    pub id: NodeId,
+    pub boot: u64,
+    /// Holds the directory's lock.
+    pub data_dir: Mutex<DataDir>,
+    /// The port that the node listens on.
+    pub port: u16,
+    /// The address at which the latest peer has reached this node.
+    pub found_at: Mutex<Option<PeerAddress>>,
+    pub clock: Clock,
+    pub started: Instant,
+    /// The time that recovery took.
+    pub recovery: Duration,
+    pub core: Core,
+    pub store: Arc<Store>,
+    pub snapshots: FileSnapshots,
+    pub snapshot_work: Sender<SnapshotWork>,
+    pub sweep: SweepAlarm,
+    pub contacts: Contacts,
+    pub cuts: Cuts,
+    /// The threads of all links, including ended ones.
+    pub link_threads: Mutex<Vec<JoinHandle<()>>>,
+    /// The members that the cluster was founded with.
+    pub founders: Vec<NodeId>,
+    /// The other members, as named by the latest command line that has any.
+    pub named_peers: Vec<PeerAddress>,
+    /// Changes of the members that clients wait for.
+    pub member_changes: PendingMemberChanges,
+    pub clients: Clients,
+    /// The subscriptions of the clients.
+    pub pubsub: PubSub,
+    /// The way to the thread that runs scripts.
+    pub scripts: Arc<ScriptMailbox>,
+    /// The way to the thread that talks with other groups.
+    pub groups: Arc<GroupsMailbox>,
+    /// The latest changes of keys. The apply thread adds to them.
+    pub feed: RwLock<Feed>,
+    /// The statistics of commands.
+    pub statistics: Statistics,
+    pub memory: MemoryLimits,
+    /// Figures of INFO that need regular samples.
+    pub samples: Samples,
+    /// The number of connections that the system's limits allow.
+    pub room: Room,
+    /// `maxclients`, at most the number of clients in `room`.
+    pub maxclients: AtomicUsize,
+    /// Connections that have not authenticated yet.
+    pub strangers: Strangers,
+    /// HTTP connections that wait for a request.
+    pub visitors: Strangers,
+    pub server_info: Arc<ServerInfo>,
+    pub pool: Pool,
+    /// Warnings that strangers or wrong settings may repeat.
+    pub log_limiter: LogLimiter,
+    /// The loops that serve clients. With `--io threads`, only those that listen to channels.
+    pub loops: Loops,
+    pub stop: Arc<Stop>,
+    pub supervisor: Supervisor,
+}
+
+impl Shared {
+    /// The number of clients that may be connected at a time.
+    pub fn maxclients(&self) -> usize {
+        self.maxclients.load(Ordering::Relaxed)
+    }
+
+    /// The places that clients may take now. Links to other groups need descriptors too, and their
+    /// number is not known at the start. Redis also counts its cluster's links as clients.
+    pub fn places(&self) -> usize {
+        self.maxclients().saturating_sub(self.groups.links.load(Ordering::Relaxed)).max(1)
+    }
+
+    /// True while this node's group is to extend a cluster, and has not entered it yet.
+    pub fn is_outside(&self) -> bool {
+        self.config.extend.is_some() && self.store.layout_revision() == 0
+    }
+
+    /// True if a client needs a password.
+    pub fn needs_login(&self) -> bool {
+        let has_password = self.config.password.is_some();
+        has_password || self.store.users().get().need_login(has_password)
+    }
+
+    /// The certificates for a new connection, loaded again if the files have changed.
+    fn fresh_certificates(&self) -> &Certificates {
+        match self.certificates.refresh() {
+            None => {}
+            Some(Ok(())) => log::info!(target: "NodeSync", "New certificates are in use"),
+            Some(Err(unfit)) => {
+                let text = format!("The former certificates stay in use: {unfit}");
+                log::warn!(target: "NodeSync", "{text}");
+            }
+        }
+        &self.certificates
+    }
+
+    /// Begins TLS on an accepted connection.
+    ///
+    /// # Errors
+    /// This node has no certificate.
+    pub fn begin_tls(&self) -> io::Result<Tls> {
+        let server = self.fresh_certificates().server();
+        server.ok_or_else(|| io::Error::other("TLS needs --tls-cert-file")).and_then(Tls::accept)
+    }
+
+    /// Begins TLS on a connection to a peer, if peers use it.
+    ///
+    /// # Errors
+    /// This host cannot be in a certificate.
+    pub fn call_by_tls(&self, host: &str) -> io::Result<Option<Tls>> {
+        if self.config.tls.peers == Demand::No {
+            return Ok(None);
+        }
+        let client = self.fresh_certificates().client();
+        client.map(|config| Tls::dial(config, host)).transpose()
+    }
+
+    /// The secrets for a new handshake, loaded again if the file has changed.
+    fn fresh_peer_secrets(&self) -> Vec<Vec<u8>> {
+        let mut secrets = self.peer_secrets.lock();
+        match self.config.peer_secret_file.as_deref().map(read_peer_secrets) {
+            Some(Ok(new)) if new != *secrets => {
+                log::info!(target: "NodeSync", "New peer secrets are in use");
+                *secrets = new;
+            }
+            Some(Err(why)) => {
+                self.log_limiter.warn(&format!("The former peer secrets stay in use: {why}"))
+            }
+            _ => {}
+        }
+        secrets.iter().map(|secret| secret.clone().into_bytes()).collect()
+    }
+
+    /// The credentials of this node for a handshake.
+    pub fn handshake_identity(&self) -> handshake::Credentials {
+        handshake::Credentials {
+            cluster: self.config.cluster.clone(),
+            founders: self.founders.clone(),
+            node: self.id,
+            advertised: self.config.advertise.as_ref().map_or(String::new(), |address| {
+                let port = address.port.or(Some(self.port));
+                AdvertisedAddress { port, ..address.clone() }.to_string()
+            }),
+            greeting: self.core.greeting(),
+            secrets: self.fresh_peer_secrets(),
+        }
+    }
+
+    /// The address at which others reach this node: a host without brackets, and a port. Without
+    /// `--advertise`, it is the address to which the peers connect. Before the first peer has
+    /// connected, it is `--bind`.
+    pub fn advertised(&self) -> (String, u16) {
+        if let Some(address) = &self.config.advertise {
+            return (address.host.clone(), address.port.unwrap_or(self.port));
+        }
+        match &*self.found_at.lock() {
+            Some(address) => (address.bare_host().to_string(), address.port),
+            None => (self.config.bind.to_string(), self.port),
+        }
+    }
+
+    /// See [`Replica::plan_change`](crate::replica::Replica::plan_change).
+    ///
+    /// # Errors
+    /// The change is impossible, or would do harm.
+    pub fn plan_change(&self, change: &MemberChange) -> Result<Option<Bytes>, Unchangeable> {
+        self.core.plan_change(change, &|id| self.known_address(id))
+    }
+
+    /// Leaves a change of the members to the sweep thread, which proposes it.
+    pub fn request_change(&self, change: &MemberChange) {
+        self.member_changes.add(change);
+        self.sweep.wake();
+    }
+
+    /// The address of a member in the list of members. If it has none there, the one on the command
+    /// line.
+    pub fn address_of(&self, id: NodeId) -> Option<PeerAddress> {
+        let listed = self.core.address_of(id);
+        let listed = listed.and_then(|at| PeerAddress::from_str(&format!("{id}={at}")).ok());
+        listed.or_else(|| self.named_peer(id).cloned())
+    }
+
+    /// The address of a founder, for a list of members that lacks it.
+    pub fn known_address(&self, id: NodeId) -> Option<String> {
+        if id == self.id {
+            let (host, port) = self.advertised();
+            let is_ipv6 = host.contains(':');
+            return Some(if is_ipv6 {
+                format!("[{host}]:{port}")
+            } else {
+                format!("{host}:{port}")
+            });
+        }
+        self.named_peer(id).map(PeerAddress::address)
+    }
+
+    /// A member, as the command line names it.
+    pub fn named_peer(&self, id: NodeId) -> Option<&PeerAddress> {
+        self.named_peers.iter().find(|peer| peer.id == id)
+    }
+
+    /// Records a wrong password of a peer or client at this address.
+    pub fn note_wrong_password(&self, address: IpAddr) {
+        self.clients.wrong_passwords.fetch_add(1, Ordering::Relaxed);
+        self.log_limiter.warn(&format!("Wrong password from a client at {address}"));
+    }
+
+    /// The present use of memory. `status` is the replica's.
+    pub fn memory_parts(&self, status: &Status) -> MemoryParts {
+        MemoryParts {
+            dataset: self.store.memory(),
+            log: status.log_bytes as u64,
+            pending: (status.pending.1 + status.backlog.1) as u64,
+            clients: self.clients.memory.bytes() as u64,
+            feed: self.feed.read().bytes() as u64,
+            tracking: self.core.caches.counts().bytes as u64,
+        }
+    }
+
+    /// Takes samples for INFO and the live page: the use of memory, the lag, the rate of commands,
+    /// and once a second the figures of the charts.
+    pub fn take_samples(&self) {
+        let (status, now) = (self.core.status(), Instant::now());
+        self.samples.memory_peak.note(self.memory_parts(&status).total());
+        self.lag(&status);
+        self.statistics.sample();
+        self.samples.history.note(now, || {
+            let (usage, stages) = (self.statistics.total(), &self.core.stages);
+            Moment {
+                at: now,
+                commands: (usage.calls, usage.micros),
+                sync: stages.sync.totals(),
+                quorum: stages.quorum.totals(),
+                last: status.last,
+                term: status.term,
+                leader: status.leader,
+            }
+        });
+    }
+
+    /// How far the store is behind the leader's log, as a time.
+    pub fn lag(&self, status: &Status) -> Duration {
+        self.samples.lag.note(Instant::now(), self.store.applied(), status.leader_last)
+    }
+
+    /// True if the store has all that the cluster had when this node started, and has only a small
+    /// lag since.
+    pub fn has_caught_up(&self, status: &Status) -> bool {
+        self.store.applied() >= status.awaited && self.lag(status) <= LAG_MAX && !self.is_outside()
+    }
+
+    /// The time since a peer was last heard.
+    pub fn silence(&self, peer: NodeId) -> Duration {
+        let heard = self.contacts.heard_at(peer);
+        heard.map_or(Duration::ZERO, |heard| self.clock.now().since(heard))
+    }
+
+    /// The longest valid frame of a peer: a full batch plus one proposal of the greatest length.
+    pub fn frame_bytes_max(&self) -> usize {
+        let limits = &self.server_info.limits;
+        limits.request_bytes_max + limits.batch_bytes_max + FRAME_SLACK_BYTES
+    }
+}
+
+/// The stack of a dedicated thread: Rust's default, with which the simulator runs the same code.
+const STACK_BYTES: usize = 2 << 20;
+
+/// Starts a thread of the node. If it panics, the node stops.
+///
+/// # Errors
+/// The system has no thread for it.
+pub(crate) fn spawn(
+    shared: &Arc<Shared>,
+    name: &str,
+    run: impl FnOnce(&Arc<Shared>) + Send + 'static,
+) -> Result<JoinHandle<()>, Fatal> {
+    let shared = Arc::clone(shared);
+    let work = move || {
+        let watch = PanicWatch(&shared);
+        run(watch.0);
+    };
+    // Only the interpreter of scripts recurses deeply. `ulimit -v` counts untouched stacks too.
+    let stack_bytes = if name == "script" { STACK_BYTES_MIN } else { STACK_BYTES };
+    let spawned = Builder::new().name(name.into()).stack_size(stack_bytes).spawn(work);
+    spawned.map_err(|e| Fatal::Io(format!("cannot start a thread: {e}")))
+}
+
+/// Stops the node when the thread that owns this value panics. Otherwise the node would look alive
+/// without one of its parts. Without its wal thread, for example, it would never acknowledge a
+/// write.
+pub(crate) struct PanicWatch<'a>(pub &'a Arc<Shared>);
+
+impl Drop for PanicWatch<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let thread = std::thread::current();
+            let name = thread.name().unwrap_or("?");
+            self.0.stop.fail(Fatal::Bug(format!("thread {name} has panicked")));
+        }
+    }
+}

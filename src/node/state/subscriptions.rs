@@ -1,0 +1,70 @@
+//! The table of this node's subscribers. `pubsub.rs` sends messages to them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+
+use crate::node::clients::registry::ConnectedClient;
+use crate::protocol::{EventClasses, Listening, Reply};
+use crate::service::{Heard, Listeners, Subscriptions};
+use crate::types::Publication;
+
+pub(super) type ClientSubscriptions = Subscriptions<Arc<ConnectedClient>>;
+pub(super) type ClientListeners = Listeners<Arc<ConnectedClient>>;
+
+/// The listeners of a node, and its publications.
+#[derive(Default)]
+pub struct PubSub {
+    pub(super) subscriptions: RwLock<ClientSubscriptions>,
+    /// True while a client uses MONITOR. Each turn of a client reads it.
+    is_monitored: AtomicBool,
+    /// The number of this node's latest publication. It stays locked until all links have the
+    /// publication, which keeps their order.
+    pub(super) latest: Mutex<u64>,
+    /// Locked until the listeners have the message, which keeps the order of messages.
+    pub(super) heard: Mutex<Heard>,
+    /// The classes of keyspace notifications: `notify-keyspace-events`.
+    pub(super) events: AtomicU16,
+    /// The number of clients closed since the start because they did not read their messages.
+    pub closed: AtomicU64,
+    /// The number of lost publications, counted once for each peer.
+    pub lost: AtomicU64,
+}
+
+impl PubSub {
+    /// Changes the subscriptions of a client.
+    pub fn listen(&self, client: &Arc<ConnectedClient>, listening: &Listening) {
+        if !listening.topics.is_empty() {
+            let mut subscriptions = self.subscriptions.write();
+            subscriptions.change(client.id, client, listening);
+            self.is_monitored.store(!subscriptions.monitors().is_empty(), Ordering::Relaxed);
+        }
+    }
+
+    /// True while a client uses MONITOR.
+    pub fn is_monitored(&self) -> bool {
+        self.is_monitored.load(Ordering::Relaxed)
+    }
+
+    /// The numbers of distinct channels, patterns and shard channels with listeners.
+    pub fn counts(&self) -> [usize; 3] {
+        self.subscriptions.read().counts()
+    }
+
+    /// CONFIG SET notify-keyspace-events.
+    pub fn set_events(&self, letters: &str) {
+        let classes = EventClasses::parse(letters).unwrap_or_default();
+        self.events.store(classes.bits(), Ordering::Relaxed);
+    }
+
+    /// True if keyspace notifications are on.
+    pub fn wants_changes(&self) -> bool {
+        self.events.load(Ordering::Relaxed) != 0
+    }
+
+    /// The reply to PUBLISH in a script, whose message leaves only with its entry.
+    pub fn count_listeners(&self, publication: &Publication) -> Reply {
+        Reply::Integer(self.subscriptions.read().publish(publication, |_, _| {}) as i64)
+    }
+}

@@ -1,0 +1,43 @@
+//! The way to wake the sweep thread (`workers/sweep.rs`) before its time.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crossbeam_channel::Sender;
+
+use crate::store::Store;
+
+/// Wakes the sweep thread when a key will expire earlier than the thread expects.
+pub struct SweepAlarm {
+    sooner: Sender<()>,
+    /// The earliest deadline of a key when the thread went to sleep, in milliseconds since 1970.
+    earliest: AtomicU64,
+}
+
+impl SweepAlarm {
+    /// The thread reads the other end of `sooner`, which holds one note.
+    pub fn new(sooner: Sender<()>) -> SweepAlarm {
+        SweepAlarm { sooner, earliest: AtomicU64::new(0) }
+    }
+
+    /// Call it after entries were applied. Relaxed is enough: a missed wake-up costs a tenth of a
+    /// second.
+    pub fn applied(&self, store: &Store) {
+        let earliest = store.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
+        if earliest < self.earliest.load(Ordering::Relaxed) {
+            self.earliest.store(earliest, Ordering::Relaxed);
+            self.wake();
+        }
+    }
+
+    /// Wakes the thread.
+    pub fn wake(&self) {
+        // If the queue is full, there is a note already.
+        let _ = self.sooner.try_send(());
+    }
+
+    /// Records the earliest expiry. The thread calls it before it sleeps.
+    pub fn rests(&self, store: &Store) {
+        let earliest = store.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
+        self.earliest.store(earliest, Ordering::Relaxed);
+    }
+}

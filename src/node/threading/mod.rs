@@ -1,0 +1,11 @@
+//! The means by which threads start, wait and end. They know nothing of the node's state.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `pool` | the threads that serve connections |
+//! | `waiter` | the inbox of a thread that waits for one answer |
+//! | `stop` | the end of a node: its flag, its cause, and the sockets to shut down |
+
+pub mod pool;
+pub mod stop;
+pub mod waiter;

@@ -1,0 +1,59 @@
+//! A client whose bytes another thread relays: the session of a live page (`socket.rs`).
+//!
+//! A loop serves it through a pair of local sockets, as it serves any other client. So login,
+//! rights, limits, waits and messages need no second implementation, and the loops pay nothing for
+//! a protocol that few clients speak.
+
+use std::io;
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+use crate::node::clients::counted::Counted;
+use crate::node::clients::mailbox::{MovedClient, NewConnection};
+use crate::node::clients::registry::ConnectedClient;
+use crate::node::state::admission::admit;
+use crate::node::state::shared::Shared;
+
+/// The relay's end of a session. Dropping it ends the session.
+pub struct Relayed {
+    /// Takes requests and gives replies. It never blocks.
+    pub stream: UnixStream,
+    /// `None` if there are too many clients. Then `stream` has the refusal, and ends.
+    client: Option<Arc<ConnectedClient>>,
+    /// True if the session was logged in without a password.
+    pub began_open: bool,
+    /// Each end of the pair takes a descriptor, so each counts as a connection.
+    _counted: Counted,
+}
+
+impl Relayed {
+    /// Begins a session for the client at the other end of `socket`.
+    ///
+    /// # Errors
+    /// The system has no descriptors for it.
+    pub fn begin(shared: &Shared, socket: &TcpStream, address: SocketAddr) -> io::Result<Relayed> {
+        let (stream, mut far) = UnixStream::pair()?;
+        stream.set_nonblocking(true)?;
+        far.set_nonblocking(true)?;
+        let _counted = shared.clients.connect();
+        let Some((client, driver)) = admit(shared, &mut far, address) else {
+            return Ok(Relayed { stream, client: None, began_open: false, _counted });
+        };
+        client.note_socket(socket);
+        let began_open = driver.is_authenticated();
+        // A loop only reads, writes, peeks and shuts down, which every stream socket can do.
+        let far = TcpStream::from(OwnedFd::from(far));
+        let counted = shared.clients.connect();
+        let connection = NewConnection { stream: far, tls: None, address, counted };
+        // An adopted client is never taken for a peer or a browser, whatever its first bytes are.
+        shared.loops.adopt(MovedClient { connection, id: client.id, driver });
+        Ok(Relayed { stream, client: Some(client), began_open, _counted })
+    }
+
+    /// True if the session was logged in at its latest wait.
+    pub fn is_authenticated(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.latest().1.is_authenticated)
+    }
+}

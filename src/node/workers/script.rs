@@ -1,0 +1,140 @@
+//! The thread that runs the scripts of this node's clients.
+//!
+//! One interpreter serves all clients of a node, as in Redis. While it computes, all other commands
+//! go on.
+
+use std::mem;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::clock::Now;
+use crate::node::clients::registry::ConnectedClient;
+use crate::node::server_commands;
+use crate::node::state::pubsub;
+use crate::node::state::script_thread::{JobOwner, Mail};
+use crate::node::state::shared::Shared;
+use crate::protocol::{Question, Reply};
+use crate::service::{
+    Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, Task, Ticket,
+};
+use crate::store::Store;
+use crate::types::{Rejected, UnixTime, Version};
+
+/// The most bytes of a script's message in the node's log.
+const MESSAGE_BYTES_MAX: usize = 1 << 10;
+
+/// Runs scripts until the mailbox is closed.
+pub fn run(shared: &Arc<Shared>) {
+    let (mailbox, mut shell) = (&shared.scripts, NodeShell(shared));
+    let node: Rc<dyn ScriptNode> = Rc::new(Node(Arc::clone(shared)));
+    let mut scripts = Scripts::new(shared.config.request_timeout);
+    let mut taken = Mail::default();
+    while !taken.is_closed {
+        let mut mail = mailbox.mail.lock();
+        mail.is_full = !scripts.has_room();
+        let has_jobs = !mail.jobs.is_empty() && !mail.is_full;
+        if !has_jobs && mail.answers.is_empty() && !mail.is_closed && !scripts.has_round() {
+            match scripts.deadline() {
+                Some(at) => _ = mailbox.has_come.wait_until(&mut mail, shared.clock.instant(at)),
+                None => mailbox.has_come.wait(&mut mail),
+            }
+        }
+        mem::swap(&mut mail.jobs, &mut taken.jobs);
+        mem::swap(&mut mail.answers, &mut taken.answers);
+        taken.is_closed = mail.is_closed;
+        drop(mail);
+        taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
+        for (ticket, answer) in taken.answers.drain(..) {
+            scripts.answered(shared.clock.now(), &shared.store, ticket, answer);
+        }
+        mailbox.conflicts.store(scripts.conflicts(), Ordering::Relaxed);
+        // These clients must not wait for the next round, which may be long.
+        hand_over(shared, &mut scripts);
+        match taken.is_closed {
+            true => scripts.refuse_all(),
+            false => scripts.work(&node, &mut shell),
+        }
+        mailbox.lua_bytes.store(scripts.lua_bytes() as u64, Ordering::Relaxed);
+        hand_over(shared, &mut scripts);
+    }
+}
+
+/// Gives the jobs that have ended to their clients.
+fn hand_over(shared: &Shared, scripts: &mut Scripts<JobOwner>) {
+    let shown = scripts.take_shown();
+    if !shown.is_empty() {
+        pubsub::show(shared, None, &shown);
+    }
+    ConnectedClient::wake_all(scripts.take_ended().filter_map(|(owner, end)| owner.tell(end)));
+}
+
+struct NodeShell<'a>(&'a Shared);
+
+impl ScriptShell for NodeShell<'_> {
+    fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle {
+        let inbox = Arc::clone(&self.0.scripts) as Arc<dyn Inbox>;
+        self.0.core.ask(vec![(request, ReplyTo { inbox, ticket, deadline })])[0]
+    }
+
+    fn cancel(&mut self, handle: RequestHandle) -> Option<Answer> {
+        self.0.core.cancel(handle)
+    }
+
+    fn trust(&self, version: Version) -> Result<(), Rejected> {
+        self.0.core.trust(version)
+    }
+}
+
+struct Node(Arc<Shared>);
+
+impl ScriptNode for Node {
+    fn store(&self) -> Arc<Store> {
+        Arc::clone(&self.0.store)
+    }
+
+    fn now(&self) -> Now {
+        self.0.clock.now()
+    }
+
+    fn clock(&self) -> UnixTime {
+        self.0.core.time()
+    }
+
+    fn time_limit(&self) -> Duration {
+        let millis = self.0.server_info.config.get("script-time-limit").parse();
+        Duration::from_millis(millis.expect("CONFIG SET takes only numbers"))
+    }
+
+    fn maxmemory(&self) -> Option<usize> {
+        self.0.server_info.config.get("maxmemory").parse().ok().filter(|bytes| *bytes > 0)
+    }
+
+    fn set_task(&self, task: Option<Task<'_>>) {
+        self.0.scripts.set_task(&self.0.clock, task);
+    }
+
+    fn is_monitored(&self) -> bool {
+        self.0.pubsub.is_monitored()
+    }
+
+    fn is_killed(&self) -> bool {
+        self.0.scripts.is_killed() || self.0.stop.is_set()
+    }
+
+    fn answer(&self, question: &Question) -> Option<Reply> {
+        match question {
+            Question::Publish(publication) => Some(self.0.pubsub.count_listeners(publication)),
+            question => server_commands::describe(&self.0, question),
+        }
+    }
+
+    fn log(&self, level: u8, message: &[u8]) {
+        let levels = [log::Level::Debug, log::Level::Debug, log::Level::Info, log::Level::Warn];
+        let level = levels[usize::from(level).min(3)];
+        // Escaped, so that no script can forge a line of the log.
+        let message = message[..message.len().min(MESSAGE_BYTES_MAX)].escape_ascii();
+        log::log!(target: "NodeSync", level, "A script says: {message}");
+    }
+}
