@@ -19,7 +19,7 @@
 //! | `monitoring` | statistics, samples and events |
 //! | `clients` | the tables of connected, blocked and caching clients, and their memory |
 //! | `links` | the outbound link to each member, which any thread may write to |
-//! | `threading` | the pool of threads, their ways to wait, and [`Stop`] |
+//! | `threading` | the pool of threads, their mailboxes, and [`Stop`] |
 //! | `process` | memory limits, files, logging, the service manager |
 //!
 //! # Thread map

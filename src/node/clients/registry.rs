@@ -11,7 +11,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::counted::Counted;
-use super::mailbox::Mailbox;
+use super::mailbox::LoopMailbox;
 use super::memory::ClientMemory;
 use super::pause::Pause;
 use super::pushes::{Added, Pushes, Said};
@@ -139,7 +139,7 @@ pub struct ConnectedClient {
     /// Its thread with its socket, if a thread serves it.
     thread: OnceLock<(Thread, Weak<TcpStream>)>,
     /// The loop that serves it, and its key there. A client may move from a thread to a loop.
-    place: OnceLock<(Arc<Mailbox>, usize)>,
+    place: OnceLock<(Arc<LoopMailbox>, usize)>,
     /// Messages that wait for the client.
     pub pushes: Pushes,
     /// True if it has closed itself with CLIENT KILL. It gets its reply first.
@@ -189,7 +189,7 @@ impl ConnectedClient {
     /// Lets its driver look whether the event that it waits for has come. Never waits.
     pub fn wake(&self) {
         match (self.place.get(), self.thread.get()) {
-            (Some((mailbox, key)), _) => mailbox.tell(*key, self.id),
+            (Some((mailbox, key)), _) => mailbox.post(|mail| mail.told.push((*key, self.id))),
             (None, Some((thread, _))) => thread.unpark(),
             // A front end outside of this crate looks again and again.
             (None, None) => {}
@@ -201,19 +201,19 @@ impl ConnectedClient {
     pub fn wake_all(clients: impl Iterator<Item = Arc<ConnectedClient>>) {
         let mut asleep = Vec::new();
         for client in clients {
-            match client.place.get() {
-                Some((mailbox, key)) if mailbox.tell_quietly(*key, client.id) => {
-                    asleep.push(Arc::clone(mailbox));
-                }
-                Some(_) => {}
-                None => client.wake(),
+            let Some((mailbox, key)) = client.place.get() else {
+                client.wake();
+                continue;
+            };
+            if mailbox.post_quietly(|mail| mail.told.push((*key, client.id))) {
+                asleep.push(Arc::clone(mailbox));
             }
         }
         asleep.iter().for_each(|mailbox| mailbox.wake());
     }
 
     /// Sets the loop that serves it from now on, and its key there.
-    pub fn set_place(&self, mailbox: &Arc<Mailbox>, key: usize) {
+    pub fn set_place(&self, mailbox: &Arc<LoopMailbox>, key: usize) {
         // A client never leaves its loop, so this is called once.
         let _ = self.place.set((Arc::clone(mailbox), key));
         // A thread that adds a message now either finds the loop, or has added it before this line.
@@ -227,7 +227,7 @@ impl ConnectedClient {
             Added::First => {
                 // Without a loop, the client is about to move to one, see `set_place`.
                 if let Some((mailbox, key)) = self.place.get() {
-                    mailbox.tell(*key, self.id);
+                    mailbox.post(|mail| mail.told.push((*key, self.id)));
                 }
             }
             Added::TooMuch if !self.is_evicted() => {
@@ -267,7 +267,7 @@ impl ConnectedClient {
     pub fn evict(&self) {
         self.is_evicted.store(true, Ordering::Relaxed);
         match (self.place.get(), self.thread.get()) {
-            (Some((mailbox, key)), _) => mailbox.evict(*key, self.id),
+            (Some((mailbox, key)), _) => mailbox.post(|mail| mail.evicted.push((*key, self.id))),
             (None, Some((thread, socket))) => {
                 // This ends a read, a write or a wait of its thread.
                 let _ = socket.upgrade().map(|socket| socket.shutdown(Shutdown::Both));

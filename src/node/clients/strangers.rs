@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::mailbox::{Eviction, Mailbox};
+use super::mailbox::{Eviction, LoopMailbox};
 use crate::node::links::output::AT_ONCE;
 
 /// The longest time that a connection may stay a stranger.
@@ -58,7 +58,7 @@ pub enum Place {
     /// the thread has.
     Socket { stream: Weak<TcpStream>, tell: bool },
     /// This loop serves it, under this key.
-    Loop { mailbox: Arc<Mailbox>, key: usize },
+    Loop { mailbox: Arc<LoopMailbox>, key: usize },
 }
 
 /// Registers a connection as a stranger as long as this value lives.
@@ -159,7 +159,7 @@ impl Strangers {
         self.closed.fetch_add(1, Ordering::Relaxed);
         match present.place {
             Place::Loop { mailbox, key } => {
-                mailbox.evict_stranger(Eviction { key, number, reason })
+                mailbox.post(|mail| mail.evictions.push(Eviction { key, number, reason }))
             }
             Place::Socket { stream, tell } => {
                 // Without a strong reference, its thread is already closing it.

@@ -34,7 +34,7 @@ use super::view::{ClientView, TurnTime};
 use super::watched::Watched;
 use crate::clock::Now;
 use crate::node::clients::lingering::{Lingering, Lingers};
-use crate::node::clients::mailbox::{Eviction, Mail, Mailbox, MovedClient, NewConnection};
+use crate::node::clients::mailbox::{Eviction, LoopMail, LoopMailbox, MovedClient, NewConnection};
 use crate::node::clients::strangers::{Place, Stranger, TOO_MANY_CLIENTS};
 use crate::node::state::admission::{admit, is_crowded, is_strange};
 use crate::node::state::shared::Shared;
@@ -63,7 +63,7 @@ const FLUSHES_MAX: u32 = 8;
 /// A loop that does not serve yet.
 pub struct PollLoop {
     pub(super) poll: Poll,
-    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) mailbox: Arc<LoopMailbox>,
 }
 
 impl PollLoop {
@@ -71,9 +71,9 @@ impl PollLoop {
     ///
     /// # Errors
     /// The system has no descriptors for them.
-    pub fn new() -> io::Result<(PollLoop, Arc<Mailbox>)> {
+    pub fn new() -> io::Result<(PollLoop, Arc<LoopMailbox>)> {
         let poll = Poll::new()?;
-        let mailbox = Arc::new(Mailbox::new(Waker::new(poll.registry(), WAKER)?));
+        let mailbox = Arc::new(LoopMailbox::new(Waker::new(poll.registry(), WAKER)?));
         Ok((PollLoop { poll, mailbox: Arc::clone(&mailbox) }, mailbox))
     }
 
@@ -86,7 +86,7 @@ impl PollLoop {
         let mut serving = ServingLoop {
             shared,
             mailbox: &mailbox,
-            mail: Mail::default(),
+            mail: LoopMail::default(),
             conns: Slab::new(),
             coalescer,
             ready: Vec::new(),
@@ -111,12 +111,14 @@ impl PollLoop {
             shared.scripts.call();
         }
         mailbox.close();
+        // Dropping the mail closes the connections that were on their way to this loop.
+        mailbox.take(&mut LoopMail::default());
         serving.end();
     }
 }
 
 /// Registers a connection of a loop as a stranger.
-fn stranger(shared: &Shared, mailbox: &Arc<Mailbox>, key: usize, address: IpAddr) -> Stranger {
+fn stranger(shared: &Shared, mailbox: &Arc<LoopMailbox>, key: usize, address: IpAddr) -> Stranger {
     let place = Place::Loop { mailbox: Arc::clone(mailbox), key };
     shared.strangers.take_in(Instant::now(), address, place)
 }
@@ -124,8 +126,8 @@ fn stranger(shared: &Shared, mailbox: &Arc<Mailbox>, key: usize, address: IpAddr
 /// A loop that serves.
 struct ServingLoop<'a> {
     shared: &'a Arc<Shared>,
-    mailbox: &'a Arc<Mailbox>,
-    mail: Mail,
+    mailbox: &'a Arc<LoopMailbox>,
+    mail: LoopMail,
     conns: Slab<Conn>,
     coalescer: Coalescer,
     /// Connections that may have bytes to read in the next turn.
@@ -152,8 +154,9 @@ impl ServingLoop<'_> {
     /// Takes connections and answers that other threads have put into the mailbox.
     fn take_mail(&mut self, registry: &Registry) {
         self.turn = TurnTime::begin(self.shared);
-        self.close_evicted();
-        self.mailbox.empty_into(&mut self.mail);
+        self.mailbox.take(&mut self.mail);
+        let evicted = mem::take(&mut self.mail.evicted);
+        self.close_evicted(evicted);
         for connection in mem::take(&mut self.mail.connections) {
             self.take(registry, connection);
         }
@@ -602,13 +605,13 @@ impl ServingLoop<'_> {
         if is_over {
             self.shared.clients.make_room();
             // Close them at once, because other clients of this turn will take more memory.
-            self.close_evicted();
+            self.close_evicted(self.mailbox.with_mail(|mail| mem::take(&mut mail.evicted)));
         }
     }
 
     /// Closes the clients of this loop that were chosen to free memory.
-    fn close_evicted(&mut self) {
-        for (key, id) in self.mailbox.take_evicted() {
+    fn close_evicted(&mut self, evicted: Vec<(usize, u64)>) {
+        for (key, id) in evicted {
             let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get(key) else {
                 continue;
             };

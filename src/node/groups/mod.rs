@@ -26,7 +26,7 @@ use mio::{Events, Poll, Token, Waker};
 
 use self::links::Links;
 use crate::clock::Now;
-use crate::node::state::groups_thread::GroupsMailbox;
+use crate::node::state::groups_thread::{GroupsMail, GroupsThread};
 use crate::node::state::pubsub;
 use crate::node::state::script_thread::JobOwner;
 use crate::node::state::shared::Shared;
@@ -44,14 +44,14 @@ const WAKER: Token = Token(0);
 /// The most events that one call takes from the system.
 const EVENTS: usize = 64;
 
-/// What the thread waits on, and its mailbox.
+/// What the thread waits on, and the way to it.
 ///
 /// # Errors
 /// The system has no descriptors for them.
-pub fn prepare() -> io::Result<(Poll, Arc<GroupsMailbox>)> {
+pub fn prepare() -> io::Result<(Poll, Arc<GroupsThread>)> {
     let poll = Poll::new()?;
-    let mailbox = GroupsMailbox::new(Waker::new(poll.registry(), WAKER)?);
-    Ok((poll, Arc::new(mailbox)))
+    let thread = GroupsThread::new(Waker::new(poll.registry(), WAKER)?);
+    Ok((poll, Arc::new(thread)))
 }
 
 /// Serves until the node ends.
@@ -71,25 +71,26 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
 }
 
 fn serve(shared: &Arc<Shared>, mut poll: Poll, groups: &mut Groups) -> io::Result<()> {
-    let (mailbox, mut events) = (&shared.groups, Events::with_capacity(EVENTS));
+    let (thread, mut events) = (&shared.groups, Events::with_capacity(EVENTS));
     let mut node = Node { shared, links: Links::new(poll.registry().try_clone()?) };
     while !shared.stop.is_set() {
-        let mail = mailbox.take();
+        let mut mail = GroupsMail::default();
+        thread.mailbox.take(&mut mail);
         mail.links.into_iter().for_each(|news| node.links.take(shared, news));
         node.links.read(shared);
         let inputs = std::mem::take(&mut node.links.inputs);
         let next_at = groups.work(&mut node, inputs.into_iter().chain(mail.inputs));
         node.links.write(shared);
-        mailbox.links.store(node.links.count(), Ordering::Relaxed);
+        thread.links.store(node.links.count(), Ordering::Relaxed);
         shared.scripts.call();
-        mailbox.wants_filled.store(groups.has_watchers(), Ordering::SeqCst);
+        thread.wants_filled.store(groups.has_watchers(), Ordering::SeqCst);
         if let Some(picture) = groups.take_picture() {
-            *mailbox.picture.lock() = Some(picture);
+            *thread.picture.lock() = Some(picture);
         }
-        let timeout = if node.links.have_work() || !mailbox.may_sleep() {
+        let timeout = if node.links.have_work() || !thread.mailbox.may_sleep() {
             Some(Duration::ZERO)
         } else {
-            mailbox.is_idle.store(groups.is_idle(), Ordering::Relaxed);
+            thread.is_idle.store(groups.is_idle(), Ordering::Relaxed);
             next_at.map(|at| shared.clock.instant(at).saturating_duration_since(Instant::now()))
         };
         match poll.poll(&mut events, timeout) {
@@ -142,7 +143,7 @@ impl GroupNode for Node<'_> {
     }
 
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle {
-        let inbox = Arc::clone(&self.shared.groups) as Arc<dyn Inbox>;
+        let inbox = Arc::clone(&self.shared.groups.mailbox) as Arc<dyn Inbox>;
         self.shared.core.ask(vec![(request, ReplyTo { inbox, ticket, deadline })])[0]
     }
 

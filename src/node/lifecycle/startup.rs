@@ -37,9 +37,10 @@ use crate::node::process::supervisor::Supervisor;
 use crate::node::server_commands::config_set::level_name;
 use crate::node::server_commands::members::differing_peers;
 use crate::node::state::core::Core;
-use crate::node::state::groups_thread::GroupsMailbox;
+use crate::node::state::groups_thread::GroupsThread;
 use crate::node::state::member_changes::PendingMemberChanges;
 use crate::node::state::queues::{ApplyJob, Queues, SnapshotWork, WalWork};
+use crate::node::state::script_thread::ScriptThread;
 use crate::node::state::shared::{Shared, spawn};
 use crate::node::state::subscriptions::PubSub;
 use crate::node::state::sweep_alarm::SweepAlarm;
@@ -100,7 +101,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         founders,
         member_changes: PendingMemberChanges::default(),
         clients,
-        scripts: Arc::default(),
+        scripts: ScriptThread::default(),
         groups,
         pubsub: PubSub::default(),
         statistics: statistics(&server_info),
@@ -160,12 +161,12 @@ fn means(config: &mut Config, listener: &TcpListener) -> Result<Means, Fatal> {
 }
 
 /// The shell, and the two ends of the way by which its errands reach the thread `groups`.
-fn shell(replica: Replica, writer: &Writer) -> Result<(Shell, Poll, Arc<GroupsMailbox>), Fatal> {
-    let (poll, mailbox) =
+fn shell(replica: Replica, writer: &Writer) -> Result<(Shell, Poll, Arc<GroupsThread>), Fatal> {
+    let (poll, thread) =
         groups::prepare().map_err(|e| Fatal::Io(format!("cannot wait for other groups: {e}")))?;
     let mut shell = Shell::new(replica, writer.store());
-    shell.send_errands_to(Arc::clone(&mailbox) as _);
-    Ok((shell, poll, mailbox))
+    shell.send_errands_to(Arc::clone(&thread) as _);
+    Ok((shell, poll, thread))
 }
 
 fn random() -> Result<Rng, Fatal> {

@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::groups_thread::GroupsMailbox;
+use super::groups_thread::GroupsThread;
 use crate::clock::{Clock, Now};
 use crate::node::clients::registry::ConnectedClient;
+use crate::node::threading::mailbox::{Mail, Mailbox};
 use crate::protocol::{Job, JobEnd, Reply};
 use crate::service::groups::GroupInput;
-use crate::service::{Answer, Inbox, Task, Ticket};
+use crate::service::{Answer, Task, Ticket};
 use crate::types::Rejected;
 use crate::types::libraries::Libraries;
 
@@ -29,7 +30,7 @@ pub enum JobOwner {
     /// A client of this node.
     Client(Arc<ConnectedClient>),
     /// A call of another node.
-    Call(Arc<GroupsMailbox>, Ticket),
+    Call(Arc<GroupsThread>, Ticket),
 }
 
 impl JobOwner {
@@ -40,19 +41,18 @@ impl JobOwner {
                 *client.job_end.lock() = Some(end);
                 Some(client)
             }
-            JobOwner::Call(mailbox, ticket) => {
-                mailbox.give(GroupInput::JobEnded(ticket, end));
+            JobOwner::Call(groups, ticket) => {
+                groups.give(GroupInput::JobEnded(ticket, end));
                 None
             }
         }
     }
 }
 
-/// Jobs and answers on their way to the thread.
+/// What other threads tell the thread `script`, and what it tells them.
 #[derive(Default)]
-pub struct ScriptMailbox {
-    pub mail: Mutex<Mail>,
-    pub has_come: Condvar,
+pub struct ScriptThread {
+    pub mailbox: Arc<Mailbox<ScriptMail, Condvar>>,
     state: AtomicU8,
     /// The function that runs: when it has begun, and the first words of its call.
     function: Mutex<Option<(Now, Vec<Vec<u8>>)>>,
@@ -62,45 +62,42 @@ pub struct ScriptMailbox {
     pub lua_bytes: AtomicU64,
 }
 
+/// Jobs and answers on their way to the thread.
 #[derive(Default)]
-pub struct Mail {
+pub struct ScriptMail {
     pub jobs: Vec<(Now, JobOwner, Job)>,
     pub answers: Vec<(Ticket, Answer)>,
     /// True while the thread could run no new job: then only an answer wakes it.
     pub is_full: bool,
-    pub is_closed: bool,
 }
 
-impl Inbox for ScriptMailbox {
-    fn put(&self, ticket: Ticket, answer: Answer) -> bool {
-        self.mail.lock().answers.push((ticket, answer));
-        true
+impl Mail for ScriptMail {
+    const OWNER: &str = "the thread that runs scripts";
+
+    fn has_work(&self) -> bool {
+        let ScriptMail { jobs, answers, is_full } = self;
+        !answers.is_empty() || (!jobs.is_empty() && !is_full)
     }
 
-    fn wake(&self) {
-        self.has_come.notify_one();
+    fn add_answer(&mut self, ticket: Ticket, answer: Answer) {
+        self.answers.push((ticket, answer));
     }
 }
 
-impl ScriptMailbox {
-    /// Takes a job. The thread does not see it before [`ScriptMailbox::call`].
+impl ScriptThread {
+    /// Takes a job. The thread does not see it before [`ScriptThread::call`].
     pub fn submit(&self, now: Now, owner: JobOwner, job: Job) {
-        let mut mail = self.mail.lock();
-        match mail.is_closed {
-            true => _ = owner.tell(JobEnd::Unserved(Rejected::Stopping.into())),
-            false => mail.jobs.push((now, owner, job)),
+        let staged = self.mailbox.try_stage(owner, |mail, owner| mail.jobs.push((now, owner, job)));
+        if let Err(owner) = staged {
+            // A client needs no wake-up: it submits in its own turn, and looks for the end in it.
+            owner.tell(JobEnd::Unserved(Rejected::Stopping.into()));
         }
     }
 
     /// Wakes the thread if it can run submitted jobs. A loop calls it once for all its clients, so
     /// that they share a round.
     pub fn call(&self) {
-        let mail = self.mail.lock();
-        let is_needed = !mail.jobs.is_empty() && !mail.is_full;
-        drop(mail);
-        if is_needed {
-            self.wake();
-        }
+        self.mailbox.wake_for_work();
     }
 
     /// Records what the interpreter runs from now on.
@@ -154,7 +151,6 @@ impl ScriptMailbox {
 
     /// Ends the thread. It answers all jobs that it has.
     pub fn close(&self) {
-        self.mail.lock().is_closed = true;
-        self.wake();
+        self.mailbox.close();
     }
 }

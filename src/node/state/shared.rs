@@ -13,10 +13,10 @@ use crossbeam_channel::Sender;
 use parking_lot::{Mutex, RwLock};
 
 use super::core::Core;
-use super::groups_thread::GroupsMailbox;
+use super::groups_thread::GroupsThread;
 use super::member_changes::PendingMemberChanges;
 use super::queues::SnapshotWork;
-use super::script_thread::ScriptMailbox;
+use super::script_thread::ScriptThread;
 use super::subscriptions::PubSub;
 use super::sweep_alarm::SweepAlarm;
 use crate::clock::Clock;
@@ -90,9 +90,9 @@ pub(crate) struct Shared {
     /// The subscriptions of the clients.
     pub pubsub: PubSub,
     /// The way to the thread that runs scripts.
-    pub scripts: Arc<ScriptMailbox>,
+    pub scripts: ScriptThread,
     /// The way to the thread that talks with other groups.
-    pub groups: Arc<GroupsMailbox>,
+    pub groups: Arc<GroupsThread>,
     /// The latest changes of keys. The apply thread adds to them.
     pub feed: RwLock<Feed>,
     /// The statistics of commands.

@@ -3,9 +3,11 @@
 //! | file | idea |
 //! |---|---|
 //! | `pool` | the threads that serve connections |
+//! | `mailbox` | mail for a thread, which is woken only if it sleeps |
 //! | `waiter` | the inbox of a thread that waits for one answer |
 //! | `stop` | the end of a node: its flag, its cause, and the sockets to shut down |
 
+pub mod mailbox;
 pub mod pool;
 pub mod stop;
 pub mod waiter;

@@ -3,7 +3,6 @@
 //! One interpreter serves all clients of a node, as in Redis. While it computes, all other commands
 //! go on.
 
-use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +12,7 @@ use crate::clock::Now;
 use crate::node::clients::registry::ConnectedClient;
 use crate::node::server_commands;
 use crate::node::state::pubsub;
-use crate::node::state::script_thread::{JobOwner, Mail};
+use crate::node::state::script_thread::{JobOwner, ScriptMail};
 use crate::node::state::shared::Shared;
 use crate::protocol::{Question, Reply};
 use crate::service::{
@@ -27,36 +26,29 @@ const MESSAGE_BYTES_MAX: usize = 1 << 10;
 
 /// Runs scripts until the mailbox is closed.
 pub fn run(shared: &Arc<Shared>) {
-    let (mailbox, mut shell) = (&shared.scripts, NodeShell(shared));
+    let (thread, mut shell) = (&shared.scripts, NodeShell(shared));
     let node: Rc<dyn ScriptNode> = Rc::new(Node(Arc::clone(shared)));
     let mut scripts = Scripts::new(shared.config.request_timeout);
-    let mut taken = Mail::default();
-    while !taken.is_closed {
-        let mut mail = mailbox.mail.lock();
-        mail.is_full = !scripts.has_room();
-        let has_jobs = !mail.jobs.is_empty() && !mail.is_full;
-        if !has_jobs && mail.answers.is_empty() && !mail.is_closed && !scripts.has_round() {
-            match scripts.deadline() {
-                Some(at) => _ = mailbox.has_come.wait_until(&mut mail, shared.clock.instant(at)),
-                None => mailbox.has_come.wait(&mut mail),
-            }
+    let (mut taken, mut is_open) = (ScriptMail::default(), true);
+    while is_open {
+        if !scripts.has_round() {
+            thread.mailbox.with_mail(|mail| mail.is_full = !scripts.has_room());
+            thread.mailbox.sleep(scripts.deadline().map(|at| shared.clock.instant(at)));
         }
-        mem::swap(&mut mail.jobs, &mut taken.jobs);
-        mem::swap(&mut mail.answers, &mut taken.answers);
-        taken.is_closed = mail.is_closed;
-        drop(mail);
+        is_open = thread.mailbox.take(&mut taken);
         taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
         for (ticket, answer) in taken.answers.drain(..) {
             scripts.answered(shared.clock.now(), &shared.store, ticket, answer);
         }
-        mailbox.conflicts.store(scripts.conflicts(), Ordering::Relaxed);
+        thread.conflicts.store(scripts.conflicts(), Ordering::Relaxed);
         // These clients must not wait for the next round, which may be long.
         hand_over(shared, &mut scripts);
-        match taken.is_closed {
-            true => scripts.refuse_all(),
-            false => scripts.work(&node, &mut shell),
+        if is_open {
+            scripts.work(&node, &mut shell);
+        } else {
+            scripts.refuse_all();
         }
-        mailbox.lua_bytes.store(scripts.lua_bytes() as u64, Ordering::Relaxed);
+        thread.lua_bytes.store(scripts.lua_bytes() as u64, Ordering::Relaxed);
         hand_over(shared, &mut scripts);
     }
 }
@@ -74,7 +66,7 @@ struct NodeShell<'a>(&'a Shared);
 
 impl ScriptShell for NodeShell<'_> {
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle {
-        let inbox = Arc::clone(&self.0.scripts) as Arc<dyn Inbox>;
+        let inbox = Arc::clone(&self.0.scripts.mailbox) as Arc<dyn Inbox>;
         self.0.core.ask(vec![(request, ReplyTo { inbox, ticket, deadline })])[0]
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use mio::Events;
 
 use super::PATIENCE;
-use crate::node::clients::mailbox::Mail;
+use crate::node::clients::mailbox::LoopMail;
 use crate::node::frontend::loops::PollLoop;
 use crate::node::state::core::Core;
 use crate::node::state::shared::Shared;
@@ -119,8 +119,8 @@ impl<'a> Player<'a> {
 
     /// Takes the answers that have come. Returns the number of answers to cancelled requests.
     fn take_mail(&mut self) -> usize {
-        let mut mail = Mail::default();
-        self.idle.mailbox.empty_into(&mut mail);
+        let mut mail = LoopMail::default();
+        self.idle.mailbox.take(&mut mail);
         let mut late = 0;
         for (ticket, answer) in mail.answers {
             match self.coalescer.answered(ticket, answer) {
