@@ -5,7 +5,7 @@
 //! - In a run with a write, these commands execute where the log is applied. There every client
 //!   waits for the entries before its own. So one entry holds at most [`EFFORT_MAX`] of work, and a
 //!   longer pipeline is proposed in portions. A node proposes few such portions at a time
-//!   ([`NodeView::effort_permit`](super::NodeView::effort_permit)).
+//!   ([`Throttling::effort_permit`](super::Throttling::effort_permit)).
 //! - Without a write, they execute on the client's thread. After the same amount of work, other
 //!   clients of that thread get their turn.
 //!

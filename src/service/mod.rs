@@ -21,7 +21,7 @@
 //! | file | idea |
 //! |---|---|
 //! | `driver` | one client: its session's work becomes requests, answers become replies |
-//! | `node_view` | the node as the driver sees it |
+//! | `node_view` | the node as the driver sees it, one trait for each job |
 //! | `deletion` | a long DEL, in parts |
 //! | `effort` | commands that read long values, in portions |
 //! | `coalescer` | joins the requests of a loop's clients into one, splits its answer among them |
@@ -74,7 +74,11 @@ pub use driver::{Next, SessionDriver, wrong_password_delay};
 pub use feed::{Compacted, Feed, Followed, Following, Page};
 pub use gathering::Gathering;
 pub use groups::{Errand, ErrandBox};
-pub use node_view::{AwaitedEntry, EFFORTS_MAX, EffortPermit, Kind, NodeView, Signal};
+pub use node_view::{
+    Administration, AwaitedEntry, BlockingPops, EFFORTS_MAX, EffortPermit, KeyTracking, Kind,
+    Monitoring, NodeCommands, NodeState, NodeView, Prefetching, Signal, StoreReads, Throttling,
+    WakeUps,
+};
 pub use notifications::notify;
 pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;

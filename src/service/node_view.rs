@@ -1,4 +1,7 @@
-//! [`NodeView`]: the node as the drivers of clients see it.
+//! [`NodeView`]: the node as the drivers of clients see it, with one trait for each job.
+//!
+//! No method has a default. So a new one makes the server, the simulator and the tests each say
+//! what they do. The simulator's omissions stand in `testing/sim/left_out.rs`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -58,8 +61,37 @@ pub enum Signal {
     Permit,
 }
 
-/// The node as a driver sees it: its state, and reads that need no waiting.
-pub trait NodeView {
+/// The node as a driver sees it. A type that implements all of these traits is one.
+pub trait NodeView:
+    NodeState
+    + StoreReads
+    + NodeCommands
+    + BlockingPops
+    + WakeUps
+    + Throttling
+    + Administration
+    + KeyTracking
+    + Monitoring
+    + Prefetching
+{
+}
+
+impl<T> NodeView for T where
+    T: NodeState
+        + StoreReads
+        + NodeCommands
+        + BlockingPops
+        + WakeUps
+        + Throttling
+        + Administration
+        + KeyTracking
+        + Monitoring
+        + Prefetching
+{
+}
+
+/// The clocks of the node, and its state in the cluster.
+pub trait NodeState {
     /// The present moment.
     fn now(&self) -> Now;
 
@@ -68,9 +100,7 @@ pub trait NodeView {
 
     /// The moment at which the client's turn began. All input that the client executes now had
     /// arrived by then.
-    fn turn(&self) -> Now {
-        self.now()
-    }
+    fn turn(&self) -> Now;
 
     /// The node that leads, if one is known.
     fn leader(&self) -> Option<NodeId>;
@@ -78,6 +108,28 @@ pub trait NodeView {
     /// The replica's state at this moment.
     fn status(&self) -> Status;
 
+    /// The cluster's feature level.
+    fn level(&self) -> Level;
+
+    /// True while a new cluster waits for its first feature level.
+    fn awaits_level(&self) -> bool;
+
+    /// The index that the store must reach before this node knows the state of its cluster: see
+    /// [`Replica::awaited`](crate::replica::Replica::awaited). `None` once it has.
+    fn awaited(&self) -> Option<Index>;
+
+    /// Checks that a version may enter the log: see [`Shell::trust`](super::Shell::trust).
+    ///
+    /// # Errors
+    /// The reason why the version may not travel into the log now.
+    fn trust(&self, version: Version) -> Result<(), Rejected>;
+
+    /// True once the node is asked to stop. That ends all waits.
+    fn is_stopping(&self) -> bool;
+}
+
+/// Reads that need no waiting.
+pub trait StoreReads {
     /// Executes a read on the store as of the last applied entry. `clock` is this node's.
     fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome;
 
@@ -85,165 +137,132 @@ pub trait NodeView {
     fn read_local(&self, command: &Command<'_>, clock: UnixTime) -> Outcome;
 
     /// The store, for reads of all keys in parts, so that other clients get their turn in between.
-    /// `None` if [`NodeView::read`] and [`NodeView::read_local`] do such reads at once.
-    fn store(&self) -> Option<&Store> {
-        None
-    }
-
-    /// Prefetches the memory of the keys of these encoded reads, which are about to be executed.
-    fn prefetch(&self, _commands: &[u8]) {}
-
-    /// True if so many clients share this turn that their keys are worth a common prefetch.
-    fn is_in_crowd(&self) -> bool {
-        false
-    }
-
-    /// A permit for long work. `None` while other clients have all of them ([`EFFORTS_MAX`]): then
-    /// [`Signal::Permit`] follows.
-    fn effort_permit(&self) -> Option<EffortPermit> {
-        Some(Arc::new(()))
-    }
-
-    /// Lets the next such event wake the client. Call it before each look at the state that the
-    /// client waits for: an event after the look must not be missed.
-    fn wake_at(&self, _: &Signal) {}
-
-    /// Counts the client as blocked until [`NodeView::end_wait`], while it waits for an answer.
-    fn block(&self) {}
-
-    /// The client no longer waits for an event.
-    fn end_wait(&self) {}
-
-    /// How CLIENT UNBLOCK has ended the client's wait, if it has.
-    fn unblocked(&self) -> Option<Unblocked> {
-        None
-    }
-
-    /// True once the node is asked to stop. That ends all waits.
-    fn is_stopping(&self) -> bool {
-        false
-    }
-
-    /// True if clients stand in line for any of these keys.
-    fn have_line(&self, _: &[Key]) -> bool {
-        false
-    }
-
-    /// Puts the client in line for a pop. The node wakes it once it is served.
-    fn line_up(&self, _: &Arc<BlockingPop>) -> Place {
-        0
-    }
-
-    /// See [`WaitingPops::state`](super::WaitingPops::state).
-    fn pop_state(&self, _: Place, _is_over: bool) -> PopState {
-        PopState::Nothing
-    }
-
-    /// See [`WaitingPops::leave`](super::WaitingPops::leave).
-    fn leave_line(&self, _: Place) {}
-
-    /// Hands the client's job to the node's [`Scripts`](super::Scripts). The node wakes the client
-    /// once the job has ended.
-    fn submit(&self, _: Job) {}
-
-    /// Takes the end of that job, if it has come.
-    fn job_end(&self) -> Option<JobEnd> {
-        Some(JobEnd::Overdue)
-    }
-
-    /// Tells the clients that track these keys that they have changed.
-    fn invalidate(&self, _: &[Key]) {}
+    /// `None` if [`StoreReads::read`] and [`StoreReads::read_local`] do such reads at once.
+    fn store(&self) -> Option<&Store>;
 
     /// The undrained eventual writes to the keys of these encoded commands, themselves encoded as
     /// commands, and their highest version.
     fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version);
 
-    /// See [`Shell::trust`](super::Shell::trust).
-    ///
-    /// # Errors
-    /// The reason why the version may not travel into the log now.
-    fn trust(&self, version: Version) -> Result<(), Rejected>;
+    /// The latest changes of keys. `None` if the node does not keep them: see
+    /// [`Feed::page`](super::Feed::page).
+    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>>;
+}
 
+/// Commands that the node executes for the client: questions, subscriptions and scripts.
+pub trait NodeCommands {
     /// Answers a question about the node. The driver itself answers WAIT, CHANGES and `Listen`.
     fn answer(&self, profile: &Profile, question: &Question) -> Reply;
 
-    /// The latest changes of keys. `None` if the node does not keep them: see
-    /// [`Feed::page`](super::Feed::page).
-    fn changes(&self, _: Option<Index>, _count: usize) -> Option<Result<Page, Compacted>> {
-        None
-    }
-
-    /// Works on a change of the members. Returns the reply once the change is made or has failed;
-    /// until then, ask again.
-    fn change_members(&self, _: &MemberChange) -> Option<Reply> {
-        Some(Reply::error("ERR the members of this node do not change"))
-    }
-
     /// Changes the subscriptions of the client. Calls `say` for each message that was published to
     /// it before the change.
-    fn listen(&self, _: &Listening, _say: &mut dyn FnMut(&Push)) {}
+    fn listen(&self, listening: &Listening, say: &mut dyn FnMut(&Push));
 
-    /// Registers the keys of a run that the client, which tracks keys, is about to execute.
-    fn track(&self, _: &RunKeys) {}
+    /// Hands the client's job to the node's [`Scripts`](super::Scripts). The node wakes the client
+    /// once the job has ended.
+    fn submit(&self, job: Job);
 
-    /// Ends a tracked run with writes, whose outcomes the client has: see
-    /// [`TrackedKeys::end_writes`](super::TrackedKeys::end_writes).
-    fn end_tracked_writes(&self, _own: &[ChangeSource]) {}
+    /// Takes the end of that job, if it has come.
+    fn job_end(&self) -> Option<JobEnd>;
+}
 
-    /// True while a client uses MONITOR.
-    fn is_monitored(&self) -> bool {
-        false
-    }
+/// The queues of clients that wait for elements: BLPOP and its relatives.
+pub trait BlockingPops {
+    /// True if clients stand in line for any of these keys.
+    fn have_line(&self, keys: &[Key]) -> bool;
 
-    /// True from HOTKEYS START to the end of that count.
-    fn counts_keys(&self) -> bool {
-        false
-    }
+    /// Puts the client in line for a pop. The node wakes it once it is served.
+    fn line_up(&self, pop: &Arc<BlockingPop>) -> Place;
+
+    /// The state of the client's pop: see [`WaitingPops::state`](super::WaitingPops::state).
+    fn pop_state(&self, place: Place, is_over: bool) -> PopState;
+
+    /// Takes the client out of line: see [`WaitingPops::leave`](super::WaitingPops::leave).
+    fn leave_line(&self, place: Place);
+}
+
+/// Waits for a [`Signal`], and their end by CLIENT UNBLOCK.
+pub trait WakeUps {
+    /// Lets the next such event wake the client. Call it before each look at the state that the
+    /// client waits for: an event after the look must not be missed.
+    fn wake_at(&self, signal: &Signal);
+
+    /// Counts the client as blocked until [`WakeUps::end_wait`], while it waits for an answer.
+    fn block(&self);
+
+    /// The client no longer waits for an event.
+    fn end_wait(&self);
+
+    /// How CLIENT UNBLOCK has ended the client's wait, if it has.
+    fn unblocked(&self) -> Option<Unblocked>;
+}
+
+/// The limits of the node that hold back or refuse a command before it is proposed.
+pub trait Throttling {
+    /// A permit for long work. `None` while other clients have all of them ([`EFFORTS_MAX`]): then
+    /// [`Signal::Permit`] follows.
+    fn effort_permit(&self) -> Option<EffortPermit>;
 
     /// True while this node, or another live one, has no memory for more data.
-    fn memory_is_full(&self) -> bool {
-        false
-    }
+    fn memory_is_full(&self) -> bool;
+}
 
-    /// The cluster's feature level.
-    fn level(&self) -> Level {
-        Level::NEWEST
-    }
-
-    /// True while a new cluster waits for its first feature level.
-    fn awaits_level(&self) -> bool {
-        false
-    }
-
-    /// The index that the store must reach before this node knows the state of its cluster: see
-    /// [`Replica::awaited`](crate::replica::Replica::awaited). `None` once it has.
-    fn awaited(&self) -> Option<Index> {
-        None
-    }
-
-    /// Counts commands that were refused because memory was full.
-    fn count_refused_for_memory(&self, _commands: u64) {}
-
-    /// Counts a piece of work.
-    fn count(&self, _kind: Kind) {}
-
-    /// Counts answered commands. `awaited`: the entry that the latest of them have waited for.
-    fn count_answered(&self, _: &Profile, _: &Answered, _awaited: Option<AwaitedEntry>) {}
-
-    /// The client has no more requests. The node may take answered commands that are not due yet.
-    fn rest(&self, _: &Profile, _: &mut Answered) {}
+/// MEMBER, CLIENT PAUSE and CLIENT KILL.
+pub trait Administration {
+    /// Works on a change of the members. Returns the reply once the change is made or has failed;
+    /// until then, ask again.
+    fn change_members(&self, change: &MemberChange) -> Option<Reply>;
 
     /// The time until which CLIENT PAUSE holds back this work, if it does. The node wakes the
     /// client if the pause ends earlier.
-    fn paused_until(&self, _work: &Work) -> Option<Now> {
-        None
-    }
+    fn paused_until(&self, work: &Work) -> Option<Now>;
 
     /// True once the client has closed its own connection with CLIENT KILL.
-    fn has_closed_itself(&self) -> bool {
-        false
-    }
+    fn has_closed_itself(&self) -> bool;
+}
+
+/// Client-side caching: CLIENT TRACKING.
+pub trait KeyTracking {
+    /// Registers the keys of a run that the client, which tracks keys, is about to execute.
+    fn track(&self, run: &RunKeys);
+
+    /// Ends a tracked run with writes, whose outcomes the client has: see
+    /// [`TrackedKeys::end_writes`](super::TrackedKeys::end_writes).
+    fn end_tracked_writes(&self, own: &[ChangeSource]);
+
+    /// Tells the clients that track these keys that they have changed.
+    fn invalidate(&self, keys: &[Key]);
+}
+
+/// Statistics, MONITOR and HOTKEYS.
+pub trait Monitoring {
+    /// True while a client uses MONITOR.
+    fn is_monitored(&self) -> bool;
+
+    /// True from HOTKEYS START to the end of that count.
+    fn counts_keys(&self) -> bool;
+
+    /// Counts a piece of work.
+    fn count(&self, kind: Kind);
+
+    /// Counts answered commands. `awaited`: the entry that the latest of them have waited for.
+    fn count_answered(&self, profile: &Profile, answered: &Answered, awaited: Option<AwaitedEntry>);
+
+    /// The client has no more requests. The node may take answered commands that are not due yet.
+    fn rest(&self, profile: &Profile, answered: &mut Answered);
+
+    /// Counts commands that were refused because memory was full.
+    fn count_refused_for_memory(&self, commands: u64);
 
     /// Reports a wrong password of the client.
-    fn note_wrong_password(&self) {}
+    fn note_wrong_password(&self);
+}
+
+/// Hints for the processor's cache. They change no reply.
+pub trait Prefetching {
+    /// Prefetches the memory of the keys of these encoded reads, which are about to be executed.
+    fn prefetch(&self, commands: &[u8]);
+
+    /// True if so many clients share this turn that their keys are worth a common prefetch.
+    fn is_in_crowd(&self) -> bool;
 }

@@ -20,15 +20,22 @@ use super::limits::tight;
 use nodesync::clock::Now;
 use nodesync::codec::Reader;
 use nodesync::protocol::{
-    Access, Awaited, Limits, Parameters, Password, Profile, Question, Reply, ServerInfo, Session,
+    Access, Answered, Awaited, BlockingPop, Job, JobEnd, Limits, Listening, Parameters, Password,
+    Profile, Push, Question, Reply, RunKeys, ServerInfo, Session, Unblocked, Work,
 };
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
-use nodesync::service::{Answer, Next, NodeView, Request, SessionDriver};
+use nodesync::service::{
+    Administration, Answer, AwaitedEntry, BlockingPops, ChangeSource, Compacted, EffortPermit,
+    KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, Place, PopState,
+    Prefetching, Request, SessionDriver, Signal, StoreReads, Throttling, WakeUps,
+};
+use nodesync::store::Store;
 use nodesync::store::Writer;
 use nodesync::types::{
-    Aspect, Command, Consistency, Database, Edit, Endpoints, Failure, KeyState, LcsForm, Lifetime,
-    NodeId, Outcome, Rejected, UnixTime, Unserved, Value, Version, When, Write,
+    Aspect, Command, Consistency, Database, Edit, Endpoints, Failure, Index, Key, KeyState,
+    LcsForm, Level, Lifetime, MemberChange, NodeId, Outcome, Rejected, UnixTime, Unserved, Value,
+    Version, When, Write,
 };
 
 use super::reference::{self, Expected};
@@ -81,9 +88,17 @@ struct FakeNode<'a> {
     is_update: Cell<bool>,
 }
 
-impl NodeView for FakeNode<'_> {
+impl NodeState for FakeNode<'_> {
     fn now(&self) -> Now {
         Now(0)
+    }
+
+    fn clock(&self) -> UnixTime {
+        UnixTime(1_700_000_000_000)
+    }
+
+    fn turn(&self) -> Now {
+        self.now()
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -94,10 +109,28 @@ impl NodeView for FakeNode<'_> {
         self.status.clone()
     }
 
-    fn clock(&self) -> UnixTime {
-        UnixTime(1_700_000_000_000)
+    fn level(&self) -> Level {
+        Level::NEWEST
     }
 
+    fn awaits_level(&self) -> bool {
+        false
+    }
+
+    fn awaited(&self) -> Option<Index> {
+        None
+    }
+
+    fn trust(&self, _: Version) -> Result<(), Rejected> {
+        Ok(())
+    }
+
+    fn is_stopping(&self) -> bool {
+        false
+    }
+}
+
+impl StoreReads for FakeNode<'_> {
     fn read(&self, command: &Command<'_>, _: UnixTime) -> Outcome {
         self.read_as(b's', command)
     }
@@ -106,18 +139,120 @@ impl NodeView for FakeNode<'_> {
         self.read_as(b'l', command)
     }
 
+    fn store(&self) -> Option<&Store> {
+        None
+    }
+
     fn undrained(&self, _: &[u8]) -> (Vec<u8>, Version) {
         self.is_update.set(true);
         (Vec::new(), Version::default())
     }
 
-    fn trust(&self, _: Version) -> Result<(), Rejected> {
-        Ok(())
+    fn changes(&self, _: Option<Index>, _: usize) -> Option<Result<Page, Compacted>> {
+        None
     }
+}
 
+impl NodeCommands for FakeNode<'_> {
     fn answer(&self, _: &Profile, question: &Question) -> Reply {
         self.trace.borrow_mut().extend(format!("?{question:?}").into_bytes());
         answer(question)
+    }
+
+    fn listen(&self, _: &Listening, _: &mut dyn FnMut(&Push)) {}
+
+    fn submit(&self, _: Job) {}
+
+    fn job_end(&self) -> Option<JobEnd> {
+        Some(JobEnd::Overdue)
+    }
+}
+
+impl BlockingPops for FakeNode<'_> {
+    fn have_line(&self, _: &[Key]) -> bool {
+        false
+    }
+
+    fn line_up(&self, _: &Arc<BlockingPop>) -> Place {
+        0
+    }
+
+    fn pop_state(&self, _: Place, _: bool) -> PopState {
+        PopState::Nothing
+    }
+
+    fn leave_line(&self, _: Place) {}
+}
+
+impl WakeUps for FakeNode<'_> {
+    fn wake_at(&self, _: &Signal) {}
+
+    fn block(&self) {}
+
+    fn end_wait(&self) {}
+
+    fn unblocked(&self) -> Option<Unblocked> {
+        None
+    }
+}
+
+impl Throttling for FakeNode<'_> {
+    fn effort_permit(&self) -> Option<EffortPermit> {
+        Some(Arc::new(()))
+    }
+
+    fn memory_is_full(&self) -> bool {
+        false
+    }
+}
+
+impl Administration for FakeNode<'_> {
+    fn change_members(&self, _: &MemberChange) -> Option<Reply> {
+        Some(Reply::error("ERR the members of this node do not change"))
+    }
+
+    fn paused_until(&self, _: &Work) -> Option<Now> {
+        None
+    }
+
+    fn has_closed_itself(&self) -> bool {
+        false
+    }
+}
+
+impl KeyTracking for FakeNode<'_> {
+    fn track(&self, _: &RunKeys) {}
+
+    fn end_tracked_writes(&self, _: &[ChangeSource]) {}
+
+    fn invalidate(&self, _: &[Key]) {}
+}
+
+impl Monitoring for FakeNode<'_> {
+    fn is_monitored(&self) -> bool {
+        false
+    }
+
+    fn counts_keys(&self) -> bool {
+        false
+    }
+
+    fn count(&self, _: Kind) {}
+
+    fn count_answered(&self, _: &Profile, _: &Answered, _: Option<AwaitedEntry>) {}
+
+    fn rest(&self, _: &Profile, _: &mut Answered) {}
+
+    fn count_refused_for_memory(&self, _: u64) {}
+
+    fn note_wrong_password(&self) {}
+}
+
+impl Prefetching for FakeNode<'_> {
+    fn prefetch(&self, _: &[u8]) {}
+
+    fn is_in_crowd(&self) -> bool {
+        false
     }
 }
 

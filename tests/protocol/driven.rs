@@ -7,22 +7,23 @@ use std::time::Duration;
 
 use nodesync::clock::Now;
 use nodesync::protocol::{
-    Access, Awaited, Condition, Job, JobEnd, Limits, Listening, Parameters, Password, Profile,
-    Protocol, Push, Question, Reply, RunKeys, ServerInfo, Session, Shard, ShardNode, Topology,
-    Tracking,
+    Access, Answered, Awaited, BlockingPop, Condition, Job, JobEnd, Limits, Listening, Parameters,
+    Password, Profile, Protocol, Push, Question, Reply, RunKeys, ServerInfo, Session, Shard,
+    ShardNode, Topology, Tracking, Unblocked, Work,
 };
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
-    Answer, ChangeSource, Compacted, Feed, Kind, Next, NodeView, Page, Request, SessionDriver,
-    Signal,
+    Administration, Answer, AwaitedEntry, BlockingPops, ChangeSource, Compacted, EffortPermit,
+    Feed, KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, Place, PopState,
+    Prefetching, Request, SessionDriver, Signal, StoreReads, Throttling, WakeUps,
 };
-use nodesync::store::{Applied, AppliedSizes, Change, Cost, Estimate, Event, Writer};
+use nodesync::store::{Applied, AppliedSizes, Change, Cost, Estimate, Event, Store, Writer};
 use nodesync::types::groups::{SlotRange, SlotSet};
 use nodesync::types::{
-    Command, Consistency, Endpoint, Endpoints, Entry, Expiry, GroupId, Index, Key, Level, NodeId,
-    Outcome, Payload, Proposal, Record, Rejected, RequestId, Stamp, UnixTime, Unserved, Value,
-    Version, When, Write,
+    Command, Consistency, Endpoint, Endpoints, Entry, Expiry, GroupId, Index, Key, Level,
+    MemberChange, NodeId, Outcome, Payload, Proposal, Record, Rejected, RequestId, Stamp, UnixTime,
+    Unserved, Value, Version, When, Write,
 };
 
 /// The node's clock, and the time of its log.
@@ -254,23 +255,17 @@ impl FakeNode {
     }
 }
 
-impl NodeView for FakeNode {
-    fn level(&self) -> Level {
-        self.level
-    }
-
+impl NodeState for FakeNode {
     fn now(&self) -> Now {
         self.now.get()
     }
 
-    fn wake_at(&self, signal: &Signal) {
-        if matches!(signal, Signal::Replicas(_)) {
-            self.note(Action::WaitForReplicas);
-        }
-    }
-
     fn clock(&self) -> UnixTime {
         NOW
+    }
+
+    fn turn(&self) -> Now {
+        self.now()
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -281,6 +276,28 @@ impl NodeView for FakeNode {
         self.status.clone()
     }
 
+    fn level(&self) -> Level {
+        self.level
+    }
+
+    fn awaits_level(&self) -> bool {
+        false
+    }
+
+    fn awaited(&self) -> Option<Index> {
+        None
+    }
+
+    fn trust(&self, _: Version) -> Result<(), Rejected> {
+        Ok(())
+    }
+
+    fn is_stopping(&self) -> bool {
+        false
+    }
+}
+
+impl StoreReads for FakeNode {
     fn read(&self, command: &Command<'_>, _: UnixTime) -> Outcome {
         self.run_read(command)
     }
@@ -289,13 +306,35 @@ impl NodeView for FakeNode {
         self.run_read(command)
     }
 
+    fn store(&self) -> Option<&Store> {
+        None
+    }
+
     fn undrained(&self, _: &[u8]) -> (Vec<u8>, Version) {
         self.is_update.set(true);
         (Vec::new(), Version::default())
     }
 
-    fn trust(&self, _: Version) -> Result<(), Rejected> {
-        Ok(())
+    /// The latest change is that of the entry 12, and those up to 10 are no longer kept.
+    fn changes(&self, since: Option<Index>, _: usize) -> Option<Result<Page, Compacted>> {
+        let mut feed = Feed::new(1 << 10, 10);
+        let (key, value) = (Value::from(*b"k"), Some(Value::from(*b"a value")));
+        let deadline = Some(UnixTime(1_700_000_000_000));
+        feed.add(12, &[Change { value, deadline, ..Change::new(12, Event::Set, key) }]);
+        Some(feed.page(since, 1))
+    }
+}
+
+impl NodeCommands for FakeNode {
+    fn answer(&self, _: &Profile, question: &Question) -> Reply {
+        self.note_local_read();
+        self.note(Action::Ask(question.clone()));
+        self.reply(question)
+    }
+
+    fn listen(&self, listening: &Listening, _: &mut dyn FnMut(&Push)) {
+        self.note_local_read();
+        self.note(Action::Listen(listening.clone()));
     }
 
     fn submit(&self, job: Job) {
@@ -313,32 +352,65 @@ impl NodeView for FakeNode {
     fn job_end(&self) -> Option<JobEnd> {
         self.job_end.take()
     }
+}
 
-    /// Notices that a piece of work begins, so a local read before it has ended.
-    fn count(&self, _: Kind) {
-        self.note_local_read();
+impl BlockingPops for FakeNode {
+    fn have_line(&self, _: &[Key]) -> bool {
+        false
     }
 
-    fn answer(&self, _: &Profile, question: &Question) -> Reply {
-        self.note_local_read();
-        self.note(Action::Ask(question.clone()));
-        self.reply(question)
+    fn line_up(&self, _: &Arc<BlockingPop>) -> Place {
+        0
     }
 
-    /// The latest change is that of the entry 12, and those up to 10 are no longer kept.
-    fn changes(&self, since: Option<Index>, _: usize) -> Option<Result<Page, Compacted>> {
-        let mut feed = Feed::new(1 << 10, 10);
-        let (key, value) = (Value::from(*b"k"), Some(Value::from(*b"a value")));
-        let deadline = Some(UnixTime(1_700_000_000_000));
-        feed.add(12, &[Change { value, deadline, ..Change::new(12, Event::Set, key) }]);
-        Some(feed.page(since, 1))
+    fn pop_state(&self, _: Place, _: bool) -> PopState {
+        PopState::Nothing
     }
 
-    fn listen(&self, listening: &Listening, _: &mut dyn FnMut(&Push)) {
-        self.note_local_read();
-        self.note(Action::Listen(listening.clone()));
+    fn leave_line(&self, _: Place) {}
+}
+
+impl WakeUps for FakeNode {
+    fn wake_at(&self, signal: &Signal) {
+        if matches!(signal, Signal::Replicas(_)) {
+            self.note(Action::WaitForReplicas);
+        }
     }
 
+    fn block(&self) {}
+
+    fn end_wait(&self) {}
+
+    fn unblocked(&self) -> Option<Unblocked> {
+        None
+    }
+}
+
+impl Throttling for FakeNode {
+    fn effort_permit(&self) -> Option<EffortPermit> {
+        Some(Arc::new(()))
+    }
+
+    fn memory_is_full(&self) -> bool {
+        false
+    }
+}
+
+impl Administration for FakeNode {
+    fn change_members(&self, _: &MemberChange) -> Option<Reply> {
+        Some(Reply::error("ERR the members of this node do not change"))
+    }
+
+    fn paused_until(&self, _: &Work) -> Option<Now> {
+        None
+    }
+
+    fn has_closed_itself(&self) -> bool {
+        false
+    }
+}
+
+impl KeyTracking for FakeNode {
     fn track(&self, run: &RunKeys) {
         self.note_local_read();
         if !run.read.is_empty() {
@@ -351,6 +423,39 @@ impl NodeView for FakeNode {
 
     fn end_tracked_writes(&self, own: &[ChangeSource]) {
         self.note(Action::EndTrackedWrites(own.to_vec()));
+    }
+
+    fn invalidate(&self, _: &[Key]) {}
+}
+
+impl Monitoring for FakeNode {
+    fn is_monitored(&self) -> bool {
+        false
+    }
+
+    fn counts_keys(&self) -> bool {
+        false
+    }
+
+    /// Notices that a piece of work begins, so a local read before it has ended.
+    fn count(&self, _: Kind) {
+        self.note_local_read();
+    }
+
+    fn count_answered(&self, _: &Profile, _: &Answered, _: Option<AwaitedEntry>) {}
+
+    fn rest(&self, _: &Profile, _: &mut Answered) {}
+
+    fn count_refused_for_memory(&self, _: u64) {}
+
+    fn note_wrong_password(&self) {}
+}
+
+impl Prefetching for FakeNode {
+    fn prefetch(&self, _: &[u8]) {}
+
+    fn is_in_crowd(&self) -> bool {
+        false
     }
 }
 

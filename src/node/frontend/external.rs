@@ -12,7 +12,7 @@ use crate::node::clients::registry::ConnectedClient;
 use crate::node::state::admission::new_driver;
 use crate::node::state::shared::Shared;
 use crate::service::{
-    Answer, Inbox, Next, NodeView, ReplyTo, RequestHandle, SessionDriver, Ticket,
+    Answer, Inbox, Next, NodeState, ReplyTo, RequestHandle, SessionDriver, Ticket,
 };
 
 /// A client without a front end of this node. Dropping it ends the client.

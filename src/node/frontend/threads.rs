@@ -29,7 +29,7 @@ use crate::node::state::admission::{admit, is_crowded, is_strange};
 use crate::node::state::shared::Shared;
 use crate::node::threading::waiter::Waiter;
 use crate::node::web;
-use crate::service::{Next, NodeView, Request, SessionDriver};
+use crate::service::{Next, NodeState, Request, SessionDriver};
 use crate::tls::{Tls, Wire};
 
 /// Serves a client or a peer until either side ends the connection.

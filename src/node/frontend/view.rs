@@ -16,8 +16,9 @@ use crate::protocol::{
 };
 use crate::replica::Status;
 use crate::service::{
-    AwaitedEntry, ChangeSource, Compacted, EffortPermit, Kind, NodeView, Page, Place, PopState,
-    Signal,
+    Administration, AwaitedEntry, BlockingPops, ChangeSource, Compacted, EffortPermit, KeyTracking,
+    Kind, Monitoring, NodeCommands, NodeState, Page, Place, PopState, Prefetching, Signal,
+    StoreReads, Throttling, WakeUps,
 };
 use crate::store::Store;
 use crate::types::{
@@ -31,7 +32,7 @@ pub struct TurnTime {
     /// The time on the node's monotonic clock.
     pub now: Now,
     wall: UnixTime,
-    /// See [`NodeView::is_in_crowd`].
+    /// True if many clients share the turn: see [`Prefetching::is_in_crowd`].
     pub has_crowd: bool,
 }
 
@@ -52,7 +53,7 @@ pub struct ClientView<'a> {
     pub turn: TurnTime,
 }
 
-impl NodeView for ClientView<'_> {
+impl NodeState for ClientView<'_> {
     fn now(&self) -> Now {
         self.shared.clock.now()
     }
@@ -73,6 +74,29 @@ impl NodeView for ClientView<'_> {
         self.shared.core.status()
     }
 
+    fn level(&self) -> Level {
+        self.shared.core.level()
+    }
+
+    fn awaits_level(&self) -> bool {
+        self.shared.core.awaits_level()
+    }
+
+    fn awaited(&self) -> Option<Index> {
+        // A new group serves nothing before the entry that brings its layout, whichever that is.
+        self.shared.is_outside().then_some(1).or_else(|| self.shared.core.awaited())
+    }
+
+    fn trust(&self, version: Version) -> Result<(), Rejected> {
+        self.shared.core.trust(version)
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.shared.stop.wait_for(Duration::ZERO)
+    }
+}
+
+impl StoreReads for ClientView<'_> {
     fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
         self.shared.store.applied_view(clock).read(command)
     }
@@ -85,64 +109,66 @@ impl NodeView for ClientView<'_> {
         Some(&self.shared.store)
     }
 
-    fn prefetch(&self, commands: &[u8]) {
-        self.shared.store.prefetch_commands([commands]);
-    }
-
-    fn is_in_crowd(&self) -> bool {
-        self.turn.has_crowd
-    }
-
     fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
         self.shared.store.undrained(commands)
     }
 
-    fn trust(&self, version: Version) -> Result<(), Rejected> {
-        self.shared.core.trust(version)
+    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
+        let feed = self.shared.feed.read();
+        feed.is_on().then(|| feed.page(since, count))
     }
+}
 
+impl NodeCommands for ClientView<'_> {
     fn answer(&self, profile: &Profile, question: &Question) -> Reply {
         // Then CLIENT LIST includes this very command.
         self.client.publish(profile);
         server_commands::answer(self.shared, self.client, question)
     }
 
-    fn count_answered(
-        &self,
-        profile: &Profile,
-        answered: &Answered,
-        awaited: Option<AwaitedEntry>,
-    ) {
-        let ConnectedClient { id, address, .. } = **self.client;
-        let awaited = awaited.filter(|_| !answered.slow.is_empty());
-        let stops = awaited.and_then(|awaited| self.shared.core.timeline.stops(awaited));
-        self.shared.statistics.record(id, address, profile, answered, stops);
-        if !answered.shown.is_empty() {
-            pubsub::show(self.shared, address, &answered.shown);
+    fn listen(&self, listening: &Listening, say: &mut dyn FnMut(&Push)) {
+        self.shared.pubsub.listen(self.client, listening);
+        if listening.ends_tracking {
+            self.shared.core.caches.track(self.client, None, None);
+        }
+        // The first messages of a topic must come after the reply that confirms the subscription.
+        if !listening.begins {
+            self.client.pushes.take(|push| {
+                say(push);
+                true
+            });
         }
     }
 
-    fn rest(&self, profile: &Profile, answered: &mut Answered) {
-        self.client.rest(self.shared.clock.instant(self.turn.now), profile, answered);
+    fn submit(&self, job: Job) {
+        self.shared.scripts.submit(self.now(), JobOwner::Client(Arc::clone(self.client)), job);
     }
 
-    fn paused_until(&self, work: &Work) -> Option<Now> {
-        let holds = || self.shared.clients.pause.holds(|| self.now(), work);
-        let is_paused = &self.client.is_paused;
-        if holds().is_some() {
-            is_paused.store(true, Ordering::Relaxed);
-            // Whoever ends the pause wakes the clients with this flag. So look again behind it.
-            if let Some(until) = holds() {
-                return Some(until);
-            }
-        }
-        // The value is nearly always the same: then do not write to the shared cache line.
-        if is_paused.load(Ordering::Relaxed) {
-            is_paused.store(false, Ordering::Relaxed);
-        }
-        None
+    fn job_end(&self) -> Option<JobEnd> {
+        self.client.job_end.lock().take()
+    }
+}
+
+impl BlockingPops for ClientView<'_> {
+    fn have_line(&self, keys: &[Key]) -> bool {
+        self.shared.core.pops.have_line(keys)
     }
 
+    fn line_up(&self, pop: &Arc<BlockingPop>) -> Place {
+        self.client.block();
+        self.shared.core.pops.line_up(self.client, pop)
+    }
+
+    fn pop_state(&self, place: Place, is_over: bool) -> PopState {
+        self.shared.core.pops.state(place, is_over)
+    }
+
+    fn leave_line(&self, place: Place) {
+        self.shared.core.pops.leave(place);
+    }
+}
+
+impl WakeUps for ClientView<'_> {
     fn wake_at(&self, signal: &Signal) {
         if !matches!(signal, Signal::Permit) {
             self.client.block();
@@ -165,75 +191,46 @@ impl NodeView for ClientView<'_> {
             Blocked::No | Blocked::Yes => None,
         }
     }
+}
 
-    fn is_stopping(&self) -> bool {
-        self.shared.stop.wait_for(Duration::ZERO)
+impl Throttling for ClientView<'_> {
+    fn effort_permit(&self) -> Option<EffortPermit> {
+        self.shared.core.waits.permit().map(|permit| Arc::new(permit) as EffortPermit)
     }
 
-    fn have_line(&self, keys: &[Key]) -> bool {
-        self.shared.core.pops.have_line(keys)
+    fn memory_is_full(&self) -> bool {
+        self.shared.core.memory_is_full()
+    }
+}
+
+impl Administration for ClientView<'_> {
+    fn change_members(&self, change: &MemberChange) -> Option<Reply> {
+        members::change_members(self.shared, change)
     }
 
-    fn line_up(&self, pop: &Arc<BlockingPop>) -> Place {
-        self.client.block();
-        self.shared.core.pops.line_up(self.client, pop)
-    }
-
-    fn pop_state(&self, place: Place, is_over: bool) -> PopState {
-        self.shared.core.pops.state(place, is_over)
-    }
-
-    fn leave_line(&self, place: Place) {
-        self.shared.core.pops.leave(place);
-    }
-
-    fn submit(&self, job: Job) {
-        self.shared.scripts.submit(self.now(), JobOwner::Client(Arc::clone(self.client)), job);
-    }
-
-    fn job_end(&self) -> Option<JobEnd> {
-        self.client.job_end.lock().take()
-    }
-
-    fn invalidate(&self, keys: &[Key]) {
-        self.shared.core.caches.changed(keys, ChangeSource::Other);
+    fn paused_until(&self, work: &Work) -> Option<Now> {
+        let holds = || self.shared.clients.pause.holds(|| self.now(), work);
+        let is_paused = &self.client.is_paused;
+        if holds().is_some() {
+            is_paused.store(true, Ordering::Relaxed);
+            // Whoever ends the pause wakes the clients with this flag. So look again behind it.
+            if let Some(until) = holds() {
+                return Some(until);
+            }
+        }
+        // The value is nearly always the same: then do not write to the shared cache line.
+        if is_paused.load(Ordering::Relaxed) {
+            is_paused.store(false, Ordering::Relaxed);
+        }
+        None
     }
 
     fn has_closed_itself(&self) -> bool {
         self.client.closes_itself.load(Ordering::Relaxed)
     }
+}
 
-    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
-        let feed = self.shared.feed.read();
-        feed.is_on().then(|| feed.page(since, count))
-    }
-
-    fn change_members(&self, change: &MemberChange) -> Option<Reply> {
-        members::change_members(self.shared, change)
-    }
-
-    fn listen(&self, listening: &Listening, say: &mut dyn FnMut(&Push)) {
-        self.shared.pubsub.listen(self.client, listening);
-        if listening.ends_tracking {
-            self.shared.core.caches.track(self.client, None, None);
-        }
-        // The first messages of a topic must come after the reply that confirms the subscription.
-        if !listening.begins {
-            self.client.pushes.take(|push| {
-                say(push);
-                true
-            });
-        }
-    }
-
-    fn is_monitored(&self) -> bool {
-        self.shared.pubsub.is_monitored()
-    }
-
-    fn counts_keys(&self) -> bool {
-        self.shared.statistics.hot_keys.is_on()
-    }
-
+impl KeyTracking for ClientView<'_> {
     fn track(&self, run: &RunKeys) {
         self.shared.core.caches.note(self.client, run);
     }
@@ -242,33 +239,18 @@ impl NodeView for ClientView<'_> {
         self.shared.core.caches.end_writes(self.client, own);
     }
 
-    fn effort_permit(&self) -> Option<EffortPermit> {
-        self.shared.core.waits.permit().map(|permit| Arc::new(permit) as EffortPermit)
+    fn invalidate(&self, keys: &[Key]) {
+        self.shared.core.caches.changed(keys, ChangeSource::Other);
+    }
+}
+
+impl Monitoring for ClientView<'_> {
+    fn is_monitored(&self) -> bool {
+        self.shared.pubsub.is_monitored()
     }
 
-    fn memory_is_full(&self) -> bool {
-        self.shared.core.memory_is_full()
-    }
-
-    fn level(&self) -> Level {
-        self.shared.core.level()
-    }
-
-    fn awaits_level(&self) -> bool {
-        self.shared.core.awaits_level()
-    }
-
-    fn awaited(&self) -> Option<Index> {
-        // A new group serves nothing before the entry that brings its layout, whichever that is.
-        self.shared.is_outside().then_some(1).or_else(|| self.shared.core.awaited())
-    }
-
-    fn count_refused_for_memory(&self, commands: u64) {
-        self.shared.clients.refused_for_memory.fetch_add(commands, Ordering::Relaxed);
-    }
-
-    fn note_wrong_password(&self) {
-        self.shared.note_wrong_password(self.client.address.ip());
+    fn counts_keys(&self) -> bool {
+        self.shared.statistics.hot_keys.is_on()
     }
 
     fn count(&self, kind: Kind) {
@@ -280,5 +262,42 @@ impl NodeView for ClientView<'_> {
             Kind::ReadLocal => &clients.local_reads,
         };
         counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn count_answered(
+        &self,
+        profile: &Profile,
+        answered: &Answered,
+        awaited: Option<AwaitedEntry>,
+    ) {
+        let ConnectedClient { id, address, .. } = **self.client;
+        let awaited = awaited.filter(|_| !answered.slow.is_empty());
+        let stops = awaited.and_then(|awaited| self.shared.core.timeline.stops(awaited));
+        self.shared.statistics.record(id, address, profile, answered, stops);
+        if !answered.shown.is_empty() {
+            pubsub::show(self.shared, address, &answered.shown);
+        }
+    }
+
+    fn rest(&self, profile: &Profile, answered: &mut Answered) {
+        self.client.rest(self.shared.clock.instant(self.turn.now), profile, answered);
+    }
+
+    fn count_refused_for_memory(&self, commands: u64) {
+        self.shared.clients.refused_for_memory.fetch_add(commands, Ordering::Relaxed);
+    }
+
+    fn note_wrong_password(&self) {
+        self.shared.note_wrong_password(self.client.address.ip());
+    }
+}
+
+impl Prefetching for ClientView<'_> {
+    fn prefetch(&self, commands: &[u8]) {
+        self.shared.store.prefetch_commands([commands]);
+    }
+
+    fn is_in_crowd(&self) -> bool {
+        self.turn.has_crowd
     }
 }

@@ -49,6 +49,7 @@
 //! | handlers | `dispatch` | takes the next event and calls its handler |
 //! | | `lifecycle`, `turns` | a process starts and ends; its threads take turns at its shell |
 //! | | `sessions`, `loops` | real session drivers and the real coalescer |
+//! | | `left_out` | the jobs of a node that those drivers do without, and why |
 //! | | `disk_work` | the threads that write the log, snapshots and spare segments |
 //! | | `sweeps` | the thread of a leader that lets time pass in the log |
 //! | | `memory` | bounds on memory, and a client that keeps reaching them |
@@ -124,6 +125,7 @@
 //! - The sockets of the front end: readiness, partial writes, limits on connections.
 //! - The bytes of peers' frames, which `wire` fuzzes.
 //! - Commands beside reads and writes of keys: INFO, WAIT that really waits, and their like.
+//!   `left_out.rs` lists each job of a node that sessions do without, with the reason.
 //! - Damage to the end of a log, which looks like a torn write.
 //! - The identity file of a directory, and its lock.
 //! - Two faults of one disk at a time.
@@ -154,6 +156,7 @@ mod group_mutants;
 mod group_turns;
 mod groups;
 mod invariants;
+mod left_out;
 mod lifecycle;
 mod link;
 mod log_model;

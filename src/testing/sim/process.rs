@@ -166,7 +166,7 @@ impl Process {
     }
 
     /// The index that its store must reach before it serves, see
-    /// [`NodeView::awaited`](crate::service::NodeView::awaited).
+    /// [`NodeState::awaited`](crate::service::NodeState::awaited).
     pub fn awaited(&self) -> Option<Index> {
         // A new group serves nothing until it has the layout and the users of its cluster.
         let extends = self.groups.as_ref().is_some_and(|thread| thread.extends);

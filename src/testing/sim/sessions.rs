@@ -13,7 +13,8 @@ use crate::protocol::{
 };
 use crate::replica::Status;
 use crate::service::{
-    ClientAnswer, Compacted, Next, NodeView, Page, Place, PopState, Request, SessionDriver,
+    BlockingPops, ClientAnswer, Compacted, Next, NodeCommands, NodeState, Page, Place, PopState,
+    Request, SessionDriver, StoreReads,
 };
 use crate::store::Store;
 use crate::testing::sim::audience::Talk;
@@ -27,6 +28,7 @@ use crate::types::{
 };
 
 /// A driver's view of its node. It remembers local reads, which the checks look at afterwards.
+/// `left_out.rs` has the jobs of a node that it does not simulate.
 pub struct RecordingView<'a> {
     /// The node's monotonic clock and its wall clock.
     now: Now,
@@ -56,7 +58,7 @@ impl<'a> RecordingView<'a> {
     }
 }
 
-impl NodeView for RecordingView<'_> {
+impl NodeState for RecordingView<'_> {
     fn now(&self) -> Now {
         self.now
     }
@@ -65,8 +67,17 @@ impl NodeView for RecordingView<'_> {
         self.clock
     }
 
+    /// A turn takes no virtual time.
+    fn turn(&self) -> Now {
+        self.now
+    }
+
     fn leader(&self) -> Option<NodeId> {
         self.process.shell.replica().leader()
+    }
+
+    fn status(&self) -> Status {
+        self.process.shell.replica().status()
     }
 
     fn level(&self) -> Level {
@@ -77,10 +88,20 @@ impl NodeView for RecordingView<'_> {
         self.process.shell.replica().awaits_level()
     }
 
-    fn status(&self) -> Status {
-        self.process.shell.replica().status()
+    fn awaited(&self) -> Option<Index> {
+        self.process.awaited()
     }
 
+    fn trust(&self, version: Version) -> Result<(), Rejected> {
+        self.process.shell.trust(self.now, version)
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.process.stopping
+    }
+}
+
+impl StoreReads for RecordingView<'_> {
     fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
         self.store.applied_view(clock).read(command)
     }
@@ -106,14 +127,12 @@ impl NodeView for RecordingView<'_> {
         self.store.undrained(commands)
     }
 
-    fn trust(&self, version: Version) -> Result<(), Rejected> {
-        self.process.shell.trust(self.now, version)
+    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
+        Some(self.process.feed.page(since, count))
     }
+}
 
-    fn awaited(&self) -> Option<Index> {
-        self.process.awaited()
-    }
-
+impl NodeCommands for RecordingView<'_> {
     /// No client asks another question: an error would show up as an unexpected reply.
     fn answer(&self, _: &Profile, question: &Question) -> Reply {
         let Question::Publish(publication) = question else {
@@ -123,16 +142,8 @@ impl NodeView for RecordingView<'_> {
         Reply::Integer(0)
     }
 
-    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
-        Some(self.process.feed.page(since, count))
-    }
-
     fn listen(&self, listening: &Listening, _: &mut dyn FnMut(&Push)) {
         self.talk.borrow_mut().push(Talk::Listen(listening.clone()));
-    }
-
-    fn is_stopping(&self) -> bool {
-        self.process.stopping
     }
 
     fn submit(&self, job: Job) {
@@ -142,7 +153,9 @@ impl NodeView for RecordingView<'_> {
     fn job_end(&self) -> Option<JobEnd> {
         self.process.job_ends.borrow_mut().remove(&self.connection)
     }
+}
 
+impl BlockingPops for RecordingView<'_> {
     fn have_line(&self, keys: &[Key]) -> bool {
         self.process.pops.borrow().have_line(keys)
     }

@@ -27,7 +27,7 @@ use crate::node::tests::harness::{config, start_as, wait_until_it_serves};
 use crate::node::tests::time::eventually;
 use crate::protocol::{Listening, Push, Reply};
 use crate::rng::Rng;
-use crate::service::NodeView;
+use crate::service::NodeCommands;
 
 /// If a client waits for longer, its loop has forgotten it.
 const PATIENCE: Duration = Duration::from_secs(30);
