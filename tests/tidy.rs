@@ -1,20 +1,25 @@
-//! The rules of the house that no compiler checks: which room may use which, where threads,
-//! sockets, files and clocks may be named, and how long lines may get. Each failure names file and
-//! line.
+//! The rules of the house that no compiler checks: which room may use which, that the modules of a
+//! room import each other in no circle, where threads, sockets, files and clocks may be named, and
+//! how long lines may get. Each failure names file and line.
 //!
 //! A file is read as tokens (`proc_macro2`), so comments and literals are out of the way and paths
 //! inside macros are seen. Test code (`#[cfg(test)]` items, files named `tests.rs` or in a folder
-//! `tests`) may use every room; lengths and leftovers count there too. Exceptions stand in one
-//! table, [`EXCEPTIONS`], with their reasons; an exception that nothing needs any more is a failure
-//! itself.
+//! `tests`) may use every room; lengths and leftovers count there too. Exceptions stand in
+//! [`EXCEPTIONS`], with their reasons, and in [`KNOWN_CIRCLES`]; an exception that nothing needs
+//! any more is a failure itself.
 //!
 //! Left out: renamed roots (`use std as s`). The length of functions is clippy's (`clippy.toml`).
+
+#[path = "tidy/circles.rs"]
+mod circles;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
+
+use circles::{Circle, circles};
 
 const COLUMNS_MAX: usize = 100;
 
@@ -188,6 +193,46 @@ const EXCEPTIONS: &[Exception] = &[
     ),
 ];
 
+/// The exceptions from the rule against circles: a folder, and exactly those of its modules that
+/// lie on a circle. No other module may join them, and one that is freed must leave the list.
+const KNOWN_CIRCLES: &[(&str, &str)] = &[
+    ("src/admin/transfer/", "json streams"),
+    ("src/client/", "cluster connection error pool"),
+    ("src/config/", "address place"),
+    (
+        "src/protocol/",
+        "admission blocking_pop caller calls command conn_state databases elements hot_keys job \
+         line monitor places reply resp work",
+    ),
+    ("src/replica/", "contract greeting message raft"),
+    ("src/script/", "convert library run"),
+    ("src/service/", "groups shell"),
+    ("src/service/groups/", "calls gateway gossip watchers"),
+    (
+        "src/store/",
+        "admission apply base collections computed cost databases garbage groups ledger overlay \
+         ranges read slot trial trial_fields walk",
+    ),
+    ("src/store/collections/", "fields repeat"),
+    ("src/store/collections/stream/", "info query"),
+    ("src/testing/linearizability/", "queue streams"),
+    (
+        "src/testing/sim/",
+        "client_loop cluster directories mutant options plan process recording report scripts \
+         sweeps words workload",
+    ),
+    ("src/testing/sim/groups/", "federation followers inspectors levels links operators ownership"),
+    ("src/tools/status/", "ask groups view"),
+    (
+        "src/types/",
+        "command database dump groups libraries members memory_limit record topic version",
+    ),
+    ("src/types/command/", "codec collection computed counter key_range outcome scripted"),
+    ("src/types/groups/", "layout step"),
+    ("src/values/", "pages prefetch tree"),
+    ("src/wal/", "data_dir disk frame recover segment snapshots"),
+];
+
 /// Signs of unfinished work; in pieces, so that this file passes.
 const LEFTOVERS: &[&str] = &[
     concat!("TO", "DO"),
@@ -203,6 +248,7 @@ struct Source {
     /// From the project's root, such as `src/wal/mod.rs`.
     name: String,
     text: String,
+    tokens: TokenStream,
     /// The paths outside of test items, each with its line.
     paths: Vec<(usize, String)>,
 }
@@ -212,8 +258,8 @@ impl Source {
         let tokens: TokenStream =
             text.parse().unwrap_or_else(|error| panic!("{name} is no Rust: {error}"));
         let mut paths = Vec::new();
-        collect_paths(tokens, "", &mut paths);
-        Source { name: name.into(), text: text.into(), paths }
+        collect_paths(tokens.clone(), "", &mut paths);
+        Source { name: name.into(), text: text.into(), tokens, paths }
     }
 
     /// True if it is part of the program, not of its tests.
@@ -365,7 +411,8 @@ fn room_of<'a>(source: &Source, path: &'a str) -> Option<&'a str> {
     LAYERS.iter().any(|(name, _)| *name == room).then_some(room)
 }
 
-/// Uses that the layers do not allow, and paths that climb more than one module.
+/// Uses that the layers do not allow, paths that climb more than one module, and globs that
+/// hide a sibling.
 fn wrong_uses(source: &Source, used: &mut BTreeSet<usize>) -> Vec<String> {
     let (name, own) = (&source.name, source.room());
     let Some((_, allowed)) = LAYERS.iter().find(|(room, _)| *room == own) else {
@@ -376,6 +423,8 @@ fn wrong_uses(source: &Source, used: &mut BTreeSet<usize>) -> Vec<String> {
     for (line, path) in &source.paths {
         if path.starts_with("super::super::") {
             wrong.push(format!("{name}:{line}: {path} climbs twice; say crate::"));
+        } else if path == "super::*" {
+            wrong.push(format!("{name}:{line}: {path} hides which siblings it uses"));
         } else if room_of(source, path).is_some_and(|room| !may_use(room))
             && !is_excepted(LAYERING, source, path, used)
         {
@@ -406,6 +455,22 @@ fn wrong_names(source: &Source, used: &mut BTreeSet<usize>) -> Vec<String> {
     wrong
 }
 
+/// Modules on a circle that `known` does not list, and listed modules that are on none.
+fn wrong_circles(program: &[&Source], known: &[(&str, &str)]) -> Vec<String> {
+    let mut listed = BTreeSet::new();
+    for (folder, modules) in known {
+        listed.extend(modules.split_whitespace().map(|module| format!("{folder}{module}")));
+    }
+    let mut wrong = Vec::new();
+    for Circle { folder, module, lines } in circles(program) {
+        if !listed.remove(&format!("{folder}{module}")) {
+            wrong.push(format!("{folder}{module} needs itself:\n  {}", lines.join("\n  ")));
+        }
+    }
+    wrong.extend(listed.iter().map(|module| format!("{module}: nothing needs this exception")));
+    wrong
+}
+
 /// Lines that are too long (by characters, as rustfmt counts), signs of unfinished work, a file
 /// that does not begin with what it is.
 fn shapeless(source: &Source) -> Vec<String> {
@@ -433,8 +498,8 @@ fn assert_none(what: &str, wrong: &[String]) {
 fn rooms_use_only_what_they_may() {
     let (sources, mut used) = (sources(), BTreeSet::new());
     let program: Vec<_> = sources.iter().filter(|source| source.is_program()).collect();
-    let mut wrong = Vec::new();
-    for source in program {
+    let mut wrong = wrong_circles(&program, KNOWN_CIRCLES);
+    for source in &program {
         wrong.extend(wrong_uses(source, &mut used));
         wrong.extend(wrong_names(source, &mut used));
     }
@@ -488,6 +553,7 @@ fn the_rules_find_what_breaks_them() {
     assert!(uses("src/wal/frame.rs", "use super::super::types::Term;"));
     assert!(!uses("src/wal/frame.rs", "use super::store::Store; use crate::wal::DataDir;"));
     assert!(uses("src/wal/mod.rs", "use super::store;"));
+    assert!(uses("src/wal/frame.rs", "use super::*;"));
     assert!(uses("src/protocol/run.rs", "fn f(x: crate::replica::Replica) {}"));
     assert!(uses("src/protocol/run.rs", "use crate::clock::Now;"));
     assert!(uses("src/testing/sim/mod.rs", "use crate::node;"));
@@ -519,4 +585,18 @@ fn the_rules_find_what_breaks_them() {
     for sign in LEFTOVERS {
         assert_eq!(shape(&format!("//!\n// {sign}(x)")), [format!("src/x.rs:2: {sign}")]);
     }
+}
+
+#[test]
+fn a_circle_needs_an_exception_and_an_exception_needs_a_circle() {
+    let wal = Source::new("src/wal/mod.rs", "");
+    let a = Source::new("src/wal/a.rs", "use super::b::B;");
+    let b = Source::new("src/wal/b.rs", "\nuse crate::wal::a::A;");
+    assert_eq!(wrong_circles(&[&wal, &a, &b], &[("src/wal/", "a b")]), [""; 0]);
+    let expected = [
+        "src/wal/b needs itself:\n  src/wal/b.rs:2: crate::wal::a::A\n  \
+         src/wal/a.rs:1: super::b::B",
+        "src/wal/c: nothing needs this exception",
+    ];
+    assert_eq!(wrong_circles(&[&wal, &a, &b], &[("src/wal/", "a c")]), expected);
 }
