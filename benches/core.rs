@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use nodesync::clock::Now;
+use nodesync::commands::{Command, Get};
 use nodesync::protocol::{ServerInfo, Session, Work};
 use nodesync::replica::log::Log;
 use nodesync::replica::{
@@ -21,8 +22,8 @@ use nodesync::rng::Rng;
 use nodesync::store::Writer;
 use nodesync::testing::MemoryDisk;
 use nodesync::types::{
-    Command, Entry, Index, NodeId, Outcome, Payload, Proposal, RequestId, SnapshotMeta, Stamp,
-    UnixTime, Version, Write,
+    Entry, Index, NodeId, Outcome, Payload, Proposal, RequestId, SnapshotMeta, Stamp, UnixTime,
+    Version, Write,
 };
 use nodesync::wal::{Disk, FileDisk, Wal, WalOptions};
 use nodesync::wire::{self, FrameReader};
@@ -340,7 +341,7 @@ fn store(criterion: &mut Criterion) {
     let store = writer.store();
     group.throughput(Throughput::Elements(1));
     group.bench_function("GET", |bencher| {
-        bencher.iter(|| store.read(&Command::Get { key: &keys[rng.below(KEYS) as usize] }));
+        bencher.iter(|| store.read(&Command::Get(Get { key: &keys[rng.below(KEYS) as usize] })));
     });
     group.finish();
 }

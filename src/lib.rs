@@ -27,12 +27,13 @@
 //! |---|---|
 //! | `types`, `codec`, `clock`, `rng` | words of every room: entries, slots, bytes, time, chance |
 //! | `values` | lists, hashes, sets, sorted sets and streams as data structures |
+//! | `commands` | the commands on data, one folder for each family: rows, parsers, operations |
 //! | `script` | the interpreter of Lua scripts, their sandbox and libraries; it uses no room |
 //! | `replica` | Raft and the eventual mode as one pure state machine: inputs in, effects out |
 //! | `store` | the replicated state: base, overlay, snapshots, the table of applied requests |
 //! | `wal` | the write-ahead log, snapshots on disk, the data directory, recovery |
 //! | `wire` | frames between peers, and their handshake |
-//! | `protocol` | client bytes to commands and replies to bytes, RESP and lines |
+//! | `protocol` | client bytes to commands and replies to bytes; the commands without data |
 //! | `service` | pure: which client waits for which answer; calls to other groups, moves of slots |
 //! | `node` | threads, channels, sockets: the only room that waits |
 //! | `testing` | the simulator, the linearizability checker, a disk in memory |
@@ -46,8 +47,8 @@
 //!
 //! ```text
 //! codec                  ←  values   ←  types
+//! types codec rng values ←  commands ←  replica  store  protocol  service
 //! types codec clock rng  ←  replica  ←  store  wal  wire
-//! types codec values     ←  protocol
 //! script                 ←  protocol  service
 //! tls                    ←  client
 //! types tls client       ←  config
@@ -102,6 +103,9 @@ pub mod clock;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod codec;
+#[cfg(feature = "server")]
+#[cfg_attr(not(house), doc(hidden))]
+pub mod commands;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod protocol;

@@ -27,25 +27,26 @@ macro_rules! borrowed_form {
         }
     };
     (enum $name:ty {
-        $($tag:literal $variant:ident $(($item:ident))? $({ $($field:ident),* })?),* $(,)?
-    }) => {
+        $($tag:literal $variant:ident $(($($item:ident),*))? $({ $($field:ident),* })?),* $(,)?
+    } $(but not $never:ident)?) => {
         impl<'a> BorrowedForm<'a> for $name {
             fn encode(&self, out: &mut Vec<u8>) {
                 match self {
-                    $(Self::$variant $(($item))? $({ $($field),* })? => {
+                    $(Self::$variant $(($($item),*))? $({ $($field),* })? => {
                         out.push($tag);
-                        $($item.encode(out);)?
+                        $($($item.encode(out);)*)?
                         $($($field.encode(out);)*)?
                     })*
+                    $(Self::$never => unreachable!("no command holds {self:?}"),)?
                 }
             }
 
             fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
                 match reader.u8(stringify!($name))? {
                     $($tag => {
-                        $(let $item = BorrowedForm::decode(reader)?;)?
+                        $($(let $item = BorrowedForm::decode(reader)?;)*)?
                         $($(let $field = BorrowedForm::decode(reader)?;)*)?
-                        Ok(Self::$variant $(($item))? $({ $($field),* })?)
+                        Ok(Self::$variant $(($($item),*))? $({ $($field),* })?)
                     })*
                     _ => Err(Malformed(stringify!($name))),
                 }
@@ -56,27 +57,34 @@ macro_rules! borrowed_form {
 
 pub(crate) use borrowed_form;
 
-macro_rules! owned {
+/// Implements [`BorrowedForm`] for types that have a [`ByteForm`].
+macro_rules! owned_form {
     ($($owned:ty),*) => {$(
         impl BorrowedForm<'_> for $owned {
+            #[inline]
             fn encode(&self, out: &mut Vec<u8>) {
-                self.put(out);
+                $crate::codec::ByteForm::put(self, out);
             }
 
+            #[inline]
             fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-                ByteForm::take(reader)
+                $crate::codec::ByteForm::take(reader)
             }
         }
     )*};
 }
 
-owned!(bool, u64, i64);
+pub(crate) use owned_form;
+
+owned_form!(bool, u8, u32, u64, i64);
 
 impl<'a> BorrowedForm<'a> for &'a [u8] {
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         put_bytes(out, self);
     }
 
+    #[inline]
     fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
         reader.bytes("bytes")
     }
@@ -100,6 +108,45 @@ impl<'a, T: BorrowedForm<'a>> BorrowedForm<'a> for Vec<T> {
     }
 
     fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
-        (0..reader.count(1, "items")?).map(|_| T::decode(reader)).collect()
+        let count = reader.count(1, "items")?;
+        // Nearly all items have four bytes or more, so a wrong count reserves little.
+        let mut items = Vec::with_capacity(count.min(reader.rest().len() / 4));
+        for _ in 0..count {
+            items.push(T::decode(reader)?);
+        }
+        Ok(items)
+    }
+}
+
+impl<'a, T: BorrowedForm<'a>> BorrowedForm<'a> for Box<T> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        T::encode(self, out);
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        T::decode(reader).map(Box::new)
+    }
+}
+
+impl<'a, A: BorrowedForm<'a>, B: BorrowedForm<'a>> BorrowedForm<'a> for (A, B) {
+    #[inline]
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.0.encode(out);
+        self.1.encode(out);
+    }
+
+    #[inline]
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        Ok((A::decode(reader)?, B::decode(reader)?))
+    }
+}
+
+impl<'a, T: BorrowedForm<'a>> BorrowedForm<'a> for [T; 2] {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.iter().for_each(|item| item.encode(out));
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        Ok([T::decode(reader)?, T::decode(reader)?])
     }
 }

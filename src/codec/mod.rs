@@ -10,7 +10,7 @@ use bytes::BufMut;
 use thiserror::Error;
 
 pub use borrowed::BorrowedForm;
-pub(crate) use borrowed::borrowed_form;
+pub(crate) use borrowed::{borrowed_form, owned_form};
 pub(crate) use form::byte_form;
 pub use form::{ByteForm, put_count};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::protocol::reply::Reply;
+use crate::commands::table::Reply;
 use crate::types::{SharedUsers, UnixTime};
 
 /// The most refusals that a node remembers (Redis: acllog-max-len).

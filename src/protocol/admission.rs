@@ -5,18 +5,19 @@
 //! and a client that listens to channels may call it. So an unauthenticated client learns which
 //! commands exist, and nothing else.
 
+use crate::commands::table::{
+    Args, ParsedCommand, Reply, level_is_unknown, no_such_database, not_allowed_yet,
+    unknown_command, users_are_unknown,
+};
+use crate::commands::{Command, LengthLimits, NodeSettings};
 use crate::protocol::access::shortened;
-use crate::protocol::args::Args;
-use crate::protocol::command::{self, CommandSpec, Denied, Handler, ParsedCommand};
+use crate::protocol::command::{self, CommandSpec, Denied, Handler};
 use crate::protocol::conn_state::{ConnState, Protocol, Standing};
 use crate::protocol::databases::{Scope, direct};
 use crate::protocol::line;
-use crate::protocol::reply::Reply;
 use crate::protocol::resp::TooLong;
 use crate::protocol::server_info::Limits;
-use crate::types::{
-    Command, Computed, Consistency, Database, Failure, Formula, Level, Query, Rejected,
-};
+use crate::types::{Consistency, Database, Failure, Level, Rejected};
 
 /// A command that the client may call.
 pub(super) struct Call<'a> {
@@ -68,7 +69,7 @@ pub(super) fn admit<'a>(conn: &ConnState, args: Args<'a>) -> Result<Call<'a>, Re
         check_rights(conn, spec, args)?;
     }
     if conn.has_lost_database && !spec.serves_without_database() {
-        return Err(Reply::error("ERR DB index is out of range").into());
+        return Err(no_such_database().into());
     }
     let mut call = Call { spec, args, mode: None };
     if matches!(spec.handler, Handler::With) {
@@ -108,7 +109,7 @@ pub(super) fn check_rights<'a>(
     args: Args<'a>,
 ) -> Result<(), Refused<'a>> {
     if !conn.knows_users && !spec.is_for_health() {
-        return Err(command::users_are_unknown().into());
+        return Err(users_are_unknown().into());
     }
     command::check(conn.profile.user.rights(), spec, args).map_err(Refused::Denied)
 }
@@ -118,7 +119,7 @@ fn find(conn: &ConnState, args: Args<'_>) -> Result<&'static CommandSpec, Reply>
     command::find(args.at(0)).ok_or_else(|| match conn.profile.protocol {
         Protocol::Line if args.is(0, "help") => line::help(args.rest(1).next()),
         Protocol::Line => Reply::error("ERR Invalid command"),
-        _ => command::unknown_command(args),
+        _ => unknown_command(args),
     })
 }
 
@@ -180,8 +181,8 @@ pub(super) fn check_level(command: &Command<'_>, conn: &ConnState) -> Result<(),
         Standing::Known => Ok(()),
         // An older node of another group could not read KEYRANGE.
         _ if command.seeks_names() && command.level() < Level::STREAMS => Ok(()),
-        Standing::Awaited => Err(command::level_is_unknown()),
-        Standing::Refused => Err(command::not_allowed_yet()),
+        Standing::Awaited => Err(level_is_unknown()),
+        Standing::Refused => Err(not_allowed_yet()),
     }
 }
 
@@ -215,33 +216,28 @@ pub(super) fn read<'a>(
     let scope = Scope { database, limits: &conn.server_info.limits, log };
     let mut parsed = read_in(spec, args, scope, names);
     if let Ok(parsed) = &mut parsed {
-        parsed.command.draw(|| conn.lot());
-        if let Command::Computed(computed) = &mut parsed.command {
-            fit_formula(computed, (spec, args), conn)?;
-        }
-        if let Some(trim) = parsed.command.trim_mut() {
-            trim.set_step(conn.server_info.config.trim_step());
+        parsed.command.configure(conn);
+        if let Command::Sort(sort) = &parsed.command
+            && conn.is_limited
+        {
+            command::check_patterns(conn.profile.user.rights(), (spec, args), &sort.options)?;
         }
     }
     parsed
 }
 
-/// Checks the rights that the patterns of SORT need, and gives a HyperLogLog this node's limit.
-fn fit_formula(
-    computed: &mut Computed<'_>,
-    request: (&CommandSpec, Args<'_>),
-    conn: &ConnState,
-) -> Result<(), Reply> {
-    match &mut computed.formula {
-        Formula::Sort(sort) if conn.is_limited => {
-            command::check_patterns(conn.profile.user.rights(), request, sort)?;
-        }
-        Formula::AddDistinct { sparse_len_max, .. } | Formula::MergeDistinct { sparse_len_max } => {
-            *sparse_len_max = conn.server_info.config.sparse_len_max();
-        }
-        _ => {}
+impl NodeSettings for ConnState {
+    fn random(&self) -> u64 {
+        self.lot()
     }
-    Ok(())
+
+    fn sparse_len_max(&self) -> u32 {
+        self.server_info.config.sparse_len_max()
+    }
+
+    fn trim_step(&self) -> u64 {
+        self.server_info.config.trim_step()
+    }
 }
 
 /// The same for any client: the command with the stored names of its keys. `names` is an empty
@@ -286,29 +282,7 @@ pub(super) fn read_within<'a>(
 
 fn fit(command: &mut Command<'_>, limits: &Limits, log: Level) -> Result<(), Reply> {
     command.suit(log);
-    command.limit_growth(limits.value_bytes_max);
-    if let Command::Edit { edit, .. } = command
-        && edit.len_min() > limits.value_bytes_max as u64
-    {
-        // The offset is valid, but beyond the limit of this node. Other nodes may have a higher
-        // one.
-        return Err(Reply::error(format!("ERR {}", Failure::TooLong)));
-    }
-    let pattern = match command {
-        Command::Keys { pattern } => pattern.len(),
-        Command::Range(range) => range.prefix.len(),
-        Command::Scan { pattern, .. }
-        | Command::Query { query: Query::Scan { pattern, .. }, .. } => {
-            pattern.map_or(0, <[u8]>::len)
-        }
-        _ => 0,
-    };
-    let bytes_max = limits.pattern_bytes_max;
-    if pattern > bytes_max {
-        let text = format!("ERR pattern of {pattern} bytes is longer than {bytes_max}");
-        return Err(Reply::error(text));
-    }
-    Ok(())
+    command.limit(LengthLimits { value: limits.value_bytes_max, pattern: limits.pattern_bytes_max })
 }
 
 #[cfg(test)]
@@ -316,6 +290,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::commands::{ChangeUser, RandomKey};
     use crate::protocol::ServerInfo;
     use crate::types::NodeId;
 
@@ -326,10 +301,10 @@ mod tests {
             (conn.level, conn.awaits_level) = (level, is_awaited);
             check_level(&command, &conn).err()
         };
-        let new = || Command::User { by: b"a", name: b"b", rules: None };
-        assert_eq!(check(new(), Level::MEMBERS, false), Some(command::not_allowed_yet()));
-        assert_eq!(check(new(), Level::FIRST, true), Some(command::level_is_unknown()));
+        let new = || Command::ChangeUser(ChangeUser { by: b"a", name: b"b", rules: None });
+        assert_eq!(check(new(), Level::MEMBERS, false), Some(not_allowed_yet()));
+        assert_eq!(check(new(), Level::FIRST, true), Some(level_is_unknown()));
         assert_eq!(check(new(), Level::USERS, false), None);
-        assert_eq!(check(Command::RandomKey, Level::FIRST, false), None);
+        assert_eq!(check(Command::RandomKey(RandomKey), Level::FIRST, false), None);
     }
 }

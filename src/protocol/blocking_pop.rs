@@ -6,11 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::codec::Reader;
-use crate::protocol::args::{Args, Span};
+use crate::commands::table::{Args, Span};
+use crate::commands::{Blocking, Command, ReadFrom};
 use crate::protocol::command::{self, CommandSpec};
 use crate::protocol::conn_state::{Account, ConnState};
-use crate::types::{Across, Awaited, Command, Key, ReadFrom, SharedUsers, StreamSource, Value};
-use crate::values::{Kind, StreamId};
+use crate::types::{Awaited, Key, SharedUsers, Value};
+use crate::values::StreamId;
 
 /// A pop that waits until one of its keys has an element. XREAD is one that takes nothing away.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,29 +53,8 @@ impl fmt::Debug for PopCall {
 impl BlockingPop {
     /// The pop that repeats a command until it has an outcome.
     pub fn new(command: &Command<'_>) -> BlockingPop {
-        let all = |keys: &[&[u8]], awaited: Awaited| {
-            keys.iter().map(|key| (Key::from(*key), awaited.clone())).unzip()
-        };
-        let ((keys, awaited), count) = match command {
-            Command::Across(Across::PopFirst { kind, keys, count, .. }) => {
-                (all(keys, Awaited::Elements(*kind)), *count)
-            }
-            Command::Across(Across::MoveElement { from, .. }) => {
-                (all(&[from.0], Awaited::Elements(Kind::List)), 1)
-            }
-            Command::Across(Across::Streams(read)) => {
-                let group = read.reader.map(|reader| Bytes::copy_from_slice(reader.group));
-                let awaited = |source: &StreamSource<'_>| match (&group, source.from) {
-                    (Some(group), _) => Awaited::Undelivered(group.clone()),
-                    (None, ReadFrom::Behind(id)) => Awaited::Behind(id),
-                    // Its first outcome brings the id: see `behind`.
-                    (None, ReadFrom::New | ReadFrom::Last) => Awaited::Behind(StreamId::MAX),
-                };
-                let sources = read.sources.iter().map(|it| (Key::from(it.key), awaited(it)));
-                (sources.unzip(), if group.is_some() { read.count } else { 0 })
-            }
-            _ => Default::default(),
-        };
+        let Blocking { keys, count } = command.blocking();
+        let (keys, awaited) = keys.into_iter().map(|(key, it)| (Key::from(key), it)).unzip();
         BlockingPop { keys, awaited, command: command.to_vec().into(), count, call: None }
     }
 
@@ -133,9 +113,9 @@ impl BlockingPop {
     /// The same XREAD behind these ids, which its first attempt has found for `$` and `+`.
     pub fn behind(&self, ids: &[Value]) -> BlockingPop {
         let mut command = self.decoded();
-        if let Command::Across(Across::Streams(read)) = &mut command {
+        if let Command::XRead(read) = &mut command {
             for (source, id) in read.sources.iter_mut().zip(ids) {
-                source.from = StreamId::parse(id, 0).map_or(source.from, ReadFrom::Behind);
+                source.from = StreamId::parse(id, 0).map_or(source.from, ReadFrom::After);
             }
         }
         BlockingPop { call: self.call.clone(), ..BlockingPop::new(&command) }

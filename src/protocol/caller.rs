@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
+use crate::commands::Command;
+use crate::commands::table::{Args, Reply, Span};
 use crate::protocol::admission::{Call, Refused, admit, check_level, read};
-use crate::protocol::args::{Args, Span};
 use crate::protocol::command::{self, CommandSpec, Handler, Response, TABLE};
 use crate::protocol::conn_state::{Account, ConnState, Protocol};
 use crate::protocol::monitor::{MonitorLine, shown};
-use crate::protocol::reply::Reply;
 use crate::protocol::server_info::{Limits, ServerInfo};
 use crate::protocol::work::Question;
 use crate::script::Stopped;
-use crate::types::{Command, Database, Level, Outcome, UnixTime};
+use crate::types::{Database, Level, Outcome, UnixTime};
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 

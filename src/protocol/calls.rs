@@ -7,12 +7,11 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::protocol::args::{Args, Span};
+use crate::commands::table::{Args, ReplyShape, Span};
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::hot_keys::KeyUse;
 use crate::protocol::line::Lines;
 use crate::protocol::monitor::MonitorLine;
-use crate::protocol::reply::ReplyShape;
 use crate::protocol::resp::{Bounds, Parser};
 use crate::types::Outcome;
 

@@ -5,15 +5,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::commands::Command;
 use crate::protocol::access::{Access, Reason, Refusal, shortened};
 use crate::protocol::calls::Calls;
 use crate::protocol::resp::Bounds;
 use crate::protocol::server_info::ServerInfo;
 use crate::protocol::topics::{Listening, Topics};
 use crate::protocol::tracking::{CHANNEL, Caching, Tracking};
-use crate::types::{
-    Command, Consistency, Database, EndpointKind, Level, TopicKind, UnixTime, User, Users,
-};
+use crate::types::{Consistency, Database, EndpointKind, Level, TopicKind, UnixTime, User, Users};
 
 /// The protocol of a connection, chosen by its first byte and by HELLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -298,7 +297,7 @@ impl ConnState {
     pub(super) fn consistency_of(&self, command: &Command<'_>) -> Consistency {
         // READONLY (Redis Cluster) allows stale reads, and does not change writes. WATCH is never
         // stale, because a stale state would only make the transaction fail.
-        let may_be_stale = !command.is_write() && !matches!(command, Command::States { .. });
+        let may_be_stale = !command.is_write() && !matches!(command, Command::Watch(_));
         let eventual_read = self.readonly && may_be_stale;
         if eventual_read { Consistency::Eventual } else { self.consistency }
     }

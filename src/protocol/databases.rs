@@ -1,11 +1,11 @@
 //! The databases of requests: a command is read with the client's keys, and then gets their stored
 //! names. So rights, limits and error texts never meet a stored name, and no value is copied.
 
-use crate::protocol::args::Args;
+use crate::commands::table::{Args, Reply};
+use crate::commands::{Command, FlushAll, FlushDb, Get, Move, Set, SwapDb};
 use crate::protocol::command::{self, CommandSpec};
-use crate::protocol::reply::Reply;
 use crate::protocol::server_info::Limits;
-use crate::types::{Command, Database, Level};
+use crate::types::{Database, Level};
 
 /// Where and how a request is executed.
 #[derive(Clone, Copy)]
@@ -28,7 +28,7 @@ pub(super) fn direct<'a>(
 ) -> Result<(), Reply> {
     match command {
         // Most requests pay for nothing but this.
-        Command::Get { key } | Command::Set { key, .. }
+        Command::Get(Get { key }) | Command::Set(Set { key, .. })
             if scope.database == Database::ZERO && !Database::is_reserved(key) =>
         {
             Ok(())
@@ -46,16 +46,16 @@ fn direct_any<'a>(
     let mut target = database;
     match command {
         // Below this level there is no other database, and older programs know only FLUSHALL.
-        Command::ClearDatabase { .. } if database == Database::ZERO && log < Level::DATABASES => {
-            *command = Command::Clear;
+        Command::FlushDb(_) if database == Database::ZERO && log < Level::DATABASES => {
+            *command = Command::FlushAll(FlushAll);
         }
-        Command::ClearDatabase { database: cleared } => *cleared = database,
-        Command::Swap { databases } => {
+        Command::FlushDb(FlushDb { database: cleared }) => *cleared = database,
+        Command::SwapDb(SwapDb { databases }) => {
             for database in databases {
                 command::existing(database.0.into(), limits)?;
             }
         }
-        Command::Move { from, to, .. } if matches!(spec.name, "move" | "copy") => {
+        Command::Move(Move { from, to, .. }) if matches!(spec.name, "move" | "copy") => {
             target = command::destination(spec.name, args, limits)?.unwrap_or(database);
             if from == to && target == database {
                 return Err(Reply::error("ERR source and destination objects are the same"));

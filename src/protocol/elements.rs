@@ -2,10 +2,10 @@
 //! as far as the output has room: a list of a million elements takes no memory of its own, and
 //! other clients may change it meanwhile.
 
+use crate::commands::table::Reply;
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::line;
 use crate::protocol::output::Output;
-use crate::protocol::reply::Reply;
 use crate::protocol::resp;
 use crate::types::{Elements, Shown};
 use crate::values::{Entry, Fields, Kind, Score, StreamId};

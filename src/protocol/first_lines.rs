@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use memchr::{memchr, memchr_iter, memmem, memrchr};
 
-use crate::protocol::args::Args;
+use crate::commands::table::Args;
 use crate::protocol::command::{self, CommandSpec, Handler};
 use crate::protocol::conn_state::ConnState;
 use crate::protocol::inline::unquote;

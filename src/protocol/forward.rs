@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::args::Args;
 use super::caller::Caller;
 use super::job::{Job, JobEnd, LibraryStep, Queued, ScriptCall, Sight, Step};
-use super::reply::ReplyShape;
 use super::{Reply, ServerInfo};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
+use crate::commands::Command;
+use crate::commands::table::Args;
+use crate::commands::table::ReplyShape;
 use crate::types::groups::ForeignId;
-use crate::types::{Command, Database, Key, KeyState, Level, Outcome, UnixTime, Value, Version};
+use crate::types::{Database, Key, KeyState, Level, Outcome, UnixTime, Value, Version};
 
 /// The deepest nesting of a reply: that of a script's result, and some room.
 const DEPTH_MAX: usize = 110;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::args::Args;
+use crate::commands::table::Args;
 use crate::protocol::command;
 
 /// A longer key is counted under its first bytes. This bounds the memory of the node's tables.

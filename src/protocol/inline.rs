@@ -4,7 +4,7 @@
 //! "`. An escape sequence is longer than its byte, so the words can be unquoted in place, in the
 //! receive buffer.
 
-use crate::protocol::args::Span;
+use crate::commands::table::Span;
 
 /// Reads one inline command from the front of the unread bytes.
 #[derive(Debug, Default)]

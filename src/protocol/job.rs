@@ -4,14 +4,13 @@
 use bytes::Bytes;
 
 use crate::codec::{ByteForm, byte_form};
-use crate::protocol::args::{Args, Span};
+use crate::commands::Command;
+use crate::commands::table::{Args, Reply, ReplyShape, Span, level_is_unknown, not_allowed_yet};
 use crate::protocol::caller::Caller;
-use crate::protocol::command::{level_is_unknown, not_allowed_yet};
 use crate::protocol::conn_state::ConnState;
 use crate::protocol::monitor::MonitorLine;
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::types::groups::ForeignId;
-use crate::types::{Command, Database, Failure, Key, KeyState, Level, Outcome, Unserved};
+use crate::types::{Database, Failure, Key, KeyState, Level, Outcome, Unserved};
 
 /// The words before the keys of `EVAL script numkeys key …`.
 const HEAD_WORDS: usize = 3;

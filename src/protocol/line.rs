@@ -1,11 +1,9 @@
 //! The line protocol, for telnet and netcat: one line in, one line out.
 //!
-//! A request ends with `
-//! `, `\r
-//! ` or the end of the client's bytes, a reply with `
-//! `. Empty lines are ignored. Blanks separate words. If the last argument is a value (SET, SETNX,
-//! GETSET, APPEND, ECHO, PUBLISH), it is the rest of the line, also after WITH. So SET takes no
-//! options here. All commands of the table work:
+//! A request ends with LF, CRLF or the end of the client's bytes, and a reply with LF. Empty lines
+//! are ignored. Blanks separate words. If the last argument is a value (the row of the command says
+//! so), it is the rest of the line, also after WITH. So SET takes no options here. All commands of
+//! the table work:
 //!
 //! | line | reply |
 //! |---|---|
@@ -38,11 +36,9 @@
 //! | not done for another reason | `FAIL: too many requests in flight`, … |
 //! | perhaps done | `UNKNOWN: no result within the request timeout` |
 //!
-//! If a `PING`, `AUTH` or `QUIT` ends with `\r
-//! `, the reply is that of RESP, `+PONG\r
-//! ` or `+OK\r
-//! `: the health checks of proxies and `redis-benchmark` send such lines. After any command that no
-//! health check sends, the reply to `QUIT` is `OK`.
+//! If a `PING`, `AUTH` or `QUIT` ends with CRLF, the reply is that of RESP, `+PONG` or `+OK` with
+//! CRLF: the health checks of proxies and `redis-benchmark` send such lines. After any command that
+//! no health check sends, the reply to `QUIT` is `OK`.
 //!
 //! `FAIL` means that nothing was done, `UNKNOWN` that the command may have been done. The reply to
 //! an eventual SET names the node that stamped it.
@@ -57,13 +53,12 @@
 //! ` HTTP/1.x`, and any line that begins with the word `POST` or `Host:`, closes the connection
 //! without a reply.
 
-use crate::protocol::args::Span;
+use crate::commands::table::{Reply, ReplyShape, Span};
 use crate::protocol::command::{self, Handler};
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::elements::ElementsWriter;
 use crate::protocol::number::put_i64;
 use crate::protocol::output::Output;
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::types::{NodeId, Rejected, Unserved};
 
 /// Reads one line at a time from the front of the unread bytes.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::protocol::args::Args;
+use crate::commands::table::Args;
 use crate::protocol::command;
 use crate::types::Database;
 
@@ -63,7 +63,7 @@ fn put_escaped(text: &mut String, word: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::args::Span;
+    use crate::commands::table::Span;
 
     fn show(words: &[&[u8]]) -> Option<String> {
         let (mut request, mut spans) = (Vec::new(), Vec::new());

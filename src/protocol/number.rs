@@ -1,13 +1,6 @@
 //! Decimal integers as Redis reads and writes them. `types::parse_integer` defines the format.
 //! Numbers are written straight into a buffer, because every reply contains lengths.
 
-use crate::types::parse_integer;
-
-/// The number in `text`. `None` if it is not a number, or negative.
-pub(super) fn parse_u64(text: &[u8]) -> Option<u64> {
-    parse_integer(text).and_then(|number| u64::try_from(number).ok())
-}
-
 /// Appends the digits of `number`.
 pub(super) fn put_i64(out: &mut Vec<u8>, number: i64) {
     let mut text = [0; 20];
@@ -38,6 +31,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::commands::table::parse_u64;
+    use crate::types::parse_integer;
 
     #[test]
     fn only_the_one_spelling_of_a_number_is_read() {

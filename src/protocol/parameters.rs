@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::commands::StreamTrim;
+use crate::commands::table::parse_u64;
 use crate::protocol::event_classes::EventClasses;
-use crate::protocol::number::parse_u64;
-use crate::types::{Trim, parse_integer};
+use crate::types::parse_integer;
 
 /// The values that a setting takes.
 enum Kind {
@@ -136,7 +137,7 @@ impl Default for Shared {
             values: Mutex::default(),
             slow,
             sparse_len_max: AtomicU32::new(3000),
-            trim_step: Trim::ROUGH_STEP.into(),
+            trim_step: StreamTrim::DEFAULT_STEP.into(),
         }
     }
 }
@@ -168,7 +169,7 @@ impl Parameters {
             self.0.sparse_len_max.store(len.try_into().unwrap_or(u32::MAX), Ordering::Relaxed);
         }
         let step = number("stream-node-max-entries").filter(|step| *step > 0);
-        let step = step.map_or(Trim::ROUGH_STEP, i64::cast_unsigned);
+        let step = step.map_or(StreamTrim::DEFAULT_STEP, i64::cast_unsigned);
         self.0.trim_step.store(step, Ordering::Relaxed);
     }
 

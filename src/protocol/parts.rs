@@ -8,11 +8,11 @@
 
 use std::{iter, vec};
 
+use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::elements::ElementsWriter;
 use crate::protocol::line;
 use crate::protocol::output::Output;
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::resp;
 use crate::types::Value;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::protocol::number::parse_u64;
+use crate::commands::table::parse_u64;
 use crate::types::Index;
 
 /// The client knows all changes up to an index, and perhaps a part of what follows. As text it is

@@ -3,10 +3,10 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::line;
 use crate::protocol::output::Output;
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::resp;
 use crate::protocol::tracking::CHANNEL;
 use crate::types::{Key, Value};

@@ -16,12 +16,11 @@
 //! ([`Rest`]), which is possible because the length of the word is known, and the client gets an
 //! error.
 
-use crate::protocol::args::Span;
+use crate::commands::table::{Reply, Span};
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::elements::ElementsWriter;
 use crate::protocol::number::{put_i64, put_len};
 use crate::protocol::output::Output;
-use crate::protocol::reply::Reply;
 use crate::types::{Rejected, Unserved, VALUE_LEN_MAX, parse_integer};
 use crate::values::Score;
 

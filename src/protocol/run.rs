@@ -9,12 +9,12 @@
 use bytes::Bytes;
 
 use crate::codec::Reader;
-use crate::protocol::command::ParsedCommand;
+use crate::commands::table::{ParsedCommand, ReplyShape};
+use crate::commands::{Command, Get, Keys, RandomKey, Scan, Set, Type, Watch};
 use crate::protocol::conn_state::ConnState;
 use crate::protocol::input::KEEP_BYTES;
 use crate::protocol::job::{Sight, Step};
-use crate::protocol::reply::ReplyShape;
-use crate::types::{Command, Consistency, Database, Key, Outcome, UnixTime, ValueType, Write};
+use crate::types::{Consistency, Database, Key, Outcome, UnixTime, ValueType, Write};
 
 /// The most scripts of one run. They wait for each other, and after a conflict all run again.
 const STEPS_MAX: usize = 256;
@@ -106,7 +106,7 @@ impl BlindWrites {
         command.push_writes(clock, &mut self.writes);
         let new = &self.writes[before..];
         self.bytes += new.iter().map(Write::encoded_len).sum::<usize>();
-        let deletes = matches!(command, Command::Delete { .. });
+        let deletes = matches!(command, Command::Del(_));
         self.commands.push(BlindCommand { writes: new.len(), deletes });
     }
 
@@ -132,17 +132,17 @@ impl UnloggedRead {
     fn command(&self, database: Database) -> Command<'_> {
         match self {
             UnloggedRead::States { keys } => {
-                Command::States { keys: keys.iter().map(Vec::as_slice).collect() }
+                Command::Watch(Watch { keys: keys.iter().map(Vec::as_slice).collect() })
             }
-            UnloggedRead::RandomKey => Command::RandomKey.in_database(database),
-            UnloggedRead::Keys { pattern } => Command::Keys { pattern }.in_database(database),
+            UnloggedRead::RandomKey => Command::RandomKey(RandomKey).in_database(database),
+            UnloggedRead::Keys { pattern } => Command::Keys(Keys { pattern }).in_database(database),
             UnloggedRead::Range { encoded } => {
                 let range = Command::decode(&mut Reader::new(encoded));
                 range.expect("the run has encoded it").in_database(database)
             }
             UnloggedRead::Scan { cursor, pattern, count, only } => {
                 let (cursor, pattern, count, only) = (*cursor, pattern.as_deref(), *count, *only);
-                Command::Scan { cursor, pattern, count, only }.in_database(database)
+                Command::Scan(Scan { cursor, pattern, count, only }).in_database(database)
             }
         }
     }
@@ -211,18 +211,18 @@ impl Run {
             (self.database, command) = command.without_database();
         }
         match command {
-            Command::States { keys } => {
+            Command::Watch(Watch { keys }) => {
                 let keys = keys.iter().map(|key| key.to_vec()).collect();
                 self.unlogged = Some(UnloggedRead::States { keys });
             }
-            Command::RandomKey => self.unlogged = Some(UnloggedRead::RandomKey),
-            Command::Range(_) => {
+            Command::RandomKey(RandomKey) => self.unlogged = Some(UnloggedRead::RandomKey),
+            Command::KeyRange(_) => {
                 self.unlogged = Some(UnloggedRead::Range { encoded: command.to_vec() })
             }
-            Command::Keys { pattern } => {
+            Command::Keys(Keys { pattern }) => {
                 self.unlogged = Some(UnloggedRead::Keys { pattern: pattern.to_vec() });
             }
-            Command::Scan { cursor, pattern, count, only } => {
+            Command::Scan(Scan { cursor, pattern, count, only }) => {
                 let (cursor, pattern) = (*cursor, pattern.map(<[u8]>::to_vec));
                 let (count, only) = (*count, *only);
                 self.unlogged = Some(UnloggedRead::Scan { cursor, pattern, count, only });
@@ -311,7 +311,7 @@ impl Run {
             (Command::decode_all(self.unanswered()).flatten(), Vec::new());
         for (command, shape) in commands.zip(&self.shapes[self.answered..]) {
             match (command, shape) {
-                (Command::Get { key }, ReplyShape::Kind) => Command::TypeOf { key },
+                (Command::Get(Get { key }), ReplyShape::Kind) => Command::Type(Type { key }),
                 (command, _) => command,
             }
             .encode(&mut encoded);
@@ -395,7 +395,7 @@ impl Run {
         }
         let (command, shape) = self.next_command()?;
         match command {
-            Command::Set { key, .. } => Some((shape, Some(key))),
+            Command::Set(Set { key, .. }) => Some((shape, Some(key))),
             _ => Some((shape, None)),
         }
     }

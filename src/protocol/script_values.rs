@@ -1,9 +1,9 @@
 //! Replies as a script gets them, and its result as a reply.
 
+use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::output::Output;
 use crate::protocol::parts::Parts;
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::script::Resp;
 use crate::values::Score;
 

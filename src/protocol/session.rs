@@ -39,12 +39,11 @@ mod scripts;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::commands::Command;
+use crate::commands::table::{Args, ParsedCommand, Reply, ReplyShape, Span};
 use crate::protocol::admission::{Call, admit, check_level, depends_on_level, read, too_long};
-use crate::protocol::args::{Args, Span};
 use crate::protocol::blocking_pop::BlockingPop;
-use crate::protocol::command::{
-    self, CommandSpec, Handler, ParsedCommand, Response, TransactionStep,
-};
+use crate::protocol::command::{self, CommandSpec, Handler, Response, TransactionStep};
 use crate::protocol::conn_state::{ConnState, Profile, Protocol};
 use crate::protocol::first_lines::{FirstLines, Speaker};
 use crate::protocol::inline::Inline;
@@ -53,7 +52,6 @@ use crate::protocol::line::{BadLine, Lines};
 use crate::protocol::output::Output;
 use crate::protocol::parts::Parts;
 use crate::protocol::push::Push;
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::resp::{BadRequest, Parser, Rest, TooLong};
 use crate::protocol::run::{Route, Run};
 use crate::protocol::server_info::{Limits, ServerInfo};
@@ -61,7 +59,7 @@ use crate::protocol::topics::Listening;
 use crate::protocol::tracking::{RunKeys, Tracking};
 use crate::protocol::transaction::Transaction;
 use crate::protocol::work::{Question, Work};
-use crate::types::{Command, Level, NodeId, Outcome, Rejected, UnixTime, Value};
+use crate::types::{Consistency, Level, NodeId, Outcome, Rejected, UnixTime, Value};
 
 /// One client connection. The module's text shows the loop that drives it.
 pub struct Session {
@@ -649,8 +647,9 @@ impl Session {
                 let mode = mode.unwrap_or_else(|| self.conn.consistency_of(&parsed.command));
                 if let Some(timeout) = spec.timeout(args) {
                     let pop = BlockingPop::new(&parsed.command).called_by(&self.conn, (spec, args));
-                    let question = command::question(pop, parsed.shape, timeout, mode);
-                    let response = question.map(|question| Response::Ask(question, parsed.shape));
+                    let (pop, is_strong) = (Arc::new(pop), mode == Consistency::Strong);
+                    let ask = |patience| Question::Pop { pop, patience, is_strong };
+                    let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
                 let route = Route::of(&parsed.command, mode);

@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 use sha2::{Digest, Sha256};
 
-use crate::protocol::reply::Reply;
+use crate::commands::table::Reply;
 use crate::types::groups::{SlotRange, SlotSet};
 use crate::types::{GroupId, NodeId};
 

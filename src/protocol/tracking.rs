@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::protocol::reply::Reply;
-use crate::types::{Command, Database, Key, Value};
+use crate::commands::Command;
+use crate::commands::table::Reply;
+use crate::types::{Database, Key, Value};
 
 /// The channel on which a RESP2 client gets messages about changed keys.
 pub(super) const CHANNEL: &str = "__redis__:invalidate";
@@ -129,7 +130,7 @@ impl Caching {
             tracking.no_loop.then_some(&mut self.keys.written)
         } else {
             // WATCH returns no value that the client could cache.
-            let is_read = !matches!(command, Command::States { .. });
+            let is_read = !matches!(command, Command::Watch(_));
             (self.tracks_reads() && is_read).then_some(&mut self.keys.read)
         };
         if let Some(keys) = keys {

@@ -22,19 +22,20 @@
 use std::sync::Arc;
 
 use crate::codec::Reader;
+use crate::commands::table::{
+    Args, ParsedCommand, Reply, ReplyShape, Span, level_is_unknown, not_in_transactions_yet,
+};
+use crate::commands::{Command, Exec, Watch};
 use crate::protocol::admission::check_rights;
-use crate::protocol::args::{Args, Span};
 use crate::protocol::command::{
-    CommandSpec, Handler, ParsedCommand, Response, TABLE, TransactionStep, database_named,
-    level_is_unknown, not_in_transactions_yet,
+    CommandSpec, Handler, Response, TABLE, TransactionStep, database_named,
 };
 use crate::protocol::conn_state::{ConnState, Standing};
 use crate::protocol::databases::{Scope, direct};
 use crate::protocol::job::{Queued, Step};
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::server_info::Limits;
 use crate::protocol::watched::Watched;
-use crate::types::{Command, Database, Failure, Key, KeyState, Outcome, Unknown, User};
+use crate::types::{Database, Failure, Key, KeyState, Outcome, Unknown, User};
 
 /// The reply to the EXEC of a transaction for which there is no memory.
 pub(super) const DISCARDED_FOR_MEMORY: &str = "EXECABORT Transaction discarded because of: OOM \
@@ -168,7 +169,7 @@ impl Transaction {
         if self.watched.bytes() + Watched::bytes_of(args.rest(1)) > limits.request_bytes_max / 2 {
             return Err(Reply::error("ERR too many watched keys"));
         }
-        let mut command = Command::States { keys: args.rest(1).collect() };
+        let mut command = Command::Watch(Watch { keys: args.rest(1).collect() });
         let scope = Scope { database: conn.profile.database, limits, log: conn.level };
         direct(&mut command, (spec, args), scope, names)?;
         Ok(ParsedCommand { command, shape: ReplyShape::Plain })
@@ -289,7 +290,7 @@ impl Transaction {
 
     /// The operation that EXEC proposes.
     pub fn command<'a>(&'a self, commands: &'a [u8]) -> Command<'a> {
-        Command::Transaction { watched: self.watched.iter().collect(), commands }
+        Command::Exec(Exec { watched: self.watched.iter().collect(), commands })
     }
 
     /// The steps of the job that EXEC makes instead, if the transaction has a script.

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use crate::commands::table::{Args, Span};
 use crate::protocol::admission::admit;
-use crate::protocol::args::{Args, Span};
 use crate::protocol::command::authenticate;
 use crate::protocol::conn_state::ConnState;
 use crate::protocol::server_info::ServerInfo;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::commands::table::Reply;
 use crate::protocol::blocking_pop::BlockingPop;
 use crate::protocol::parameters::Changes;
 use crate::protocol::position::Position;
-use crate::protocol::reply::Reply;
 use crate::protocol::shard::ShardQuestion;
 use crate::protocol::topics::Listening;
 use crate::protocol::tracking::Tracking;

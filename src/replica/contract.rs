@@ -163,7 +163,7 @@ pub enum Input {
         applied: Index,
     },
     /// Since the last such report, writes have done this much work beyond their own length: see
-    /// `store/cost.rs`. Reported at each heartbeat if there was any.
+    /// `commands::Cost`. Reported at each heartbeat if there was any.
     StoreWorked(u64),
     /// Data may take this many bytes of memory from now on; 0 for no bound.
     MemoryBound(u64),

@@ -17,7 +17,8 @@
 use super::detector::Liveness;
 use super::{Effects, Event, Heartbeat, Replica};
 use crate::clock::Now;
-use crate::types::{Command, Entry, Index, Level, MemoryLimit, Rejected};
+use crate::commands::Command;
+use crate::types::{Entry, Index, Level, MemoryLimit, Rejected};
 
 /// Memory counts as full when less than the bound divided by this is left. So a session refuses
 /// small writes one by one before the replica has to refuse a batch of them as a whole.

@@ -7,7 +7,8 @@
 use bytes::Bytes;
 
 use crate::codec::Reader;
-use crate::types::{Command, Failure, Outcome, Unknown, Unserved};
+use crate::commands::{Command, Del};
+use crate::types::{Failure, Outcome, Unknown, Unserved};
 
 /// The most keys of a part. A node applies it within a few milliseconds.
 const KEYS_MAX: usize = 2_000;
@@ -24,13 +25,13 @@ impl Deletion {
     /// Cuts a batch into parts, if it is one DEL of very many keys.
     pub fn cut(commands: &[u8]) -> Option<Deletion> {
         let mut reader = Reader::new(commands);
-        let Ok(Command::Delete { keys }) = Command::decode(&mut reader) else { return None };
+        let Ok(Command::Del(Del { keys })) = Command::decode(&mut reader) else { return None };
         if keys.len() <= KEYS_MAX || !reader.is_empty() {
             return None;
         }
         let part = |keys: &[&[u8]]| {
             let mut part = Vec::new();
-            Command::Delete { keys: keys.to_vec() }.encode(&mut part);
+            Command::Del(Del { keys: keys.to_vec() }).encode(&mut part);
             Bytes::from(part)
         };
         let parts: Vec<Bytes> = keys.chunks(KEYS_MAX).map(part).collect();
@@ -67,7 +68,7 @@ mod tests {
 
     fn encoded(keys: &[&[u8]]) -> Vec<u8> {
         let mut commands = Vec::new();
-        Command::Delete { keys: keys.to_vec() }.encode(&mut commands);
+        Command::Del(Del { keys: keys.to_vec() }).encode(&mut commands);
         commands
     }
 

@@ -44,14 +44,13 @@ use super::stamping::Stamping;
 use super::tracking::ChangeSource;
 use super::wait::Wait;
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::protocol::{
     Listening, MoveNotice, Output, Profile, Push, Question, Reply, Session, Work,
 };
 use crate::store::{AppliedSizes, Store, Verdict, Walk, serves_all};
 use crate::types::glob::Glob;
-use crate::types::{
-    Command, Failure, Index, Key, MemberChange, NodeId, Outcome, Rejected, Unserved, Value,
-};
+use crate::types::{Failure, Index, Key, MemberChange, NodeId, Outcome, Rejected, Unserved, Value};
 
 /// The most runs of local reads in one call. Each of them may walk the whole store.
 const LOCAL_READS_MAX: usize = 16;

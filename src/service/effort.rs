@@ -1,6 +1,7 @@
 //! Commands whose work does not depend on their own length. BITOP, LCS, SORT and ZUNIONSTORE read
 //! long values, and FLUSHALL visits the whole store. A pipeline of a few kilobytes can ask for
-//! minutes of such work, and other clients must not wait for it. `store/cost` estimates the work.
+//! minutes of such work, and other clients must not wait for it. `commands::Cost` estimates the
+//! work.
 //!
 //! - In a run with a write, these commands execute where the log is applied. There every client
 //!   waits for the entries before its own. So one entry holds at most [`EFFORT_MAX`] of work, and a
@@ -17,10 +18,8 @@ use bytes::Bytes;
 use super::node_view::EffortPermit;
 use crate::clock::Now;
 use crate::codec::Reader;
-use crate::store::{COMMAND_WORK_MAX, Estimate, Sizes};
-use crate::types::{
-    Allowance, Aspect, Command, Failure, KeyState, Outcome, Unknown, Unserved, Version,
-};
+use crate::commands::{COMMAND_WORK_MAX, Command, Estimate, Exec, Sizes};
+use crate::types::{Allowance, Failure, KeyState, Outcome, Unknown, Unserved, Version};
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
@@ -31,9 +30,9 @@ const LONG_EFFORT_MIN: u64 = EFFORT_MAX / 4;
 
 /// True for SWAPDB, and for a transaction that holds one.
 fn swaps(command: &Command<'_>) -> bool {
-    let is_swap = |command: &Command<'_>| matches!(command, Command::Swap { .. });
+    let is_swap = |command: &Command<'_>| matches!(command, Command::SwapDb(_));
     match command {
-        Command::Transaction { commands, .. } => {
+        Command::Exec(Exec { commands, .. }) => {
             Command::decode_all(commands).flatten().any(|command| is_swap(&command))
         }
         command => is_swap(command),
@@ -44,9 +43,7 @@ fn swaps(command: &Command<'_>) -> bool {
 /// less.
 pub(super) fn effort_made(command: &Command<'_>, outcome: &Outcome, sizes: impl Sizes) -> u64 {
     match (command, outcome) {
-        (Command::Inspect { aspect: Aspect::FindBit { .. }, .. }, Outcome::Integer(at @ 0..)) => {
-            at.cast_unsigned() / 8
-        }
+        (Command::BitPos(_), Outcome::Integer(at @ 0..)) => at.cast_unsigned() / 8,
         _ => Estimate::new(sizes).next(command).work,
     }
 }
@@ -97,12 +94,12 @@ impl Withheld {
             if let Some(key) = key {
                 // No record has version 0.
                 let watched = vec![(key, KeyState::Present(Version::default()))];
-                Command::Transaction { watched, commands: &[] }.encode(&mut proposed);
+                Command::Exec(Exec { watched, commands: &[] }).encode(&mut proposed);
                 positions.push(position);
             } else {
                 command.encode(&mut proposed);
             }
-            position += usize::from(!matches!(command, Command::Merge { .. }));
+            position += usize::from(!matches!(command, Command::Merge(_)));
         }
         (proposed.into(), Withheld { positions })
     }
@@ -175,7 +172,7 @@ impl Portions {
             }
             sum += more;
             // An undrained eventual write in front of the commands has no outcome.
-            count += usize::from(!matches!(command, Command::Merge { .. }));
+            count += usize::from(!matches!(command, Command::Merge(_)));
         }
         if start < commands.len() {
             portions.push(portion(start, commands.len(), count, sum));
@@ -227,13 +224,16 @@ impl Portions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Size;
-    use crate::types::{BitSpan, Combine, Computed, Database, Edit, Formula, Rejected, Sort};
+    use crate::commands::{
+        BitCount, BitOp, BitPos, BitSpan, Combine, FlushAll, GetBit, GetRange, Move, SetRange,
+        Size, Sort, SwapDb,
+    };
+    use crate::types::{Database, Rejected};
 
     const MIB: u64 = 1 << 20;
 
     fn bitop(from: &'static str) -> Command<'static> {
-        Command::CombineBits { how: Combine::Or, to: b"to", from: vec![from.as_bytes(), b"short"] }
+        Command::BitOp(BitOp { how: Combine::Or, to: b"to", from: vec![from.as_bytes(), b"short"] })
     }
 
     fn encoded(commands: &[Command<'_>]) -> Bytes {
@@ -249,6 +249,10 @@ mod tests {
         fn size(&self, key: &[u8]) -> Size {
             let len = if key == b"long" { 20 * MIB } else { 100 };
             Size { count: len, ..Size::of_string(len) }
+        }
+
+        fn measure(&self, _: &[u8], _: &dyn Fn(&crate::types::Record) -> u64) -> Option<u64> {
+            None
         }
 
         fn keys(&self) -> u64 {
@@ -274,13 +278,13 @@ mod tests {
 
     #[test]
     fn swapdb_alone_is_refused_beside_eventual_writes() {
-        let swap = Command::Swap { databases: [Database(0), Database(1)] };
+        let swap = Command::SwapDb(SwapDb { databases: [Database(0), Database(1)] });
         let queued = encoded(std::slice::from_ref(&swap));
-        let transaction = Command::Transaction { watched: Vec::new(), commands: &queued };
-        let commands = encoded(&[swap, Command::Clear, transaction]);
+        let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &queued });
+        let commands = encoded(&[swap, Command::FlushAll(FlushAll), transaction]);
         let mut portions = Portions::cut(&commands, OneLong, true);
         assert_eq!(portions.done(Vec::new()), None);
-        assert_eq!(portions.next_portion(), Some(encoded(&[Command::Clear])));
+        assert_eq!(portions.next_portion(), Some(encoded(&[Command::FlushAll(FlushAll)])));
         let refused = Outcome::Failed(Failure::SwapBesideEventual);
         assert_eq!(portions.done(outcomes(1)), Some(vec![refused.clone(), Outcome::Done, refused]));
     }
@@ -310,9 +314,14 @@ mod tests {
 
     #[test]
     fn a_pipeline_may_make_the_long_value_itself() {
-        let edit = Edit::Overwrite { offset: 20 << 20, value: b"x", len_max: u32::MAX };
-        let mut commands = vec![Command::Edit { key: b"new", edit }];
-        commands.push(Command::Move { from: b"new", to: b"moved", replace: true, copy: false });
+        let setrange = SetRange { key: b"new", offset: 20 << 20, value: b"x", len_max: u32::MAX };
+        let mut commands = vec![setrange.into()];
+        commands.push(Command::Move(Move {
+            from: b"new",
+            to: b"moved",
+            replace: true,
+            copy: false,
+        }));
         commands.extend(vec![bitop("moved"); 4]);
         // The result of BITOP is long as well.
         commands.extend(vec![bitop("to"); 4]);
@@ -321,23 +330,23 @@ mod tests {
 
     #[test]
     fn an_edit_that_is_refused_makes_no_long_value() {
-        let edit = Edit::Overwrite { offset: u32::MAX, value: b"x", len_max: 16 << 20 };
-        let mut commands = vec![Command::Edit { key: b"k", edit }];
+        let setrange = SetRange { key: b"k", offset: u32::MAX, value: b"x", len_max: 16 << 20 };
+        let mut commands = vec![setrange.into()];
         commands.extend(vec![bitop("k"); 100]);
         assert_eq!(counts(&commands), [101]);
     }
 
     #[test]
     fn flushall_visits_the_store_unless_nothing_was_written_since_the_last_one() {
-        assert_eq!(counts(&vec![Command::Clear; 10_000]), [10_000]);
-        let pairs = (0..12).flat_map(|_| [Command::Clear, Command::set(b"k", b"v")]);
+        assert_eq!(counts(&vec![Command::FlushAll(FlushAll); 10_000]), [10_000]);
+        let pairs = (0..12).flat_map(|_| [Command::FlushAll(FlushAll), Command::set(b"k", b"v")]);
         assert_eq!(counts(&pairs.collect::<Vec<_>>()), [16, 8]);
     }
 
     #[test]
     fn a_command_that_would_take_seconds_is_refused_alone() {
         let from = vec![&b"long"[..]; 1_000];
-        let huge = Command::CombineBits { how: Combine::Or, to: b"to", from };
+        let huge = Command::BitOp(BitOp { how: Combine::Or, to: b"to", from });
         let refused = || Outcome::Failed(Failure::TooMuchWork);
         let set = Command::set(b"k", b"v");
         let commands = [huge.clone(), set.clone(), huge.clone(), huge.clone(), set.clone()];
@@ -350,39 +359,32 @@ mod tests {
         assert_eq!(portions.done(outcomes(1)), Some(all.to_vec()));
 
         let commands = encoded(&vec![bitop("long"); 1_000]);
-        let transaction = Command::Transaction { watched: Vec::new(), commands: &commands };
+        let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &commands });
         let mut portions = Portions::cut(&encoded(&[transaction]), OneLong, false);
         assert_eq!(portions.done(Vec::new()), Some(vec![refused()]));
     }
 
     #[test]
     fn one_long_sort_is_proposed_and_a_transaction_of_two_is_refused() {
-        let formula = Formula::Sort(Sort::default());
-        let sort = Computed { from: vec![b"long"], to: Some(b"to"), formula };
-        let sort = Command::Computed(sort.into());
+        let sort = Command::from(Sort { key: b"long", to: Some(b"to"), options: Box::default() });
         assert_eq!(counts(&[sort.clone(), sort.clone()]), [1, 1]);
         let commands = encoded(&[sort.clone(), sort]);
-        let transaction = Command::Transaction { watched: Vec::new(), commands: &commands };
+        let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &commands });
         let mut portions = Portions::cut(&encoded(&[transaction]), OneLong, false);
         assert_eq!(portions.done(Vec::new()), Some(vec![Outcome::Failed(Failure::TooMuchWork)]));
     }
 
     #[test]
     fn a_question_costs_the_part_of_the_value_that_it_reads() {
-        let made = |aspect, outcome| {
-            let command = Command::Inspect { key: b"long", aspect };
-            effort_made(&command, &outcome, OneLong)
-        };
-        let value = || Outcome::Value(b"x"[..].into());
-        assert_eq!(made(Aspect::Range { start: 0, end: 9 }, value()), 10);
-        assert_eq!(made(Aspect::Range { start: -5, end: -1 }, value()), 5);
-        assert_eq!(made(Aspect::Range { start: 9, end: 5 }, value()), 0);
-        let count = |span| made(Aspect::CountBits(span), Outcome::Integer(7));
+        let key = b"long";
+        let made = |command: Command<'_>, outcome| effort_made(&command, &outcome, OneLong);
+        let range = |start, end| made(GetRange { key, start, end }.into(), Outcome::string(b"x"));
+        assert_eq!([range(0, 9), range(-5, -1), range(9, 5)], [10, 5, 0]);
+        let count = |span| made(BitCount { key, span }.into(), Outcome::Integer(7));
         assert_eq!(count(BitSpan::WHOLE), 20 * MIB);
         assert_eq!(count(BitSpan { start: 80, end: Some(-1), in_bits: true }), 20 * MIB - 10);
-        let find = Aspect::FindBit { bit: true, span: BitSpan::WHOLE };
-        assert_eq!(made(find.clone(), Outcome::Integer(80)), 10);
-        assert_eq!(made(find, Outcome::Integer(-1)), 20 * MIB);
-        assert_eq!(made(Aspect::Bit { offset: 1 << 20 }, Outcome::Integer(1)), 0);
+        let find = |at| made(BitPos { key, bit: true, span: BitSpan::WHOLE }.into(), at);
+        assert_eq!([80, -1].map(Outcome::Integer).map(find), [10, 20 * MIB]);
+        assert_eq!(made(GetBit { key, offset: 1 << 20 }.into(), Outcome::Integer(1)), 0);
     }
 }

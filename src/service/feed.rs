@@ -11,8 +11,9 @@ use std::collections::VecDeque;
 
 use super::subscriptions::matches;
 use crate::clock::Now;
+use crate::commands::Event;
 use crate::protocol::{Position, Reply};
-use crate::store::{Change, Event};
+use crate::store::Change;
 use crate::types::glob::Glob;
 use crate::types::{Database, Index};
 use commands::Commands;
@@ -237,7 +238,9 @@ fn reply(change: &Change) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{CollectionEdit, End, Record, UnixTime, Value, Version};
+    use crate::codec::BorrowedForm;
+    use crate::commands::{Edit, End, Pop};
+    use crate::types::{Record, UnixTime, Value, Version};
     use crate::values::{Collection, Entry, Kind};
 
     fn change(index: Index, key: &str) -> Change {
@@ -321,7 +324,7 @@ mod tests {
     }
     #[test]
     fn changes_are_told_in_commands_and_a_long_one_in_parts() {
-        let edits = |edits: &[CollectionEdit<'_>]| {
+        let edits = |edits: &[Edit<'_>]| {
             let mut bytes = Vec::new();
             edits.iter().for_each(|edit| edit.encode(&mut bytes));
             Some(Value::from(bytes))
@@ -331,7 +334,7 @@ mod tests {
         members.iter().for_each(|member| _ = set.put(Entry::one(member)));
         let set = Record::of_collection(Version::default(), b"set", set, None);
         let count = Some(2);
-        let pops = [End::Left, End::Right].map(|end| CollectionEdit::Pop { end, count });
+        let pops = [End::Left, End::Right].map(|end| Edit::Pop(Pop { end, count }));
         let key = |name: &str| Value::from(name.as_bytes());
         let popped = Change::new(1, Event::Collection(Kind::List, "lpop"), key("l"));
         let renamed = Change::new(2, Event::RenameTo, key("set"));

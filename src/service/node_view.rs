@@ -11,15 +11,14 @@ use super::pops::{Place, PopState};
 use super::tracking::ChangeSource;
 use super::wait::Wait;
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::protocol::{
     Answered, BlockingPop, Job, JobEnd, Listening, Profile, Push, Question, Reply, RunKeys,
     Unblocked, Work,
 };
 use crate::replica::Status;
 use crate::store::Store;
-use crate::types::{
-    Command, Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version,
-};
+use crate::types::{Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version};
 
 /// The entry of the log that a client has waited for.
 #[derive(Clone, Copy, Debug)]

@@ -1,8 +1,9 @@
 //! Keyspace notifications: changes of keys as messages on channels, with the names and the order of
 //! Redis.
 
+use crate::commands::Event;
 use crate::protocol::EventClasses;
-use crate::store::{Change, Event};
+use crate::store::Change;
 use crate::types::{Database, Publication, Value};
 use crate::values::Kind;
 

@@ -28,12 +28,10 @@ use super::completion::Answer;
 use super::supply::{Share, Supply};
 use super::turns::{Contender, SHOWN_MAX, Turns, Yields};
 use crate::clock::Now;
+use crate::commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen, ZAdd};
 use crate::protocol::BlockingPop;
 use crate::store::PopAttempt;
-use crate::types::{
-    Across, Awaited, CollectionEdit, Command, Database, Key, NodeId, Outcome, Rejected, ScoredWhen,
-    Unserved,
-};
+use crate::types::{Awaited, Database, Key, NodeId, Outcome, Rejected, Unserved};
 use crate::values::{Entry, Kind, Score};
 
 /// The most clients that one request serves.
@@ -532,35 +530,36 @@ fn rank(place: Place, awaited: &Awaited) -> Rank {
 fn put_back(pop: &BlockingPop, outcome: &Outcome) -> Option<Bytes> {
     let Outcome::All(parts) = outcome else { return None };
     let [Outcome::Value(key), Outcome::Elements(popped)] = &parts[..] else { return None };
-    let Command::Across(Across::PopFirst { kind, end, .. }) = pop.decoded() else { return None };
+    let Command::PopFirst(PopFirst { kind, end, .. }) = pop.decoded() else { return None };
     let entries: Vec<Entry<'_>> = popped.entries().collect();
     let edit = match kind {
-        Kind::SortedSet => CollectionEdit::SetScores {
+        Kind::SortedSet => Edit::ZAdd(ZAdd {
             members: entries.iter().map(|it| (Score::unpack(it.second), it.first)).collect(),
             // Another client may have given the member a new score meanwhile.
             when: ScoredWhen { absent: true, ..ScoredWhen::default() },
             counts_changes: false,
             increments: false,
-        },
+        }),
         _ => {
             let elements = entries.iter().rev().map(|it| it.first).collect();
-            CollectionEdit::Push { elements, end, only_existing: false }
+            Edit::Push(Push { elements, end, only_existing: false })
         }
     };
     // The outcome has the client's key, and all keys of a pop are of one database.
     let key = &Database::of(pop.keys.first()?).qualify(key);
     let mut command = Vec::new();
-    Command::EditCollection { key, edit }.encode(&mut command);
+    Command::EditCollection(EditCollection { key, edit }).encode(&mut command);
     Some(command.into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::{End, FlushAll, LMove, Query, QueryCollection, Range};
     use crate::store::{Applied, Writer};
     use crate::types::{
-        End, Entry as LogEntry, NodeId, Payload, Proposal, Query, RequestId, Shown, Stamp,
-        UnixTime, Unknown, Version,
+        Entry as LogEntry, NodeId, Payload, Proposal, RequestId, Shown, Stamp, UnixTime, Unknown,
+        Version,
     };
 
     /// A node with its store, and the clients that wait there.
@@ -602,8 +601,8 @@ mod tests {
             names: &str,
             (kind, end, count): (Kind, End, u64),
         ) {
-            let command = Across::PopFirst { kind, keys: words(names), end, count };
-            let pop = Arc::new(BlockingPop::new(&Command::Across(command)));
+            let command = Command::PopFirst(PopFirst { kind, keys: words(names), end, count });
+            let pop = Arc::new(BlockingPop::new(&command));
             self.places.insert(client, self.pops.join(client, pop));
         }
 
@@ -627,14 +626,21 @@ mod tests {
 
         fn push(&mut self, key: &str, elements: &str) {
             let (elements, end) = (words(elements), End::Right);
-            let edit = CollectionEdit::Push { elements, end, only_existing: false };
-            self.apply(encoded(&Command::EditCollection { key: key.as_bytes(), edit }));
+            let edit = Edit::Push(Push { elements, end, only_existing: false });
+            self.apply(encoded(&Command::EditCollection(EditCollection {
+                key: key.as_bytes(),
+                edit,
+            })));
         }
 
         fn list(&self, key: &str) -> String {
-            let query = Query::Range { start: 0, end: -1, shown: Shown::Names };
+            let query = Query::Range(Range { start: 0, end: -1, shown: Shown::Names });
             let (key, kind) = (key.as_bytes(), Kind::List);
-            texts(&self.writer.store().read(&Command::Query { key, kind, query }))
+            texts(&self.writer.store().read(&Command::QueryCollection(QueryCollection {
+                key,
+                kind,
+                query,
+            })))
         }
 
         fn request(&mut self) -> Option<Bytes> {
@@ -712,9 +718,8 @@ mod tests {
         let members =
             [(1.0, &b"m"[..]), (2.0, b"n")].map(|(score, name)| (Score::new(score).unwrap(), name));
         let (when, counts_changes, increments) = (ScoredWhen::default(), false, false);
-        let edit =
-            CollectionEdit::SetScores { members: members.into(), when, counts_changes, increments };
-        node.apply(encoded(&Command::EditCollection { key: b"a", edit }));
+        let edit = Edit::ZAdd(ZAdd { members: members.into(), when, counts_changes, increments });
+        node.apply(encoded(&Command::EditCollection(EditCollection { key: b"a", edit })));
         assert_eq!(node.serve(), "set a: m");
     }
 
@@ -725,7 +730,7 @@ mod tests {
         node.wait("c2", "a");
         node.push("a", "1 2");
         let late = node.request().expect("both can be served");
-        node.apply(encoded(&Command::Clear));
+        node.apply(encoded(&Command::FlushAll(FlushAll)));
         let outcomes = node.apply(late);
         assert!(node.pops.answered(node.now, Answer::Outcomes(outcomes, 1)).woken.is_empty());
         assert_eq!(node.request(), None);
@@ -784,8 +789,8 @@ mod tests {
         assert_eq!((node.serve(), node.list("a")), (String::new(), "1".into()));
 
         let from = (&b"a"[..], End::Left);
-        let pop = Across::MoveElement { from, to: (b"b", End::Left) };
-        let pop = BlockingPop::new(&Command::Across(pop));
+        let pop = Command::LMove(LMove { from, to: (b"b", End::Left) });
+        let pop = BlockingPop::new(&pop);
         let place = node.pops.join("move", Arc::new(pop));
         node.request().expect("it can be served");
         assert_eq!(node.pops.answered(node.now, full()).woken, ["move"]);

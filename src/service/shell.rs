@@ -495,10 +495,11 @@ impl Shell {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::{Command, Merge};
     use crate::replica::{Envelope, JobNo, Recovered, Settings, WalRecord};
     use crate::rng::Rng;
     use crate::store::Writer;
-    use crate::types::{Command, Entry, Payload, Proposal};
+    use crate::types::{Entry, Payload, Proposal};
 
     /// Counts the effects that leave the shell.
     #[derive(Default)]
@@ -569,7 +570,7 @@ mod tests {
     fn an_eventual_write_is_newer_than_a_batch_that_has_risen_above_its_stamp() {
         // The leader's clock lags behind that of the node which has stamped the merged write.
         let merged = Write::new(Version::new(1 << 40, 1), b"k", Some(b"1"));
-        let commands = Command::Merge { write: merged }.to_vec().into();
+        let commands = Command::Merge(Merge { write: merged }).to_vec().into();
         let id = RequestId { node: NodeId(2), boot: 1, seq: 1 };
         let proposal = Proposal { id, floor: 1, commands };
         let payload = Payload::Batch { stamp: Stamp::default(), proposal };

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{Awaited, Command, Outcome};
+use crate::commands::Command;
+use crate::types::{Awaited, Outcome};
 
 /// What is left of a key for the clients further back in its line.
 pub struct Supply<'a> {

@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::commands::{Command, DeleteExpired};
 use crate::store::Store;
-use crate::types::{Command, Key, UnixTime};
+use crate::types::{Key, UnixTime};
 
 /// The pause if no key can expire soon, or if this node does not lead.
 const IDLE: Duration = Duration::from_millis(100);
@@ -77,7 +78,7 @@ impl Sweeper {
         }
         let mut commands = Vec::new();
         let keys = keys.iter().map(|key: &Key| &key[..]).collect();
-        Command::Sweep { keys }.encode(&mut commands);
+        Command::DeleteExpired(DeleteExpired { keys }).encode(&mut commands);
         Sweep::Ask(commands.into())
     }
 }
@@ -85,9 +86,10 @@ impl Sweeper {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::{Get, Set, When};
     use crate::store::Writer;
     use crate::types::{
-        Entry, Expiry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, Version, When,
+        Entry, Expiry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, Version,
     };
 
     /// Applies commands as the next entry, at `time`.
@@ -103,7 +105,7 @@ mod tests {
     fn set(key: &[u8], millis: u64) -> Bytes {
         let (when, expiry) = (When::Always, Expiry::After(millis));
         let mut commands = Vec::new();
-        Command::Set { key, value: b"v", when, get: false, expiry }.encode(&mut commands);
+        Command::Set(Set { key, value: b"v", when, get: false, expiry }).encode(&mut commands);
         commands.into()
     }
 
@@ -137,7 +139,7 @@ mod tests {
         assert_eq!(store.stats().keys, 1);
         assert_eq!(sweep(&mut sweeper, &mut writer, 1_051), 1);
         assert_eq!((store.stats().keys, store.stats().expires, store.expired()), (0, 0, 1));
-        assert_eq!(store.read(&Command::Get { key: b"k" }), Outcome::Nil);
+        assert_eq!(store.read(&Command::Get(Get { key: b"k" })), Outcome::Nil);
         assert_eq!(store.earliest_deadline(), None);
     }
 

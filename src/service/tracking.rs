@@ -13,8 +13,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 
+use crate::commands::Event;
 use crate::protocol::{RunKeys, Tracking};
-use crate::store::{Change, Event};
+use crate::store::Change;
 use crate::types::patterns::for_each_prefix;
 use crate::types::{Database, Index, Key, Value};
 

@@ -6,7 +6,7 @@
 //!
 //! 1. At the soft limit, commands that add data are refused. As in Redis, a command that begins
 //!    below it may end above it.
-//! 2. If the estimate of their memory (`cost`) stays within the hard limit, the commands run.
+//! 2. If the estimate of their memory ([`Estimate`]) stays within the hard limit, the commands run.
 //! 3. The estimate is an upper bound, and a union of equal sets is far below it. So the commands
 //!    get a dry run on a stage that is thrown away. They run if the dry run has stayed within the
 //!    hard limit.
@@ -21,13 +21,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use super::Store;
-use super::apply::Batch;
+use super::apply::{Batch, keep_ahead};
 use super::changes::Changes;
-use super::cost::{self, Estimate, Size, Sizes};
 use super::stage::Stage;
-use super::trial::keep_ahead;
-use crate::types::{Across, CHUNKED_LEN_MIN, Command, Edit, Failure, Outcome, Scripted, Span};
-use crate::values::Kind;
+use crate::commands::{Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scripted, Size, Sizes};
+use crate::types::{CHUNKED_LEN_MIN, Outcome};
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
 /// small hash of 64 kB a large one.
@@ -45,26 +43,6 @@ const COPY_PER_ELEMENT: u64 = 4 << 10;
 const COPY_PER_EDIT: u64 = 32 << 10;
 const _: () = assert!(CHUNKED_LEN_MIN as u64 <= COPY_PER_EDIT);
 
-/// The memory that a command may still take for its result. A write that is applied has no bound of
-/// its own, because it was admitted.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Headroom(u64);
-
-impl Headroom {
-    pub const UNLIMITED: Headroom = Headroom(u64::MAX);
-
-    /// Takes this many bytes, before they are allocated.
-    pub fn take(&mut self, bytes: u64) -> Result<(), Failure> {
-        self.0 = self.0.checked_sub(bytes).ok_or(Failure::OUT_OF_MEMORY)?;
-        Ok(())
-    }
-
-    /// Takes the memory for one element of a new collection.
-    pub fn take_element(&mut self, kind: Kind, element: &[u8]) -> Result<(), Failure> {
-        self.take(cost::element_bytes(kind, element.len()))
-    }
-}
-
 impl Store {
     /// Lets the result of a read, or of a script's command, take this much memory. Beyond it the
     /// command gets OOM. No replicated state depends on it, so each node has its own bound.
@@ -74,20 +52,6 @@ impl Store {
 
     pub(super) fn headroom(&self) -> Headroom {
         Headroom(self.result_bytes_max.load(Ordering::Relaxed))
-    }
-}
-
-impl Sizes for Batch<'_> {
-    fn size(&self, key: &[u8]) -> Size {
-        Size::of(self.find(key).as_ref())
-    }
-
-    fn count_within(&self, key: &[u8], span: &Span<'_>) -> u64 {
-        cost::count_within(self.find(key).as_ref(), span)
-    }
-
-    fn keys(&self) -> u64 {
-        self.ledger.totals.stats.keys
     }
 }
 
@@ -193,9 +157,9 @@ impl Batch<'_> {
                     limit -= text.len() as u64;
                 }
                 // A dry run must change nothing beside its stage.
-                Command::Scripted(_) | Command::User { .. } | Command::Merge { .. } => {}
+                Command::Scripted(_) | Command::ChangeUser(_) | Command::Merge(_) => {}
                 // The real run reports these as malformed.
-                Command::Transaction { .. } | Command::Foreign { .. } | Command::Group(_) => {}
+                Command::Exec(_) | Command::Foreign(_) | Command::Group(_) => {}
                 command if !command.is_write() => {}
                 command => {
                     let may_grow = Estimate::new(&batch).next(command).growth > 0;
@@ -236,9 +200,9 @@ struct StagedValue {
 impl<'c> Staged<'c> {
     /// Counts the values that a command has just written in `dry_run`. `real` has not changed.
     fn follow(&mut self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) {
-        let (computed, named) = (destination(command), named_elements(command));
+        let (computed, named) = (command.destination(), command.named_elements() as u64);
         let moved = match command {
-            Command::Move { from, .. } => self.by_key.get(from).copied(),
+            Command::Move(Move { from, .. }) => self.by_key.get(from).copied(),
             _ => None,
         };
         command.for_each_key(&mut |key| {
@@ -249,11 +213,11 @@ impl<'c> Staged<'c> {
             // The first change copies all of a small collection.
             let (first, each) = match count {
                 0 => (0, COPY_PER_EDIT),
-                _ => (cost::SMALL_LEN_MAX, COPY_PER_ELEMENT),
+                _ => (SMALL_LEN_MAX, COPY_PER_ELEMENT),
             };
             let copied = match command {
                 _ if computed == Some(key) => weight,
-                Command::Move { .. } => moved.map_or(first + each, |moved| moved.bytes),
+                Command::Move(_) => moved.map_or(first + each, |moved| moved.bytes),
                 _ => {
                     let unchanged = || StagedValue { count: real.size(key).count, bytes: first };
                     let before = self.by_key.get(key).copied().unwrap_or_else(unchanged);
@@ -265,24 +229,4 @@ impl<'c> Staged<'c> {
             self.bytes -= self.by_key.insert(key, after).map_or(0, |before| before.bytes);
         });
     }
-}
-
-/// The key at which a command stores a value that it has computed from others.
-fn destination<'c>(command: &Command<'c>) -> Option<&'c [u8]> {
-    match command {
-        Command::Across(Across::JoinSets { to, .. } | Across::JoinSorted { to, .. }) => *to,
-        Command::Across(Across::StoreSpan { to, .. }) | Command::CombineBits { to, .. } => Some(to),
-        Command::Computed(computed) => computed.to,
-        _ => None,
-    }
-}
-
-/// The number of places in a value that a command names.
-fn named_elements(command: &Command<'_>) -> u64 {
-    let named = match command {
-        Command::EditCollection { edit, .. } => cost::named_elements(edit),
-        Command::Edit { edit: Edit::BitField { operations, .. }, .. } => operations.len(),
-        _ => 1,
-    };
-    named as u64
 }

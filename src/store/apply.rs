@@ -1,10 +1,4 @@
-//! Commands and merged writes that change the base: work × state → outcome, the same on every
-//! replica.
-//!
-//! The caller is the only writer of the base, so a value that it reads there before it takes a
-//! write lock is still the same under the lock. Values are therefore copied, joined and digested
-//! outside locks. Old values are freed after the lock is released: freeing half a gigabyte takes a
-//! while.
+//! Applies commands and merged writes to the base, with the same outcome on every replica.
 //!
 //! **Transactions.** The commands of a transaction write into a stage, which only they read. At its
 //! end all records move into their slots in one moment. Nothing is ever taken back, so the ledger
@@ -16,30 +10,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Store;
-use super::admission::Headroom;
 use super::base::Base;
-use super::bits;
-use super::changes::{Changes, Event};
-use super::cost::CLEAR_WORK;
+use super::changes::Changes;
 use super::databases::{database_of, slots_of};
-use super::edit::{NewValue, edit};
 use super::ledger::Ledger;
 use super::map::Map;
-use super::read::{Records, View, answer};
 use super::slot::{LockOrder, Maps, Replaced, SLOTS, slot_of};
 use super::stage::Stage;
-use super::trial::keep_ahead;
-use super::walk::Walk;
 use crate::codec::Malformed;
+use crate::commands::{
+    CLEAR_WORK, ChangeUser, Command, Event, Exec, Foreign, Headroom, Keyspace, Records, Scripted,
+};
 use crate::types::groups::Layout;
 use crate::types::{
-    Allowance, CHUNKED_LEN_MIN, Chunks, Combine, Command, Database, Edit, ExpireWhen, Expiry,
-    Failure, KeyState, MemoryLimit, Outcome, Publication, Record, RuleError, Scripted, UnixTime,
-    When, is_user_name,
+    Allowance, Database, Expiry, Failure, KeyState, MemoryLimit, Outcome, Publication, Record,
+    RuleError, UnixTime, is_user_name,
 };
-
-/// The longest walk of KEYS or SCAN in a transaction: about a second, over some millions of names.
-const NAMES_STEPS_MAX: u64 = 1_000_000_000;
 
 /// The result of a merged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,8 +53,6 @@ pub(super) struct Batch<'a> {
     /// The memory that the current command may take for its result.
     pub headroom: Headroom,
     pub changes: &'a mut Changes,
-    /// What the current command does to the keys that it gives a value.
-    pub event: Event,
     /// While a transaction runs.
     pub stage: Option<Stage>,
     /// In a trial: the number of its writes, which the store must not count.
@@ -83,34 +67,6 @@ pub(super) struct Batch<'a> {
     pub throttle: Option<&'a dyn Fn()>,
 }
 
-/// The records as the batch's own commands see them. No lock is needed for one moment, because
-/// nobody else changes a base.
-impl Records for Batch<'_> {
-    fn now(&self) -> UnixTime {
-        self.ledger.time()
-    }
-
-    fn time_of_fields(&self) -> UnixTime {
-        self.ledger.time_of_fields()
-    }
-
-    fn see<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T {
-        see(self.find(key).as_ref())
-    }
-
-    fn see_all(&self, keys: &[&[u8]], mut see: impl FnMut(Option<&Record>)) {
-        keys.iter().for_each(|key| see(self.find(key).as_ref()));
-    }
-
-    fn count(&self, database: Database) -> i64 {
-        self.ledger.totals_of(database).stats.keys.cast_signed()
-    }
-
-    fn headroom(&self) -> Headroom {
-        self.store.headroom()
-    }
-}
-
 impl<'a> Batch<'a> {
     pub fn new(
         store: &'a Store,
@@ -118,7 +74,7 @@ impl<'a> Batch<'a> {
         changes: &'a mut Changes,
         want_outcomes: bool,
     ) -> Batch<'a> {
-        let (event, stage, trial_writes, has_refused) = Default::default();
+        let (stage, trial_writes, has_refused) = Default::default();
         let layout = store.layout();
         Batch {
             store,
@@ -129,7 +85,6 @@ impl<'a> Batch<'a> {
             limit: MemoryLimit::NONE,
             headroom: Headroom::UNLIMITED,
             changes,
-            event,
             stage,
             trial_writes,
             layout,
@@ -157,16 +112,16 @@ impl<'a> Batch<'a> {
             return Ok(self.want_outcomes.then(|| self.allowed_read(command)));
         }
         let outcome = match command {
-            Command::Merge { write } => {
-                let version = write.version();
-                self.merge(write.clone());
+            Command::Merge(merge) => {
+                let version = merge.write.version();
+                self.merge(merge.write.clone());
                 self.ledger.rise_above(version);
                 return Ok(None);
             }
-            Command::Transaction { watched, commands } => self.transaction(watched, commands)?,
+            Command::Exec(Exec { watched, commands }) => self.transaction(watched, commands)?,
             Command::Scripted(scripted) => self.scripted(scripted)?,
-            Command::Foreign { id, commands } => self.foreign(*id, commands)?,
-            Command::Group(step) => self.group_step(step)?,
+            Command::Foreign(Foreign { id, commands }) => self.foreign(*id, commands)?,
+            Command::Group(group) => self.group_step(&group.step)?,
             // The commands of a transaction were judged with it.
             command if self.stage.is_none() && !self.admits(command) => Outcome::OUT_OF_MEMORY,
             command => {
@@ -182,24 +137,8 @@ impl<'a> Batch<'a> {
         if self.allowance.is_spent() && self.stage.is_some() {
             return Allowance::DROPPED;
         }
-        let outcome = self.read(command);
+        let outcome = command.read(self);
         self.allowance.take(outcome)
-    }
-
-    fn read(&self, command: &Command<'_>) -> Outcome {
-        let clock = self.now();
-        let view = View { store: self.store, is_newest: false, clock, stage: self.stage.as_ref() };
-        match command.without_database() {
-            (database, Command::RandomKey) => view.random_key(database),
-            (_, Command::States { .. }) => view.read(command),
-            _ => match Walk::new(command, false, clock) {
-                // No other entry is applied meanwhile.
-                Some(mut walk) => view
-                    .walk(&mut walk, NAMES_STEPS_MAX)
-                    .unwrap_or(Outcome::Failed(Failure::TooManyNames)),
-                None => answer(self, command),
-            },
-        }
     }
 
     /// Performs a write that holds no other commands.
@@ -207,48 +146,14 @@ impl<'a> Batch<'a> {
         if let Some(throttle) = self.throttle {
             throttle();
         }
-        self.event = Event::of(command);
         match command {
-            Command::Set { key, value, when, get, expiry } => {
-                self.set(key, value, (*when, *expiry), *get)
-            }
-            Command::SetMany { pairs, only_new } => self.set_many(pairs, *only_new),
-            Command::SetManyIf { pairs, when, expiry } => self.set_many_if(pairs, *when, *expiry),
-            Command::CountWithin { key, counting } => self.count_within(key, counting),
-            Command::Edit { key, edit } => self.edit(key, edit),
-            Command::EditCollection { key, edit } => self.edit_collection(key, edit),
-            Command::Across(across) => self.across(across),
-            Command::Computed(computed) => self.compute(computed).unwrap_or_else(Outcome::Failed),
-            Command::Restore { key, kind, value, replace, expiry } => {
-                self.restore(key, (*kind, value), *replace, *expiry)
-            }
-            Command::Expire { key, expiry, when, get } => self.expire(key, *expiry, *when, *get),
-            Command::Take { key } => match self.find(key) {
-                Some(held) if held.is_text() => {
-                    self.delete(&[key]);
-                    value_of(Some(&held))
-                }
-                held => value_of(held.as_ref()),
-            },
-            Command::Delete { keys } => Outcome::Integer(self.delete(keys)),
-            Command::DeleteIf { key, when } => {
-                let held = self.find(key);
-                match held.is_some().then(|| holds(*when, held.as_ref())) {
-                    Some(Ok(true)) => Outcome::Integer(self.delete(&[key])),
-                    Some(Ok(false)) | None => Outcome::Integer(0),
-                    Some(Err(failure)) => Outcome::Failed(failure),
-                }
-            }
-            Command::Move { from, to, replace, copy } => self.move_value(from, to, *replace, *copy),
-            Command::CombineBits { how, to, from } => self.combine_bits(*how, to, from),
-            Command::Clear => self.clear(),
-            Command::ClearDatabase { database } => self.clear_database(*database),
-            Command::Swap { databases: [one, other] } => self.swap(*one, *other),
-            Command::Sweep { keys } => self.sweep(keys),
+            Command::DeleteExpired(sweep) => self.sweep(&sweep.keys),
             // A list of members counts only in a batch of its own: see `Writer::apply`.
-            Command::Members { .. } => Outcome::Nil,
-            Command::User { name, rules, .. } => self.change_user(name, rules.as_deref()),
-            _ => unreachable!("`run` serves reads, merges and transactions"),
+            Command::ChangeMembers(_) => Outcome::Nil,
+            Command::ChangeUser(ChangeUser { name, rules, .. }) => {
+                self.change_user(name, rules.as_deref())
+            }
+            command => command.write(self),
         }
     }
 
@@ -271,27 +176,13 @@ impl<'a> Batch<'a> {
         if !self.admits_transaction(commands) {
             return Ok(Outcome::OUT_OF_MEMORY);
         }
-        self.at_once(|batch| {
+        self.atomically(|batch| {
             let mut outcomes = Vec::new();
             for command in Command::decode_all(commands) {
                 outcomes.extend(batch.run(&command?)?);
             }
             Ok(Outcome::All(outcomes))
         })
-    }
-
-    /// Makes all changes of `work` one moment for every reader.
-    pub fn at_once<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        if self.stage.is_some() {
-            return work(self);
-        }
-        let was_empty = self.is_store_empty();
-        self.stage = Some(Stage::default());
-        let result = work(self);
-        if let Some(stage) = self.stage.take() {
-            self.publish(stage, was_empty);
-        }
-        result
     }
 
     /// True if a key is as WATCH has found it.
@@ -323,7 +214,7 @@ impl<'a> Batch<'a> {
                     it.changes.iter().for_each(|change| Arc::make_mut(&mut locked).change(change));
                     locked
                 });
-                self.at_once(|batch| {
+                self.atomically(|batch| {
                     Command::decode_all(commands).try_for_each(|command| {
                         let mut command = command?;
                         keep_ahead(&mut command, batch.now());
@@ -345,7 +236,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Moves the writes of a transaction into their slots, which `were_empty` before it or not.
-    fn publish(&mut self, stage: Stage, were_empty: bool) {
+    pub fn publish(&mut self, stage: Stage, were_empty: bool) {
         let cleared = match stage.is_cleared {
             true => self.store.used_databases(),
             false => stage.cleared_databases.iter().copied().collect(),
@@ -396,8 +287,8 @@ impl<'a> Batch<'a> {
         let replaced = slot.put(record.clone());
         drop(slot);
         self.store.due.note(place, record.first_deadline());
-        self.event = Event::of_merged(&record);
-        self.settle(&record, replaced);
+        let event = if record.deadline().is_some() { Event::SetWithDeadline } else { Event::Set };
+        self.settle(event, &record, replaced);
         Merged::Taken
     }
 
@@ -414,217 +305,6 @@ impl<'a> Batch<'a> {
         self.store.slots[slot_of(key)].read().base.get(key).cloned()
     }
 
-    /// The record of a key that exists.
-    pub fn find(&self, key: &[u8]) -> Option<Record> {
-        self.raw(key).filter(|record| record.is_live_at(self.now(), self.time_of_fields()))
-    }
-
-    /// The record of a new value. A deadline in the past makes it a deletion.
-    pub fn record(&self, key: &[u8], value: &[u8], deadline: Option<UnixTime>) -> Record {
-        let is_live = deadline.is_none_or(|deadline| self.now() <= deadline);
-        Record::expiring(self.ledger.version, key, is_live.then_some(value), deadline)
-    }
-
-    fn set(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        (when, expiry): (When<'_>, Expiry),
-        get: bool,
-    ) -> Outcome {
-        let depends = when != When::Always || expiry == Expiry::Keep || get;
-        let held = if depends { self.find(key) } else { None };
-        if get && held.as_ref().is_some_and(|held| !held.is_text()) {
-            return Outcome::Failed(Failure::WrongType);
-        }
-        match holds(when, held.as_ref()) {
-            Ok(true) => {}
-            // SET … GET returns the old value, also when a condition kept it from being set.
-            Ok(false) if get => return value_of(held.as_ref()),
-            Ok(false) => return Outcome::Nil,
-            Err(failure) => return Outcome::Failed(failure),
-        }
-        let deadline = expiry.deadline(self.now(), held.as_ref().and_then(Record::deadline));
-        let old = self.put(self.record(key, value, deadline));
-        if get { value_of(old.as_ref()) } else { Outcome::Done }
-    }
-
-    fn set_many(&mut self, pairs: &[(&[u8], &[u8])], only_new: bool) -> Outcome {
-        if only_new && pairs.iter().any(|(key, _)| self.find(key).is_some()) {
-            return Outcome::Integer(0);
-        }
-        let record = |&(key, value)| Record::new(self.ledger.version, key, Some(value));
-        let records = pairs.iter().map(record).collect();
-        self.put_all(records);
-        if only_new { Outcome::Integer(1) } else { Outcome::Done }
-    }
-
-    fn set_many_if(&mut self, pairs: &[(&[u8], &[u8])], when: When<'_>, expiry: Expiry) -> Outcome {
-        let mut records = Vec::with_capacity(pairs.len());
-        for (key, value) in pairs {
-            let held = self.find(key);
-            if holds(when, held.as_ref()) != Ok(true) {
-                return Outcome::Integer(0);
-            }
-            let deadline = expiry.deadline(self.now(), held.as_ref().and_then(Record::deadline));
-            records.push(self.record(key, value, deadline));
-        }
-        self.put_all(records);
-        Outcome::Integer(1)
-    }
-
-    fn edit(&mut self, key: &[u8], change: &Edit<'_>) -> Outcome {
-        let held = self.find(key);
-        if held.as_ref().is_some_and(|held| !held.is_text()) {
-            return Outcome::Failed(Failure::WrongType);
-        }
-        let held = held.map(|held| self.shareable_on_stage(held));
-        let old = held.as_ref().and_then(Record::content).unwrap_or_default();
-        let (change, outcome) = match edit(change, old, held.is_some()) {
-            Ok(edited) => edited,
-            Err(failure) => return Outcome::Failed(failure),
-        };
-        let deadline = held.as_ref().and_then(Record::deadline);
-        let version = self.ledger.version;
-        match change {
-            None => {}
-            Some(NewValue::Short(patch)) => {
-                let fill = |to: &mut [u8]| patch.write(old, to);
-                self.put(Record::filled(version, key, patch.len, deadline, fill));
-            }
-            Some(NewValue::Long(value)) => {
-                self.put(Record::chunked(version, key, value, deadline));
-            }
-        }
-        outcome
-    }
-
-    fn expire(&mut self, key: &[u8], expiry: Expiry, when: ExpireWhen, get: bool) -> Outcome {
-        let outcome = |held: Option<&Record>, done| match get {
-            true => value_of(held),
-            false => Outcome::Integer(i64::from(done)),
-        };
-        let Some(held) = self.find(key) else { return outcome(None, false) };
-        if get && !held.is_text() {
-            return Outcome::Failed(Failure::WrongType);
-        }
-        let (old, new) = (held.deadline(), expiry.deadline(self.now(), held.deadline()));
-        if !when.holds(old, new) {
-            return outcome(Some(&held), false);
-        }
-        if old != new {
-            // Redis: a deadline that is now deletes the key at once.
-            let is_over = new.is_some_and(|deadline| deadline <= self.now());
-            let record = match is_over {
-                true => Record::new(self.ledger.version, key, None),
-                false => self.sharing_value_of(held.clone(), key, new),
-            };
-            self.put(record);
-        }
-        outcome(Some(&held), true)
-    }
-
-    fn move_value(&mut self, from: &[u8], to: &[u8], replace: bool, copy: bool) -> Outcome {
-        let Some(held) = self.find(from) else {
-            let is_rename = !copy && Database::of(from) == Database::of(to);
-            return if is_rename {
-                Outcome::Failed(Failure::NoSuchKey)
-            } else {
-                Outcome::Integer(0)
-            };
-        };
-        if !replace && self.find(to).is_some() {
-            return Outcome::Integer(0);
-        }
-        if from != to {
-            let (version, deadline) = (self.ledger.version, held.deadline());
-            let held = if copy { self.in_chunks(held) } else { held };
-            let moved = self.sharing_value_of(held, to, deadline);
-            // The old name goes first, as in Redis's notifications.
-            let gone = (!copy).then(|| Record::new(version, from, None));
-            self.put_all(gone.into_iter().chain([moved]).collect());
-        }
-        Outcome::Integer(1)
-    }
-
-    /// A new record with the value of `held`, for EXPIRE, RENAME and COPY.
-    fn sharing_value_of(&mut self, held: Record, key: &[u8], deadline: Option<UnixTime>) -> Record {
-        // Both records share all pages, so one of them is cheap to free. If it waited for another
-        // thread, it would keep each page alive that later commands replace.
-        if held.is_large_collection() {
-            self.ledger.built += held.value_weight() as u64;
-        }
-        Record::with_value_of(&self.shareable_on_stage(held), self.ledger.version, key, deadline)
-    }
-
-    /// In a transaction the old version of a string stays until the end. In chunks, a long one
-    /// shares its bytes with the new version.
-    fn shareable_on_stage(&mut self, held: Record) -> Record {
-        if self.stage.is_some() { self.in_chunks(held) } else { held }
-    }
-
-    /// The same record, with a long value in chunks, so that its copies share them. It also takes
-    /// the record's place: the next copy must not have to make chunks again.
-    fn in_chunks(&mut self, held: Record) -> Record {
-        let is_long = held.content().is_some_and(|value| value.len() >= CHUNKED_LEN_MIN);
-        if held.is_chunked() || !is_long {
-            return held;
-        }
-        let chunked = Record::with_value_of(&held, held.version(), held.key(), held.deadline());
-        match &mut self.stage {
-            Some(stage) if stage.get(held.key()).is_some() => stage.put(chunked.clone()),
-            _ => {
-                let mut freed = Vec::new();
-                let mut slot = self.store.slots[slot_of(held.key())].write();
-                let old = slot.base.put(chunked.clone(), &mut freed);
-                drop(slot);
-                drop(old);
-                self.ledger.garbage.add(freed);
-            }
-        }
-        chunked
-    }
-
-    fn combine_bits(&mut self, how: Combine, to: &[u8], from: &[&[u8]]) -> Outcome {
-        let held: Vec<_> = from.iter().map(|key| self.find(key)).collect();
-        if held.iter().flatten().any(|held| !held.is_text()) {
-            return Outcome::Failed(Failure::WrongType);
-        }
-        let values = held.iter().map(|held| held.as_ref().and_then(Record::content));
-        let values: Vec<_> = values.map(Option::unwrap_or_default).collect();
-        let len = values.iter().map(|value| value.len()).max().unwrap_or(0);
-        if let Err(failure) = self.headroom.take(len as u64) {
-            return Outcome::Failed(failure);
-        }
-        let version = self.ledger.version;
-        self.store.count_effort(values.iter().map(|value| value.len() as u64).sum());
-        if len == 0 {
-            self.delete(&[to]);
-        } else if len < CHUNKED_LEN_MIN {
-            self.put(Record::filled(version, to, len, None, |result| {
-                bits::combine(how, &values, |at, piece| {
-                    result[at..at + piece.len()].copy_from_slice(piece);
-                });
-            }));
-        } else {
-            let mut result = Chunks::default();
-            bits::combine(how, &values, |at, piece| {
-                result.grow(at + piece.len());
-                result.write(at, piece);
-            });
-            self.put(Record::chunked(version, to, result, None));
-        }
-        Outcome::Integer(len as i64)
-    }
-
-    /// Leaves a tombstone for every key, also for a missing one: an eventual write that is older
-    /// than the deletion may still be on its way to the log. Returns how many keys existed.
-    fn delete(&mut self, keys: &[&[u8]]) -> i64 {
-        let tombstone = |key: &&[u8]| Record::new(self.ledger.version, key, None);
-        let records = keys.iter().map(tombstone).collect();
-        self.put_all(records)
-    }
-
     /// Makes tombstones of records whose deadlines have passed. They keep their versions: a write
     /// that was newer than such a record still is. Of a hash that stays, expired fields go.
     fn sweep(&mut self, keys: &[&[u8]]) -> Outcome {
@@ -632,7 +312,7 @@ impl<'a> Batch<'a> {
         for key in keys {
             let is_over = |record: &Record| record.has_value() && !record.is_live(self.now());
             if let Some(record) = self.raw(key).filter(is_over) {
-                self.put(Record::new(record.version(), key, None));
+                self.put(Event::Delete, Record::new(record.version(), key, None));
                 removed += 1;
             } else {
                 self.sweep_fields(key, keys.len());
@@ -658,37 +338,13 @@ impl<'a> Batch<'a> {
 
     /// True if there is nothing that FLUSHALL could remove, so that it need not visit every slot.
     /// Not while a transaction runs.
-    fn is_store_empty(&self) -> bool {
+    pub fn is_store_empty(&self) -> bool {
         self.ledger.totals.are_empty() && self.store.overlaid() == 0
-    }
-
-    pub fn clear(&mut self) -> Outcome {
-        let is_empty = self.is_store_empty();
-        self.ledger.clear();
-        match &mut self.stage {
-            Some(stage) => *stage = Stage::cleared(),
-            None if is_empty => self.store.publish_floors(self.ledger),
-            None => _ = self.empty_slots(&self.store.used_databases(), &[]),
-        }
-        self.changes.clear(None);
-        Outcome::Done
-    }
-
-    pub fn clear_database(&mut self, database: Database) -> Outcome {
-        let is_empty = self.ledger.totals_of(database).are_empty() && self.store.overlaid() == 0;
-        self.ledger.clear_database(database);
-        match &mut self.stage {
-            Some(stage) => stage.clear_database(database),
-            None if is_empty => self.store.publish_floors(self.ledger),
-            None => _ = self.empty_slots(&[database], &[]),
-        }
-        self.changes.clear(Some(database));
-        Outcome::Done
     }
 
     /// Empties the slots of databases that the ledger has cleared, and puts records in the same
     /// moment; returns what these have replaced.
-    fn empty_slots(&mut self, databases: &[Database], records: &[Record]) -> Vec<Replaced> {
+    pub fn empty_slots(&mut self, databases: &[Database], records: &[Record]) -> Vec<Replaced> {
         self.store.count_effort(CLEAR_WORK * databases.len() as u64);
         let empty = databases.iter().map(|database| (*database, empty_maps())).collect();
         let (old, replaced) = self.store.replace_all(empty, self.ledger, records, || {});
@@ -696,42 +352,9 @@ impl<'a> Batch<'a> {
         replaced
     }
 
-    /// Puts records in one moment (MSET, DEL); returns how many of their keys existed.
-    pub fn put_all(&mut self, records: Vec<Record>) -> i64 {
-        if self.stage.is_some() {
-            return records.into_iter().map(|record| i64::from(self.put(record).is_some())).sum();
-        }
-        let replaced = self.store.put_all(&records);
-        let mut existed = 0;
-        // In the order of the writes: of a key that is named twice, the first record is added
-        // before the second one replaces it.
-        for (record, replaced) in records.iter().zip(replaced) {
-            self.store.due.note_record(record);
-            existed += i64::from(self.settle(record, replaced).is_some());
-        }
-        existed
-    }
-
-    /// Puts a record; returns the key's old record if the key existed.
-    pub fn put(&mut self, record: Record) -> Option<Record> {
-        let replaced = if self.stage.is_some() {
-            let base = self.raw(record.key());
-            if let Some(stage) = &mut self.stage {
-                stage.put(record.clone());
-            }
-            Replaced { base, ..Replaced::default() }
-        } else {
-            let place = slot_of(record.key());
-            let replaced = self.store.slots[place].write().put(record.clone());
-            self.store.due.note(place, record.first_deadline());
-            replaced
-        };
-        self.settle(&record, replaced)
-    }
-
     /// Brings a write into the totals, and takes out what it has replaced; returns the key's old
     /// record if the key existed.
-    fn settle(&mut self, record: &Record, replaced: Replaced) -> Option<Record> {
+    pub fn settle(&mut self, event: Event, record: &Record, replaced: Replaced) -> Option<Record> {
         let Replaced { base, overlay, freed } = replaced;
         self.ledger.garbage.add(freed);
         self.note_write(record, overlay);
@@ -762,13 +385,11 @@ impl<'a> Batch<'a> {
         }
         let old = old.filter(|_| !is_gone);
         if self.changes.are_wanted {
-            self.changes.note(self.event, record, old.is_some(), has_expired);
+            self.changes.note(event, record, old.is_some(), has_expired);
         }
         old
     }
-}
 
-impl Batch<'_> {
     fn note_write(&mut self, record: &Record, overlay: Option<Record>) {
         self.changes.hide(overlay.as_ref(), !record.has_value());
         self.changes.fill(record);
@@ -780,10 +401,10 @@ impl Batch<'_> {
     }
 
     /// Notes that a collection that exists was changed in place.
-    pub fn note_change(&mut self, record: &Record, overlay: Option<Record>) {
+    pub fn note_change(&mut self, event: Event, record: &Record, overlay: Option<Record>) {
         self.note_write(record, overlay);
         if self.changes.are_wanted {
-            self.changes.note(self.event, record, true, false);
+            self.changes.note(event, record, true, false);
         }
     }
 }
@@ -833,7 +454,7 @@ impl Store {
     }
 
     /// Puts records into their slots in one moment; returns what they have replaced.
-    fn put_all(&self, records: &[Record]) -> Vec<Replaced> {
+    pub(super) fn put_all(&self, records: &[Record]) -> Vec<Replaced> {
         let order = LockOrder::of(records.iter().map(Record::key));
         let mut replaced = Vec::with_capacity(records.len());
         // One moment for every reader: all locks are held before the first slot changes.
@@ -864,7 +485,7 @@ impl Store {
 /// The number of these encoded commands. Each command within another group's request counts.
 fn count_with_foreign(commands: &[u8]) -> usize {
     let count = |command| match command {
-        Command::Foreign { commands, .. } => Command::decode_all(commands).count(),
+        Command::Foreign(foreign) => Command::decode_all(foreign.commands).count(),
         _ => 1,
     };
     Command::decode_all(commands).map_while(Result::ok).map(count).sum()
@@ -875,25 +496,10 @@ pub(super) fn empty_maps() -> Vec<Map> {
     (0..SLOTS).map(|_| Map::default()).collect()
 }
 
-/// A text as an outcome, if there is one.
-fn value_of(record: Option<&Record>) -> Outcome {
-    match record {
-        None => Outcome::Nil,
-        Some(record) => {
-            record.share_value().map_or(Outcome::Failed(Failure::WrongType), Outcome::Value)
-        }
-    }
-}
-
-/// True if a condition holds for the key of this record.
-fn holds(when: When<'_>, held: Option<&Record>) -> Result<bool, Failure> {
-    match (when, held) {
-        (When::Always, _) => Ok(true),
-        (When::Absent, held) => Ok(held.is_none()),
-        (When::Present, held) => Ok(held.is_some()),
-        (_, Some(held)) if !held.is_text() => Err(Failure::WrongType),
-        // Redis looks at the digest only once it has a value to compare.
-        (_, Some(_)) if when.digest().is_some_and(|it| it.len() != 16) => Err(Failure::NotADigest),
-        (_, held) => Ok(when.holds(held.and_then(Record::content))),
+/// Keeps the deadline of a trial's command ahead of `now`, the time of its entry, if it was ahead
+/// in the trial. Later commands of the script have found the key.
+pub(super) fn keep_ahead(command: &mut Command<'_>, now: UnixTime) {
+    if let Some(Expiry::At(UnixTime(deadline @ 1..))) = command.expiry_mut() {
+        *deadline = (*deadline).max(now.0.saturating_add(1));
     }
 }

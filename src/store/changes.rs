@@ -15,9 +15,8 @@
 //! changes take too much memory, they lose their values.
 
 use super::PopAttempt;
-use crate::types::{
-    Command, Database, Edit, Expiry, Index, Key, Publication, Record, UnixTime, Value, Version,
-};
+use crate::commands::Event;
+use crate::types::{Database, Index, Key, Publication, Record, UnixTime, Value, Version};
 use crate::values::Kind;
 
 /// A change of one key, or of all.
@@ -32,69 +31,13 @@ pub struct Change {
     /// The text that the key has now, or a collection that is new as a whole. `None` if the key is
     /// gone, or if its collection is the former one with other elements or another deadline.
     pub value: Option<Value>,
-    /// What was done to the elements of its collection: byte forms of
-    /// [`CollectionEdit`](crate::types::CollectionEdit)s, which do the same to an equal one.
+    /// What was done to the elements of its collection: encoded
+    /// [`Edit`](crate::commands::Edit)s, which do the same to an equal one.
     pub edits: Option<Value>,
     /// The deadline that the key has now.
     pub deadline: Option<UnixTime>,
     /// True if the key did not exist before.
     pub is_new: bool,
-}
-
-/// What was done to a key, as finely as Redis's keyspace notifications tell it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Event {
-    /// It got a value.
-    Set,
-    /// It got a value and a deadline in one command.
-    SetWithDeadline,
-    /// APPEND.
-    Append,
-    /// INCR and its relatives.
-    Increment,
-    /// INCRBYFLOAT.
-    IncrementFloat,
-    /// SETRANGE.
-    SetRange,
-    /// SETBIT and BITFIELD.
-    SetBit,
-    /// PFADD and PFMERGE.
-    AddDistinct,
-    /// It got a deadline.
-    Expire,
-    /// It lost its deadline.
-    Persist,
-    /// A collection was changed; in Redis's words.
-    Collection(Kind, &'static str),
-    /// RESTORE.
-    Restore,
-    /// It has become another key.
-    RenameFrom,
-    /// Another key has become this one.
-    RenameTo,
-    /// It has left for another database.
-    MoveFrom,
-    /// It has come from another database.
-    MoveTo,
-    /// SWAPDB has taken it to another database, and has brought no key of its name.
-    SwapFrom,
-    /// SWAPDB has brought it from another database.
-    SwapTo,
-    /// It got the value and the deadline of another key.
-    CopyTo,
-    /// It was deleted.
-    #[default]
-    Delete,
-    /// Its deadline has passed. Noted when the log frees its memory; to readers it was gone before.
-    Expired,
-    /// All keys were deleted at once.
-    Clear,
-    /// All keys of one database were deleted at once.
-    ClearDatabase,
-    /// Slots have gone to another group. The value names them, their owner and its epoch.
-    SlotsOut,
-    /// The same for slots that have come to this group.
-    SlotsIn,
 }
 
 impl Change {
@@ -122,52 +65,6 @@ impl Change {
     fn strip(&mut self) {
         (self.value, self.edits) = (None, None);
         self.key = Key::from(&self.key[..]);
-    }
-}
-
-impl Event {
-    /// True if it has deleted all keys of a database, or of all databases.
-    pub fn clears(self) -> bool {
-        matches!(self, Event::Clear | Event::ClearDatabase)
-    }
-
-    /// True if it marks a move of slots, which changes no key.
-    pub fn hands_over(self) -> bool {
-        matches!(self, Event::SlotsOut | Event::SlotsIn)
-    }
-
-    /// What a command does to the keys that it gives a value.
-    pub(super) fn of(command: &Command<'_>) -> Event {
-        match command {
-            Command::Set { expiry: Expiry::At(_) | Expiry::After(_), .. } => Event::SetWithDeadline,
-            Command::SetManyIf { expiry: Expiry::At(_) | Expiry::After(_), .. } => {
-                Event::SetWithDeadline
-            }
-            Command::SetManyIf { .. } => Event::Set,
-            Command::Set { .. } | Command::SetMany { .. } | Command::CombineBits { .. } => {
-                Event::Set
-            }
-            Command::Edit { edit, .. } => match edit {
-                Edit::Append { .. } => Event::Append,
-                Edit::Increment { .. } => Event::Increment,
-                Edit::IncrementFloat { .. } => Event::IncrementFloat,
-                Edit::Overwrite { .. } => Event::SetRange,
-                Edit::SetBit { .. } | Edit::BitField { .. } => Event::SetBit,
-            },
-            Command::Expire { expiry: Expiry::Never, .. } => Event::Persist,
-            Command::Expire { .. } => Event::Expire,
-            Command::Move { copy: true, .. } => Event::CopyTo,
-            Command::Move { from, to, .. } if Database::of(from) != Database::of(to) => {
-                Event::MoveTo
-            }
-            Command::Move { .. } => Event::RenameTo,
-            _ => Event::Delete,
-        }
-    }
-
-    /// What a merged write does to its key.
-    pub(super) fn of_merged(write: &Record) -> Event {
-        if write.deadline().is_some() { Event::SetWithDeadline } else { Event::Set }
     }
 }
 

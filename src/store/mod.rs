@@ -25,7 +25,7 @@
 //! records (`due`) and has them removed by the log, which makes tombstones of them. The tombstone
 //! keeps the record's version: nothing was written, so writes win and lose against it as before.
 //! Eventual reads and the remaining time of TTL also look at the node's own clock. Fields of a hash
-//! expire in the same way (`collections/fields`).
+//! expire in the same way (`fields.rs`).
 //!
 //! # The overlay
 //! It holds the writes of eventual sessions on this node that the log has not applied yet. Any
@@ -57,9 +57,11 @@
 //! In a cluster of several groups a store holds only the slots that its group owns. A command for
 //! another slot is not done, and has the outcome `Elsewhere` (`groups/`).
 //!
-//! # Cost
-//! Each command states its work and its memory (`cost`). An entry brings a memory limit, and writes
-//! that would pass it are refused on all replicas alike (`admission.rs`).
+//! # Commands
+//! The store knows no command on data: it offers its records to the operations of `commands`
+//! (`read.rs`, `keyspace.rs`). It runs those of the cluster itself, such as transactions
+//! (`apply.rs`). An entry brings a memory limit, and writes that would pass it are refused on all
+//! replicas alike (`admission.rs`).
 //!
 //! # Locks
 //! A thread that holds several locks takes them in ascending order of slots and each one once, so
@@ -103,22 +105,17 @@
 mod admission;
 mod apply;
 mod base;
-mod bits;
 mod changes;
 mod collections;
-mod computed;
-mod cost;
-mod counter;
 mod databases;
+mod dependent_reads;
 mod digest;
 mod due;
-mod edit;
-mod float;
+mod fields;
 mod garbage;
 mod groups;
-mod lcs;
+mod keyspace;
 mod ledger;
-mod long_float;
 mod map;
 mod overlay;
 mod pop_attempts;
@@ -127,6 +124,7 @@ mod ranges;
 mod read;
 mod requests;
 mod scripts;
+mod sizes;
 pub mod slot;
 mod snapshot;
 mod stage;
@@ -154,14 +152,14 @@ use ledger::Ledger;
 use scripts::Scripts;
 use slot::{SLOTS, Slot};
 
-pub use changes::{Change, Event};
-pub use cost::{AppliedSizes, COMMAND_WORK_MAX, Cost, Estimate, Size, Sizes};
+pub use changes::Change;
 pub use digest::StateDigest;
 pub use garbage::Garbage;
 pub use groups::{SlotCopy, Verdict, put_record, serves_all, verdict};
 pub use pop_attempts::{Found, PopAttempt};
 pub use read::View;
 pub use requests::{Admission, AppliedRequests};
+pub use sizes::AppliedSizes;
 pub use snapshot::{Snapshot, SnapshotError, Summary};
 pub use trial::{Mark, Outdated, Trial, Tried};
 pub use walk::{Walk, slots_of_range};
@@ -221,15 +219,11 @@ pub struct Stats {
     pub deadlines: u64,
 }
 
-/// The memory of a record beside its key and its value: its head, the allocator's part, and its
-/// place in a table, as the measurement on top of this file has them.
-const RECORD_OVERHEAD_BYTES: u64 = 69;
-
 impl Stats {
     /// About the memory that the records take. The limit of an entry bounds this size, so the
     /// formula is frozen for feature level 8.
     pub fn memory(&self) -> u64 {
-        self.bytes + (self.keys + self.tombstones) * RECORD_OVERHEAD_BYTES + self.expires * 8
+        self.bytes + (self.keys + self.tombstones) * Record::OVERHEAD_BYTES + self.expires * 8
     }
 
     /// The mean time to live of the keys with a deadline, in milliseconds (Redis: `avg_ttl`).

@@ -17,7 +17,8 @@ use super::databases::slots_of;
 use super::map::Map;
 use super::slot::slot_of;
 use super::{Slot, Store};
-use crate::types::{Command, Database, KeyPattern, Record, Version, Write};
+use crate::commands::{Command, Exec, KeyPattern, Merge};
+use crate::types::{Database, Record, Version, Write};
 
 /// The overlay of one slot. Empty most of the time, or one record for the moment between an answer
 /// and the log: neither takes memory of its own.
@@ -126,14 +127,14 @@ const PATTERNS_MAX: usize = 64;
 /// Adds the patterns of a SORT, or of those in a transaction, to those of their databases.
 fn add_patterns<'a>(command: &Command<'a>, all: &mut BTreeMap<Database, Vec<KeyPattern<'a>>>) {
     let mut add = |command: &Command<'a>| {
-        if let Command::Computed(computed) = command
-            && let Some((key, sort)) = computed.with_patterns()
+        if let Command::Sort(sort) = command
+            && sort.has_patterns()
         {
-            all.entry(Database::of(key)).or_default().extend(sort.patterns());
+            all.entry(Database::of(sort.key)).or_default().extend(sort.patterns());
         }
     };
     match command {
-        Command::Transaction { commands, .. } => {
+        Command::Exec(Exec { commands, .. }) => {
             Command::decode_all(commands).flatten().for_each(|command| add(&command));
         }
         command => add(command),
@@ -226,7 +227,7 @@ impl Store {
         };
         drop(slot);
         let version = record.version();
-        Command::Merge { write: record }.encode(merges);
+        Command::Merge(Merge { write: record }).encode(merges);
         version
     }
 

@@ -7,10 +7,11 @@ use std::array;
 use std::borrow::Borrow;
 use std::hint::black_box;
 
+use crate::commands::Command;
 use crate::store::Store;
 use crate::store::map::Map;
 use crate::store::slot::slot_of;
-use crate::types::{CollectionEdit, Command, End, Query, Record, Span, Write};
+use crate::types::{Record, Write};
 use crate::values::{self, Aim};
 
 /// The number of keys that take their steps together: more than a processor waits for at once.
@@ -100,27 +101,9 @@ fn read<T: Copy>(things: &[Option<T>; GROUP], touch: impl Fn(T) -> usize) {
 
 /// The entries of a collection that a command begins with.
 fn aim<'a>(command: &Command<'a>) -> Aim<'a> {
-    use CollectionEdit::{Add, Increment, Pop, PopScored, Push, Remove, SetFields, SetScores};
-    let aim = match command {
-        Command::EditCollection { edit, .. } => match edit {
-            Push { end, .. } | Pop { end, .. } | PopScored { end, .. } => {
-                Some(if *end == End::Left { Aim::Front } else { Aim::Back })
-            }
-            SetFields { fields, .. } => fields.first().map(|(name, _)| Aim::Name(name)),
-            CollectionEdit::Fields(edit) => edit.names.first().map(|name| Aim::Name(name)),
-            Increment { field, .. } => Some(Aim::Name(field)),
-            Add { members: names } | Remove { names, .. } => names.first().map(|it| Aim::Name(it)),
-            SetScores { members, .. } => members.first().map(|(to, name)| Aim::Scored(name, *to)),
-            _ => None,
-        },
-        Command::Query { query, .. } => match query {
-            Query::Get { name } | Query::Has { name } => Some(Aim::Name(name)),
-            Query::Span { span, .. } if let Span::Scores((min, _), _) = **span => {
-                Some(Aim::Score(min))
-            }
-            _ => None,
-        },
-        _ => None,
-    };
-    aim.unwrap_or_default()
+    match command {
+        Command::EditCollection(it) => it.edit.aim(),
+        Command::QueryCollection(it) => it.query.aim(),
+        _ => Aim::Nothing,
+    }
 }

@@ -7,8 +7,9 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use super::read::View;
-use crate::codec::Reader;
-use crate::types::{Database, KeyRange, Outcome, Record};
+use crate::codec::{BorrowedForm, Reader};
+use crate::commands::KeyRange;
+use crate::types::{Database, Outcome, Record};
 
 /// The page of a walk so far.
 #[derive(Debug)]

@@ -5,8 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::apply::Batch;
-use super::changes::Event;
-use super::read::View;
+use crate::commands::{Event, Keyspace};
 use crate::types::{Database, Failure, Outcome, Record};
 
 /// The most keys of both databases. No other entry is applied for about a second.
@@ -20,7 +19,7 @@ const KEY_EFFORT: u64 = 16 << 10;
 
 impl Batch<'_> {
     /// Exchanges the keys of two databases in one moment.
-    pub fn swap(&mut self, one: Database, other: Database) -> Outcome {
+    pub fn swap_databases(&mut self, one: Database, other: Database) -> Outcome {
         if one == other {
             return Outcome::Done;
         }
@@ -31,9 +30,7 @@ impl Batch<'_> {
             return Outcome::Failed(Failure::TooLargeToSwap);
         }
         self.store.count_effort(keys * KEY_EFFORT + bytes);
-        let (version, now) = (self.ledger.version, self.ledger.time());
-        let view =
-            View { store: self.store, is_newest: false, clock: now, stage: self.stage.as_ref() };
+        let (version, view) = (self.ledger.version, self.view());
         // By name: the order of the changes must be the same on every replica.
         let mut written = BTreeMap::new();
         for (from, to) in [(one, other), (other, one)] {
@@ -46,8 +43,7 @@ impl Batch<'_> {
                 written.entry(gone.share_key()).or_insert(gone);
             }
         }
-        self.event = Event::SwapTo;
-        self.put_all(written.into_values().collect());
+        self.put_all(Event::SwapTo, written.into_values().collect());
         Outcome::Done
     }
 }

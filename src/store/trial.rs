@@ -17,7 +17,7 @@
 //!
 //! - Whether a key has expired is decided by the log's time, as for every strong read.
 //! - A deadline that has passed in the trial is logged as 0, which has passed everywhere. Another
-//!   one stays ahead while its entry is applied ([`keep_ahead`]).
+//!   one stays ahead while its entry is applied (`apply::keep_ahead`).
 //! - A condition on deadlines (`EXPIRE … GT`) is logged as its result.
 //! - A change of a stream is logged with the trial's time, so that it makes the same ids.
 //! - The entry holds only as long as the fields that the trial has seen (`trial_fields.rs`).
@@ -28,18 +28,16 @@ use std::sync::Arc;
 use super::Store;
 use super::apply::Batch;
 use super::changes::Changes;
-use super::computed::{sort, unless_expired};
 use super::groups::{Verdict, verdict_on_whole};
 use super::ledger::Ledger;
 use super::slot::slot_of;
 use super::stage::Stage;
-use super::trial_fields::{TimedHashes, settle_condition};
+use super::trial_fields::TimedHashes;
+use crate::commands::{Command, DbSize, Merge, Restore, Scripted, Sort, unless_expired};
 use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
 use crate::types::{
-    Command, Database, ExpireWhen, Expiry, Failure, Key, KeyState, Outcome, Query, Record,
-    Scripted, Sort, UnixTime, Value, Version,
+    Database, Expiry, Failure, Key, KeyState, Outcome, Record, UnixTime, Value, Version,
 };
-use crate::values::Kind;
 
 /// About the memory of a touched key beside its name: its state and its place in the stage.
 const KEY_BYTES: usize = 200;
@@ -150,7 +148,7 @@ impl Trial {
     /// # Errors
     /// The command is not done, and the trial is of no further use.
     pub fn run(&mut self, mut command: Command<'_>) -> Result<Outcome, Outdated> {
-        if matches!(command, Command::Swap { .. }) {
+        if matches!(command, Command::SwapDb(_)) {
             return Ok(Outcome::Failed(Failure::SwapInTrial));
         }
         if command.concerns_all_keys() {
@@ -170,14 +168,15 @@ impl Trial {
         });
         touched?;
         if !self.timed.is_empty() {
-            command.for_each_key(&mut |key| self.meet_fields(&command, key));
+            let fields = command.fields();
+            command.for_each_key(&mut |key| self.meet_fields(key, fields.as_deref()));
         }
-        if let Command::Computed(computed) = &command
-            && let Some((key, options)) = computed.with_patterns()
+        if let Command::Sort(sort) = &command
+            && sort.has_patterns()
         {
             // Only sorting finds the keys that the patterns name. A STORE sorts them again, on the
             // stage and by the writer's code.
-            let sorted = self.sort(key, options)?;
+            let sorted = self.sort(sort)?;
             if !command.is_write() || matches!(sorted, Outcome::Failed(_)) {
                 return Ok(sorted);
             }
@@ -196,26 +195,26 @@ impl Trial {
         let has_effect = batch.trial_writes > Some(0) || command.is_write() && !names_keys;
         self.stage = batch.stage.take();
         let outcome = outcome.ok().flatten().expect("only the log has commands without outcomes");
-        if let ((database, Command::Count), Outcome::Integer(staged)) =
+        if let ((database, Command::DbSize(DbSize)), Outcome::Integer(staged)) =
             (command.without_database(), &outcome)
         {
             return Ok(Outcome::Integer(staged + self.others(database)));
         }
         if has_effect {
-            if let Command::Restore { key, .. } = command {
+            if let Command::Restore(Restore { key, .. }) = command {
                 self.meet_restored(key);
             }
-            settle_condition(&mut command, &outcome);
+            command.resolve_conditions(&outcome);
             self.note_write(command);
         }
         Ok(outcome)
     }
 
-    /// Notes the deadlines of the fields that a command concerns in the hash at `key`.
-    fn meet_fields(&mut self, command: &Command<'_>, key: &[u8]) {
+    /// Notes the expiries of these fields of the hash at `key`, or of all its fields.
+    fn meet_fields(&mut self, key: &[u8], fields: Option<&[&[u8]]>) {
         let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
         let time = self.ledger.time_of_fields();
-        if let Some(end) = staged.and_then(|staged| self.timed.meet(command, staged, time)) {
+        if let Some(end) = staged.and_then(|staged| self.timed.meet(fields, staged, time)) {
             self.note_state(key, KeyState::Until(end));
         }
     }
@@ -230,16 +229,15 @@ impl Trial {
     }
 
     /// The outcome of a SORT without its STORE. It touches the keys that the patterns name.
-    fn sort(&mut self, key: &[u8], options: &Sort<'_>) -> Result<Outcome, Outdated> {
+    fn sort(&mut self, sort: &Sort<'_>) -> Result<Outcome, Outdated> {
         let mut touched = Ok(());
-        let sorted = sort(key, options, self.store.headroom(), &mut |name, field| {
+        let sorted = sort.sorted(self.store.headroom(), &mut |name, field| {
             touched = self.touch(name);
             if touched.is_err() || self.watched_bytes > Trial::BYTES_MAX {
                 return Err(Failure::TooMuchToSort);
             }
             if let Some(field) = field.filter(|_| !self.timed.is_empty()) {
-                let query = Query::Get { name: field };
-                self.meet_fields(&Command::Query { key: name, kind: Kind::Hash, query }, name);
+                self.meet_fields(name, Some(&[field]));
             }
             let (now, of_fields) = (self.ledger.time(), self.ledger.time_of_fields());
             let staged = self.stage.as_ref().and_then(|stage| stage.get(name));
@@ -259,10 +257,7 @@ impl Trial {
         self.stage.as_ref().is_some_and(|stage| stage.has_cleared(database))
     }
 
-    fn note_write(&mut self, mut command: Command<'_>) {
-        if let Command::Expire { when, .. } = &mut command {
-            *when = ExpireWhen::Always;
-        }
+    fn note_write(&mut self, command: Command<'_>) {
         command.encode(&mut self.commands);
         command.for_each_key(&mut |key| self.written.push(key.into()));
     }
@@ -460,20 +455,14 @@ impl Trial {
         let found = libraries.as_ref().map(|effects| effects.found);
         // What a script has seen of eventual writes must come true, also if it has not written.
         if !commands.is_empty() || mark.library_changes > 0 || newest.is_some() {
-            self.merged.into_iter().for_each(|write| Command::Merge { write }.encode(&mut effects));
+            self.merged
+                .into_iter()
+                .for_each(|write| Command::Merge(Merge { write }).encode(&mut effects));
             let watched = self.watched.iter().map(|(key, state)| (&key[..], *state)).collect();
             Command::Scripted(Scripted::Effects { watched, commands, libraries })
                 .encode(&mut effects);
         }
         Tried { watched: self.watched, written: self.written, effects, newest, libraries: found }
-    }
-}
-
-/// Keeps the deadline of a trial's command ahead of `now`, the time of its entry, if it was ahead
-/// in the trial. Later commands of the script have found the key.
-pub(super) fn keep_ahead(command: &mut Command<'_>, now: UnixTime) {
-    if let Some(Expiry::At(UnixTime(deadline @ 1..))) = command.expiry_mut() {
-        *deadline = (*deadline).max(now.0.saturating_add(1));
     }
 }
 

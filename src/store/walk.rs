@@ -10,9 +10,10 @@ use super::map::Map;
 use super::ranges::Page;
 use super::read::View;
 use super::slot::{SLOTS, Slot, slot_number};
+use crate::commands::{Command, KeyRange, Keys, Scan};
 use crate::types::glob::{Glob, Place};
 use crate::types::groups::{SlotRange, SlotSet};
-use crate::types::{Command, Database, KeyRange, Outcome, Record, UnixTime, Value, ValueType};
+use crate::types::{Database, Outcome, Record, UnixTime, Value, ValueType};
 
 /// The cost of a name beside its match, in steps of a match: mostly the way to its record.
 const NAME_STEPS: u64 = 200;
@@ -59,12 +60,12 @@ impl Walk {
         let (database, read) = command.without_database();
         let mut page = None;
         let (pattern, only, slot, count) = match read {
-            Command::Range(range) => {
+            Command::KeyRange(range) => {
                 page = Some((Page::new(range), slots_of_range(range)));
                 (None, None, 0, None)
             }
-            Command::Keys { pattern } => (Some(*pattern), None, 0, None),
-            Command::Scan { cursor, pattern, count, only } => {
+            Command::Keys(Keys { pattern }) => (Some(*pattern), None, 0, None),
+            Command::Scan(Scan { cursor, pattern, count, only }) => {
                 let slot = usize::try_from(*cursor).map_or(SLOTS, |cursor| cursor.min(SLOTS));
                 (*pattern, *only, slot, Some(*count))
             }
@@ -294,11 +295,11 @@ mod tests {
         let store = store(&keys);
         let slow = [b"*".to_vec(), vec![b'a'; 1_500], b"b".to_vec()].concat();
         for command in [
-            Command::Keys { pattern: b"*" },
-            Command::Keys { pattern: b"*[13]?" },
-            Command::Keys { pattern: &slow },
-            Command::Scan { cursor: 0, pattern: None, count: 100, only: None },
-            Command::Scan { cursor: 9_000, pattern: Some(b"*7"), count: 1_000, only: None },
+            Command::Keys(Keys { pattern: b"*" }),
+            Command::Keys(Keys { pattern: b"*[13]?" }),
+            Command::Keys(Keys { pattern: &slow }),
+            Command::Scan(Scan { cursor: 0, pattern: None, count: 100, only: None }),
+            Command::Scan(Scan { cursor: 9_000, pattern: Some(b"*7"), count: 1_000, only: None }),
         ] {
             let mut walk = Walk::new(&command, true, UnixTime::default()).unwrap();
             let mut parts = 1;

@@ -21,9 +21,10 @@ use super::prefetch;
 use super::requests::{Admission, AppliedRequests};
 use super::snapshot::Snapshot;
 use crate::codec::Malformed;
+use crate::commands::Command;
 use crate::types::{
-    Allowance, Command, Entry, Founding, Index, Key, Members, Outcome, Payload, Publication,
-    SnapshotMeta, Stamp, Version, Write,
+    Allowance, Entry, Founding, Index, Key, Members, Outcome, Payload, Publication, SnapshotMeta,
+    Stamp, Version, Write,
 };
 
 /// The right to change a store's base: one for each store.

@@ -3,9 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::codec::{Malformed, Reader};
-use crate::store::{Change, Event, Writer};
-use crate::types::{CollectionEdit, Command, Database, ExpireWhen, Expiry, Record, When};
+use crate::codec::{BorrowedForm, Malformed, Reader};
+use crate::commands::{
+    Command, Del, Edit, EditCollection, Event, Expire, FlushAll, FlushDb, Restore, Set, When,
+};
+use crate::store::{Change, Writer};
+use crate::types::{Database, ExpireWhen, Expiry, Record};
 
 /// Calls `apply` with the commands that repeat a change.
 ///
@@ -18,28 +21,35 @@ pub fn repeat(change: &Change, apply: &mut dyn FnMut(Command<'_>)) -> Result<(),
         (_, Some(edits)) => {
             let mut reader = Reader::new(edits);
             while !reader.is_empty() {
-                let edit = CollectionEdit::decode(&mut reader)?;
-                apply(Command::EditCollection { key, edit });
+                let edit = Edit::decode(&mut reader)?;
+                apply(Command::EditCollection(EditCollection { key, edit }));
             }
         }
         (Some(value), None) => match value.collection() {
-            None => apply(Command::Set { key, value, when: When::Always, get: false, expiry }),
+            None => apply(Command::Set(Set { key, value, when: When::Always, get: false, expiry })),
             Some(collection) => {
                 let mut bytes = Vec::new();
                 collection.encode(&mut |piece| bytes.extend_from_slice(piece));
                 let (kind, value) = (collection.kind(), &bytes[..]);
-                apply(Command::Restore { key, kind, value, replace: true, expiry });
+                apply(Command::Restore(Restore { key, kind, value, replace: true, expiry }));
             }
         },
         (None, None) => match change.event {
-            Event::Clear => apply(Command::Clear),
-            Event::ClearDatabase => apply(Command::ClearDatabase { database: Database::of(key) }),
+            Event::Clear => apply(Command::FlushAll(FlushAll)),
+            Event::ClearDatabase => {
+                apply(Command::FlushDb(FlushDb { database: Database::of(key) }))
+            }
             Event::Expire | Event::Persist => {
-                apply(Command::Expire { key, expiry, when: ExpireWhen::Always, get: false });
+                apply(Command::Expire(Expire {
+                    key,
+                    expiry,
+                    when: ExpireWhen::Always,
+                    get: false,
+                }));
             }
             // It was the last element: the deletion of the key follows.
             Event::Collection(..) => {}
-            _ => apply(Command::Delete { keys: vec![key] }),
+            _ => apply(Command::Del(Del { keys: vec![key] })),
         },
     }
     Ok(())

@@ -13,7 +13,8 @@
 
 use std::fmt;
 
-use super::Key;
+use super::{Key, Level};
+use crate::codec::{BorrowedForm, Malformed, Reader, byte_form, owned_form};
 
 /// The beginning of the stored names of all databases but 0. A part of the log's format.
 const MARKER: [u8; 8] = *b"\xffnsdb\xc0\x00\xfe";
@@ -21,6 +22,9 @@ const MARKER: [u8; 8] = *b"\xffnsdb\xc0\x00\xfe";
 /// The number of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Database(pub u8);
+
+byte_form!(Database(u8));
+owned_form!(Database);
 
 impl Database {
     /// The database in which every connection begins.
@@ -35,6 +39,11 @@ impl Database {
     /// All databases, ascending.
     pub fn all() -> impl Iterator<Item = Database> {
         (0..=u8::MAX).map(Database)
+    }
+
+    /// The feature level from which on the log may hold its keys.
+    pub fn level(self) -> Level {
+        if self == Database::ZERO { Level::FIRST } else { Level::DATABASES }
     }
 
     /// True if no client may use this key: it could be taken for a key of another database.

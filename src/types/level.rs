@@ -17,9 +17,8 @@
 //! | 7 | streams; deadlines of fields; functions; sorting, places and counts; ranges of keys |
 //! | 8 | memory limit in the log; slots left empty by a restore; long claims; watches in line |
 //!
-//! Whoever adds a tag, a field or a kind of message adds a row here, lets
-//! [`Command::level`](super::Command::level) or the place that writes it ask for the level, and
-//! raises [`Level::NEWEST`].
+//! A new operation, field or kind of message needs a row here. Its properties, or the code that
+//! writes it, name that level, and [`Level::NEWEST`] rises to it.
 
 use std::fmt;
 

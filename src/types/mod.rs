@@ -1,48 +1,48 @@
 //! The words that every layer speaks: nodes ([`NodeId`]), places in the log ([`Term`], [`Index`]),
-//! requests ([`Command`], [`Proposal`]) and their results ([`Outcome`], [`Rejected`], [`Unknown`]).
+//! requests ([`Proposal`]) and their results ([`Outcome`], [`Rejected`], [`Unknown`]).
 //! Plain values and their byte forms; no behaviour.
 
+mod awaited;
 mod chunks;
-mod command;
 mod database;
 pub mod dump;
 mod endpoints;
 mod entry;
+mod expiry;
+pub mod float;
 mod founding;
 pub mod glob;
 pub mod groups;
 mod integer;
+mod key_state;
 mod level;
 pub mod libraries;
+mod long_float;
 mod members;
 mod memory_limit;
+mod outcome;
 pub mod patterns;
 mod program;
 mod record;
 mod topic;
 mod users;
+mod value;
 mod version;
 
+pub use awaited::Awaited;
 pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
-pub use command::{
-    Across, Aggregate, Allowance, Amounts, Aspect, Awaited, BITS_MAX, BitAction, BitOperation,
-    BitSpan, Claim, Claimant, CollectionEdit, Combine, Command, CostFlags, Counting, Delivered,
-    Edit, Elements, End, ExpireWhen, Expiry, FLOAT_LEN_END, Failure, FieldAction, FieldEdit,
-    Joined, Kept, KeyState, LcsForm, Lifetime, Limit, NameBound, NewId, Once, Outcome, Overflow,
-    Query, ReadFrom, Recount, References, ScoredWhen, Scripted, Shown, Span, StreamChange,
-    StreamEdit, StreamQuery, StreamRead, StreamSource, Trim, VALUE_LEN_MAX, Value, ValueType, When,
-};
-pub use command::{
-    Centre, Computed, Formula, GeoOptions, GeoSearch, KeyPattern, KeyRange, Probe, Sort,
-};
 pub use database::Database;
 pub use endpoints::{Endpoint, EndpointKind, Endpoints};
 pub use entry::{Entry, Payload, Proposal, SnapshotMeta};
+pub use expiry::{ExpireWhen, Expiry};
+pub use float::FLOAT_LEN_END;
 pub use founding::{Founding, conflict};
 pub use integer::{INTEGER_LEN_MAX, parse_integer};
+pub use key_state::KeyState;
 pub use level::Level;
 pub use members::{Member, MemberChange, Members, Unchangeable};
 pub use memory_limit::MemoryLimit;
+pub use outcome::{Allowance, Elements, Failure, Lifetime, Outcome, Shown};
 pub use program::{COMMIT, VERSION, full_version};
 pub use record::{Record, SharedBytes, Write, Writes, decode_writes, encode_writes};
 pub use topic::{Publication, Relayed, TopicKind};
@@ -50,6 +50,7 @@ pub use users::{
     Grants, KeyAccess, RuleError, SharedUsers, User, Users, hashed_rule, is_removal_at_node,
     is_user_name, removal_at_node, split_rules,
 };
+pub use value::{VALUE_LEN_MAX, Value, ValueType};
 pub use version::{Consistency, Key, Stamp, UnixTime, Version};
 
 use std::fmt;

@@ -17,12 +17,13 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use nodesync::codec::{ByteForm, Malformed, Reader};
+use nodesync::commands::Command;
 use nodesync::protocol::{ForwardedEnd, Job, REDIS_VERSION, ServerInfo};
 use nodesync::replica::greeting::{Claim, Greeting};
 use nodesync::replica::{Envelope, Message};
 use nodesync::service::groups::{Addressed, Response};
 use nodesync::types::{
-    Command, Entry, Founding, Level, Members, NodeId, Outcome, Proposal, RequestId, UnixTime,
+    Entry, Founding, Level, Members, NodeId, Outcome, Proposal, RequestId, UnixTime,
 };
 use nodesync::wire::handshake::{self, Acceptor, Credentials, Dialer, HandshakeError, groups};
 use nodesync::wire::{self, Frame, LongMessage};

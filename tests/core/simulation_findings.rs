@@ -1,13 +1,13 @@
 //! Bugs that the simulator found in the consensus core, each reproduced in a few steps. Seeds would
 //! not preserve them: any change of the simulator changes the run behind a seed.
 
+use nodesync::commands::{ChangeMembers, Command, FlushAll};
 use nodesync::replica::{
     Alarm, Append, AppendAck, Apply, Envelope, HardState, Heartbeat, Input, Message, Pull,
     Recovered, RoleName, Settings, Standing, WalRecord,
 };
 use nodesync::types::{
-    Command, Entry, MemberChange, Members, Payload, Proposal, RequestId, SnapshotMeta, Stamp,
-    Version, Write,
+    Entry, MemberChange, Members, Payload, Proposal, RequestId, SnapshotMeta, Stamp, Version, Write,
 };
 
 use super::test_replica::{LEADER, PEER, TestReplica, VOTER};
@@ -163,7 +163,7 @@ fn a_node_announces_as_drained_only_versions_that_its_disk_covers() {
 }
 
 fn propose(node: &mut TestReplica) {
-    let (id, commands) = (node.replica.next_request(), Command::Clear.to_vec().into());
+    let (id, commands) = (node.replica.next_request(), Command::FlushAll(FlushAll).to_vec().into());
     node.step(Input::Propose { id, commands });
 }
 
@@ -199,7 +199,8 @@ fn entries_are_newer_than_a_checkpoint_after_the_leaders_clock_is_set_back() {
 #[test]
 fn the_claim_of_a_node_that_is_being_removed_does_not_stand_for_that_of_a_member() {
     let members = Members::founders(&[VOTER, PEER, LEADER]).after(&MemberChange::Remove(PEER));
-    let commands = Command::Members { members: members.unwrap() }.to_vec().into();
+    let commands =
+        Command::ChangeMembers(ChangeMembers { members: members.unwrap() }).to_vec().into();
     let proposal = Proposal { id: RequestId { node: VOTER, boot: 1, seq: 1 }, floor: 1, commands };
     let payload = Payload::Batch { stamp: Stamp::default(), proposal };
     let standing = Standing::Voter { founders: Default::default() };

@@ -1,7 +1,7 @@
 //! A store with the data of one size, and the measurement of requests on it.
 
+use nodesync::commands::Cost;
 use nodesync::protocol::Limits;
-use nodesync::store::Cost;
 use nodesync::types::Consistency;
 use nodesync::values::steps;
 

@@ -1,4 +1,4 @@
-//! The cost that commands state (`store/cost`) against what they are counted to take.
+//! The cost that commands state (`commands::Cost`) against what they are counted to take.
 //!
 //! A command need not state what its own length accounts for, or that of its reply, or that of the
 //! data that it removes: other limits bound those, or an earlier write has paid.

@@ -7,15 +7,13 @@
 
 use bytes::Bytes;
 use nodesync::codec::Reader;
+use nodesync::commands::*;
 use nodesync::store::Writer;
 use nodesync::types::libraries::{Function, Library, LibraryChange, LibraryEffects};
 use nodesync::types::{
-    Across, Aggregate, Amounts, Aspect, CollectionEdit, Command, Counting, Database, Edit, End,
-    Entry, ExpireWhen, Expiry, Joined, KeyState, Limit, MemoryLimit, NameBound, NodeId, Payload,
-    Proposal, Query, RequestId, ScoredWhen, Scripted, Shown, Span, Stamp, UnixTime, ValueType,
-    Version, When, Write, decode_writes, encode_writes,
+    Database, Entry, ExpireWhen, Expiry, KeyState, MemoryLimit, NodeId, Payload, Proposal,
+    RequestId, Shown, Stamp, UnixTime, ValueType, Version, Write, decode_writes, encode_writes,
 };
-use nodesync::types::{Centre, Computed, Formula, GeoOptions, GeoSearch, KeyRange, Probe, Sort};
 use nodesync::values::geo::{Area, Unit};
 use nodesync::values::{Kind, Score, StreamId};
 
@@ -71,7 +69,7 @@ fn check_batch(bytes: &[u8], whole: bool) {
 /// The commands of a transaction, or of the effects of scripts.
 fn inside<'a>(command: &Command<'a>) -> Option<&'a [u8]> {
     match command {
-        Command::Transaction { commands, .. }
+        Command::Exec(Exec { commands, .. })
         | Command::Scripted(Scripted::Effects { commands, .. }) => Some(commands),
         _ => None,
     }
@@ -113,51 +111,46 @@ fn check_entries(bytes: &[u8]) -> bool {
 }
 
 fn commands() -> Vec<u8> {
-    let set = |when, get, expiry| Command::Set { key: b"k", value: b"w", when, get, expiry };
+    let set = |when, get, expiry| Set { key: b"k", value: b"w", when, get, expiry }.into();
     let expiring = Write::expiring(Version(8), b"m", Some(b"v"), Some(UnixTime(1_500)));
-    let mut inner = Vec::new();
-    Command::set(b"t", b"1").encode(&mut inner);
-    Command::Get { key: b"t" }.encode(&mut inner);
+    let inner = [Command::set(b"t", b"1").to_vec(), Command::from(Get { key: b"t" }).to_vec()];
+    let inner = inner.concat();
     let commands = [
         Command::set(b"k", b"12"),
         set(When::Absent, true, Expiry::Never),
         set(When::Equal(b"12"), false, Expiry::After(500)),
         set(When::Differs(b"x"), true, Expiry::At(UnixTime(2_000))),
         set(When::Present, false, Expiry::Keep),
-        Command::SetMany { pairs: vec![(b"a", b"1"), (b"b", b"")], only_new: false },
-        Command::Edit { key: b"a", edit: Edit::Append { value: b"0", len_max: 9 } },
-        Command::Edit { key: b"a", edit: Edit::Increment { by: i64::MAX } },
-        Command::Merge { write: write(u64::MAX, b'm', Some(b"v")) },
-        Command::Get { key: b"k" },
-        Command::GetMany { keys: vec![b"a", b"b"] },
-        Command::Length { key: b"k" },
-        Command::Exists { keys: vec![b"a", b"a"] },
-        Command::Merge { write: write(7, b'm', None) },
-        Command::Merge { write: expiring },
-        Command::Lifetime { key: b"m" },
-        Command::Count,
-        Command::RandomKey,
-        Command::Keys { pattern: b"[a-c]*" },
-        Command::Scan { cursor: 7, pattern: None, count: 10, only: None },
-        Command::Scan { cursor: 0, pattern: Some(b"a"), count: u64::MAX, only: None },
-        Command::SetMany { pairs: vec![(b"a", b"1"), (b"z", b"")], only_new: true },
-        Command::Expire {
-            key: b"a",
-            expiry: Expiry::After(9),
-            when: ExpireWhen::Later,
-            get: false,
-        },
-        Command::Expire { key: b"a", expiry: Expiry::Never, when: ExpireWhen::Always, get: true },
-        Command::DeleteIf { key: b"a", when: When::Equal(b"1") },
-        Command::Move { from: b"b", to: b"c", replace: true, copy: true },
-        Command::Transaction {
+        MSet { pairs: vec![(b"a", b"1"), (b"b", b"")], only_new: false }.into(),
+        Append { key: b"a", value: b"0", len_max: 9 }.into(),
+        IncrBy { key: b"a", by: i64::MAX }.into(),
+        Merge { write: write(u64::MAX, b'm', Some(b"v")) }.into(),
+        Get { key: b"k" }.into(),
+        MGet { keys: vec![b"a", b"b"] }.into(),
+        StrLen { key: b"k" }.into(),
+        Exists { keys: vec![b"a", b"a"] }.into(),
+        Merge { write: write(7, b'm', None) }.into(),
+        Merge { write: expiring }.into(),
+        Ttl { key: b"m" }.into(),
+        DbSize.into(),
+        RandomKey.into(),
+        Keys { pattern: b"[a-c]*" }.into(),
+        Scan { cursor: 7, pattern: None, count: 10, only: None }.into(),
+        Scan { cursor: 0, pattern: Some(b"a"), count: u64::MAX, only: None }.into(),
+        MSet { pairs: vec![(b"a", b"1"), (b"z", b"")], only_new: true }.into(),
+        Expire { key: b"a", expiry: Expiry::After(9), when: ExpireWhen::Later, get: false }.into(),
+        Expire { key: b"a", expiry: Expiry::Never, when: ExpireWhen::Always, get: true }.into(),
+        DelEx { key: b"a", when: When::Equal(b"1") }.into(),
+        Move { from: b"b", to: b"c", replace: true, copy: true }.into(),
+        Exec {
             watched: vec![
                 (b"a", KeyState::Present(Version(7))),
                 (b"q", KeyState::Absent(Version(9))),
             ],
             commands: &inner,
-        },
-        Command::Sweep { keys: vec![b"a"] },
+        }
+        .into(),
+        DeleteExpired { keys: vec![b"a"] }.into(),
         Command::Scripted(Scripted::Effects {
             watched: vec![(b"q", KeyState::Absent(Version(u64::MAX)))],
             commands: &inner,
@@ -168,167 +161,167 @@ fn commands() -> Vec<u8> {
         Command::Scripted(Scripted::Publish { is_sharded: false, channel: b"c", message: b"m" }),
         Command::Scripted(Scripted::Load { sha: b"name", text: b"return 1", is_kept: true }),
         Command::Scripted(Scripted::Flush),
-        Command::User { by: b"default", name: b"u", rules: Some(vec![b"on", b"~k", b"+get"]) },
-        Command::User { by: b"u", name: b"x", rules: None },
-        Command::Take { key: b"k" },
-        Command::Delete { keys: vec![b"a", b"b"] },
-        Command::Clear,
-        Command::ClearDatabase { database: Database(1) },
-        Command::Swap { databases: [Database(0), Database(1)] },
-        Command::Keys { pattern: b"*" }.in_database(Database(1)),
-        Command::Edit { key: b"{tag}a", edit: Edit::Increment { by: -1 } },
+        ChangeUser { by: b"default", name: b"u", rules: Some(vec![b"on", b"~k", b"+get"]) }.into(),
+        ChangeUser { by: b"u", name: b"x", rules: None }.into(),
+        GetDel { key: b"k" }.into(),
+        Del { keys: vec![b"a", b"b"] }.into(),
+        FlushAll.into(),
+        FlushDb { database: Database(1) }.into(),
+        SwapDb { databases: [Database(0), Database(1)] }.into(),
+        Command::from(Keys { pattern: b"*" }).in_database(Database(1)),
+        IncrBy { key: b"{tag}a", by: -1 }.into(),
     ];
-    let mut bytes = Vec::new();
-    commands.iter().chain(&counters_and_libraries()).for_each(|it| it.encode(&mut bytes));
-    bytes
+    commands.iter().chain(&counters_and_libraries()).flat_map(Command::to_vec).collect()
 }
 
 /// Commands on collections: most change one, the others ask.
 pub fn collections() -> Vec<u8> {
     let score = |number| Score::new(number).unwrap();
-    let edit = |key: &'static str, edit| Command::EditCollection { key: key.as_bytes(), edit };
-    let query = |kind, query| Command::Query { key: b"h", kind, query };
+    let edit = |key: &'static str, edit| EditCollection { key: key.as_bytes(), edit }.into();
+    let query = |kind, query| QueryCollection { key: b"h", kind, query }.into();
     let (shown, limit) = (Shown::Pairs, Limit { skip: 1, take: Some(2) });
-    let range = Span::Scores((score(1.0), true), (Score::MAX, false));
-    let names = Span::Names(NameBound::Lowest, NameBound::At(b"m", true));
+    let names = MemberRange::Names(NameBound::Lowest, NameBound::At(b"m", true));
     let elements = vec![&b"a"[..], b"b", b"a"];
     let (when, many) = (ScoredWhen { greater: true, ..ScoredWhen::default() }, vec![b'x'; 100]);
-    let only = Some(ValueType::Collection(Kind::Hash));
-    let commands = [
-        edit("l", CollectionEdit::Push { elements, end: End::Right, only_existing: false }),
-        edit("l", CollectionEdit::SetElement { index: -1, element: &many }),
-        edit("l", CollectionEdit::InsertBeside { pivot: b"b", element: b"c", is_after: true }),
-        edit("l", CollectionEdit::RemoveEqual { count: -1, element: b"a" }),
-        edit("l", CollectionEdit::Trim { start: 0, end: -2 }),
-        edit("l", CollectionEdit::Pop { end: End::Left, count: Some(1) }),
-        edit("h", CollectionEdit::SetFields { fields: vec![(b"f", b"1")], only_new: true }),
-        edit("h", CollectionEdit::Increment { field: b"f", by: 7 }),
-        edit("h", CollectionEdit::IncrementFloat { field: b"g", by: b"0.5" }),
-        edit("s", CollectionEdit::Add { members: vec![b"1", b"2", b"3", &many] }),
-        edit("s", CollectionEdit::PopRandom { count: None, seed: 9 }),
-        edit("s", CollectionEdit::Remove { kind: Kind::Set, names: vec![b"1"] }),
+    let commands: [Command<'_>; _] = [
+        edit("l", Push { elements, end: End::Right, only_existing: false }.into()),
+        edit("l", LSet { index: -1, element: &many }.into()),
+        edit("l", LInsert { pivot: b"b", element: b"c", is_after: true }.into()),
+        edit("l", LRem { count: -1, element: b"a" }.into()),
+        edit("l", LTrim { start: 0, end: -2 }.into()),
+        edit("l", Pop { end: End::Left, count: Some(1) }.into()),
+        edit("h", HSet { fields: vec![(b"f", b"1")], only_new: true }.into()),
+        edit("h", HIncrBy { field: b"f", by: 7 }.into()),
+        edit("h", HIncrByFloat { field: b"g", by: b"0.5" }.into()),
+        edit("s", SAdd { members: vec![b"1", b"2", b"3", &many] }.into()),
+        edit("s", SPop { count: None, seed: 9 }.into()),
+        edit("s", Remove { kind: Kind::Set, names: vec![b"1"] }.into()),
         edit(
             "z",
-            CollectionEdit::SetScores {
+            ZAdd {
                 members: vec![(score(1.5), b"m"), (Score::MIN, b"n"), (score(-0.0), b"o")],
                 when,
                 counts_changes: true,
                 increments: false,
-            },
+            }
+            .into(),
         ),
-        edit("z", CollectionEdit::RemoveSpan { span: Span::Places(5, -1).into() }),
-        edit("z", CollectionEdit::PopScored { end: End::Right, count: None }),
-        query(Kind::Hash, Query::Range { start: 0, end: -1, shown: Shown::Map }),
-        query(Kind::Hash, Query::Scan { cursor: 0, pattern: Some(b"f*"), count: 9, shown }),
-        query(Kind::Hash, Query::HasMany { names: vec![b"f"] }),
-        query(Kind::SortedSet, Query::Span { span: names.into(), is_reversed: true, limit, shown }),
-        query(Kind::SortedSet, Query::Rank { member: b"m", is_reversed: true, with_score: true }),
-        query(Kind::List, Query::Places { element: b"b", rank: -1, count: Some(0), len_max: 0 }),
-        Command::Across(Across::JoinSorted {
-            how: Joined::Union,
+        edit("z", ZRemRange { range: MemberRange::Ranks(5, -1).into() }.into()),
+        edit("z", ZPop { end: End::Right, count: None }.into()),
+        query(Kind::Hash, Range { start: 0, end: -1, shown: Shown::Map }.into()),
+        query(Kind::Hash, ScanElements { cursor: 0, pattern: Some(b"f*"), count: 9, shown }.into()),
+        query(Kind::Hash, ContainsEach { names: vec![b"f"] }.into()),
+        query(
+            Kind::SortedSet,
+            ZRange {
+                selection: MemberSelection { range: names, is_reversed: true, limit }.into(),
+                shown,
+            }
+            .into(),
+        ),
+        query(Kind::SortedSet, ZRank { member: b"m", is_reversed: true, with_score: true }.into()),
+        query(Kind::List, LPos { element: b"b", rank: -1, count: Some(0), len_max: 0 }.into()),
+    ];
+    commands
+        .iter()
+        .chain(&on_several_collections())
+        .chain(&computed())
+        .flat_map(Command::to_vec)
+        .collect()
+}
+
+/// Commands on several of these collections, RESTORE, and SCAN of one type.
+fn on_several_collections() -> Vec<Command<'static>> {
+    let score = |number| Score::new(number).unwrap();
+    let (shown, limit) = (Shown::Pairs, Limit { skip: 1, take: Some(2) });
+    let range = MemberRange::Scores((score(1.0), true), (Score::MAX, false));
+    let only = Some(ValueType::Collection(Kind::Hash));
+    vec![
+        SortedSetAlgebra {
+            how: SetOperator::Union,
             keys: vec![b"z", b"s"],
             weights: vec![score(2.0), score(0.5)],
             aggregate: Aggregate::Max,
             to: Some(b"y"),
             shown,
-        }),
-        Command::Across(Across::StoreSpan {
+        }
+        .into(),
+        ZRangeStore {
             from: b"y",
             to: b"x",
-            span: range.into(),
-            is_reversed: false,
-            limit,
-        }),
-        Command::Across(Across::JoinSets { how: Joined::Difference, keys: vec![b"s"], to: None }),
-        Command::Across(Across::MoveElement { from: (b"l", End::Left), to: (b"k", End::Right) }),
-        Command::Restore {
+            selection: MemberSelection { range, is_reversed: false, limit }.into(),
+        }
+        .into(),
+        SetAlgebra { how: SetOperator::Difference, keys: vec![b"s"], to: None }.into(),
+        LMove { from: (b"l", End::Left), to: (b"k", End::Right) }.into(),
+        Restore {
             key: b"r",
             kind: Kind::List,
             value: b"\0\x01a\x01b",
             replace: true,
             expiry: Expiry::After(1 << 40),
-        },
-        Command::Scan { cursor: 0, pattern: Some(b"*"), count: 3, only },
-    ];
-    let mut bytes = Vec::new();
-    commands.iter().chain(&computed()).for_each(|command| command.encode(&mut bytes));
-    bytes
+        }
+        .into(),
+        Scan { cursor: 0, pattern: Some(b"*"), count: 3, only }.into(),
+    ]
 }
 
 /// SORT, searches for places, HyperLogLogs and a range, behind the commands on collections.
 fn computed() -> Vec<Command<'static>> {
-    let computed = |from: &[&'static str], to: Option<&'static str>, formula| {
-        let (from, to) = (from.iter().map(|key| key.as_bytes()).collect(), to.map(str::as_bytes));
-        Command::Computed(Computed { from, to, formula }.into())
-    };
     let (gets, limit) = (vec![&b"#"[..], b"*->f"], Limit { skip: 1, take: Some(2) });
-    let sort = Sort { by: Some(b"*"), gets, limit, is_alpha: true, is_reversed: true };
+    let sorting = SortOptions { by: Some(b"*"), gets, limit, is_alpha: true, is_reversed: true };
+    let sort = |key, to| Sort { key, to, options: sorting.clone().into() }.into();
     let (far, unit) = (Score::new(9e3).unwrap(), Unit::Miles);
     let options = GeoOptions { count: Some(2), with_distance: true, ..GeoOptions::default() };
-    let search = |centre, area| Formula::Search(GeoSearch { centre, area, unit, options });
+    let search = |to, centre, area| {
+        GeoSearch { from: b"y", to, query: GeoQuery { centre, area, unit, options }.into() }.into()
+    };
     let (rectangle, zero) = (Area::Rectangle { width: far, height: far }, Score::default());
     let (min, max) = (NameBound::At(b"a", true), NameBound::Highest);
     let range = KeyRange { min, max, prefix: b"", limit: 3, is_reversed: true, with_values: true };
     vec![
-        computed(&["s"], Some("sorted"), Formula::Sort(sort.clone())),
-        computed(&["y"], None, Formula::Sort(sort)),
-        computed(&["y"], Some("near"), search(Centre::Member(b"2"), Area::Circle { radius: far })),
-        computed(&["y"], None, search(Centre::At(zero, zero), rectangle)),
-        computed(&[], Some("p"), Formula::AddDistinct { elements: vec![b"a"], sparse_len_max: 30 }),
-        computed(&["p"], Some("q"), Formula::MergeDistinct { sparse_len_max: 30 }),
-        computed(&["p", "q"], None, Formula::CountDistinct),
-        computed(&["q"], None, Formula::Probe(Probe::Runs)),
-        Command::Range(range.into()),
-        Command::Range(range.into()).in_database(Database(1)),
+        sort(b"s", Some(b"sorted")),
+        sort(b"y", None),
+        search(Some(b"near"), Centre::Member(b"2"), Area::Circle { radius: far }),
+        search(None, Centre::At(zero, zero), rectangle),
+        PfAdd { key: b"p", elements: vec![b"a"], sparse_len_max: 30 }.into(),
+        PfMerge { from: vec![b"p"], to: b"q", sparse_len_max: 30 }.into(),
+        PfCount { keys: vec![b"p", b"q"] }.into(),
+        PfDebug { key: b"q", probe: Probe::Runs }.into(),
+        Command::KeyRange(range),
+        Command::KeyRange(range).in_database(Database(1)),
     ]
 }
 
 /// Commands on a stream.
 fn streams() -> Vec<u8> {
-    use nodesync::types::{
-        Claim, Claimant, Delivered, Kept, NewId, Once, ReadFrom, Recount, References,
-        StreamChange as Change, StreamEdit, StreamQuery, StreamRead, StreamSource, Trim,
-    };
     let (key, group, id) = (&b"x"[..], &b"g"[..], StreamId { ms: 1_000, seq: 1 });
-    let (by, references) = (Claimant { group, consumer: b"c" }, References::Acknowledged);
-    let trim = Trim { kept: Kept::Newest(2), step: Some(1), limit: None, references };
-    let add = |id, trim, once| Change::Add {
-        id,
-        words: vec![key, group],
-        only_existing: false,
-        trim,
-        once,
-    };
-    let claim =
-        Claim { by, idle_min: 0, only_ids: false, delivered: Delivered::Ago(5), count: None };
-    let changes = [
-        Change::CreateGroup { group, last: None, read: Some(0), makes_stream: true },
-        add(NewId::Any, None, Some(Once { producer: b"p", message: None })),
-        add(NewId::Within(1_000), None, None),
-        Change::Deliver { to: by, behind: None, count: 9, needs_ack: true },
-        Change::Release { group, ids: vec![id], recount: Recount::Lower, force: true },
-        Change::Claim { claim, ids: vec![id], force: true, last: id },
-        Change::ClaimFrom { claim, start: StreamId::MIN, count: 1 },
-        Change::DeleteEach { ids: vec![id], references, group: Some(group) },
-        add(NewId::Exact(StreamId::MAX), Some(trim), None),
-        Change::Configure { seconds: Some(1), count: None },
-        Change::DeleteConsumer(by),
+    let (by, references) = (GroupConsumer { group, consumer: b"c" }, DeleteStrategy::Acked);
+    let trim = StreamTrim { kept: TrimStrategy::MaxLen(2), step: Some(1), limit: None, references };
+    let add =
+        |id, trim, idmp| XAdd { id, words: vec![key, group], only_existing: false, trim, idmp };
+    let delivered = DeliveryTime::Ago(5);
+    let claim = ClaimOptions { by, idle_min: 0, only_ids: false, delivered, count: None };
+    let changes: [StreamChange<'_>; _] = [
+        XGroupCreate { group, last: None, read: Some(0), makes_stream: true }.into(),
+        add(NewId::Any, None, Some(Idmp { producer: b"p", message: None })).into(),
+        add(NewId::Within(1_000), None, None).into(),
+        XReadGroup { to: by, after: None, count: 9, needs_ack: true }.into(),
+        XNack { group, ids: vec![id], mode: NackMode::Silent, force: true }.into(),
+        XClaim { claim, ids: vec![id], force: true, last: id }.into(),
+        XAutoClaim { claim, start: StreamId::MIN, count: 1 }.into(),
+        XDelEx { ids: vec![id], references, group: Some(group) }.into(),
+        add(NewId::Exact(StreamId::MAX), Some(trim), None).into(),
+        XCfgSet { seconds: Some(1), count: None }.into(),
+        XGroupDelConsumer { of: by }.into(),
     ];
-    let edits =
-        changes.map(|change| CollectionEdit::Stream(StreamEdit { at: None, change }.into()));
-    let mut commands = Vec::from(edits.map(|edit| Command::EditCollection { key, edit }));
-    for reader in [None, Some(by)] {
-        let sources = vec![StreamSource { key, from: ReadFrom::Behind(id) }];
-        let read = StreamRead { at: None, sources, count: 2, reader, needs_ack: true };
-        commands.push(Command::Across(Across::Streams(read.into())));
+    let mut commands = Vec::from(changes.map(|it| Edit::from(StreamEdit::new(it)).at(key)));
+    for reader in [None, Some(by.into())] {
+        let sources = vec![StreamSource { key, from: ReadFrom::After(id) }];
+        commands.push(XRead { at: None, sources, count: 2, reader, needs_ack: true }.into());
     }
-    for query in [StreamQuery::Describe { full: Some(9) }, StreamQuery::PendingSummary { group }] {
-        commands.push(Command::Query {
-            key,
-            kind: Kind::Stream,
-            query: Query::Stream(query.into()),
-        });
-    }
+    commands.push(StreamQuery::at(key, XInfoStream { full: Some(9) }));
+    commands.push(StreamQuery::at(key, XPendingSummary { group }));
     commands.iter().flat_map(Command::to_vec).collect()
 }
 
@@ -388,22 +381,22 @@ fn library_effects() -> LibraryEffects {
 /// An INCREX with all options.
 fn count(amounts: Amounts<'_>) -> Command<'_> {
     let expiry = Expiry::After(9);
-    let counting = Box::new(Counting { amounts, saturates: true, expiry, keeps_deadline: true });
-    Command::CountWithin { key: b"a", counting }
+    IncrEx { key: b"a", amounts: amounts.into(), saturates: true, expiry, keeps_expiry: true }
+        .into()
 }
 
 /// MSETEX, INCREX, digests and libraries of functions.
 fn counters_and_libraries() -> Vec<Command<'static>> {
     let when = When::DigestDiffers(b"0123456789abcdef");
     vec![
-        Command::SetManyIf {
+        Command::MSetEx(MSetEx {
             pairs: vec![(b"a", b"1")],
             when: When::Present,
             expiry: Expiry::After(9),
-        },
-        Command::Inspect { key: b"a", aspect: Aspect::Digest },
-        Command::Set { key: b"a", value: b"1", when, get: false, expiry: Expiry::Keep },
-        Command::DeleteIf { key: b"a", when: When::DigestEqual(b"0123456789abcdef") },
+        }),
+        Command::Digest(Digest { key: b"a" }),
+        Command::Set(Set { key: b"a", value: b"1", when, get: false, expiry: Expiry::Keep }),
+        Command::DelEx(DelEx { key: b"a", when: When::DigestEqual(b"0123456789abcdef") }),
         count(Amounts::Integers { by: 3, lowest: -1, highest: 2 }),
         count(Amounts::Floats { by: b"0.5", lowest: b"", highest: b"1e30" }),
         Command::Scripted(Scripted::Effects {

@@ -19,6 +19,11 @@ use std::time::Duration;
 use super::limits::tight;
 use nodesync::clock::Now;
 use nodesync::codec::Reader;
+use nodesync::commands::{
+    Append, ChangeUser, Command, DbSize, Del, Exec, Exists, Expire, FlushAll, Get, GetDel,
+    GetRange, InDatabase, Keys, Lcs, LcsForm, MGet, MSet, MSetEx, RandomKey, Scan, Set, StrLen,
+    Ttl, Watch, When,
+};
 use nodesync::protocol::{
     Access, Answered, Awaited, BlockingPop, Job, JobEnd, Limits, Listening, Parameters, Password,
     Profile, Push, Question, Reply, RunKeys, ServerInfo, Session, Unblocked, Work,
@@ -33,9 +38,8 @@ use nodesync::service::{
 use nodesync::store::Store;
 use nodesync::store::Writer;
 use nodesync::types::{
-    Aspect, Command, Consistency, Database, Edit, Endpoints, Failure, Index, Key, KeyState,
-    LcsForm, Level, Lifetime, MemberChange, NodeId, Outcome, Rejected, UnixTime, Unserved, Value,
-    Version, When, Write,
+    Consistency, Database, Endpoints, Failure, Index, Key, KeyState, Level, Lifetime, MemberChange,
+    NodeId, Outcome, Rejected, UnixTime, Unserved, Value, Version, Write,
 };
 
 use super::reference::{self, Expected};
@@ -472,17 +476,17 @@ impl FakeNode<'_> {
         let check_value = |value: &[u8]| assert!(value.len() <= value_max, "a long value");
         command.for_each_key(&mut |key| self.check_key(key));
         match command {
-            Command::SetMany { pairs, .. } | Command::SetManyIf { pairs, .. } => {
+            Command::MSet(MSet { pairs, .. }) | Command::MSetEx(MSetEx { pairs, .. }) => {
                 pairs.iter().for_each(|(_, value)| check_value(value))
             }
-            Command::Set { value, .. } | Command::Edit { edit: Edit::Append { value, .. }, .. } => {
+            Command::Set(Set { value, .. }) | Command::Append(Append { value, .. }) => {
                 check_value(value);
             }
-            Command::Transaction { commands, .. } => {
+            Command::Exec(Exec { commands, .. }) => {
                 let commands = Command::decode_all(commands);
                 commands.for_each(|command| self.check_words(&command.expect("it can be decoded")));
             }
-            Command::Merge { .. } | Command::Sweep { .. } | Command::Members { .. } => {
+            Command::Merge(_) | Command::DeleteExpired(_) | Command::ChangeMembers(_) => {
                 panic!("no session can put this into the log: {command:?}");
             }
             _ => {}
@@ -522,48 +526,48 @@ fn outcome(command: &Command<'_>) -> Outcome {
     let names = |first: &[u8]| [first, b"a\r\nb", b""].map(Value::from).to_vec();
     let empty = Some(Value::from(&b""[..]));
     match command {
-        Command::Get { key } | Command::Take { key } => found(value_of(key)),
-        Command::Set { key, get: true, .. } => found(value_of(key)),
-        Command::GetMany { keys } => Outcome::Values(keys.iter().copied().map(value_of).collect()),
-        Command::Length { key } => count(key.len()),
-        Command::Exists { keys } | Command::Delete { keys } => count(keys.len()),
-        Command::Count => Outcome::Integer(i64::MAX),
-        Command::Keys { pattern } => Outcome::Names(names(pattern)),
-        Command::Scan { cursor, pattern, .. } => {
+        Command::Get(Get { key }) | Command::GetDel(GetDel { key }) => found(value_of(key)),
+        Command::Set(Set { key, get: true, .. }) => found(value_of(key)),
+        Command::MGet(MGet { keys }) => {
+            Outcome::Values(keys.iter().copied().map(value_of).collect())
+        }
+        Command::StrLen(StrLen { key }) => count(key.len()),
+        Command::Exists(Exists { keys }) | Command::Del(Del { keys }) => count(keys.len()),
+        Command::DbSize(DbSize) => Outcome::Integer(i64::MAX),
+        Command::Keys(Keys { pattern }) => Outcome::Names(names(pattern)),
+        Command::Scan(Scan { cursor, pattern, .. }) => {
             Outcome::Page(!cursor, names(pattern.unwrap_or(b"\n")))
         }
-        Command::Set { key, when, .. } => {
+        Command::Set(Set { key, when, .. }) => {
             match *when == When::Always || digest(key).is_multiple_of(2) {
                 true => Outcome::Done,
                 false => Outcome::Nil,
             }
         }
-        Command::Edit { key, edit } => edited(key, edit),
-        Command::Inspect { aspect: Aspect::BitField { operations }, .. } => {
-            Outcome::All(vec![Outcome::Integer(5); operations.len()])
-        }
-        Command::Inspect { key, aspect: Aspect::Range { .. } } => found(value_of(key).or(empty)),
-        Command::Inspect { .. } | Command::CombineBits { .. } => Outcome::Integer(3),
-        Command::Lcs { form: LcsForm::Length, .. } => Outcome::Integer(4),
-        Command::Lcs { form: LcsForm::Text, keys } => found(Some(Value::from(keys[0]))),
-        Command::Lcs { .. } => Outcome::All(vec![Outcome::All(Vec::new()), Outcome::Integer(0)]),
-        Command::InDatabase { read, .. } => outcome(read),
-        Command::ClearDatabase { .. } | Command::Swap { .. } => Outcome::Done,
-        Command::RandomKey => found(Some(Value::from(&b"any\r\n"[..]))),
-        Command::SetMany { only_new: false, .. } | Command::Clear => Outcome::Done,
-        Command::Expire { key, get: true, .. } => found(value_of(key)),
-        Command::CountWithin { .. } => Outcome::All(vec![Outcome::Integer(1); 2]),
-        Command::SetMany { .. }
-        | Command::SetManyIf { .. }
-        | Command::Expire { .. }
-        | Command::DeleteIf { .. }
-        | Command::Move { .. } => Outcome::Integer(1),
-        Command::Lifetime { key } if digest(key).is_multiple_of(3) => Outcome::Nil,
-        Command::Lifetime { .. } => Outcome::Lifetime(LIFETIME),
-        Command::States { keys } => {
+        Command::BitFieldRo(it) => Outcome::All(vec![Outcome::Integer(5); it.operations.len()]),
+        Command::GetRange(GetRange { key, .. }) => found(value_of(key).or(empty)),
+        Command::GetBit(_) | Command::BitCount(_) | Command::BitPos(_) => Outcome::Integer(3),
+        Command::Digest(_) | Command::BitOp(_) => Outcome::Integer(3),
+        Command::Lcs(Lcs { form: LcsForm::Length, .. }) => Outcome::Integer(4),
+        Command::Lcs(Lcs { form: LcsForm::Text, keys }) => found(Some(Value::from(keys[0]))),
+        Command::Lcs(_) => Outcome::All(vec![Outcome::All(Vec::new()), Outcome::Integer(0)]),
+        Command::InDatabase(InDatabase { read, .. }) => outcome(read),
+        Command::FlushDb(_) | Command::SwapDb(_) => Outcome::Done,
+        Command::RandomKey(RandomKey) => found(Some(Value::from(&b"any\r\n"[..]))),
+        Command::MSet(MSet { only_new: false, .. }) | Command::FlushAll(FlushAll) => Outcome::Done,
+        Command::Expire(Expire { key, get: true, .. }) => found(value_of(key)),
+        Command::IncrEx(_) => Outcome::All(vec![Outcome::Integer(1); 2]),
+        Command::MSet(_)
+        | Command::MSetEx(_)
+        | Command::Expire(_)
+        | Command::DelEx(_)
+        | Command::Move(_) => Outcome::Integer(1),
+        Command::Ttl(Ttl { key }) if digest(key).is_multiple_of(3) => Outcome::Nil,
+        Command::Ttl(_) => Outcome::Lifetime(LIFETIME),
+        Command::Watch(Watch { keys }) => {
             Outcome::States(keys.iter().map(|_| KeyState::Absent(Version(7))).collect())
         }
-        Command::Transaction { watched, commands } => match watched.len() % 2 {
+        Command::Exec(Exec { watched, commands }) => match watched.len() % 2 {
             0 => Outcome::All(
                 Command::decode_all(commands)
                     .map(|command| outcome(&command.expect("it can be decoded")))
@@ -571,39 +575,42 @@ fn outcome(command: &Command<'_>) -> Outcome {
             ),
             _ => Outcome::Nil,
         },
-        Command::User { rules: Some(_), .. } | Command::Restore { .. } => Outcome::Done,
-        Command::User { .. } | Command::EditCollection { .. } => Outcome::Integer(1),
-        Command::Across(across) if across.is_write() => Outcome::Nil,
-        Command::Computed(_) if command.is_write() => Outcome::Integer(0),
-        // Of an empty store.
-        Command::Computed(_) | Command::Range(_) => Writer::new().store().read(command),
-        Command::Query { .. } | Command::Across(_) => Writer::new().store().read(command),
-        Command::Merge { .. }
-        | Command::Sweep { .. }
-        | Command::Members { .. }
-        | Command::TypeOf { .. }
-        | Command::Foreign { .. }
+        Command::ChangeUser(ChangeUser { rules: Some(_), .. }) | Command::Restore(_) => {
+            Outcome::Done
+        }
+        Command::ChangeUser(_) | Command::EditCollection(_) => Outcome::Integer(1),
+        Command::Merge(_)
+        | Command::DeleteExpired(_)
+        | Command::ChangeMembers(_)
+        | Command::Type(_)
+        | Command::Foreign(_)
         | Command::Group(_)
         | Command::Scripted(_) => {
             panic!("no client can ask for this")
         }
+        write if write.is_write() => written(write),
+        // Of an empty store.
+        read => Writer::new().store().read(read),
     }
 }
 
-/// Outcome of an edit, derived from its words.
-fn edited(key: &[u8], edit: &Edit<'_>) -> Outcome {
-    let count = |len: usize| Outcome::Integer(len as i64);
-    match edit {
-        Edit::Append { .. } if digest(key).is_multiple_of(5) => Outcome::Failed(Failure::TooLong),
-        Edit::Append { value, .. } => count(value.len()),
-        Edit::Increment { by } if by % 5 == 2 => Outcome::Failed(Failure::NotAnInteger),
-        Edit::Increment { by } if by % 5 == 3 => Outcome::Failed(Failure::Overflow),
-        Edit::Increment { by } => Outcome::Integer(*by),
-        Edit::IncrementFloat { by, .. } if by.len() % 3 == 0 => Outcome::Failed(Failure::NotAFloat),
-        Edit::IncrementFloat { by, .. } => Outcome::Value(Value::from(*by)),
-        Edit::Overwrite { offset, .. } => Outcome::Integer(i64::from(*offset)),
-        Edit::SetBit { bit, .. } => Outcome::Integer(i64::from(*bit)),
-        Edit::BitField { operations } => Outcome::All(vec![Outcome::Nil; operations.len()]),
+/// Outcome of another write, derived from its words.
+fn written(command: &Command<'_>) -> Outcome {
+    match command {
+        Command::Append(it) if digest(it.key).is_multiple_of(5) => {
+            Outcome::Failed(Failure::TooLong)
+        }
+        Command::Append(it) => Outcome::count(it.value.len()),
+        Command::IncrBy(it) if it.by % 5 == 2 => Outcome::Failed(Failure::NotAnInteger),
+        Command::IncrBy(it) if it.by % 5 == 3 => Outcome::Failed(Failure::Overflow),
+        Command::IncrBy(it) => Outcome::Integer(it.by),
+        Command::IncrByFloat(it) if it.by.len() % 3 == 0 => Outcome::Failed(Failure::NotAFloat),
+        Command::IncrByFloat(it) => Outcome::string(it.by),
+        Command::SetRange(it) => Outcome::Integer(it.offset.into()),
+        Command::SetBit(it) => Outcome::Integer(it.bit.into()),
+        Command::BitField(it) => Outcome::All(vec![Outcome::Nil; it.operations.len()]),
+        stores if stores.destination().is_some() => Outcome::Integer(0),
+        _ => Outcome::Nil,
     }
 }
 

@@ -11,10 +11,11 @@
 use std::io::{self, Read};
 
 use bytes::Bytes;
+use nodesync::commands::{ChangeUser, Command, Set, When};
 use nodesync::rng::Rng;
 use nodesync::store::{Snapshot, SnapshotError, Writer};
 use nodesync::types::{
-    Command, Entry, Expiry, NodeId, Payload, Proposal, RequestId, Stamp, UnixTime, Version, When,
+    Entry, Expiry, NodeId, Payload, Proposal, RequestId, Stamp, UnixTime, Version,
 };
 
 use super::entries::{entries, write};
@@ -150,13 +151,13 @@ fn busy() -> Writer {
         let time = UnixTime(1_000 + seq);
         // Some keys have a deadline.
         let expiry = if seq % 2 == 0 { Expiry::After(1 << 40) } else { Expiry::Never };
-        let set = Command::Set {
+        let set = Command::Set(Set {
             key: &key,
             value: b"some value",
             when: When::Always,
             get: false,
             expiry,
-        };
+        });
         let mut commands = Vec::new();
         set.encode(&mut commands);
         let id = RequestId { node: NodeId(node), boot: 3, seq };
@@ -165,7 +166,7 @@ fn busy() -> Writer {
     }
     let mut commands = super::entries::collections();
     let rules = Some(vec![&b"on"[..], b"nopass", b"(%R~k* +@read)"]);
-    Command::User { by: b"default", name: b"u", rules }.encode(&mut commands);
+    Command::ChangeUser(ChangeUser { by: b"default", name: b"u", rules }).encode(&mut commands);
     let id = RequestId { node: NodeId(5001), boot: 3, seq: 9 };
     let proposal = Proposal { id, floor: 1, commands: Bytes::from(commands) };
     apply(Payload::Batch { stamp: Stamp::new(Version(9 << 8), time), proposal });

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync::clock::Now;
+use nodesync::commands::{Command, Cost, Del, Estimate, Event, Set, When};
 use nodesync::protocol::{
     Access, Answered, Awaited, BlockingPop, Condition, Job, JobEnd, Limits, Listening, Parameters,
     Password, Profile, Protocol, Push, Question, Reply, RunKeys, ServerInfo, Session, Shard,
@@ -18,12 +19,12 @@ use nodesync::service::{
     Feed, KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, Place, PopState,
     Prefetching, Request, SessionDriver, Signal, StoreReads, Throttling, WakeUps,
 };
-use nodesync::store::{Applied, AppliedSizes, Change, Cost, Estimate, Event, Store, Writer};
+use nodesync::store::{Applied, AppliedSizes, Change, Store, Writer};
 use nodesync::types::groups::{SlotRange, SlotSet};
 use nodesync::types::{
-    Command, Consistency, Endpoint, Endpoints, Entry, Expiry, GroupId, Index, Key, Level,
-    MemberChange, NodeId, Outcome, Payload, Proposal, Record, Rejected, RequestId, Stamp, UnixTime,
-    Unserved, Value, Version, When, Write,
+    Consistency, Endpoint, Endpoints, Entry, Expiry, GroupId, Index, Key, Level, MemberChange,
+    NodeId, Outcome, Payload, Proposal, Record, Rejected, RequestId, Stamp, UnixTime, Unserved,
+    Value, Version, Write,
 };
 
 /// The node's clock, and the time of its log.
@@ -74,9 +75,9 @@ impl LoggedStore {
         let expiry = write.deadline().map_or(Expiry::Never, Expiry::At);
         match write.value() {
             Some(value) => {
-                self.run(&Command::Set { key, value, when: When::Always, get: false, expiry });
+                self.run(&Command::Set(Set { key, value, when: When::Always, get: false, expiry }));
             }
-            None => drop(self.run(&Command::Delete { keys: vec![key] })),
+            None => drop(self.run(&Command::Del(Del { keys: vec![key] }))),
         }
         existed
     }

@@ -26,12 +26,13 @@
 
 use std::fmt::Display;
 
+use nodesync::commands::{Command, Exec, Scripted};
 use nodesync::protocol::{
     Choice, ClientKind, Listening, MoveNotice, Profile, Protocol, Question, Tracking, Unblocked,
     Victims,
 };
 use nodesync::service::ChangeSource;
-use nodesync::types::{Command, Database, Key, Level, Scripted, TopicKind, Write};
+use nodesync::types::{Database, Key, Level, TopicKind, Write};
 
 use super::driven::{Action, Route, readable};
 
@@ -138,7 +139,7 @@ fn command(command: &Command<'_>) -> String {
         level => format!("@{}", level.0),
     };
     let (name, watched, inner) = match command {
-        Command::Transaction { watched, commands } => ("transaction", watched, commands),
+        Command::Exec(Exec { watched, commands }) => ("transaction", watched, commands),
         Command::Scripted(Scripted::Effects { watched, commands, .. }) => {
             ("effects", watched, commands)
         }

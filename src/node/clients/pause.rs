@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::protocol::{Question, Work};
-use crate::types::Command;
 
 /// The end of the current CLIENT PAUSE, and what it holds back.
 #[derive(Default)]
@@ -72,7 +72,8 @@ impl Pause {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Expiry, Publication, Value, When};
+    use crate::commands::{Exec, Get, Set, When};
+    use crate::types::{Expiry, Publication, Value};
 
     fn encoded(commands: &[Command<'_>]) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -84,10 +85,10 @@ mod tests {
     fn a_pause_of_writes_holds_what_changes_data_and_messages() {
         let pause = Pause::default();
         let (when, expiry) = (When::Always, Expiry::Never);
-        let set = Command::Set { key: b"k", value: b"v", when, get: false, expiry };
-        let get = Command::Get { key: b"k" };
+        let set = Command::Set(Set { key: b"k", value: b"v", when, get: false, expiry });
+        let get = Command::Get(Get { key: b"k" });
         let write = |commands: &[u8]| Work::Write {
-            commands: encoded(&[Command::Transaction { watched: Vec::new(), commands }]).into(),
+            commands: encoded(&[Command::Exec(Exec { watched: Vec::new(), commands })]).into(),
             eventual: false,
             may_take_long: false,
         };

@@ -23,10 +23,11 @@ use parking_lot::Mutex;
 
 use super::registry::ConnectedClient;
 use crate::clock::{Clock, Now};
+use crate::commands::Command;
 use crate::protocol::BlockingPop;
 use crate::service::{Answer, Contender, Inbox, Place, PopState, Served, Ticket, WaitingPops};
 use crate::store::Writer;
-use crate::types::{Command, Key, NodeId, Outcome};
+use crate::types::{Key, NodeId, Outcome};
 
 /// The waiting clients of a node.
 pub struct Pops {

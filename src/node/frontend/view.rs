@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::node::clients::registry::{Blocked, ConnectedClient};
 use crate::node::server_commands::{self, members};
 use crate::node::state::pubsub;
@@ -21,9 +22,7 @@ use crate::service::{
     StoreReads, Throttling, WakeUps,
 };
 use crate::store::Store;
-use crate::types::{
-    Command, Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version,
-};
+use crate::types::{Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version};
 
 /// The time on both clocks at the beginning of a loop's turn. All clients of the turn share it,
 /// because reading the clocks costs as much as looking up a key.

@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use super::join;
 use crate::clock::wall_micros;
+use crate::commands::Command;
 use crate::config::{Config, PeerAddress};
 use crate::node::process::files::{FileSnapshots, FileWal};
 use crate::node::threading::stop::Fatal;
 use crate::replica::{HardState, Recovered, WalRecord};
 use crate::store::{Snapshot, SnapshotError, Writer};
-use crate::types::{Command, Entry, Index, Level, Members, NodeId, Payload, SnapshotMeta};
+use crate::types::{Entry, Index, Level, Members, NodeId, Payload, SnapshotMeta};
 use crate::wal::{DataDir, DataDirError, FileDisk, Identity, WalError, WalOptions};
 
 /// A node's durable state, opened.

@@ -181,10 +181,11 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::commands::Command;
     use crate::node::tests::harness::{ask, start, wait_until_it_serves};
     use crate::node::tests::time::{SOON, eventually};
     use crate::service::Request;
-    use crate::types::{Command, Rejected};
+    use crate::types::Rejected;
 
     const MIB: u64 = 1 << 20;
 

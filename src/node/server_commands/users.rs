@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use crate::clock::wall_micros;
+use crate::commands::{ChangeUser, Command, Foreign};
 use crate::node::state::shared::Shared;
 use crate::protocol::Reply;
 use crate::replica::{RoleName, Status};
-use crate::types::{Command, Entry, Index, Payload, Proposal, SharedUsers, User, Users};
+use crate::types::{Entry, Index, Payload, Proposal, SharedUsers, User, Users};
 
 /// An older change comes from the log of a restarted node, which has reported it before.
 const NEWS_MILLIS: u64 = 60_000;
@@ -68,11 +69,13 @@ type Change<'a> = (&'a [u8], &'a [u8], Option<Vec<&'a [u8]>>);
 fn changes(proposal: &Proposal) -> impl Iterator<Item = Change<'_>> {
     let commands = Command::decode_all(&proposal.commands).map_while(Result::ok);
     let commands = commands.flat_map(|command| match command {
-        Command::Foreign { commands, .. } => Command::decode_all(commands).flatten().collect(),
+        Command::Foreign(Foreign { commands, .. }) => {
+            Command::decode_all(commands).flatten().collect()
+        }
         command => vec![command],
     });
     commands.filter_map(|command| match command {
-        Command::User { by, name, rules } => Some((by, name, rules)),
+        Command::ChangeUser(ChangeUser { by, name, rules }) => Some((by, name, rules)),
         _ => None,
     })
 }

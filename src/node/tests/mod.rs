@@ -22,6 +22,7 @@ use crossbeam_channel::{bounded, unbounded};
 use parking_lot::RwLock;
 
 use crate::clock::{Clock, wall_micros};
+use crate::commands::{Command, Get};
 use crate::node::clients::caches::Caches;
 use crate::node::clients::registry::Clients;
 use crate::node::state::core::Core;
@@ -34,7 +35,7 @@ use crate::replica::{
 use crate::rng::Rng;
 use crate::service::{Answer, Request, Shell};
 use crate::store::Writer;
-use crate::types::{Command, NodeId, Outcome, Rejected, Unknown, Unserved, Version, Write};
+use crate::types::{NodeId, Outcome, Rejected, Unknown, Unserved, Version, Write};
 use harness::{ask, start, wait_until_it_serves};
 use time::{SOON, eventually, in_time};
 
@@ -80,7 +81,7 @@ impl<'a> TestClient<'a> {
         let mut commands = Vec::new();
         let value = text.as_bytes();
         Command::set(key, value).encode(&mut commands);
-        Command::Get { key }.encode(&mut commands);
+        Command::Get(Get { key }).encode(&mut commands);
         let patience = self.patience();
         let request = Request::Write(Bytes::from(commands));
         let answer = ask(&self.shared.core, request, &self.waiter, patience)?;
@@ -93,7 +94,7 @@ impl<'a> TestClient<'a> {
     fn read(&mut self) -> Result<(), Unserved> {
         let patience = self.patience();
         ask(&self.shared.core, Request::Read, &self.waiter, patience)?;
-        let found = self.shared.store.read(&Command::Get { key: self.key.as_bytes() });
+        let found = self.shared.store.read(&Command::Get(Get { key: self.key.as_bytes() }));
         let found = TestClient::number(&found);
         assert!((self.written..=self.tried).contains(&found), "{found} after {}", self.written);
         Ok(())
@@ -108,7 +109,7 @@ impl<'a> TestClient<'a> {
         let answer = ask(&self.shared.core, Request::Stamp(vec![write]), &self.waiter, patience)?;
         let Answer::Stamped { existed, .. } = answer else { panic!("{answer:?}") };
         assert_eq!(existed.len(), 1, "another's answer");
-        let seen = self.shared.store.read_newest(&Command::Get { key: key.as_bytes() });
+        let seen = self.shared.store.read_newest(&Command::Get(Get { key: key.as_bytes() }));
         assert_eq!(seen, Outcome::Value(value.as_bytes().into()));
         Ok(())
     }

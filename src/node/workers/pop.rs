@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::node::state::shared::Shared;
 use crate::service::{Inbox, ReplyTo, Request};
-use crate::types::Command;
 
 /// Pops for waiting clients until the node ends.
 pub fn run(shared: &Shared) {

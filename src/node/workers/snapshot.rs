@@ -225,6 +225,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::commands::Command;
     use crate::config::{Config, NodeArgs};
     use crate::node::Node;
     use crate::node::lifecycle::recovery::load;
@@ -232,7 +233,7 @@ mod tests {
     use crate::node::threading::waiter::Waiter;
     use crate::service::Request;
     use crate::store::Writer;
-    use crate::types::{Command, Entry, Payload};
+    use crate::types::{Entry, Payload};
     use clap::Parser;
 
     fn start(dir: &Path) -> Node {

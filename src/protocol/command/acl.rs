@@ -6,18 +6,19 @@
 
 use std::sync::Arc;
 
-use crate::protocol::args::Args;
+use crate::commands::table::{
+    Args, Reply, excerpt, level_is_unknown, not_an_integer, syntax_error,
+};
+use crate::commands::{ChangeUser, Command};
 use crate::protocol::command::catalog::{self, CATEGORIES, is_in};
 use crate::protocol::command::connection::{ask, now};
-use crate::protocol::command::errors::{excerpt, level_is_unknown, not_an_integer, syntax_error};
 use crate::protocol::command::rights::check;
 use crate::protocol::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
 use crate::protocol::conn_state::{ConnState, Standing};
-use crate::protocol::reply::Reply;
 use crate::protocol::server_info::Password;
 use crate::protocol::work::Question;
 use crate::types::{
-    Command, Grants, Level, RuleError, User, Users, hashed_rule, is_removal_at_node, is_user_name,
+    Grants, Level, RuleError, User, Users, hashed_rule, is_removal_at_node, is_user_name,
     parse_integer, removal_at_node, split_rules,
 };
 
@@ -164,7 +165,10 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
         return Err(bad(place, &"Unknown command or category name in ACL"));
     }
     let by = conn.profile.user.name().as_bytes();
-    change(conn, &[Command::User { by, name: name.as_bytes(), rules: Some(rules) }])
+    change(
+        conn,
+        &[Command::ChangeUser(ChangeUser { by, name: name.as_bytes(), rules: Some(rules) })],
+    )
 }
 
 /// `CONFIG SET requirepass password`: makes this the only password of the user `default`, on all
@@ -174,7 +178,14 @@ pub fn set_password(password: &[u8], conn: &ConnState) -> Handled {
     let rules: Vec<&[u8]> =
         if password.is_empty() { vec![b"nopass"] } else { vec![b"resetpass", &digest] };
     let by = conn.profile.user.name().as_bytes();
-    change(conn, &[Command::User { by, name: Users::DEFAULT.as_bytes(), rules: Some(rules) }])
+    change(
+        conn,
+        &[Command::ChangeUser(ChangeUser {
+            by,
+            name: Users::DEFAULT.as_bytes(),
+            rules: Some(rules),
+        })],
+    )
 }
 
 /// The rules of a request. The words of a selector, from `(…` to `…)`, become one rule.
@@ -219,7 +230,7 @@ pub fn deluser(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
         return Err(Reply::error("ERR The 'default' user cannot be removed"));
     }
     let by = conn.profile.user.name().as_bytes();
-    let removal = |name| Command::User { by, name, rules: None };
+    let removal = |name| Command::ChangeUser(ChangeUser { by, name, rules: None });
     change(conn, &args.rest(2).map(removal).collect::<Vec<_>>())
 }
 

@@ -3,18 +3,16 @@
 
 use std::time::Duration;
 
-use crate::protocol::args::Args;
+use crate::commands::table::{Args, Reply, misused, not_an_integer, syntax_error};
 use crate::protocol::command::acl;
 use crate::protocol::command::catalog::matches;
 use crate::protocol::command::connection::{ask, now};
-use crate::protocol::command::errors::{misused, not_an_integer, syntax_error};
 use crate::protocol::command::member::parse_id;
-use crate::protocol::command::spec::{Handled, Parsed, ParsedCommand};
+use crate::protocol::command::spec::Handled;
 use crate::protocol::conn_state::{ConnState, Replies};
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::topics::Listening;
 use crate::protocol::work::Question;
-use crate::types::{Command, TopicKind, Value, parse_integer};
+use crate::types::{TopicKind, Value, parse_integer};
 
 fn lower(word: &[u8]) -> String {
     String::from_utf8_lossy(word).to_ascii_lowercase()
@@ -183,19 +181,12 @@ pub fn latency_doctor(_: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::LatencyDoctor)
 }
 
-/// `MEMORY USAGE key [SAMPLES count]`: the samples have no effect on strings.
-pub fn memory_usage(args: Args<'_>) -> Parsed<'_> {
-    match args.count() {
-        3 => {}
-        5 if args.is(3, "samples") => {
-            let samples = parse_integer(args.at(4)).ok_or_else(not_an_integer)?;
-            if samples < 0 {
-                return Err(syntax_error());
-            }
-        }
-        _ => return Err(syntax_error()),
+/// `PFSELFTEST`
+pub fn pfselftest(_: Args<'_>, _: &mut ConnState) -> Handled {
+    if !crate::values::hyperloglog::passes_self_test() {
+        return Err(Reply::error("TESTFAILED the encodings disagree, or the error is too large"));
     }
-    Ok(ParsedCommand { command: Command::Get { key: args.at(2) }, shape: ReplyShape::Usage })
+    now(Reply::OK)
 }
 
 /// `MEMORY STATS`

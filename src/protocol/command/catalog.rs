@@ -3,12 +3,9 @@
 //! Every handler gets the table as an argument. So the table names its handlers, and they do not
 //! import the table.
 
-use crate::protocol::args::Args;
-use crate::protocol::command::errors::syntax_error;
-use crate::protocol::command::key_spec::{Begin, Find, KeySpec, Usage};
+use crate::commands::table::{Args, Begin, FindKeys, KeySpec, Reply, Usage, syntax_error};
 use crate::protocol::command::spec::CommandSpec;
 use crate::protocol::command::syntax::arguments;
-use crate::protocol::reply::Reply;
 
 type Table = &'static [CommandSpec];
 
@@ -216,7 +213,9 @@ fn categories(spec: &CommandSpec) -> Vec<&'static str> {
 fn key_range(keys: &[KeySpec]) -> (usize, isize, usize) {
     let mut covered = (0, 0, 0);
     for spec in keys {
-        let (Begin::At(at), Find::Range { last, step }) = (spec.begin, spec.find) else { continue };
+        let (Begin::At(at), FindKeys::Range { last, step }) = (spec.begin, spec.find) else {
+            continue;
+        };
         let last = if last < 0 { last } else { at.cast_signed() + last };
         covered = match covered {
             (0, ..) => (at, last, step),
@@ -250,10 +249,10 @@ fn key_specification(keys: &'static KeySpec) -> Reply {
         kind("range", vec![last, step, limit])
     };
     let find = match keys.find {
-        Find::Range { last, step } => range(last, step, 0),
-        Find::Half => range(-1, 1, 2),
-        Find::Counted | Find::CountedPairs => {
-            let step = if matches!(keys.find, Find::CountedPairs) { 2 } else { 1 };
+        FindKeys::Range { last, step } => range(last, step, 0),
+        FindKeys::Half => range(-1, 1, 2),
+        FindKeys::Counted | FindKeys::CountedPairs => {
+            let step = if matches!(keys.find, FindKeys::CountedPairs) { 2 } else { 1 };
             let numbers = [("keynumidx", 0), ("firstkey", 1), ("keystep", step)];
             kind("keynum", numbers.map(|(name, number)| name_and(name, integer(number))).into())
         }

@@ -1,12 +1,11 @@
 //! CLIENT: commands about the client connections of this node.
 
-use crate::protocol::args::Args;
+use crate::commands::table::{
+    Args, Reply, excerpt, misused, not_an_integer, parse_u64, syntax_error,
+};
 use crate::protocol::command::connection::{ask, now, parse_timeout, printable_name};
-use crate::protocol::command::errors::{excerpt, misused, not_an_integer, syntax_error};
 use crate::protocol::command::spec::Handled;
 use crate::protocol::conn_state::{ConnState, MoveNotice, Protocol, Replies};
-use crate::protocol::number::parse_u64;
-use crate::protocol::reply::Reply;
 use crate::protocol::work::{ClientKind, Question, Unblocked, Victims};
 use crate::types::{EndpointKind, parse_integer};
 

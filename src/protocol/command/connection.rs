@@ -3,14 +3,12 @@
 
 use std::sync::Arc;
 
-use crate::protocol::access::Reason;
-use crate::protocol::args::Args;
-use crate::protocol::command::errors::{
-    excerpt, not_an_integer, syntax_error, users_are_unknown, wrong_count,
+use crate::commands::table::{
+    Args, Reply, ReplyShape, excerpt, not_an_integer, syntax_error, users_are_unknown, wrong_count,
 };
+use crate::protocol::access::Reason;
 use crate::protocol::command::spec::{Handled, Response};
 use crate::protocol::conn_state::{Account, ConnState, MoveNotice, Protocol, Replies};
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::server_info::Password;
 use crate::protocol::shard::{SLOTS, slot_of};
 use crate::protocol::topics::Listening;

@@ -2,14 +2,12 @@
 
 use bytes::Bytes;
 
-use crate::protocol::args::Args;
+use crate::commands::table::{Args, Reply, excerpt, misused};
 use crate::protocol::command::connection::ask;
-use crate::protocol::command::errors::{excerpt, misused};
 use crate::protocol::command::scripting::{check_flush, keys};
 use crate::protocol::command::spec::Handled;
 use crate::protocol::conn_state::ConnState;
 use crate::protocol::job::{LibraryStep, ScriptCall, Step};
-use crate::protocol::reply::Reply;
 use crate::protocol::work::Question;
 use crate::types::libraries::Libraries;
 use crate::types::parse_integer;

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use crate::protocol::args::Args;
+use crate::commands::table::{Args, Reply, syntax_error};
 use crate::protocol::command::connection::ask;
-use crate::protocol::command::errors::syntax_error;
 use crate::protocol::command::spec::Handled;
 use crate::protocol::conn_state::ConnState;
 use crate::protocol::hot_keys::{HotKeysOptions, HotKeysQuestion};
-use crate::protocol::reply::Reply;
 use crate::protocol::work::Question;
 use crate::types::parse_integer;
 

@@ -1,10 +1,8 @@
 //! MEMBER: lists and changes the members of the cluster.
 
-use crate::protocol::args::Args;
+use crate::commands::table::{Args, Reply, ReplyShape, parse_u64};
 use crate::protocol::command::spec::{Handled, Response};
 use crate::protocol::conn_state::ConnState;
-use crate::protocol::number::parse_u64;
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::work::Question;
 use crate::types::{MemberChange, NodeId};
 

@@ -3,14 +3,11 @@
 //! A client that listens in RESP2 may call only few other commands ([`check_listener`]), because it
 //! could not tell a message from a reply. RESP3 marks messages with a type of their own.
 
-use crate::protocol::args::Args;
+use crate::commands::table::{Args, Reply, ReplyShape, parse_u64, syntax_error};
 use crate::protocol::command::connection::parse_timeout;
-use crate::protocol::command::errors::syntax_error;
 use crate::protocol::command::spec::{CommandSpec, Handled, Response};
 use crate::protocol::conn_state::ConnState;
-use crate::protocol::number::parse_u64;
 use crate::protocol::position::Position;
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::topics::Listening;
 use crate::protocol::work::Question;
 use crate::types::{Publication, TopicKind, Value};

@@ -1,8 +1,7 @@
 //! The keys that a request reaches, for a tool that sends it again and again to a cluster in use.
 
-use crate::protocol::args::{Args, Span};
+use crate::commands::table::{Args, Reply, Span};
 use crate::protocol::command::table::find;
-use crate::protocol::reply::Reply;
 
 /// The keys of a request that acts on them alone.
 #[derive(Clone, Debug, PartialEq, Eq)]

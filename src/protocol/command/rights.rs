@@ -6,13 +6,12 @@
 
 use std::ops::Range;
 
+use crate::commands::table::{Args, Channels, Reply, ShownKeys};
+use crate::commands::{KeyRange, SortOptions};
 use crate::protocol::access::Reason;
-use crate::protocol::args::Args;
 use crate::protocol::command::catalog::is_in;
-use crate::protocol::command::key_range;
-use crate::protocol::command::spec::{Channels, CommandSpec, Shown};
-use crate::protocol::reply::Reply;
-use crate::types::{Grants, KeyRange, Sort, User};
+use crate::protocol::command::spec::CommandSpec;
+use crate::types::{Grants, User};
 
 /// A missing right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,11 +89,11 @@ fn check_grants<'a>(
         };
         let pattern = match shown {
             // A wrong request shows nothing, and gets its own error.
-            Shown::Range if key_range::range(args).iter().all(|it| allows_range(grants, it)) => {
+            ShownKeys::Range if KeyRange::parse(args).iter().all(|it| allows_range(grants, it)) => {
                 return Ok(());
             }
-            Shown::All | Shown::Range => None,
-            Shown::Matching(place) => place.word(args).and_then(|at| args.rest(at).next()),
+            ShownKeys::All | ShownKeys::Range => None,
+            ShownKeys::Matching(place) => place.word(args).and_then(|at| args.rest(at).next()),
         };
         return match may_read(pattern.unwrap_or(b"*")) {
             true => Ok(()),
@@ -117,7 +116,7 @@ fn check_grants<'a>(
 pub fn check_patterns(
     user: &User,
     (spec, args): (&CommandSpec, Args<'_>),
-    sort: &Sort<'_>,
+    sort: &SortOptions<'_>,
 ) -> Result<(), Reply> {
     let option = match sort.by.is_some() && !sort.keeps_order() {
         true => "BY",

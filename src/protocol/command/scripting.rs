@@ -1,12 +1,10 @@
 //! EVAL, its relatives and SCRIPT: from arguments to the [`Step`] of a job.
 
-use crate::protocol::args::Args;
+use crate::commands::table::{Args, Reply, misused, not_an_integer};
 use crate::protocol::command::connection::ask;
-use crate::protocol::command::errors::{misused, not_an_integer};
 use crate::protocol::command::spec::Handled;
 use crate::protocol::conn_state::ConnState;
 use crate::protocol::job::{ScriptCall, Step};
-use crate::protocol::reply::Reply;
 use crate::protocol::work::Question;
 use crate::types::parse_integer;
 

@@ -1,14 +1,14 @@
 //! SLOTS: lists the groups of the cluster, and moves slots between them.
 
 use super::connection::ask;
-use super::errors::{level_is_unknown, not_allowed_yet};
 use super::spec::Handled;
-use crate::protocol::args::Args;
+use crate::commands::table::{Args, parse_u64};
+use crate::commands::table::{level_is_unknown, not_allowed_yet};
+use crate::commands::{Command, Group};
 use crate::protocol::conn_state::{ConnState, Standing};
-use crate::protocol::number::parse_u64;
 use crate::protocol::{Question, Reply};
+use crate::types::GroupId;
 use crate::types::groups::{GroupStep, Order, SlotRange};
-use crate::types::{Command, GroupId};
 
 /// `SLOTS LIST`
 pub fn list(_: Args<'_>, _: &mut ConnState) -> Handled {
@@ -37,7 +37,7 @@ pub fn cancel(_: Args<'_>, _: &mut ConnState) -> Handled {
 
 /// `SLOTS ACCEPT`: all groups stop reporting the slots that a restore has left empty.
 pub fn accept(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    match conn.standing(&Command::Group(Box::new(GroupStep::Accept))) {
+    match conn.standing(&Command::Group(Group { step: Box::new(GroupStep::Accept) })) {
         Standing::Known => ask(Question::MoveSlots(GroupStep::Accept.command())),
         Standing::Awaited => Err(level_is_unknown()),
         Standing::Refused => Err(not_allowed_yet()),

@@ -1,89 +1,130 @@
 //! The table: a row for each command, and the lookup by name.
 //!
-//! Each group has a file with its rows, in any order. [`TABLE`] has all rows sorted by name. For a
-//! new group, add a file and its name in `GROUPS`.
+//! `commands` has the rows of the commands on data, and each group of the others has a file here.
+//! Rows may stand in any order, and a subcommand such as `client|id` in any file.
 
 mod acl;
-mod bitmap;
-mod blocking;
 mod client;
 mod cluster;
 mod connection;
-mod families;
-mod fields;
-mod generic;
-mod geo;
-mod hash;
-mod hyperloglog;
-mod list;
 mod pubsub;
 mod scripting;
 mod server;
-mod set;
-mod sorted_set;
-mod stream;
-mod string;
+mod subcommands;
 mod transactions;
 
-use crate::protocol::command::key_spec::KeySpec;
-use crate::protocol::command::spec::CommandSpec;
+use super::catalog;
+use super::spec::{CommandSpec, Handler};
+use crate::commands::ROWS;
+use crate::commands::table::{ABOUT, LOCAL, NO_KEY, Parser};
 
-/// The rows of all groups. Names, arities, flags and key specifications are Redis 7's, because
-/// clients read them with COMMAND.
+/// The rows of the commands that need no store. Names, arities, flags and key specifications are
+/// Redis 7's, because clients read them with COMMAND.
 const GROUPS: &[&[CommandSpec]] = &[
-    bitmap::BITMAP,
-    blocking::BLOCKING,
+    acl::ACL,
+    client::CLIENT,
     cluster::CLUSTER,
+    cluster::FAMILY,
+    cluster::MEMBER,
+    cluster::SLOTS,
     connection::CONNECTION,
-    generic::GENERIC,
-    geo::GEO,
-    hash::HASH,
-    fields::HASH_FIELDS,
-    hyperloglog::HYPERLOGLOG,
-    list::LIST,
+    pubsub::FAMILY,
     pubsub::PUBSUB,
+    scripting::FUNCTION,
     scripting::SCRIPTING,
+    scripting::SCRIPTS,
     server::SERVER,
-    set::SET,
-    sorted_set::SORTED_SET,
-    stream::STREAM,
-    string::STRING,
+    subcommands::COMMAND,
+    subcommands::CONFIG,
+    subcommands::HOTKEYS,
+    subcommands::LATENCY,
+    subcommands::MEMORY,
+    subcommands::SLOWLOG,
     transactions::TRANSACTIONS,
 ];
 
-/// All commands, sorted by name.
-pub static TABLE: &[CommandSpec] = &SORTED;
+/// All commands, sorted by name, each with its subcommands.
+pub static TABLE: &[CommandSpec] = &COMMANDS;
 
-static SORTED: [CommandSpec; COUNT] = sorted();
+static SUBCOMMANDS: [CommandSpec; gather(true, &mut [])] = sorted(true);
 
-const COUNT: usize = {
-    let (mut count, mut group) = (0, 0);
-    while group < GROUPS.len() {
-        count += GROUPS[group].len();
-        group += 1;
+static COMMANDS: [CommandSpec; gather(false, &mut [])] = {
+    let mut commands: [CommandSpec; gather(false, &mut [])] = sorted(false);
+    let (mut at, mut rest) = (0, SUBCOMMANDS.as_slice());
+    // Both are sorted, so the subcommands of each command are the next ones.
+    while at < commands.len() {
+        let mut count = 0;
+        while count < rest.len() && is_same(container(rest[count].name), commands[at].name) {
+            count += 1;
+        }
+        (commands[at].family, rest) = rest.split_at(count);
+        at += 1;
     }
-    count
+    assert!(rest.is_empty(), "a subcommand has no container");
+    commands
 };
 
-/// Insertion sort by name, at compile time.
-const fn sorted() -> [CommandSpec; COUNT] {
+const fn sorted<const COUNT: usize>(are_subcommands: bool) -> [CommandSpec; COUNT] {
     let mut rows = [GROUPS[0][0]; COUNT];
-    let (mut count, mut group) = (0, 0);
-    while group < GROUPS.len() {
-        let mut row = 0;
-        while row < GROUPS[group].len() {
-            let mut at = count;
-            while at > 0 && is_less(GROUPS[group][row].name, rows[at - 1].name) {
-                rows[at] = rows[at - 1];
-                at -= 1;
-            }
-            rows[at] = GROUPS[group][row];
-            count += 1;
-            row += 1;
-        }
-        group += 1;
-    }
+    gather(are_subcommands, &mut rows);
     rows
+}
+
+/// Counts all commands or all subcommands, and sorts them into `rows` unless that is empty.
+const fn gather(are_subcommands: bool, rows: &mut [CommandSpec]) -> usize {
+    let (mut count, mut groups, mut families) = (0, GROUPS, ROWS);
+    while let [group, others @ ..] = groups {
+        let mut rest = *group;
+        while let [row, later @ ..] = rest {
+            (count, rest) = (insert(*row, are_subcommands, rows, count), later);
+        }
+        groups = others;
+    }
+    while let [family, others @ ..] = families {
+        let mut files = *family;
+        while let [file, other_files @ ..] = files {
+            let mut rest = *file;
+            while let [row, later @ ..] = rest {
+                let row = row.served_by(match row.handler {
+                    Parser::Store(parse) => Handler::Store(parse),
+                    Parser::Help => Handler::Catalog(catalog::help),
+                });
+                (count, rest) = (insert(row, are_subcommands, rows, count), later);
+            }
+            files = other_files;
+        }
+        families = others;
+    }
+    count
+}
+
+/// One step of an insertion sort, if the row is of the wanted kind. Returns the new count.
+const fn insert(row: CommandSpec, is_sub: bool, rows: &mut [CommandSpec], count: usize) -> usize {
+    if is_sub != (container(row.name).len() < row.name.len()) {
+        return count;
+    }
+    if !rows.is_empty() {
+        let mut at = count;
+        while at > 0 && is_less(row.name, rows[at - 1].name) {
+            rows[at] = rows[at - 1];
+            at -= 1;
+        }
+        rows[at] = row;
+    }
+    count + 1
+}
+
+/// The part of a name before `|`.
+const fn container(name: &str) -> &str {
+    let mut len = 0;
+    while len < name.len() && name.as_bytes()[len] != b'|' {
+        len += 1;
+    }
+    name.split_at(len).0
+}
+
+const fn is_same(name: &str, other: &str) -> bool {
+    !is_less(name, other) && !is_less(other, name)
 }
 
 const fn is_less(name: &str, other: &str) -> bool {
@@ -119,12 +160,6 @@ static BY_LETTER: [(usize, usize); 26] = {
     ranges
 };
 
-const NO_KEY: &[KeySpec] = &[];
-
-const READ: &str = "readonly fast";
-const WRITE: &str = "write denyoom fast";
-const LOCAL: &str = "loading stale fast";
-const ABOUT: &str = "loading stale";
 const OWN: &str = "noscript loading stale";
 const ADMIN: &str = "admin noscript loading stale";
 const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy";

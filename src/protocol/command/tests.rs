@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use crate::commands::table::{Args, Span};
 use crate::protocol::ServerInfo;
 use crate::protocol::admission::admit;
-use crate::protocol::args::{Args, Span};
 use crate::protocol::command::syntax::{Argument, arguments};
 use crate::protocol::command::table::TABLE;
 use crate::protocol::command::{CommandSpec, Handler, catalog, find};

@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use crate::protocol::args::Args;
+use crate::commands::table::{Args, Reply, excerpt, not_an_integer, syntax_error};
 use crate::protocol::command::connection::{ask, now};
-use crate::protocol::command::errors::{excerpt, not_an_integer, syntax_error};
 use crate::protocol::command::spec::Handled;
 use crate::protocol::conn_state::ConnState;
-use crate::protocol::reply::Reply;
 use crate::protocol::tracking::{Choice, Tracking};
 use crate::protocol::work::Question;
 use crate::types::{Value, parse_integer};

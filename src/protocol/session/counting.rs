@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{InProgress, Session};
-use crate::protocol::args::Args;
+use crate::commands::table::Args;
 use crate::protocol::calls::{Answered, for_each_request, slow_calls};
 use crate::protocol::command::{self, CommandSpec};
 use crate::protocol::conn_state::{Profile, Protocol};

@@ -2,14 +2,15 @@
 //! replies.
 
 use super::{InProgress, Session, WriteResults};
+use crate::commands::table::{Reply, ReplyShape};
+use crate::commands::{Command, Watch};
 use crate::protocol::admission::check_rights;
 use crate::protocol::blocking_pop::BlockingPop;
 use crate::protocol::command::Response;
 use crate::protocol::conn_state::Protocol;
 use crate::protocol::line;
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::transaction::DISCARDED_FOR_MEMORY;
-use crate::types::{Command, Database, NodeId, Outcome, Rejected, Unknown, Unserved};
+use crate::types::{Database, NodeId, Outcome, Rejected, Unknown, Unserved};
 
 /// Executes a read. Sets the flag if other clients should have their turn before the next read.
 type Execute<'a> = dyn FnMut(&Command<'_>, &mut bool) -> Outcome + 'a;
@@ -47,7 +48,8 @@ impl Session {
         let mut needs_rest = false;
         while let Some((command, shape)) = self.run.next_command() {
             let outcome = read(&command, &mut needs_rest);
-            if let (Command::States { keys }, Outcome::States(states)) = (&command, &outcome) {
+            if let (Command::Watch(Watch { keys }), Outcome::States(states)) = (&command, &outcome)
+            {
                 self.transaction.watch(keys, states);
             }
             self.conn.calls.look_up(shape, &outcome);

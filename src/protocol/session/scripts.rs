@@ -1,10 +1,10 @@
 //! The part of a session that gathers scripts into a [`Job`], and writes the replies of the job.
 
 use super::{InProgress, Session, Taken, WriteResults};
+use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::caller::Caller;
 use crate::protocol::command::CommandSpec;
 use crate::protocol::job::{Job, JobEnd, ScriptCall, Sight, Step};
-use crate::protocol::reply::{Reply, ReplyShape};
 use crate::protocol::run::Route;
 use crate::types::{Consistency, Outcome};
 

@@ -16,8 +16,9 @@ use std::time::Duration;
 use super::Role;
 use super::long_claims::{LongClaims, Ready};
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::replica::{Effects, Replica};
-use crate::types::{Command, Key, NodeId, Proposal};
+use crate::types::{Key, NodeId, Proposal};
 
 /// The longest life of a claim, and the longest wait of a proposal.
 const HOLD: Duration = Duration::from_millis(50);
@@ -161,7 +162,8 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{RequestId, Scripted};
+    use crate::commands::Scripted;
+    use crate::types::RequestId;
 
     fn claim(key: &[u8]) -> Command<'_> {
         Command::Scripted(Scripted::Claim { keys: vec![key] })

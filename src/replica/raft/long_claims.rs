@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::clock::Now;
-use crate::types::{Command, Key, NodeId, Proposal, RequestId};
+use crate::commands::Command;
+use crate::types::{Key, NodeId, Proposal, RequestId};
 
 /// A claim ends once this many bytes wait for it. Nodes bound their pending proposals, but each
 /// proposal whose client has timed out makes way for another.
@@ -150,7 +151,7 @@ impl LongClaim {
         let mut is_met = false;
         for command in Command::decode_all(commands).map_while(Result::ok) {
             // A sweep removes only what has expired, and all other expiry would wait with it.
-            if matches!(command, Command::Sweep { .. }) {
+            if matches!(command, Command::DeleteExpired(_)) {
                 continue;
             }
             is_met |= command.is_write() && command.concerns_all_keys();
@@ -165,7 +166,7 @@ impl LongClaim {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Scripted;
+    use crate::commands::{DeleteExpired, FlushAll, Scripted};
 
     const END: Command<'_> = Command::Scripted(Scripted::LongClaim { keys: Vec::new(), millis: 0 });
 
@@ -206,9 +207,12 @@ mod tests {
         assert_eq!(offer(claims, (1, 1), &[claim(&[b"hot"])]), [1]);
         assert_eq!(offer(claims, (1, 2), &[set(b"hot")]), NONE, "its own node's writes wait too");
         assert_eq!(offer(claims, (2, 3), &[claim(&[b"hot", b"other"])]), NONE);
-        assert_eq!(offer(claims, (3, 4), &[Command::Clear]), NONE);
+        assert_eq!(offer(claims, (3, 4), &[Command::FlushAll(FlushAll)]), NONE);
         assert_eq!(offer(claims, (3, 5), &[set(b"other")]), [5]);
-        assert_eq!(offer(claims, (3, 6), &[Command::Sweep { keys: vec![b"hot"] }]), [6]);
+        assert_eq!(
+            offer(claims, (3, 6), &[Command::DeleteExpired(DeleteExpired { keys: vec![b"hot"] })]),
+            [6]
+        );
         assert_eq!(offer(claims, (3, 7), &[END]), [7], "only its own node ends a claim");
         assert_eq!(offer(claims, (1, 8), &[END, set(b"hot")]), [8, 2, 3]);
         assert_eq!(offer(claims, (2, 9), &[END, set(b"hot")]), [9, 4]);

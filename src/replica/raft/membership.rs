@@ -41,12 +41,12 @@ use bytes::Bytes;
 
 use super::Role;
 use crate::clock::Now;
+use crate::commands::{ChangeMembers, Command};
 use crate::replica::detector::Liveness;
 use crate::replica::progress::Progress;
 use crate::replica::{Effects, PeerState, Replica, quorum};
 use crate::types::{
-    Command, Entry, Index, Level, MemberChange, Members, NodeId, Payload, Proposal, Rejected,
-    Unchangeable,
+    Entry, Index, Level, MemberChange, Members, NodeId, Payload, Proposal, Rejected, Unchangeable,
 };
 
 /// The members by a replica's own log.
@@ -190,7 +190,7 @@ impl Replica {
             members.complete(address_of);
         }
         let mut commands = Vec::new();
-        Command::Members { members }.encode(&mut commands);
+        Command::ChangeMembers(ChangeMembers { members }).encode(&mut commands);
         Ok(commands.into())
     }
 

@@ -19,7 +19,7 @@ const SNAPSHOT_PART: u64 = 4;
 /// Rarer snapshots need a log whose older entries a slow follower reads from disk.
 const SNAPSHOT_LOGS_MAX: u64 = 8;
 
-/// This much work (`store/cost.rs`) counts as one byte of log: a restart repeats both. A node
+/// This much work (`commands::Cost`) counts as one byte of log: a restart repeats both. A node
 /// replays a log of values of 1 kB at some 80 MB/s, and does some 2.5 billion units of work a
 /// second. So the work between two snapshots adds no more to a restart than such a log does: a
 /// second for 64 MB. With a smaller number a node would write snapshots all the time while clients

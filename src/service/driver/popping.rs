@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::waiting::{UNBLOCKED, waiting_time};
 use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::protocol::{BlockingPop, Reply, Unblocked};
 use crate::service::completion::ClientAnswer;
 use crate::service::groups::{Errand, Watch};
@@ -18,7 +19,7 @@ use crate::service::pops::{Place, PopState, Popped};
 use crate::service::shell::Request;
 use crate::store::Store;
 use crate::store::slot::slot_number;
-use crate::types::{Awaited, Command, Failure, Key, Outcome};
+use crate::types::{Awaited, Failure, Key, Outcome};
 
 /// A client whose time is over while a pop for it is under way waits for that outcome, but no
 /// longer than this. Otherwise the element would have to go back. It is enough for a new leader.

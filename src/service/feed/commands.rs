@@ -6,14 +6,12 @@
 
 use std::borrow::Cow;
 
-use crate::codec::Reader;
+use crate::codec::{BorrowedForm, Reader};
+use crate::commands::{Edit, Event, Words};
 use crate::protocol::Reply;
-use crate::store::{Change, Event};
-use crate::types::{
-    CollectionEdit, Database, End, Expiry, FieldAction, FieldEdit, Key, NameBound, SharedBytes,
-    Span, StreamChange,
-};
-use crate::values::{CollectionRef, Kind, Score, Step};
+use crate::store::Change;
+use crate::types::{Database, Key, SharedBytes};
+use crate::values::CollectionRef;
 
 /// A part of a reply ends behind the command or the entry that brings it to this many bytes.
 pub const PART_BYTES: usize = 1 << 20;
@@ -97,9 +95,8 @@ impl Commands {
         None
     }
 
-    /// Adds the command that takes a step in a stream.
-    fn take_step(&mut self, key: &Key, step: &Step<'_>) {
-        let words = step.command(key);
+    /// Adds one command.
+    fn push(&mut self, Words(words): Words<'_>) {
         self.bytes += words.iter().map(|word| word.len() + WORD_BYTES).sum::<usize>();
         self.list.push(Reply::Array(words.iter().map(|word| Reply::bulk(word)).collect()));
     }
@@ -124,7 +121,7 @@ impl Commands {
                 if self.is_full() && next > from {
                     return Some(next as u64);
                 }
-                self.take_step(key, &step);
+                self.push(Words(step.command(key)));
             }
             return None;
         }
@@ -154,99 +151,11 @@ impl Commands {
         let mut reader = Reader::new(edits.get(from..).unwrap_or_default());
         while !reader.is_empty() {
             // Only a position that no node has returned can lie within an edit.
-            let edit = CollectionEdit::decode(&mut reader).ok()?;
-            if let CollectionEdit::Stream(edit) = &edit
-                && let StreamChange::Step(step) = &edit.change
-            {
-                self.take_step(key, step);
-            } else {
-                let (name, words) = words(&edit)?;
-                self.add(name, key, words);
-            }
+            self.push(Edit::decode(&mut reader).ok()?.rewrite(key)?);
             if self.is_full() && !reader.is_empty() {
                 return Some((edits.len() - reader.rest().len()) as u64);
             }
         }
         None
-    }
-}
-
-/// The name of the command for a change of elements, and its words behind the key. `None` for one
-/// that depends on more than the elements: the store tells what it did instead.
-fn words<'w>(edit: &CollectionEdit<'w>) -> Option<(&'static str, Vec<Cow<'w, [u8]>>)> {
-    let text = |number: &dyn ToString| Cow::from(number.to_string().into_bytes());
-    let names = |names: &[&'w [u8]]| names.iter().copied().map(Cow::from).collect();
-    Some(match edit {
-        CollectionEdit::Push { elements, end: End::Left, .. } => ("LPUSH", names(elements)),
-        CollectionEdit::Push { elements, end: End::Right, .. } => ("RPUSH", names(elements)),
-        CollectionEdit::Pop { end, count } => {
-            let name = if *end == End::Left { "LPOP" } else { "RPOP" };
-            (name, count.iter().filter(|count| **count != 1).map(|count| text(count)).collect())
-        }
-        CollectionEdit::SetElement { index, element } => {
-            ("LSET", vec![text(index), (*element).into()])
-        }
-        CollectionEdit::InsertBeside { pivot, element, is_after } => {
-            let side = if *is_after { &b"AFTER"[..] } else { b"BEFORE" };
-            ("LINSERT", vec![side.into(), (*pivot).into(), (*element).into()])
-        }
-        CollectionEdit::RemoveEqual { count, element } => {
-            ("LREM", vec![text(count), (*element).into()])
-        }
-        CollectionEdit::Trim { start, end } => ("LTRIM", vec![text(start), text(end)]),
-        CollectionEdit::SetFields { fields, .. } => {
-            let words = fields.iter().flat_map(|(field, value)| [*field, *value]);
-            ("HSET", words.map(Cow::from).collect())
-        }
-        CollectionEdit::Fields(edit) => deadline_words(edit)?,
-        CollectionEdit::Add { members } => ("SADD", names(members)),
-        CollectionEdit::Remove { kind: Kind::Hash, names: fields } => ("HDEL", names(fields)),
-        CollectionEdit::Remove { kind: Kind::SortedSet, names: members } => {
-            ("ZREM", names(members))
-        }
-        CollectionEdit::Remove { names: members, .. } => ("SREM", names(members)),
-        CollectionEdit::SetScores { members, .. } => {
-            let words = members.iter().flat_map(|(score, member)| [text(score), (*member).into()]);
-            ("ZADD", words.collect())
-        }
-        CollectionEdit::RemoveSpan { span } => span_words(span),
-        CollectionEdit::Increment { .. }
-        | CollectionEdit::IncrementFloat { .. }
-        | CollectionEdit::PopRandom { .. }
-        | CollectionEdit::PopScored { .. }
-        | CollectionEdit::Stream(_) => return None,
-    })
-}
-
-fn deadline_words<'w>(edit: &FieldEdit<'w>) -> Option<(&'static str, Vec<Cow<'w, [u8]>>)> {
-    let number = |number: u64| Cow::from(number.to_string().into_bytes());
-    let (name, deadline) = match (&edit.action, edit.expiry) {
-        (FieldAction::Expire(_), Expiry::At(deadline)) => ("HPEXPIREAT", Some(number(deadline.0))),
-        (FieldAction::Expire(_), Expiry::Never) => ("HPERSIST", None),
-        _ => return None,
-    };
-    let head = deadline.into_iter().chain([b"FIELDS"[..].into(), number(edit.names.len() as u64)]);
-    Some((name, head.chain(edit.names.iter().copied().map(Cow::from)).collect()))
-}
-
-fn span_words<'w>(span: &Span<'w>) -> (&'static str, Vec<Cow<'w, [u8]>>) {
-    let score = |(score, is_exclusive): (Score, bool)| {
-        let mark = if is_exclusive { "(" } else { "" };
-        Cow::from(format!("{mark}{score}").into_bytes())
-    };
-    let name = |bound: NameBound<'w>| match bound {
-        NameBound::Lowest => Cow::from(&b"-"[..]),
-        NameBound::Highest => Cow::from(&b"+"[..]),
-        NameBound::At(name, is_exclusive) => {
-            [if is_exclusive { &b"("[..] } else { b"[" }, name].concat().into()
-        }
-    };
-    match *span {
-        Span::Places(start, end) => {
-            let words = [start, end].map(|place| place.to_string().into_bytes().into());
-            ("ZREMRANGEBYRANK", words.into())
-        }
-        Span::Scores(min, max) => ("ZREMRANGEBYSCORE", vec![score(min), score(max)]),
-        Span::Names(min, max) => ("ZREMRANGEBYLEX", vec![name(min), name(max)]),
     }
 }

@@ -17,12 +17,13 @@ use super::survey::Survey;
 use super::watchers::{Watcher, Watchers};
 use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
+use crate::commands::{Command, Foreign};
 use crate::protocol::{Job, JobEnd};
 use crate::service::effort::{EFFORT_MAX, Withheld, effort_made};
 use crate::service::{Answer, Request, RequestHandle, Ticket};
 use crate::store::{AppliedSizes, Verdict, verdict};
 use crate::types::groups::{ForeignId, GROUPS_MAX, Group, GroupStep, SlotSet};
-use crate::types::{Awaited, Command, Failure, GroupId, Key, Level, Outcome, Rejected, Unknown};
+use crate::types::{Awaited, Failure, GroupId, Key, Level, Outcome, Rejected, Unknown};
 
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
 const READ_BYTES: usize = 4 << 20;
@@ -107,7 +108,7 @@ impl Gateway {
             Call::Write { id, commands } if is_sound(&commands) => {
                 let (commands, withheld) =
                     Withheld::split(commands, AppliedSizes(Some(cx.node.store())));
-                let request = Command::Foreign { id, commands: &commands }.to_vec();
+                let request = Command::Foreign(Foreign { id, commands: &commands }).to_vec();
                 self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld))
             }
             Call::Read { commands, is_eventual: true } => Some(read(cx, &commands, true)),
@@ -326,8 +327,7 @@ fn description(cx: &Context<'_>, users_digest: Option<u64>) -> Body {
 
 /// True if the log can apply these encoded commands. One that it cannot would stop every member.
 fn is_sound(commands: &[u8]) -> bool {
-    Command::decode_all(commands)
-        .all(|it| it.is_ok_and(|it| !matches!(it, Command::Foreign { .. })))
+    Command::decode_all(commands).all(|it| it.is_ok_and(|it| !matches!(it, Command::Foreign(_))))
 }
 
 /// The outcomes of the first of these encoded reads.

@@ -14,11 +14,12 @@ use bytes::Bytes;
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Body, Call};
 use crate::clock::Now;
+use crate::commands::{Command, Scripted};
 use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply, Step};
 use crate::script;
 use crate::store::slot::slot_number;
 use crate::types::groups::GroupStep;
-use crate::types::{Command, Failure, GroupId, Level, Rejected, Scripted, Unknown};
+use crate::types::{Failure, GroupId, Level, Rejected, Unknown};
 
 /// The longest time for which a reply waits until this group has the text of its script.
 const CACHING_MAX: Duration = Duration::from_millis(500);

@@ -4,7 +4,8 @@
 //! The caller checks it against the level that it has heard of the owner: the called node may run
 //! an older program that checks nothing. The called node checks it again: the caller may run one.
 
-use crate::types::{Command, Level};
+use crate::commands::{Command, Exec};
+use crate::types::Level;
 
 /// True if a group at this level may get the command. Each of its members can read it then.
 pub(super) fn is_allowed(command: &Command<'_>, level: Level) -> bool {
@@ -16,9 +17,9 @@ pub(super) fn suited(commands: &[u8], level: Level) -> Vec<u8> {
     let mut encoded = Vec::new();
     for command in Command::decode_all(commands).flatten() {
         match command {
-            Command::Transaction { watched, commands } => {
+            Command::Exec(Exec { watched, commands }) => {
                 let commands = &suited(commands, level);
-                Command::Transaction { watched, commands }.encode(&mut encoded);
+                Command::Exec(Exec { watched, commands }).encode(&mut encoded);
             }
             mut command => {
                 command.suit(level);

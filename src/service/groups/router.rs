@@ -13,13 +13,13 @@ use super::job_trip::{JobTrip, Unsent};
 use super::message::{Body, Call};
 use super::trip::{Piece, Trip};
 use crate::clock::Now;
+use crate::commands::{Command, Del, Set, When};
 use crate::protocol::{BlockingPop, Job};
 use crate::rng::Rng;
 use crate::service::{Answer, Answers, ReplyTo};
 use crate::store::slot::slot_number;
 use crate::types::{
-    Command, Expiry, Failure, GroupId, Index, Level, Outcome, Rejected, Unknown, Unserved, When,
-    Write,
+    Expiry, Failure, GroupId, Index, Level, Outcome, Rejected, Unknown, Unserved, Write,
 };
 
 /// From this many bytes on, a call takes the commands of no further errand.
@@ -377,8 +377,8 @@ fn strong_trip(cx: &Context<'_>, writes: &[Write]) -> Result<Trip, Rejected> {
     for write in writes {
         let (key, expiry) = (write.key(), write.deadline().map_or(Expiry::Never, Expiry::At));
         match write.value() {
-            Some(value) => Command::Set { key, value, when: When::Always, get: false, expiry },
-            None => Command::Delete { keys: vec![key] },
+            Some(value) => Command::Set(Set { key, value, when: When::Always, get: false, expiry }),
+            None => Command::Del(Del { keys: vec![key] }),
         }
         .encode(&mut commands);
     }

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use crate::commands::{Command, DbSize, RandomKey};
 use crate::store::slot::slot_number;
 use crate::store::{Store, Walk};
 use crate::types::groups::{Layout, SlotRange, SlotSet};
-use crate::types::{Command, Database, Outcome, UnixTime};
+use crate::types::{Database, Outcome, UnixTime};
 
 /// The steps of a walk in one turn: about 2 ms.
 const WALK_STEPS: u64 = 1_000_000;
@@ -38,12 +39,16 @@ impl Survey {
         let layout = store.hold_layout()?;
         let mut slots = wanted.and(&layout.served());
         let stage = match command.without_database() {
-            (database, Command::Count) => Stage::Done(count(store, &layout, database, &slots)),
+            (database, Command::DbSize(DbSize)) => {
+                Stage::Done(count(store, &layout, database, &slots))
+            }
             // Any key will do, also one of a frozen slot: no command can delete it yet.
-            (_, Command::RandomKey) => Stage::Done(store.applied_view(clock).read(command)),
+            (_, Command::RandomKey(RandomKey)) => {
+                Stage::Done(store.applied_view(clock).read(command))
+            }
             (_, read) => {
                 // A page continues at its cursor, and ends before the first slot of another group.
-                if matches!(read, Command::Scan { .. }) {
+                if matches!(read, Command::Scan(_)) {
                     let first = slots.ranges().next();
                     let first = first.filter(|it| Some(it.first) == wanted.slots().next());
                     slots = first.map(SlotSet::of).unwrap_or_default();

@@ -13,12 +13,11 @@ use bytes::Bytes;
 use super::hints::Hints;
 use super::levels::{is_allowed, suited};
 use crate::codec::{ByteForm, Reader};
+use crate::commands::{Command, DbSize, Del, Exists, FlushAll, MGet, RandomKey, Scan, Watch};
 use crate::store::slot::slot_number;
 use crate::store::slots_of_range;
 use crate::types::groups::{GroupStep, SlotRange, SlotSet};
-use crate::types::{
-    Command, Failure, GroupId, KeyState, Level, Outcome, Rejected, Unknown, Unserved,
-};
+use crate::types::{Failure, GroupId, KeyState, Level, Outcome, Rejected, Unknown, Unserved};
 
 /// A command, or the part of one that is left.
 #[derive(Debug)]
@@ -73,7 +72,7 @@ impl Piece {
     /// The encoded command for the log of one group.
     pub fn for_log(&self) -> Bytes {
         match self.slots().map(|_| self.decoded()) {
-            Some(Command::Clear | Command::ClearDatabase { .. }) => {
+            Some(Command::FlushAll(FlushAll) | Command::FlushDb(_)) => {
                 GroupStep::Clear(self.command.clone()).command()
             }
             _ => self.command.clone(),
@@ -84,7 +83,7 @@ impl Piece {
     fn destination(&self, hints: &Hints, lot: u64) -> (GroupId, bool) {
         let command = self.decoded();
         if let Some(slots) = self.slots() {
-            let is_random = *command.without_database().1 == Command::RandomKey;
+            let is_random = *command.without_database().1 == Command::RandomKey(RandomKey);
             let nth = if is_random { lot as usize % slots.len().max(1) } else { 0 };
             return (hints.owner(slots.slots().nth(nth).unwrap_or(0)), true);
         }
@@ -94,7 +93,7 @@ impl Piece {
             is_crossed |= *first.get_or_insert(owner) != owner;
         });
         match command {
-            Command::User { .. } => (GroupId::FIRST, false),
+            Command::ChangeUser(_) => (GroupId::FIRST, false),
             _ if command.concerns_all_keys() => (first.unwrap_or(hints.owner(0)), true),
             _ => (first.unwrap_or(hints.own()), is_crossed),
         }
@@ -123,10 +122,10 @@ impl Piece {
 /// The keys of a command that groups may share.
 fn keys_mut<'c, 'a>(command: &'c mut Command<'a>) -> Option<&'c mut Vec<&'a [u8]>> {
     match command {
-        Command::GetMany { keys }
-        | Command::Exists { keys }
-        | Command::States { keys }
-        | Command::Delete { keys } => Some(keys),
+        Command::MGet(MGet { keys })
+        | Command::Exists(Exists { keys })
+        | Command::Watch(Watch { keys })
+        | Command::Del(Del { keys }) => Some(keys),
         _ => None,
     }
 }
@@ -135,17 +134,17 @@ fn keys_mut<'c, 'a>(command: &'c mut Command<'a>) -> Option<&'c mut Vec<&'a [u8]
 fn spread(command: &Command<'_>) -> Option<(SlotSet, Outcome)> {
     let all = || SlotSet::of(SlotRange::ALL);
     Some(match command.without_database().1 {
-        Command::Count => (all(), Outcome::Integer(0)),
-        Command::Keys { .. } => (all(), Outcome::Names(Vec::new())),
-        Command::RandomKey => (all(), Outcome::Nil),
-        Command::Range(range) => (slots_of_range(range), Outcome::All(Vec::new())),
-        Command::Scan { cursor, .. } => {
+        Command::DbSize(DbSize) => (all(), Outcome::Integer(0)),
+        Command::Keys(_) => (all(), Outcome::Names(Vec::new())),
+        Command::RandomKey(RandomKey) => (all(), Outcome::Nil),
+        Command::KeyRange(range) => (slots_of_range(range), Outcome::All(Vec::new())),
+        Command::Scan(Scan { cursor, .. }) => {
             let first = u16::try_from(*cursor).ok();
             let rest = first.and_then(|first| SlotRange::new(first, SlotRange::ALL.last));
             (rest.map(SlotSet::of).unwrap_or_default(), Outcome::Page(0, Vec::new()))
         }
-        Command::Clear | Command::ClearDatabase { .. } => (all(), Outcome::Done),
-        Command::Group(step) => match **step {
+        Command::FlushAll(FlushAll) | Command::FlushDb(_) => (all(), Outcome::Done),
+        Command::Group(group) => match *group.step {
             GroupStep::Order(order) => (SlotSet::of(order.slots), Outcome::Done),
             _ => (all(), Outcome::Done),
         },
@@ -162,7 +161,7 @@ impl Trip {
             let Ok(command) = Command::decode(&mut reader) else { return trip };
             let encoded = commands.slice_ref(&rest[..rest.len() - reader.rest().len()]);
             match command {
-                Command::Merge { .. } => trip.merges.extend_from_slice(&encoded),
+                Command::Merge(_) => trip.merges.extend_from_slice(&encoded),
                 command => trip.push(&command, encoded),
             }
         }
@@ -338,7 +337,7 @@ impl Trip {
                 Outcome::Names(names)
             }
             (Some(Outcome::All(page)), Outcome::All(more))
-                if let (_, Command::Range(range)) = piece.decoded().without_database() =>
+                if let (_, Command::KeyRange(range)) = piece.decoded().without_database() =>
             {
                 Outcome::All(range.join(page, more))
             }

@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::gateway::Origin;
 use super::node::GroupNode;
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::service::Ticket;
 use crate::service::supply::{Share, Supply};
 use crate::service::turns::{Contender, Yields};
 use crate::store::Store;
-use crate::types::{Awaited, Command, Key};
+use crate::types::{Awaited, Key};
 
 /// The place of a call in its lines: the moment at which its client began to wait, in microseconds
 /// of this node's clock. So a client keeps its place from one watch to the next.

@@ -6,9 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::clock::Now;
+use crate::commands::{Command, Scripted};
 use crate::protocol::Sight;
 use crate::store::Store;
-use crate::types::{Command, Key, KeyState, Scripted};
+use crate::types::{Key, KeyState};
 
 /// After this many conflicts of a job its changed keys are claimed; after more, all its keys.
 const CONFLICTS_BEFORE_CLAIM: u32 = 2;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Now;
+use crate::commands::{Command, Scripted};
 use crate::protocol::{
     MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Target, result_bytes,
 };
@@ -13,7 +14,7 @@ use crate::script::{Host, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::store::slot::slot_number;
 use crate::store::{Mark, Store, Trial, Verdict};
-use crate::types::{Command, Key, KeyState, Outcome, Publication, Scripted, UnixTime};
+use crate::types::{Key, KeyState, Outcome, Publication, UnixTime};
 
 /// The memory limit of a script is at least that of its keys and writes, …
 pub(super) const MEMORY_LIMIT_MIN: usize = Trial::BYTES_MAX;

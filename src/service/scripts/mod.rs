@@ -55,11 +55,12 @@ use self::round::Round;
 use super::completion::{Answer, Ticket};
 use super::shell::{Request, RequestHandle};
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::protocol::{Job, JobEnd, MonitorLine, Sight};
 use crate::script::Engine;
 use crate::store::{Store, Tried};
 use crate::types::groups::{GroupStep, Receipt};
-use crate::types::{Command, Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved, Version};
+use crate::types::{Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved, Version};
 
 /// With this many requests under way no round begins. So rounds grow with the load.
 const REQUESTS_MAX: usize = 3;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::host::{Busy, Interrupted, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task, Workspace};
 use crate::clock::Now;
 use crate::codec::ByteForm;
+use crate::commands::Scripted;
 use crate::protocol::{
     Caller, ForwardedEnd, Job, JobEnd, MonitorLine, Permits, Reply, ScriptCall, ScriptConn, Sight,
     Step,
@@ -17,7 +18,7 @@ use crate::protocol::{
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
 use crate::store::slot::slot_number;
 use crate::store::{Mark, Trial, Tried};
-use crate::types::{Key, KeyState, Level, Rejected, Scripted};
+use crate::types::{Key, KeyState, Level, Rejected};
 
 /// A round takes no further script after this time, …
 const TIME: Duration = Duration::from_millis(2);

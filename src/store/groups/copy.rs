@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes};
 
 use crate::codec::{Malformed, Reader};
+use crate::store::Store;
 use crate::store::databases::slots_of;
 use crate::store::digest::digest_at;
 use crate::store::map::Map;
 use crate::store::slot::slot_of;
-use crate::store::{RECORD_OVERHEAD_BYTES, Store};
 use crate::types::groups::SlotRange;
 use crate::types::{Database, Record, UnixTime, Version};
 
@@ -72,7 +72,7 @@ impl SlotCopy {
 
 /// About the memory of a record, in bytes.
 fn weight(record: &Record) -> u64 {
-    (record.key().len() + record.value_weight()) as u64 + RECORD_OVERHEAD_BYTES
+    (record.key().len() + record.value_weight()) as u64 + Record::OVERHEAD_BYTES
 }
 
 /// Appends a record to a stream. False if it is too long for its byte form.

@@ -34,8 +34,9 @@ pub use self::verdict::{Verdict, serves_all, verdict, verdict_on_whole};
 use super::Store;
 use super::slot::slot_number;
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
+use crate::commands::Command;
 use crate::types::groups::{ForeignId, Layout, SlotMap, SlotSet};
-use crate::types::{Command, Founding, KeyState, Level, Outcome, Record, Version};
+use crate::types::{Founding, KeyState, Level, Outcome, Record, Version};
 
 /// The part of a store that concerns groups.
 #[derive(Default)]

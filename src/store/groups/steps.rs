@@ -6,14 +6,14 @@ use std::sync::Arc;
 use super::copy::Arrived;
 use super::{Arrival, Verdict, verdict};
 use crate::codec::{ByteForm, Malformed, Reader};
+use crate::commands::{Command, Event, Keyspace, Scripted};
 use crate::store::apply::Batch;
-use crate::store::changes::Event;
 use crate::store::slot::slot_number;
 use crate::types::groups::{
     Arriving, ForeignId, GroupStep, Layout, Leaving, Order, Owner, Receipt, SlotRange, SlotSet,
     Stage, Testimony, Title,
 };
-use crate::types::{Command, Failure, Outcome, Record, Scripted, Value};
+use crate::types::{Failure, Outcome, Record, Value};
 
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
@@ -71,7 +71,7 @@ impl Batch<'_> {
         let (were_wanted, mut outcomes) = (mem::replace(&mut self.want_outcomes, true), Vec::new());
         for command in Command::decode_all(commands) {
             match command? {
-                Command::Foreign { .. } => return Err(Malformed("request within a request")),
+                Command::Foreign(_) => return Err(Malformed("request within a request")),
                 command => outcomes.extend(self.run(&command)?),
             }
         }
@@ -213,10 +213,10 @@ impl Batch<'_> {
         let may_clear = layout.frozen().is_none() && layout.title == Title::Valid;
         match Command::decode(&mut Reader::new(command))? {
             _ if !may_clear => return Ok(Outcome::Nil),
-            Command::Clear => self.clear(),
-            Command::ClearDatabase { database } => self.clear_database(database),
+            Command::FlushAll(_) => self.flush(None),
+            Command::FlushDb(flush) => self.flush(Some(flush.database)),
             _ => return Err(Malformed("command that clears")),
-        };
+        }
         Ok(covered(&layout.held()))
     }
 

@@ -1,9 +1,10 @@
 //! Whether a group does a command. Sessions ask before they propose, to save a detour; only the
 //! answer where the entry is applied counts.
 
+use crate::commands::{Command, Scripted};
 use crate::store::slot::slot_number;
 use crate::types::groups::{Layout, SlotRange, Title};
-use crate::types::{Command, Failure, GroupId, Scripted};
+use crate::types::{Failure, GroupId};
 
 /// What a group does with a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +29,11 @@ pub fn verdict_on_whole(layout: &Layout, command: &Command<'_>) -> Verdict {
 
 fn judge(layout: &Layout, command: &Command<'_>, may_be_divided: bool) -> Verdict {
     match command {
-        Command::User { .. } if layout.own != GroupId::FIRST => return Verdict::Elsewhere,
+        Command::ChangeUser(_) if layout.own != GroupId::FIRST => return Verdict::Elsewhere,
         // Each of its commands has a verdict of its own.
-        Command::Foreign { .. } => return Verdict::Here,
+        Command::Foreign(_) => return Verdict::Here,
         // They change no key that a client sees.
-        Command::Sweep { .. }
+        Command::DeleteExpired(_)
         | Command::Scripted(Scripted::Claim { .. } | Scripted::LongClaim { .. }) => {
             return Verdict::Here;
         }
@@ -58,7 +59,7 @@ fn judge(layout: &Layout, command: &Command<'_>, may_be_divided: bool) -> Verdic
     match command {
         _ if is_served => Verdict::Here,
         _ if !is_crossed || may_be_divided && command.is_divisible() => Verdict::Elsewhere,
-        Command::Computed(_) if needs_all => Verdict::Refused(Failure::PatternAcrossGroups),
+        Command::Sort(_) if needs_all => Verdict::Refused(Failure::PatternAcrossGroups),
         _ if needs_all => Verdict::Refused(Failure::AllGroups),
         _ => Verdict::Refused(Failure::SeveralGroups),
     }

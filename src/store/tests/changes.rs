@@ -1,10 +1,11 @@
 //! The list of what an entry has changed.
 
 use super::{Writer, apply, apply_payload, checkpoint, entry, merge, set, stamped, write};
-use crate::store::{Change, Event};
-use crate::types::{
-    Command, Edit, ExpireWhen, Expiry, Key, KeyState, Payload, UnixTime, Version, When, Write,
+use crate::commands::{
+    self, Command, Del, DeleteExpired, Event, Exec, FlushAll, Get, IncrBy, MSet, Move, When,
 };
+use crate::store::Change;
+use crate::types::{ExpireWhen, Expiry, Key, KeyState, Payload, UnixTime, Version, Write};
 
 use Event::*;
 
@@ -26,11 +27,11 @@ fn listening() -> Writer {
 }
 
 fn expire(key: &[u8], expiry: Expiry) -> Command<'_> {
-    Command::Expire { key, expiry, when: ExpireWhen::Always, get: false }
+    Command::Expire(commands::Expire { key, expiry, when: ExpireWhen::Always, get: false })
 }
 
 fn rename<'a>(from: &'a [u8], to: &'a [u8], copy: bool) -> Command<'a> {
-    Command::Move { from, to, replace: true, copy }
+    Command::Move(Move { from, to, replace: true, copy })
 }
 
 #[track_caller]
@@ -46,16 +47,15 @@ fn each_command_tells_what_it_has_changed_and_nothing_else() {
     let writer = &mut writer;
     check(writer, set(b"a", b"1"), &[(Set, "a 1")]);
     assert!(writer.changes()[0].is_new);
-    let edit = Edit::Increment { by: 1 };
-    check(writer, Command::Edit { key: b"a", edit }, &[(Increment, "a 2")]);
+    check(writer, IncrBy { key: b"a", by: 1 }.into(), &[(Increment, "a 2")]);
     assert!(!writer.changes()[0].is_new);
-    let absent = Command::Set {
+    let absent = Command::Set(commands::Set {
         key: b"a",
         value: b"9",
         when: When::Absent,
         get: false,
         expiry: Expiry::Never,
-    };
+    });
     check(writer, absent, &[]);
     check(writer, expire(b"a", Expiry::At(UnixTime(50))), &[(Expire, "a 2")]);
     assert_eq!(writer.changes()[0].deadline, Some(UnixTime(50)));
@@ -63,10 +63,10 @@ fn each_command_tells_what_it_has_changed_and_nothing_else() {
     check(writer, expire(b"a", Expiry::Never), &[]);
     check(writer, rename(b"a", b"b", false), &[(RenameFrom, "a -"), (RenameTo, "b 2")]);
     check(writer, rename(b"b", b"c", true), &[(CopyTo, "c 2")]);
-    check(writer, Command::Delete { keys: vec![b"a", b"b", b"b"] }, &[(Delete, "b -")]);
-    check(writer, Command::Get { key: b"c" }, &[]);
+    check(writer, Command::Del(Del { keys: vec![b"a", b"b", b"b"] }), &[(Delete, "b -")]);
+    check(writer, Command::Get(Get { key: b"c" }), &[]);
     check(writer, expire(b"c", Expiry::At(UnixTime(0))), &[(Delete, "c -")]);
-    check(writer, Command::Clear, &[(Clear, " -")]);
+    check(writer, Command::FlushAll(FlushAll), &[(Clear, " -")]);
     writer.want_changes(false);
     check(writer, set(b"a", b"1"), &[]);
 }
@@ -76,7 +76,7 @@ fn changes_that_take_too_much_memory_lose_their_values() {
     let mut writer = listening();
     let long = vec![b'x'; 23 << 20];
     let pairs = [&b"a"[..], b"b", b"c"].map(|key| (key, &long[..])).to_vec();
-    apply(&mut writer, Command::SetMany { pairs, only_new: false });
+    apply(&mut writer, Command::MSet(MSet { pairs, only_new: false }));
     assert!(writer.changes_are_bare());
     assert_eq!(told(&writer), [(Set, "a -".into()), (Set, "b -".into()), (Set, "c -".into())]);
     check(&mut writer, set(b"a", b"1"), &[(Set, "a 1")]);
@@ -86,23 +86,28 @@ fn changes_that_take_too_much_memory_lose_their_values() {
 #[test]
 fn a_key_expires_once_whether_it_is_swept_or_written_over() {
     let mut writer = listening();
-    let due = |key| Command::Set {
-        key,
-        value: b"1",
-        when: When::Always,
-        get: false,
-        expiry: Expiry::At(UnixTime(10)),
+    let due = |key| {
+        Command::Set(commands::Set {
+            key,
+            value: b"1",
+            when: When::Always,
+            get: false,
+            expiry: Expiry::At(UnixTime(10)),
+        })
     };
     apply(&mut writer, due(b"swept"));
     assert_eq!(told(&writer), [(SetWithDeadline, "swept 1".into())]);
     apply(&mut writer, due(b"over"));
-    let mut late = entry(&writer, &[Command::Sweep { keys: vec![b"swept"] }, set(b"over", b"2")]);
+    let mut late = entry(
+        &writer,
+        &[Command::DeleteExpired(DeleteExpired { keys: vec![b"swept"] }), set(b"over", b"2")],
+    );
     let Payload::Batch { stamp, .. } = &mut late.payload else { unreachable!() };
     stamp.time = UnixTime(11);
     writer.apply(&late, false).unwrap();
     let expected = [(Expired, "swept -"), (Expired, "over -"), (Set, "over 2")];
     assert_eq!(told(&writer), expected.map(|(event, key)| (event, key.into())));
-    apply(&mut writer, Command::Sweep { keys: vec![b"swept", b"over"] });
+    apply(&mut writer, Command::DeleteExpired(DeleteExpired { keys: vec![b"swept", b"over"] }));
     assert_eq!(told(&writer), []);
 }
 
@@ -125,10 +130,12 @@ fn a_transaction_tells_its_changes_in_order_unless_it_is_refused() {
     let mut writer = listening();
     apply(&mut writer, set(b"old", b"1"));
     let mut commands = Vec::new();
-    for command in [set(b"a", b"1"), Command::Clear, set(b"a", b"2"), rename(b"a", b"b", false)] {
+    for command in
+        [set(b"a", b"1"), Command::FlushAll(FlushAll), set(b"a", b"2"), rename(b"a", b"b", false)]
+    {
         command.encode(&mut commands);
     }
-    let transaction = |watched| Command::Transaction { watched, commands: commands.as_slice() };
+    let transaction = |watched| Command::Exec(Exec { watched, commands: commands.as_slice() });
     let stale = KeyState::Absent(Version(0));
     check(&mut writer, transaction(vec![(b"old", stale)]), &[]);
     let expected =
@@ -157,14 +164,14 @@ fn an_eventual_write_that_a_deletion_hides_before_the_log_has_it_is_told_apart()
     let store = writer.store();
     let eventual = |key: &[u8]| write(key, Some(b"1"), 1);
     store.put_overlay(&[b"a", b"b", b"c", b"d"].map(|key| eventual(key)));
-    let delete = Command::Delete { keys: vec![b"a", b"none"] };
+    let delete = Command::Del(Del { keys: vec![b"a", b"none"] });
     check(&mut writer, delete, &[]);
     assert_eq!(writer.hidden(), [Key::from(*b"a")]);
     check(&mut writer, set(b"b", b"2"), &[(Set, "b 2")]);
     assert_eq!(writer.hidden(), []);
     let mut commands = Vec::new();
-    Command::Delete { keys: vec![b"c"] }.encode(&mut commands);
-    check(&mut writer, Command::Transaction { watched: Vec::new(), commands: &commands }, &[]);
+    Command::Del(Del { keys: vec![b"c"] }).encode(&mut commands);
+    check(&mut writer, Command::Exec(Exec { watched: Vec::new(), commands: &commands }), &[]);
     assert_eq!(writer.hidden(), [Key::from(*b"c")]);
     // The floor has hidden it already; this is the moment at which the node notices.
     checkpoint(&mut writer, 900 << 8);
@@ -173,6 +180,6 @@ fn an_eventual_write_that_a_deletion_hides_before_the_log_has_it_is_told_apart()
     writer.want_changes(false);
     store.put_overlay(&[write(b"e", Some(b"1"), 901 << 8)]);
     checkpoint(&mut writer, 902 << 8);
-    apply(&mut writer, Command::Delete { keys: vec![b"e"] });
+    apply(&mut writer, Command::Del(Del { keys: vec![b"e"] }));
     assert_eq!(writer.hidden(), []);
 }

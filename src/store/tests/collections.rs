@@ -2,12 +2,10 @@
 //! snapshot in between, copies for readers and changes in transactions, and both must stay equal.
 
 use super::{Writer, apply, entry};
+use crate::commands::*;
 use crate::rng::Rng;
 use crate::store::{Applied, Garbage, Snapshot};
-use crate::types::{
-    Across, Aggregate, CollectionEdit, Command, End, Expiry, Joined, Limit, Outcome, Query,
-    ScoredWhen, Shown, Span,
-};
+use crate::types::{Expiry, Outcome, Shown};
 use crate::values::{Kind, Score};
 
 const KEYS: [&[u8]; 5] = [b"a", b"b", b"c", b"{a}d", b"e"];
@@ -33,34 +31,34 @@ fn with_random<T>(rng: &mut Rng, run: impl FnOnce(Command<'_>) -> T) -> T {
     let (names, count) = (names(rng), rng.below(60) as i64 - 10);
     let names = bytes(&names);
     let edit = match rng.below(24) {
-        0..3 => CollectionEdit::Push { elements: names, end: end(rng), only_existing: false },
-        3 => CollectionEdit::Pop { end: end(rng), count: Some(count.unsigned_abs()) },
-        4 => CollectionEdit::RemoveEqual { count: 2 - count.signum(), element: names[0] },
-        5 => CollectionEdit::Trim { start: 1, end: -2 },
+        0..3 => Edit::Push(Push { elements: names, end: end(rng), only_existing: false }),
+        3 => Edit::Pop(Pop { end: end(rng), count: Some(count.unsigned_abs()) }),
+        4 => Edit::LRem(LRem { count: 2 - count.signum(), element: names[0] }),
+        5 => Edit::LTrim(LTrim { start: 1, end: -2 }),
         6..9 => {
             let fields = names.iter().map(|name| (*name, &b"value"[..])).collect();
-            CollectionEdit::SetFields { fields, only_new: false }
+            Edit::HSet(HSet { fields, only_new: false })
         }
-        9 => CollectionEdit::Increment { field: names[0], by: count },
-        10..13 => CollectionEdit::Add { members: names },
-        13 => CollectionEdit::PopRandom { count: Some(3), seed: rng.bits() },
+        9 => Edit::HIncrBy(HIncrBy { field: names[0], by: count }),
+        10..13 => Edit::SAdd(SAdd { members: names }),
+        13 => Edit::SPop(SPop { count: Some(3), seed: rng.bits() }),
         14..17 => {
             let score = |name: &[u8]| Score::new(f64::from(name[0]) / 8.0).unwrap();
             let members = names.iter().map(|name| (score(name), *name)).collect();
             let when = ScoredWhen::default();
-            CollectionEdit::SetScores { members, when, counts_changes: true, increments: false }
+            Edit::ZAdd(ZAdd { members, when, counts_changes: true, increments: false })
         }
-        17 => CollectionEdit::PopScored { end: end(rng), count: Some(2) },
-        18 => CollectionEdit::RemoveSpan { span: Span::Places(count, count + 3).into() },
+        17 => Edit::ZPop(ZPop { end: end(rng), count: Some(2) }),
+        18 => Edit::ZRemRange(ZRemRange { range: MemberRange::Ranks(count, count + 3).into() }),
         19 => {
             let kind = Kind::ALL[1 + rng.below(3) as usize];
-            CollectionEdit::Remove { kind, names }
+            Edit::Remove(Remove { kind, names })
         }
         20 => {
-            let (how, keys) = (Joined::Union, vec![key, other]);
+            let (how, keys) = (SetOperator::Union, vec![key, other]);
             return run(match rng.below(4) {
-                0 => Command::Across(Across::JoinSets { how, keys, to: Some(b"e") }),
-                1 => Command::Across(Across::JoinSorted {
+                0 => Command::SetAlgebra(SetAlgebra { how, keys, to: Some(b"e") }),
+                1 => Command::SortedSetAlgebra(SortedSetAlgebra {
                     how,
                     keys,
                     weights: Vec::new(),
@@ -68,28 +66,31 @@ fn with_random<T>(rng: &mut Rng, run: impl FnOnce(Command<'_>) -> T) -> T {
                     to: Some(b"e"),
                     shown: Shown::Names,
                 }),
-                2 => Command::Across(Across::StoreSpan {
+                2 => Command::ZRangeStore(ZRangeStore {
                     from: key,
                     to: other,
-                    span: Span::Places(0, 50).into(),
-                    is_reversed: true,
-                    limit: Limit::default(),
+                    selection: MemberSelection {
+                        range: MemberRange::Ranks(0, 50),
+                        is_reversed: true,
+                        limit: Limit::default(),
+                    }
+                    .into(),
                 }),
-                _ => Command::Across(Across::MoveMember { from: key, to: other, member: names[0] }),
+                _ => Command::SMove(SMove { from: key, to: other, member: names[0] }),
             });
         }
         21 => {
             let (from, to) = ((key, end(rng)), (other, end(rng)));
-            return run(Command::Across(Across::MoveElement { from, to }));
+            return run(Command::LMove(LMove { from, to }));
         }
         22 => {
             let copy = rng.below(2) == 0;
-            return run(Command::Move { from: key, to: other, replace: true, copy });
+            return run(Command::Move(Move { from: key, to: other, replace: true, copy }));
         }
-        _ if rng.below(3) == 0 => return run(Command::Delete { keys: vec![key] }),
+        _ if rng.below(3) == 0 => return run(Command::Del(Del { keys: vec![key] })),
         _ => return run(Command::set(key, b"text")),
     };
-    run(Command::EditCollection { key, edit })
+    run(Command::EditCollection(EditCollection { key, edit }))
 }
 
 fn image(writer: &Writer) -> Vec<u8> {
@@ -114,7 +115,7 @@ fn replicas_stay_equal_whether_they_change_share_or_restore_collections() {
                         with_random(&mut rng, |command| command.encode(&mut commands));
                     }
                     let (watched, commands) = (Vec::new(), &commands[..]);
-                    entry(&one, &[Command::Transaction { watched, commands }])
+                    entry(&one, &[Command::Exec(Exec { watched, commands })])
                 }
                 _ => with_random(&mut rng, |command| entry(&one, &[command])),
             };
@@ -125,9 +126,13 @@ fn replicas_stay_equal_whether_they_change_share_or_restore_collections() {
                 1 => held.truncate(1),
                 2 => {
                     let (shown, key) = (Shown::Names, KEYS[rng.below(5) as usize]);
-                    let query = Query::Range { start: 0, end: -1, shown };
+                    let query = Query::Range(Range { start: 0, end: -1, shown });
                     let kind = Kind::ALL[rng.below(4) as usize];
-                    shares.push(other.store().read(&Command::Query { key, kind, query }));
+                    shares.push(other.store().read(&Command::QueryCollection(QueryCollection {
+                        key,
+                        kind,
+                        query,
+                    })));
                 }
                 3 => shares.clear(),
                 4 => {
@@ -155,17 +160,17 @@ fn a_collection_longer_than_a_section_is_carried_in_parts() {
     let elements: Vec<String> = (0..60_000).map(|number| format!("element {number}")).collect();
     let push = |elements: &[String]| {
         let (elements, end) = (bytes(elements), End::Right);
-        let edit = CollectionEdit::Push { elements, end, only_existing: false };
-        entry(&writer, &[Command::EditCollection { key: b"long", edit }])
+        let edit = Edit::Push(Push { elements, end, only_existing: false });
+        entry(&writer, &[Command::EditCollection(EditCollection { key: b"long", edit })])
     };
     let pushed = push(&elements);
     assert_eq!(writer.apply(&pushed, true).unwrap(), Applied::Done(vec![Outcome::Integer(60_000)]));
-    let expire = Command::Expire {
+    let expire = Command::Expire(Expire {
         key: b"long",
         expiry: Expiry::After(1_000),
         when: crate::types::ExpireWhen::Always,
         get: false,
-    };
+    });
     assert_eq!(apply(&mut writer, expire), Outcome::Integer(1));
     let bytes = image(&writer);
     assert!(bytes.len() > 600_000);
@@ -173,8 +178,9 @@ fn a_collection_longer_than_a_section_is_carried_in_parts() {
     drop(restored.restore(Snapshot::read(&mut &bytes[..]).unwrap()));
     assert_eq!(restored.digest(), writer.digest());
     assert!(image(&restored) == bytes);
-    let last = Query::Element { index: -1 };
-    let last = Command::Query { key: b"long", kind: Kind::List, query: last };
+    let last = Query::LIndex(LIndex { index: -1 });
+    let last =
+        Command::QueryCollection(QueryCollection { key: b"long", kind: Kind::List, query: last });
     assert_eq!(restored.store().read(&last), Outcome::Value((*b"element 59999").into()));
 }
 
@@ -184,9 +190,8 @@ fn add_scored(writer: &mut Writer, key: &[u8], numbers: std::ops::Range<u32>) {
     let score = |name: &String| Score::new(name.parse().unwrap()).unwrap();
     let members = names.iter().map(|name| (score(name), name.as_bytes())).collect();
     let when = ScoredWhen::default();
-    let edit =
-        CollectionEdit::SetScores { members, when, counts_changes: false, increments: false };
-    apply(writer, Command::EditCollection { key, edit });
+    let edit = Edit::ZAdd(ZAdd { members, when, counts_changes: false, increments: false });
+    apply(writer, Command::EditCollection(EditCollection { key, edit }));
 }
 
 #[test]
@@ -198,7 +203,7 @@ fn only_what_is_replaced_as_a_whole_waits_to_be_freed() {
     // Such changes make a new version each. A thousand former ones would fill the memory.
     add_scored(&mut writer, b"{a}long", 5_000..10_000);
     assert!(writer.take_garbage().is_none());
-    apply(&mut writer, Command::Delete { keys: vec![b"{a}long"] });
+    apply(&mut writer, Command::Del(Del { keys: vec![b"{a}long"] }));
     assert!(writer.take_garbage().is_some());
 }
 
@@ -209,7 +214,7 @@ fn what_a_snapshot_has_kept_is_not_freed_by_the_writer() {
     add_scored(&mut writer, b"{a}other", 0..5_000);
     let delete_during_a_snapshot = |writer: &mut Writer| {
         let snapshot = writer.snapshot();
-        apply(writer, Command::Delete { keys: vec![b"{a}long"] });
+        apply(writer, Command::Del(Del { keys: vec![b"{a}long"] }));
         drop((snapshot, writer.take_garbage()));
     };
     delete_during_a_snapshot(&mut writer);
@@ -226,13 +231,17 @@ fn what_a_snapshot_has_kept_is_not_freed_by_the_writer() {
 fn a_deleted_collection_stays_until_its_readers_have_gone() {
     let mut writer = Writer::new();
     let read = |writer: &Writer| {
-        let query = Query::Range { start: 0, end: -1, shown: Shown::Names };
-        writer.store().read(&Command::Query { key: b"long", kind: Kind::SortedSet, query })
+        let query = Query::Range(Range { start: 0, end: -1, shown: Shown::Names });
+        writer.store().read(&Command::QueryCollection(QueryCollection {
+            key: b"long",
+            kind: Kind::SortedSet,
+            query,
+        }))
     };
-    for deletion in [Command::Delete { keys: vec![b"long"] }, Command::Clear] {
+    for deletion in [Command::Del(Del { keys: vec![b"long"] }), Command::FlushAll(FlushAll)] {
         add_scored(&mut writer, b"long", 0..5_000);
         let reply = read(&writer);
-        let snapshot = (deletion != Command::Clear).then(|| writer.snapshot());
+        let snapshot = (deletion != Command::FlushAll(FlushAll)).then(|| writer.snapshot());
         apply(&mut writer, deletion);
         let mut held = Garbage::default();
         writer.take_garbage().unwrap().free(&mut held);
@@ -244,7 +253,7 @@ fn a_deleted_collection_stays_until_its_readers_have_gone() {
         drop(reply);
         std::mem::take(&mut held).free(&mut held);
         assert!(held.is_empty(), "nobody would free it");
-        apply(&mut writer, Command::Clear);
+        apply(&mut writer, Command::FlushAll(FlushAll));
         drop(writer.take_garbage());
     }
 }

@@ -4,23 +4,20 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{apply, rounds, set, value, write};
-use crate::store::computed::unless_expired;
+use crate::commands::*;
 use crate::store::{Trial, Writer};
-use crate::types::{
-    CollectionEdit, Command, Computed, Database, End, Failure, Formula, KeyRange, NameBound,
-    Outcome, Record, Sort, UnixTime, Version,
-};
+use crate::types::{Database, Failure, Outcome, Record, UnixTime, Version};
 use crate::values::{Collection, Entry, Kind};
 
 fn push<'a>(key: &'a [u8], elements: Vec<&'a [u8]>) -> Command<'a> {
-    let edit = CollectionEdit::Push { elements, end: End::Right, only_existing: false };
-    Command::EditCollection { key, edit }
+    let edit = Edit::Push(Push { elements, end: End::Right, only_existing: false });
+    Command::EditCollection(EditCollection { key, edit })
 }
 
 /// `SORT list BY nosort GET pattern`
 fn get_each<'a>(pattern: &'a [u8], to: Option<&'a [u8]>) -> Command<'a> {
-    let sort = Sort { by: Some(b"nosort"), gets: vec![pattern], ..Sort::default() };
-    Command::Computed(Computed { from: vec![b"list"], to, formula: Formula::Sort(sort) }.into())
+    let options = SortOptions { by: Some(b"nosort"), gets: vec![pattern], ..Default::default() };
+    Sort { key: b"list", to, options: options.into() }.into()
 }
 
 #[test]
@@ -34,7 +31,7 @@ fn a_short_and_a_long_sort_see_one_moment() {
                 for number in (0_u64..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
                     let number = number.to_le_bytes();
                     let pairs = vec![(&b"w:a"[..], &number[..]), (b"w:b", &number)];
-                    apply(&mut writer, Command::SetMany { pairs, only_new: false });
+                    apply(&mut writer, Command::MSet(MSet { pairs, only_new: false }));
                 }
             });
             let is_one_moment = |_| match store.read(&get_each(b"w:*", None)) {
@@ -73,7 +70,7 @@ fn an_eventual_sort_sees_the_overlay_and_takes_it_to_the_log() {
     assert_eq!(store.read(&sort), Outcome::Values(vec![None]));
     assert_eq!(store.read_newest(&sort), Outcome::Values(vec![Some(b"1"[..].into())]));
     let (merges, _) = store.undrained(&get_each(b"w:*", Some(b"to")).to_vec());
-    assert_eq!(merges, Command::Merge { write: weight }.to_vec());
+    assert_eq!(merges, Command::Merge(Merge { write: weight }).to_vec());
 }
 
 #[test]
@@ -110,7 +107,7 @@ fn pages_of_a_range_have_each_key_once_and_in_order() {
     let mut writer = Writer::new();
     let mut keys: Vec<_> = (0..90).map(|n| format!("{}{n}", ["a", "b", "{t}"][n % 3])).collect();
     keys.iter().for_each(|key| _ = apply(&mut writer, set(key.as_bytes(), b"v")));
-    apply(&mut writer, Command::Delete { keys: vec![keys.remove(0).as_bytes()] });
+    apply(&mut writer, Command::Del(Del { keys: vec![keys.remove(0).as_bytes()] }));
     keys.sort();
     for (prefix, is_reversed) in [("", false), ("a", true), ("{t}", false), ("{t}2", true)] {
         let wanted = keys.iter().filter(|key| key.starts_with(prefix));
@@ -122,7 +119,7 @@ fn pages_of_a_range_have_each_key_once_and_in_order() {
         let mut range = KeyRange { min, max, prefix, limit: 20, is_reversed, with_values: false };
         for page in wanted.chunks(20).chain([&[][..]]) {
             let names = page.iter().map(|key| value(key)).collect();
-            assert_eq!(writer.store().read(&Command::Range(range.into())), Outcome::All(names));
+            assert_eq!(writer.store().read(&Command::KeyRange(range)), Outcome::All(names));
             let bound = if is_reversed { &mut range.max } else { &mut range.min };
             *bound = NameBound::At(page.last().copied().unwrap_or_default(), true);
         }

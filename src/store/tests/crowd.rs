@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::*;
+use crate::commands::{Exists, FlushAll, Get, MGet, MSet};
 use crate::rng::Rng;
 use crate::store::{Snapshot, Store};
 
@@ -52,7 +53,7 @@ fn check_read(store: &Store, rng: &mut Rng, seen: &mut [(u64, Version)]) {
     if rng.below(2) == 0 {
         names.reverse();
     }
-    let found = view(store, &Command::GetMany { keys: names });
+    let found = view(store, &Command::MGet(MGet { keys: names }));
     let Outcome::Values(values) = found else { panic!("{found:?}") };
     assert!(values.iter().all(|found| *found == values[0]), "torn: {values:?}");
     let found = number(values[0].as_deref());
@@ -98,7 +99,7 @@ fn no_reader_of_hundreds_sees_a_torn_write_or_an_older_one_than_before() {
             let entry = stamped(
                 &writer,
                 Version::new(at, 1),
-                &[Command::SetMany { pairs, only_new: false }],
+                &[Command::MSet(MSet { pairs, only_new: false })],
             );
             writer.apply(&entry, false).unwrap();
             digests.insert(at, writer.digest());
@@ -126,7 +127,7 @@ fn check_snapshot(snapshot: Snapshot, digests: &HashMap<u64, u64>) {
     assert_eq!(restored.digest(), digests[&index], "at index {index}");
     for group in 0..GROUPS {
         for key in keys_of(group) {
-            let found = restored.store().read(&Command::Get { key: &key });
+            let found = restored.store().read(&Command::Get(Get { key: &key }));
             let Outcome::Value(found) = found else { panic!("{found:?} at index {index}") };
             let latest = (0..GROUPS).map(|back| index - back).find(|at| at % GROUPS == group);
             assert_eq!(Some(number(Some(&found))), latest, "{group} at index {index}");
@@ -146,7 +147,7 @@ fn write_eventually(
     let text = version.to_string();
     let write = write(key, Some(text.as_bytes()), version);
     store.put_overlay(std::slice::from_ref(&write));
-    let found = store.read_newest(&Command::Get { key });
+    let found = store.read_newest(&Command::Get(Get { key }));
     let Outcome::Value(found) = found else { panic!("{found:?} after {version}") };
     assert!(number(Some(&found)) >= version, "{found:?} after {version}");
     (write, Version(version))
@@ -188,7 +189,7 @@ fn eventual_writes_of_hundreds_of_threads_never_vanish_and_all_leave_the_overlay
                 let mut seen = [0; 4];
                 while !done.load(Ordering::Acquire) {
                     let at = rng.below(4) as usize;
-                    let found = store.read_newest(&Command::Get { key: keys[at] });
+                    let found = store.read_newest(&Command::Get(Get { key: keys[at] }));
                     let found = match &found {
                         Outcome::Value(found) => number(Some(found)),
                         _ => 0,
@@ -216,8 +217,8 @@ fn eventual_writes_of_hundreds_of_threads_never_vanish_and_all_leave_the_overlay
     for (key, version) in highest.into_inner() {
         assert_eq!(store.version(&key), version);
         let expected = Outcome::Value(version.0.to_string().as_bytes().into());
-        assert_eq!(store.read(&Command::Get { key: &key }), expected);
-        assert_eq!(store.read_newest(&Command::Get { key: &key }), expected);
+        assert_eq!(store.read(&Command::Get(Get { key: &key })), expected);
+        assert_eq!(store.read_newest(&Command::Get(Get { key: &key })), expected);
     }
 }
 
@@ -229,7 +230,7 @@ fn a_restore_and_each_clear_are_one_moment_to_hundreds_of_readers() {
     for at in 1..=100_u64 {
         let text = at.to_string();
         let pairs = keys.iter().map(|key| (key.as_slice(), text.as_bytes())).collect();
-        apply(&mut other, Command::SetMany { pairs, only_new: false });
+        apply(&mut other, Command::MSet(MSet { pairs, only_new: false }));
         snapshots.push(other.snapshot());
     }
     let mut writer = Writer::new();
@@ -244,11 +245,11 @@ fn a_restore_and_each_clear_are_one_moment_to_hundreds_of_readers() {
                 let view = if seed % 2 == 0 { Store::read } else { Store::read_newest };
                 while !done.load(Ordering::Acquire) {
                     let names = keys.iter().map(Vec::as_slice).collect();
-                    let found = view(store, &Command::GetMany { keys: names });
+                    let found = view(store, &Command::MGet(MGet { keys: names }));
                     let Outcome::Values(values) = found else { panic!("{found:?}") };
                     assert!(values.iter().all(|found| *found == values[0]), "torn: {values:?}");
                     let names = keys.iter().map(Vec::as_slice).collect();
-                    let found = view(store, &Command::Exists { keys: names });
+                    let found = view(store, &Command::Exists(Exists { keys: names }));
                     assert!(matches!(found, Outcome::Integer(0 | 5)), "{found:?}");
                     rest(&mut rng);
                 }
@@ -257,7 +258,7 @@ fn a_restore_and_each_clear_are_one_moment_to_hundreds_of_readers() {
         for snapshot in snapshots {
             writer.restore(snapshot);
             if writer.applied().index.is_multiple_of(3) {
-                apply(&mut writer, Command::Clear);
+                apply(&mut writer, Command::FlushAll(FlushAll));
             }
         }
         drop(end);

@@ -3,7 +3,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::store::{Event, Snapshot};
+use crate::commands::*;
+use crate::store::Snapshot;
 use crate::types::{Database, Failure, KeyState, Value};
 
 const ZERO: Database = Database::ZERO;
@@ -15,15 +16,15 @@ fn put(writer: &mut Writer, database: Database, key: &str, value: &str) {
 }
 
 fn get(writer: &Writer, database: Database, key: &str) -> Outcome {
-    writer.store().read(&Command::Get { key: &database.qualify(key.as_bytes()) })
+    writer.store().read(&Command::Get(Get { key: &database.qualify(key.as_bytes()) }))
 }
 
 fn count(database: Database) -> Command<'static> {
-    Command::Count.in_database(database)
+    Command::DbSize(DbSize).in_database(database)
 }
 
 fn clear(database: Database) -> Command<'static> {
-    Command::ClearDatabase { database }
+    Command::FlushDb(FlushDb { database })
 }
 
 fn encoded(commands: &[Command<'_>]) -> Vec<u8> {
@@ -49,12 +50,13 @@ fn each_database_has_its_own_names() {
     let counts = [ZERO, ONE, Database(2), LAST].map(|database| store.read(&count(database)));
     assert_eq!(counts, [1, 2, 0, 1].map(Outcome::Integer));
     assert_eq!(store.stats().keys, 4);
-    let keys = Command::Keys { pattern: b"[bc]" }.in_database(ONE);
+    let keys = Command::Keys(Keys { pattern: b"[bc]" }).in_database(ONE);
     assert_eq!(store.read(&keys), Outcome::Names(vec![Value::from(*b"b")]));
-    let scan = Command::Scan { cursor: 0, pattern: None, count: 9, only: None }.in_database(LAST);
+    let scan =
+        Command::Scan(Scan { cursor: 0, pattern: None, count: 9, only: None }).in_database(LAST);
     assert_eq!(store.read(&scan), Outcome::Page(0, vec![Value::from(*b"c")]));
-    assert_eq!(store.read(&Command::RandomKey.in_database(LAST)), value(b"c"));
-    assert_eq!(store.read(&Command::RandomKey), value(b"a"));
+    assert_eq!(store.read(&Command::RandomKey(RandomKey).in_database(LAST)), value(b"c"));
+    assert_eq!(store.read(&Command::RandomKey(RandomKey)), value(b"a"));
 }
 
 #[test]
@@ -85,7 +87,7 @@ fn a_floor_is_a_part_of_the_digest_until_a_checkpoint_passes_it() {
     });
     assert_ne!(writers[0].digest(), writers[1].digest());
     let mut plain = Writer::new();
-    (0..2).for_each(|_| _ = apply(&mut plain, Command::Clear));
+    (0..2).for_each(|_| _ = apply(&mut plain, Command::FlushAll(FlushAll)));
     let floor = plain.latest().version.0;
     let digest = checkpoint(&mut plain, floor);
     for writer in &mut writers {
@@ -111,19 +113,22 @@ fn swapdb_moves_deadlines_and_changes_the_watched_keys_of_either_database() {
     let (moved, expiry) = (ONE.qualify(b"k"), Expiry::At(UnixTime(7)));
     apply(
         &mut writer,
-        Command::Set { key: b"k", value: b"v", when: When::Always, get: false, expiry },
+        Command::Set(Set { key: b"k", value: b"v", when: When::Always, get: false, expiry }),
     );
     let (store, keys) = (writer.store(), vec![&b"k"[..], &moved, b"absent"]);
-    let Outcome::States(states) = store.read(&Command::States { keys: keys.clone() }) else {
+    let Outcome::States(states) = store.read(&Command::Watch(Watch { keys: keys.clone() })) else {
         panic!()
     };
     writer.want_changes(true);
-    assert_eq!(apply(&mut writer, Command::Swap { databases: [ZERO, ONE] }), Outcome::Done);
+    assert_eq!(
+        apply(&mut writer, Command::SwapDb(SwapDb { databases: [ZERO, ONE] })),
+        Outcome::Done
+    );
     let events: Vec<_> = writer.changes().iter().map(|it| (it.event, it.key.to_vec())).collect();
     assert_eq!(events, [(Event::SwapFrom, b"k".to_vec()), (Event::SwapTo, moved.clone())]);
     assert_eq!(store.search_due(UnixTime(8), &mut 0, (9, 9)), [Value::from(&moved[..])]);
     let runs = |watched: (&[u8], KeyState)| {
-        let transaction = Command::Transaction { watched: vec![watched], commands: &[] };
+        let transaction = Command::Exec(Exec { watched: vec![watched], commands: &[] });
         apply(&mut writer, transaction) != Outcome::Nil
     };
     assert_eq!(keys.into_iter().zip(states).map(runs).collect::<Vec<_>>(), [false, false, true]);
@@ -133,10 +138,10 @@ fn swapdb_moves_deadlines_and_changes_the_watched_keys_of_either_database() {
 fn the_search_for_due_keys_goes_on_through_all_databases() {
     let mut writer = Writer::new();
     let (value, when, expiry) = (b"v", When::Always, Expiry::At(UnixTime(7)));
-    apply(&mut writer, Command::Set { key: b"k", value, when, get: false, expiry });
+    apply(&mut writer, Command::Set(Set { key: b"k", value, when, get: false, expiry }));
     let names = [ZERO, ONE, LAST].map(|database| database.qualify(b"k"));
     for to in &names[1..] {
-        apply(&mut writer, Command::Move { from: b"k", to, replace: false, copy: true });
+        apply(&mut writer, Command::Move(Move { from: b"k", to, replace: false, copy: true }));
     }
     let mut cursor = 0;
     for name in names {
@@ -151,9 +156,12 @@ fn swapdb_refuses_large_databases() {
     // Copies share their chunks, so they take no memory.
     apply(&mut writer, set(b"long", &vec![7; 1 << 20]));
     for name in 0..=u8::MAX {
-        apply(&mut writer, Command::Move { from: b"long", to: &[name], replace: true, copy: true });
+        apply(
+            &mut writer,
+            Command::Move(Move { from: b"long", to: &[name], replace: true, copy: true }),
+        );
     }
-    let mut swap = |databases| apply(&mut writer, Command::Swap { databases });
+    let mut swap = |databases| apply(&mut writer, Command::SwapDb(SwapDb { databases }));
     assert_eq!(swap([ONE, ZERO]), Outcome::Failed(Failure::TooLargeToSwap));
     assert_eq!(swap([ONE, LAST]), Outcome::Done);
 }
@@ -174,13 +182,13 @@ fn step(model: &mut Model, (kind, one, other, key): (u8, usize, usize, usize), o
         }
         4 => {
             model[one][key] = None;
-            Command::Delete { keys: vec![&name] }
+            Command::Del(Del { keys: vec![&name] })
         }
         5 | 6 => {
             if model[other][key].is_none() {
                 model[other][key] = model[one][key].take();
             }
-            Command::Move { from: &name, to: &other_name, replace: false, copy: false }
+            Command::Move(Move { from: &name, to: &other_name, replace: false, copy: false })
         }
         7 | 8 => {
             model[one] = Default::default();
@@ -188,11 +196,11 @@ fn step(model: &mut Model, (kind, one, other, key): (u8, usize, usize, usize), o
         }
         9 => {
             model.swap(one, other);
-            Command::Swap { databases }
+            Command::SwapDb(SwapDb { databases })
         }
         _ => {
             *model = Model::default();
-            Command::Clear
+            Command::FlushAll(FlushAll)
         }
     };
     command.encode(out);
@@ -219,7 +227,7 @@ proptest! {
             } else {
                 let commands = &[commands, encoded(&reads)].concat();
                 let watched = Vec::new();
-                let all = apply(&mut writer, Command::Transaction { watched, commands });
+                let all = apply(&mut writer, Command::Exec(Exec { watched, commands }));
                 prop_assert!(matches!(all, Outcome::All(all) if all.ends_with(&counts)));
             }
             prop_assert_eq!(reads.map(|read| writer.store().read(&read)), counts);

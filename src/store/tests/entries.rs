@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::codec::Malformed;
+use crate::commands::*;
 use crate::store::slot::{SLOTS, slot_of};
 use crate::store::{ApplyError, Stats};
-use crate::types::{CollectionEdit, ValueType};
+use crate::types::ValueType;
 use crate::values::Kind;
 
 #[test]
@@ -16,12 +17,12 @@ fn a_page_of_scan_ends_at_the_border_of_a_slot() {
     let store = writer.store();
     let mut slots = [slot_of(b"a"), slot_of(b"b"), slot_of(b"c")];
     slots.sort();
-    let page = |cursor, count| match store.read(&Command::Scan {
+    let page = |cursor, count| match store.read(&Command::Scan(Scan {
         cursor,
         pattern: None,
         count,
         only: None,
-    }) {
+    })) {
         Outcome::Page(cursor, names) => (cursor, names.len()),
         other => panic!("{other:?}"),
     };
@@ -40,14 +41,14 @@ fn a_page_of_scan_ends_at_the_border_of_a_slot() {
 fn a_scan_finds_the_keys_of_one_type() {
     let mut writer = Writer::new();
     apply(&mut writer, set(b"text", b""));
-    let add = CollectionEdit::Add { members: vec![b"m"] };
-    apply(&mut writer, Command::EditCollection { key: b"set", edit: add });
+    let add = Edit::SAdd(SAdd { members: vec![b"m"] });
+    apply(&mut writer, Command::EditCollection(EditCollection { key: b"set", edit: add }));
     for (only, found) in [
         (ValueType::Text, &["text"][..]),
         (ValueType::Collection(Kind::Set), &["set"]),
         (ValueType::Collection(Kind::List), &[]),
     ] {
-        let scan = Command::Scan { cursor: 0, pattern: None, count: 100, only: Some(only) };
+        let scan = Command::Scan(Scan { cursor: 0, pattern: None, count: 100, only: Some(only) });
         let names = found.iter().map(|name| name.as_bytes().into()).collect();
         assert_eq!(writer.store().read(&scan), Outcome::Page(0, names));
         let mut encoded = Vec::new();
@@ -74,7 +75,7 @@ fn a_noop_moves_the_index_and_a_copy_or_a_stale_request_does_no_more() {
     let mut writer = Writer::new();
     let noop = Entry { index: 1, term: 3, payload: Payload::Noop };
     assert_eq!(writer.apply(&noop, true), Ok(Applied::Nothing));
-    let mut entry = entry(&writer, &[Command::Edit { key: b"n", edit: Edit::Increment { by: 1 } }]);
+    let mut entry = entry(&writer, &[Command::IncrBy(IncrBy { key: b"n", by: 1 })]);
     let done = Applied::Done(vec![Outcome::Integer(1)]);
     assert_eq!(writer.apply(&entry, true), Ok(done));
     entry.index = 3;
@@ -84,7 +85,10 @@ fn a_noop_moves_the_index_and_a_copy_or_a_stale_request_does_no_more() {
     (entry.index, proposal.id.boot) = (4, 0);
     assert_eq!(writer.apply(&entry, true), Ok(Applied::Stale));
     assert_eq!(writer.store().applied(), 4);
-    assert_eq!(writer.store().read(&Command::Get { key: b"n" }), Outcome::Value((*b"1").into()));
+    assert_eq!(
+        writer.store().read(&Command::Get(Get { key: b"n" })),
+        Outcome::Value((*b"1").into())
+    );
 }
 
 #[test]
@@ -102,15 +106,21 @@ fn a_batch_that_cannot_be_read_is_an_error() {
 fn a_transaction_finds_the_names_that_it_has_left_and_no_others() {
     let mut writer = Writer::new();
     apply(&mut writer, set(b"old", b"v"));
-    let scan = Command::Scan { cursor: 0, pattern: None, count: u64::MAX, only: None };
-    let (delete, clear) = (Command::Delete { keys: vec![b"new"] }, Command::Clear);
-    let commands =
-        [scan.clone(), clear, Command::RandomKey, set(b"new", b"v"), scan, Command::RandomKey]
-            .into_iter()
-            .chain([delete, Command::RandomKey]);
+    let scan = Command::Scan(Scan { cursor: 0, pattern: None, count: u64::MAX, only: None });
+    let (delete, clear) = (Command::Del(Del { keys: vec![b"new"] }), Command::FlushAll(FlushAll));
+    let commands = [
+        scan.clone(),
+        clear,
+        Command::RandomKey(RandomKey),
+        set(b"new", b"v"),
+        scan,
+        Command::RandomKey(RandomKey),
+    ]
+    .into_iter()
+    .chain([delete, Command::RandomKey(RandomKey)]);
     let mut encoded = Vec::new();
     commands.for_each(|command| command.encode(&mut encoded));
-    let transaction = Command::Transaction { watched: Vec::new(), commands: &encoded };
+    let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &encoded });
     let page = |name: &[u8]| Outcome::Page(0, vec![name.into()]);
     assert_eq!(
         apply(&mut writer, transaction),

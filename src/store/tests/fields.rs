@@ -2,11 +2,9 @@
 //! repeat a long value.
 
 use super::{apply, entry, value};
-use crate::store::{Applied, Event, Trial, Writer};
-use crate::types::{
-    CollectionEdit, Command, ExpireWhen, Expiry, Failure, FieldAction, FieldEdit, Level, Outcome,
-    Payload, Query, Shown, UnixTime,
-};
+use crate::commands::*;
+use crate::store::{Applied, Trial, Writer};
+use crate::types::{ExpireWhen, Expiry, Failure, Level, Outcome, Payload, Shown, UnixTime};
 use crate::values::{Collection, Entry, Kind};
 
 /// Applies commands at this time of the log. Returns the last outcome.
@@ -20,12 +18,12 @@ pub fn apply_at(writer: &mut Writer, time: u64, commands: &[Command<'_>]) -> Out
 }
 
 pub fn change<'a>(names: &[&'a [u8]], expiry: Expiry, action: FieldAction<'a>) -> Command<'a> {
-    let edit = FieldEdit { names: names.to_vec(), expiry, action }.into();
-    Command::EditCollection { key: b"h", edit }
+    let edit = FieldEdit::new(names.to_vec(), expiry, action).into();
+    Command::EditCollection(EditCollection { key: b"h", edit })
 }
 
 pub fn ask(query: Query<'_>) -> Command<'_> {
-    Command::Query { key: b"h", kind: Kind::Hash, query }
+    Command::QueryCollection(QueryCollection { key: b"h", kind: Kind::Hash, query })
 }
 
 /// Gives each field the value 1.
@@ -39,11 +37,14 @@ fn at(time: u64) -> Expiry {
 }
 
 fn increment(field: &[u8]) -> Command<'_> {
-    Command::EditCollection { key: b"h", edit: CollectionEdit::Increment { field, by: 1 } }
+    Command::EditCollection(EditCollection {
+        key: b"h",
+        edit: Edit::HIncrBy(HIncrBy { field, by: 1 }),
+    })
 }
 
 fn sweep(writer: &mut Writer, time: u64) {
-    apply_at(writer, time, &[Command::Sweep { keys: vec![b"h"] }]);
+    apply_at(writer, time, &[Command::DeleteExpired(DeleteExpired { keys: vec![b"h"] })]);
 }
 
 /// A hash whose field `a` lasts up to 100, `b` up to 200, and `c` for ever.
@@ -62,8 +63,8 @@ fn many_fields_are_gone_at_once_and_are_removed_in_bounded_steps() {
     apply_at(&mut writer, 1, &[set(&names, at(100)), set(&[b"stays"], Expiry::Never)]);
     let (store, version) = (writer.store(), writer.store().version(b"h"));
     assert_eq!(store.earliest_deadline(), Some(UnixTime(100)));
-    assert_eq!(apply_at(&mut writer, 100, &[ask(Query::Count)]), Outcome::Integer(9_001));
-    assert_eq!(apply_at(&mut writer, 101, &[ask(Query::Count)]), Outcome::Integer(1));
+    assert_eq!(apply_at(&mut writer, 100, &[ask(Query::Len(Len))]), Outcome::Integer(9_001));
+    assert_eq!(apply_at(&mut writer, 101, &[ask(Query::Len(Len))]), Outcome::Integer(1));
     writer.want_changes(true);
     for removed in [4_000, 8_000, 9_000] {
         assert_eq!(store.search_due(UnixTime(101), &mut 0, (9, 9)).len(), 1);
@@ -85,7 +86,7 @@ fn a_hash_ends_with_its_last_field() {
     let mut writer = Writer::new();
     writer.want_changes(true);
     apply_at(&mut writer, 1, &[set(&[b"a", b"b"], at(100))]);
-    let exists = || Command::Exists { keys: vec![b"h"] };
+    let exists = || Command::Exists(Exists { keys: vec![b"h"] });
     assert_eq!(apply_at(&mut writer, 100, &[exists()]), Outcome::Integer(1));
     assert_eq!(apply_at(&mut writer, 101, &[exists()]), Outcome::Integer(0));
     sweep(&mut writer, 101);
@@ -99,12 +100,12 @@ fn a_hash_ends_with_its_last_field() {
 fn watch_sees_a_field_expire_whether_it_is_removed_or_not() {
     for (time, is_swept, is_done) in [(100, true, true), (101, false, false), (101, true, false)] {
         let mut writer = three_fields();
-        let states = writer.store().read(&Command::States { keys: vec![b"h"] });
+        let states = writer.store().read(&Command::Watch(Watch { keys: vec![b"h"] }));
         let Outcome::States(states) = states else { panic!() };
         if is_swept {
             sweep(&mut writer, time);
         }
-        let exec = Command::Transaction { watched: vec![(b"h", states[0])], commands: &[] };
+        let exec = Command::Exec(Exec { watched: vec![(b"h", states[0])], commands: &[] });
         assert_eq!(apply_at(&mut writer, time, &[exec]) != Outcome::Nil, is_done);
     }
 }
@@ -120,10 +121,10 @@ fn commit(writer: &mut Writer, time: u64, trial: Trial) -> bool {
 #[test]
 fn a_script_holds_as_long_as_the_fields_that_it_has_seen() {
     let cases = [
-        (ask(Query::Get { name: b"a" }), 100),
+        (ask(Query::Lookup(Lookup { name: b"a" })), 100),
         (increment(b"b"), 200),
-        (ask(Query::Count), 100),
-        (Command::Move { from: b"h", to: b"copy", replace: true, copy: true }, 100),
+        (ask(Query::Len(Len)), 100),
+        (Command::Move(Move { from: b"h", to: b"copy", replace: true, copy: true }), 100),
         (set(&[b"new"], Expiry::After(1)), 900),
     ];
     for (command, end) in cases {
@@ -171,7 +172,7 @@ fn only_a_hash_with_deadlines_has_a_new_form_and_needs_the_new_level() {
     assert_ne!(hash.as_ref().digest(), digest);
     let level = |value| {
         let (kind, expiry) = (Kind::Hash, Expiry::Never);
-        Command::Restore { key: b"h", kind, value, replace: false, expiry }.level()
+        Command::Restore(Restore { key: b"h", kind, value, replace: false, expiry }).level()
     };
     assert_eq!([level(&plain), level(&timed)], [Level::COLLECTIONS, Level::STREAMS]);
     hash.set_deadline(b"a", None);
@@ -188,10 +189,10 @@ fn only_a_hash_with_deadlines_has_a_new_form_and_needs_the_new_level() {
 #[test]
 fn a_long_value_that_is_named_many_times_is_copied_once() {
     let (mut writer, long) = (Writer::new(), vec![7; 100_000]);
-    let edit = CollectionEdit::SetFields { fields: vec![(b"f", &long)], only_new: false };
-    apply(&mut writer, Command::EditCollection { key: b"h", edit });
+    let edit = Edit::HSet(HSet { fields: vec![(b"f", &long)], only_new: false });
+    apply(&mut writer, Command::EditCollection(EditCollection { key: b"h", edit }));
     let names = vec![&b"f"[..]; 100];
-    let get_many = ask(Query::GetMany { names: names.clone() });
+    let get_many = ask(Query::LookupEach(LookupEach { names: names.clone() }));
     for command in [get_many, change(&names, Expiry::After(50), FieldAction::Get)] {
         let Outcome::All(values) = apply(&mut writer, command) else { panic!() };
         let address = |outcome: &Outcome| match outcome {
@@ -206,13 +207,13 @@ fn a_long_value_that_is_named_many_times_is_copied_once() {
 #[test]
 fn random_entries_do_not_repeat_a_long_one_without_a_bound() {
     let (mut writer, long) = (Writer::new(), vec![7; 100_000]);
-    let edit = CollectionEdit::SetFields { fields: vec![(b"f", &long)], only_new: false };
-    apply(&mut writer, Command::EditCollection { key: b"h", edit });
-    let edit = CollectionEdit::Add { members: vec![&long] };
-    apply(&mut writer, Command::EditCollection { key: b"s", edit });
+    let edit = Edit::HSet(HSet { fields: vec![(b"f", &long)], only_new: false });
+    apply(&mut writer, Command::EditCollection(EditCollection { key: b"h", edit }));
+    let edit = Edit::SAdd(SAdd { members: vec![&long] });
+    apply(&mut writer, Command::EditCollection(EditCollection { key: b"s", edit }));
     let draw = |key: &[u8], kind, count: i64, shown| {
-        let query = Query::Random { count: Some(-count), shown };
-        match writer.store().read(&Command::Query { key, kind, query }) {
+        let query = Query::Random(Random { count: Some(-count), shown });
+        match writer.store().read(&Command::QueryCollection(QueryCollection { key, kind, query })) {
             Outcome::Elements(drawn) => Ok(drawn.of.unwrap().record_bytes()),
             Outcome::Failed(failure) => Err(failure),
             other => panic!("{other:?}"),

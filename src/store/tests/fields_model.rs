@@ -7,12 +7,11 @@ use proptest::prelude::*;
 
 use super::fields::{apply_at, ask, change};
 use super::{snapshot_bytes, value};
+use crate::commands::*;
 use crate::rng::Rng;
 use crate::store::{Snapshot, Writer};
 use crate::testing::replay::{repeat, values};
-use crate::types::{
-    CollectionEdit, Command, ExpireWhen, Expiry, FieldAction, Outcome, Query, Shown, UnixTime,
-};
+use crate::types::{ExpireWhen, Expiry, Outcome, Shown, UnixTime};
 use crate::values::{Collection, Kind};
 
 /// The fields that exist, each with its value and its deadline.
@@ -39,7 +38,7 @@ fn write<'n>(
 ) -> (Command<'n>, Outcome) {
     let timed = [Expiry::After(rng.below(40)), Expiry::At(UnixTime(now + rng.below(99) - 9))];
     let expiry = [timed[0], timed[1], timed[1], Expiry::Never, Expiry::Keep][rng.below(5) as usize];
-    let edit = |edit| Command::EditCollection { key: b"h", edit };
+    let edit = |edit| Command::EditCollection(EditCollection { key: b"h", edit });
     match rng.below(10) {
         0..4 => set(model, names, (expiry, now), rng),
         4..6 => {
@@ -68,19 +67,16 @@ fn write<'n>(
         7 => {
             let held = model.entry(names[0].to_vec()).or_default();
             held.0 += 1;
-            (edit(CollectionEdit::Increment { field: names[0], by: 1 }), Outcome::Integer(held.0))
+            (edit(Edit::HIncrBy(HIncrBy { field: names[0], by: 1 })), Outcome::Integer(held.0))
         }
         8 => {
             let new = model.insert(names[0].to_vec(), (0, None)).is_none();
             let fields = vec![(names[0], &b"0"[..])];
-            (
-                edit(CollectionEdit::SetFields { fields, only_new: false }),
-                Outcome::Integer(new.into()),
-            )
+            (edit(Edit::HSet(HSet { fields, only_new: false })), Outcome::Integer(new.into()))
         }
         _ => {
             let removed = names.iter().filter(|name| model.remove(**name).is_some()).count();
-            let remove = CollectionEdit::Remove { kind: Kind::Hash, names: names.to_vec() };
+            let remove = Edit::Remove(Remove { kind: Kind::Hash, names: names.to_vec() });
             (edit(remove), Outcome::Integer(removed as i64))
         }
     }
@@ -113,28 +109,29 @@ fn compare(writer: &Writer, model: &Model, names: &[&[u8]], rng: &mut Rng) {
         fields
     };
     let (all, shown): (Vec<_>, _) = (model.keys().cloned().collect(), Shown::Map);
-    assert_eq!(read(Query::Count), Outcome::Integer(all.len() as i64));
-    let exists = writer.store().read(&Command::Exists { keys: vec![b"h"] });
+    assert_eq!(read(Query::Len(Len)), Outcome::Integer(all.len() as i64));
+    let exists = writer.store().read(&Command::Exists(Exists { keys: vec![b"h"] }));
     assert_eq!(exists, Outcome::Integer((!all.is_empty()).into()));
-    assert_eq!(fields(&read(Query::Range { start: 0, end: -1, shown })), all);
-    let page = read(Query::Scan { cursor: 0, pattern: None, count: 9_999, shown });
+    assert_eq!(fields(&read(Query::Range(Range { start: 0, end: -1, shown }))), all);
+    let page =
+        read(Query::ScanElements(ScanElements { cursor: 0, pattern: None, count: 9_999, shown }));
     assert!(matches!(&page, Outcome::All(page) if fields(&page[1]) == all));
     let count = rng.below(9).cast_signed() - 4;
-    let drawn = fields(&read(Query::Random { count: Some(count), shown }));
+    let drawn = fields(&read(Query::Random(Random { count: Some(count), shown })));
     let most = if count < 0 && !all.is_empty() { 4 } else { all.len() };
     assert_eq!(drawn.len(), most.min(count.unsigned_abs() as usize));
     assert!(drawn.iter().all(|name| model.contains_key(name)));
     assert!(count < 0 || drawn.is_sorted_by(|a, b| a < b));
     let held = |name: &&[u8]| model.get(*name).map_or(Outcome::Nil, |held| text(held.0));
     let values = Outcome::All(names.iter().map(held).collect());
-    assert_eq!(read(Query::GetMany { names: names.to_vec() }), values);
-    assert_eq!(read(Query::Get { name: names[0] }), held(&names[0]));
-    let Outcome::All(times) = read(Query::Deadlines { fields: names.to_vec() }) else { panic!() };
+    assert_eq!(read(Query::LookupEach(LookupEach { names: names.to_vec() })), values);
+    assert_eq!(read(Query::Lookup(Lookup { name: names[0] })), held(&names[0]));
+    let Outcome::All(times) = read(Query::HTtl(HTtl { fields: names.to_vec() })) else { panic!() };
     for (name, time) in names.iter().zip(times) {
         let deadline = if let Outcome::Lifetime(it) = time { Some(it.deadline) } else { None };
         assert_eq!(deadline, model.get(*name).map(|held| held.1.map(UnixTime)));
     }
-    if let Outcome::Collection(dumped) = read(Query::Whole) {
+    if let Outcome::Collection(dumped) = read(Query::Dump(Dump)) {
         let mut bytes = Vec::new();
         dumped.collection().unwrap().encode(&mut |piece| bytes.extend_from_slice(piece));
         let hash = Collection::decode_anew(Kind::Hash, &bytes).unwrap();
@@ -162,8 +159,8 @@ fn run(seed: u64, fields: u64) {
         let count = 1 + rng.below(fields);
         let names: Vec<_> = (0..count).map(|_| &all[rng.below(fields) as usize][..]).collect();
         let (command, expected) = match rng.below(8) {
-            0 => (Command::Sweep { keys: vec![b"h"] }, None),
-            1 => (ask(Query::Count), None),
+            0 => (Command::DeleteExpired(DeleteExpired { keys: vec![b"h"] }), None),
+            1 => (ask(Query::Len(Len)), None),
             _ => {
                 let (command, expected) = write(&mut model, &names, now, &mut rng);
                 (command, Some(expected))

@@ -3,10 +3,9 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::commands::*;
 use crate::store::Snapshot;
-use crate::types::{
-    Aspect, BitAction, BitOperation, BitSpan, CHUNKED_LEN_MIN, Combine, Overflow, Record,
-};
+use crate::types::{CHUNKED_LEN_MIN, Record};
 
 const LEN: usize = 3 * CHUNKED_LEN_MIN;
 
@@ -50,12 +49,14 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 impl Change {
-    fn edit(&self) -> Edit<'_> {
-        let len_max = u32::MAX;
+    fn command(&self) -> Command<'_> {
+        let (key, len_max) = (b"k", u32::MAX);
         match self {
-            Change::Append(value) => Edit::Append { value, len_max },
-            Change::Overwrite(at, value) => Edit::Overwrite { offset: *at as u32, value, len_max },
-            Change::SetBit(at, bit) => Edit::SetBit { offset: *at as u32, bit: *bit },
+            Change::Append(value) => Append { key, value, len_max }.into(),
+            Change::Overwrite(at, value) => {
+                SetRange { key, offset: *at as u32, value, len_max }.into()
+            }
+            Change::SetBit(at, bit) => SetBit { key, offset: *at as u32, bit: *bit }.into(),
             Change::SetIntegers(bits, integers) => {
                 let set = |(at, number): &(usize, i64)| BitOperation {
                     action: BitAction::Set(*number, Overflow::Wrap),
@@ -63,7 +64,7 @@ impl Change {
                     bits: *bits,
                     offset: (at * 8 + at % 7) as u32,
                 };
-                Edit::BitField { operations: integers.iter().map(set).collect() }
+                BitField { key, operations: integers.iter().map(set).collect() }.into()
             }
         }
     }
@@ -105,7 +106,7 @@ proptest! {
         apply(&mut writer, set(b"k", &plain));
         for change in changes {
             let before = record(&writer, b"k");
-            let outcome = apply(&mut writer, Command::Edit { key: b"k", edit: change.edit() });
+            let outcome = apply(&mut writer, change.command());
             let was = plain.clone();
             change.change(&mut plain);
             let after = record(&writer, b"k");
@@ -129,7 +130,7 @@ proptest! {
 fn questions_about_a_value_in_chunks_are_answered_as_about_one_in_one_piece() {
     let mut writer = Writer::new();
     apply(&mut writer, set(b"k", &bytes(LEN)));
-    apply(&mut writer, Command::Edit { key: b"k", edit: Edit::SetBit { offset: 7, bit: true } });
+    apply(&mut writer, Command::SetBit(SetBit { key: b"k", offset: 7, bit: true }));
     assert!(record(&writer, b"k").is_chunked());
     let (chunked, whole) = (writer.store(), restored(&writer).store());
     let middle = LEN as i64 / 2;
@@ -137,27 +138,28 @@ fn questions_about_a_value_in_chunks_are_answered_as_about_one_in_one_piece() {
         [(0, None), (3, Some(-4)), (middle, Some(middle + 1)), (-1, Some(-1)), (5, Some(4))]
             .into_iter()
             .flat_map(|(start, end)| [false, true].map(|in_bits| BitSpan { start, end, in_bits }));
-    let mut aspects: Vec<Aspect> = spans
+    let key = b"k";
+    let mut reads: Vec<Command<'_>> = spans
         .flat_map(|span| {
-            let find = |bit| Aspect::FindBit { bit, span };
-            [Aspect::CountBits(span), find(false), find(true)]
+            let find = |bit| BitPos { key, bit, span }.into();
+            [BitCount { key, span }.into(), find(false), find(true)]
         })
         .collect();
-    aspects.extend(
+    reads.extend(
         [(0, -1), (10, 9), (-5, -1), (middle - 9, middle + 20_000)]
-            .map(|(start, end)| Aspect::Range { start, end }),
+            .map(|(start, end)| GetRange { key, start, end }.into()),
     );
-    aspects.extend(
-        [0, LEN as u32 * 4 + 3, LEN as u32 * 8, u32::MAX].map(|offset| Aspect::Bit { offset }),
+    reads.extend(
+        [0, LEN as u32 * 4 + 3, LEN as u32 * 8, u32::MAX]
+            .map(|offset| GetBit { key, offset }.into()),
     );
     let get = |offset| BitOperation { action: BitAction::Get, signed: true, bits: 61, offset };
     let operations = [0, CHUNKED_LEN_MIN as u32 * 4 - 30, LEN as u32 * 8 - 3].map(get).into();
-    aspects.push(Aspect::BitField { operations });
-    for aspect in aspects {
-        let question = Command::Inspect { key: b"k", aspect };
+    reads.push(BitFieldRo { key, operations }.into());
+    for question in reads {
         assert!(chunked.read(&question) == whole.read(&question), "{question:?}");
     }
-    for command in [Command::Get { key: b"k" }, Command::Length { key: b"k" }] {
+    for command in [Command::Get(Get { key: b"k" }), Command::StrLen(StrLen { key: b"k" })] {
         assert!(chunked.read(&command) == whole.read(&command));
     }
 }
@@ -166,25 +168,26 @@ fn questions_about_a_value_in_chunks_are_answered_as_about_one_in_one_piece() {
 fn copies_and_new_deadlines_share_the_value() {
     let mut writer = Writer::new();
     apply(&mut writer, set(b"a", &bytes(LEN)));
-    let copy = |to| Command::Move { from: b"a", to, replace: true, copy: true };
+    let copy = |to| Command::Move(Move { from: b"a", to, replace: true, copy: true });
     assert_eq!(apply(&mut writer, copy(b"b")), Outcome::Integer(1));
     // The source as well: the next copy has nothing left to copy.
     assert!(record(&writer, b"a").is_chunked() && record(&writer, b"b").is_chunked());
     let expiry = Expiry::At(UnixTime(1 << 40));
     let when = crate::types::ExpireWhen::Always;
-    apply(&mut writer, Command::Expire { key: b"b", expiry, when, get: false });
-    apply(&mut writer, Command::Move { from: b"b", to: b"c", replace: true, copy: false });
+    apply(&mut writer, Command::Expire(Expire { key: b"b", expiry, when, get: false }));
+    apply(&mut writer, Command::Move(Move { from: b"b", to: b"c", replace: true, copy: false }));
     let moved = record(&writer, b"c");
     assert_eq!(moved.deadline(), Some(UnixTime(1 << 40)));
     assert!(moved.value() == Some(&bytes(LEN)) && moved.is_chunked());
     // A copy within a transaction, of a value that the transaction has written.
     let mut commands = Vec::new();
-    for command in
-        [set(b"d", &bytes(LEN)), Command::Move { from: b"d", to: b"e", replace: true, copy: true }]
-    {
+    for command in [
+        set(b"d", &bytes(LEN)),
+        Command::Move(Move { from: b"d", to: b"e", replace: true, copy: true }),
+    ] {
         command.encode(&mut commands);
     }
-    apply(&mut writer, Command::Transaction { watched: Vec::new(), commands: &commands });
+    apply(&mut writer, Command::Exec(Exec { watched: Vec::new(), commands: &commands }));
     assert!(
         record(&writer, b"d")
             == Record::new(record(&writer, b"d").version(), b"d", Some(&bytes(LEN)))
@@ -207,7 +210,7 @@ fn bitop_of_long_values_combines_all_of_them() {
     };
     for how in [Combine::And, Combine::Or, Combine::Xor, Combine::Not] {
         let from: Vec<&[u8]> = if how == Combine::Not { vec![b"a"] } else { vec![b"a", b"b"] };
-        let outcome = apply(&mut writer, Command::CombineBits { how, to: b"c", from });
+        let outcome = apply(&mut writer, Command::BitOp(BitOp { how, to: b"c", from }));
         assert_eq!(outcome, Outcome::Integer(a.len() as i64));
         let others = b.iter().copied().chain(std::iter::repeat(0));
         let expected: Vec<u8> = a.iter().zip(others).map(|(a, b)| combine(how, *a, b)).collect();
@@ -220,7 +223,7 @@ fn bitop_of_long_values_combines_all_of_them() {
 fn a_long_value_is_read_for_the_digest_once_and_not_by_its_edits() {
     let mut writer = Writer::new();
     apply(&mut writer, set(b"k", &bytes(LEN)));
-    let bit = |offset| Command::Edit { key: b"k", edit: Edit::SetBit { offset, bit: true } };
+    let bit = |offset| Command::SetBit(SetBit { key: b"k", offset, bit: true });
     for offset in 0..100 {
         apply(&mut writer, bit(offset));
         assert_eq!(record(&writer, b"k").known_digest(), None);
@@ -238,7 +241,7 @@ fn a_long_value_is_read_for_the_digest_once_and_not_by_its_edits() {
     assert!(second.is_known() && second == first);
     apply(&mut writer, bit(800));
     assert!(!checkpoint(&mut writer).is_known());
-    apply(&mut writer, Command::Delete { keys: vec![b"k"] });
+    apply(&mut writer, Command::Del(Del { keys: vec![b"k"] }));
     let last = checkpoint(&mut writer);
     assert!(last.is_known());
     assert_eq!(last.get(), restored(&writer).digest());
@@ -248,7 +251,7 @@ fn a_long_value_is_read_for_the_digest_once_and_not_by_its_edits() {
 fn a_snapshot_keeps_a_long_value_as_it_was() {
     let mut writer = Writer::new();
     apply(&mut writer, set(b"k", &bytes(LEN)));
-    let bit = |offset| Command::Edit { key: b"k", edit: Edit::SetBit { offset, bit: true } };
+    let bit = |offset| Command::SetBit(SetBit { key: b"k", offset, bit: true });
     apply(&mut writer, bit(0));
     let (snapshot, digest) = (writer.snapshot(), writer.digest());
     apply(&mut writer, bit(1));
@@ -268,16 +271,16 @@ fn flushall_visits_no_slot_of_an_empty_store() {
     let store = writer.store();
     let visits_slots = || store.take_effort() > 0;
     let mut commands = Vec::new();
-    Command::Clear.encode(&mut commands);
-    apply(&mut writer, Command::Clear);
-    apply(&mut writer, Command::Transaction { watched: Vec::new(), commands: &commands });
+    Command::FlushAll(FlushAll).encode(&mut commands);
+    apply(&mut writer, Command::FlushAll(FlushAll));
+    apply(&mut writer, Command::Exec(Exec { watched: Vec::new(), commands: &commands }));
     assert!(!visits_slots());
     // It supersedes older writes all the same.
     assert_eq!(store.floor(), writer.latest().version);
     assert_eq!(merge(&mut writer, &[write(b"k", Some(b"v"), 1)]), (0, 1));
     apply(&mut writer, set(b"k", b"v"));
-    apply(&mut writer, Command::Clear);
+    apply(&mut writer, Command::FlushAll(FlushAll));
     assert!(visits_slots());
-    assert_eq!(store.read(&Command::Count), Outcome::Integer(0));
+    assert_eq!(store.read(&Command::DbSize(DbSize)), Outcome::Integer(0));
     assert_eq!(restored(&writer).digest(), writer.digest());
 }

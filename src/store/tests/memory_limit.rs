@@ -3,15 +3,11 @@
 use std::cell::Cell;
 
 use super::{apply, entry, set};
+use crate::commands::*;
 use crate::store::slot::slot_of;
-use crate::store::{Applied, AppliedSizes, Estimate, Writer};
+use crate::store::{Applied, AppliedSizes, Writer};
 use crate::types::libraries::LibraryEffects;
-use crate::types::{
-    Across, Aggregate, Allowance, Centre, Claimant, CollectionEdit, Combine, Command, Computed,
-    Edit, End, ExpireWhen, Expiry, Formula, GeoOptions, GeoSearch, Joined, Limit, MemoryLimit,
-    NewId, Outcome, Payload, Query, ReadFrom, ScoredWhen, Scripted, Shown, Sort, Span,
-    StreamChange, StreamEdit, StreamRead, StreamSource,
-};
+use crate::types::{Allowance, ExpireWhen, Expiry, MemoryLimit, Outcome, Payload, Shown};
 use crate::values::geo::{Area, Unit};
 use crate::values::{Kind, Score, StreamId};
 
@@ -20,12 +16,12 @@ const REFUSED: Outcome = Outcome::OUT_OF_MEMORY;
 /// The number of elements in each collection of [`filled`].
 const COUNT: usize = 500;
 
-fn edit<'a>(key: &'a [u8], edit: CollectionEdit<'a>) -> Command<'a> {
-    Command::EditCollection { key, edit }
+fn edit<'a>(key: &'a [u8], edit: Edit<'a>) -> Command<'a> {
+    Command::EditCollection(EditCollection { key, edit })
 }
 
-fn on_stream(change: StreamChange<'_>) -> Command<'_> {
-    edit(b"stream", CollectionEdit::Stream(StreamEdit { at: None, change }.into()))
+fn on_stream<'a>(change: impl Into<StreamChange<'a>>) -> Command<'a> {
+    edit(b"stream", StreamEdit::new(change).into())
 }
 
 /// A store with a string, two equal sets, a sorted set, a list and a stream, each of some 50 kB.
@@ -35,21 +31,21 @@ fn filled() -> Writer {
     let names = || names.iter().map(String::as_bytes).collect::<Vec<_>>();
     apply(&mut writer, set(b"string", &names().concat()));
     for key in [&b"set"[..], b"twin"] {
-        apply(&mut writer, edit(key, CollectionEdit::Add { members: names() }));
+        apply(&mut writer, edit(key, Edit::SAdd(SAdd { members: names() })));
     }
     let members = names().into_iter().map(|name| (Score::default(), name)).collect();
     let (when, counts_changes, increments) = (ScoredWhen::default(), false, false);
-    let scores = CollectionEdit::SetScores { members, when, counts_changes, increments };
+    let scores = Edit::ZAdd(ZAdd { members, when, counts_changes, increments });
     apply(&mut writer, edit(b"zset", scores));
-    let push = CollectionEdit::Push { elements: names(), end: End::Left, only_existing: false };
+    let push = Edit::Push(Push { elements: names(), end: End::Left, only_existing: false });
     apply(&mut writer, edit(b"list", push));
     for (name, seq) in names().into_iter().zip(1..) {
         let (id, words) = (NewId::Exact(StreamId { ms: 1, seq }), vec![&b"field"[..], name]);
-        let add = StreamChange::Add { id, words, only_existing: false, trim: None, once: None };
+        let add = XAdd { id, words, only_existing: false, trim: None, idmp: None };
         apply(&mut writer, on_stream(add));
     }
     let (last, read, makes_stream) = (Some(StreamId::MIN), None, false);
-    let group = StreamChange::CreateGroup { group: b"group", last, read, makes_stream };
+    let group = XGroupCreate { group: b"group", last, read, makes_stream };
     apply(&mut writer, on_stream(group));
     writer.store().take_effort();
     writer
@@ -79,7 +75,7 @@ fn encoded(commands: &[Command<'_>]) -> Vec<u8> {
 }
 
 fn transaction(commands: &[u8]) -> Command<'_> {
-    Command::Transaction { watched: Vec::new(), commands }
+    Command::Exec(Exec { watched: Vec::new(), commands })
 }
 
 fn effects<'a>(writer: &Writer, commands: &'a [u8], allows_oom: bool) -> Command<'a> {
@@ -90,48 +86,51 @@ fn effects<'a>(writer: &Writer, commands: &'a [u8], allows_oom: bool) -> Command
 
 fn zunionstore(to: &[u8]) -> Command<'_> {
     let (keys, weights, aggregate) = (vec![&b"zset"[..]], Vec::new(), Aggregate::Sum);
-    let (how, to, shown) = (Joined::Union, Some(to), Shown::Names);
-    Command::Across(Across::JoinSorted { how, keys, weights, aggregate, to, shown })
+    let (how, to, shown) = (SetOperator::Union, Some(to), Shown::Names);
+    Command::SortedSetAlgebra(SortedSetAlgebra { how, keys, weights, aggregate, to, shown })
 }
 
-fn join_twins(how: Joined) -> Command<'static> {
-    Command::Across(Across::JoinSets { how, keys: vec![b"set", b"twin"], to: Some(b"to") })
+fn join_twins(how: SetOperator) -> Command<'static> {
+    Command::SetAlgebra(SetAlgebra { how, keys: vec![b"set", b"twin"], to: Some(b"to") })
 }
 
 fn zrangestore(last: i64) -> Command<'static> {
-    let (span, limit) = (Span::Places(0, last).into(), Limit::default());
-    Command::Across(Across::StoreSpan { from: b"zset", to: b"to", span, is_reversed: false, limit })
+    let (range, limit) = (MemberRange::Ranks(0, last), Limit::default());
+    Command::ZRangeStore(ZRangeStore {
+        from: b"zset",
+        to: b"to",
+        selection: MemberSelection { range, is_reversed: false, limit }.into(),
+    })
 }
 
-fn computed(from: &'static [u8], formula: Formula<'static>) -> Command<'static> {
-    Command::Computed(Computed { from: vec![from], to: Some(b"to"), formula }.into())
+fn sort(options: SortOptions<'static>) -> Command<'static> {
+    Sort { key: b"list", to: Some(b"to"), options: options.into() }.into()
 }
 
 fn xreadgroup() -> Command<'static> {
     let sources = vec![StreamSource { key: b"stream", from: ReadFrom::New }];
-    let reader = Some(Claimant { group: b"group", consumer: b"consumer" });
-    let read = StreamRead { at: None, sources, count: u64::MAX, reader, needs_ack: true };
-    Command::Across(Across::Streams(read.into()))
+    let reader = Some(GroupConsumer { group: b"group", consumer: b"consumer" }.into());
+    XRead { at: None, sources, count: u64::MAX, reader, needs_ack: true }.into()
 }
 
 /// Commands of a few bytes, each of which adds at least 20 kB to [`filled`].
 fn amplifiers() -> Vec<Command<'static>> {
     let area = Area::Circle { radius: Score::new(20_000.0).unwrap() };
     let (centre, options) = (Centre::Member(&[b'0'; 100]), GeoOptions::default());
-    let search = GeoSearch { centre, area, unit: Unit::Kilometres, options };
-    let overwrite = Edit::Overwrite { offset: 50_000, value: b"x", len_max: u32::MAX };
+    let query = GeoQuery { centre, area, unit: Unit::Kilometres, options };
+    let setrange = SetRange { key: b"to", offset: 50_000, value: b"x", len_max: u32::MAX };
     vec![
         zunionstore(b"to"),
-        join_twins(Joined::Union),
-        join_twins(Joined::Intersection),
+        join_twins(SetOperator::Union),
+        join_twins(SetOperator::Intersection),
         zrangestore(-1),
-        computed(b"list", Formula::Sort(Sort::default())),
-        computed(b"list", Formula::Sort(Sort { gets: vec![b"#", b"x*"], ..Sort::default() })),
-        computed(b"zset", Formula::Search(search)),
-        Command::Move { from: b"zset", to: b"to", replace: true, copy: true },
-        Command::CombineBits { how: Combine::Or, to: b"to", from: vec![b"string"] },
-        Command::Edit { key: b"to", edit: overwrite },
-        Command::Edit { key: b"to", edit: Edit::SetBit { offset: 400_000, bit: true } },
+        sort(SortOptions::default()),
+        sort(SortOptions { gets: vec![b"#", b"x*"], ..SortOptions::default() }),
+        GeoSearch { from: b"zset", to: Some(b"to"), query: query.into() }.into(),
+        Command::Move(Move { from: b"zset", to: b"to", replace: true, copy: true }),
+        Command::BitOp(BitOp { how: Combine::Or, to: b"to", from: vec![b"string"] }),
+        setrange.into(),
+        Command::SetBit(SetBit { key: b"to", offset: 400_000, bit: true }),
         xreadgroup(),
     ]
 }
@@ -140,7 +139,7 @@ fn amplifiers() -> Vec<Command<'static>> {
 fn commands_of_one_entry_fill_the_memory_up_to_the_soft_limit() {
     let keys: Vec<String> = (0..20).map(|number| format!("to{number}")).collect();
     let mut commands: Vec<_> = keys.iter().map(|key| zunionstore(key.as_bytes())).collect();
-    commands.extend([set(b"k", b"v"), Command::Delete { keys: vec![b"to0"] }, set(b"k", b"v")]);
+    commands.extend([set(b"k", b"v"), Command::Del(Del { keys: vec![b"to0"] }), set(b"k", b"v")]);
     let mut writer = filled();
     // Each union weighs 165 kB. As in Redis, the one that passes the limit is still done.
     let limit = above(&writer, 400_000, 1_000_000);
@@ -198,14 +197,14 @@ fn a_small_result_of_large_sources_is_not_refused() {
     let mut writer = filled();
     let limit = above(&writer, 5_000, 10_000);
     let outcomes =
-        apply_within(&mut writer, limit, &[join_twins(Joined::Difference), zrangestore(9)]);
+        apply_within(&mut writer, limit, &[join_twins(SetOperator::Difference), zrangestore(9)]);
     assert_eq!(outcomes, [Outcome::Integer(0), Outcome::Integer(10)]);
 }
 
 #[test]
 fn a_transaction_and_the_effects_of_a_script_are_judged_whole() {
     let mut writer = filled();
-    let delete = Command::Delete { keys: vec![b"string"] };
+    let delete = Command::Del(Del { keys: vec![b"string"] });
     let commands = encoded(&[delete, zunionstore(b"a"), zunionstore(b"b"), zunionstore(b"c")]);
     let (before, limit) = (writer.store().stats(), above(&writer, 1, 400_000));
     for whole in [transaction(&commands), effects(&writer, &commands, true)] {
@@ -222,8 +221,7 @@ fn a_transaction_and_the_effects_of_a_script_are_judged_whole() {
 fn scripts_that_allow_oom_and_their_texts_stop_at_the_hard_limit() {
     let mut writer = filled();
     let limit = above(&writer, 0, 10_000);
-    let push =
-        CollectionEdit::Push { elements: vec![&[0; 900]], end: End::Left, only_existing: false };
+    let push = Edit::Push(Push { elements: vec![&[0; 900]], end: End::Left, only_existing: false });
     let add = encoded(&[edit(b"list", push.clone())]);
     let run = |writer: &mut Writer, limit, commands: &[u8], allows_oom| {
         let effects = effects(writer, commands, allows_oom);
@@ -235,25 +233,25 @@ fn scripts_that_allow_oom_and_their_texts_stop_at_the_hard_limit() {
     assert!(!run(&mut writer, limit, &load.to_vec(), true));
 
     // Even above the hard limit a script may add as much as it has freed.
-    let pop = edit(b"list", CollectionEdit::Pop { end: End::Left, count: None });
+    let pop = edit(b"list", Edit::Pop(Pop { end: End::Left, count: None }));
     let exchange = encoded(&[pop, edit(b"list", push)]);
     assert!(run(&mut writer, MemoryLimit { soft: 0, hard: 0 }, &exchange, true));
 }
 
 #[test]
 fn work_beyond_the_length_of_a_command_is_counted_for_the_next_snapshot() {
-    let pop = |count| CollectionEdit::PopRandom { count, seed: 1 };
-    let (span, element) = (Span::Places(0, -1).into(), &b"none"[..]);
+    let pop = |count| Edit::SPop(SPop { count, seed: 1 });
+    let (span, element) = (MemberRange::Ranks(0, -1).into(), &b"none"[..]);
     let mut long = amplifiers();
     // These share the pages or the zeros of their result.
-    long.retain(|it| !matches!(it, Command::Move { .. } | Command::Edit { .. }));
+    long.retain(|it| !matches!(it, Command::Move(_) | Command::SetRange(_) | Command::SetBit(_)));
     long.extend([
-        join_twins(Joined::Difference),
+        join_twins(SetOperator::Difference),
         edit(b"set", pop(Some(COUNT as u64))),
-        edit(b"zset", CollectionEdit::RemoveSpan { span }),
-        edit(b"list", CollectionEdit::RemoveEqual { count: 0, element }),
-        edit(b"list", CollectionEdit::InsertBeside { pivot: element, element, is_after: true }),
-        edit(b"list", CollectionEdit::Trim { start: 0, end: 0 }),
+        edit(b"zset", Edit::ZRemRange(ZRemRange { range: span })),
+        edit(b"list", Edit::LRem(LRem { count: 0, element })),
+        edit(b"list", Edit::LInsert(LInsert { pivot: element, element, is_after: true })),
+        edit(b"list", Edit::LTrim(LTrim { start: 0, end: 0 })),
     ]);
     for command in long {
         let mut writer = filled();
@@ -271,11 +269,17 @@ fn one_clients_long_replies_leave_another_client_its_own() {
     let mut writer = Writer::new();
     let (long, medium) = (vec![0; 4 << 20], vec![0; 1 << 20]);
     let fields = vec![(&b"long"[..], &long[..]), (b"medium", &medium)];
-    apply(&mut writer, edit(b"hash", CollectionEdit::SetFields { fields, only_new: false }));
+    apply(&mut writer, edit(b"hash", Edit::HSet(HSet { fields, only_new: false })));
     apply(&mut writer, set(b"short", b"v"));
     writer.let_outcomes_take(Allowance::new(64 << 20));
-    let hget = |name| Command::Query { key: b"hash", kind: Kind::Hash, query: Query::Get { name } };
-    let other = encoded(&[hget(b"medium"), Command::Get { key: b"short" }]);
+    let hget = |name| {
+        Command::QueryCollection(QueryCollection {
+            key: b"hash",
+            kind: Kind::Hash,
+            query: Query::Lookup(Lookup { name }),
+        })
+    };
+    let other = encoded(&[hget(b"medium"), Command::Get(Get { key: b"short" })]);
     // With 15 reads the first client leaves a little, with 60 nothing.
     for reads in [15, 16, 60] {
         let greedy = encoded(&[vec![hget(b"medium"); 3], vec![hget(b"long"); reads]].concat());
@@ -304,19 +308,24 @@ fn the_values_that_a_transaction_replaces_count_until_its_end() {
 #[test]
 fn results_that_replace_each_other_do_not_wait_for_another_thread() {
     let mut writer = filled();
-    let round = [zunionstore(b"to"), zunionstore(b"to"), Command::Delete { keys: vec![b"to"] }];
+    let round = [zunionstore(b"to"), zunionstore(b"to"), Command::Del(Del { keys: vec![b"to"] })];
     apply_within(&mut writer, MemoryLimit::NONE, &[round.clone(), round].concat());
     assert!(writer.take_garbage().is_none());
-    apply(&mut writer, Command::Delete { keys: vec![b"zset"] });
+    apply(&mut writer, Command::Del(Del { keys: vec![b"zset"] }));
     assert!(writer.take_garbage().is_some());
 }
 
 fn expire(key: &[u8]) -> Command<'_> {
-    Command::Expire { key, expiry: Expiry::After(60_000), when: ExpireWhen::Always, get: false }
+    Command::Expire(Expire {
+        key,
+        expiry: Expiry::After(60_000),
+        when: ExpireWhen::Always,
+        get: false,
+    })
 }
 
 fn rename<'a>(from: &'a [u8], to: &'a [u8]) -> Command<'a> {
-    Command::Move { from, to, replace: true, copy: false }
+    Command::Move(Move { from, to, replace: true, copy: false })
 }
 
 #[test]
@@ -326,7 +335,7 @@ fn the_copies_of_a_transaction_count_against_the_hard_limit() {
     for key in &keys {
         apply(&mut writer, set(key, &[0; 30_000]));
     }
-    let append = |key| Command::Edit { key, edit: Edit::Append { value: b"x", len_max: u32::MAX } };
+    let append = |key| Command::Append(Append { key, value: b"x", len_max: u32::MAX });
     let expires: Vec<_> = keys.iter().map(|key| expire(key)).collect();
     let appends: Vec<_> = keys.iter().map(|key| append(key)).collect();
     for commands in [expires, appends] {
@@ -345,9 +354,9 @@ fn a_transaction_pays_for_the_part_of_a_large_collection_that_it_changes() {
     let mut writer = Writer::new();
     let members: Vec<_> = (0..20_000).map(|number| format!("{number:0900}")).collect();
     let members = members.iter().map(String::as_bytes).collect();
-    apply(&mut writer, edit(b"set", CollectionEdit::Add { members }));
+    apply(&mut writer, edit(b"set", Edit::SAdd(SAdd { members })));
     let mut is_refused = |count| {
-        let pop = edit(b"renamed", CollectionEdit::PopRandom { count: Some(count), seed: 1 });
+        let pop = edit(b"renamed", Edit::SPop(SPop { count: Some(count), seed: 1 }));
         let commands = encoded(&[rename(b"set", b"renamed"), pop, rename(b"renamed", b"set")]);
         let limit = above(&writer, 0, 100_000);
         apply_within(&mut writer, limit, &[transaction(&commands)]) == [REFUSED]
@@ -381,10 +390,10 @@ fn the_caller_may_wait_before_each_write_of_a_transaction_and_of_its_dry_run() {
 
 #[test]
 fn versions_that_share_their_pages_do_not_wait_for_another_thread() {
-    let pop = |key| edit(key, CollectionEdit::PopRandom { count: Some(130), seed: 1 });
-    let copy = Command::Move { from: b"set", to: b"copy", replace: true, copy: true };
+    let pop = |key| edit(key, Edit::SPop(SPop { count: Some(130), seed: 1 }));
+    let copy = Command::Move(Move { from: b"set", to: b"copy", replace: true, copy: true });
     for commands in [
-        vec![copy, pop(b"copy"), Command::Delete { keys: vec![b"copy"] }],
+        vec![copy, pop(b"copy"), Command::Del(Del { keys: vec![b"copy"] })],
         vec![expire(b"set"), pop(b"set")],
         vec![rename(b"set", b"other"), pop(b"other")],
     ] {
@@ -399,10 +408,11 @@ fn a_read_whose_result_the_node_has_no_memory_for_is_refused() {
     let store = filled().store();
     let reads = amplifiers().into_iter().filter_map(|mut command| {
         match &mut command {
-            Command::Across(Across::JoinSets { to, .. } | Across::JoinSorted { to, .. }) => {
+            Command::SetAlgebra(SetAlgebra { to, .. })
+            | Command::SortedSetAlgebra(SortedSetAlgebra { to, .. }) => {
                 *to = None;
             }
-            Command::Computed(computed) => computed.to = None,
+            Command::Sort(Sort { to, .. }) | Command::GeoSearch(GeoSearch { to, .. }) => *to = None,
             _ => return None,
         }
         Some(command)

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::*;
+use crate::commands::*;
 use crate::store::map::Map;
 
 /// Few keys and few versions, so that writes meet. A version belongs to one write to a key.
@@ -23,13 +24,13 @@ fn fixed() -> impl Strategy<Value = Option<u64>> {
 
 fn strong(number: u8) -> Vec<Command<'static>> {
     match number % 5 {
-        0 => vec![set(&[0], b"strong"), Command::Delete { keys: vec![&[1], &[2]] }],
+        0 => vec![set(&[0], b"strong"), Command::Del(Del { keys: vec![&[1], &[2]] })],
         1 => {
-            vec![Command::Edit { key: &[1], edit: Edit::Append { value: b"+", len_max: u32::MAX } }]
+            vec![Command::Append(Append { key: &[1], value: b"+", len_max: u32::MAX })]
         }
-        2 => vec![Command::Clear, set(&[3], b"after")],
-        3 => vec![Command::Take { key: &[2] }],
-        _ => vec![Command::Edit { key: &[3], edit: Edit::Increment { by: 1 } }],
+        2 => vec![Command::FlushAll(FlushAll), set(&[3], b"after")],
+        3 => vec![Command::GetDel(GetDel { key: &[2] })],
+        _ => vec![Command::IncrBy(IncrBy { key: &[3], by: 1 })],
     }
 }
 
@@ -98,7 +99,7 @@ fn a_strong_write_beats_all_that_the_log_held_before_it() {
     apply(&mut writer, set(b"k", b"strong"));
     assert_eq!(writer.latest().version, Version::new(951, Version::LOG));
     assert_eq!(merge(&mut writer, &[write(b"k", Some(b"late"), 950 << 8)]), (0, 0));
-    assert_eq!(writer.store().read(&Command::Get { key: b"k" }), value(b"strong"));
+    assert_eq!(writer.store().read(&Command::Get(Get { key: b"k" })), value(b"strong"));
     assert_eq!(merge(&mut writer, &[write(b"k", Some(b"newer"), 952 << 8)]), (1, 0));
 
     let mut stamped = entry(&writer, &[set(b"k", b"stamped")]);
@@ -112,21 +113,16 @@ fn a_strong_write_beats_all_that_the_log_held_before_it() {
 #[test]
 fn a_write_merged_in_front_of_a_batch_is_seen_by_it_and_stays_older_than_it() {
     let mut writer = Writer::new();
-    let number = Command::Merge { write: write(b"n", Some(b"41"), 70 << 8) };
-    let gone = Command::Merge { write: write(b"gone", None, 70 << 8) };
-    let batch = [
-        number,
-        gone,
-        Command::Edit { key: b"n", edit: Edit::Increment { by: 1 } },
-        set(b"gone", b"new"),
-    ];
+    let number = Command::Merge(Merge { write: write(b"n", Some(b"41"), 70 << 8) });
+    let gone = Command::Merge(Merge { write: write(b"gone", None, 70 << 8) });
+    let batch = [number, gone, Command::IncrBy(IncrBy { key: b"n", by: 1 }), set(b"gone", b"new")];
     let entry = entry(&writer, &batch);
     let outcomes = vec![Outcome::Integer(42), Outcome::Done];
     assert_eq!(writer.apply(&entry, true), Ok(Applied::Done(outcomes)));
     let drained = [write(b"n", Some(b"41"), 70 << 8), write(b"gone", None, 70 << 8)];
     assert_eq!(merge(&mut writer, &drained), (0, 0));
-    assert_eq!(writer.store().read(&Command::Get { key: b"n" }), value(b"42"));
-    assert_eq!(writer.store().read(&Command::Get { key: b"gone" }), value(b"new"));
+    assert_eq!(writer.store().read(&Command::Get(Get { key: b"n" })), value(b"42"));
+    assert_eq!(writer.store().read(&Command::Get(Get { key: b"gone" })), value(b"new"));
 }
 
 #[test]
@@ -134,14 +130,14 @@ fn a_deletion_is_remembered_also_of_a_key_that_was_not_there() {
     let mut writer = Writer::new();
     let (early, late) = (write(b"a", Some(b"old"), 5 << 8), write(b"b", Some(b"old"), 5 << 8));
     merge(&mut writer, &[write(b"c", Some(b""), 5 << 8)]);
-    apply(&mut writer, Command::Delete { keys: vec![b"a", b"a"] });
+    apply(&mut writer, Command::Del(Del { keys: vec![b"a", b"a"] }));
     assert_eq!(merge(&mut writer, &[early]), (0, 0));
 
     // These change nothing, so they leave nothing.
-    apply(&mut writer, Command::Take { key: b"b" });
+    apply(&mut writer, Command::GetDel(GetDel { key: b"b" }));
     for (key, when, get) in [(b"b", When::Present, false), (b"c", When::Absent, true)] {
         let expiry = Expiry::Never;
-        apply(&mut writer, Command::Set { key, value: b"", when, get, expiry });
+        apply(&mut writer, Command::Set(Set { key, value: b"", when, get, expiry }));
     }
     assert_eq!(writer.store().stats().tombstones, 1);
     assert_eq!(merge(&mut writer, &[late, write(b"c", None, 6 << 8)]), (2, 0));
@@ -160,7 +156,7 @@ fn after_a_mark_older_writes_to_forgotten_keys_are_refused_and_counted() {
     let back = [write(b"old", Some(b"back"), 19), write(b"none", Some(b""), 30)];
     assert_eq!(merge(&mut writer, &back), (0, 2));
     assert_eq!(store.late(), 2);
-    assert_eq!(store.read(&Command::Count), Outcome::Integer(1));
+    assert_eq!(store.read(&Command::DbSize(DbSize)), Outcome::Integer(1));
     // Whatever has a record is judged by that alone.
     assert_eq!(merge(&mut writer, &[write(b"young", Some(b""), 39)]), (0, 0));
     assert_eq!(merge(&mut writer, &[write(b"alive", Some(b"2"), 11)]), (1, 0));
@@ -187,7 +183,7 @@ fn a_restored_writer_forgets_the_tombstones_that_came_with_the_snapshot() {
 fn deleting_everything_refuses_all_that_is_older() {
     let mut writer = Writer::new();
     merge(&mut writer, &[write(b"a", Some(b"1"), 5 << 8), write(b"b", None, 6 << 8)]);
-    apply(&mut writer, Command::Clear);
+    apply(&mut writer, Command::FlushAll(FlushAll));
     assert_eq!(writer.store().stats(), crate::store::Stats::default());
     assert_eq!(writer.store().floor(), writer.latest().version);
     assert_eq!(merge(&mut writer, &[write(b"a", Some(b"1"), 5 << 8)]), (0, 1));

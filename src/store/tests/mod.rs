@@ -23,9 +23,9 @@ mod trial;
 use bytes::Bytes;
 
 use super::{Applied, Writer};
+use crate::commands::Command;
 use crate::types::{
-    Command, Edit, Entry, Expiry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, UnixTime,
-    Version, When, Write,
+    Entry, Expiry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, UnixTime, Version, Write,
 };
 
 /// Rounds of a test beside other threads: a quarter, unless `NODESYNC_LONG=1` asks for all.

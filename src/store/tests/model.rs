@@ -8,6 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::clock::HybridClock;
+use crate::commands::*;
 use crate::store::slot::slot_of;
 use crate::store::{Snapshot, Store};
 use crate::types::glob::Glob;
@@ -79,39 +80,39 @@ impl Condition {
 impl Op {
     fn command(&self) -> Command<'_> {
         match self {
-            Op::Get(key) => Command::Get { key },
-            Op::GetMany(keys) => Command::GetMany { keys: list(keys) },
-            Op::Length(key) => Command::Length { key },
-            Op::Exists(keys) => Command::Exists { keys: list(keys) },
-            Op::Lifetime(key) => Command::Lifetime { key },
-            Op::Count => Command::Count,
-            Op::Keys(pattern) => Command::Keys { pattern },
+            Op::Get(key) => Command::Get(Get { key }),
+            Op::GetMany(keys) => Command::MGet(MGet { keys: list(keys) }),
+            Op::Length(key) => Command::StrLen(StrLen { key }),
+            Op::Exists(keys) => Command::Exists(Exists { keys: list(keys) }),
+            Op::Lifetime(key) => Command::Ttl(Ttl { key }),
+            Op::Count => Command::DbSize(DbSize),
+            Op::Keys(pattern) => Command::Keys(Keys { pattern }),
             Op::Set(key, value, when, get, expiry) => {
-                Command::Set { key, value, when: when.when(), get: *get, expiry: *expiry }
+                Command::Set(Set { key, value, when: when.when(), get: *get, expiry: *expiry })
             }
             Op::SetMany(pairs, only_new) => {
                 let pairs = pairs.iter().map(|(key, value)| (&key[..], &value[..])).collect();
-                Command::SetMany { pairs, only_new: *only_new }
+                Command::MSet(MSet { pairs, only_new: *only_new })
             }
             Op::Append(key, value, len_max) => {
-                Command::Edit { key, edit: Edit::Append { value, len_max: *len_max } }
+                Command::Append(Append { key, value, len_max: *len_max })
             }
-            Op::Increment(key, by) => Command::Edit { key, edit: Edit::Increment { by: *by } },
+            Op::Increment(key, by) => Command::IncrBy(IncrBy { key, by: *by }),
             Op::Expire(key, expiry, when, get) => {
-                Command::Expire { key, expiry: *expiry, when: *when, get: *get }
+                Command::Expire(Expire { key, expiry: *expiry, when: *when, get: *get })
             }
-            Op::Take(key) => Command::Take { key },
-            Op::Delete(keys) => Command::Delete { keys: list(keys) },
-            Op::DeleteIf(key, when) => Command::DeleteIf { key, when: when.when() },
+            Op::Take(key) => Command::GetDel(GetDel { key }),
+            Op::Delete(keys) => Command::Del(Del { keys: list(keys) }),
+            Op::DeleteIf(key, when) => Command::DelEx(DelEx { key, when: when.when() }),
             Op::Move(from, to, replace, copy) => {
-                Command::Move { from, to, replace: *replace, copy: *copy }
+                Command::Move(Move { from, to, replace: *replace, copy: *copy })
             }
-            Op::Clear => Command::Clear,
+            Op::Clear => Command::FlushAll(FlushAll),
             Op::Merge(key, value, version) => {
-                Command::Merge { write: write(key, value.as_deref(), *version) }
+                Command::Merge(Merge { write: write(key, value.as_deref(), *version) })
             }
-            Op::Sweep(keys) => Command::Sweep { keys: list(keys) },
-            Op::Transaction(_, commands) => Command::Transaction { watched: Vec::new(), commands },
+            Op::Sweep(keys) => Command::DeleteExpired(DeleteExpired { keys: list(keys) }),
+            Op::Transaction(_, commands) => Command::Exec(Exec { watched: Vec::new(), commands }),
         }
     }
 }
@@ -264,7 +265,7 @@ fn entry_of(writer: &Writer, step: &Step) -> Entry {
 fn scan_all(store: &Store, pattern: Option<&[u8]>, count: u64) -> Vec<Value> {
     let (mut cursor, mut names) = (0, Vec::new());
     loop {
-        match store.read(&Command::Scan { cursor, pattern, count, only: None }) {
+        match store.read(&Command::Scan(Scan { cursor, pattern, count, only: None })) {
             Outcome::Page(next, page) => {
                 names.extend(page);
                 cursor = next;
@@ -325,7 +326,7 @@ proptest! {
             prop_assert_eq!(restored.store().stats(), expected.stats());
             prop_assert_eq!(restored.latest().time.0, expected.time);
             for (key, held) in &expected.records {
-                let found = restored.store().read(&Command::Get { key });
+                let found = restored.store().read(&Command::Get(Get { key }));
                 prop_assert_eq!(found, value_or_nil(expected.get(key)));
                 let older = merge(&mut restored, &[write(key, Some(b"older"), held.version.0)]);
                 prop_assert_eq!(older, (0, 0), "the version is kept");
@@ -342,20 +343,20 @@ proptest! {
         let mut writer = Writer::new();
         let pairs: BTreeMap<Bytes, Bytes> = pairs.into_iter().collect();
         let list = pairs.iter().map(|(key, value)| (&key[..], &value[..])).collect();
-        apply(&mut writer, Command::SetMany { pairs: list, only_new: false });
+        apply(&mut writer, Command::MSet(MSet { pairs: list, only_new: false }));
         let store = writer.store();
 
         let pattern = pattern.as_bytes();
         let every: Vec<Bytes> = pairs.keys().cloned().collect();
         let matching: Vec<Bytes> =
             every.iter().filter(|key| Glob::new(pattern).matches(key)).cloned().collect();
-        let Outcome::Names(names) = store.read(&Command::Keys { pattern }) else { panic!() };
+        let Outcome::Names(names) = store.read(&Command::Keys(Keys { pattern })) else { panic!() };
         prop_assert_eq!(sorted(&names), matching.clone());
         prop_assert_eq!(sorted(&scan_all(&store, Some(pattern), count)), matching);
         let names = scan_all(&store, None, count);
         prop_assert!(names.is_sorted_by_key(|name| (slot_of(name), name.clone())));
         prop_assert_eq!(sorted(&names), every);
-        let all = store.read(&Command::Count);
+        let all = store.read(&Command::DbSize(DbSize));
         prop_assert_eq!(all, Outcome::Integer(pairs.len() as i64));
     }
 }

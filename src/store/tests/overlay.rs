@@ -6,10 +6,11 @@ use std::slice;
 use proptest::prelude::*;
 
 use super::*;
+use crate::commands::*;
 use crate::store::Store;
 
 fn newest(store: &Store, key: &[u8]) -> Outcome {
-    store.read_newest(&Command::Get { key })
+    store.read_newest(&Command::Get(Get { key }))
 }
 
 #[test]
@@ -28,16 +29,16 @@ fn an_put_write_is_seen_by_eventual_readers_alone_until_it_is_drained() {
     assert_eq!(store.overlaid(), 3);
     assert_eq!(newest(&store, b"a"), value(b"2"));
     assert_eq!(newest(&store, b"b"), Outcome::Nil);
-    assert_eq!(store.read(&Command::Get { key: b"a" }), Outcome::Nil);
-    assert_eq!(store.read(&Command::Get { key: b"b" }), value(b"base"));
-    assert_eq!(store.read(&Command::Count), Outcome::Integer(1));
-    assert_eq!(store.read_newest(&Command::Count), Outcome::Integer(1));
+    assert_eq!(store.read(&Command::Get(Get { key: b"a" })), Outcome::Nil);
+    assert_eq!(store.read(&Command::Get(Get { key: b"b" })), value(b"base"));
+    assert_eq!(store.read(&Command::DbSize(DbSize)), Outcome::Integer(1));
+    assert_eq!(store.read_newest(&Command::DbSize(DbSize)), Outcome::Integer(1));
 
     merge(&mut writer, &writes[..2]);
     assert_eq!(store.overlaid(), 2, "the second write to a is newer than the first");
     merge(&mut writer, &writes);
     assert_eq!(store.overlaid(), 0);
-    assert_eq!(store.read(&Command::Get { key: b"a" }), value(b"2"));
+    assert_eq!(store.read(&Command::Get(Get { key: b"a" })), value(b"2"));
 }
 
 #[test]
@@ -67,8 +68,8 @@ fn a_strong_write_removes_what_is_older_and_leaves_what_is_newer() {
         store.put_overlay(&both(key));
     }
     for command in [
-        Command::SetMany { pairs: vec![(b"a", b"1"), (b"a+", b"1")], only_new: false },
-        Command::Delete { keys: vec![b"b", b"b+"] },
+        Command::MSet(MSet { pairs: vec![(b"a", b"1"), (b"a+", b"1")], only_new: false }),
+        Command::Del(Del { keys: vec![b"b", b"b+"] }),
         set(b"c", b"1"),
         set(b"c+", b"1"),
     ] {
@@ -99,10 +100,10 @@ fn a_refused_late_write_leaves_the_overlay_and_so_does_what_a_snapshot_or_a_clea
     assert_eq!(store.overlaid(), 1);
     assert_eq!(newest(&store, b"new"), value(b"n"));
 
-    apply(&mut writer, Command::Clear);
+    apply(&mut writer, Command::FlushAll(FlushAll));
     assert_eq!((store.overlaid(), newest(&store, b"new")), (1, value(b"n")));
     merge(&mut writer, &[write(b"x", None, 950 << 8)]);
-    apply(&mut writer, Command::Clear);
+    apply(&mut writer, Command::FlushAll(FlushAll));
     assert_eq!((store.overlaid(), newest(&store, b"new")), (0, Outcome::Nil));
 }
 
@@ -116,9 +117,9 @@ fn what_is_undrained_stands_in_front_of_the_commands_that_need_it() {
         bytes
     };
     let commands = [
-        Command::Edit { key: b"n", edit: Edit::Increment { by: 1 } },
-        Command::GetMany { keys: vec![b"n", b"gone", b"none"] },
-        Command::SetMany { pairs: vec![(b"gone", b"x"), (b"done", b"x")], only_new: false },
+        Command::IncrBy(IncrBy { key: b"n", by: 1 }),
+        Command::MGet(MGet { keys: vec![b"n", b"gone", b"none"] }),
+        Command::MSet(MSet { pairs: vec![(b"gone", b"x"), (b"done", b"x")], only_new: false }),
     ];
     let bytes = encoded(&commands);
     assert!(store.undrained(&bytes).0.is_empty());
@@ -129,8 +130,8 @@ fn what_is_undrained_stands_in_front_of_the_commands_that_need_it() {
     merge(&mut writer, &[done]);
 
     let front = [
-        Command::Merge { write: write(b"n", Some(b"7"), 30) },
-        Command::Merge { write: write(b"gone", None, 40) },
+        Command::Merge(Merge { write: write(b"n", Some(b"7"), 30) }),
+        Command::Merge(Merge { write: write(b"gone", None, 40) }),
     ];
     assert_eq!(store.undrained(&bytes), (encoded(&front), Version(40)));
     let entry = entry(&writer, &[&front[..], &commands[..1]].concat());
@@ -232,14 +233,14 @@ impl Model {
                         writer,
                         match value {
                             Some(_) => set(&key_name, slice::from_ref(&byte)),
-                            None => Command::Delete { keys: vec![&key_name] },
+                            None => Command::Del(Del { keys: vec![&key_name] }),
                         },
                     );
                     self.base.insert(*key, (*value, writer.latest().version));
                 }
             }
             Action::Clear => {
-                apply(writer, Command::Clear);
+                apply(writer, Command::FlushAll(FlushAll));
                 self.base.clear();
                 self.floor = writer.latest().version;
             }
@@ -270,19 +271,19 @@ proptest! {
             let expected: Vec<_> = (0..6).map(|key| model.newest(key)).collect();
             let values = expected.iter().map(|v| v.map(|value| [value].as_slice().into()));
             let live = expected.iter().flatten().count() as i64;
-            let found = store.read_newest(&Command::GetMany { keys: keys.clone() });
+            let found = store.read_newest(&Command::MGet(MGet { keys: keys.clone() }));
             prop_assert_eq!(found, Outcome::Values(values.collect()));
-            let exists = store.read_newest(&Command::Exists { keys });
+            let exists = store.read_newest(&Command::Exists(Exists { keys }));
             prop_assert_eq!(exists, Outcome::Integer(live));
-            prop_assert_eq!(store.read_newest(&Command::Count), Outcome::Integer(live));
+            prop_assert_eq!(store.read_newest(&Command::DbSize(DbSize)), Outcome::Integer(live));
         }
         let alive = |key: &u8| model.newest(*key).is_some();
         let mut expected: Vec<Vec<u8>> = (0..6).filter(alive).map(name).collect();
         expected.sort_by_key(|name| (crate::store::slot::slot_of(name), name.clone()));
         let expected: Vec<_> = expected.iter().map(|name| name.as_slice().into()).collect();
-        let names = store.read_newest(&Command::Keys { pattern: b"*" });
+        let names = store.read_newest(&Command::Keys(Keys { pattern: b"*" }));
         prop_assert_eq!(names, Outcome::Names(expected.clone()));
-        let scan = Command::Scan { cursor: 0, pattern: None, count: u64::MAX, only: None };
+        let scan = Command::Scan(Scan { cursor: 0, pattern: None, count: u64::MAX, only: None });
         prop_assert_eq!(store.read_newest(&scan), Outcome::Page(0, expected));
     }
 }

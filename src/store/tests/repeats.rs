@@ -1,12 +1,10 @@
 //! Whoever repeats the changes in an empty store gets equal values.
 
-use super::{Writer, apply, set};
+use super::{Writer, apply, rounds, set};
+use crate::commands::*;
 use crate::rng::Rng;
 use crate::testing::replay::{self, repeat};
-use crate::types::{
-    Across, Aggregate, CollectionEdit, Command, End, ExpireWhen, Expiry, Joined, Limit, NameBound,
-    Outcome, ScoredWhen, Shown, Span, UnixTime,
-};
+use crate::types::{ExpireWhen, Expiry, Outcome, Shown, UnixTime};
 use crate::values::{Kind, Score};
 
 /// Three keys for each type, some of which get values of another type.
@@ -26,37 +24,37 @@ fn score(rng: &mut Rng) -> Score {
     Score::new(number[rng.below(40).min(3) as usize]).unwrap()
 }
 
-fn edit<'w>(rng: &mut Rng, kind: Kind, words: &'w [Vec<u8>]) -> CollectionEdit<'w> {
+fn edit<'w>(rng: &mut Rng, kind: Kind, words: &'w [Vec<u8>]) -> Edit<'w> {
     let names: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let (name, place) = (names[0], rng.below(9) as i64 - 4);
     let end = if rng.chance(1, 2) { End::Left } else { End::Right };
     let count = (rng.below(2) > 0).then(|| rng.below(4));
     match (kind, rng.below(9)) {
-        (Kind::List, 0) => CollectionEdit::Pop { end, count },
-        (Kind::List, 1) => CollectionEdit::SetElement { index: place, element: name },
+        (Kind::List, 0) => Edit::Pop(Pop { end, count }),
+        (Kind::List, 1) => Edit::LSet(LSet { index: place, element: name }),
         (Kind::List, 2) => {
-            CollectionEdit::InsertBeside { pivot: name, element: b"new", is_after: place > 0 }
+            Edit::LInsert(LInsert { pivot: name, element: b"new", is_after: place > 0 })
         }
-        (Kind::List, 3) => CollectionEdit::RemoveEqual { count: place, element: name },
-        (Kind::List, 4) if rng.chance(1, 20) => CollectionEdit::Trim { start: place, end: -2 },
-        (Kind::List, _) => CollectionEdit::Push { elements: names, end, only_existing: place > 3 },
-        (Kind::Hash, 0) => CollectionEdit::Increment { field: name, by: place },
-        (Kind::Hash, 1) => CollectionEdit::IncrementFloat { field: name, by: b"1.5" },
+        (Kind::List, 3) => Edit::LRem(LRem { count: place, element: name }),
+        (Kind::List, 4) if rng.chance(1, 20) => Edit::LTrim(LTrim { start: place, end: -2 }),
+        (Kind::List, _) => Edit::Push(Push { elements: names, end, only_existing: place > 3 }),
+        (Kind::Hash, 0) => Edit::HIncrBy(HIncrBy { field: name, by: place }),
+        (Kind::Hash, 1) => Edit::HIncrByFloat(HIncrByFloat { field: name, by: b"1.5" }),
         (Kind::Hash, 2..5) => {
             let fields = names.iter().map(|name| (*name, &b"7"[..])).collect();
-            CollectionEdit::SetFields { fields, only_new: place > 3 }
+            Edit::HSet(HSet { fields, only_new: place > 3 })
         }
-        (Kind::Set, 0) => CollectionEdit::PopRandom { count, seed: rng.bits() },
-        (Kind::Set, 1..6) => CollectionEdit::Add { members: names },
-        (Kind::SortedSet, 0) => CollectionEdit::PopScored { end, count },
+        (Kind::Set, 0) => Edit::SPop(SPop { count, seed: rng.bits() }),
+        (Kind::Set, 1..6) => Edit::SAdd(SAdd { members: names }),
+        (Kind::SortedSet, 0) => Edit::ZPop(ZPop { end, count }),
         (Kind::SortedSet, 1) if rng.chance(1, 5) => {
             let at = NameBound::At(name, place > 0);
             let spans = [
-                Span::Places(place, place + 2),
-                Span::Scores((Score::MIN, false), (score(rng), true)),
-                Span::Names(NameBound::Lowest, at),
+                MemberRange::Ranks(place, place + 2),
+                MemberRange::Scores((Score::MIN, false), (score(rng), true)),
+                MemberRange::Names(NameBound::Lowest, at),
             ];
-            CollectionEdit::RemoveSpan { span: spans[rng.below(3) as usize].into() }
+            Edit::ZRemRange(ZRemRange { range: spans[rng.below(3) as usize].into() })
         }
         (Kind::SortedSet, 2..7) => {
             let increments = rng.chance(1, 3);
@@ -64,9 +62,9 @@ fn edit<'w>(rng: &mut Rng, kind: Kind, words: &'w [Vec<u8>]) -> CollectionEdit<'
             let members = members.map(|name| (score(rng), *name)).collect();
             let [absent, greater, less] = [0, 1, 2].map(|which| place == which);
             let when = ScoredWhen { absent, present: rng.chance(1, 9), greater, less };
-            CollectionEdit::SetScores { members, when, counts_changes: false, increments }
+            Edit::ZAdd(ZAdd { members, when, counts_changes: false, increments })
         }
-        _ => CollectionEdit::Remove { kind, names },
+        _ => Edit::Remove(Remove { kind, names }),
     }
 }
 
@@ -75,36 +73,41 @@ fn command<'w>(rng: &mut Rng, words: &'w [Vec<u8>]) -> Command<'w> {
     let kind = Kind::ALL[number / 3];
     let (key, to) = (KEYS[number], KEYS[number / 3 * 3 + rng.below(3) as usize]);
     let of_any_type = KEYS[rng.below(KEYS.len() as u64) as usize];
-    let how = [Joined::Union, Joined::Intersection, Joined::Difference][rng.below(3) as usize];
+    let how = [SetOperator::Union, SetOperator::Intersection, SetOperator::Difference]
+        [rng.below(3) as usize];
     let keys = vec![KEYS[number / 3 * 3], KEYS[number / 3 * 3 + 1]];
     match (rng.below(60), kind) {
         (0, _) => set(key, &words[0]),
-        (1 | 2, _) => Command::Move { from: key, to: of_any_type, replace: true, copy: false },
-        (3, _) => Command::Move { from: key, to: of_any_type, replace: true, copy: true },
-        (4, _) => Command::Delete { keys },
+        (1 | 2, _) => {
+            Command::Move(Move { from: key, to: of_any_type, replace: true, copy: false })
+        }
+        (3, _) => Command::Move(Move { from: key, to: of_any_type, replace: true, copy: true }),
+        (4, _) => Command::Del(Del { keys }),
         (5..8, _) => {
             let expiry =
                 if words.len() > 4 { Expiry::At(UnixTime(1 << 40)) } else { Expiry::Never };
-            Command::Expire { key, expiry, when: ExpireWhen::Always, get: false }
+            Command::Expire(Expire { key, expiry, when: ExpireWhen::Always, get: false })
         }
         (8..12, Kind::List) => {
             let from = (key, End::Left);
-            Command::Across(Across::MoveElement { from, to: (to, End::Right) })
+            Command::LMove(LMove { from, to: (to, End::Right) })
         }
-        (8..12, Kind::Set) => {
-            Command::Across(Across::MoveMember { from: key, to, member: &words[0] })
-        }
-        (12, Kind::Set) => Command::Across(Across::JoinSets { how, keys, to: Some(to) }),
+        (8..12, Kind::Set) => Command::SMove(SMove { from: key, to, member: &words[0] }),
+        (12, Kind::Set) => Command::SetAlgebra(SetAlgebra { how, keys, to: Some(to) }),
         (12, Kind::SortedSet) => {
             let (weights, aggregate, shown) = (Vec::new(), Aggregate::Sum, Shown::Pairs);
             let to = Some(to);
-            Command::Across(Across::JoinSorted { how, keys, weights, aggregate, to, shown })
+            Command::SortedSetAlgebra(SortedSetAlgebra { how, keys, weights, aggregate, to, shown })
         }
         (13, Kind::SortedSet) => {
-            let (span, limit) = (Span::Places(0, 200).into(), Limit::default());
-            Command::Across(Across::StoreSpan { from: key, to, span, is_reversed: false, limit })
+            let (range, limit) = (MemberRange::Ranks(0, 200), Limit::default());
+            Command::ZRangeStore(ZRangeStore {
+                from: key,
+                to,
+                selection: MemberSelection { range, is_reversed: false, limit }.into(),
+            })
         }
-        _ => Command::EditCollection { key, edit: edit(rng, kind, words) },
+        _ => Command::EditCollection(EditCollection { key, edit: edit(rng, kind, words) }),
     }
 }
 
@@ -113,7 +116,8 @@ fn changes_that_are_repeated_make_equal_values() {
     let (mut writer, mut copy, mut rng) = (Writer::new(), Writer::new(), Rng::new(7));
     writer.want_changes(true);
     let (mut largest, mut bytes_max) = (0, 0);
-    for step in 0..20_000 {
+    let steps = rounds(20_000);
+    for step in 0..steps {
         let words = words(&mut rng);
         apply(&mut writer, command(&mut rng, &words));
         for change in writer.changes() {
@@ -126,7 +130,7 @@ fn changes_that_are_repeated_make_equal_values() {
                 bytes_max = bytes_max.max(change.bytes());
             }
         }
-        if step % 100 == 0 || step > 19_900 {
+        if step % 100 == 0 || step > steps - 100 {
             let values = replay::values(&writer);
             largest = largest.max(values.values().map(|(_, count)| *count).max().unwrap_or(0));
             assert_eq!(replay::values(&copy), values, "step {step}");

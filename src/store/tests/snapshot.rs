@@ -6,6 +6,7 @@ use parking_lot::RwLock;
 use proptest::prelude::*;
 
 use super::*;
+use crate::commands::{Append, Del, FlushAll, Get, IncrBy};
 use crate::store::slot::{Slot, slot_of};
 use crate::store::{Snapshot, SnapshotError, Store, Summary};
 use crate::types::{Founding, SnapshotMeta};
@@ -94,17 +95,20 @@ fn a_snapshot_is_not_touched_by_later_writes() {
     for command in [
         set(b"a", b"other"),
         set(b"new", b"new"),
-        Command::Edit { key: b"b", edit: Edit::Append { value: b"2", len_max: u32::MAX } },
-        Command::Edit { key: b"b", edit: Edit::Increment { by: 1 } },
-        Command::Delete { keys: vec![b"b"] },
-        Command::Clear,
+        Command::Append(Append { key: b"b", value: b"2", len_max: u32::MAX }),
+        Command::IncrBy(IncrBy { key: b"b", by: 1 }),
+        Command::Del(Del { keys: vec![b"b"] }),
+        Command::FlushAll(FlushAll),
     ] {
         apply(&mut writer, command);
         assert_eq!(bytes_of(&snapshot), before);
     }
     writer.restore(snapshot);
     assert_eq!(bytes_of(&writer.snapshot()), before);
-    assert_eq!(writer.store().read(&Command::Get { key: b"b" }), Outcome::Value((*b"2").into()));
+    assert_eq!(
+        writer.store().read(&Command::Get(Get { key: b"b" })),
+        Outcome::Value((*b"2").into())
+    );
 }
 
 #[test]
@@ -121,7 +125,7 @@ fn a_restored_store_goes_on_where_the_snapshot_ended() {
     assert_eq!(restored.apply(&again, true), Ok(Applied::Duplicate));
     assert_eq!(writer.apply(&again, true), Ok(Applied::Duplicate));
     assert_eq!(
-        apply(&mut restored, Command::Edit { key: b"n", edit: Edit::Increment { by: 1 } }),
+        apply(&mut restored, Command::IncrBy(IncrBy { key: b"n", by: 1 })),
         Outcome::Integer(2)
     );
 }
@@ -297,7 +301,7 @@ proptest! {
         let mut restored = Writer::new();
         restored.restore(snapshot);
         for (key, _) in &pairs {
-            let command = Command::Get { key };
+            let command = Command::Get(Get { key });
             prop_assert_eq!(restored.store().read(&command), writer.store().read(&command));
         }
     }

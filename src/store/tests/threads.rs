@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use super::*;
+use crate::commands::*;
 use crate::store::slot::slot_of;
 
 const A: &[u8] = b"a";
@@ -41,10 +42,12 @@ fn a_write_of_several_keys_is_never_seen_half_done() {
     let store = writer.store();
     let read = || {
         for keys in [vec![A, B], vec![B, A, B]] {
-            let Outcome::Values(values) = store.read(&Command::GetMany { keys }) else { panic!() };
+            let Outcome::Values(values) = store.read(&Command::MGet(MGet { keys })) else {
+                panic!()
+            };
             assert!(values.iter().all(|value| *value == values[0]), "{values:?}");
         }
-        let found = store.read(&Command::Exists { keys: vec![A, B] });
+        let found = store.read(&Command::Exists(Exists { keys: vec![A, B] }));
         assert!(matches!(found, Outcome::Integer(0 | 2)), "{found:?}");
     };
     with_reader(read, || {
@@ -53,12 +56,12 @@ fn a_write_of_several_keys_is_never_seen_half_done() {
             let value = text.as_bytes();
             apply(
                 &mut writer,
-                Command::SetMany { pairs: vec![(A, value), (B, value)], only_new: false },
+                Command::MSet(MSet { pairs: vec![(A, value), (B, value)], only_new: false }),
             );
             if i % 2 == 0 {
-                apply(&mut writer, Command::Delete { keys: vec![A, B] });
+                apply(&mut writer, Command::Del(Del { keys: vec![A, B] }));
             } else if i % 301 == 0 {
-                apply(&mut writer, Command::Clear);
+                apply(&mut writer, Command::FlushAll(FlushAll));
             }
         }
     });
@@ -68,7 +71,7 @@ fn a_write_of_several_keys_is_never_seen_half_done() {
 fn transact(writer: &mut Writer, commands: &[Command<'_>]) -> Vec<Outcome> {
     let mut bytes = Vec::new();
     commands.iter().for_each(|command| command.encode(&mut bytes));
-    let transaction = Command::Transaction { watched: Vec::new(), commands: &bytes };
+    let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &bytes });
     let Outcome::All(outcomes) = apply(writer, transaction) else { panic!() };
     outcomes
 }
@@ -77,8 +80,10 @@ fn transact(writer: &mut Writer, commands: &[Command<'_>]) -> Vec<Outcome> {
 fn a_transaction_is_one_moment_for_every_reader() {
     let accounts = [A, B, b"c", b"d", b"e"];
     let seats: [&[u8]; 3] = [b"seat 0", b"seat 1", b"seat 2"];
-    let reads =
-        [Command::GetMany { keys: accounts.into() }, Command::Exists { keys: seats.into() }];
+    let reads = [
+        Command::MGet(MGet { keys: accounts.into() }),
+        Command::Exists(Exists { keys: seats.into() }),
+    ];
     // No transaction makes or loses money, and after each of them one seat is taken.
     let check = |outcomes: &[Outcome]| {
         let [Outcome::Values(values), taken] = outcomes else { panic!("{outcomes:?}") };
@@ -86,7 +91,7 @@ fn a_transaction_is_one_moment_for_every_reader() {
         let money: i64 = texts.map(|text| text.parse::<i64>().unwrap()).sum();
         assert_eq!((money, taken), (1_000, &Outcome::Integer(1)), "{values:?}");
     };
-    let begin = [Command::Clear, set(A, b"1000"), set(seats[0], b"")];
+    let begin = [Command::FlushAll(FlushAll), set(A, b"1000"), set(seats[0], b"")];
     let mut writer = Writer::new();
     transact(&mut writer, &begin);
     let store = writer.store();
@@ -98,8 +103,8 @@ fn a_transaction_is_one_moment_for_every_reader() {
                     transact(&mut writer, &begin);
                 }
                 let (from, to) = (accounts[i % 5], accounts[(i + 1 + i % 4) % 5]);
-                let add = |key, by| Command::Edit { key, edit: Edit::Increment { by } };
-                let leave = Command::Delete { keys: seats.into() };
+                let add = |key, by| Command::IncrBy(IncrBy { key, by });
+                let leave = Command::Del(Del { keys: seats.into() });
                 let sit = set(seats[i % 3], b"");
                 transact(&mut writer, &[add(from, -1), leave, add(to, 1), sit]);
                 // A transaction that only reads goes through the log too.
@@ -116,7 +121,7 @@ fn whoever_sees_an_index_sees_its_effects() {
     let read = || {
         let applied = store.applied();
         let keys = vec![A];
-        let Outcome::Values(values) = store.read(&Command::GetMany { keys }) else { panic!() };
+        let Outcome::Values(values) = store.read(&Command::MGet(MGet { keys })) else { panic!() };
         assert!(number(values[0].as_deref()) >= applied);
         assert!(applied == 0 || store.stats().keys == 1);
     };
@@ -136,7 +141,7 @@ fn a_restore_is_one_moment_and_shows_its_index_last() {
         let value = text.as_bytes();
         apply(
             &mut other,
-            Command::SetMany { pairs: vec![(A, value), (B, value)], only_new: false },
+            Command::MSet(MSet { pairs: vec![(A, value), (B, value)], only_new: false }),
         );
         snapshots.push(other.snapshot());
     }
@@ -145,7 +150,7 @@ fn a_restore_is_one_moment_and_shows_its_index_last() {
     let read = || {
         let applied = store.applied();
         let keys = vec![A, B];
-        let Outcome::Values(values) = store.read(&Command::GetMany { keys }) else { panic!() };
+        let Outcome::Values(values) = store.read(&Command::MGet(MGet { keys })) else { panic!() };
         assert_eq!(values[0], values[1]);
         assert!(number(values[0].as_deref()) >= applied);
     };
@@ -166,7 +171,7 @@ fn a_snapshot_is_one_index_however_fast_the_writer_is() {
             let value = text.as_bytes();
             apply(
                 &mut writer,
-                Command::SetMany { pairs: vec![(A, value), (B, value)], only_new: false },
+                Command::MSet(MSet { pairs: vec![(A, value), (B, value)], only_new: false }),
             );
             if i % 100 == 0 {
                 let snapshot = writer.snapshot();
@@ -174,7 +179,7 @@ fn a_snapshot_is_one_index_however_fast_the_writer_is() {
                     let mut restored = Writer::new();
                     restored.restore(snapshot);
                     let keys = vec![A, B];
-                    let read = restored.store().read(&Command::GetMany { keys });
+                    let read = restored.store().read(&Command::MGet(MGet { keys }));
                     let Outcome::Values(values) = read else { panic!() };
                     for found in values {
                         assert_eq!(number(found.as_deref()), i);
@@ -208,7 +213,7 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
                     }
                     let existed = store.put_overlay(slice::from_ref(&write))[0];
                     assert!(existed || round % 7 <= 1 || round % 2 == 0, "{round}");
-                    let found = store.read_newest(&Command::Get { key });
+                    let found = store.read_newest(&Command::Get(Get { key }));
                     let expected = value.map_or(Outcome::Nil, |v| Outcome::Value(v.into()));
                     assert_eq!(found, expected, "{round}");
                     if round % 2 == 1 {
@@ -222,7 +227,7 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
             let keys: Vec<&[u8]> = vec![b"{t}1", b"{t}2"];
             let mut before = [0; 2];
             while store.applied() < 2 * rounds {
-                let read = store.read_newest(&Command::GetMany { keys: keys.clone() });
+                let read = store.read_newest(&Command::MGet(MGet { keys: keys.clone() }));
                 let Outcome::Values(values) = read else { panic!() };
                 for (before, value) in before.iter_mut().zip(values) {
                     if let Some(value) = value {
@@ -239,7 +244,10 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
         }
     });
     assert_eq!((store.overlaid(), store.late()), (0, 0));
-    assert_eq!(store.read(&Command::Get { key: b"{t}1" }), value(rounds.to_string().as_bytes()));
+    assert_eq!(
+        store.read(&Command::Get(Get { key: b"{t}1" })),
+        value(rounds.to_string().as_bytes())
+    );
 }
 
 #[test]
@@ -250,9 +258,9 @@ fn prefetching_many_keys_changes_nothing_and_blocks_no_other_thread() {
     let mut keys: Vec<&[u8]> = names.iter().map(|name| name.as_bytes()).collect();
     keys.sort_unstable_by_key(|key| std::cmp::Reverse(slot_of(key)));
     let mut commands = Vec::new();
-    Command::Exists { keys: keys.clone() }.encode(&mut commands);
-    Command::Get { key: keys[0] }.encode(&mut commands);
-    Command::GetMany { keys: keys[..3].to_vec() }.encode(&mut commands);
+    Command::Exists(Exists { keys: keys.clone() }).encode(&mut commands);
+    Command::Get(Get { key: keys[0] }).encode(&mut commands);
+    Command::MGet(MGet { keys: keys[..3].to_vec() }).encode(&mut commands);
     commands.extend([255; 3]);
     let (mut writer, mut twin) = (Writer::new(), Writer::new());
     let store = writer.store();
@@ -269,9 +277,9 @@ fn prefetching_many_keys_changes_nothing_and_blocks_no_other_thread() {
             let value = i.to_string();
             let pairs = keys.iter().map(|&key| (key, value.as_bytes())).collect();
             let command = match i % 100 {
-                0 => Command::Clear,
-                1..90 => Command::SetMany { pairs, only_new: false },
-                _ => Command::Delete { keys: keys.clone() },
+                0 => Command::FlushAll(FlushAll),
+                1..90 => Command::MSet(MSet { pairs, only_new: false }),
+                _ => Command::Del(Del { keys: keys.clone() }),
             };
             assert_eq!(apply(&mut writer, command.clone()), apply(&mut twin, command));
         }

@@ -1,8 +1,9 @@
 //! Trials beside the writer: what they see, and that their entries do what they have seen.
 
 use super::{apply, entry, set, snapshot_bytes, value, write};
+use crate::commands::*;
 use crate::store::{Applied, Outdated, Snapshot, Trial, Writer};
-use crate::types::{Command, Edit, ExpireWhen, Expiry, Outcome, Payload, Scripted, UnixTime, When};
+use crate::types::{ExpireWhen, Expiry, Outcome, Payload, UnixTime};
 
 fn trial(writer: &Writer, clock: u64) -> Trial {
     Trial::new(writer.store(), UnixTime(clock), false)
@@ -27,15 +28,15 @@ fn commit(writer: &mut Writer, time: u64, trial: Trial) -> bool {
 }
 
 fn get(key: &[u8]) -> Command<'_> {
-    Command::Get { key }
+    Command::Get(Get { key })
 }
 
 fn increment(key: &[u8]) -> Command<'_> {
-    Command::Edit { key, edit: Edit::Increment { by: 1 } }
+    Command::IncrBy(IncrBy { key, by: 1 })
 }
 
 fn expiring(key: &[u8], expiry: Expiry) -> Command<'_> {
-    Command::Set { key, value: b"5", when: When::Always, get: false, expiry }
+    Command::Set(Set { key, value: b"5", when: When::Always, get: false, expiry })
 }
 
 #[test]
@@ -47,7 +48,7 @@ fn a_trial_changes_nothing_until_its_entry_is_applied() {
     let mut trial = trial(&writer, 0);
     assert_eq!(trial.run(increment(b"a")), Ok(Outcome::Integer(2)));
     assert_eq!(trial.run(increment(b"new")), Ok(Outcome::Integer(1)));
-    assert_eq!(trial.run(Command::Count), Ok(Outcome::Integer(3)));
+    assert_eq!(trial.run(Command::DbSize(DbSize)), Ok(Outcome::Integer(3)));
     assert_eq!((snapshot_bytes(&writer), store.changes()), (before, 2));
     assert!(commit(&mut writer, 0, trial));
     assert_eq!([get(b"a"), get(b"new")].map(|it| store.read(&it)), [value(b"2"), value(b"1")]);
@@ -89,11 +90,12 @@ fn the_clock_of_the_trial_decides_nothing() {
         let Ok(Outcome::Integer(sum)) = trial.run(increment(b"k")) else { panic!() };
         assert_eq!(sum, if clock < 1_200 { 6 } else { 1 });
         let (expiry, when) = (Expiry::After(1_000), ExpireWhen::Later);
-        let prolonged = trial.run(Command::Expire { key: b"long", expiry, when, get: false });
+        let prolonged =
+            trial.run(Command::Expire(Expire { key: b"long", expiry, when, get: false }));
         assert!(commit(&mut writer, time, trial));
         let store = writer.store();
         assert_eq!(store.read(&get(b"k")), value(sum.to_string().as_bytes()));
-        let Outcome::Lifetime(long) = store.read(&Command::Lifetime { key: b"long" }) else {
+        let Outcome::Lifetime(long) = store.read(&Command::Ttl(Ttl { key: b"long" })) else {
             panic!()
         };
         let deadline = if prolonged == Ok(Outcome::Integer(1)) { time + 1_000 } else { 2_200 };

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::commands::{Command, Get};
 use crate::replica::{Envelope, Message, WalRecord};
 use crate::service::Taken;
 use crate::store::slot::slot_number;
@@ -14,7 +15,7 @@ use crate::testing::sim::connection::SimConnection;
 use crate::testing::sim::faults::Fault;
 use crate::testing::sim::promises::{Versions, raise, version};
 use crate::testing::sim::workload::{RequestState, SimRequest};
-use crate::types::{Command, Database, Entry, Index, Key, Outcome, Payload, Term, Version, Write};
+use crate::types::{Database, Entry, Index, Key, Outcome, Payload, Term, Version, Write};
 
 /// An acknowledged write is durable after this time, on each node that holds it.
 const SYNCED_WITHIN: Duration = Duration::from_secs(1);
@@ -272,7 +273,9 @@ impl World {
         let mut broken = None;
         for client in 0..self.load.clients.len() {
             let key: Key = format!("own{client}").into_bytes().into();
-            let Outcome::Value(value) = store.read(&Command::Get { key: &key }) else { continue };
+            let Outcome::Value(value) = store.read(&Command::Get(Get { key: &key })) else {
+                continue;
+            };
             let wrote = |request: &&SimRequest| request.sets(&value);
             // A fresh request is repeated with its value until it is done.
             let done = |request: &&SimRequest| matches!(request.state, RequestState::Done { .. });
@@ -338,7 +341,7 @@ impl World {
         for (key, acked) in &self.promises.acked {
             let Some(&newest) = acked.iter().max() else { continue };
             let current = store.version(key);
-            let outcome = store.read(&Command::Get { key });
+            let outcome = store.read(&Command::Get(Get { key }));
             let found = match &outcome {
                 Outcome::Value(value) => Some(value.to_vec()),
                 _ => None,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
+use crate::commands::{Command, Expire, Foreign};
 use crate::service::groups::{Addressed, Body, Call, GroupInput, GroupNode, Response};
 use crate::service::{Request, Ticket};
 use crate::store::Store;
@@ -14,7 +15,7 @@ use crate::testing::sim::mutant::Mutant;
 use crate::types::groups::{
     Arriving, GroupStep, Layout, Leaving, Owner, SlotRange, Stage, Testimony, Title,
 };
-use crate::types::{Command, ExpireWhen, Expiry, GroupId, Outcome};
+use crate::types::{ExpireWhen, Expiry, GroupId, Outcome};
 
 /// The time after which an impatient source takes its slots back.
 const TIME_OUT: Duration = Duration::from_millis(200);
@@ -22,16 +23,17 @@ const TIME_OUT: Duration = Duration::from_millis(200);
 /// The request that a mutant makes instead of this one.
 pub fn spoil_request(mutant: Option<Mutant>, store: &Store, request: Request) -> Request {
     let (Some(mutant), Request::Write(encoded)) = (mutant, &request) else { return request };
-    let Ok(Command::Foreign { id, commands }) = Command::decode(&mut Reader::new(encoded)) else {
+    let Ok(Command::Foreign(Foreign { id, commands })) = Command::decode(&mut Reader::new(encoded))
+    else {
         return request;
     };
-    let Ok(Command::Group(step)) = Command::decode(&mut Reader::new(commands)) else {
+    let Ok(Command::Group(group)) = Command::decode(&mut Reader::new(commands)) else {
         return request;
     };
-    let Some(spoilt) = store.layout().and_then(|it| spoil_step(mutant, &it, *step)) else {
+    let Some(spoilt) = store.layout().and_then(|it| spoil_step(mutant, &it, *group.step)) else {
         return request;
     };
-    Request::Write(Command::Foreign { id, commands: &spoilt }.to_vec().into())
+    Request::Write(Command::Foreign(Foreign { id, commands: &spoilt }).to_vec().into())
 }
 
 /// The encoded commands that a mutant proposes instead of a step.
@@ -50,8 +52,9 @@ fn spoil_step(mutant: Mutant, layout: &Layout, step: GroupStep) -> Option<Vec<u8
             let slots = layout.arriving.filter(|arriving| arriving.ready.is_some())?.slots;
             let keys = constants().map(|key| CONSTANTS.qualify(key.as_bytes()));
             let (expiry, when) = (Expiry::Never, ExpireWhen::Always);
-            let persist =
-                |key: Vec<u8>| Command::Expire { key: &key, expiry, when, get: false }.to_vec();
+            let persist = |key: Vec<u8>| {
+                Command::Expire(Expire { key: &key, expiry, when, get: false }).to_vec()
+            };
             keys.filter(|key| slots.contains(slot_number(key))).flat_map(persist).collect()
         }
         // A restored group hears the confirmation, and not the later epochs.

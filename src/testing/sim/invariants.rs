@@ -1,5 +1,6 @@
 //! The promises of Raft and of the node, checked after each step. The checks see all nodes at once.
 
+use crate::commands::Command;
 use crate::replica::{Envelope, Input, Message, Status, WalRecord};
 use crate::service::{
     Answers, ApplyWork, Consequence, ReplyTo, RequestHandle, Superseded, consequence, own_request,
@@ -9,9 +10,7 @@ use crate::testing::sim::cluster::{SimNode, World};
 use crate::testing::sim::oracle::{Committed, hash, hash_applied, versions_before};
 use crate::testing::sim::trace::{mix, mix_bytes};
 use crate::testing::sim::words;
-use crate::types::{
-    Command, Entry, Index, Member, Members, NodeId, Payload, RequestId, SnapshotMeta, Term,
-};
+use crate::types::{Entry, Index, Member, Members, NodeId, Payload, RequestId, SnapshotMeta, Term};
 
 impl World {
     /// A vote leaves its node. It must be that node's only one in its term, in all its lives

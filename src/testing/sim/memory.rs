@@ -4,13 +4,14 @@
 
 use std::sync::Arc;
 
+use crate::commands::{Command, Del, Exec, Get, Move, Scripted, SetRange};
 use crate::replica::{Input, Settings};
 use crate::service::{ReplyTo, Request, SWEEP_PATIENCE};
 use crate::store::Store;
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::sweeps::Nobody;
 use crate::types::libraries::LibraryEffects;
-use crate::types::{Command, Edit, Entry, Level, Outcome, Payload, Scripted};
+use crate::types::{Entry, Level, Outcome, Payload};
 
 /// The lowest bound of a node, in bytes. Each further node has a tenth more.
 const MEMORY_MAX: u64 = 60_000;
@@ -69,23 +70,23 @@ impl World {
         let keys: Vec<String> =
             (0..count).map(|_| format!("greedy-{}", self.rng.below(KEYS))).collect();
         let keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
-        let edit = Edit::Overwrite { offset: VALUE_LEN, value: b"x", len_max: u32::MAX };
-        let copy = |to| Command::Move { from: keys[0], to, replace: true, copy: true };
-        let mut values = Command::Edit { key: keys[0], edit }.to_vec();
+        let first = SetRange { key: keys[0], offset: VALUE_LEN, value: b"x", len_max: u32::MAX };
+        let copy = |to| Command::Move(Move { from: keys[0], to, replace: true, copy: true });
+        let mut values = Command::from(first).to_vec();
         keys[1..].iter().for_each(|to| copy(to).encode(&mut values));
         let number = self.load.moment().to_string();
         let [first, last] = MARKS.map(|key| Command::set(key, number.as_bytes()).to_vec());
         let commands = &[first, values.clone(), last].concat();
         match self.rng.below(5) {
             0 => values,
-            1 => Command::Transaction { watched: Vec::new(), commands }.to_vec(),
+            1 => Command::Exec(Exec { watched: Vec::new(), commands }).to_vec(),
             2 => {
                 let found = store.libraries().digest();
                 let effects = LibraryEffects { found, changes: Vec::new(), allows_oom: true };
                 let (watched, libraries) = (Vec::new(), Some(effects.into()));
                 Command::Scripted(Scripted::Effects { watched, commands, libraries }).to_vec()
             }
-            _ => Command::Delete { keys }.to_vec(),
+            _ => Command::Del(Del { keys }).to_vec(),
         }
     }
 
@@ -98,7 +99,7 @@ impl World {
         };
         let store = process.writer.store();
         let (size, own) = (store.stats().memory(), proposal.commands.len() as u64 * PLAIN_GROWTH);
-        let [first, last]: [Outcome; 2] = MARKS.map(|key| store.read(&Command::Get { key }));
+        let [first, last]: [Outcome; 2] = MARKS.map(|key| store.read(&Command::Get(Get { key })));
         if size > before.max(stamp.memory.hard) + own.min(VALUE_LEN.into()) {
             let how = format!("#{node}: {before}, then {size} at {}: {stamp:?}", entry.index);
             self.fail("data stay within the limit of their entry", how);

@@ -3,11 +3,12 @@
 
 use clap::ValueEnum;
 
+use crate::commands::{Command, Exec};
 use crate::replica::greeting::Objection;
 use crate::replica::{Recovered, Standing};
 use crate::store::Snapshot;
 use crate::testing::sim::cluster::World;
-use crate::types::{Command, Entry, Payload, Version, Write};
+use crate::types::{Entry, Payload, Version, Write};
 
 /// A promise that is broken on purpose. Those of several groups come last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -162,7 +163,7 @@ impl World {
 fn without_watched_keys(commands: &[u8]) -> Vec<u8> {
     let mut spoilt = Vec::new();
     for mut command in Command::decode_all(commands).map_while(Result::ok) {
-        if let Command::Transaction { watched, .. } = &mut command {
+        if let Command::Exec(Exec { watched, .. }) = &mut command {
             watched.clear();
         }
         command.encode(&mut spoilt);

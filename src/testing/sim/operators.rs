@@ -10,13 +10,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::commands::Command;
 use crate::service::{ReplyTo, Request};
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::disk::{Death, SimDisk};
 use crate::testing::sim::events::SimEvent;
 use crate::testing::sim::sweeps::Nobody;
 use crate::testing::sim::words;
-use crate::types::{Command, Level, MemberChange, Members, NodeId};
+use crate::types::{Level, MemberChange, Members, NodeId};
 
 /// The time between two looks of the operators.
 const LOOK: Duration = Duration::from_millis(50);

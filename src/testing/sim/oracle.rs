@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::clock::Now;
+use crate::commands::{
+    Append, BitField, Command, GetDel, IncrBy, IncrByFloat, Merge, Set, SetBit, SetRange,
+};
 use crate::store::Applied;
 use crate::testing::sim::trace::{mix, mix_bytes};
 use crate::types::{
-    Command, Entry, Index, Key, Members, NodeId, Outcome, Payload, RequestId, Term, Version,
-    encode_writes,
+    Entry, Index, Key, Members, NodeId, Outcome, Payload, RequestId, Term, Version, encode_writes,
 };
 
 /// A committed entry.
@@ -99,12 +101,17 @@ pub fn versions_before(entry: &Entry, known: impl Fn(&[u8]) -> Version) -> Vec<(
     let Payload::Batch { proposal, .. } = &entry.payload else { return Vec::new() };
     let commands = Command::decode_all(&proposal.commands).map_while(Result::ok);
     let of = |command| match command {
-        Command::Merge { write } => {
+        Command::Merge(Merge { write }) => {
             Some((write.share_key(), write.version().max(known(write.key()))))
         }
-        Command::Set { key, .. } | Command::Edit { key, .. } | Command::Take { key } => {
-            Some((key.into(), known(key)))
-        }
+        Command::Set(Set { key, .. })
+        | Command::Append(Append { key, .. })
+        | Command::IncrBy(IncrBy { key, .. })
+        | Command::IncrByFloat(IncrByFloat { key, .. })
+        | Command::SetRange(SetRange { key, .. })
+        | Command::SetBit(SetBit { key, .. })
+        | Command::BitField(BitField { key, .. })
+        | Command::GetDel(GetDel { key }) => Some((key.into(), known(key))),
         _ => None,
     };
     commands.filter_map(of).collect()

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::service::{Inbox, ReplyTo, Request, Served, other_proposer, own_request};
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::events::SimEvent;
 use crate::testing::sim::workload::SimClient;
-use crate::types::{Command, Entry, UnixTime};
+use crate::types::{Entry, UnixTime};
 
 impl World {
     /// The thread of a node that pops for its clients wakes up.

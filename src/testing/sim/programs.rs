@@ -7,9 +7,10 @@
 
 use std::time::Duration;
 
+use crate::commands::Command;
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::disk::Death;
-use crate::types::{Command, Database, Entry, Level, Payload};
+use crate::types::{Database, Entry, Level, Payload};
 
 /// The leader may not know yet that a peer runs an older program now. After this time it does, or
 /// it does not hear the peer.

@@ -1,5 +1,6 @@
 //! Clusters that are founded from a state, as a restored backup does it (`replica/joining.rs`).
 
+use crate::commands::Command;
 use crate::replica::{HardState, WalRecord};
 use crate::rng::Rng;
 use crate::store::{Snapshot, Writer};
@@ -8,8 +9,7 @@ use crate::testing::sim::disk::SimDisk;
 use crate::testing::sim::oracle::{Committed, hash};
 use crate::testing::sim::trace::mix;
 use crate::types::{
-    Command, Entry, Founding, Index, Payload, Proposal, RequestId, SnapshotMeta, Stamp, UnixTime,
-    Version,
+    Entry, Founding, Index, Payload, Proposal, RequestId, SnapshotMeta, Stamp, UnixTime, Version,
 };
 
 /// One of this many runs begins with a seed.

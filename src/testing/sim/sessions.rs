@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Now;
+use crate::commands::{Command, Get, IncrBy};
 use crate::protocol::{
     BlockingPop, Job, JobEnd, Limits, Listening, Profile, Push, Question, Reply, ServerInfo,
     Session,
@@ -23,9 +24,7 @@ use crate::testing::sim::connection::{SimConnection, WaitsFor};
 use crate::testing::sim::events::SimEvent;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::process::Process;
-use crate::types::{
-    Command, Edit, Index, Key, Level, NodeId, Outcome, Rejected, UnixTime, Version, Write,
-};
+use crate::types::{Index, Key, Level, NodeId, Outcome, Rejected, UnixTime, Version, Write};
 
 /// A driver's view of its node. It remembers local reads, which the checks look at afterwards.
 /// `left_out.rs` has the jobs of a node that it does not simulate.
@@ -108,7 +107,7 @@ impl StoreReads for RecordingView<'_> {
 
     fn read_local(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
         let outcome = self.store.newest_view(clock).read(command);
-        if let Command::Get { key } = command {
+        if let Command::Get(Get { key }) = command {
             self.local_reads.borrow_mut().push(((*key).into(), outcome.clone()));
         }
         outcome
@@ -119,7 +118,7 @@ impl StoreReads for RecordingView<'_> {
     }
 
     fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
-        if let Some(Command::Edit { key, edit: Edit::Increment { .. } }) =
+        if let Some(Command::IncrBy(IncrBy { key, .. })) =
             Command::decode_all(commands).find_map(Result::ok)
         {
             self.incremented.set(Some(key.into()));

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use clap::ValueEnum;
 
 use crate::codec::ByteForm;
+use crate::commands::{Command, Set};
 use crate::replica::{
     Append, AppendAck, Envelope, Event, HardState, Heartbeat, Input, Message, Standing, WalRecord,
 };
@@ -17,7 +18,7 @@ use crate::testing::sim::faults::Fault;
 use crate::testing::sim::membership::Sent;
 use crate::testing::sim::workload::{RequestState, SimRequest};
 use crate::types::{
-    Command, Database, Entry, Member, MemberChange, Members, NodeId, Payload, Proposal, RequestId,
+    Database, Entry, Member, MemberChange, Members, NodeId, Payload, Proposal, RequestId,
     SnapshotMeta, Version, Write, Writes,
 };
 
@@ -136,7 +137,7 @@ fn entry(entry: &Entry) -> String {
 
 fn proposal(proposal: &Proposal) -> String {
     let commands = Command::decode_all(&proposal.commands).map(|command| match command {
-        Ok(Command::Set { key, value, .. }) => format!("{}={}", text(key), text(value)),
+        Ok(Command::Set(Set { key, value, .. })) => format!("{}={}", text(key), text(value)),
         // A line of other commands is rarer than it is long: their name is enough.
         Ok(other) => name(&other),
         Err(error) => error.to_string(),

@@ -12,7 +12,7 @@ mod slots;
 mod step;
 
 pub use layout::{Arriving, Group, Layout, Leaving, Order, Owner, Stage, Title};
-pub use slots::{SlotMap, SlotRange, SlotSet};
+pub use slots::{SlotMap, SlotRange, SlotSet, tag_of};
 pub use step::{ForeignId, GroupStep, Receipt, Testimony};
 
 use super::{Founding, GroupId, Level, NodeId, RequestId, UnixTime, Version};

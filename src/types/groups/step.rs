@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::{Group, Layout, Order, SlotRange};
 use crate::codec::byte_form;
-use crate::types::{Command, GroupId, Index, RequestId, UnixTime, Version};
+use crate::types::{GroupId, Index, RequestId, UnixTime, Version};
 
 /// Names a request outside of its node's group. Nodes of two groups may have the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,19 +103,3 @@ byte_form!(enum GroupStep {
     13 Scripts { receipts, effects },
     14 Accept,
 });
-
-impl GroupStep {
-    /// The encoded command that takes this step.
-    pub fn command(self) -> Bytes {
-        Command::Group(Box::new(self)).to_vec().into()
-    }
-
-    /// See [`Command::grows`].
-    pub fn grows(&self) -> bool {
-        match self {
-            GroupStep::Arrive { .. } => true,
-            GroupStep::Scripts { effects, .. } => Command::any_grows(effects),
-            _ => false,
-        }
-    }
-}

@@ -227,7 +227,7 @@ impl Cluster {
                 while let Some((key, value)) = args.0.next_key() {
                     let (key, value) = (key.as_bytes(), value.as_bytes());
                     let mut commands = Vec::new();
-                    nodesync::types::Command::set(key, value).encode(&mut commands);
+                    nodesync::commands::Command::set(key, value).encode(&mut commands);
                     self.ask(id, Request::Write(commands.into()), "");
                 }
             }

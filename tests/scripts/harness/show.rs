@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 
 use nodesync::clock::HybridClock;
+use nodesync::commands::{Command, Set};
 use nodesync::replica::{
     Append, AppendAck, Envelope, Event, HardState, Heartbeat, Message, Standing, WalRecord,
 };
 use nodesync::service::RequestHandle;
 use nodesync::types::{
-    Command, Entry, Member, Payload, Proposal, Record, Rejected, RequestId, SnapshotMeta, Unserved,
-    Version, Write,
+    Entry, Member, Payload, Proposal, Record, Rejected, RequestId, SnapshotMeta, Unserved, Version,
+    Write,
 };
 
 use super::cluster::WALL_START;
@@ -120,7 +121,7 @@ pub fn entry(entry: &Entry) -> String {
 
 pub fn proposal(proposal: &Proposal) -> String {
     let commands = Command::decode_all(&proposal.commands).map(|command| match command {
-        Ok(Command::Set { key, value, .. }) => format!("{}={}", text(key), text(value)),
+        Ok(Command::Set(Set { key, value, .. })) => format!("{}={}", text(key), text(value)),
         other => panic!("scripts propose SET alone, not {other:?}"),
     });
     format!("{} {}", request(&proposal.id), commands.collect::<Vec<_>>().join(" "))

@@ -2,6 +2,7 @@
 //! of a node do. The lines of a turn come in a fixed order: events, decisions in the shell's order,
 //! answers of the turn, work of the apply thread.
 
+use nodesync::commands::{Command, Get};
 use nodesync::replica::{Envelope, Event, Input, Message, Pull};
 use nodesync::service::{
     AfterStep, Answer, Answers, ApplyWork, Consequence, Failure, Request, RequestHandle, Taken,
@@ -9,7 +10,7 @@ use nodesync::service::{
 };
 use nodesync::store::Applied;
 use nodesync::testing::{Decision, Decisions};
-use nodesync::types::{Command, Entry, NodeId, Outcome};
+use nodesync::types::{Entry, NodeId, Outcome};
 
 use super::Cluster;
 use super::network::Freight;
@@ -128,7 +129,7 @@ impl Cluster {
                 Answer::Job(_) => panic!("the only group has no errands"),
                 Answer::MayRead => {
                     let store = self.process(id).writer.store();
-                    let value = match store.read(&Command::Get { key: subject.as_bytes() }) {
+                    let value = match store.read(&Command::Get(Get { key: subject.as_bytes() })) {
                         Outcome::Value(value) => {
                             format!("{subject}={}", String::from_utf8_lossy(&value))
                         }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use mio::Events;
 
 use super::PATIENCE;
+use crate::commands::{Command, Get};
 use crate::node::clients::mailbox::LoopMail;
 use crate::node::frontend::loops::PollLoop;
 use crate::node::state::core::Core;
@@ -18,7 +19,7 @@ use crate::node::tests::time::{eventually, in_time};
 use crate::protocol::Limits;
 use crate::rng::Rng;
 use crate::service::{ClientAnswer, Coalescer, Inbox, Request, SharedAnswer};
-use crate::types::{Command, Outcome};
+use crate::types::Outcome;
 
 /// Clients of one [`Player`].
 const CLIENTS: usize = 64;
@@ -83,7 +84,7 @@ impl<'a> Player<'a> {
         let (text, mut commands) = (self.asked.to_string(), Vec::new());
         let value = text.as_bytes();
         Command::set(key, value).encode(&mut commands);
-        Command::Get { key }.encode(&mut commands);
+        Command::Get(Get { key }).encode(&mut commands);
         self.open[client] = Some(OpenRequest::Write(self.asked));
         self.coalescer.add(client, Request::Write(Bytes::from(commands)), 2);
     }
@@ -104,7 +105,7 @@ impl<'a> Player<'a> {
             }
             (OpenRequest::Read, ClientAnswer::MayRead) => {
                 let found =
-                    self.shared.store.read(&Command::Get { key: self.key(client).as_bytes() });
+                    self.shared.store.read(&Command::Get(Get { key: self.key(client).as_bytes() }));
                 assert!(number(&found) >= self.written[client], "{found:?}");
             }
             (OpenRequest::Write(written), ClientAnswer::Outcomes(own, _)) => {

@@ -2,10 +2,9 @@
 //! of Valkey 9.1).
 
 use super::*;
+use crate::commands::table::{Span, counted, key, keys_from, range};
 use crate::protocol::admission::read_in;
-use crate::protocol::args::Span;
 use crate::protocol::command::TABLE;
-use crate::protocol::command::key_spec::{counted, key, keys_from, range};
 use crate::protocol::command::spec::Handler;
 use crate::protocol::databases::Scope;
 use crate::protocol::server_info::Limits;

@@ -1,7 +1,7 @@
 //! Calls every command of the table without the right to it.
 
 use super::*;
-use crate::protocol::args::Span;
+use crate::commands::table::Span;
 use crate::protocol::command::{Handler, TABLE};
 use crate::types::{Users, split_rules};
 

@@ -1,7 +1,8 @@
 //! Rows of the family ACL.
 
 use super::{ABOUT, ADMIN, NO_KEY, OWN};
-use crate::protocol::command::spec::{CommandSpec, Handler, spec};
+use crate::commands::table::spec;
+use crate::protocol::command::spec::{CommandSpec, Handler};
 use crate::protocol::command::{acl, catalog as cat};
 use Handler::{Access, Catalog};
 

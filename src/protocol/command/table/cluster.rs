@@ -1,7 +1,8 @@
 //! Rows of the commands on the cluster.
 
 use super::{ABOUT, ADMIN, LOCAL, NO_KEY};
-use crate::protocol::command::spec::{CommandSpec, Handler, spec};
+use crate::commands::table::spec;
+use crate::protocol::command::spec::{CommandSpec, Handler};
 use crate::protocol::command::{catalog as cat, connection as con, member, slots};
 use crate::protocol::shard::ShardQuestion;
 use crate::protocol::work::Question;
@@ -15,7 +16,7 @@ macro_rules! shard {
 }
 
 #[rustfmt::skip]
-static FAMILY: &[CommandSpec] = &[
+pub static FAMILY: &[CommandSpec] = &[
     spec("cluster|countkeysinslot", 3, ABOUT, NO_KEY, Session(con::count_keys_in_slot), "cluster",
         "Returns an error: keys are not counted by slot.").syntax("slot"),
     spec("cluster|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "cluster",
@@ -37,7 +38,7 @@ static FAMILY: &[CommandSpec] = &[
 ];
 
 #[rustfmt::skip]
-static MEMBER: &[CommandSpec] = &[
+pub static MEMBER: &[CommandSpec] = &[
     spec("member|add", -2, ABOUT, NO_KEY, Session(member::add), "cluster",
         "Returns an error that says how a newcomer joins."),
     spec("member|founders", 2, ABOUT, NO_KEY, Session(member::founders), "cluster",
@@ -59,7 +60,7 @@ static MEMBER: &[CommandSpec] = &[
 ];
 
 #[rustfmt::skip]
-static SLOTS: &[CommandSpec] = &[
+pub static SLOTS: &[CommandSpec] = &[
     spec("slots|accept", 2, ADMIN, NO_KEY, Session(slots::accept), "cluster",
         "Ends the warning about slots that a restore has left empty."),
     spec("slots|cancel", 2, ADMIN, NO_KEY, Session(slots::cancel), "cluster",
@@ -75,11 +76,11 @@ static SLOTS: &[CommandSpec] = &[
 #[rustfmt::skip]
 pub static CLUSTER: &[CommandSpec] = &[
     spec("cluster", -2, "", NO_KEY, Catalog(cat::help), "cluster",
-        "Groups the commands by which clients of Redis Cluster find the nodes.").family(FAMILY),
+        "Groups the commands by which clients of Redis Cluster find the nodes."),
     spec("leader", 1, LOCAL, NO_KEY, Session(con::leader), "cluster",
         "Returns the id of the leader, or null if there is none."),
     spec("member", -2, "", NO_KEY, Catalog(cat::help), "cluster",
-        "Groups the commands on the members of the cluster.").family(MEMBER),
+        "Groups the commands on the members of the cluster."),
     spec("nodes", 1, LOCAL, NO_KEY, Session(con::nodes), "cluster",
         "Returns the members of the cluster and their state."),
     spec("readonly", 1, LOCAL, NO_KEY, Session(con::readonly), "cluster",
@@ -88,5 +89,5 @@ pub static CLUSTER: &[CommandSpec] = &[
         "Ends READONLY: reads follow the connection's consistency mode again.")
         .categories("@connection"),
     spec("slots", -2, "", NO_KEY, Catalog(cat::help), "cluster",
-        "Groups the commands on the owners of slots.").family(SLOTS),
+        "Groups the commands on the owners of slots."),
 ];

@@ -1,8 +1,8 @@
 //! Rows of the commands on the connection itself.
 
-use super::client::CLIENT;
 use super::{LOCAL, NO_AUTH, NO_KEY};
-use crate::protocol::command::spec::{CommandSpec, Handler, spec};
+use crate::commands::table::spec;
+use crate::protocol::command::spec::{CommandSpec, Handler};
 use crate::protocol::command::{catalog as cat, connection as con, databases};
 use Handler::{Catalog, Session};
 
@@ -11,7 +11,7 @@ pub static CONNECTION: &[CommandSpec] = &[
     spec("auth", -2, NO_AUTH, NO_KEY, Session(con::auth), "connection",
         "Authenticates the connection with a user's password.").syntax("[username] password"),
     spec("client", -2, "", NO_KEY, Catalog(cat::help), "connection",
-        "Groups the commands about client connections.").categories("").family(CLIENT),
+        "Groups the commands about client connections.").categories(""),
     spec("consistency", -1, LOCAL, NO_KEY, Session(con::consistency), "connection",
         "Returns or sets the consistency mode of the connection.").syntax("[strong|eventual]"),
     spec("echo", 2, LOCAL, NO_KEY, Session(con::echo), "connection",

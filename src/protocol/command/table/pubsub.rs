@@ -1,8 +1,8 @@
 //! Rows of the commands on channels.
 
 use super::NO_KEY;
-use crate::protocol::command::key_spec::{Begin, OptionValue, key, keys_from};
-use crate::protocol::command::spec::{Channels, CommandSpec, Handler, Shown, spec};
+use crate::commands::table::{Begin, Channels, OptionValue, ShownKeys, key, keys_from, spec};
+use crate::protocol::command::spec::{CommandSpec, Handler};
 use crate::protocol::command::{catalog as cat, pubsub as ps};
 use Handler::{Catalog, Session};
 
@@ -18,7 +18,7 @@ const SAY: &str = "pubsub loading stale fast";
 pub static PUBSUB: &[CommandSpec] = &[
     spec("changes", -3, "readonly blocking", NO_KEY, Session(ps::changes), "pubsub",
         "Returns the changes of keys behind an index of the log.")
-        .shows(Shown::Matching(Begin::Behind(MATCH)))
+        .shows(ShownKeys::Matching(Begin::Behind(MATCH)))
         .syntax("SINCE index [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS]"),
     spec("psubscribe", -2, LISTEN, NO_KEY, Session(ps::psubscribe), "pubsub",
         "Listens for messages published to channels that match one or more patterns.")
@@ -27,7 +27,7 @@ pub static PUBSUB: &[CommandSpec] = &[
         "Posts a message to a channel.").rest_at(2)
         .channels(Channels::First).syntax("channel message"),
     spec("pubsub", -2, "", NO_KEY, Catalog(cat::help), "pubsub",
-        "Groups the commands about channels and their listeners.").family(FAMILY),
+        "Groups the commands about channels and their listeners."),
     spec("punsubscribe", -1, LISTEN, NO_KEY, Session(ps::punsubscribe), "pubsub",
         "Stops listening to messages published to channels that match one or more patterns.")
         .channels(Channels::Left).syntax("[pattern...]"),
@@ -50,7 +50,7 @@ pub static PUBSUB: &[CommandSpec] = &[
 ];
 
 #[rustfmt::skip]
-static FAMILY: &[CommandSpec] = &[
+pub static FAMILY: &[CommandSpec] = &[
     spec("pubsub|channels", -2, ASK, NO_KEY, Session(ps::channels), "pubsub",
         "Returns the active channels.")
         .syntax("[pattern]"),

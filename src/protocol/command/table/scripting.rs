@@ -1,8 +1,8 @@
 //! Rows of the commands on scripts and functions.
 
 use super::{ABOUT, NO_KEY};
-use crate::protocol::command::key_spec::{KeySpec, counted};
-use crate::protocol::command::spec::{CommandSpec, Handler, spec};
+use crate::commands::table::{KeySpec, counted, spec};
+use crate::protocol::command::spec::{CommandSpec, Handler};
 use crate::protocol::command::{catalog as cat, functions as fun, scripting as scr};
 use Handler::{Catalog, Script, Session};
 
@@ -27,13 +27,13 @@ pub static SCRIPTING: &[CommandSpec] = &[
     spec("fcall_ro", -3, SCRIPT, READ_KEYS, Script(fun::fcall_ro), "scripting",
         "Runs a function that only reads.").syntax("function numkeys [key...] [arg...]"),
     spec("function", -2, "", NO_KEY, Catalog(cat::help), "scripting",
-        "Groups the commands about functions.").categories("").family(FUNCTION),
+        "Groups the commands about functions.").categories(""),
     spec("script", -2, "", NO_KEY, Catalog(cat::help), "scripting",
-        "Groups the commands about scripts.").categories("").family(SCRIPTS),
+        "Groups the commands about scripts.").categories(""),
 ];
 
 #[rustfmt::skip]
-static FUNCTION: &[CommandSpec] = &[
+pub static FUNCTION: &[CommandSpec] = &[
     spec("function|delete", 3, "write noscript", NO_KEY, Script(fun::delete), "scripting",
         "Deletes a library and its functions.").syntax("library-name"),
     spec("function|dump", 2, "noscript", NO_KEY, Script(fun::dump), "scripting",
@@ -56,7 +56,7 @@ static FUNCTION: &[CommandSpec] = &[
 ];
 
 #[rustfmt::skip]
-static SCRIPTS: &[CommandSpec] = &[
+pub static SCRIPTS: &[CommandSpec] = &[
     spec("script|exists", -3, "noscript", NO_KEY, Script(scr::exists), "scripting",
         "Returns 1 for each known script.").syntax("sha1..."),
     spec("script|flush", -2, "noscript", NO_KEY, Script(scr::flush), "scripting",

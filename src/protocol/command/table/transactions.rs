@@ -1,8 +1,8 @@
 //! Rows of the commands around a transaction.
 
 use super::NO_KEY;
-use crate::protocol::command::key_spec::keys_from;
-use crate::protocol::command::spec::{CommandSpec, Handler, TransactionStep as Step, spec};
+use crate::commands::table::{keys_from, spec};
+use crate::protocol::command::spec::{CommandSpec, Handler, TransactionStep as Step};
 use Handler::Transaction;
 
 const FLAGS: &str = "noscript loading stale fast allow_busy";

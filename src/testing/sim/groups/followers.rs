@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 
 use super::federation::Federation;
+use crate::commands::{Command, Event, Foreign};
 use crate::protocol::{RunKeys, Tracking};
 use crate::service::{ChangeSource, Stale, TrackedKeys, stale_after};
+use crate::store::Change;
 use crate::store::slot::slot_number;
-use crate::store::{Change, Event};
 use crate::types::groups::{GroupStep, Layout, Owner, SlotSet};
-use crate::types::{Command, Database, Entry, Key, Payload};
+use crate::types::{Database, Entry, Key, Payload};
 
 /// The number of the one client in a table of tracked keys.
 const CLIENT: u64 = 1;
@@ -101,9 +102,9 @@ impl Federation {
 fn only_moves(entry: &Entry) -> bool {
     fn are_steps(commands: &[u8]) -> bool {
         Command::decode_all(commands).flatten().all(|command| match command {
-            Command::Foreign { commands, .. } => are_steps(commands),
-            Command::Group(step) => {
-                !matches!(*step, GroupStep::Clear(_) | GroupStep::Scripts { .. })
+            Command::Foreign(Foreign { commands, .. }) => are_steps(commands),
+            Command::Group(group) => {
+                !matches!(*group.step, GroupStep::Clear(_) | GroupStep::Scripts { .. })
             }
             _ => false,
         })

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use super::federation::Federation;
 use crate::clock::Now;
+use crate::commands::{Command, Foreign, Scripted};
 use crate::rng::Rng;
 use crate::store::SlotCopy;
 use crate::testing::sim::cluster::BEGINNING;
 use crate::testing::sim::plan::has_second_repertoire;
 use crate::types::groups::{GroupStep, SlotRange};
-use crate::types::{Command, Entry, Level, Members, Payload, Scripted, UnixTime};
+use crate::types::{Entry, Level, Members, Payload, UnixTime};
 
 const INVARIANT: &str = "a group gets nothing above its feature level";
 
@@ -38,9 +39,9 @@ pub fn held(seed: u64, place: usize) -> Option<(Level, Now)> {
 fn level_of(commands: &[u8]) -> Level {
     let level = |command: Command<'_>| {
         let carried = match &command {
-            Command::Foreign { commands, .. }
+            Command::Foreign(Foreign { commands, .. })
             | Command::Scripted(Scripted::Effects { commands, .. }) => level_of(commands),
-            Command::Group(step) if let GroupStep::Scripts { effects, .. } = &**step => {
+            Command::Group(it) if let GroupStep::Scripts { effects, .. } = &*it.step => {
                 level_of(effects)
             }
             _ => Level::FIRST,

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use super::federation::Federation;
 use super::followers::Cache;
+use crate::commands::{Command, Foreign};
 use crate::store::slot::slot_number;
 use crate::store::{SlotCopy, Snapshot, Writer};
 use crate::testing::sim::promises::{Versions, version};
 use crate::types::groups::{GroupStep, Layout, Leaving, Owner, SlotRange, SlotSet, Stage, Title};
-use crate::types::{Command, Entry, Key, Payload, UnixTime, Version};
+use crate::types::{Entry, Key, Payload, UnixTime, Version};
 
 /// The encoded value and the deadline of each key.
 type Records = BTreeMap<Key, (Vec<u8>, Option<UnixTime>)>;
@@ -88,8 +89,8 @@ fn new_state() -> Writer {
 /// The steps of groups in encoded commands, except for those that only carry commands of clients.
 fn steps_in(commands: &[u8]) -> Vec<GroupStep> {
     let steps = |command| match command {
-        Command::Foreign { commands, .. } => steps_in(commands),
-        Command::Group(step) if !matches!(*step, GroupStep::Scripts { .. }) => vec![*step],
+        Command::Foreign(Foreign { commands, .. }) => steps_in(commands),
+        Command::Group(it) if !matches!(*it.step, GroupStep::Scripts { .. }) => vec![*it.step],
         _ => Vec::new(),
     };
     Command::decode_all(commands).flatten().flat_map(steps).collect()

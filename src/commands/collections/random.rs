@@ -1,0 +1,172 @@
+//! SRANDMEMBER, HRANDFIELD and ZRANDMEMBER.
+
+use std::collections::BTreeSet;
+
+use super::elements::{drop_hidden_values, listed};
+use super::query::{CollectionQuery, Queried, QueryProperties, query};
+use crate::commands::prelude::*;
+use crate::rng::Rng;
+
+/// The most random elements of one reply that may repeat.
+const REPEATED_MAX: u64 = 1 << 20;
+
+/// The most bytes by which such a reply may be longer than its collection.
+const REPEATED_BYTES_MAX: usize = 64 << 20;
+
+/// From one in this many numbers on, a flag for each is cheaper than a tree of the chosen ones.
+const DENSE_PARTS: usize = 16;
+
+/// Random elements → `Value` or `Nil`. With a count → `Elements`: distinct ones, or any if the
+/// count is negative.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Random {
+    pub count: Option<i64>,
+    pub shown: Shown,
+}
+
+encoding!(Random = 2 { count, shown });
+
+/// Parses HRANDFIELD and ZRANDMEMBER: `key [count [option]]`. The option shows values or scores.
+pub(in crate::commands) fn random<'a>(kind: Kind, args: Args<'a>, option: &str) -> Parsed<'a> {
+    if args.count() == 2 {
+        return query(kind, args, Random { count: None, shown: Shown::Names });
+    }
+    let count = signed_count(args.at(2))?;
+    let shown = match args.count() {
+        3 => Shown::Names,
+        4 if args.is(3, option) => Shown::Pairs,
+        _ => return Err(syntax_error()),
+    };
+    if shown == Shown::Pairs && count.abs() > i64::MAX / 2 {
+        return Err(Reply::error("ERR value is out of range"));
+    }
+    query(kind, args, Random { count: Some(count), shown })
+}
+
+impl<'a> CollectionQuery<'a> for Random {
+    fn properties(&self) -> QueryProperties {
+        QueryProperties { is_bulk: true, ..QueryProperties::SHORT }
+    }
+
+    fn work(&self, _: &[u8], _: &Estimate<'a, impl Sizes>) -> u64 {
+        0
+    }
+
+    fn answer(&self, found: Queried<'_>) -> Ran {
+        let mut rng = Rng::new((found.random)());
+        if let Some((hash, time)) = found.collection()?.zip(found.time)
+            && let Some(entries) = self.draw_live(hash, time, &mut rng)
+        {
+            return self.reply(hash, entries);
+        }
+        found.without_expired(|found| match found.collection()? {
+            Some(held) => self.reply(held, self.draw(held, &mut rng)),
+            None if self.count.is_some() => Ok(Outcome::Elements(Elements::none(self.shown))),
+            None => Ok(Outcome::Nil),
+        })
+    }
+}
+
+impl Random {
+    fn draw<'c>(&self, held: CollectionRef<'c>, rng: &mut Rng) -> Vec<Entry<'c>> {
+        let (len, count) = (held.count(), self.count.unwrap_or(-1));
+        let wanted = count.unsigned_abs();
+        if count < 0 {
+            let draws = 0..wanted.min(REPEATED_MAX);
+            draws.filter_map(|_| held.get(rng.below(len as u64) as usize)).collect()
+        } else if wanted as usize >= len {
+            held.from(0).collect()
+        } else {
+            let numbers = distinct(len, wanted as usize, rng).into_iter();
+            numbers.filter_map(|number| held.get(number)).collect()
+        }
+    }
+
+    /// Draws fields again until they have not expired. `None` if a copy of the hash without the
+    /// expired fields is less work.
+    fn draw_live<'c>(
+        &self,
+        hash: CollectionRef<'c>,
+        time: UnixTime,
+        rng: &mut Rng,
+    ) -> Option<Vec<Entry<'c>>> {
+        let (len, expired, count) = (hash.count(), hash.expired(time.0), self.count.unwrap_or(1));
+        let wanted = count.unsigned_abs().min(REPEATED_MAX) as usize;
+        // At most every second draw of a live field repeats one, so this takes no more draws than
+        // about twice the number of fields.
+        if wanted > (len - expired) / 2 || count > REPEATED_MAX as i64 {
+            return None;
+        }
+        let (mut entries, mut drawn) = (Vec::new(), BTreeSet::new());
+        while entries.len() < wanted {
+            let number = rng.below(len as u64) as usize;
+            let entry = hash.get(number).filter(|entry| !hash.is_expired(entry.first, time.0));
+            entries.extend(entry.filter(|_| count < 0 || drawn.insert(number)));
+        }
+        Some(entries)
+    }
+
+    fn reply(&self, held: CollectionRef<'_>, mut entries: Vec<Entry<'_>>) -> Ran {
+        if self.count.is_none() {
+            return Ok(entries.first().map_or(Outcome::Nil, |entry| Outcome::string(entry.first)));
+        }
+        drop_hidden_values(held, &mut entries, self.shown);
+        // A short request may draw one long element a million times.
+        let bytes: usize = entries.iter().map(|entry| entry.first.len() + entry.second.len()).sum();
+        if bytes > held.len() + REPEATED_BYTES_MAX {
+            return Err(Failure::TooManyRepeats);
+        }
+        Ok(listed(held.kind(), &mut entries.into_iter(), self.shown, false))
+    }
+}
+
+/// `count` different numbers below `len`, in no order (Floyd's algorithm).
+pub fn distinct(len: usize, count: usize, rng: &mut Rng) -> Vec<usize> {
+    let ends = len - count.min(len)..len;
+    let draws = ends.map(|end| (rng.below(end as u64 + 1) as usize, end));
+    // Both ways list the same numbers in ascending order: the draws of a logged SPOP are frozen.
+    let mut numbers: Vec<usize> = if count < len / DENSE_PARTS {
+        let mut chosen = BTreeSet::new();
+        for (number, end) in draws {
+            if !chosen.insert(number) {
+                chosen.insert(end);
+            }
+        }
+        chosen.into_iter().collect()
+    } else {
+        let mut is_chosen = vec![false; len];
+        for (number, end) in draws {
+            let new = if is_chosen[number] { end } else { number };
+            is_chosen[new] = true;
+        }
+        (0..len).filter(|number| is_chosen[*number]).collect()
+    };
+    for at in (1..numbers.len()).rev() {
+        numbers.swap(at, rng.below(at as u64 + 1) as usize);
+    }
+    numbers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Entries of SPOP hold only a seed, so the draws of released versions are frozen.
+    #[test]
+    fn few_and_many_numbers_are_drawn_as_released_versions_draw_them() {
+        let len = 320;
+        for count in [0, 1, len / DENSE_PARTS - 1, len / DENSE_PARTS, 200, len, len + 1] {
+            let (mut rng, mut chosen) = (Rng::new(7), BTreeSet::new());
+            for end in len - count.min(len)..len {
+                if !chosen.insert(rng.below(end as u64 + 1) as usize) {
+                    chosen.insert(end);
+                }
+            }
+            let mut numbers: Vec<usize> = chosen.into_iter().collect();
+            for at in (1..numbers.len()).rev() {
+                numbers.swap(at, rng.below(at as u64 + 1) as usize);
+            }
+            assert_eq!(distinct(len, count, &mut Rng::new(7)), numbers, "{count}");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! HDEL, SREM and ZREM.
+
+use super::edit::*;
+use super::elements::{no_stream, popped};
+use crate::commands::prelude::*;
+
+/// Removes fields or members → `Integer`, how many there were.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remove<'a> {
+    pub kind: Kind,
+    pub names: Vec<&'a [u8]>,
+}
+
+encoding!(Remove<'a> = 10 { kind as no_stream, names });
+
+impl Remove<'_> {
+    /// Propagates a pop from a set or a sorted set as the removal of the members that it took.
+    pub fn propagate_pop(changed: CollectionRef<'_>, outcome: &Outcome, out: &mut Vec<u8>) {
+        let popped = popped(outcome);
+        let names = popped.iter().map(|name| &**name).collect();
+        Remove { kind: changed.kind(), names }.propagate(changed, outcome, out);
+    }
+
+    /// The name of the command, and its event.
+    fn names(&self) -> (&'static str, &'static str) {
+        match self.kind {
+            Kind::Hash => ("HDEL", "hdel"),
+            Kind::SortedSet => ("ZREM", "zrem"),
+            Kind::Set | Kind::List | Kind::Stream => ("SREM", "srem"),
+        }
+    }
+}
+
+impl<'a> CollectionEdit<'a> for Remove<'a> {
+    fn properties(&self) -> EditProperties {
+        let is_bulk = self.names.len() > BULK_MIN;
+        EditProperties { kind: self.kind, level: Level::COLLECTIONS, flags: CHEAP, is_bulk }
+    }
+
+    fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        estimate.may_remove(key)
+    }
+
+    fn apply(&self, collection: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
+        let remove = |name: &&&[u8]| match self.kind {
+            Kind::SortedSet => collection.remove_member(name).is_some(),
+            _ => collection.remove(name),
+        };
+        Ok(Edited::count(self.names().1, self.names.iter().filter(remove).count()))
+    }
+
+    fn propagate(&self, _: CollectionRef<'_>, _: &Outcome, out: &mut Vec<u8>) {
+        let kind = self.kind;
+        in_parts(&self.names, |name| name.len(), |names| Remove { kind, names }.encode(out));
+    }
+
+    fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>> {
+        Some(Words::new(self.names().0, key).all(self.names.iter().copied()))
+    }
+
+    fn named_elements(&self) -> usize {
+        self.names.len()
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        self.names.clone()
+    }
+
+    fn aim(&self) -> Aim<'a> {
+        self.names.first().map_or(Aim::Nothing, |name| Aim::Name(name))
+    }
+}

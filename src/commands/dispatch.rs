@@ -1,0 +1,156 @@
+//! The methods of [`Command`]: each asks the operation in it.
+
+use super::operation::*;
+use super::table::Reply;
+use super::{Command, Dump, Get, Query, QueryCollection, each_command};
+use crate::codec::{BorrowedForm, Malformed, Reader};
+use crate::types::{Database, Expiry, Level, Outcome, UnixTime, Write};
+
+impl<'a> Command<'a> {
+    /// Appends its bytes. Reads have some too, because a pipeline that mixes reads and writes
+    /// travels through the log as a whole.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        BorrowedForm::encode(self, out);
+    }
+
+    /// Its bytes.
+    pub fn to_vec(&self) -> Vec<u8> {
+        let mut encoded = Vec::new();
+        self.encode(&mut encoded);
+        encoded
+    }
+
+    /// Reads one command.
+    #[inline]
+    pub fn decode(reader: &mut Reader<'a>) -> Result<Command<'a>, Malformed> {
+        // Most commands are GETs. They need no call.
+        match reader.rest().first() {
+            Some(&Get::TAG) => Get::decode(reader).map(Command::Get),
+            _ => BorrowedForm::decode(reader),
+        }
+    }
+
+    /// Reads all commands of a batch, in order, up to the first malformed one.
+    pub fn decode_all(batch: &'a [u8]) -> impl Iterator<Item = Result<Command<'a>, Malformed>> {
+        let mut reader = Reader::new(batch);
+        let mut failed = false;
+        std::iter::from_fn(move || {
+            if failed || reader.is_empty() {
+                return None;
+            }
+            let command = Command::decode(&mut reader);
+            failed = command.is_err();
+            Some(command)
+        })
+    }
+
+    /// The feature level from which on the log may hold it.
+    pub fn level(&self) -> Level {
+        let mut level = each_command!(self, it => it.properties().level);
+        if level < Level::DATABASES {
+            self.for_each_key(&mut |key| level = level.max(Database::of(key).level()));
+        }
+        level
+    }
+
+    /// Takes the form that the log may hold at this feature level, if an older one means nearly the
+    /// same.
+    pub fn suit(&mut self, log: Level) {
+        match self {
+            Command::IncrByFloat(it) => it.is_long &= log >= Level::SECOND_RELEASE,
+            // No field has an expiry.
+            Command::QueryCollection(QueryCollection { key, query: Query::Dump(Dump), .. })
+                if log < Level::STREAMS =>
+            {
+                *self = Get { key }.into();
+            }
+            // There are only strings.
+            Command::Scan(scan) if log < Level::COLLECTIONS => {
+                scan.only.take_if(|only| *only == crate::types::ValueType::Text);
+            }
+            _ => {}
+        }
+    }
+
+    /// True if it can change the store.
+    #[inline]
+    pub fn is_write(&self) -> bool {
+        self.access() != Access::Read
+    }
+
+    /// True if it has the access [`Access::BlindWrite`].
+    pub fn is_blind_write(&self) -> bool {
+        self.access() == Access::BlindWrite
+    }
+
+    /// True if it has the flag [`CostFlags::takes_long`].
+    #[inline]
+    pub fn may_take_long(&self) -> bool {
+        self.cost_flags().takes_long
+    }
+
+    /// True if it has the flag [`CostFlags::grows`].
+    pub fn grows(&self) -> bool {
+        self.cost_flags().grows
+    }
+
+    /// The flags that any of these encoded commands has. One that cannot be decoded may add data.
+    pub fn cost_flags_of_all(commands: &[u8]) -> CostFlags {
+        let flags = Command::decode_all(commands).map(|it| it.map_or(GROWS, |it| it.cost_flags()));
+        flags.fold(CHEAP, std::ops::BitOr::bitor)
+    }
+
+    /// True if any of these encoded commands has the flag [`CostFlags::grows`].
+    pub fn any_grows(commands: &[u8]) -> bool {
+        Command::cost_flags_of_all(commands).grows
+    }
+
+    /// Runs a command that reads.
+    #[inline]
+    pub fn read(&self, keys: &impl Records) -> Outcome {
+        each_command!(self, it => it.read(keys)).unwrap_or_else(Outcome::Failed)
+    }
+
+    /// Runs a command that writes, unless it is one of those that the store runs itself.
+    #[inline]
+    pub fn write(&self, keys: &mut impl Keyspace) -> Outcome {
+        each_command!(self, it => it.write(keys)).unwrap_or_else(Outcome::Failed)
+    }
+}
+
+/// Gives [`Command`] methods of [`Operation`] and [`NamedKeys`].
+macro_rules! forward {
+    ($($trait:ident::$method:ident($this:ident: $type:ty $(, $name:ident: $argument:ty)*)
+        $(-> $result:ty)?;
+    )*) => {
+        impl<'a> Command<'a> {$(
+            #[doc = concat!("[`", stringify!($trait), "::", stringify!($method), "`].")]
+            #[inline]
+            pub fn $method($this: $type $(, $name: $argument)*) $(-> $result)? {
+                each_command!($this, it => it.$method($($name),*))
+            }
+        )*}
+    };
+}
+
+forward! {
+    NamedKeys::for_each_key(self: &Self, visit: &mut dyn FnMut(&'a [u8]));
+    NamedKeys::change_keys(self: &mut Self, change: &mut dyn FnMut(&mut &'a [u8]));
+    NamedKeys::concerns_all_keys(self: &Self) -> bool;
+    Operation::access(self: &Self) -> Access;
+    Operation::cost_flags(self: &Self) -> CostFlags;
+    Operation::cost(self: &Self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost;
+    Operation::push_writes(self: &Self, now: UnixTime, writes: &mut Vec<Write>);
+    Operation::destination(self: &Self) -> Option<&'a [u8]>;
+    Operation::named_elements(self: &Self) -> usize;
+    Operation::fields(self: &Self) -> Option<Vec<&'a [u8]>>;
+    Operation::blocking(self: &Self) -> Blocking<'a>;
+    Operation::limit(self: &mut Self, limits: LengthLimits) -> Result<(), Reply>;
+    Operation::configure(self: &mut Self, node: &dyn NodeSettings);
+    Operation::expiry_mut(self: &mut Self) -> Option<&mut Expiry>;
+    Operation::fix_time(self: &mut Self, now: UnixTime);
+    Operation::resolve_conditions(self: &mut Self, outcome: &Outcome);
+}
+
+// Each request moves its command several times, so a large operation must box its large parts.
+const _: () = assert!(size_of::<Command<'_>>() <= 80);

@@ -1,0 +1,204 @@
+//! GEOSEARCH, GEOSEARCHSTORE, GEORADIUS, GEORADIUS_RO, GEORADIUSBYMEMBER and GEORADIUSBYMEMBER_RO.
+
+use super::options::{Centre, Draft, Form, GeoOptions, GeoQuery, SOURCE, centre, circle};
+use crate::commands::collections::of_kind;
+use crate::commands::prelude::*;
+use crate::values::Score;
+use crate::values::geo::Point;
+
+/// The destination after an option of GEORADIUS, whose options begin at word `from`.
+const fn stored(name: &'static str, from: usize) -> KeySpec {
+    let values = &[("count", 1), ("store", 1), ("storedist", 1)];
+    behind(OptionValue { name, from, values }, "OW update")
+}
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[Row] = &[
+    spec("geosearch", -7, "readonly", &[SOURCE], Store(geosearch), "geo",
+        "Returns the members within a circle or a box.")
+        .syntax("key <FROMMEMBER member|FROMLONLAT longitude=double latitude=double> \
+            <BYRADIUS radius=double <M|KM|FT|MI>|BYBOX width=double height=double <M|KM|FT|MI>> \
+            [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]"),
+    spec("geosearchstore", -8, "write denyoom", &[key(1, "OW update"), key(2, "RO access")],
+        Store(geosearchstore), "geo", "Stores the members within a circle or a box.")
+        .syntax("destination source \
+            <FROMMEMBER member|FROMLONLAT longitude=double latitude=double> \
+            <BYRADIUS radius=double <M|KM|FT|MI>|BYBOX width=double height=double <M|KM|FT|MI>> \
+            [ASC|DESC] [COUNT count [ANY]] [STOREDIST]"),
+    spec("georadius", -6, "write denyoom movablekeys",
+        &[SOURCE, stored("store", 6), stored("storedist", 6)], Store(georadius), "geo",
+        "Returns or stores the members within a distance from a place.")
+        .syntax("key longitude=double latitude=double radius=double <M|KM|FT|MI> [WITHCOORD] \
+            [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC] [STORE key|STOREDIST key]"),
+    spec("georadius_ro", -6, "readonly", &[SOURCE], Store(georadius_ro), "geo",
+        "Returns the members within a distance from a place.")
+        .syntax("key longitude=double latitude=double radius=double <M|KM|FT|MI> [WITHCOORD] \
+            [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC]"),
+    spec("georadiusbymember", -5, "write denyoom movablekeys",
+        &[SOURCE, stored("store", 5), stored("storedist", 5)], Store(georadiusbymember), "geo",
+        "Returns or stores the members within a distance from a member.")
+        .syntax("key member radius=double <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
+            [COUNT count [ANY]] [ASC|DESC] [STORE key|STOREDIST key]"),
+    spec("georadiusbymember_ro", -5, "readonly", &[SOURCE], Store(georadiusbymember_ro), "geo",
+        "Returns the members within a distance from a member.")
+        .syntax("key member radius=double <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
+            [COUNT count [ANY]] [ASC|DESC]"),
+];
+
+fn geosearch(args: Args<'_>) -> Parsed<'_> {
+    let query = Draft::default().read(args, 2, Form::Search)?.into();
+    plain(GeoSearch { from: args.at(1), to: None, query })
+}
+
+fn geosearchstore(args: Args<'_>) -> Parsed<'_> {
+    let to = Some(args.at(1));
+    let query = Draft { to, ..Draft::default() }.read(args, 3, Form::SearchStore)?.into();
+    plain(GeoSearch { from: args.at(2), to, query })
+}
+
+fn georadius(args: Args<'_>) -> Parsed<'_> {
+    around(args, centre(args, 2)?, 4, Form::Radius)
+}
+
+fn georadius_ro(args: Args<'_>) -> Parsed<'_> {
+    around(args, centre(args, 2)?, 4, Form::RadiusReadOnly)
+}
+
+fn georadiusbymember(args: Args<'_>) -> Parsed<'_> {
+    around(args, Centre::Member(args.at(2)), 3, Form::Radius)
+}
+
+fn georadiusbymember_ro(args: Args<'_>) -> Parsed<'_> {
+    around(args, Centre::Member(args.at(2)), 3, Form::RadiusReadOnly)
+}
+
+/// Parses one of the older searches, whose radius is word `at`.
+fn around<'a>(args: Args<'a>, centre: Centre<'a>, at: usize, form: Form) -> Parsed<'a> {
+    let options = GeoOptions { is_older_form: true, ..GeoOptions::default() };
+    let (centre, area) = (Some(centre), Some(circle(args, at)?));
+    let mut draft = Draft { centre, area, options, ..Draft::default() };
+    let query = draft.read(args, at + 2, form)?.into();
+    plain(GeoSearch { from: args.at(1), to: draft.to, query })
+}
+
+/// Finds the members of a sorted set in an area → `All`. With `to` it stores them → `Integer`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GeoSearch<'a> {
+    pub from: &'a [u8],
+    pub to: Option<&'a [u8]>,
+    pub query: Box<GeoQuery<'a>>,
+}
+
+keys!(GeoSearch<'a> { from, to });
+encoding!(GeoSearch<'a> = COMPUTED { from as one_key, to as list_of_one } 1 { query });
+
+/// A member in the area.
+struct Hit<'r> {
+    member: &'r [u8],
+    score: Score,
+    /// From the centre, in metres.
+    distance: f64,
+}
+
+/// The memory of a [`Hit`]. It is a fixed number, because all replicas must count alike.
+const HIT_BYTES: u64 = 32;
+
+impl<'a> Operation<'a> for GeoSearch<'a> {
+    fn properties(&self) -> Properties {
+        match self.to {
+            Some(_) => Properties::write(Level::STREAMS, STORES),
+            None => Properties::read(Level::STREAMS, LONG),
+        }
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        let all = estimate.size(self.from);
+        let work = (all.count * (ELEMENT_WORK / 8)).min(SEARCH_WORK_MAX);
+        let Some(to) = self.to else { return Cost::of_work(work) };
+        let count = all.count.min(self.query.options.count.unwrap_or(all.count));
+        let stored = estimate.store(to, Kind::SortedSet, Size { count, ..all });
+        // All members in the area are gathered before COUNT cuts them.
+        Cost { work, scratch: stored.scratch + all.count * HIT_BYTES, ..stored }
+    }
+
+    fn read(&self, keys: &impl Records) -> Ran {
+        let GeoQuery { unit, options, .. } = *self.query;
+        let item = |Hit { member, score, distance }| {
+            if !(options.with_distance || options.with_hash || options.with_coordinates) {
+                return Outcome::string(member);
+            }
+            let coordinates = || Point::of_score(score).coordinates().map(Outcome::Score).into();
+            let parts = [
+                Some(Outcome::string(member)),
+                options.with_distance.then(|| Outcome::string(unit.show(distance).as_bytes())),
+                options.with_hash.then(|| Outcome::Integer(score.get() as i64)),
+                options.with_coordinates.then(|| Outcome::All(coordinates())),
+            ];
+            Outcome::All(parts.into_iter().flatten().collect())
+        };
+        let held = keys.find(self.from);
+        let (hits, _) = find(held.as_ref(), &self.query, keys.headroom())?;
+        Ok(Outcome::All(hits.into_iter().map(item).collect()))
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        let to = self.to.expect("only a search with a destination writes");
+        let GeoQuery { unit, options, .. } = *self.query;
+        let held = keys.find(self.from);
+        let (hits, visited) = find(held.as_ref(), &self.query, keys.write_headroom())?;
+        let scored = hits.into_iter().map(|hit| {
+            let distance = || Score::new(hit.distance / unit.metres()).unwrap_or_default();
+            (if options.with_distance { distance() } else { hit.score }, hit.member)
+        });
+        let set = Collection::of_scores(scored.collect());
+        drop(held);
+        // The search may have visited many more members than the result has.
+        keys.count_work(visited * (ELEMENT_WORK / 2));
+        let event = if options.is_older_form { "georadiusstore" } else { "geosearchstore" };
+        Ok(keys.store(event, to, set))
+    }
+
+    fn destination(&self) -> Option<&'a [u8]> {
+        self.to
+    }
+}
+
+/// The members that a search finds, and the number of members that it has visited.
+fn find<'r>(
+    held: Option<&'r Record>,
+    query: &GeoQuery<'_>,
+    mut headroom: Headroom,
+) -> Result<(Vec<Hit<'r>>, u64), Failure> {
+    let GeoQuery { centre, area, unit, options } = *query;
+    let Some(set) = of_kind(held, Kind::SortedSet)? else { return Ok((Vec::new(), 0)) };
+    let centre = match centre {
+        Centre::At(longitude, latitude) => {
+            Point { longitude: longitude.get(), latitude: latitude.get() }
+        }
+        Centre::Member(member) => Point::of_score(set.score(member).ok_or(Failure::NoSuchPlace)?),
+    };
+    let candidates = area.scores(unit, centre).into_iter().flat_map(|cell| {
+        let (first, end) = (set.below(cell.start, false), set.below(cell.end, false));
+        set.from(first).take(end.saturating_sub(first))
+    });
+    let mut visited = 0;
+    let within = candidates.filter_map(|entry| {
+        visited += 1;
+        let score = Score::unpack(entry.second);
+        let distance = area.distance_within(unit, centre, Point::of_score(score))?;
+        Some(Hit { member: entry.first, score, distance })
+    });
+    let count = options.count.and_then(|count| count.try_into().ok()).unwrap_or(usize::MAX);
+    let within = within.take(if options.takes_any { count } else { usize::MAX });
+    let within = within.map(|hit| headroom.take(HIT_BYTES).map(|()| hit));
+    let mut hits = within.collect::<Result<Vec<_>, _>>()?;
+    // A stable sort: members at the same distance stay in the order of their cells.
+    match (options.is_sorted, options.is_reversed) {
+        (false, _) => {}
+        (true, false) => hits.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
+        (true, true) => hits.sort_by(|a, b| b.distance.total_cmp(&a.distance)),
+    }
+    hits.truncate(count);
+    hits.iter().try_for_each(|hit| headroom.take_element(Kind::SortedSet, hit.member))?;
+    Ok((hits, visited))
+}

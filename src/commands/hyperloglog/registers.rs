@@ -1,0 +1,65 @@
+//! The HyperLogLog in a record: reading it, storing it, and the cost of both.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use crate::commands::prelude::*;
+use crate::values::hyperloglog::{Corrupt, HyperLogLog, LEN_MAX, REGISTERS};
+
+/// The work for each HyperLogLog that is read as a source.
+pub const SOURCE_WORK: u64 = 64 << 10;
+
+impl From<Corrupt> for Failure {
+    fn from(Corrupt: Corrupt) -> Failure {
+        Failure::CorruptHyperLogLog
+    }
+}
+
+/// Calls `see` with the HyperLogLog of a record, or with an empty one if there is no record.
+pub fn with<T>(
+    held: Option<&Record>,
+    see: impl FnOnce(HyperLogLog<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let Some(held) = held else { return see(HyperLogLog::default()) };
+    let content = held.content().ok_or(Failure::WrongType)?;
+    let string = if content.len() <= LEN_MAX {
+        content.join()
+    } else {
+        // Its beginning is too long already, and has the same error as the whole.
+        Cow::Owned(content.pieces(0).flatten().take(LEN_MAX + 1).copied().collect())
+    };
+    see(HyperLogLog::of(&string).ok_or(Failure::NotAHyperLogLog)?)
+}
+
+/// The highest value of each register in these records, and true if one of them is dense.
+pub fn union<'r>(held: impl Iterator<Item = &'r Record>) -> Result<(Vec<u8>, bool), Failure> {
+    let (mut values, mut has_dense, mut seen) = (vec![0; REGISTERS], false, BTreeSet::new());
+    // A request may name one key a million times.
+    for held in held.filter(|held| seen.insert(held.key())) {
+        with(Some(held), |counter| {
+            has_dense |= counter.is_dense();
+            Ok(counter.for_each(|index, value| values[index] = value.max(values[index]))?)
+        })?;
+    }
+    Ok((values, has_dense))
+}
+
+/// Replaces the HyperLogLog in `held`, if there is a `new` one. The key keeps its expiry. The
+/// outcome is 1 after a change, else 0.
+pub fn store(
+    keys: &mut impl Keyspace,
+    key: &[u8],
+    held: Option<&Record>,
+    new: Option<Vec<u8>>,
+) -> Outcome {
+    let Some(new) = new else { return Outcome::Integer(0) };
+    let expiry = held.and_then(Record::deadline);
+    let record = Record::expiring(keys.version(), key, Some(&new[..]), expiry);
+    keys.put(Event::AddDistinct, record);
+    Outcome::Integer(1)
+}
+
+/// The cost of [`store`].
+pub fn cost_to_store<'a>(key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+    estimate.replace(key, Size::of_string(LEN_MAX as u64))
+}

@@ -1,0 +1,190 @@
+//! The operations on members, users and groups.
+
+use bytes::Bytes;
+
+use super::transaction::decoded;
+use crate::commands::prelude::*;
+use crate::types::groups::{ForeignId, GroupStep};
+use crate::types::{Members, is_removal_at_node};
+
+/// Changes the members → `Done`, or `Nil` if another change was faster. It is alone in its batch,
+/// and a replica goes by it as soon as it is in its log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangeMembers {
+    pub members: Members,
+}
+
+const MEMBERS: u8 = 35;
+
+keys!(ChangeMembers {});
+opcodes!(ChangeMembers = MEMBERS);
+
+impl BorrowedForm<'_> for ChangeMembers {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(MEMBERS);
+        self.members.encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<ChangeMembers, Malformed> {
+        reader.u8("tag")?;
+        Ok(ChangeMembers { members: Members::decode(reader)? })
+    }
+}
+
+impl<'a> Operation<'a> for ChangeMembers {
+    fn properties(&self) -> Properties {
+        Properties::write(Level::MEMBERS, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+}
+
+/// ACL SETUSER → `Done`, or `Failed` and nothing is done if a rule does not fit. Without rules it
+/// is ACL DELUSER → `Integer`, 1 if there was such a user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangeUser<'a> {
+    /// The user who asks, for the nodes' own logs.
+    pub by: &'a [u8],
+    pub name: &'a [u8],
+    pub rules: Option<Vec<&'a [u8]>>,
+}
+
+const SETUSER: u8 = 36;
+const DELUSER: u8 = 37;
+
+keys!(ChangeUser<'a> {});
+opcodes!(ChangeUser<'a> = SETUSER, DELUSER);
+
+impl<'a> BorrowedForm<'a> for ChangeUser<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(if self.rules.is_some() { SETUSER } else { DELUSER });
+        self.rules.iter().for_each(|rules| rules.encode(out));
+        [self.name, self.by].encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let rules = (reader.u8("tag")? == SETUSER).then(|| Vec::decode(reader)).transpose()?;
+        let (name, by) = BorrowedForm::decode(reader)?;
+        Ok(ChangeUser { by, name, rules })
+    }
+}
+
+impl<'a> Operation<'a> for ChangeUser<'a> {
+    fn properties(&self) -> Properties {
+        let is_new = self.rules.iter().flatten().any(|rule| is_removal_at_node(rule));
+        Properties::write(if is_new { Level::SECOND_RELEASE } else { Level::USERS }, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+}
+
+/// A request that a node of another group has forwarded → `All`. It may come again, to any member.
+/// Only the first copy runs; a later one has the same outcome, or else `Unknown::Forgotten`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Foreign<'a> {
+    pub id: ForeignId,
+    /// The encoded commands.
+    pub commands: &'a [u8],
+}
+
+const FOREIGN: u8 = 49;
+
+owned_form!(ForeignId, GroupStep);
+encoding!(Foreign<'a> = FOREIGN { commands, id });
+
+impl<'a> NamedKeys<'a> for Foreign<'a> {
+    fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8])) {
+        // The store refuses a nested request where it is applied.
+        let plain = decoded(self.commands).filter(|it| !matches!(it, Command::Foreign(_)));
+        plain.for_each(|command| command.for_each_key(visit));
+    }
+
+    fn change_keys(&mut self, _: &mut dyn FnMut(&mut &'a [u8])) {
+        unreachable!("its commands have their stored names already")
+    }
+
+    /// Each of its commands is judged by itself.
+    fn concerns_all_keys(&self) -> bool {
+        false
+    }
+}
+
+impl<'a> Operation<'a> for Foreign<'a> {
+    fn properties(&self) -> Properties {
+        Properties::write(Level::GROUPS, self.cost_flags())
+    }
+
+    fn access(&self) -> Access {
+        Access::Write
+    }
+
+    fn cost_flags(&self) -> CostFlags {
+        Command::cost_flags_of_all(self.commands)
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        estimate.all(self.commands)
+    }
+}
+
+/// A step of a group, such as one of a move of slots → what the step says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group {
+    pub step: Box<GroupStep>,
+}
+
+keys!(Group {});
+encoding!(Group = 50 { step });
+
+impl<'a> Operation<'a> for Group {
+    fn properties(&self) -> Properties {
+        let level = if *self.step == GroupStep::Accept { Level::BOUNDS } else { Level::GROUPS };
+        let grows = match &*self.step {
+            GroupStep::Arrive { .. } => true,
+            GroupStep::Scripts { effects, .. } => Command::any_grows(effects),
+            _ => false,
+        };
+        Properties::write(level, CostFlags { grows, ..CHEAP })
+    }
+
+    fn access(&self) -> Access {
+        Access::Write
+    }
+
+    /// A move of slots reserves the memory for its records before it begins.
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+}
+
+impl GroupStep {
+    /// The encoded command that takes this step.
+    pub fn command(self) -> Bytes {
+        Command::from(Group { step: Box::new(self) }).to_vec().into()
+    }
+}
+
+impl Command<'_> {
+    /// The members that a batch brings, if it brings nothing else.
+    pub fn members_in(commands: &[u8]) -> Option<Members> {
+        // Nearly every batch shows by its first byte that it is another one.
+        let mut reader = Reader::new(commands.strip_prefix(&[MEMBERS])?);
+        Members::decode(&mut reader).ok().filter(|_| reader.is_empty())
+    }
+
+    /// True if a batch changes users. Only in another group's request is such a change after
+    /// another command.
+    pub fn changes_users(commands: &[u8]) -> bool {
+        match commands {
+            [SETUSER | DELUSER, ..] => true,
+            [FOREIGN, rest @ ..] => Reader::new(rest)
+                .bytes("commands")
+                .is_ok_and(|inner| decoded(inner).any(|it| matches!(it, Command::ChangeUser(_)))),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The operations of the cluster itself. No row of the table parses to one: sessions, scripts and
+//! the leader make them, and the store runs those that write (`store/apply.rs`).
+
+mod cluster;
+mod replication;
+mod scripted;
+mod transaction;
+
+pub use cluster::{ChangeMembers, ChangeUser, Foreign, Group};
+pub use replication::{DeleteExpired, Merge};
+pub use scripted::Scripted;
+pub use transaction::{Exec, Watch};
+
+pub(super) const ROWS: &[&[super::table::Row]] = &[];

@@ -1,0 +1,167 @@
+//! What scripts leave in the log. The log holds no call of a script, only its effects:
+//! `service/scripts/mod.rs` says why.
+
+use super::transaction::decoded;
+use crate::commands::prelude::*;
+use crate::types::KeyState;
+use crate::types::libraries::LibraryEffects;
+
+/// An operation of the store on behalf of scripts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scripted<'a> {
+    /// → `Done`, or `Nil` and nothing is done if a key that the scripts have touched has changed
+    /// since. The encoded commands are atomic for every reader. The same holds for
+    /// the `libraries`, if functions were among the scripts
+    Effects {
+        watched: Vec<(&'a [u8], KeyState)>,
+        commands: &'a [u8],
+        libraries: Option<Box<LibraryEffects>>,
+    },
+    /// → `Done`, and no change. At the head of a batch it asks the leader to hold back other writes
+    /// to these keys for a moment. Without keys it ends that moment
+    Claim { keys: Vec<&'a [u8]> },
+    /// → `Done`, and no change. At the head of a batch it asks the leader to hold back other writes
+    /// to these keys, or without keys all writes, for up to this time. A time of 0 ends the claim
+    LongClaim { keys: Vec<&'a [u8]>, millis: u32 },
+    /// → `Done`. Each node tells its own listeners
+    Publish { is_sharded: bool, channel: &'a [u8], message: &'a [u8] },
+    /// → `Done`. A text that `is_kept` stays until `Flush`; others give way to newer ones
+    Load { sha: &'a [u8], text: &'a [u8], is_kept: bool },
+    /// → `Done`. All texts are forgotten
+    Flush,
+}
+
+const SCRIPTED: u8 = 48;
+
+mod tag {
+    pub const EFFECTS: u8 = 0;
+    pub const CLAIM: u8 = 1;
+    pub const PUBLISH: u8 = 2;
+    pub const LOAD: u8 = 3;
+    pub const FLUSH: u8 = 4;
+    pub const EFFECTS_OF_FUNCTIONS: u8 = 50;
+    pub const LONG_CLAIM: u8 = 60;
+}
+
+opcodes!(Scripted<'a> = SCRIPTED);
+owned_form!(LibraryEffects);
+
+impl<'a> BorrowedForm<'a> for Scripted<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(SCRIPTED);
+        match *self {
+            Scripted::Effects { ref watched, commands, ref libraries } => {
+                out.push(libraries.as_ref().map_or(tag::EFFECTS, |_| tag::EFFECTS_OF_FUNCTIONS));
+                watched.encode(out);
+                commands.encode(out);
+                libraries.iter().for_each(|libraries| libraries.encode(out));
+            }
+            Scripted::Claim { ref keys } => {
+                out.push(tag::CLAIM);
+                keys.encode(out);
+            }
+            Scripted::LongClaim { ref keys, millis } => {
+                out.push(tag::LONG_CLAIM);
+                keys.encode(out);
+                millis.encode(out);
+            }
+            Scripted::Publish { is_sharded, channel, message } => {
+                ((tag::PUBLISH, is_sharded), [channel, message]).encode(out);
+            }
+            Scripted::Load { sha, text, is_kept } => {
+                ((tag::LOAD, is_kept), [sha, text]).encode(out)
+            }
+            Scripted::Flush => out.push(tag::FLUSH),
+        }
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        Ok(match <(u8, u8)>::decode(reader)?.1 {
+            tag @ (tag::EFFECTS | tag::EFFECTS_OF_FUNCTIONS) => {
+                let (watched, commands) = BorrowedForm::decode(reader)?;
+                let libraries = (tag != tag::EFFECTS).then(|| Box::decode(reader)).transpose()?;
+                Scripted::Effects { watched, commands, libraries }
+            }
+            tag::CLAIM => Scripted::Claim { keys: Vec::decode(reader)? },
+            tag::LONG_CLAIM => {
+                let (keys, millis) = BorrowedForm::decode(reader)?;
+                Scripted::LongClaim { keys, millis }
+            }
+            tag::PUBLISH => {
+                let (is_sharded, (channel, message)) = BorrowedForm::decode(reader)?;
+                Scripted::Publish { is_sharded, channel, message }
+            }
+            tag::LOAD => {
+                let (is_kept, (sha, text)) = BorrowedForm::decode(reader)?;
+                Scripted::Load { sha, text, is_kept }
+            }
+            tag::FLUSH => Scripted::Flush,
+            _ => return Err(Malformed("tag of a script's command")),
+        })
+    }
+}
+
+impl<'a> NamedKeys<'a> for Scripted<'a> {
+    fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8])) {
+        match self {
+            // A script watches each key that it writes, too.
+            Scripted::Effects { watched, .. } => watched.visit(visit),
+            Scripted::Claim { keys } | Scripted::LongClaim { keys, .. } => keys.visit(visit),
+            Scripted::Publish { .. } | Scripted::Load { .. } | Scripted::Flush => {}
+        }
+    }
+
+    fn change_keys(&mut self, _: &mut dyn FnMut(&mut &'a [u8])) {
+        self.for_each_key(&mut |_| unreachable!("its keys are stored names already"));
+    }
+
+    fn concerns_all_keys(&self) -> bool {
+        let Scripted::Effects { commands, .. } = self else { return false };
+        decoded(commands).any(|command| command.concerns_all_keys())
+    }
+}
+
+impl<'a> Operation<'a> for Scripted<'a> {
+    fn properties(&self) -> Properties {
+        let (level, grows) = match self {
+            Scripted::Effects { libraries: Some(it), commands, .. } => (
+                Level::STREAMS,
+                !it.allows_oom && (it.adds_library() || Command::any_grows(commands)),
+            ),
+            Scripted::Effects { commands, .. } => (Level::SCRIPTS, Command::any_grows(commands)),
+            Scripted::Load { .. } => (Level::SCRIPTS, true),
+            Scripted::LongClaim { .. } => (Level::BOUNDS, false),
+            Scripted::Claim { .. } | Scripted::Publish { .. } | Scripted::Flush => {
+                (Level::SCRIPTS, false)
+            }
+        };
+        // A script has done its work once already, within its own limits.
+        Properties::write(level, CostFlags { grows, ..CHEAP })
+    }
+
+    fn access(&self) -> Access {
+        Access::Write
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        match self {
+            Scripted::Effects { commands, .. } => estimate.all(commands),
+            Scripted::Load { text, .. } => Cost::of_growth(text.len() as u64),
+            Scripted::Claim { .. } | Scripted::LongClaim { .. } => Cost::BY_LENGTH,
+            Scripted::Publish { .. } | Scripted::Flush => Cost::BY_LENGTH,
+        }
+    }
+}
+
+impl<'a> Command<'a> {
+    /// The keys of the [claim](Scripted::Claim) at the head of a batch, if there is one.
+    pub fn claim_in(commands: &'a [u8]) -> Option<Vec<&'a [u8]>> {
+        Vec::decode(&mut Reader::new(commands.strip_prefix(&[SCRIPTED, tag::CLAIM])?)).ok()
+    }
+
+    /// The keys and milliseconds of the [long claim](Scripted::LongClaim) at the head of a batch.
+    pub fn long_claim_in(commands: &'a [u8]) -> Option<(Vec<&'a [u8]>, u32)> {
+        let encoded = commands.strip_prefix(&[SCRIPTED, tag::LONG_CLAIM])?;
+        BorrowedForm::decode(&mut Reader::new(encoded)).ok()
+    }
+}

@@ -1,0 +1,103 @@
+//! WATCH and EXEC.
+
+use crate::commands::prelude::*;
+use crate::types::KeyState;
+
+/// WATCH → `States`. It travels between groups, but never through the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Watch<'a> {
+    pub keys: Vec<&'a [u8]>,
+}
+
+keys!(Watch<'a> { keys });
+encoding!(Watch<'a> = 51 { keys });
+
+impl<'a> Operation<'a> for Watch<'a> {
+    fn properties(&self) -> Properties {
+        Properties::read(Level::FIRST, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+
+    fn read(&self, keys: &impl Records) -> Ran {
+        Ok(keys.states(&self.keys))
+    }
+}
+
+/// EXEC → `All`, or `Nil` and nothing is done if a watched key has changed. It is atomic for every
+/// reader, and goes through the log even if it only reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exec<'a> {
+    pub watched: Vec<(&'a [u8], KeyState)>,
+    /// The encoded commands.
+    pub commands: &'a [u8],
+}
+
+encoding!(Exec<'a> = 31 { watched, commands });
+
+impl<'a> NamedKeys<'a> for Exec<'a> {
+    fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8])) {
+        self.watched.visit(visit);
+        // The store refuses a nested transaction where it is applied.
+        let plain = decoded(self.commands).filter(|it| !matches!(it, Command::Exec(_)));
+        plain.for_each(|command| command.for_each_key(visit));
+    }
+
+    fn change_keys(&mut self, _: &mut dyn FnMut(&mut &'a [u8])) {
+        unreachable!("its commands have their stored names already")
+    }
+
+    fn concerns_all_keys(&self) -> bool {
+        decoded(self.commands).any(|command| command.concerns_all_keys())
+    }
+}
+
+impl<'a> Operation<'a> for Exec<'a> {
+    fn properties(&self) -> Properties {
+        let level = decoded(self.commands).map(|command| command.level()).max();
+        Properties::write(level.unwrap_or_default(), self.cost_flags())
+    }
+
+    fn access(&self) -> Access {
+        Access::Write
+    }
+
+    fn cost_flags(&self) -> CostFlags {
+        Command::cost_flags_of_all(self.commands)
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        estimate.all(self.commands)
+    }
+}
+
+/// The commands before the first malformed one, which is reported where it is applied.
+pub(super) fn decoded(commands: &[u8]) -> impl Iterator<Item = Command<'_>> {
+    Command::decode_all(commands).map_while(Result::ok)
+}
+
+impl Command<'_> {
+    /// True if any of these encoded commands can change data, or cannot be decoded. A transaction
+    /// that only reads changes nothing.
+    pub fn any_changes_data(commands: &[u8]) -> bool {
+        Command::decode_all(commands).any(|command| match command {
+            Ok(Command::Exec(it)) => Command::any_changes_data(it.commands),
+            Ok(command) => command.is_write(),
+            Err(_) => true,
+        })
+    }
+
+    /// True if the log may hold it.
+    pub fn is_loggable(&self) -> bool {
+        !matches!(self, Command::Watch(_) | Command::Type(_))
+    }
+
+    /// True if several groups may each do a part of it, because it need not be atomic.
+    pub fn is_divisible(&self) -> bool {
+        use Command::*;
+        matches!(self, MGet(_) | Exists(_) | Watch(_) | Del(_) | FlushAll(_) | FlushDb(_))
+            || self.without_database().1.reads_database()
+    }
+}

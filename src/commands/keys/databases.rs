@@ -1,0 +1,118 @@
+//! FLUSHALL, FLUSHDB and SWAPDB.
+
+use crate::commands::prelude::*;
+use crate::types::Database;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[Row] = &[
+    spec("flushall", -1, "write", NO_KEY, Store(flushall), "server",
+        "Removes all keys from all databases.")
+        .categories("@keyspace @dangerous").syntax("[ASYNC|SYNC]"),
+    spec("flushdb", -1, "write", NO_KEY, Store(flushdb), "server",
+        "Removes all keys from the current database.")
+        .categories("@keyspace @dangerous").syntax("[ASYNC|SYNC]"),
+    spec("swapdb", 3, "write fast", NO_KEY, Store(swapdb), "server",
+        "Swaps two databases.").categories("@keyspace @dangerous").syntax("index1 index2"),
+];
+
+/// ASYNC and SYNC have no effect, because all replicas flush at the same index of the log.
+fn flushall(args: Args<'_>) -> Parsed<'_> {
+    match args.count() {
+        1 => plain(FlushAll),
+        2 if args.is(1, "async") || args.is(1, "sync") => plain(FlushAll),
+        _ => Err(syntax_error()),
+    }
+}
+
+/// FLUSHALL → `Done`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FlushAll;
+
+keys!(FlushAll, all);
+encoding!(FlushAll = 22 {});
+
+impl<'a> Operation<'a> for FlushAll {
+    fn properties(&self) -> Properties {
+        Properties::write(Level::FIRST, LONG)
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        cost_to_flush(estimate, None)
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        keys.flush(None);
+        Ok(Outcome::Done)
+    }
+}
+
+/// The same flush once more has nothing to do.
+fn cost_to_flush(estimate: &mut Estimate<'_, impl Sizes>, database: Option<Database>) -> Cost {
+    Cost::of_work(if estimate.flushed.replace(database) == Some(database) { 0 } else { CLEAR_WORK })
+}
+
+/// The session puts in the selected database.
+fn flushdb(args: Args<'_>) -> Parsed<'_> {
+    flushall(args).and_then(|_| plain(FlushDb { database: Database::ZERO }))
+}
+
+/// FLUSHDB → `Done`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FlushDb {
+    pub database: Database,
+}
+
+keys!(FlushDb, all);
+encoding!(FlushDb = 41 { database });
+
+impl<'a> Operation<'a> for FlushDb {
+    fn properties(&self) -> Properties {
+        Properties::write(Level::DATABASES, LONG)
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        cost_to_flush(estimate, Some(self.database))
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        keys.flush(Some(self.database));
+        Ok(Outcome::Done)
+    }
+}
+
+fn swapdb(args: Args<'_>) -> Parsed<'_> {
+    let number = |index, error| {
+        let number = parse_integer(args.at(index)).and_then(|number| i32::try_from(number).ok());
+        number.ok_or(Reply::error(error))
+    };
+    let one = number(1, "ERR invalid first DB index")?;
+    let other = number(2, "ERR invalid second DB index")?;
+    let database = |number| u8::try_from(number).map(Database).map_err(|_| no_such_database());
+    plain(SwapDb { databases: [database(one)?, database(other)?] })
+}
+
+/// SWAPDB → `Done`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SwapDb {
+    pub databases: [Database; 2],
+}
+
+keys!(SwapDb, all);
+encoding!(SwapDb = 42 { databases });
+
+impl<'a> Operation<'a> for SwapDb {
+    fn properties(&self) -> Properties {
+        Properties::write(Level::DATABASES, LONG)
+    }
+
+    /// The store bounds its work. This figure only gives it an entry of its own, and lets a
+    /// transaction hold a few of them.
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        estimate.has_swapped = true;
+        Cost::of_work(COMMAND_WORK_MAX / 8)
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        Ok(keys.swap(self.databases[0], self.databases[1]))
+    }
+}

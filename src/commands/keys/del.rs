@@ -1,0 +1,90 @@
+//! DEL, UNLINK, EXISTS and TOUCH.
+
+use crate::commands::prelude::*;
+use crate::types::{Version, Write};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[Row] = &[
+    spec("del", -2, "write", &[keys_from(1, "RM delete")], Store(del), "generic",
+        "Deletes one or more keys.")
+        .syntax("key..."),
+    spec("unlink", -2, "write fast", &[keys_from(1, "RM delete")], Store(del), "generic",
+        "Deletes one or more keys.")
+        .syntax("key..."),
+    spec("exists", -2, READ, &[keys_from(1, "RO")], Store(exists), "generic",
+        "Counts how many of the given keys exist.")
+        .syntax("key..."),
+    spec("touch", -2, READ, &[keys_from(1, "RO")], Store(exists), "generic",
+        "Returns the number of existing keys out of those specified.")
+        .syntax("key..."),
+];
+
+fn del(args: Args<'_>) -> Parsed<'_> {
+    parsed(Del { keys: args.rest(1).collect() }, ReplyShape::Deleted)
+}
+
+/// DEL and UNLINK → `Integer`, the number of keys that existed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Del<'a> {
+    pub keys: Vec<&'a [u8]>,
+}
+
+keys!(Del<'a> { keys });
+encoding!(Del<'a> = 21 { keys });
+
+impl<'a> Operation<'a> for Del<'a> {
+    fn properties(&self) -> Properties {
+        Properties::write(Level::FIRST, CHEAP).blind_if(true)
+    }
+
+    /// It frees memory, so it is never refused. Its tombstones go with the next checkpoint.
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        self.keys.iter().fold(Cost::BY_LENGTH, |sum, key| sum + estimate.may_remove(key))
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        Ok(Outcome::Integer(keys.delete(&self.keys)))
+    }
+
+    fn push_writes(&self, _: UnixTime, writes: &mut Vec<Write>) {
+        writes.extend(self.keys.iter().map(|key| Write::new(Version::default(), key, None)));
+    }
+
+    fn fields(&self) -> Option<Vec<&'a [u8]>> {
+        Some(Vec::new())
+    }
+}
+
+/// Also TOUCH, because reads change no access time here.
+fn exists(args: Args<'_>) -> Parsed<'_> {
+    plain(Exists { keys: args.rest(1).collect() })
+}
+
+/// EXISTS and TOUCH → `Integer`. A repeated key counts each time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exists<'a> {
+    pub keys: Vec<&'a [u8]>,
+}
+
+keys!(Exists<'a> { keys });
+encoding!(Exists<'a> = 4 { keys });
+
+impl<'a> Operation<'a> for Exists<'a> {
+    fn properties(&self) -> Properties {
+        Properties::read(Level::FIRST, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+
+    fn read(&self, keys: &impl Records) -> Ran {
+        let mut found = 0;
+        keys.see_all(&self.keys, |held| found += i64::from(held.is_some()));
+        Ok(Outcome::Integer(found))
+    }
+
+    fn fields(&self) -> Option<Vec<&'a [u8]>> {
+        Some(Vec::new())
+    }
+}

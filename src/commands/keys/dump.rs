@@ -1,0 +1,184 @@
+//! DUMP and RESTORE. `types/dump.rs` has the format of the payload.
+
+use super::del::Exists;
+use crate::commands::collections::*;
+use crate::commands::prelude::*;
+use crate::commands::strings::{Set, When, any_value};
+use crate::types::dump::{Dumped, pack, unpack};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[Row] = &[
+    spec("dump", 2, "readonly", &[key(1, "RO access")], Store(dump), "generic",
+        "Returns a serialized representation of the value stored at a key.")
+        .syntax("key"),
+    spec("restore", -4, "write denyoom", &[key(1, "OW update")], Store(restore), "generic",
+        "Creates a key from the serialized representation of a value.")
+        .categories("@keyspace @dangerous")
+        .syntax("key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] \
+            [FREQ frequency]"),
+];
+
+fn dump(args: Args<'_>) -> Parsed<'_> {
+    formatted(Query::from(Dump).at(args.at(1), Kind::Hash), |outcome| match outcome {
+        Outcome::Value(value) | Outcome::Collection(value) => Reply::Bulk(pack(&value)),
+        outcome => Reply::of(outcome),
+    })
+}
+
+/// DUMP → the outcome of GET for a key of any type, but a hash without its expired fields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dump;
+
+encoding!(Dump = 61 {});
+
+impl<'a> CollectionQuery<'a> for Dump {
+    fn properties(&self) -> QueryProperties {
+        QueryProperties { level: Level::STREAMS, ..QueryProperties::SHORT }
+    }
+
+    fn work(&self, _: &[u8], _: &Estimate<'a, impl Sizes>) -> u64 {
+        0
+    }
+
+    fn answer(&self, found: Queried<'_>) -> Ran {
+        found.without_expired(|found| Ok(any_value(found.record)))
+    }
+}
+
+fn restore(args: Args<'_>) -> Parsed<'_> {
+    let (mut replace, mut is_absolute, mut index) = (false, false, 4);
+    // IDLETIME and FREQ exclude each other, as in Redis.
+    let (mut has_idle_time, mut has_frequency) = (false, false);
+    while index < args.count() {
+        let has_next = index + 1 < args.count();
+        if args.is(index, "replace") {
+            replace = true;
+        } else if args.is(index, "absttl") {
+            is_absolute = true;
+        } else if has_next && !has_frequency && args.is(index, "idletime") {
+            // There is no access time to restore.
+            (has_idle_time, index) = (true, index + 1);
+            if parse_integer(args.at(index)).ok_or_else(not_an_integer)? < 0 {
+                return Err(Reply::error("ERR Invalid IDLETIME value, must be >= 0"));
+            }
+        } else if has_next && !has_idle_time && args.is(index, "freq") {
+            (has_frequency, index) = (true, index + 1);
+            if !(0..=255).contains(&parse_integer(args.at(index)).ok_or_else(not_an_integer)?) {
+                return Err(Reply::error("ERR Invalid FREQ value, must be >= 0 and <= 255"));
+            }
+        } else {
+            return Err(syntax_error());
+        }
+        index += 1;
+    }
+    let key = args.at(1);
+    let (value, expiry) = match restored(args, is_absolute) {
+        Ok(restored) => restored,
+        Err(error) if replace => return Err(Reply::error(error)),
+        // Redis checks that the key is free before it reads the value.
+        Err(error) => {
+            return parsed(
+                Exists { keys: vec![key] },
+                ReplyShape::Late(error, Keyless::UnlessBusy),
+            );
+        }
+    };
+    let when = if replace { When::Always } else { When::Absent };
+    match value {
+        Dumped::Text(value) => formatted(Set { key, value, when, get: false, expiry }, unless_busy),
+        Dumped::Collection(kind, value) => {
+            formatted(Restore { key, kind, value, replace, expiry }, unless_busy)
+        }
+    }
+}
+
+/// The value and the expiry that RESTORE names, or the text of an error.
+fn restored(args: Args<'_>, is_absolute: bool) -> Result<(Dumped<'_>, Expiry), &'static str> {
+    let ttl = parse_integer(args.at(2)).ok_or(NOT_AN_INTEGER)?;
+    if ttl < 0 {
+        return Err("ERR Invalid TTL value, must be >= 0");
+    }
+    let value = unpack(args.at(3)).ok_or("ERR DUMP payload version or checksum are wrong")?;
+    let expiry = match ttl {
+        0 => Expiry::Never,
+        ttl => moment(ttl, !is_absolute, "restore")
+            .map_err(|_| "ERR invalid expire time in 'restore' command")?,
+    };
+    Ok((value, expiry))
+}
+
+/// Only without REPLACE is the outcome `Nil`.
+fn unless_busy(outcome: Outcome) -> Reply {
+    if outcome == Outcome::Nil { Reply::error(BUSYKEY) } else { Reply::of(outcome) }
+}
+
+/// RESTORE of a collection → `Done`, or `Nil` if the key exists and may not be replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restore<'a> {
+    pub key: &'a [u8],
+    pub kind: Kind,
+    /// The encoded collection.
+    pub value: &'a [u8],
+    pub replace: bool,
+    pub expiry: Expiry,
+}
+
+const RESTORE: u8 = 40;
+
+keys!(Restore<'a> { key });
+opcodes!(Restore<'a> = RESTORE);
+
+/// The bits of the flags: type 0 to 1 and from 5 on, `replace` 2, expiry 3 to 4.
+impl<'a> BorrowedForm<'a> for Restore<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (kind, (expiry, millis)) = (self.kind as u8, self.expiry.split());
+        let flags = kind & 3 | u8::from(self.replace) << 2 | expiry << 3 | kind >> 2 << 5;
+        ((RESTORE, [self.key, self.value]), flags).encode(out);
+        millis.iter().for_each(|millis| millis.encode(out));
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let ((_tag, [key, value]), flags) = <((u8, [_; 2]), u8)>::decode(reader)?;
+        let kind = Kind::decode(&mut Reader::new(&[flags & 3 | flags >> 5 << 2]))?;
+        let expiry = Expiry::join(flags >> 3, reader)?;
+        Ok(Restore { key, kind, value, replace: flags & 4 != 0, expiry })
+    }
+}
+
+impl<'a> Operation<'a> for Restore<'a> {
+    fn properties(&self) -> Properties {
+        let is_new =
+            self.kind == Kind::Stream || Collection::has_deadlines_in(self.kind, self.value);
+        Properties::write(if is_new { Level::STREAMS } else { Level::COLLECTIONS }, GROWS)
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        let len = self.value.len() as u64;
+        // The payload of a hash may be nearly all the sorted set of its expiries.
+        let heaviest = if self.kind == Kind::Hash { Kind::SortedSet } else { self.kind };
+        let size = Size { len, count: len / 2, weight: weight_bound(heaviest, len) };
+        estimate.may_replace(self.key, size)
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        let held = keys.find(self.key);
+        if !self.replace && held.is_some() {
+            return Ok(Outcome::Nil);
+        }
+        let decoded = Collection::decode_anew(self.kind, self.value);
+        let mut collection = decoded.map_err(|_| Failure::Malformed)?;
+        collection.remove_expired(keys.time_of_fields().0);
+        let expiry = self.expiry.deadline(keys.now(), held.as_ref().and_then(Record::deadline));
+        let record = if expiry.is_some_and(|expiry| expiry < keys.now()) {
+            Record::new(keys.version(), self.key, None)
+        } else {
+            Record::of_collection(keys.version(), self.key, collection, expiry)
+        };
+        keys.put(Event::Restore, record);
+        Ok(Outcome::Done)
+    }
+
+    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
+        Some(&mut self.expiry)
+    }
+}

@@ -1,0 +1,263 @@
+//! DBSIZE, RANDOMKEY, KEYS and SCAN. Each reads database 0, unless [`InDatabase`] holds it. The
+//! store goes through the names (`store/walk.rs`).
+
+use crate::commands::collections::{ScanOptions, cursor};
+use crate::commands::prelude::*;
+use crate::types::{Database, ValueType};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[Row] = &[
+    spec("dbsize", 1, READ, NO_KEY, Store(dbsize), "server",
+        "Returns the number of keys in the database.").categories("@keyspace"),
+    spec("randomkey", 1, "readonly", NO_KEY, Store(randomkey), "generic",
+        "Returns a random key name from the database."),
+    spec("keys", 2, "readonly", NO_KEY, Store(keys), "generic",
+        "Returns all key names that match a pattern.")
+        .categories("@keyspace @dangerous").syntax("pattern"),
+    spec("scan", -2, "readonly", NO_KEY, Store(scan), "generic",
+        "Iterates over the key names in the database.")
+        .syntax("cursor [MATCH pattern] [COUNT count] [TYPE type]"),
+];
+
+fn dbsize(_: Args<'_>) -> Parsed<'_> {
+    plain(DbSize)
+}
+
+/// DBSIZE → `Integer`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DbSize;
+
+keys!(DbSize, all);
+encoding!(DbSize = 6 {});
+
+impl<'a> Operation<'a> for DbSize {
+    fn properties(&self) -> Properties {
+        Properties::read(Level::FIRST, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+
+    fn read(&self, keys: &impl Records) -> Ran {
+        Ok(keys.scan(&DbSize.into()))
+    }
+}
+
+fn randomkey(_: Args<'_>) -> Parsed<'_> {
+    plain(RandomKey)
+}
+
+/// RANDOMKEY → `Value` or `Nil`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RandomKey;
+
+keys!(RandomKey, all);
+encoding!(RandomKey = 9 {});
+
+impl<'a> Operation<'a> for RandomKey {
+    fn properties(&self) -> Properties {
+        Properties::read(Level::MEMBERS, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+
+    fn read(&self, keys: &impl Records) -> Ran {
+        Ok(keys.scan(&RandomKey.into()))
+    }
+}
+
+fn keys(args: Args<'_>) -> Parsed<'_> {
+    plain(Keys { pattern: args.at(1) })
+}
+
+/// KEYS → `Names`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Keys<'a> {
+    pub pattern: &'a [u8],
+}
+
+keys!(Keys<'a>, all);
+encoding!(Keys<'a> = 10 { pattern });
+
+impl<'a> Operation<'a> for Keys<'a> {
+    fn properties(&self) -> Properties {
+        Properties::read(Level::MEMBERS, LONG)
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        cost_to_scan(estimate, u64::MAX)
+    }
+
+    fn read(&self, keys: &impl Records) -> Ran {
+        Ok(keys.scan(&self.clone().into()))
+    }
+
+    fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {
+        limits.check_pattern(Some(self.pattern))
+    }
+}
+
+/// The cost of comparing up to `count_max` keys with a pattern.
+pub(super) fn cost_to_scan(estimate: &Estimate<'_, impl Sizes>, count_max: u64) -> Cost {
+    Cost::of_work((estimate.stored.keys().min(count_max) * SCAN_WORK).min(COMMAND_WORK_MAX))
+}
+
+fn scan(args: Args<'_>) -> Parsed<'_> {
+    let cursor = cursor(args.at(1))?;
+    let ScanOptions { pattern, count, only, .. } =
+        ScanOptions::read(args, 2, None).map_err(Reply::error)?;
+    let wanted = only.and_then(ValueType::named);
+    if only.is_some() && wanted.is_none() {
+        // No value has another type.
+        return Err(Reply::of(Outcome::Page(0, Vec::new())));
+    }
+    plain(Scan { cursor, pattern, count, only: wanted })
+}
+
+/// SCAN → `Page`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scan<'a> {
+    /// The slot to go on from.
+    pub cursor: u64,
+    pub pattern: Option<&'a [u8]>,
+    pub count: u64,
+    /// The type of the keys that it returns.
+    pub only: Option<ValueType>,
+}
+
+/// The tags without and with a pattern. The third one and a type may stand before either.
+const SCAN: u8 = 11;
+const SCAN_MATCH: u8 = 12;
+const SCAN_TYPE: u8 = 14;
+
+keys!(Scan<'a>, all);
+opcodes!(Scan<'a> = SCAN, SCAN_MATCH, SCAN_TYPE);
+
+impl<'a> BorrowedForm<'a> for Scan<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.only.iter().for_each(|only| (SCAN_TYPE, *only).encode(out));
+        match self.pattern {
+            None => out.push(SCAN),
+            Some(pattern) => (SCAN_MATCH, pattern).encode(out),
+        }
+        (self.cursor, self.count).encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (only, tag) = match reader.u8("tag")? {
+            SCAN_TYPE => (Some(ValueType::decode(reader)?), reader.u8("tag")?),
+            tag => (None, tag),
+        };
+        let pattern = match tag {
+            SCAN => None,
+            SCAN_MATCH => Some(reader.bytes("pattern")?),
+            _ => return Err(Malformed("scan of a type")),
+        };
+        let (cursor, count) = BorrowedForm::decode(reader)?;
+        Ok(Scan { cursor, pattern, count, only })
+    }
+}
+
+impl<'a> Operation<'a> for Scan<'a> {
+    fn properties(&self) -> Properties {
+        let level = match self.only {
+            None => Level::MEMBERS,
+            Some(ValueType::Collection(Kind::Stream)) => Level::STREAMS,
+            Some(_) => Level::COLLECTIONS,
+        };
+        Properties::read(level, LONG)
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        cost_to_scan(estimate, self.count)
+    }
+
+    fn read(&self, keys: &impl Records) -> Ran {
+        Ok(keys.scan(&self.clone().into()))
+    }
+
+    fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {
+        limits.check_pattern(self.pattern)
+    }
+}
+
+/// One of these reads, or KEYRANGE, in another database than 0. Like all outcomes, its outcome has
+/// keys as clients know them, not their stored names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InDatabase<'a> {
+    pub database: Database,
+    pub read: Box<Command<'a>>,
+}
+
+const IN_DATABASE: u8 = 15;
+
+keys!(InDatabase<'a>, all);
+opcodes!(InDatabase<'a> = IN_DATABASE);
+
+impl<'a> BorrowedForm<'a> for InDatabase<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        (IN_DATABASE, self.database).encode(out);
+        Command::encode(&self.read, out);
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (_tag, database) = <(u8, Database)>::decode(reader)?;
+        // Look before the recursion, which would otherwise be as deep as the bytes are long.
+        if database != Database::ZERO && reader.rest().first() != Some(&IN_DATABASE) {
+            let read = Command::decode(reader)?;
+            if read.reads_database() {
+                return Ok(InDatabase { database, read: Box::new(read) });
+            }
+        }
+        Err(Malformed("read of a database"))
+    }
+}
+
+impl<'a> Operation<'a> for InDatabase<'a> {
+    fn properties(&self) -> Properties {
+        Properties::read(self.read.level().max(Level::DATABASES), LONG)
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        self.read.cost(estimate)
+    }
+
+    fn read(&self, keys: &impl Records) -> Ran {
+        Ok(keys.scan(&self.clone().into()))
+    }
+}
+
+impl<'a> Command<'a> {
+    /// True if it is one of the reads that [`InDatabase`] may hold.
+    pub fn reads_database(&self) -> bool {
+        use Command::*;
+        matches!(self, DbSize(_) | RandomKey(_) | Keys(_) | Scan(_) | KeyRange(_))
+    }
+
+    /// The same read for another database.
+    pub fn in_database(self, database: Database) -> Command<'a> {
+        debug_assert!(self.reads_database());
+        match database {
+            Database::ZERO => self,
+            _ => InDatabase { database, read: Box::new(self) }.into(),
+        }
+    }
+
+    /// The database whose names a read counts or goes through, and that read.
+    pub fn without_database(&self) -> (Database, &Command<'a>) {
+        match self {
+            Command::InDatabase(InDatabase { database, read }) => (*database, read),
+            read => (Database::ZERO, read),
+        }
+    }
+
+    /// True if it goes through the names of the store. Such a read enters the log only as a part of
+    /// a transaction, because no other entry is applied meanwhile.
+    pub fn seeks_names(&self) -> bool {
+        let (_, read) = self.without_database();
+        read.reads_database() && !matches!(read, Command::DbSize(_))
+    }
+}

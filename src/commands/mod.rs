@@ -1,0 +1,83 @@
+//! The commands on data, one folder for each family.
+//!
+//! A file of a family holds all of a command: its row in the table, its parser, and its operation.
+//! An operation is the typed form in which a command travels through the log. It states its bytes,
+//! its feature level, its keys and its cost, and it runs against a [`Keyspace`].
+//!
+//! ```text
+//! Args ─ parser ─▶ Command ─ encode ─▶ log ─ decode ─▶ Command ─ write ─▶ Outcome ─▶ Reply
+//!                     └──────────────────── read ─────────────────────────────┘
+//! ```
+//!
+//! | module | holds |
+//! |---|---|
+//! | `table` | rows, arguments and replies: what a parser needs |
+//! | `operation` | the traits of an operation, its encoding, its cost, and the keyspace |
+//! | `collections` | the traits of an edit and a query of one collection, and those of all types |
+//! | `internal` | operations of the cluster itself, such as transactions; the store runs them |
+//! | all others | a family |
+//!
+//! Several commands may share an operation: INCR, DECR and INCRBY are [`IncrBy`]. The commands on
+//! connections and on the node have none, and are in `protocol`.
+
+// The fields of an operation are the arguments of its command. Those that are not have a comment.
+#![allow(missing_docs, reason = "rustc cannot leave out fields alone")]
+
+mod bitmaps;
+mod collections;
+mod dispatch;
+mod geo;
+mod hashes;
+mod hyperloglog;
+mod internal;
+mod keys;
+mod lists;
+mod operation;
+mod pops;
+mod prelude;
+mod sets;
+mod sort;
+mod sorted_sets;
+mod streams;
+mod strings;
+pub mod table;
+
+pub use operation::*;
+
+// A new operation needs its name here and nowhere else. This list makes `Command`, `Edit` and
+// `Query`, their decoders, and `ROWS`.
+families! {
+    bitmaps { GetBit<'a>, SetBit<'a>, BitCount<'a>, BitPos<'a>, BitOp<'a>, BitField<'a>,
+        BitFieldRo<'a> };
+    collections { EditCollection<'a>, QueryCollection<'a> }
+        edits { Remove<'a> }
+        queries { Len, Range, Random, ScanElements<'a>, Lookup<'a>, LookupEach<'a>, Contains<'a>,
+            ContainsEach<'a> };
+    geo { GeoSearch<'a> };
+    hashes {}
+        edits { HSet<'a>, HIncrBy<'a>, HIncrByFloat<'a>, FieldEdit<'a> }
+        queries { HStrLen<'a>, HTtl<'a> };
+    hyperloglog { PfAdd<'a>, PfCount<'a>, PfMerge<'a>, PfDebug<'a> };
+    internal { Exec<'a>, Watch<'a>, Scripted<'a>, Merge, DeleteExpired<'a>, ChangeMembers,
+        ChangeUser<'a>, Foreign<'a>, Group };
+    keys { Exists<'a>, Type<'a>, Del<'a>, Move<'a>, Expire<'a>, Ttl<'a>, Restore<'a>,
+        DbSize, RandomKey, Keys<'a>, Scan<'a>, KeyRange<'a>, InDatabase<'a>, FlushAll, FlushDb,
+        SwapDb }
+        queries { Dump };
+    lists { LMove<'a> }
+        edits { Push<'a>, Pop, LSet<'a>, LInsert<'a>, LRem<'a>, LTrim }
+        queries { LIndex, LPos<'a> };
+    pops { PopFirst<'a> };
+    sets { SMove<'a>, SetAlgebra<'a>, InterCard<'a> }
+        edits { SAdd<'a>, SPop };
+    sort { Sort<'a> };
+    sorted_sets { SortedSetAlgebra<'a>, ZRangeStore<'a> }
+        edits { ZAdd<'a>, ZPop, ZRemRange<'a> }
+        queries { ZRank<'a>, ZCount<'a>, ZRange<'a> };
+    streams { XRead<'a> }
+        edits { StreamEdit<'a> }
+        queries { StreamQuery<'a> };
+    strings { Get<'a>, MGet<'a>, StrLen<'a>, GetRange<'a>, Digest<'a>, GetDel<'a>, Set<'a>,
+        MSet<'a>, MSetEx<'a>, Append<'a>, SetRange<'a>, IncrBy<'a>, IncrByFloat<'a>, IncrEx<'a>,
+        DelEx<'a>, Lcs<'a> };
+}

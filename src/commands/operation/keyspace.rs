@@ -1,0 +1,163 @@
+//! What the store offers to operations: [`Records`] to those that read, [`Keyspace`] to those that
+//! write.
+
+use super::cost::{ELEMENT_WORK, Headroom};
+use super::event::Event;
+use crate::commands::{Command, Edit};
+use crate::types::{Awaited, Database, Failure, Outcome, Record, UnixTime, Version};
+use crate::values::Collection;
+
+/// Finds the record of a key that exists, unless the given field of it has expired. An error ends
+/// the command.
+pub type Find<'f> = &'f mut dyn FnMut(&[u8], Option<&[u8]>) -> Result<Option<Record>, Failure>;
+
+/// The records that an operation reads.
+pub trait Records {
+    /// Keys that expire before this time are gone.
+    fn now(&self) -> UnixTime;
+
+    /// Fields that expire before this time are gone. A reader beside the writer must ask while it
+    /// sees the record, so that both are of one point in time.
+    fn time_of_fields(&self) -> UnixTime;
+
+    /// Calls `see` with the record of `key`, if the key exists. Writers may wait meanwhile, so long
+    /// work needs [`Records::find`].
+    fn see<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T;
+
+    /// Calls `see` with the record of each key in turn, all of one point in time.
+    fn see_all(&self, keys: &[&[u8]], see: impl FnMut(Option<&Record>));
+
+    /// Calls `read`, which learns its keys from values, with records of one point in time. It may
+    /// be called twice. All keys are in the database of `first`, or with `in_one_slot` in its slot.
+    fn see_dependent(
+        &self,
+        first: &[u8],
+        in_one_slot: bool,
+        read: &dyn Fn(Find<'_>) -> Result<Outcome, Failure>,
+    ) -> Result<Outcome, Failure>;
+
+    /// The outcome of a command that counts or goes through the names of a database.
+    fn scan(&self, command: &Command<'_>) -> Outcome;
+
+    /// The states of keys, for WATCH.
+    fn states(&self, keys: &[&[u8]]) -> Outcome;
+
+    /// A random number. It differs between replicas, so no write may use it.
+    fn random(&self) -> u64;
+
+    /// The memory that the result of a read may take.
+    fn headroom(&self) -> Headroom;
+
+    /// The record of a key that exists.
+    fn find(&self, key: &[u8]) -> Option<Record> {
+        self.see(key, |held| held.cloned())
+    }
+
+    /// The records of keys, all of one point in time.
+    fn find_all(&self, keys: &[&[u8]]) -> Vec<Option<Record>> {
+        let mut found = Vec::with_capacity(keys.len());
+        self.see_all(keys, |held| found.push(held.cloned()));
+        found
+    }
+
+    /// The record of a key that exists, which must hold a string.
+    fn find_string(&self, key: &[u8]) -> Result<Option<Record>, Failure> {
+        match self.find(key) {
+            Some(held) if !held.is_text() => Err(Failure::WrongType),
+            held => Ok(held),
+        }
+    }
+}
+
+/// The records that the one writer changes. Nothing else changes them while an operation runs.
+pub trait Keyspace: Records {
+    /// The version of new records.
+    fn version(&self) -> Version;
+
+    /// Puts a record. Returns the old one if the key existed.
+    fn put(&mut self, event: Event, record: Record) -> Option<Record>;
+
+    /// Puts records atomically. Returns how many of their keys existed.
+    fn put_all(&mut self, event: Event, records: Vec<Record>) -> i64;
+
+    /// Makes all changes of `work` atomic for every reader.
+    fn atomically<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T;
+
+    /// Changes one collection, in place if it is large. A missing key is an empty collection, and
+    /// an empty collection is deleted.
+    fn edit(&mut self, key: &[u8], edit: &Edit<'_>) -> Result<Outcome, Failure>;
+
+    /// Prepares the record of a string for a change: in a transaction, the new version of a long
+    /// string shares its unchanged bytes with the old one.
+    fn before_change(&mut self, held: Record) -> Record;
+
+    /// A record that shares the value of `held`. With `is_copy` the old record stays too.
+    fn share(
+        &mut self,
+        held: Record,
+        key: &[u8],
+        expiry: Option<UnixTime>,
+        is_copy: bool,
+    ) -> Record;
+
+    /// Deletes all keys of a database, or of all databases.
+    fn flush(&mut self, database: Option<Database>);
+
+    /// Exchanges the keys of two databases.
+    fn swap(&mut self, one: Database, other: Database) -> Outcome;
+
+    /// The memory that the result of a write may take.
+    fn write_headroom(&self) -> Headroom;
+
+    /// Counts work that was done, so that a snapshot comes before a replay would take long.
+    fn count_work(&self, work: u64);
+
+    /// Counts the bytes of a value that was built, so that the writer frees as much as it builds.
+    fn count_built(&mut self, bytes: u64);
+
+    /// Notes what a pop has found, so that waiting clients at all nodes take turns. `attempts` has
+    /// each key, what was awaited there, and true if the key has given elements.
+    fn note_pop<'k>(
+        &mut self,
+        outcome: &Outcome,
+        attempts: impl Iterator<Item = (&'k [u8], Awaited, bool)>,
+    );
+
+    /// The record of a new string. An expiry in the past makes it a deletion.
+    fn string(&self, key: &[u8], value: &[u8], expiry: Option<UnixTime>) -> Record {
+        let is_live = expiry.is_none_or(|expiry| self.now() <= expiry);
+        Record::expiring(self.version(), key, is_live.then_some(value), expiry)
+    }
+
+    /// Deletes keys atomically. Returns how many existed.
+    fn delete(&mut self, keys: &[&[u8]]) -> i64 {
+        // A missing key gets a tombstone too: an older eventual write may still be on its way.
+        let tombstones = keys.iter().map(|key| Record::new(self.version(), key, None)).collect();
+        self.put_all(Event::Delete, tombstones)
+    }
+
+    /// Replaces the value of a key by a new collection. The outcome is the number of its elements.
+    fn store(&mut self, event: &'static str, key: &[u8], collection: Collection) -> Outcome {
+        let (kind, count) = (collection.as_ref().kind(), collection.as_ref().count());
+        self.count_work(count as u64 * (ELEMENT_WORK / 2) + collection.as_ref().len() as u64);
+        self.count_built(collection.as_ref().weight() as u64);
+        // An empty result deletes the key, and Redis announces only that.
+        let event = if count == 0 { Event::Delete } else { Event::Collection(kind, event) };
+        if count > 0 || self.find(key).is_some() {
+            self.put(event, Record::of_collection(self.version(), key, collection, None));
+        }
+        Outcome::Integer(count as i64)
+    }
+}
+
+/// The same record, unless it is a hash whose `field` has expired at `time`.
+pub fn unless_expired(
+    held: Option<&Record>,
+    field: Option<&[u8]>,
+    time: UnixTime,
+) -> Option<Record> {
+    let has_expired = |held: &Record| {
+        field.zip(held.timed_hash()).is_some_and(|(field, hash)| hash.is_expired(field, time.0))
+    };
+    held.filter(|held| !has_expired(held)).cloned()
+}

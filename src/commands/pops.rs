@@ -1,0 +1,188 @@
+//! The pops from the first of several keys that has elements: LMPOP, ZMPOP, and the blocking BLPOP,
+//! BRPOP, BLMPOP, BZPOPMIN, BZPOPMAX and BZMPOP. The session lets these wait, except in a
+//! transaction or a script.
+
+use super::collections::*;
+use super::lists::Pop;
+use super::prelude::*;
+use super::sorted_sets::ZPop;
+use crate::types::{Awaited, Database};
+use crate::values::Score;
+
+pub(super) const ROWS: &[&[Row]] = &[POPS];
+
+#[rustfmt::skip]
+const POPS: &[Row] = &[
+    spec("lmpop", -4, "write movablekeys", &[counted(1, "RW access delete")], Store(lmpop),
+        "list", "Takes elements from the first list that has any.")
+        .syntax("numkeys key... <LEFT|RIGHT> [COUNT count]"),
+    spec("blpop", -3, "write blocking", &[range(1, -2, 1, "RW access delete")],
+        Store(blpop), "list",
+        "Takes the first element of the first list that has any. Waits until one has.")
+        .syntax("key... timeout=double").waits_for(-1),
+    spec("brpop", -3, "write blocking", &[range(1, -2, 1, "RW access delete")],
+        Store(brpop), "list",
+        "Takes the last element of the first list that has any. Waits until one has.")
+        .syntax("key... timeout=double").waits_for(-1),
+    spec("blmpop", -5, "write blocking movablekeys", &[counted(2, "RW access delete")],
+        Store(blmpop), "list",
+        "Takes elements from the first list that has any. Waits until one has.")
+        .syntax("timeout=double numkeys key... <LEFT|RIGHT> [COUNT count]").waits_for(1),
+    spec("zmpop", -4, "write movablekeys", &[counted(1, "RW access delete")],
+        Store(zmpop), "sorted-set",
+        "Takes members from an end of the first sorted set that has any.")
+        .syntax("numkeys key... <MIN|MAX> [COUNT count]"),
+    spec("bzpopmin", -3, "write blocking fast", &[range(1, -2, 1, "RW access delete")],
+        Store(bzpopmin), "sorted-set",
+        "Takes the lowest member of the first sorted set that has any. Waits until one has.")
+        .syntax("key... timeout=double").waits_for(-1),
+    spec("bzpopmax", -3, "write blocking fast", &[range(1, -2, 1, "RW access delete")],
+        Store(bzpopmax), "sorted-set",
+        "Takes the highest member of the first sorted set that has any. Waits until one has.")
+        .syntax("key... timeout=double").waits_for(-1),
+    spec("bzmpop", -5, "write blocking movablekeys", &[counted(2, "RW access delete")],
+        Store(bzmpop), "sorted-set",
+        "Takes members from the first sorted set that has any. Waits until one has.")
+        .syntax("timeout=double numkeys key... <MIN|MAX> [COUNT count]").waits_for(1),
+];
+
+fn lmpop(args: Args<'_>) -> Parsed<'_> {
+    pop_many(args, 1, Kind::List)
+}
+
+fn zmpop(args: Args<'_>) -> Parsed<'_> {
+    pop_many(args, 1, Kind::SortedSet)
+}
+
+fn blmpop(args: Args<'_>) -> Parsed<'_> {
+    let parsed = pop_many(args, 2, Kind::List)?;
+    timeout_in_seconds(args.at(1)).map(|_| parsed)
+}
+
+fn bzmpop(args: Args<'_>) -> Parsed<'_> {
+    let parsed = pop_many(args, 2, Kind::SortedSet)?;
+    timeout_in_seconds(args.at(1)).map(|_| parsed)
+}
+
+/// Parses `numkeys key … <end> [COUNT count]` from word `at` on.
+fn pop_many(args: Args<'_>, at: usize, kind: Kind) -> Parsed<'_> {
+    let numkeys = at_least(1, args.at(at), "ERR numkeys should be greater than 0")?;
+    let after = usize::try_from(numkeys).ok().and_then(|numkeys| numkeys.checked_add(at + 1));
+    let after = after.filter(|&after| after < args.count()).ok_or_else(syntax_error)?;
+    let ends = if kind == Kind::List { ["left", "right"] } else { ["min", "max"] };
+    let end = match ends.map(|name| args.is(after, name)) {
+        [true, _] => End::Left,
+        [_, true] => End::Right,
+        _ => return Err(syntax_error()),
+    };
+    let mut count = None;
+    for index in (after + 1..args.count()).step_by(2) {
+        let value = args.rest(index + 1).next().filter(|_| args.is(index, "count"));
+        let value = value.filter(|_| count.is_none()).ok_or_else(syntax_error)?;
+        count = Some(at_least(1, value, "ERR count should be greater than 0")?);
+    }
+    let keys = args.rest(at + 1).take(after - at - 1).collect();
+    formatted(PopFirst { kind, keys, end, count: count.unwrap_or(1) }, nil_as_array)
+}
+
+fn blpop(args: Args<'_>) -> Parsed<'_> {
+    pop_one(args, Kind::List, End::Left)
+}
+
+fn brpop(args: Args<'_>) -> Parsed<'_> {
+    pop_one(args, Kind::List, End::Right)
+}
+
+fn bzpopmin(args: Args<'_>) -> Parsed<'_> {
+    pop_one(args, Kind::SortedSet, End::Left)
+}
+
+fn bzpopmax(args: Args<'_>) -> Parsed<'_> {
+    pop_one(args, Kind::SortedSet, End::Right)
+}
+
+/// Parses `key … timeout`.
+fn pop_one(args: Args<'_>, kind: Kind, end: End) -> Parsed<'_> {
+    let last = args.count() - 1;
+    timeout_in_seconds(args.at(last))?;
+    formatted(PopFirst { kind, keys: args.rest(1).take(last - 1).collect(), end, count: 1 }, flat)
+}
+
+/// The key and its element in one array, with the score of a member.
+fn flat(outcome: Outcome) -> Reply {
+    let Outcome::All(parts) = outcome else { return nil_as_array(outcome) };
+    let mut items = Vec::new();
+    for part in parts {
+        match part {
+            Outcome::Value(key) => items.push(Reply::Bulk(key)),
+            Outcome::Elements(elements) => {
+                for entry in elements.entries() {
+                    items.push(Reply::bulk(entry.first));
+                    if elements.shown == Shown::Nested {
+                        items.push(Reply::Double(Score::unpack(entry.second)));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    Reply::Array(items)
+}
+
+/// Pops from the first key that exists → `All`: that key, and its `Elements`. Otherwise `Nil`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PopFirst<'a> {
+    pub kind: Kind,
+    pub keys: Vec<&'a [u8]>,
+    pub end: End,
+    pub count: u64,
+}
+
+keys!(PopFirst<'a> { keys });
+encoding!(PopFirst<'a> = MULTI_KEY {} 0 { kind as no_stream, keys, end, count });
+
+impl<'a> Operation<'a> for PopFirst<'a> {
+    fn properties(&self) -> Properties {
+        Properties::write(Level::COLLECTIONS, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        let first = self.keys.iter().copied().find(|key| keys.find(key).is_some());
+        let outcome = first.map_or(Ok(Outcome::Nil), |key| self.pop(keys, key))?;
+        let attempt = |&key| (key, Awaited::Elements(self.kind), first == Some(key));
+        keys.note_pop(&outcome, self.keys.iter().map(attempt));
+        Ok(outcome)
+    }
+
+    fn blocking(&self) -> Blocking<'a> {
+        let keys = self.keys.iter().map(|key| (*key, Awaited::Elements(self.kind))).collect();
+        Blocking { keys, count: self.count }
+    }
+}
+
+impl PopFirst<'_> {
+    fn pop(&self, keys: &mut impl Keyspace, key: &[u8]) -> Ran {
+        keys.see(key, |held| of_kind(held, self.kind).map(drop))?;
+        let popped = match keys.edit(key, &self.edit()) {
+            Ok(Outcome::Elements(popped)) if self.kind == Kind::SortedSet => {
+                Outcome::Elements(Elements { shown: Shown::Nested, ..popped })
+            }
+            popped => popped.unwrap_or_else(Outcome::Failed),
+        };
+        Ok(Outcome::All(vec![Outcome::string(Database::split(key).1), popped]))
+    }
+
+    /// The edit that pops from one of its keys.
+    fn edit(&self) -> Edit<'static> {
+        let (end, count) = (self.end, Some(self.count));
+        if self.kind == Kind::SortedSet {
+            ZPop { end, count }.into()
+        } else {
+            Pop { end, count }.into()
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! SORT and SORT_RO.
+
+use super::options::{KeyPattern, SortOptions};
+use super::sorter::{BYTES_MAX, STEPS_MAX, Sorter, sort_bytes};
+use crate::commands::collections::Limit;
+use crate::commands::operation::Find;
+use crate::commands::prelude::*;
+use crate::types::Database;
+use crate::types::groups::tag_of;
+
+const SORTS: &str = "@set @sortedset @list @dangerous";
+
+const STORE: OptionValue = OptionValue {
+    name: "store",
+    from: 2,
+    values: &[("by", 1), ("get", 1), ("limit", 2), ("store", 1)],
+};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[Row] = &[
+    spec("sort", -2, "write denyoom movablekeys",
+        &[key(1, "RO access"), behind(STORE, "OW update")], Store(sort), "generic",
+        "Sorts the elements of a list, a set or a sorted set.")
+        .categories(SORTS)
+        .syntax("key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA] \
+            [STORE destination]"),
+    spec("sort_ro", -2, "readonly movablekeys", &[key(1, "RO access")], Store(sort_ro),
+        "generic", "Returns the sorted elements of a list, a set or a sorted set.")
+        .categories(SORTS)
+        .syntax("key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA]"),
+];
+
+fn sort(args: Args<'_>) -> Parsed<'_> {
+    parse(args, true)
+}
+
+fn sort_ro(args: Args<'_>) -> Parsed<'_> {
+    parse(args, false)
+}
+
+fn parse(args: Args<'_>, may_store: bool) -> Parsed<'_> {
+    let (mut sort, mut to, mut at) = (SortOptions::default(), None, 2);
+    while at < args.count() {
+        let is = |option, values| args.is(at, option) && at + values < args.count();
+        at += if is("asc", 0) || is("desc", 0) {
+            sort.is_reversed = is("desc", 0);
+            1
+        } else if is("alpha", 0) {
+            sort.is_alpha = true;
+            1
+        } else if is("limit", 2) {
+            let (skip, take) = (integer(args.at(at + 1))?, integer(args.at(at + 2))?);
+            sort.limit = Limit { skip: skip.max(0).cast_unsigned(), take: take.try_into().ok() };
+            3
+        } else if is("by", 1) {
+            // As in Redis, no later pattern undoes one that sorts nothing.
+            sort.by = if sort.keeps_order() { sort.by } else { Some(args.at(at + 1)) };
+            2
+        } else if is("get", 1) {
+            sort.gets.push(args.at(at + 1));
+            2
+        } else if is("store", 1) && may_store {
+            to = Some(args.at(at + 1));
+            2
+        } else {
+            return Err(syntax_error());
+        };
+    }
+    plain(Sort { key: args.at(1), to, options: Box::new(sort) })
+}
+
+/// SORT → `Names`, or with GET `Values`. With STORE → `Integer`, the length of the list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sort<'a> {
+    pub key: &'a [u8],
+    pub to: Option<&'a [u8]>,
+    pub options: Box<SortOptions<'a>>,
+}
+
+keys!(Sort<'a> { key, to } all if Sort::reaches_all_slots);
+encoding!(Sort<'a> = COMPUTED { key as one_key, to as list_of_one } 0 { options });
+
+impl<'a> Operation<'a> for Sort<'a> {
+    fn properties(&self) -> Properties {
+        match self.to {
+            Some(_) => Properties::write(Level::STREAMS, STORES),
+            None => Properties::read(Level::STREAMS, LONG),
+        }
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        let (all, gets) = (estimate.size(self.key), self.options.gets.len() as u64);
+        let taken = all.count.min(self.options.limit.take.unwrap_or(all.count));
+        // Even BY nosort sorts a set. Of another type it only visits the part that it takes.
+        let sorted = if self.options.keeps_order() { taken.max(all.count / 8) } else { all.count };
+        let steps = sorted.saturating_add(taken.saturating_mul(gets));
+        // The sorter bounds its work, so only a transaction with several long SORTs is refused.
+        let work = steps.saturating_mul(ELEMENT_WORK + all.len / all.count.max(1));
+        let work = work.min(COMMAND_WORK_MAX);
+        let Some(to) = self.to else { return Cost::of_work(work) };
+        let count = taken.saturating_mul(gets.max(1)).min(STEPS_MAX as u64);
+        // The keys that patterns name are known only once the elements are read.
+        let len = if self.has_patterns() { u64::MAX } else { all.len.saturating_mul(gets.max(1)) };
+        let len = len.min(BYTES_MAX as u64);
+        let stored = estimate.store(to, Kind::List, Size { len, count, weight: 0 });
+        Cost { work, scratch: sort_bytes(2 * (all.count + count), all.len + len), ..stored }
+    }
+
+    fn read(&self, keys: &impl Records) -> Ran {
+        let headroom = keys.headroom();
+        if self.has_patterns() {
+            let in_one_slot = !self.reaches_all_slots();
+            return keys.see_dependent(self.key, in_one_slot, &|find| self.sorted(headroom, find));
+        }
+        self.sorted(headroom, &mut |name, field| Ok(find_live(keys, name, field)))
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        let to = self.to.expect("only a command with a destination writes");
+        let find: Find<'_> = &mut |name, field| Ok(find_live(&*keys, name, field));
+        let mut sorter = Sorter::new(self.key, keys.write_headroom(), find);
+        let mut list = Collection::new(Kind::List);
+        // A missing value becomes an empty element.
+        for (index, value) in sorter.result(self.key, &self.options)?.iter().enumerate() {
+            list.insert(index, &value.as_ref().map(Value::content).unwrap_or_default().join());
+        }
+        // The command may have visited many more elements than the result has.
+        keys.count_work(sorter.steps_taken() as u64 * (ELEMENT_WORK / 2));
+        Ok(keys.store("sortstore", to, list))
+    }
+
+    fn destination(&self) -> Option<&'a [u8]> {
+        self.to
+    }
+}
+
+impl<'a> Sort<'a> {
+    /// The patterns that name keys.
+    pub fn patterns(&self) -> impl Iterator<Item = KeyPattern<'a>> {
+        self.options.by.iter().chain(&self.options.gets).copied().filter_map(KeyPattern::of)
+    }
+
+    /// True if it reads keys that it does not name.
+    pub fn has_patterns(&self) -> bool {
+        self.patterns().next().is_some()
+    }
+
+    /// The outcome without STORE, with the records that `find` returns.
+    pub fn sorted(&self, headroom: Headroom, find: Find<'_>) -> Ran {
+        let values = Sorter::new(self.key, headroom, find).result(self.key, &self.options)?;
+        if self.options.gets.is_empty() {
+            return Ok(Outcome::Names(values.into_iter().flatten().collect()));
+        }
+        Ok(Outcome::Values(values))
+    }
+
+    /// True if a pattern lacks the hash tag of the sorted key.
+    fn reaches_all_slots(&self) -> bool {
+        let (_, key) = Database::split(self.key);
+        let tag = tag_of(key).unwrap_or(key);
+        self.patterns().any(|pattern| tag_of(pattern.before) != Some(tag))
+    }
+}
+
+/// The record of a key that exists, unless the wanted field of it has expired.
+fn find_live(keys: &impl Records, key: &[u8], field: Option<&[u8]>) -> Option<Record> {
+    keys.see(key, |held| unless_expired(held, field, keys.time_of_fields()))
+}

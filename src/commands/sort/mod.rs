@@ -1,0 +1,10 @@
+//! Sorting the elements of a list, a set or a sorted set.
+
+mod command;
+mod options;
+mod sorter;
+
+pub use command::Sort;
+pub use options::{KeyPattern, SortOptions};
+
+pub(super) const ROWS: &[&[super::table::Row]] = &[command::ROWS];

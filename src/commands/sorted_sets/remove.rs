@@ -1,0 +1,151 @@
+//! ZREM, ZPOPMIN, ZPOPMAX, ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
+
+use super::member_range::MemberRange;
+use crate::commands::collections::*;
+use crate::commands::prelude::*;
+use crate::values::Score;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[Row] = &[
+    spec("zrem", -3, "write fast", &[key(1, "RW delete")], Store(zrem), "sorted-set",
+        "Removes members from a sorted set, and the key with the last one.")
+        .syntax("key member..."),
+    spec("zpopmin", -2, "write fast", &[key(1, "RW access delete")], Store(zpopmin),
+        "sorted-set", "Takes the members with the lowest scores.").syntax("key [count]"),
+    spec("zpopmax", -2, "write fast", &[key(1, "RW access delete")], Store(zpopmax),
+        "sorted-set", "Takes the members with the highest scores.").syntax("key [count]"),
+    spec("zremrangebyrank", 4, "write", &[key(1, "RW delete")], Store(zremrangebyrank),
+        "sorted-set", "Removes the members in a range of ranks.").syntax("key start stop"),
+    spec("zremrangebyscore", 4, "write", &[key(1, "RW delete")],
+        Store(zremrangebyscore), "sorted-set",
+        "Removes the members with a score in a range.").syntax("key min=double max=double"),
+    spec("zremrangebylex", 4, "write", &[key(1, "RW delete")], Store(zremrangebylex),
+        "sorted-set", "Removes the members in a range of names.").syntax("key min max"),
+];
+
+fn zrem(args: Args<'_>) -> Parsed<'_> {
+    edit(args, Remove { kind: Kind::SortedSet, names: args.rest(2).collect() })
+}
+
+fn zpopmin(args: Args<'_>) -> Parsed<'_> {
+    edit(args, ZPop { end: End::Left, count: optional_count(args, syntax_error)? })
+}
+
+fn zpopmax(args: Args<'_>) -> Parsed<'_> {
+    edit(args, ZPop { end: End::Right, count: optional_count(args, syntax_error)? })
+}
+
+/// Takes members from an end → `Elements`; without a count at most one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ZPop {
+    pub end: End,
+    pub count: Option<u64>,
+}
+
+encoding!(ZPop = 13 { end, count });
+
+impl<'a> CollectionEdit<'a> for ZPop {
+    fn properties(&self) -> EditProperties {
+        let is_bulk = is_bulk_pop(self.count);
+        EditProperties { kind: Kind::SortedSet, level: Level::COLLECTIONS, flags: CHEAP, is_bulk }
+    }
+
+    fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        estimate.may_remove(key)
+    }
+
+    fn apply(&self, set: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
+        let len = set.as_ref().count();
+        let wanted = count_to_pop(self.count, len);
+        let shown = if self.count.is_some() { Shown::Pairs } else { Shown::Flat };
+        if wanted == 0 {
+            return Ok(Edited::nothing(Outcome::Elements(Elements::none(shown))));
+        }
+        let (start, event) = match self.end {
+            End::Left => (0, "zpopmin"),
+            End::Right => (len - wanted, "zpopmax"),
+        };
+        let held = set.as_ref().from(start);
+        let popped = listed(Kind::SortedSet, &mut held.take(wanted), shown, self.end == End::Right);
+        set.remove_ranks(start..start + wanted, &mut |_| {});
+        Ok(Edited::new(event, popped))
+    }
+
+    fn propagate(&self, changed: CollectionRef<'_>, outcome: &Outcome, out: &mut Vec<u8>) {
+        Remove::propagate_pop(changed, outcome, out);
+    }
+
+    fn aim(&self) -> Aim<'a> {
+        self.end.aim()
+    }
+}
+
+fn zremrangebyrank(args: Args<'_>) -> Parsed<'_> {
+    edit(args, ZRemRange { range: MemberRange::by_rank(args.at(2), args.at(3))?.into() })
+}
+
+fn zremrangebyscore(args: Args<'_>) -> Parsed<'_> {
+    edit(args, ZRemRange { range: MemberRange::by_score(args.at(2), args.at(3))?.into() })
+}
+
+fn zremrangebylex(args: Args<'_>) -> Parsed<'_> {
+    edit(args, ZRemRange { range: MemberRange::by_name(args.at(2), args.at(3))?.into() })
+}
+
+/// Removes the members in a range → `Integer`, their number.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ZRemRange<'a> {
+    pub range: Box<MemberRange<'a>>,
+}
+
+encoding!(ZRemRange<'a> = 14 { range });
+
+impl<'a> CollectionEdit<'a> for ZRemRange<'a> {
+    fn properties(&self) -> EditProperties {
+        let kind = Kind::SortedSet;
+        EditProperties { kind, level: Level::COLLECTIONS, flags: CHEAP, is_bulk: true }
+    }
+
+    fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        estimate.may_remove(key)
+    }
+
+    fn apply(&self, set: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
+        let ranks = self.range.ranks(set.as_ref(), false);
+        let removed = ranks.len();
+        set.remove_ranks(ranks, &mut |_| {});
+        let event = match *self.range {
+            MemberRange::Ranks(..) => "zremrangebyrank",
+            MemberRange::Scores(..) => "zremrangebyscore",
+            MemberRange::Names(..) => "zremrangebylex",
+        };
+        Ok(Edited::count(event, removed))
+    }
+
+    fn propagate(&self, _: CollectionRef<'_>, _: &Outcome, out: &mut Vec<u8>) {
+        self.encode(out);
+    }
+
+    fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>> {
+        let score = |(score, is_exclusive): (Score, bool)| {
+            format!("{}{score}", if is_exclusive { "(" } else { "" })
+        };
+        let name = |bound: NameBound<'_>| match bound {
+            NameBound::Lowest => b"-".to_vec(),
+            NameBound::Highest => b"+".to_vec(),
+            NameBound::At(name, true) => [&b"("[..], name].concat(),
+            NameBound::At(name, false) => [&b"["[..], name].concat(),
+        };
+        Some(match *self.range {
+            MemberRange::Ranks(start, end) => {
+                Words::new("ZREMRANGEBYRANK", key).text(start).text(end)
+            }
+            MemberRange::Scores(min, max) => {
+                Words::new("ZREMRANGEBYSCORE", key).text(score(min)).text(score(max))
+            }
+            MemberRange::Names(min, max) => {
+                Words::new("ZREMRANGEBYLEX", key).all([name(min), name(max)])
+            }
+        })
+    }
+}

@@ -1,0 +1,184 @@
+//! A change of one stream.
+
+use super::outcomes::{Answer, ran};
+use super::{StreamChange, each_change};
+use crate::commands::collections::{CollectionEdit, EditContext, EditProperties, Edited, Words};
+use crate::commands::prelude::*;
+use crate::values::{Head, Step, StreamMut, StreamRef};
+
+/// A command returns no further entry once its entries have this weight. They are copied while the
+/// log waits, and XCLAIM can name one long entry a million times.
+pub const REPLY_BUDGET: u64 = 64 << 20;
+
+/// The most bytes that a stream's head, a group or a consumer takes beside its names.
+pub const ROW_BYTES: u64 = 256;
+
+/// A command in a [`StreamChange`]. The methods are those of [`CollectionEdit`].
+pub trait ChangesStream<'a> {
+    /// Its cost flags, and whether it is a bulk edit: [`short`], [`bulk`] or [`bulk_if`].
+    fn properties(&self) -> EditProperties;
+
+    /// An upper bound of its cost at `key`.
+    fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost;
+
+    /// Changes the stream. All checks come before the first change.
+    fn apply(&self, editor: &mut Editor<'_>) -> Answer;
+
+    /// The work for each row that it adds or removes. Most rows come and go side by side.
+    fn element_work(&self) -> u64 {
+        4 * SCAN_WORK
+    }
+
+    /// Takes over the settings of the node that proposes it.
+    fn configure(&mut self, _node: &dyn NodeSettings) {}
+}
+
+/// The properties of a change that touches few rows.
+pub fn short(flags: CostFlags) -> EditProperties {
+    bulk_if(false, flags)
+}
+
+/// The properties of a change that may touch so many rows that no reader may wait for it.
+pub fn bulk(flags: CostFlags) -> EditProperties {
+    bulk_if(true, flags)
+}
+
+/// The properties of a change whose arguments decide between [`bulk`] and [`short`].
+pub fn bulk_if(is_bulk: bool, flags: CostFlags) -> EditProperties {
+    EditProperties { kind: Kind::Stream, level: Level::STREAMS, flags, is_bulk }
+}
+
+/// The size of one row with `len` bytes of names or values.
+pub fn row_size(len: usize) -> Size {
+    Size::of_elements(Kind::Stream, 1, len as u64 + ROW_BYTES)
+}
+
+/// Parses to a change of the stream at `key`.
+pub fn change<'a>(key: &'a [u8], change: impl Into<StreamChange<'a>>) -> Parsed<'a> {
+    plain(Edit::from(StreamEdit::new(change)).at(key))
+}
+
+/// A change of a stream at a time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamEdit<'a> {
+    /// `None` for the time of the log. The effects of a script keep the time that it has seen.
+    pub at: Option<UnixTime>,
+    pub change: Box<StreamChange<'a>>,
+}
+
+encoding!(StreamEdit<'a> = 32 { at, change });
+
+impl<'a> StreamEdit<'a> {
+    /// This change at the time of the log.
+    pub fn new(change: impl Into<StreamChange<'a>>) -> StreamEdit<'a> {
+        StreamEdit { at: None, change: Box::new(change.into()) }
+    }
+}
+
+impl<'a> CollectionEdit<'a> for StreamEdit<'a> {
+    fn properties(&self) -> EditProperties {
+        each_change!(&*self.change, it => it.properties())
+    }
+
+    fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        each_change!(&*self.change, it => it.cost(key, estimate))
+    }
+
+    fn apply(&self, stream: &mut Collection, context: EditContext<'_>) -> Result<Edited, Failure> {
+        let (stream, now) = (stream.stream_mut(), self.at.unwrap_or(context.now).0);
+        let mut editor =
+            Editor { stream, context, now, event: None, budget: REPLY_BUDGET, visited: 0 };
+        let outcome = ran(each_change!(&*self.change, it => it.apply(&mut editor)))?;
+        // Without a step, a reader of CHANGES would take the whole stream as new.
+        let has_no_step = editor.context.propagated.as_ref().is_some_and(|steps| steps.is_empty());
+        if editor.event.is_some() && has_no_step {
+            let head = editor.held().head();
+            editor.propagate(|| Step::of_head(&head));
+        }
+        Ok(Edited { outcome, event: editor.event, work: editor.visited as u64 * ELEMENT_WORK })
+    }
+
+    /// The [`Editor`] has propagated each step while it took it.
+    fn propagate(&self, _: CollectionRef<'_>, _: &Outcome, _: &mut Vec<u8>) {}
+
+    fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>> {
+        let StreamChange::StreamStep(propagated) = &*self.change else { return None };
+        Some(Words(propagated.step.command(key)))
+    }
+
+    fn element_work(&self) -> u64 {
+        each_change!(&*self.change, it => it.element_work())
+    }
+
+    fn configure(&mut self, node: &dyn NodeSettings) {
+        each_change!(&mut *self.change, it => it.configure(node));
+    }
+
+    fn fix_time(&mut self, now: UnixTime) {
+        self.at = Some(now);
+    }
+}
+
+/// A stream while a command changes it. It has no rows if its key does not exist.
+pub struct Editor<'e> {
+    pub stream: StreamMut<'e>,
+    pub context: EditContext<'e>,
+    /// The time of the change, in milliseconds.
+    pub now: u64,
+    /// Redis's keyspace event; `None` while the stream is unchanged.
+    pub event: Option<&'static str>,
+    /// What is left of [`REPLY_BUDGET`].
+    pub budget: u64,
+    /// The entries and pending entries that the command has touched without naming them.
+    pub visited: usize,
+}
+
+impl Editor<'_> {
+    /// The stream as it is now.
+    pub fn held(&self) -> StreamRef<'_> {
+        self.stream.as_ref()
+    }
+
+    /// The head of a stream that must exist.
+    pub fn existing_head(&self) -> Result<Head, Outcome> {
+        let held = self.held();
+        held.exists().then(|| held.head()).ok_or(Outcome::Failed(Failure::NoSuchKey))
+    }
+
+    /// Takes a step, and propagates it.
+    pub fn take(&mut self, event: &'static str, step: Step<'_>) {
+        self.stream.take(&step, self.now);
+        self.event = Some(event);
+        self.propagate(|| step);
+    }
+
+    /// Propagates a step that has been taken, if CHANGES has a reader.
+    pub fn propagate<'s>(&mut self, step: impl FnOnce() -> Step<'s>) {
+        if let Some(steps) = &mut self.context.propagated {
+            StreamEdit::new(StreamStep { step: step() }).encode(steps);
+        }
+    }
+}
+
+/// A propagated step → `Done`. Only CHANGES holds these: no client sends one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamStep<'a> {
+    pub step: Step<'a>,
+}
+
+encoding!(StreamStep<'a> = 16 { step });
+
+impl<'a> ChangesStream<'a> for StreamStep<'a> {
+    fn properties(&self) -> EditProperties {
+        bulk(CHEAP)
+    }
+
+    fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        estimate.add(key, Kind::Stream, row_size(0))
+    }
+
+    fn apply(&self, editor: &mut Editor<'_>) -> Answer {
+        editor.take("xstep", self.step.clone());
+        Ok(Outcome::Done)
+    }
+}

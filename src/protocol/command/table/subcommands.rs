@@ -1,0 +1,103 @@
+//! Rows of the families COMMAND, CONFIG, HOTKEYS, LATENCY, MEMORY and SLOWLOG.
+
+use super::{ABOUT, ADMIN, NO_KEY};
+use crate::commands::table::{ShownKeys, spec};
+use crate::protocol::command::spec::{CommandSpec, Handler};
+use crate::protocol::command::{admin, catalog as cat, hot_keys};
+use Handler::{Catalog, Session};
+
+const HELP: &str = "Returns helpful text about the different subcommands.";
+const CONNECTION: &str = "@connection";
+
+#[rustfmt::skip]
+pub static COMMAND: &[CommandSpec] = &[
+    spec("command|count", 2, ABOUT, NO_KEY, Catalog(cat::command_count), "server",
+        "Returns a count of commands.").categories(CONNECTION),
+    spec("command|docs", -2, ABOUT, NO_KEY, Catalog(cat::command_docs), "server",
+        "Returns documentary information about one, multiple or all commands.")
+        .categories(CONNECTION).syntax("[command-name...]"),
+    spec("command|getkeys", -4, ABOUT, NO_KEY, Catalog(cat::command_getkeys), "server",
+        "Returns the keys of a full command.").categories(CONNECTION).syntax("command arg..."),
+    spec("command|getkeysandflags", -4, ABOUT, NO_KEY, Catalog(cat::command_getkeysandflags),
+        "server", "Returns the keys of a full command, and its access to them.")
+        .categories(CONNECTION).syntax("command arg..."),
+    spec("command|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "server", HELP)
+        .categories(CONNECTION),
+    spec("command|info", -2, ABOUT, NO_KEY, Catalog(cat::command_info), "server",
+        "Returns information about one, multiple or all commands.")
+        .categories(CONNECTION).syntax("[command-name...]"),
+    spec("command|list", -2, ABOUT, NO_KEY, Catalog(cat::command_list), "server",
+        "Returns a list of command names.")
+        .categories(CONNECTION)
+        .syntax("[FILTERBY <MODULE module-name|ACLCAT category|PATTERN pattern>]"),
+];
+
+#[rustfmt::skip]
+pub static CONFIG: &[CommandSpec] = &[
+    spec("config|get", -3, ADMIN, NO_KEY, Session(admin::config_get), "server",
+        "Returns the effective values of configuration parameters.").syntax("parameter..."),
+    spec("config|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "server", HELP),
+    spec("config|resetstat", 2, ADMIN, NO_KEY, Session(admin::config_resetstat), "server",
+        "Resets the node's statistics."),
+    spec("config|rewrite", 2, ADMIN, NO_KEY, Session(admin::config_rewrite), "server",
+        "Is refused: a node never writes its settings."),
+    spec("config|set", -4, ADMIN, NO_KEY, Session(admin::config_set), "server",
+        "Sets configuration parameters while the node runs.").syntax("(parameter value)..."),
+];
+
+#[rustfmt::skip]
+pub static HOTKEYS: &[CommandSpec] = &[
+    spec("hotkeys|get", 2, "admin noscript", NO_KEY, Session(hot_keys::get), "server",
+        "Returns the keys that this node's clients use most.").shows(ShownKeys::All),
+    spec("hotkeys|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "server", HELP),
+    spec("hotkeys|reset", 2, "admin noscript", NO_KEY, Session(hot_keys::reset), "server",
+        "Forgets the hot keys, once their tracking has stopped."),
+    spec("hotkeys|start", -2, "admin noscript", NO_KEY, Session(hot_keys::start), "server",
+        "Starts to track hot keys at this node.")
+        .syntax("[METRICS count [CPU] [NET]] [COUNT k=integer] [DURATION seconds] \
+            [SAMPLE ratio=integer]"),
+    spec("hotkeys|stop", 2, "admin noscript", NO_KEY, Session(hot_keys::stop), "server",
+        "Stops tracking hot keys. HOTKEYS GET still returns them."),
+];
+
+#[rustfmt::skip]
+pub static LATENCY: &[CommandSpec] = &[
+    spec("latency|doctor", 2, ADMIN, NO_KEY, Session(admin::latency_doctor), "server",
+        "Returns a human-readable report about slow commands."),
+    spec("latency|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "server", HELP),
+    spec("latency|histogram", -2, ADMIN, NO_KEY, Session(admin::latency_histogram), "server",
+        "Returns the distribution of latencies of some or all commands.").syntax("[command...]"),
+    spec("latency|history", 3, ADMIN, NO_KEY, Session(admin::latency_history), "server",
+        "Returns the latencies of an event with their times.").syntax("event"),
+    spec("latency|latest", 2, ADMIN, NO_KEY, Session(admin::latency_latest), "server",
+        "Returns the latest latency of each event."),
+    spec("latency|reset", -2, ADMIN, NO_KEY, Session(admin::latency_reset), "server",
+        "Forgets the latencies of some or all events.").syntax("[event...]"),
+];
+
+#[rustfmt::skip]
+pub static MEMORY: &[CommandSpec] = &[
+    spec("memory|doctor", 2, "", NO_KEY, Session(admin::memory_doctor), "server",
+        "Returns a human-readable report about memory."),
+    spec("memory|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "server", HELP),
+    spec("memory|malloc-stats", 2, "", NO_KEY, Session(admin::memory_malloc_stats), "server",
+        "Returns the allocator's statistics: there are none."),
+    spec("memory|purge", 2, "", NO_KEY, Session(admin::memory_purge), "server",
+        "Has no effect: the allocator gives memory back by itself."),
+    spec("memory|stats", 2, "", NO_KEY, Session(admin::memory_stats), "server",
+        "Returns details about memory usage."),
+];
+
+#[rustfmt::skip]
+pub static SLOWLOG: &[CommandSpec] = &[
+    spec("slowlog|get", -2, "admin loading stale", NO_KEY, Session(admin::slowlog_get), "server",
+        "Returns the latest slow commands.").syntax("[count]"),
+    spec("slowlog|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "server", HELP),
+    spec("slowlog|len", 2, "admin loading stale", NO_KEY, Session(admin::slowlog_len), "server",
+        "Returns the number of slow commands that are kept."),
+    spec("slowlog|reset", 2, "admin loading stale", NO_KEY, Session(admin::slowlog_reset), "server",
+        "Forgets all slow commands."),
+    spec("slowlog|stages", -2, "admin loading stale", NO_KEY, Session(admin::slowlog_stages),
+        "server", "Returns where the latest slow writes have waited: queue, log, quorum, apply.")
+        .syntax("[count]"),
+];

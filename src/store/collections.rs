@@ -1,0 +1,127 @@
+//! Edits of collections in the base, by the one writer.
+//!
+//! A small collection is copied for an edit, like a string. A large one is changed in place, under
+//! the lock of its slot: a change of one element takes about a microsecond. A bulk edit copies the
+//! pages that it touches instead, so that no reader waits for it. So does every edit while a
+//! snapshot or a reader holds the collection, which keeps its own version.
+
+use super::apply::Batch;
+use super::slot::slot_of;
+use crate::commands::{
+    Edit, EditContext, EditProperties, Edited, Event, FieldAction, Keyspace, Ran, Records, of_kind,
+};
+use crate::types::{Failure, Record};
+use crate::values::{Collection, CollectionRef, Kind};
+
+/// True if an edit only removes expired fields. Nothing is written, so the key keeps its version.
+fn is_sweep(edit: &Edit<'_>) -> bool {
+    matches!(edit, Edit::FieldEdit(edit) if *edit.action == FieldAction::Sweep)
+}
+
+impl Batch<'_> {
+    /// [`Keyspace::edit`].
+    pub fn edit_collection(&mut self, key: &[u8], edit: &Edit<'_>) -> Ran {
+        let (mut held, time) = (self.find(key), self.time_of_fields());
+        let has_expired = |hash: CollectionRef<'_>| hash.has_expired(time.0);
+        if held.as_ref().and_then(Record::timed_hash).is_some_and(has_expired)
+            && edit.properties().kind == Kind::Hash
+        {
+            drop(held);
+            self.sweep_before(key, edit);
+            held = self.find(key);
+        }
+        self.edit_found(key, held, edit)
+    }
+
+    /// Edits the record that the key has, without a look at expired fields.
+    pub(super) fn edit_found(&mut self, key: &[u8], held: Option<Record>, edit: &Edit<'_>) -> Ran {
+        let EditProperties { kind, is_bulk, .. } = edit.properties();
+        let found = of_kind(held.as_ref(), kind)?;
+        if held.as_ref().is_some_and(Record::is_large_collection) {
+            // The writer must be the only one to hold it.
+            drop(held);
+            return self.edit_large(key, edit, is_bulk);
+        }
+        let mut collection = found.map_or_else(|| Collection::new(kind), CollectionRef::to_owned);
+        let edited = self.apply_edit(key, &mut collection, edit)?;
+        if let Some(event) = self.announce(edit, &edited, collection.as_ref()) {
+            let kept = held.as_ref().filter(|_| is_sweep(edit)).map(Record::version);
+            let (version, expiry) =
+                (kept.unwrap_or(self.version()), held.and_then(|it| it.deadline()));
+            self.put(event, Record::of_collection(version, key, collection, expiry));
+        }
+        Ok(edited.outcome)
+    }
+
+    /// Changes the elements of a key's collection, at the time of the log.
+    fn apply_edit(
+        &mut self,
+        key: &[u8],
+        collection: &mut Collection,
+        edit: &Edit<'_>,
+    ) -> Result<Edited, Failure> {
+        let (now, time_of_fields) = (self.now(), self.time_of_fields());
+        let wants_outcome = self.want_outcomes;
+        let propagated = self.changes.are_wanted.then_some(&mut self.changes.edits);
+        edit.apply(collection, EditContext { key, now, time_of_fields, wants_outcome, propagated })
+    }
+
+    /// Changes a large collection that exists: in place, or a version that shares its pages.
+    fn edit_large(&mut self, key: &[u8], edit: &Edit<'_>, is_bulk: bool) -> Ran {
+        let place = slot_of(key);
+        let (store, mut freed) = (self.store, Vec::new());
+        let mut slot = None;
+        let taken = match &mut self.stage {
+            _ if is_bulk => None,
+            Some(stage) => stage.take(key),
+            None => slot.insert(store.slots[place].write()).base.take(key, &mut freed),
+        };
+        // In a transaction the first change of a key leaves the base alone.
+        let mut held = taken.or_else(|| self.raw(key)).expect("the caller has found it");
+        self.ledger.remove(&held);
+        let edited = held.change_collection(|collection| {
+            let before = collection.as_ref().count();
+            let edited = self.apply_edit(key, collection, edit)?;
+            store.count_effort(edited.work + edit.work(before, collection.as_ref().count()));
+            Ok(edited)
+        });
+        let changed = edited.as_ref().ok().zip(held.collection());
+        let event = changed.and_then(|(edited, changed)| self.announce(edit, edited, changed));
+        let version = if is_sweep(edit) { held.version() } else { self.version() };
+        let changed = if event.is_some() { held.changed(version) } else { held };
+        let overlay = if let Some(stage) = &mut self.stage {
+            stage.put(changed.clone());
+            None
+        } else {
+            let mut slot = slot.unwrap_or_else(|| store.slots[place].write());
+            let replaced = slot.put(changed.clone());
+            drop(slot);
+            store.due.note(place, changed.first_deadline());
+            freed.extend(replaced.freed);
+            // The former version is freed here. What it does not share with the new one is what the
+            // change has touched, so that costs less than the change. Other threads may be late,
+            // and such versions would fill the memory.
+            replaced.overlay
+        };
+        self.ledger.garbage.add(freed);
+        self.ledger.add(&changed);
+        if let Some(event) = event {
+            self.note_change(event, &changed, overlay);
+        }
+        edited.map(|edited| edited.outcome)
+    }
+
+    /// The event of an edit that has changed its collection. Also propagates the edit to CHANGES.
+    fn announce(
+        &mut self,
+        edit: &Edit<'_>,
+        edited: &Edited,
+        changed: CollectionRef<'_>,
+    ) -> Option<Event> {
+        let event = Event::Collection(changed.kind(), edited.event?);
+        if self.changes.are_wanted {
+            edit.propagate(changed, &edited.outcome, &mut self.changes.edits);
+        }
+        Some(event)
+    }
+}

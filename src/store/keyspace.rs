@@ -1,0 +1,224 @@
+//! The records as the writer's own operations see and change them.
+//!
+//! The writer is alone in changing the base, so a value that it has read there is still the same
+//! when it takes a write lock. Values are therefore copied, joined and digested outside locks. Old
+//! values are freed after the lock is released: freeing half a gigabyte takes a while.
+
+use super::apply::Batch;
+use super::pop_attempts::PopAttempt;
+use super::read::{View, random};
+use super::slot::{Replaced, slot_of};
+use super::stage::Stage;
+use super::walk::Walk;
+use crate::commands::{
+    Command, Edit, Event, Find, Headroom, Keyspace, Ran, Records, unless_expired,
+};
+use crate::types::{
+    Awaited, CHUNKED_LEN_MIN, Database, Failure, Outcome, Record, UnixTime, Version,
+};
+
+/// The longest walk of KEYS or SCAN in a transaction: about a second, over some millions of names.
+const NAMES_STEPS_MAX: u64 = 1_000_000_000;
+
+impl Records for Batch<'_> {
+    fn now(&self) -> UnixTime {
+        self.ledger.time()
+    }
+
+    fn time_of_fields(&self) -> UnixTime {
+        self.ledger.time_of_fields()
+    }
+
+    fn find(&self, key: &[u8]) -> Option<Record> {
+        self.raw(key).filter(|record| record.is_live_at(self.now(), self.time_of_fields()))
+    }
+
+    fn see<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T {
+        see(self.find(key).as_ref())
+    }
+
+    fn see_all(&self, keys: &[&[u8]], mut see: impl FnMut(Option<&Record>)) {
+        keys.iter().for_each(|key| see(self.find(key).as_ref()));
+    }
+
+    fn see_dependent(&self, _: &[u8], _: bool, read: &dyn Fn(Find<'_>) -> Ran) -> Ran {
+        let time = self.time_of_fields();
+        read(&mut |key, field| Ok(unless_expired(self.find(key).as_ref(), field, time)))
+    }
+
+    fn scan(&self, command: &Command<'_>) -> Outcome {
+        match (command.without_database(), Walk::new(command, false, self.now())) {
+            // No other entry is applied meanwhile.
+            (_, Some(mut walk)) => {
+                let outcome = self.view().walk(&mut walk, NAMES_STEPS_MAX);
+                outcome.unwrap_or(Outcome::Failed(Failure::TooManyNames))
+            }
+            ((database, Command::RandomKey(_)), _) => self.view().random_key(database),
+            ((database, _), _) => {
+                Outcome::Integer(self.ledger.totals_of(database).stats.keys.cast_signed())
+            }
+        }
+    }
+
+    fn states(&self, keys: &[&[u8]]) -> Outcome {
+        self.view().states(keys)
+    }
+
+    fn random(&self) -> u64 {
+        random()
+    }
+
+    fn headroom(&self) -> Headroom {
+        self.store.headroom()
+    }
+}
+
+impl Keyspace for Batch<'_> {
+    fn version(&self) -> Version {
+        self.ledger.version
+    }
+
+    fn put(&mut self, event: Event, record: Record) -> Option<Record> {
+        let replaced = if self.stage.is_some() {
+            let base = self.raw(record.key());
+            if let Some(stage) = &mut self.stage {
+                stage.put(record.clone());
+            }
+            Replaced { base, ..Replaced::default() }
+        } else {
+            let slot = slot_of(record.key());
+            let replaced = self.store.slots[slot].write().put(record.clone());
+            self.store.due.note(slot, record.first_deadline());
+            replaced
+        };
+        self.settle(event, &record, replaced)
+    }
+
+    fn put_all(&mut self, event: Event, records: Vec<Record>) -> i64 {
+        if self.stage.is_some() {
+            return records.into_iter().map(|it| i64::from(self.put(event, it).is_some())).sum();
+        }
+        let replaced = self.store.put_all(&records);
+        let mut existed = 0;
+        // In the order of the writes: of a key that is named twice, the first record is added
+        // before the second one replaces it.
+        for (record, replaced) in records.iter().zip(replaced) {
+            self.store.due.note_record(record);
+            existed += i64::from(self.settle(event, record, replaced).is_some());
+        }
+        existed
+    }
+
+    fn atomically<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        if self.stage.is_some() {
+            return work(self);
+        }
+        let was_empty = self.is_store_empty();
+        self.stage = Some(Stage::default());
+        let result = work(self);
+        if let Some(stage) = self.stage.take() {
+            self.publish(stage, was_empty);
+        }
+        result
+    }
+
+    fn edit(&mut self, key: &[u8], edit: &Edit<'_>) -> Ran {
+        self.edit_collection(key, edit)
+    }
+
+    fn before_change(&mut self, held: Record) -> Record {
+        // In a transaction the old version of a string stays until the end.
+        if self.stage.is_some() { self.in_chunks(held) } else { held }
+    }
+
+    fn share(
+        &mut self,
+        held: Record,
+        key: &[u8],
+        expiry: Option<UnixTime>,
+        is_copy: bool,
+    ) -> Record {
+        // Both records share all pages, so one of them is cheap to free. If it waited for another
+        // thread, it would keep each page alive that later commands replace.
+        if held.is_large_collection() {
+            self.count_built(held.value_weight() as u64);
+        }
+        let held = if is_copy { self.in_chunks(held) } else { self.before_change(held) };
+        Record::with_value_of(&held, self.ledger.version, key, expiry)
+    }
+
+    fn flush(&mut self, database: Option<Database>) {
+        let totals = database.map_or(self.ledger.totals, |it| self.ledger.totals_of(it));
+        let is_empty = totals.are_empty() && self.store.overlaid() == 0;
+        match database {
+            None => self.ledger.clear(),
+            Some(database) => self.ledger.clear_database(database),
+        }
+        match (&mut self.stage, database) {
+            (Some(stage), None) => *stage = Stage::cleared(),
+            (Some(stage), Some(database)) => stage.clear_database(database),
+            (None, _) if is_empty => self.store.publish_floors(self.ledger),
+            (None, None) => _ = self.empty_slots(&self.store.used_databases(), &[]),
+            (None, Some(database)) => _ = self.empty_slots(&[database], &[]),
+        }
+        self.changes.clear(database);
+    }
+
+    fn swap(&mut self, one: Database, other: Database) -> Outcome {
+        self.swap_databases(one, other)
+    }
+
+    fn write_headroom(&self) -> Headroom {
+        self.headroom
+    }
+
+    fn count_work(&self, work: u64) {
+        self.store.count_effort(work);
+    }
+
+    fn count_built(&mut self, bytes: u64) {
+        self.ledger.built += bytes;
+    }
+
+    fn note_pop<'k>(
+        &mut self,
+        outcome: &Outcome,
+        attempts: impl Iterator<Item = (&'k [u8], Awaited, bool)>,
+    ) {
+        // In a transaction or a script no command waits.
+        if self.changes.want_filled && self.stage.is_none() {
+            let attempt =
+                |(key, awaited, has_given)| PopAttempt::new(key, &awaited, has_given, outcome);
+            self.changes.pop_attempts.extend(attempts.map(attempt));
+        }
+    }
+}
+
+impl Batch<'_> {
+    /// The store with the writes of the transaction that runs, for walks over its names.
+    pub(super) fn view(&self) -> View<'_> {
+        View { store: self.store, is_newest: false, clock: self.now(), stage: self.stage.as_ref() }
+    }
+
+    /// The same record, with a long value in chunks, so that its copies share them. It also takes
+    /// the record's place: the next copy must not have to make chunks again.
+    fn in_chunks(&mut self, held: Record) -> Record {
+        let is_long = held.content().is_some_and(|value| value.len() >= CHUNKED_LEN_MIN);
+        if held.is_chunked() || !is_long {
+            return held;
+        }
+        let chunked = Record::with_value_of(&held, held.version(), held.key(), held.deadline());
+        match &mut self.stage {
+            Some(stage) if stage.get(held.key()).is_some() => stage.put(chunked.clone()),
+            _ => {
+                let mut freed = Vec::new();
+                let mut slot = self.store.slots[slot_of(held.key())].write();
+                let old = slot.base.put(chunked.clone(), &mut freed);
+                drop(slot);
+                drop(old);
+                self.ledger.garbage.add(freed);
+            }
+        }
+        chunked
+    }
+}

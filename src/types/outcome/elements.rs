@@ -1,0 +1,58 @@
+//! Elements of a collection as an outcome.
+
+use crate::types::SharedBytes;
+use crate::values::Entry;
+
+/// What a reply shows of the entries of a collection, and in which form.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shown {
+    /// A list of the elements, members or fields.
+    Names,
+    /// A list of the values of fields.
+    Values,
+    /// A set of members.
+    Set,
+    /// A map from fields to values.
+    Map,
+    /// Fields and values, or members and scores: in RESP3 a list of pairs, in RESP2 one list.
+    Pairs,
+    /// A list of pairs in both.
+    Nested,
+    /// One list in both.
+    Flat,
+    /// The same, with scores as texts.
+    Texts,
+    /// A list of the entries of a stream: each its id, and a list of its fields and values.
+    Entries,
+}
+
+/// Entries of a collection, which they share.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Elements {
+    /// A share of the collection, see [`SharedBytes::collection`]; `None` if there are no entries.
+    pub of: Option<SharedBytes>,
+    /// The number of the first entry, or with `is_reversed` of the one behind it.
+    pub start: usize,
+    /// The number of entries.
+    pub count: usize,
+    /// True if the entries come in the reverse order.
+    pub is_reversed: bool,
+    /// What a reply shows of them.
+    pub shown: Shown,
+}
+
+impl Elements {
+    /// No entries.
+    pub fn none(shown: Shown) -> Elements {
+        Elements { of: None, start: 0, count: 0, is_reversed: false, shown }
+    }
+
+    /// The entries in order.
+    pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        let of = self.of.as_ref().and_then(|share| share.collection());
+        let forward = of.filter(|_| !self.is_reversed).map(|of| of.from(self.start));
+        let backward = of.filter(|_| self.is_reversed).map(|of| of.back_from(self.start));
+        let entries = forward.into_iter().flatten().chain(backward.into_iter().flatten());
+        entries.take(self.count)
+    }
+}

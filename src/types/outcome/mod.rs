@@ -1,0 +1,208 @@
+//! The results of commands.
+
+mod allowance;
+mod elements;
+mod form;
+
+pub use allowance::Allowance;
+pub use elements::{Elements, Shown};
+
+use super::{KeyState, RuleError, UnixTime, Unserved, Value};
+use crate::values::Score;
+
+/// The result of a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Done, without a result.
+    Done,
+    /// The key is missing, or a condition did not hold.
+    Nil,
+    /// A number.
+    Integer(i64),
+    /// A value.
+    Value(Value),
+    /// The collection of a key whose text was wanted: see [`SharedBytes::collection`].
+    ///
+    /// [`SharedBytes::collection`]: crate::types::SharedBytes::collection
+    Collection(Value),
+    /// Entries of a collection.
+    Elements(Elements),
+    /// The score of a member.
+    Score(Score),
+    /// One for each key of the command.
+    Values(Vec<Option<Value>>),
+    /// Key names.
+    Names(Vec<Value>),
+    /// A part of a SCAN: the cursor to go on with (0: finished) and key names.
+    Page(u64, Vec<Value>),
+    /// The times of a key that exists.
+    Lifetime(Lifetime),
+    /// One for each key of the command.
+    States(Vec<KeyState>),
+    /// One for each command of a transaction.
+    All(Vec<Outcome>),
+    /// It could not be done; the same on every replica.
+    Failed(Failure),
+    /// The same as the whole text of an error, which may name keys.
+    Error(Value),
+    /// Not done, because this group does not serve its keys now. It has the encoded command, which
+    /// the node sends again. No client sees it.
+    Elsewhere(Value),
+}
+
+impl Outcome {
+    /// A count or an index.
+    pub fn count(number: usize) -> Outcome {
+        Outcome::Integer(number as i64)
+    }
+
+    /// A copy of some bytes.
+    pub fn string(bytes: &[u8]) -> Outcome {
+        Outcome::Value(Value::from(bytes))
+    }
+}
+
+/// The times of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lifetime {
+    /// The time of its latest write.
+    pub written: UnixTime,
+    /// Its deadline, if it has one.
+    pub deadline: Option<UnixTime>,
+    /// The present time.
+    pub now: UnixTime,
+}
+
+/// Why a command has no result. Every replica agrees on those that the store finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// The value is no 64-bit integer in Redis's notation.
+    #[error("value is not an integer or out of range")]
+    NotAnInteger,
+    /// The key holds a value of another type.
+    #[error("Operation against a key holding the wrong kind of value")]
+    WrongType,
+    /// LCS of other values than texts.
+    #[error("The specified keys must contain string values")]
+    NoTextsForLcs,
+    /// LSET beyond the end of a list.
+    #[error("index out of range")]
+    OutOfRange,
+    /// The value of a field is no 64-bit integer.
+    #[error("hash value is not an integer")]
+    HashValueNotAnInteger,
+    /// The value of a field is no number.
+    #[error("hash value is not a float")]
+    HashValueNotAFloat,
+    /// A sum of scores that is no number: infinity less infinity.
+    #[error("resulting score is not a number (NaN)")]
+    NotANumber,
+    /// The bytes of a collection do not follow the format.
+    #[error("Bad data format")]
+    Malformed,
+    /// The sum leaves the range of 64 bits.
+    #[error("increment or decrement would overflow")]
+    Overflow,
+    /// The value would grow beyond the limit.
+    #[error("string exceeds maximum allowed size (proto-max-bulk-len)")]
+    TooLong,
+    /// The value is no number.
+    #[error("value is not a valid float")]
+    NotAFloat,
+    /// A sum that is no finite number.
+    #[error("increment would produce NaN or Infinity")]
+    NotFinite,
+    /// INCREX of a value that is infinite.
+    #[error("value cannot be Infinity")]
+    Infinite,
+    /// The change by which INCREX would reach a bound leaves the range of 64 bits.
+    #[error("applied increment would overflow")]
+    ChangeOverflows,
+    /// IFDEQ or IFDNE has a digest of another length.
+    #[error("must be exactly 16 hexadecimal characters")]
+    NotADigest,
+    /// The values are too long to be compared.
+    #[error("Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")]
+    TooLongForLcs,
+    /// SORT without ALPHA has met a weight that is no number.
+    #[error("One or more scores can't be converted into double")]
+    WeightNotANumber,
+    /// SORT would take seconds, or much memory.
+    #[error("not done: SORT takes up to 5 million elements and look-ups, and 512 MB")]
+    TooMuchToSort,
+    /// A pattern of SORT may name keys of another group.
+    #[error("Several groups own slots: patterns of BY and GET need the hash tag of the sorted key")]
+    PatternAcrossGroups,
+    /// The member at the centre of a search is missing.
+    #[error("could not decode requested zset member")]
+    NoSuchPlace,
+    /// The text has not the head of a HyperLogLog.
+    #[error("Key is not a valid HyperLogLog string value.")]
+    NotAHyperLogLog,
+    /// It has the head, but not the registers.
+    #[error("Corrupted HLL object detected")]
+    CorruptHyperLogLog,
+    /// PFDEBUG of a key that does not exist.
+    #[error("The specified key does not exist")]
+    NoSuchHyperLogLog,
+    /// PFDEBUG DECODE of a dense HyperLogLog.
+    #[error("HLL encoding is not sparse")]
+    NotSparse,
+    /// KEYS or SCAN in a transaction would take too long.
+    #[error("too many names for a transaction: use SCAN with a lower COUNT, or outside of it")]
+    TooManyNames,
+    /// A command or a transaction would hold up the log for seconds. It was not proposed.
+    #[error("not done: it would read too many gigabytes of long values at once")]
+    TooMuchWork,
+    /// SWAPDB would hold up the log for seconds.
+    #[error("not done: SWAPDB takes databases of up to 250,000 keys and 256 MB together")]
+    TooLargeToSwap,
+    /// SWAPDB would miss eventual writes that the log does not hold yet. It was not proposed.
+    #[error("not done: SWAPDB needs a moment without eventual writes under way")]
+    SwapBesideEventual,
+    /// SWAPDB beside a script, which would have to watch every key.
+    #[error("SWAPDB is not allowed in a script, or in a transaction with one")]
+    SwapInTrial,
+    /// The deadline of a field lies beyond Redis's latest one.
+    #[error("invalid expire time: a field must expire before the year 4199")]
+    DeadlineTooLate,
+    /// Random entries that may repeat would take much more memory than their collection.
+    #[error("the reply would repeat too many bytes: use a lower count")]
+    TooManyRepeats,
+    /// RENAME of a key that does not exist.
+    #[error("no such key")]
+    NoSuchKey,
+    /// A rule does not fit the user, who may have changed since the client asked.
+    #[error("the user was not changed: {0}")]
+    Rule(RuleError),
+    /// A command that is one moment names keys of two groups.
+    #[error(
+        "Keys in request belong to different groups, and the command must be one moment: give \
+         them the same hash tag, as in {{user1}}:name"
+    )]
+    SeveralGroups,
+    /// A command on all keys would have to be one moment.
+    #[error(
+        "Several groups own slots: SWAPDB is refused, and so are commands on all keys in a \
+         transaction or a script"
+    )]
+    AllGroups,
+    /// An order names a destination that the cluster does not have.
+    #[error("no such group: see SLOTS LIST")]
+    NoSuchGroup,
+    /// A group has another order.
+    #[error("a group that owns these slots is moving others: wait, or see SLOTS CANCEL")]
+    MoveUnderWay,
+    /// The outcome has no room in a message between groups.
+    #[error("the reply is too long to be forwarded: ask a node of the key's group")]
+    TooLongToForward,
+    /// The group that owns the keys is below the command's feature level. It was not sent there.
+    #[error(
+        "Command not allowed until all nodes are upgraded: see feature_level in INFO of the other \
+         groups"
+    )]
+    OwnerNotUpgraded,
+    /// The command went to another group apart from its run, and was not served there.
+    #[error(transparent)]
+    Unserved(Unserved),
+}
