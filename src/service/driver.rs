@@ -32,17 +32,16 @@ use bytes::Bytes;
 
 use self::popping::Popping;
 use self::waiting::{is_level_awaited, waiting_time};
+use super::chunks::StampChunks;
 use super::coalescer::WHOLE_ENTRY;
 use super::completion::ClientAnswer;
-use super::deletion::Deletion;
-use super::effort::{EFFORT_MAX, Portions, effort_made};
 use super::feed::Following;
 use super::groups::Errand;
 use super::node_view::{AwaitedEntry, Kind, NodeView, Signal};
 use super::shell::Request;
-use super::stamping::Stamping;
 use super::tracking::ChangeSource;
 use super::wait::Wait;
+use super::write_chunks::{CHUNK_WORK_MAX, WriteChunks, work_done};
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::protocol::{
@@ -113,12 +112,10 @@ enum Activity {
     Held(Box<Work>),
     /// A run with a write is on its way through the log, as one entry.
     Write,
-    /// A long DEL, in parts.
-    Delete(Deletion),
-    /// A run with writes of which some may take long, in portions.
-    WriteLong(Portions),
-    /// Eventual writes, in parts.
-    Stamp(Stamping),
+    /// A run with a write that takes long, in chunks.
+    WriteLong(WriteChunks),
+    /// Eventual writes, in chunks.
+    Stamp(StampChunks),
     /// A run of strong reads waits until the store may be read.
     Read,
     /// KEYS or SCAN, in turns, and the revision of the layout when it began.
@@ -233,7 +230,7 @@ impl SessionDriver {
     /// See [`Session::own_bytes`].
     pub fn own_bytes(&self) -> usize {
         let activity = match &self.activity {
-            Activity::Stamp(stamping) => stamping.own_bytes(),
+            Activity::Stamp(chunks) => chunks.own_bytes(),
             Activity::Pop(popping) => popping.own_bytes(),
             _ => 0,
         };
@@ -266,7 +263,7 @@ impl SessionDriver {
         match &self.activity {
             _ if self.own_changes.is_some() => WHOLE_ENTRY,
             Activity::Administer(changes) => *changes,
-            Activity::WriteLong(portions) => portions.commands_under_way(),
+            Activity::WriteLong(chunks) => chunks.commands_under_way(),
             Activity::Pop(_) => 1,
             _ => self.session.commands_under_way(),
         }
@@ -336,17 +333,12 @@ impl SessionDriver {
             Activity::ChangeMembers(change, deadline) => {
                 self.change_members(view, change, deadline)
             }
-            Activity::Stamp(mut stamping) => {
-                let part = stamping.next_part(self.session.limits().stamp_writes_max);
-                self.activity = Activity::Stamp(stamping);
-                part.map(|part| Next::Ask(Request::Stamp(part)))
+            Activity::Stamp(mut chunks) => {
+                let chunk = chunks.send();
+                self.activity = Activity::Stamp(chunks);
+                chunk.map(|chunk| Next::Ask(Request::Stamp(chunk)))
             }
-            Activity::Delete(mut deletion) => {
-                let part = deletion.next_part();
-                self.activity = Activity::Delete(deletion);
-                part.map(|part| Next::Ask(Request::Write(part)))
-            }
-            Activity::WriteLong(portions) => self.propose_portion(view, portions),
+            Activity::WriteLong(chunks) => self.propose_chunk(view, chunks),
             under_way @ (Activity::Write
             | Activity::Read
             | Activity::Errand
@@ -414,7 +406,8 @@ impl SessionDriver {
             Work::Stamp { writes } => {
                 view.count(Kind::Stamp);
                 self.track(view);
-                self.activity = Activity::Stamp(Stamping::new(writes));
+                let writes_max = self.session.limits().stamp_writes_max;
+                self.activity = Activity::Stamp(StampChunks::of_writes(writes, writes_max));
             }
             Work::ReadLocal => {
                 view.count(Kind::ReadLocal);
@@ -454,16 +447,15 @@ impl SessionDriver {
         match commands {
             Ok(commands) if may_take_long => {
                 let has_undrained = view.store().is_some_and(|store| store.overlaid() > 0);
-                let mut portions =
-                    Portions::cut(&commands, AppliedSizes(view.store()), has_undrained);
-                portions.allowance = self.session.limits().outcomes;
-                match portions.done(Vec::new()) {
+                let (sizes, budget) = (AppliedSizes(view.store()), self.session.limits().outcomes);
+                let mut chunks = WriteChunks::by_work(&commands, sizes, has_undrained, budget);
+                match chunks.done(Vec::new()) {
                     Some(refused) => self.written(view, refused),
-                    None => self.activity = Activity::WriteLong(portions),
+                    None => self.activity = Activity::WriteLong(chunks),
                 }
             }
-            Ok(commands) => match Deletion::cut(&commands) {
-                Some(deletion) => self.activity = Activity::Delete(deletion),
+            Ok(commands) => match WriteChunks::of_del(&commands) {
+                Some(chunks) => self.activity = Activity::WriteLong(chunks),
                 None => return self.ask(Activity::Write, Request::Write(commands)),
             },
             Err(unserved) => {
@@ -474,27 +466,27 @@ impl SessionDriver {
         None
     }
 
-    /// Proposes the next portion of writes that may take long, unless one is under way.
-    fn propose_portion(&mut self, view: &impl NodeView, mut portions: Portions) -> Option<Next> {
-        if portions.is_next_long() {
+    /// Proposes the next chunk of writes that may take long, unless one is under way.
+    fn propose_chunk(&mut self, view: &impl NodeView, mut chunks: WriteChunks) -> Option<Next> {
+        if chunks.is_next_long() {
             view.wake_at(&Signal::Permit);
-            portions.permit = view.effort_permit();
-            if portions.permit.is_none() {
-                let since = *portions.waits_since.get_or_insert(view.now());
+            chunks.permit = view.effort_permit();
+            if chunks.permit.is_none() {
+                let since = *chunks.waits_since.get_or_insert(view.now());
                 let until = since + self.request_timeout;
                 if waiting_time(view) >= until {
                     view.end_wait();
-                    self.unserved(view, Activity::WriteLong(portions), Rejected::Busy.into());
+                    self.unserved(view, Activity::WriteLong(chunks), Rejected::Busy.into());
                     return None;
                 }
-                return self.sleep(Activity::WriteLong(portions), Next::Wait(until));
+                return self.sleep(Activity::WriteLong(chunks), Next::Wait(until));
             }
             view.end_wait();
-            portions.waits_since = None;
+            chunks.waits_since = None;
         }
-        let portion = portions.next_portion();
-        self.activity = Activity::WriteLong(portions);
-        portion.map(|portion| Next::Ask(Request::Write(portion)))
+        let chunk = chunks.send();
+        self.activity = Activity::WriteLong(chunks);
+        chunk.map(|chunk| Next::Ask(Request::Write(chunk)))
     }
 
     /// Answers a question of the session. Returns the client's next need if the answer must wait.
@@ -606,7 +598,7 @@ impl SessionDriver {
     fn note_time(&mut self, view: &impl NodeView) {
         let now = view.now();
         self.session.note_time(now.since(self.launched));
-        // A stamping may have several parts: the time of the next one begins here.
+        // Eventual writes may have several chunks: the time of the next one begins here.
         self.launched = now;
     }
 
@@ -668,17 +660,10 @@ impl SessionDriver {
     /// Adds the outcomes of a part of the client's writes. Returns all of them after the last part.
     fn all_outcomes(&mut self, activity: Activity, part: Vec<Outcome>) -> Option<Vec<Outcome>> {
         match activity {
-            Activity::Delete(mut deletion) => {
-                let whole = deletion.done(&part).map(|whole| vec![whole]);
-                if whole.is_none() {
-                    self.activity = Activity::Delete(deletion);
-                }
-                whole
-            }
-            Activity::WriteLong(mut portions) => {
-                let all = portions.done(part);
+            Activity::WriteLong(mut chunks) => {
+                let all = chunks.done(part);
                 if all.is_none() {
-                    self.activity = Activity::WriteLong(portions);
+                    self.activity = Activity::WriteLong(chunks);
                 }
                 all
             }
@@ -723,7 +708,7 @@ impl SessionDriver {
         }
         self.track(view);
         view.prefetch(self.session.reads_under_way());
-        let (clock, mut effort) = (view.clock(), 0);
+        let (clock, mut work) = (view.clock(), 0);
         self.session.finish_read(Ok(&mut |command, needs_rest| {
             let outcome = match is_local {
                 true => view.read_local(command, clock),
@@ -736,12 +721,12 @@ impl SessionDriver {
                 return Outcome::Failed(Failure::Unserved(Rejected::Busy.into()));
             }
             if command.may_take_long() {
-                effort += effort_made(command, &outcome, AppliedSizes(view.store()));
-                *needs_rest = effort >= EFFORT_MAX;
+                work += work_done(command, &outcome, AppliedSizes(view.store()));
+                *needs_rest = work >= CHUNK_WORK_MAX;
             }
             outcome
         }));
-        Some(effort >= EFFORT_MAX)
+        Some(work >= CHUNK_WORK_MAX)
     }
 
     /// Continues a walk for one turn. Returns the client's next need if there is more to do.
@@ -780,11 +765,11 @@ impl SessionDriver {
         existed: &[bool],
         by: Option<NodeId>,
     ) {
-        let Activity::Stamp(mut stamping) = activity else {
+        let Activity::Stamp(mut chunks) = activity else {
             debug_assert!(false, "no eventual writes are under way");
             return;
         };
-        match stamping.done(existed) {
+        match chunks.done(existed.iter().copied()) {
             Some(existed) => {
                 // Each eventual write counts as a change. Without a stamper they have gone to
                 // another group's log instead.
@@ -794,7 +779,7 @@ impl SessionDriver {
                 self.end_tracked_writes(view);
                 self.session.finish_stamp(Ok(existed), by);
             }
-            None => self.activity = Activity::Stamp(stamping),
+            None => self.activity = Activity::Stamp(chunks),
         }
     }
 
@@ -805,9 +790,8 @@ impl SessionDriver {
         }
         self.end_tracked_writes(view);
         let unserved = match &activity {
-            Activity::Delete(deletion) => deletion.broken_off(unserved),
-            Activity::WriteLong(portions) => portions.broken_off(unserved),
-            Activity::Stamp(stamping) => stamping.broken_off(unserved),
+            Activity::WriteLong(chunks) => chunks.broken_off(unserved),
+            Activity::Stamp(chunks) => chunks.broken_off(unserved),
             _ => unserved,
         };
         match activity {

@@ -22,8 +22,7 @@
 //! |---|---|
 //! | `driver` | one client: its session's work becomes requests, answers become replies |
 //! | `node_view` | the node as the driver sees it, one trait for each job |
-//! | `deletion` | a long DEL, in parts |
-//! | `effort` | commands that read long values, in portions |
+//! | `chunks`, `write_chunks` | long runs, a long DEL and many eventual writes, chunk by chunk |
 //! | `coalescer` | joins the requests of a loop's clients into one, splits its answer among them |
 //! | `gathering` | whether a loop looks for more requests before it sends them |
 //! | `shell` | one node: steps the replica, keeps its waiting requests, routes effects |
@@ -36,17 +35,15 @@
 //! | `feed` | the latest changes, for the command CHANGES |
 //! | `notifications` | changes of keys as messages on channels |
 //! | `outside` | the trait by which a node or a simulator carries out the shell's decisions |
-//! | `stamping` | the eventual writes of a run, in parts |
 //! | `subscriptions` | the listeners of each channel; messages come at most once and in order |
 //! | `sweeper` | expiry on the leader: brings time into the log, and removes expired keys |
 //! | `tracking` | which client caches which key, and which clients to tell of a change |
 //! | `wait` | the command WAIT |
 
+mod chunks;
 mod coalescer;
 mod completion;
-mod deletion;
 mod driver;
-mod effort;
 mod feed;
 mod gathering;
 pub mod groups;
@@ -57,13 +54,13 @@ mod parked_reads;
 mod pops;
 mod scripts;
 mod shell;
-mod stamping;
 mod subscriptions;
 mod supply;
 mod sweeper;
 mod tracking;
 mod turns;
 mod wait;
+mod write_chunks;
 
 pub use coalescer::{Coalescer, Requester, SharedAnswer};
 pub use completion::{

@@ -6,7 +6,7 @@
 //!
 //! | figure | judged | by |
 //! |---|---|---|
-//! | work | before the log | `service/effort.rs` |
+//! | work | before the log | `service/write_chunks.rs` |
 //! | memory | where the entry is applied | `store/admission.rs` |
 //!
 //! The unit of work is the time in which BITOP reads one byte, about 0.4 ns. Work that is

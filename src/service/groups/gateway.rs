@@ -19,7 +19,7 @@ use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
 use crate::commands::{Command, Foreign};
 use crate::protocol::{Job, JobEnd};
-use crate::service::effort::{EFFORT_MAX, Withheld, effort_made};
+use crate::service::write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};
 use crate::service::{Answer, Request, RequestHandle, Ticket};
 use crate::store::{AppliedSizes, Verdict, verdict};
 use crate::types::groups::{ForeignId, GROUPS_MAX, Group, GroupStep, SlotSet};
@@ -346,10 +346,10 @@ fn read(cx: &Context<'_>, commands: &[u8], is_eventual: bool) -> Body {
         };
         weight += outcome.weight();
         if command.may_take_long() {
-            effort += effort_made(&command, &outcome, AppliedSizes(Some(store)));
+            effort += work_done(&command, &outcome, AppliedSizes(Some(store)));
         }
         outcomes.push(outcome);
-        if weight >= READ_BYTES || effort >= EFFORT_MAX {
+        if weight >= READ_BYTES || effort >= CHUNK_WORK_MAX {
             break;
         }
     }

@@ -1,32 +1,35 @@
-//! Commands whose work does not depend on their own length. BITOP, LCS, SORT and ZUNIONSTORE read
-//! long values, and FLUSHALL visits the whole store. A pipeline of a few kilobytes can ask for
-//! minutes of such work, and other clients must not wait for it. `commands::Cost` estimates the
-//! work.
+//! Writes that are proposed in chunks. The store applies one entry after the other, and every
+//! client waits for the entries before its own.
 //!
-//! - In a run with a write, these commands execute where the log is applied. There every client
-//!   waits for the entries before its own. So one entry holds at most [`EFFORT_MAX`] of work, and a
-//!   longer pipeline is proposed in portions. A node proposes few such portions at a time
-//!   ([`Throttling::effort_permit`](super::Throttling::effort_permit)).
-//! - Without a write, they execute on the client's thread. After the same amount of work, other
-//!   clients of that thread get their turn.
+//! - **Long work.** BITOP, LCS, SORT and ZUNIONSTORE read long values, and FLUSHALL visits the
+//!   whole store, so a pipeline of a few kilobytes can ask for minutes of work. One entry holds at
+//!   most [`CHUNK_WORK_MAX`] of it, and a node proposes few long chunks at a time
+//!   ([`Throttling::effort_permit`](super::Throttling::effort_permit)). A run without a write
+//!   executes on the client's thread, which turns to other clients after the same amount of work.
+//! - **A long DEL.** Half a million deletions would block all clients of all nodes for a second.
+//!   Each chunk of them is atomic, and other commands may run between two chunks.
 //!
-//! A single command and a transaction are never cut. If one is certain to block the cluster for
-//! seconds, it is refused ([`COMMAND_WORK_MAX`]).
+//! No other command is cut, and no transaction. If one is certain to block the cluster for seconds,
+//! it is refused ([`COMMAND_WORK_MAX`]).
 
 use bytes::Bytes;
 
+use super::chunks::Chunked;
 use super::node_view::EffortPermit;
 use crate::clock::Now;
 use crate::codec::Reader;
-use crate::commands::{COMMAND_WORK_MAX, Command, Estimate, Exec, Sizes};
-use crate::types::{Allowance, Failure, KeyState, Outcome, Unknown, Unserved, Version};
+use crate::commands::{COMMAND_WORK_MAX, Command, Del, Estimate, Exec, Sizes};
+use crate::types::{Allowance, Failure, KeyState, Outcome, Unserved, Version};
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
-pub(super) const EFFORT_MAX: u64 = 64 << 20;
+pub(super) const CHUNK_WORK_MAX: u64 = 64 << 20;
 
-/// From this much work on, a portion needs a permit.
-const LONG_EFFORT_MIN: u64 = EFFORT_MAX / 4;
+/// From this much work on, a chunk needs a permit.
+const LONG_WORK_MIN: u64 = CHUNK_WORK_MAX / 4;
+
+/// The most keys in a chunk of a DEL. A node applies it within a few milliseconds.
+const DEL_KEYS_MAX: usize = 2_000;
 
 /// True for SWAPDB, and for a transaction that holds one.
 fn swaps(command: &Command<'_>) -> bool {
@@ -41,7 +44,7 @@ fn swaps(command: &Command<'_>) -> bool {
 
 /// The work of a read that has been done. BITPOS stops at the first match, so it may have read
 /// less.
-pub(super) fn effort_made(command: &Command<'_>, outcome: &Outcome, sizes: impl Sizes) -> u64 {
+pub(super) fn work_done(command: &Command<'_>, outcome: &Outcome, sizes: impl Sizes) -> u64 {
     match (command, outcome) {
         (Command::BitPos(_), Outcome::Integer(at @ 0..)) => at.cast_unsigned() / 8,
         _ => Estimate::new(sizes).next(command).work,
@@ -114,43 +117,53 @@ impl Withheld {
     }
 }
 
-/// A part of a pipeline.
-#[derive(Debug, PartialEq, Eq)]
-enum Portion {
+/// A part of a run.
+#[derive(Debug)]
+enum Chunk {
     /// Encoded commands to propose, and the number of their outcomes.
     Propose { commands: Bytes, count: usize, is_long: bool },
     /// A command that is not proposed, for this reason.
     Refuse(Failure),
 }
 
-/// The portions of one pipeline that are not done yet.
+/// One run with a write, on its way through the log in several entries.
 #[derive(Debug)]
-pub(super) struct Portions {
-    rest: std::vec::IntoIter<Portion>,
-    /// The number of outcomes of the current portion, if there is one.
-    under_way: Option<usize>,
-    /// The outcomes of the earlier portions.
-    outcomes: Vec<Outcome>,
-    /// The memory that those of later portions may take.
-    pub allowance: Allowance,
-    /// The permit for the current portion, if that is long.
+pub(super) struct WriteChunks {
+    chunks: Chunked<Chunk, Outcome>,
+    /// The number of outcomes of the chunk under way.
+    count: usize,
+    /// True if the chunks are those of one DEL, so that their outcomes add up.
+    is_del: bool,
+    /// The memory that the outcomes of later chunks may take.
+    allowance: Allowance,
+    /// The permit for the chunk under way, if that is long.
     pub permit: Option<EffortPermit>,
-    /// The time since which the next portion has waited for a permit.
+    /// The time since which the next chunk has waited for a permit.
     pub waits_since: Option<Now>,
 }
 
-impl Portions {
-    /// Cuts a batch into portions. One portion is enough for little work, and for a batch that
-    /// cannot be decoded: the apply thread reports that. `has_undrained`: this node shows eventual
-    /// writes that the log lacks, which a SWAPDB would leave behind.
-    pub fn cut(commands: &Bytes, sizes: impl Sizes, has_undrained: bool) -> Portions {
-        let (mut portions, mut reader) = (Vec::new(), Reader::new(commands));
+impl WriteChunks {
+    fn new(chunks: Vec<Chunk>, is_del: bool, allowance: Allowance) -> WriteChunks {
+        let chunks = Chunked::new(chunks);
+        WriteChunks { chunks, count: 0, is_del, allowance, permit: None, waits_since: None }
+    }
+
+    /// Cuts a batch by its work. One chunk is enough for little work, and for a batch that cannot
+    /// be decoded: the apply thread reports that. `has_undrained`: this node shows eventual writes
+    /// that the log lacks, which a SWAPDB would leave behind.
+    pub fn by_work(
+        commands: &Bytes,
+        sizes: impl Sizes,
+        has_undrained: bool,
+        allowance: Allowance,
+    ) -> WriteChunks {
+        let (mut chunks, mut reader) = (Vec::new(), Reader::new(commands));
         let mut works = work_of_each(commands, sizes).into_iter();
         let (mut start, mut count, mut sum) = (0, 0, 0);
-        let portion = |from: usize, to: usize, count: usize, sum: u64| Portion::Propose {
+        let chunk = |from: usize, to: usize, count: usize, sum: u64| Chunk::Propose {
             commands: commands.slice(from..to),
             count,
-            is_long: sum >= LONG_EFFORT_MIN,
+            is_long: sum >= LONG_WORK_MIN,
         };
         while !reader.is_empty() {
             let at = commands.len() - reader.rest().len();
@@ -161,12 +174,12 @@ impl Portions {
                 Ok(work) => (work, None),
                 Err(failure) => (0, Some(failure)),
             };
-            if (sum + more > EFFORT_MAX && count > 0) || (refusal.is_some() && start < at) {
-                portions.push(portion(start, at, count, sum));
+            if (sum + more > CHUNK_WORK_MAX && count > 0) || (refusal.is_some() && start < at) {
+                chunks.push(chunk(start, at, count, sum));
                 (start, count, sum) = (at, 0, 0);
             }
             if let Some(failure) = refusal {
-                portions.push(Portion::Refuse(failure));
+                chunks.push(Chunk::Refuse(failure));
                 start = commands.len() - reader.rest().len();
                 continue;
             }
@@ -175,49 +188,67 @@ impl Portions {
             count += usize::from(!matches!(command, Command::Merge(_)));
         }
         if start < commands.len() {
-            portions.push(portion(start, commands.len(), count, sum));
+            chunks.push(chunk(start, commands.len(), count, sum));
         }
-        let (rest, outcomes, allowance) = (portions.into_iter(), Vec::new(), Allowance::UNLIMITED);
-        Portions { rest, under_way: None, outcomes, allowance, permit: None, waits_since: None }
+        WriteChunks::new(chunks, false, allowance)
     }
 
-    /// True if the next portion may be proposed and is so long that it needs a permit.
-    pub fn is_next_long(&self) -> bool {
-        self.under_way.is_none()
-            && matches!(self.rest.as_slice(), [Portion::Propose { is_long: true, .. }, ..])
-    }
-
-    /// The next portion to propose, unless one is already in the log.
-    pub fn next_portion(&mut self) -> Option<Bytes> {
-        if self.under_way.is_some() {
+    /// Cuts a batch by its keys, if it is one DEL of very many.
+    pub fn of_del(commands: &[u8]) -> Option<WriteChunks> {
+        let mut reader = Reader::new(commands);
+        let Ok(Command::Del(Del { keys })) = Command::decode(&mut reader) else { return None };
+        if keys.len() <= DEL_KEYS_MAX || !reader.is_empty() {
             return None;
         }
-        let Portion::Propose { commands, count, .. } = self.rest.next()? else { return None };
-        self.under_way = Some(count);
+        let chunk = |keys: &[&[u8]]| {
+            let commands = Command::from(Del { keys: keys.to_vec() }).to_vec().into();
+            Chunk::Propose { commands, count: 1, is_long: false }
+        };
+        let chunks = keys.chunks(DEL_KEYS_MAX).map(chunk).collect();
+        Some(WriteChunks::new(chunks, true, Allowance::UNLIMITED))
+    }
+
+    /// True if the next chunk may be proposed and is so long that it needs a permit.
+    pub fn is_next_long(&self) -> bool {
+        matches!(self.chunks.peek(), Some(Chunk::Propose { is_long: true, .. }))
+    }
+
+    /// The next chunk to propose, unless one is under way.
+    pub fn send(&mut self) -> Option<Bytes> {
+        let Chunk::Propose { commands, count, .. } = self.chunks.send()? else { return None };
+        self.count = count;
         Some(commands)
     }
 
-    /// The number of outcomes of the current portion.
+    /// The number of outcomes of the chunk under way.
     pub fn commands_under_way(&self) -> usize {
-        self.under_way.unwrap_or(0)
+        self.count
     }
 
-    /// Takes the outcomes of the current portion. Returns the outcomes of the whole pipeline after
-    /// the last portion.
+    /// Takes the outcomes of the chunk under way, or none before the first chunk. Returns the
+    /// outcomes of the whole run after the last chunk.
     pub fn done(&mut self, outcomes: Vec<Outcome>) -> Option<Vec<Outcome>> {
-        (self.under_way, self.permit) = (None, None);
-        self.outcomes.extend(outcomes.into_iter().map(|it| self.allowance.take(it)));
-        while let [Portion::Refuse(failure), ..] = *self.rest.as_slice() {
-            self.rest.next();
-            self.outcomes.push(Outcome::Failed(failure));
+        (self.count, self.permit) = (0, None);
+        // Another group has not served its keys of this chunk. The rest of the DEL is not tried.
+        if let (true, [Outcome::Failed(Failure::Unserved(unserved))]) = (self.is_del, &outcomes[..])
+        {
+            return Some(vec![Outcome::Failed(Failure::Unserved(self.broken_off(*unserved)))]);
         }
-        self.rest.as_slice().is_empty().then(|| std::mem::take(&mut self.outcomes))
+        let mut all = self.chunks.done(outcomes.into_iter().map(|it| self.allowance.take(it)));
+        while let Some(&Chunk::Refuse(failure)) = self.chunks.peek() {
+            self.chunks.send();
+            all = self.chunks.done([Outcome::Failed(failure)]);
+        }
+        if self.is_del {
+            let deleted = |it| if let Outcome::Integer(count) = it { count } else { 0 };
+            return Some(vec![Outcome::Integer(all?.into_iter().map(deleted).sum())]);
+        }
+        all
     }
 
-    /// The reason for the client if a portion was not served. Earlier portions are done and stay
-    /// done, so the reply must not say "certainly not done".
+    /// [`Chunked::broken_off`].
     pub fn broken_off(&self, unserved: Unserved) -> Unserved {
-        if self.outcomes.is_empty() { unserved } else { Unknown::Partly.into() }
+        self.chunks.broken_off(unserved)
     }
 }
 
@@ -228,7 +259,7 @@ mod tests {
         BitCount, BitOp, BitPos, BitSpan, Combine, FlushAll, GetBit, GetRange, Move, SetRange,
         Size, Sort, SwapDb,
     };
-    use crate::types::{Database, Rejected};
+    use crate::types::{Database, Record, Rejected, Unknown};
 
     const MIB: u64 = 1 << 20;
 
@@ -251,7 +282,7 @@ mod tests {
             Size { count: len, ..Size::of_string(len) }
         }
 
-        fn measure(&self, _: &[u8], _: &dyn Fn(&crate::types::Record) -> u64) -> Option<u64> {
+        fn measure(&self, _: &[u8], _: &dyn Fn(&Record) -> u64) -> Option<u64> {
             None
         }
 
@@ -260,18 +291,22 @@ mod tests {
         }
     }
 
+    fn cut(commands: &Bytes, has_undrained: bool) -> WriteChunks {
+        WriteChunks::by_work(commands, OneLong, has_undrained, Allowance::UNLIMITED)
+    }
+
     fn outcomes(count: usize) -> Vec<Outcome> {
         vec![Outcome::Done; count]
     }
 
-    /// The numbers of outcomes of the portions.
+    /// The numbers of outcomes of the chunks.
     fn counts(commands: &[Command<'_>]) -> Vec<usize> {
-        let mut portions = Portions::cut(&encoded(commands), OneLong, false);
+        let mut chunks = cut(&encoded(commands), false);
         let mut counts = Vec::new();
-        while portions.next_portion().is_some() {
-            assert!(portions.next_portion().is_none(), "one at a time");
-            counts.push(portions.commands_under_way());
-            portions.done(Vec::new());
+        while chunks.send().is_some() {
+            assert!(chunks.send().is_none(), "one at a time");
+            counts.push(chunks.commands_under_way());
+            chunks.done(Vec::new());
         }
         counts
     }
@@ -282,34 +317,34 @@ mod tests {
         let queued = encoded(std::slice::from_ref(&swap));
         let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &queued });
         let commands = encoded(&[swap, Command::FlushAll(FlushAll), transaction]);
-        let mut portions = Portions::cut(&commands, OneLong, true);
-        assert_eq!(portions.done(Vec::new()), None);
-        assert_eq!(portions.next_portion(), Some(encoded(&[Command::FlushAll(FlushAll)])));
+        let mut chunks = cut(&commands, true);
+        assert_eq!(chunks.done(Vec::new()), None);
+        assert_eq!(chunks.send(), Some(encoded(&[Command::FlushAll(FlushAll)])));
         let refused = Outcome::Failed(Failure::SwapBesideEventual);
-        assert_eq!(portions.done(outcomes(1)), Some(vec![refused.clone(), Outcome::Done, refused]));
+        assert_eq!(chunks.done(outcomes(1)), Some(vec![refused.clone(), Outcome::Done, refused]));
     }
 
     #[test]
-    fn long_work_is_cut_into_portions_and_short_work_is_not() {
+    fn long_work_is_cut_into_chunks_and_short_work_is_not() {
         let short = encoded(&vec![bitop("k"); 1_000]);
-        let mut whole = Portions::cut(&short, OneLong, false);
+        let mut whole = cut(&short, false);
         assert!(!whole.is_next_long());
-        assert_eq!(whole.next_portion(), Some(short));
+        assert_eq!(whole.send(), Some(short));
         assert_eq!(whole.commands_under_way(), 1_000);
         assert_eq!(whole.done(outcomes(1_000)), Some(outcomes(1_000)));
 
         let long = bitop("long");
         let set = Command::set(b"k", b"v");
         let commands = [set.clone(), long.clone(), long.clone(), long.clone(), long, set];
-        let mut portions = Portions::cut(&encoded(&commands), OneLong, false);
+        let mut chunks = cut(&encoded(&commands), false);
         let busy = Unserved::from(Rejected::Busy);
-        assert!(portions.is_next_long());
-        assert_eq!(portions.next_portion(), Some(encoded(&commands[..4])));
-        assert_eq!((portions.commands_under_way(), portions.broken_off(busy)), (4, busy));
-        assert_eq!(portions.done(outcomes(4)), None);
-        assert_eq!(portions.next_portion(), Some(encoded(&commands[4..])));
-        assert_eq!(portions.broken_off(busy), Unknown::Partly.into());
-        assert_eq!(portions.done(outcomes(2)), Some(outcomes(6)));
+        assert!(chunks.is_next_long());
+        assert_eq!(chunks.send(), Some(encoded(&commands[..4])));
+        assert_eq!((chunks.commands_under_way(), chunks.broken_off(busy)), (4, busy));
+        assert_eq!(chunks.done(outcomes(4)), None);
+        assert_eq!(chunks.send(), Some(encoded(&commands[4..])));
+        assert_eq!(chunks.broken_off(busy), Unknown::Partly.into());
+        assert_eq!(chunks.done(outcomes(2)), Some(outcomes(6)));
     }
 
     #[test]
@@ -350,18 +385,18 @@ mod tests {
         let refused = || Outcome::Failed(Failure::TooMuchWork);
         let set = Command::set(b"k", b"v");
         let commands = [huge.clone(), set.clone(), huge.clone(), huge.clone(), set.clone()];
-        let mut portions = Portions::cut(&encoded(&commands), OneLong, false);
-        assert_eq!(portions.done(Vec::new()), None);
-        assert_eq!(portions.next_portion(), Some(encoded(std::slice::from_ref(&set))));
-        assert_eq!(portions.done(outcomes(1)), None);
-        assert_eq!(portions.next_portion(), Some(encoded(&[set])));
+        let mut chunks = cut(&encoded(&commands), false);
+        assert_eq!(chunks.done(Vec::new()), None);
+        assert_eq!(chunks.send(), Some(encoded(std::slice::from_ref(&set))));
+        assert_eq!(chunks.done(outcomes(1)), None);
+        assert_eq!(chunks.send(), Some(encoded(&[set])));
         let all = [refused(), Outcome::Done, refused(), refused(), Outcome::Done];
-        assert_eq!(portions.done(outcomes(1)), Some(all.to_vec()));
+        assert_eq!(chunks.done(outcomes(1)), Some(all.to_vec()));
 
         let commands = encoded(&vec![bitop("long"); 1_000]);
         let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &commands });
-        let mut portions = Portions::cut(&encoded(&[transaction]), OneLong, false);
-        assert_eq!(portions.done(Vec::new()), Some(vec![refused()]));
+        let mut chunks = cut(&encoded(&[transaction]), false);
+        assert_eq!(chunks.done(Vec::new()), Some(vec![refused()]));
     }
 
     #[test]
@@ -370,14 +405,14 @@ mod tests {
         assert_eq!(counts(&[sort.clone(), sort.clone()]), [1, 1]);
         let commands = encoded(&[sort.clone(), sort]);
         let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &commands });
-        let mut portions = Portions::cut(&encoded(&[transaction]), OneLong, false);
-        assert_eq!(portions.done(Vec::new()), Some(vec![Outcome::Failed(Failure::TooMuchWork)]));
+        let mut chunks = cut(&encoded(&[transaction]), false);
+        assert_eq!(chunks.done(Vec::new()), Some(vec![Outcome::Failed(Failure::TooMuchWork)]));
     }
 
     #[test]
     fn a_question_costs_the_part_of_the_value_that_it_reads() {
         let key = b"long";
-        let made = |command: Command<'_>, outcome| effort_made(&command, &outcome, OneLong);
+        let made = |command: Command<'_>, outcome| work_done(&command, &outcome, OneLong);
         let range = |start, end| made(GetRange { key, start, end }.into(), Outcome::string(b"x"));
         assert_eq!([range(0, 9), range(-5, -1), range(9, 5)], [10, 5, 0]);
         let count = |span| made(BitCount { key, span }.into(), Outcome::Integer(7));
@@ -386,5 +421,31 @@ mod tests {
         let find = |at| made(BitPos { key, bit: true, span: BitSpan::WHOLE }.into(), at);
         assert_eq!([80, -1].map(Outcome::Integer).map(find), [10, 20 * MIB]);
         assert_eq!(made(GetBit { key, offset: 1 << 20 }.into(), Outcome::Integer(1)), 0);
+    }
+
+    #[test]
+    fn only_a_long_del_alone_in_its_batch_is_cut() {
+        let names: Vec<Vec<u8>> = (0..5_000_u32).map(|name| name.to_le_bytes().to_vec()).collect();
+        let keys: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
+        let del = |keys: &[&[u8]]| Command::from(Del { keys: keys.to_vec() }).to_vec();
+        assert!(WriteChunks::of_del(&del(&keys[..DEL_KEYS_MAX])).is_none());
+        assert!(WriteChunks::of_del(&[del(&keys), del(&keys[..1])].concat()).is_none());
+        assert!(WriteChunks::of_del(b"nonsense").is_none());
+
+        let (mut chunks, mut sent) = (WriteChunks::of_del(&del(&keys)).unwrap(), Vec::new());
+        while let Some(chunk) = chunks.send() {
+            sent.push(chunk);
+            let whole = chunks.done(vec![Outcome::Integer(7)]);
+            assert_eq!(whole, (sent.len() == 3).then(|| vec![Outcome::Integer(21)]));
+        }
+        assert_eq!(sent, keys.chunks(DEL_KEYS_MAX).map(del).collect::<Vec<_>>());
+
+        let unserved = |unserved: Unserved| vec![Outcome::Failed(Failure::Unserved(unserved))];
+        let (busy, mut chunks) = (Rejected::Busy.into(), WriteChunks::of_del(&del(&keys)).unwrap());
+        assert_eq!(chunks.broken_off(busy), busy);
+        chunks.send();
+        chunks.done(vec![Outcome::Integer(7)]);
+        chunks.send();
+        assert_eq!(chunks.done(unserved(busy)), Some(unserved(Unknown::Partly.into())));
     }
 }
