@@ -202,22 +202,11 @@ const KNOWN_CIRCLES: &[(&str, &str)] = &[
     ("src/admin/transfer/", "json streams"),
     ("src/client/", "cluster connection error pool"),
     ("src/config/", "address place"),
-    (
-        "src/protocol/",
-        "admission blocking_pop caller calls command conn_state databases elements hot_keys job \
-         line monitor places reply resp work",
-    ),
     ("src/replica/", "contract greeting message raft"),
     ("src/script/", "convert library run"),
     ("src/service/", "groups shell"),
     ("src/service/groups/", "calls gateway gossip watchers"),
-    (
-        "src/store/",
-        "admission apply base collections computed cost databases garbage groups ledger overlay \
-         ranges read slot trial trial_fields walk",
-    ),
-    ("src/store/collections/", "fields repeat"),
-    ("src/store/collections/stream/", "info query"),
+    ("src/store/", "base databases garbage ledger overlay ranges read slot walk"),
     ("src/testing/linearizability/", "queue streams"),
     (
         "src/testing/sim/",
@@ -226,11 +215,7 @@ const KNOWN_CIRCLES: &[(&str, &str)] = &[
     ),
     ("src/testing/sim/groups/", "federation followers inspectors levels links operators ownership"),
     ("src/tools/status/", "ask groups view"),
-    (
-        "src/types/",
-        "command database dump groups libraries members memory_limit record topic version",
-    ),
-    ("src/types/command/", "codec collection computed counter key_range outcome scripted"),
+    ("src/types/", "record version"),
     ("src/types/groups/", "layout step"),
     ("src/values/", "pages prefetch tree"),
     ("src/wal/", "data_dir disk frame recover segment snapshots"),
@@ -557,8 +542,8 @@ fn the_rules_find_what_breaks_them() {
     assert!(!uses("src/wal/frame.rs", "use super::store::Store; use crate::wal::DataDir;"));
     assert!(uses("src/wal/mod.rs", "use super::store;"));
     assert!(uses("src/wal/frame.rs", "use super::*;"));
-    assert!(uses("src/protocol/run.rs", "fn f(x: crate::replica::Replica) {}"));
-    assert!(uses("src/protocol/run.rs", "use crate::clock::Now;"));
+    assert!(uses("src/protocol/session/run.rs", "fn f(x: crate::replica::Replica) {}"));
+    assert!(uses("src/protocol/session/run.rs", "use crate::clock::Now;"));
     assert!(uses("src/testing/sim/mod.rs", "use crate::node;"));
     assert!(uses("src/node/state/core.rs", "use crate::testing::sim::Cluster;"));
     assert!(uses("src/service/shell.rs", "use crate::wal::Wal;"));

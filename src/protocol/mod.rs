@@ -25,12 +25,21 @@
 //! run. One table of commands, in `command`, serves both protocols; `admission` decides whether the
 //! client may call the command that the words name. The session answers commands about itself
 //! (`command::connection`) and about the table (`command::catalog`). It asks the node what only a
-//! node can answer ([`Question`]), and collects commands that need the store (`command::strings`,
-//! `command::keys`, …) into runs: a pipeline of a thousand SETs is one proposal and one round trip.
+//! node can answer ([`Question`]), and collects commands that need the store
+//! ([`commands`](crate::commands)) into runs: a pipeline of a thousand SETs is one proposal and one
+//! round trip.
 //!
-//! Imports go one way: `args number output` ← `resp` ← `conn_state` ← `command` ← `admission line
-//! run transaction` ← `first_lines parts push` ← `session`; `event_classes reply topics tracking
-//! work server_info input access` import none of these.
+//! Each folder imports only those above it:
+//!
+//! | folder | idea |
+//! |---|---|
+//! | `framing` | bytes to words, and replies to bytes |
+//! | `server` | what all sessions of a node share: limits, users, settings |
+//! | `connection` | what commands see and change of one connection |
+//! | `command` | the table, and the commands that need no store |
+//! | `admission` | whether a client may call a command now |
+//! | `scripting` | what a session hands to the interpreter of scripts |
+//! | `session` | the pipeline of one client: its runs and its transaction |
 //!
 //! # Runs and order
 //!
@@ -77,65 +86,36 @@
 //! error closes the connection, because the bytes after it cannot be understood. Any other error
 //! concerns only its own command.
 
-mod access;
 mod admission;
-mod blocking_pop;
-mod caller;
-mod calls;
 mod command;
-mod conn_state;
-mod databases;
-mod elements;
-mod event_classes;
-mod first_lines;
-mod forward;
-mod hot_keys;
-mod inline;
-mod input;
-mod job;
-mod line;
-mod monitor;
-mod number;
-mod output;
-mod parameters;
-mod parts;
-mod position;
-mod push;
-mod resp;
-mod run;
-mod script_values;
-mod server_info;
+mod connection;
+mod framing;
+mod scripting;
+mod server;
 mod session;
-mod shard;
-mod topics;
-mod tracking;
-mod transaction;
-mod visit;
-mod watched;
-mod work;
 
 pub use crate::commands::table::Reply;
-pub use access::{Access, Reason};
-pub use blocking_pop::BlockingPop;
-pub use caller::{Caller, Permits, ScriptConn, Target};
-pub use calls::{Answered, CallCount, SlowCall};
-pub use command::Reach;
-pub use conn_state::{Account, MoveNotice, Profile, Protocol};
-pub use event_classes::EventClasses;
-pub use forward::ForwardedEnd;
-pub use hot_keys::{HotKeysOptions, HotKeysQuestion, KeyUse};
-pub use inline::split_words;
-pub use job::{Job, JobEnd, LibraryStep, Queued, ScriptCall, Sight, Step};
-pub use monitor::MonitorLine;
-pub use output::Output;
-pub use parameters::{Changes, Parameters};
-pub use position::Position;
-pub use push::Push;
-pub use script_values::result_bytes;
-pub use server_info::{Awaited, Limits, Password, REDIS_VERSION, ServerInfo};
+pub use admission::http::Visit;
+pub use command::{
+    BlockingPop, ClientKind, HotKeysOptions, HotKeysQuestion, LibraryStep, Position, Question,
+    Queued, Reach, ScriptCall, Step, Unblocked, Victims,
+};
+pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine, SlowCall};
+pub use connection::state::{Account, MoveNotice, Profile};
+pub use connection::topics::Listening;
+pub use connection::tracking::{Choice, RunKeys, Tracking};
+pub use framing::Protocol;
+pub use framing::inline::split_words;
+pub use framing::output::Output;
+pub use framing::push::Push;
+pub use scripting::caller::{Caller, Permits, ScriptConn, Target};
+pub use scripting::forward::ForwardedEnd;
+pub use scripting::job::{Job, JobEnd, Sight};
+pub use scripting::values::result_bytes;
+pub use server::access::{Access, Reason};
+pub use server::event_classes::EventClasses;
+pub use server::info::{Awaited, Limits, Password, REDIS_VERSION, ServerInfo};
+pub use server::parameters::{Changes, Parameters};
+pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
 pub use session::Session;
-pub use shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
-pub use topics::Listening;
-pub use tracking::{Choice, RunKeys, Tracking};
-pub use visit::Visit;
-pub use work::{ClientKind, Question, Unblocked, Victims, Work};
+pub use session::work::Work;

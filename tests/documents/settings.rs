@@ -57,7 +57,7 @@ fn every_flag_has_its_row_and_its_default() {
 #[test]
 fn every_setting_at_run_time_has_its_row_and_its_default() {
     // Those that have an effect stand in front of the others.
-    let source = fs::read_to_string(root().join("src/protocol/parameters.rs")).unwrap();
+    let source = fs::read_to_string(root().join("src/protocol/server/parameters.rs")).unwrap();
     let (_, rows) =
         source.split_once("// Settings that the node or its sessions apply.\n").unwrap();
     let (rows, _) = rows.split_once("// Settings without an effect.\n").unwrap();

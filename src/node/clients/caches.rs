@@ -10,14 +10,14 @@
 //!
 //! 1. `CLIENT TRACKING ON`: `src/protocol/command/tracking.rs:tracking` reads the options, and
 //!    `track` notes the client.
-//! 2. GET: `src/protocol/tracking.rs:note` keeps the key in the session. Right before the store is
-//!    read, `src/service/driver.rs:track` names it to the node's table
+//! 2. GET: `src/protocol/connection/tracking.rs:note` keeps the key in the session. Right before
+//!    the store is read, `src/service/driver.rs:track` names it to the node's table
 //!    (`src/service/tracking.rs:note`).
 //! 3. A write: `src/store/changes.rs:note` lists the changed keys, and
 //!    `src/node/workers/apply.rs:tell_caches` hands them to `src/service/tracking.rs:changed`. For
 //!    eventual writes `src/node/state/core.rs:tell_caches` does so.
 //! 4. The message leaves like a published one (`state/pubsub.rs`), and never before a reply that is
-//!    still being written (`src/protocol/session.rs:push`).
+//!    still being written (`src/protocol/session/mod.rs:push`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

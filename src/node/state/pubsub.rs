@@ -20,7 +20,8 @@
 //!    does not read. Keyspace notifications come the same way, from the apply thread of each node
 //!    (`tell_changes`).
 //! 5. `src/node/frontend/loops.rs:tell` and `src/node/frontend/conn.rs:take_pushes` write it
-//!    between two replies. `src/protocol/push.rs:encoded` makes its bytes once for each protocol.
+//!    between two replies. `src/protocol/framing/push.rs:encoded` makes its bytes once for each
+//!    protocol.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

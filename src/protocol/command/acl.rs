@@ -12,11 +12,11 @@ use crate::commands::table::{
 use crate::commands::{ChangeUser, Command};
 use crate::protocol::command::catalog::{self, CATEGORIES, is_in};
 use crate::protocol::command::connection::{ask, now};
+use crate::protocol::command::question::Question;
 use crate::protocol::command::rights::check;
 use crate::protocol::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
-use crate::protocol::conn_state::{ConnState, Standing};
-use crate::protocol::server_info::Password;
-use crate::protocol::work::Question;
+use crate::protocol::connection::state::{ConnState, Standing};
+use crate::protocol::server::info::Password;
 use crate::types::{
     Grants, Level, RuleError, User, Users, hashed_rule, is_removal_at_node, is_user_name,
     parse_integer, removal_at_node, split_rules,

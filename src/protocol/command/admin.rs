@@ -8,10 +8,10 @@ use crate::protocol::command::acl;
 use crate::protocol::command::catalog::matches;
 use crate::protocol::command::connection::{ask, now};
 use crate::protocol::command::member::parse_id;
+use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::Handled;
-use crate::protocol::conn_state::{ConnState, Replies};
-use crate::protocol::topics::Listening;
-use crate::protocol::work::Question;
+use crate::protocol::connection::state::{ConnState, Replies};
+use crate::protocol::connection::topics::Listening;
 use crate::types::{TopicKind, Value, parse_integer};
 
 fn lower(word: &[u8]) -> String {

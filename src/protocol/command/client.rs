@@ -4,9 +4,10 @@ use crate::commands::table::{
     Args, Reply, excerpt, misused, not_an_integer, parse_u64, syntax_error,
 };
 use crate::protocol::command::connection::{ask, now, parse_timeout, printable_name};
+use crate::protocol::command::question::{ClientKind, Question, Unblocked, Victims};
 use crate::protocol::command::spec::Handled;
-use crate::protocol::conn_state::{ConnState, MoveNotice, Protocol, Replies};
-use crate::protocol::work::{ClientKind, Question, Unblocked, Victims};
+use crate::protocol::connection::state::{ConnState, MoveNotice, Replies};
+use crate::protocol::framing::Protocol;
 use crate::types::{EndpointKind, parse_integer};
 
 /// `CLIENT ID`

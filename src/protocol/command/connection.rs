@@ -6,13 +6,14 @@ use std::sync::Arc;
 use crate::commands::table::{
     Args, Reply, ReplyShape, excerpt, not_an_integer, syntax_error, users_are_unknown, wrong_count,
 };
-use crate::protocol::access::Reason;
+use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::{Handled, Response};
-use crate::protocol::conn_state::{Account, ConnState, MoveNotice, Protocol, Replies};
-use crate::protocol::server_info::Password;
-use crate::protocol::shard::{SLOTS, slot_of};
-use crate::protocol::topics::Listening;
-use crate::protocol::work::Question;
+use crate::protocol::connection::state::{Account, ConnState, MoveNotice, Replies};
+use crate::protocol::connection::topics::Listening;
+use crate::protocol::framing::Protocol;
+use crate::protocol::server::access::Reason;
+use crate::protocol::server::info::Password;
+use crate::protocol::server::shard::{SLOTS, slot_of};
 use crate::types::{Consistency, Database, User, Users, parse_integer};
 
 /// Longest client name, library name or library version, in bytes. Redis has no such limit.

@@ -3,8 +3,8 @@
 use crate::commands::table::{Args, Reply, no_such_database, not_an_integer, syntax_error};
 use crate::protocol::command::connection::now;
 use crate::protocol::command::spec::Handled;
-use crate::protocol::conn_state::ConnState;
-use crate::protocol::server_info::Limits;
+use crate::protocol::connection::state::ConnState;
+use crate::protocol::server::info::Limits;
 use crate::types::{Database, parse_integer};
 
 /// The database with this number, if the node offers it. An error is the reply.

@@ -4,11 +4,11 @@ use bytes::Bytes;
 
 use crate::commands::table::{Args, Reply, excerpt, misused};
 use crate::protocol::command::connection::ask;
+use crate::protocol::command::question::Question;
 use crate::protocol::command::scripting::{check_flush, keys};
 use crate::protocol::command::spec::Handled;
-use crate::protocol::conn_state::ConnState;
-use crate::protocol::job::{LibraryStep, ScriptCall, Step};
-use crate::protocol::work::Question;
+use crate::protocol::command::step::{LibraryStep, ScriptCall, Step};
+use crate::protocol::connection::state::ConnState;
 use crate::types::libraries::Libraries;
 use crate::types::parse_integer;
 

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use crate::commands::table::{Args, Reply, syntax_error};
 use crate::protocol::command::connection::ask;
+use crate::protocol::command::question::{HotKeysOptions, HotKeysQuestion, Question};
 use crate::protocol::command::spec::Handled;
-use crate::protocol::conn_state::ConnState;
-use crate::protocol::hot_keys::{HotKeysOptions, HotKeysQuestion};
-use crate::protocol::work::Question;
+use crate::protocol::connection::state::ConnState;
 use crate::types::parse_integer;
 
 /// `HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio]`

@@ -1,9 +1,9 @@
 //! MEMBER: lists and changes the members of the cluster.
 
 use crate::commands::table::{Args, Reply, ReplyShape, parse_u64};
+use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::{Handled, Response};
-use crate::protocol::conn_state::ConnState;
-use crate::protocol::work::Question;
+use crate::protocol::connection::state::ConnState;
 use crate::types::{MemberChange, NodeId};
 
 /// The longest address of a member, in bytes.

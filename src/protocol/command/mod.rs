@@ -6,34 +6,47 @@
 //! and operators, `catalog` if it describes the table, and `acl` for users. `rights` decides which
 //! user may call what; `reach` tells a tool which keys a request concerns.
 //!
-//! Imports go one way: `spec` knows no command, the handlers use it, and `table` names the
-//! handlers. Only `catalog` and `acl` need the finished table; they get it as an argument.
+//! A handler returns a reply, a [`Question`] for the node, or a [`Step`] for the interpreter of
+//! scripts. `spec` knows no command, the handlers use it, and `table` names the handlers. Only
+//! `catalog` and `acl` need the finished table; they get it as an argument.
 
 mod acl;
 mod admin;
+mod blocking_pop;
 mod catalog;
 mod client;
 mod connection;
 mod databases;
 mod functions;
 mod hot_keys;
+mod lines;
 mod member;
+mod monitor;
+mod position;
 mod pubsub;
+mod question;
 mod reach;
 mod rights;
 mod scripting;
 mod slots;
 mod spec;
+mod step;
 mod syntax;
 mod table;
 mod tracking;
 
+pub use blocking_pop::BlockingPop;
 pub(super) use connection::{authenticate, parse_consistency};
 pub(super) use databases::{destination, existing, named as database_named};
+pub(super) use lines::{help, tail_of};
+pub(super) use monitor::shown;
+pub use position::Position;
 pub(super) use pubsub::check_listener;
+pub use question::{ClientKind, HotKeysOptions, HotKeysQuestion, Question, Unblocked, Victims};
 pub use reach::Reach;
 pub(super) use rights::{Denied, check, check_patterns};
 pub(super) use spec::{CommandSpec, Handler, Response, TransactionStep, WITH_WORDS};
+pub use step::{LibraryStep, Queued, ScriptCall, Step};
 pub(super) use table::{TABLE, find};
 
 #[cfg(test)]

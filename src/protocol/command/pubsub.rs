@@ -5,11 +5,11 @@
 
 use crate::commands::table::{Args, Reply, ReplyShape, parse_u64, syntax_error};
 use crate::protocol::command::connection::parse_timeout;
+use crate::protocol::command::position::Position;
+use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::{CommandSpec, Handled, Response};
-use crate::protocol::conn_state::ConnState;
-use crate::protocol::position::Position;
-use crate::protocol::topics::Listening;
-use crate::protocol::work::Question;
+use crate::protocol::connection::state::ConnState;
+use crate::protocol::connection::topics::Listening;
 use crate::types::{Publication, TopicKind, Value};
 
 /// Redis's text, line by line.

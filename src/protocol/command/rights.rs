@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use crate::commands::table::{Args, Channels, Reply, ShownKeys};
 use crate::commands::{KeyRange, SortOptions};
-use crate::protocol::access::Reason;
 use crate::protocol::command::catalog::is_in;
 use crate::protocol::command::spec::CommandSpec;
+use crate::protocol::server::access::Reason;
 use crate::types::{Grants, User};
 
 /// A missing right.

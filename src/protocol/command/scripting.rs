@@ -2,10 +2,10 @@
 
 use crate::commands::table::{Args, Reply, misused, not_an_integer};
 use crate::protocol::command::connection::ask;
+use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::Handled;
-use crate::protocol::conn_state::ConnState;
-use crate::protocol::job::{ScriptCall, Step};
-use crate::protocol::work::Question;
+use crate::protocol::command::step::{ScriptCall, Step};
+use crate::protocol::connection::state::ConnState;
 use crate::types::parse_integer;
 
 /// `EVAL script numkeys [key …] [arg …]`

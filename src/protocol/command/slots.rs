@@ -2,11 +2,12 @@
 
 use super::connection::ask;
 use super::spec::Handled;
+use crate::commands::table::Reply;
 use crate::commands::table::{Args, parse_u64};
 use crate::commands::table::{level_is_unknown, not_allowed_yet};
 use crate::commands::{Command, Group};
-use crate::protocol::conn_state::{ConnState, Standing};
-use crate::protocol::{Question, Reply};
+use crate::protocol::command::question::Question;
+use crate::protocol::connection::state::{ConnState, Standing};
 use crate::types::GroupId;
 use crate::types::groups::{GroupStep, Order, SlotRange};
 

@@ -1,9 +1,9 @@
 //! The handlers of all commands: parsers of `commands`, and the functions of the session.
 
 use crate::commands::table::{Args, Channels, Parsed, Reply, ReplyShape, Spec};
-use crate::protocol::conn_state::ConnState;
-use crate::protocol::job::Step;
-use crate::protocol::work::Question;
+use crate::protocol::command::question::Question;
+use crate::protocol::command::step::Step;
+use crate::protocol::connection::state::ConnState;
 
 /// One row of the table: a command, or a subcommand such as `client|id`.
 pub(in crate::protocol) type CommandSpec = Spec<Handler>;

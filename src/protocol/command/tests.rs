@@ -8,7 +8,7 @@ use crate::protocol::admission::admit;
 use crate::protocol::command::syntax::{Argument, arguments};
 use crate::protocol::command::table::TABLE;
 use crate::protocol::command::{CommandSpec, Handler, catalog, find};
-use crate::protocol::conn_state::ConnState;
+use crate::protocol::connection::state::ConnState;
 use crate::types::NodeId;
 
 fn specs() -> impl Iterator<Item = &'static CommandSpec> {

@@ -5,10 +5,10 @@ use std::ops::Bound;
 
 use crate::commands::table::{Args, Reply, excerpt, not_an_integer, syntax_error};
 use crate::protocol::command::connection::{ask, now};
+use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::Handled;
-use crate::protocol::conn_state::ConnState;
-use crate::protocol::tracking::{Choice, Tracking};
-use crate::protocol::work::Question;
+use crate::protocol::connection::state::ConnState;
+use crate::protocol::connection::tracking::{Choice, Tracking};
 use crate::types::{Value, parse_integer};
 
 /// `CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`

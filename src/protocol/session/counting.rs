@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use super::requests::{for_each_request, note_uses, slow_calls};
 use super::{InProgress, Session};
 use crate::commands::table::Args;
-use crate::protocol::calls::{Answered, for_each_request, slow_calls};
 use crate::protocol::command::{self, CommandSpec};
-use crate::protocol::conn_state::{Profile, Protocol};
-use crate::protocol::monitor::{MonitorLine, shown};
+use crate::protocol::connection::calls::{Answered, MonitorLine};
+use crate::protocol::connection::state::Profile;
+use crate::protocol::framing::Protocol;
 
 impl Session {
     /// The answered commands that are not yet in the node's statistics.
@@ -60,12 +61,12 @@ impl Session {
         if self.conn.is_monitored {
             for_each_request(requests, protocol, |request| {
                 let line = |words| MonitorLine { database, is_of_script: false, words };
-                answered.shown.extend(shown(request).map(line));
+                answered.shown.extend(command::shown(request).map(line));
             });
             answered.shown.append(&mut self.conn.calls.script_lines);
         }
         if self.conn.calls.counts_keys {
-            self.conn.calls.note_uses(requests, protocol, took);
+            note_uses(&mut self.conn.calls, requests, protocol, took);
         }
     }
 

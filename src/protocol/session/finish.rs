@@ -5,11 +5,10 @@ use super::{InProgress, Session, WriteResults};
 use crate::commands::table::{Reply, ReplyShape};
 use crate::commands::{Command, Watch};
 use crate::protocol::admission::check_rights;
-use crate::protocol::blocking_pop::BlockingPop;
-use crate::protocol::command::Response;
-use crate::protocol::conn_state::Protocol;
-use crate::protocol::line;
-use crate::protocol::transaction::DISCARDED_FOR_MEMORY;
+use crate::protocol::command::{BlockingPop, Response};
+use crate::protocol::framing::Protocol;
+use crate::protocol::framing::line;
+use crate::protocol::session::transaction::DISCARDED_FOR_MEMORY;
 use crate::types::{Database, NodeId, Outcome, Rejected, Unknown, Unserved};
 
 /// Executes a read. Sets the flag if other clients should have their turn before the next read.
@@ -91,7 +90,7 @@ impl Session {
     /// longer call its command. Returns true then.
     pub fn refuse_unpermitted(&mut self, pop: &BlockingPop) -> bool {
         self.conn.follow_users();
-        let checked = pop.request().map(|(spec, args)| check_rights(&self.conn, spec, args));
+        let checked = pop.call().map(|(spec, args)| check_rights(&self.conn, spec, args));
         let Some(Err(refused)) = checked else { return false };
         self.finish_ask(refused.reply(&self.conn, true));
         true

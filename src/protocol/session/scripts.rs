@@ -2,10 +2,10 @@
 
 use super::{InProgress, Session, Taken, WriteResults};
 use crate::commands::table::{Reply, ReplyShape};
-use crate::protocol::caller::Caller;
-use crate::protocol::command::CommandSpec;
-use crate::protocol::job::{Job, JobEnd, ScriptCall, Sight, Step};
-use crate::protocol::run::Route;
+use crate::protocol::command::{CommandSpec, ScriptCall, Step};
+use crate::protocol::scripting::caller::Caller;
+use crate::protocol::scripting::job::{Job, JobEnd, Sight};
+use crate::protocol::session::run::Route;
 use crate::types::{Consistency, Outcome};
 
 const OVERDUE: &str = "TRYAGAIN other scripts, or writes to its keys, have kept the script from \

@@ -31,7 +31,7 @@
 //! 1. `src/protocol/session/scripts.rs:take_job` makes one job of a pipeline's scripts. The node's
 //!    thread `script` (`src/node/workers/script.rs:run`) gives it to `work`.
 //! 2. In a round (`src/service/scripts/round.rs:run`), each `redis.call` passes
-//!    `src/protocol/caller.rs:call`, and `src/store/trial.rs:run` executes it on a stage.
+//!    `src/protocol/scripting/caller.rs:call`, and `src/store/trial.rs:run` executes it on a stage.
 //! 3. States and writes travel like a strong SET, and `src/store/apply.rs:scripted` repeats the
 //!    writes if the states still hold. A round without writes goes to `confirm` instead.
 //! 4. `answered` releases the replies, or lets the jobs run again. After two conflicts the node

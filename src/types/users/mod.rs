@@ -4,8 +4,8 @@
 //! A user is the sum of its *rules*, words such as `on`, `~cache:*` or `+@read` (`rules`). The log
 //! holds the rules of each change, and a snapshot the rules that make up each user. No rule depends
 //! on the program's table of commands: names of commands and categories are kept as text, and their
-//! meaning is looked up when a command is called (`protocol/rights.rs`). So an older and a newer
-//! program agree on the state.
+//! meaning is looked up when a command is called (`protocol/command/rights.rs`). So an older and a
+//! newer program agree on the state.
 //!
 //! A cluster begins without users but `default`, who may do everything and whose password is that
 //! of the node (`--requirepass`). Only SHA-256 digests of passwords get here.

@@ -3,11 +3,11 @@
 
 use super::*;
 use crate::commands::table::{Span, counted, key, keys_from, range};
+use crate::protocol::admission::databases::Scope;
 use crate::protocol::admission::read_in;
 use crate::protocol::command::TABLE;
 use crate::protocol::command::spec::Handler;
-use crate::protocol::databases::Scope;
-use crate::protocol::server_info::Limits;
+use crate::protocol::server::info::Limits;
 use crate::types::{Database, Level};
 
 /// Calls, and the answers to COMMAND GETKEYSANDFLAGS.

@@ -2,10 +2,10 @@
 
 use super::{ABOUT, ADMIN, LOCAL, NO_KEY};
 use crate::commands::table::spec;
+use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::{CommandSpec, Handler};
 use crate::protocol::command::{catalog as cat, connection as con, member, slots};
-use crate::protocol::shard::ShardQuestion;
-use crate::protocol::work::Question;
+use crate::protocol::server::shard::ShardQuestion;
 use Handler::{Catalog, Session};
 
 /// The handler of a question about the shard.

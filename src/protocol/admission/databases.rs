@@ -1,0 +1,104 @@
+//! The databases of requests: a command is read with the client's keys, and then gets their stored
+//! names. So rights, limits and error texts never meet a stored name, and no value is copied.
+
+use crate::commands::table::{Args, Reply};
+use crate::commands::{Command, FlushAll, FlushDb, Get, Move, Set, SwapDb};
+use crate::protocol::command::{self, CommandSpec};
+use crate::protocol::server::info::Limits;
+use crate::types::{Database, Level};
+
+/// Where and how a request is executed.
+#[derive(Clone, Copy)]
+pub struct Scope<'a> {
+    /// The selected database.
+    pub database: Database,
+    pub limits: &'a Limits,
+    /// The feature level of the log.
+    pub log: Level,
+}
+
+/// Directs a command that was read from `args` to its database. `names` is an empty buffer for the
+/// stored names; in database 0 it stays empty. An error is the reply.
+#[inline]
+pub fn direct<'a>(
+    command: &mut Command<'a>,
+    request: (&CommandSpec, Args<'_>),
+    scope: Scope<'_>,
+    names: &'a mut Vec<u8>,
+) -> Result<(), Reply> {
+    match command {
+        // Most requests pay for nothing but this.
+        Command::Get(Get { key }) | Command::Set(Set { key, .. })
+            if scope.database == Database::ZERO && !Database::is_reserved(key) =>
+        {
+            Ok(())
+        }
+        _ => direct_any(command, request, scope, names),
+    }
+}
+
+fn direct_any<'a>(
+    command: &mut Command<'a>,
+    (spec, args): (&CommandSpec, Args<'_>),
+    Scope { database, limits, log }: Scope<'_>,
+    names: &'a mut Vec<u8>,
+) -> Result<(), Reply> {
+    let mut target = database;
+    match command {
+        // Below this level there is no other database, and older programs know only FLUSHALL.
+        Command::FlushDb(_) if database == Database::ZERO && log < Level::DATABASES => {
+            *command = Command::FlushAll(FlushAll);
+        }
+        Command::FlushDb(FlushDb { database: cleared }) => *cleared = database,
+        Command::SwapDb(SwapDb { databases }) => {
+            for database in databases {
+                command::existing(database.0.into(), limits)?;
+            }
+        }
+        Command::Move(Move { from, to, .. }) if matches!(spec.name, "move" | "copy") => {
+            target = command::destination(spec.name, args, limits)?.unwrap_or(database);
+            if from == to && target == database {
+                return Err(Reply::error("ERR source and destination objects are the same"));
+            }
+        }
+        _ if database != Database::ZERO && command.reads_database() => {
+            *command = command.clone().in_database(database);
+        }
+        _ => {}
+    }
+    let (mut keys, mut is_reserved) = (0, false);
+    command.for_each_key(&mut |key| {
+        keys += 1;
+        is_reserved |= Database::is_reserved(key);
+    });
+    if is_reserved {
+        return Err(Reply::error(RESERVED));
+    }
+    if (database, target) == (Database::ZERO, Database::ZERO) {
+        return Ok(());
+    }
+    // An entry of the log has a maximum length, and stored names are longer than keys.
+    if args.end() + keys * Database::PREFIX_LEN > limits.request_bytes_max {
+        let bytes_max = limits.request_bytes_max;
+        let text = format!("ERR the request is longer than {bytes_max} bytes: not done");
+        return Err(Reply::error(text));
+    }
+    qualify(command, database, target, names);
+    Ok(())
+}
+
+const RESERVED: &str =
+    "ERR keys that begin with \\xffnsdb\\xc0\\x00\\xfe are reserved for databases: not done";
+
+/// Gives the first key its stored name in `first`, and all others theirs in `rest`.
+fn qualify<'a>(command: &mut Command<'a>, first: Database, rest: Database, names: &'a mut Vec<u8>) {
+    let mut database = first;
+    command.for_each_key(&mut |key| {
+        names.reserve(database.stored_len(key));
+        std::mem::replace(&mut database, rest).qualify_into(key, names);
+    });
+    let (mut database, mut names): (_, &'a [u8]) = (first, names);
+    command.change_keys(&mut |key| {
+        (*key, names) = names.split_at(std::mem::replace(&mut database, rest).stored_len(key));
+    });
+}

@@ -1,0 +1,104 @@
+//! Access checks for HTTP requests. They send no commands, but show what a command shows, so they
+//! need the rights of a user.
+
+use std::sync::Arc;
+
+use crate::commands::table::{Args, Span};
+use crate::protocol::admission::admit;
+use crate::protocol::command::authenticate;
+use crate::protocol::connection::state::ConnState;
+use crate::protocol::server::info::ServerInfo;
+use crate::types::{UnixTime, Users};
+
+/// Whether a caller may see the requested page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Visit {
+    /// The caller may see it.
+    Welcome,
+    /// The caller must log in.
+    Unknown,
+    /// The name or the password is wrong.
+    WrongPassword,
+    /// The user may not call the command.
+    Denied,
+    /// The node does not know its users yet.
+    Loading,
+}
+
+impl Visit {
+    /// Checks whether a new session is logged in without a password.
+    pub fn without_login(server_info: &Arc<ServerInfo>) -> Visit {
+        let conn = ConnState::new(0, Arc::clone(server_info));
+        match (conn.knows_users, conn.profile.is_authenticated) {
+            (false, _) => Visit::Loading,
+            (true, false) => Visit::Unknown,
+            (true, true) => Visit::Welcome,
+        }
+    }
+
+    /// Checks whether the user with this name and password may call `command`, which must need no
+    /// arguments. Without a name, the user is `default`.
+    pub fn judge(
+        server_info: &Arc<ServerInfo>,
+        login: Option<(&[u8], &[u8])>,
+        command: &'static str,
+        now: UnixTime,
+    ) -> Visit {
+        let mut conn = ConnState::new(0, Arc::clone(server_info));
+        conn.clock = now;
+        if !conn.knows_users {
+            return Visit::Loading;
+        }
+        if let Some((name, password)) = login {
+            let name = if name.is_empty() { Users::DEFAULT.as_bytes() } else { name };
+            if authenticate(name, password, &mut conn).is_err() {
+                return Visit::WrongPassword;
+            }
+        }
+        if !conn.profile.is_authenticated {
+            return Visit::Unknown;
+        }
+        let words = [Span::new(0, command.len())];
+        match admit(&conn, Args::new(command.as_bytes(), &words)) {
+            Ok(_) => Visit::Welcome,
+            Err(refused) => {
+                refused.reply(&conn, true);
+                Visit::Denied
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::server::info::Password;
+    use crate::types::{NodeId, hashed_rule};
+
+    #[test]
+    fn a_visit_has_the_rights_of_its_user() {
+        let mut server_info = ServerInfo::new(NodeId(1), "1");
+        let judge = |server_info: &ServerInfo, login: Option<(&str, &str)>| {
+            let login = login.map(|(name, password)| (name.as_bytes(), password.as_bytes()));
+            Visit::judge(&Arc::new(server_info.clone()), login, "info", UnixTime(1))
+        };
+        assert_eq!(judge(&server_info, None), Visit::Welcome);
+        server_info.password = Some(Password::new(b"secret"));
+        let mut users = Users::default();
+        for (name, right) in [("prometheus", &b"+info"[..]), ("app", b"+get")] {
+            users.change(name, [b"on", &*hashed_rule(b">scrape"), right]).unwrap();
+        }
+        server_info.access.users.set(Arc::new(users));
+        for (login, right) in [
+            (None, Visit::Unknown),
+            (Some(("", "secret")), Visit::Welcome),
+            (Some(("default", "guess")), Visit::WrongPassword),
+            (Some(("prometheus", "scrape")), Visit::Welcome),
+            (Some(("prometheus", "secret")), Visit::WrongPassword),
+            (Some(("app", "scrape")), Visit::Denied),
+            (Some(("nobody", "scrape")), Visit::WrongPassword),
+        ] {
+            assert_eq!(judge(&server_info, login), right, "{login:?}");
+        }
+    }
+}

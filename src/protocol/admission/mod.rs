@@ -1,0 +1,328 @@
+//! Admission: which command a request names, and whether this client may call it now.
+//!
+//! The order of the checks is Redis's (`processCommand`): the command exists, the number of its
+//! arguments is right, the client is authenticated, its user may call it, there is memory for it,
+//! and a client that listens to channels may call it. So an unauthenticated client learns which
+//! commands exist, and nothing else.
+
+pub mod databases;
+pub mod http;
+
+use crate::commands::table::{
+    Args, ParsedCommand, Reply, level_is_unknown, no_such_database, not_allowed_yet,
+    unknown_command, users_are_unknown,
+};
+use crate::commands::{Command, LengthLimits, NodeSettings};
+use crate::protocol::admission::databases::{Scope, direct};
+use crate::protocol::command::{self, BlockingPop, CommandSpec, Denied, Handler};
+use crate::protocol::connection::state::{ConnState, Standing};
+use crate::protocol::framing::Protocol;
+use crate::protocol::framing::resp::TooLong;
+use crate::protocol::server::access::shortened;
+use crate::protocol::server::info::Limits;
+use crate::types::{Consistency, Database, Failure, Level, Rejected};
+
+/// A command that the client may call.
+pub struct Call<'a> {
+    pub spec: &'static CommandSpec,
+    /// The words of the command. After WITH, only the words of the inner command.
+    pub args: Args<'a>,
+    /// The consistency that WITH asks for.
+    pub mode: Option<Consistency>,
+}
+
+/// Why a client may not call a command.
+pub enum Refused<'a> {
+    /// Its user lacks the right.
+    Denied(Denied<'a>),
+    /// Anything else.
+    Other(Reply),
+}
+
+impl Refused<'_> {
+    /// The reply. With `is_final`, a missing right is recorded in ACL LOG. Without it, the same
+    /// request will be checked again.
+    pub fn reply(self, conn: &ConnState, is_final: bool) -> Reply {
+        match self {
+            Refused::Denied(denied) => {
+                let user = conn.profile.user.name();
+                if is_final {
+                    conn.note_refusal(denied.reason, denied.object, user.as_bytes());
+                }
+                Reply::error(format!("NOPERM {}", denied.text(user, false)))
+            }
+            Refused::Other(reply) => reply,
+        }
+    }
+}
+
+impl From<Reply> for Refused<'_> {
+    fn from(reply: Reply) -> Self {
+        Refused::Other(reply)
+    }
+}
+
+/// The command that `args` call on this connection.
+pub fn admit<'a>(conn: &ConnState, args: Args<'a>) -> Result<Call<'a>, Refused<'a>> {
+    let spec = find(conn, args)?.resolve(args)?;
+    if !conn.profile.is_authenticated && !spec.needs_no_auth() {
+        return Err(Reply::error("NOAUTH Authentication required.").into());
+    }
+    if conn.is_limited {
+        check_rights(conn, spec, args)?;
+    }
+    if conn.has_lost_database && !spec.serves_without_database() {
+        return Err(no_such_database().into());
+    }
+    let mut call = Call { spec, args, mode: None };
+    if matches!(spec.handler, Handler::With) {
+        let mode = command::parse_consistency(args.at(1))?;
+        let args = args.behind(command::WITH_WORDS);
+        let inner = find(conn, args)?;
+        // Only a store command has a consistency. With any other command, WITH itself is called,
+        // and returns an error.
+        if matches!(inner.handler, Handler::Store(_)) {
+            call = Call { spec: inner.resolve(args)?, args, mode: Some(mode) };
+            // The right to WITH does not include the right to the inner command.
+            if conn.is_limited {
+                check_rights(conn, call.spec, args)?;
+            }
+        }
+    }
+    // Refuse only this command: later commands of the pipeline may be reads and deletions, which
+    // still work.
+    if conn.memory_is_full && call.spec.may_grow() {
+        return Err(Reply::Unserved(Rejected::OutOfMemory.into()).into());
+    }
+    command::check_listener(conn, call.spec)?;
+    let limits = &conn.server_info.limits;
+    check_keys(&call, limits)?;
+    // For RESP, the parser has already checked the length of each word.
+    if conn.profile.protocol == Protocol::Line || conn.is_script {
+        check_values(call.args, limits)?;
+    }
+    Ok(call)
+}
+
+/// Checks the rights of the connection's user. While the node does not know the latest users, it
+/// serves only commands about its health.
+pub fn check_rights<'a>(
+    conn: &ConnState,
+    spec: &'static CommandSpec,
+    args: Args<'a>,
+) -> Result<(), Refused<'a>> {
+    if !conn.knows_users && !spec.is_for_health() {
+        return Err(users_are_unknown().into());
+    }
+    command::check(conn.profile.user.rights(), spec, args).map_err(Refused::Denied)
+}
+
+/// The row of the table that the first word names.
+fn find(conn: &ConnState, args: Args<'_>) -> Result<&'static CommandSpec, Reply> {
+    command::find(args.at(0)).ok_or_else(|| match conn.profile.protocol {
+        Protocol::Line if args.is(0, "help") => command::help(args.rest(1).next()),
+        Protocol::Line => Reply::error("ERR Invalid command"),
+        _ => unknown_command(args),
+    })
+}
+
+fn check_keys(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
+    let (args, bytes_max) = (call.args, limits.key_bytes_max);
+    // No key is longer than the whole request, so most requests need no look at their keys.
+    if args.end() <= bytes_max {
+        return Ok(());
+    }
+    for (word, _) in call.spec.key_words(args, args.count()) {
+        let bytes = args.at(word).len();
+        if bytes > bytes_max {
+            return Err(long_key(bytes, bytes_max));
+        }
+    }
+    Ok(())
+}
+
+/// The reply to a request with a word that is too long. `args` are the words before it.
+pub fn too_long(args: Args<'_>, word: TooLong, limits: &Limits) -> Reply {
+    let (len, behind_with) = (word.len, args.behind(command::WITH_WORDS.min(args.count())));
+    let args = if args.is(0, "with") { behind_with } else { args };
+    let (at, count) = (args.count(), args.count() + 1 + word.behind);
+    let spec = if at > 0 { command::find(args.at(0)) } else { None };
+    let keys = spec.filter(|spec| spec.takes(count)).map(|spec| spec.key_words(args, count));
+    let words = keys.into_iter().flatten().map(|(word, _)| word);
+    let last_key = words.take_while(|word| *word <= at).last();
+    if last_key == Some(at) {
+        return long_key(len, limits.key_bytes_max);
+    }
+    let owner = match last_key {
+        Some(key) => format!("the value of '{}'", shortened(args.at(key))),
+        None => "an argument".into(),
+    };
+    let text = if len > limits.value_bytes_max {
+        let max = limits.value_bytes_max;
+        format!("ERR {owner} has {len} bytes, and --max-value-size allows {max}: not done")
+    } else {
+        format!("ERR the request is longer than {} bytes: not done", limits.request_bytes_max)
+    };
+    Reply::error(text)
+}
+
+fn long_key(bytes: usize, bytes_max: usize) -> Reply {
+    Reply::error(format!("ERR key of {bytes} bytes is longer than {bytes_max}"))
+}
+
+fn check_values(args: Args<'_>, limits: &Limits) -> Result<(), Reply> {
+    match args.rest(1).any(|word| word.len() > limits.value_bytes_max) {
+        true => Err(Reply::error(format!("ERR {}", Failure::TooLong))),
+        false => Ok(()),
+    }
+}
+
+/// Refuses a store command that the log may not hold yet. The names of keys are read beside the
+/// log, except inside of MULTI.
+pub fn check_level(command: &Command<'_>, conn: &ConnState) -> Result<(), Reply> {
+    match conn.standing(command) {
+        Standing::Known => Ok(()),
+        // An older node of another group could not read KEYRANGE.
+        _ if command.seeks_names() && command.level() < Level::STREAMS => Ok(()),
+        Standing::Awaited => Err(level_is_unknown()),
+        Standing::Refused => Err(not_allowed_yet()),
+    }
+}
+
+/// True if a higher feature level could change the reply to this call in `database`.
+pub fn depends_on_level(call: &Call<'_>, database: Database, conn: &ConnState) -> bool {
+    match call.spec.handler {
+        Handler::Store(_) => {
+            let scope = Scope { database, limits: &conn.server_info.limits, log: Level::NEWEST };
+            let mut names = Vec::new();
+            let parsed = read_in(call.spec, call.args, scope, &mut names);
+            parsed.is_ok_and(|parsed| parsed.command.level() > conn.level)
+        }
+        // A script may call any command.
+        Handler::Script(_) => true,
+        _ => matches!(call.spec.name, "acl|setuser" | "acl|deluser"),
+    }
+}
+
+/// Reads the arguments of a store command, as this client may send it now in `database`. An error
+/// is the reply.
+pub fn read<'a>(
+    (spec, args): (&CommandSpec, Args<'a>),
+    database: Database,
+    names: &'a mut Vec<u8>,
+    conn: &ConnState,
+) -> Result<ParsedCommand<'a>, Reply> {
+    // The old form of FLUSHDB clears all databases. It must not be chosen by a node that does not
+    // know the level yet.
+    let is_unsure = conn.awaits_level && spec.name == "flushdb";
+    let log = if is_unsure { Level::NEWEST } else { conn.level };
+    let scope = Scope { database, limits: &conn.server_info.limits, log };
+    let mut parsed = read_in(spec, args, scope, names);
+    if let Ok(parsed) = &mut parsed {
+        parsed.command.configure(conn);
+        if let Command::Sort(sort) = &parsed.command
+            && conn.is_limited
+        {
+            command::check_patterns(conn.profile.user.rights(), (spec, args), &sort.options)?;
+        }
+    }
+    parsed
+}
+
+impl NodeSettings for ConnState {
+    fn random(&self) -> u64 {
+        self.lot()
+    }
+
+    fn sparse_len_max(&self) -> u32 {
+        self.server_info.config.sparse_len_max()
+    }
+
+    fn trim_step(&self) -> u64 {
+        self.server_info.config.trim_step()
+    }
+}
+
+/// The same for any client: the command with the stored names of its keys. `names` is an empty
+/// buffer for these, which database 0 does not need.
+#[inline]
+pub fn read_in<'a>(
+    spec: &CommandSpec,
+    args: Args<'a>,
+    scope: Scope<'_>,
+    names: &'a mut Vec<u8>,
+) -> Result<ParsedCommand<'a>, Reply> {
+    let Handler::Store(parse) = spec.handler else {
+        return Err(Reply::error("ERR the command neither reads nor writes keys"));
+    };
+    let mut parsed = read_within(parse, args, scope.limits, scope.log);
+    if let Ok(ParsedCommand { command, .. }) = &mut parsed
+        && let Err(reply) = direct(command, (spec, args), scope, names)
+    {
+        parsed = Err(reply);
+    }
+    parsed
+}
+
+/// Reads the arguments, without regard to a database. Gives the command a form that the log may
+/// hold at this level, and the limits of this node.
+pub fn read_within<'a>(
+    parse: for<'b> fn(Args<'b>) -> Result<ParsedCommand<'b>, Reply>,
+    args: Args<'a>,
+    limits: &Limits,
+    log: Level,
+) -> Result<ParsedCommand<'a>, Reply> {
+    // A command is large. It is changed in place and not moved from one result to the next, which
+    // would cost each request some dozen instructions.
+    let mut parsed = parse(args);
+    if let Ok(ParsedCommand { command, .. }) = &mut parsed
+        && let Err(reply) = fit(command, limits, log)
+    {
+        parsed = Err(reply);
+    }
+    parsed
+}
+
+fn fit(command: &mut Command<'_>, limits: &Limits, log: Level) -> Result<(), Reply> {
+    command.suit(log);
+    command.limit(LengthLimits { value: limits.value_bytes_max, pattern: limits.pattern_bytes_max })
+}
+
+impl BlockingPop {
+    /// The request of its client, with its row.
+    pub(in crate::protocol) fn call(&self) -> Option<(&'static CommandSpec, Args<'_>)> {
+        let args = self.request()?;
+        Some((command::find(args.at(0))?, args))
+    }
+
+    /// True if its user may call it now. Redis checks that again when it serves a blocked client
+    /// (`unblockClientOnKey` runs the command anew).
+    pub fn is_permitted(&self) -> bool {
+        let Some((spec, args)) = self.call() else { return true };
+        self.rights().is_some_and(|rights| command::check(&rights, spec, args).is_ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::commands::{ChangeUser, RandomKey};
+    use crate::protocol::ServerInfo;
+    use crate::types::NodeId;
+
+    #[test]
+    fn a_command_waits_for_its_feature_level() {
+        let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
+        let mut check = |command: Command<'_>, level, is_awaited| {
+            (conn.level, conn.awaits_level) = (level, is_awaited);
+            check_level(&command, &conn).err()
+        };
+        let new = || Command::ChangeUser(ChangeUser { by: b"a", name: b"b", rules: None });
+        assert_eq!(check(new(), Level::MEMBERS, false), Some(not_allowed_yet()));
+        assert_eq!(check(new(), Level::FIRST, true), Some(level_is_unknown()));
+        assert_eq!(check(new(), Level::USERS, false), None);
+        assert_eq!(check(Command::RandomKey(RandomKey), Level::FIRST, false), None);
+    }
+}

@@ -1,0 +1,84 @@
+//! Requests as MONITOR shows them to another client.
+
+use std::fmt::Write;
+
+use crate::commands::table::Args;
+use crate::protocol::command::table::find;
+
+/// Shown in place of a password.
+const REDACTED: &str = "(redacted)";
+
+/// The words of a request in quotes, separated by blanks. `None` for the commands of operators,
+/// which Redis hides too: CONFIG SET may contain a secret.
+pub fn shown(args: Args<'_>) -> Option<String> {
+    let spec = find(args.at(0))?.named(args);
+    if spec.is_for_operators() {
+        return None;
+    }
+    let mut text = String::new();
+    // A password with blanks but without quotes is several words.
+    let mut is_secret = false;
+    for (index, word) in args.rest(0).enumerate() {
+        text.push_str(if index > 0 { " \"" } else { "\"" });
+        if is_secret {
+            text.push_str(REDACTED);
+        } else {
+            put_escaped(&mut text, word);
+        }
+        text.push('"');
+        is_secret |= spec.name == "auth" || spec.name == "hello" && args.is(index, "auth");
+    }
+    Some(text)
+}
+
+/// Appends bytes, escaped as in Redis.
+fn put_escaped(text: &mut String, word: &[u8]) {
+    for &byte in word {
+        match byte {
+            b'"' | b'\\' => text.extend(['\\', char::from(byte)]),
+            b'\n' => text.push_str("\\n"),
+            b'\r' => text.push_str("\\r"),
+            b'\t' => text.push_str("\\t"),
+            0x07 => text.push_str("\\a"),
+            0x08 => text.push_str("\\b"),
+            b' '..=b'~' => text.push(char::from(byte)),
+            // Writing into a string cannot fail.
+            _ => _ = write!(text, "\\x{byte:02x}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::table::Span;
+
+    fn show(words: &[&[u8]]) -> Option<String> {
+        let (mut request, mut spans) = (Vec::new(), Vec::new());
+        for word in words {
+            spans.push(Span::new(request.len(), request.len() + word.len()));
+            request.extend_from_slice(word);
+        }
+        shown(Args::new(&request, &spans))
+    }
+
+    #[test]
+    fn a_request_is_shown_as_redis_does_and_without_secrets() {
+        for (words, expected) in [
+            (
+                &[&b"Set"[..], b"k", b"a \"b\"\\\r\n\x00\xff"][..],
+                r#""Set" "k" "a \"b\"\\\r\n\x00\xff""#,
+            ),
+            (&[b"AUTH", b"secret"], r#""AUTH" "(redacted)""#),
+            (&[b"auth", b"default", b"secret"], r#""auth" "(redacted)" "(redacted)""#),
+            (
+                &[b"HELLO", b"3", b"AUTH", b"default", b"secret", b"SETNAME", b"x"],
+                r#""HELLO" "3" "AUTH" "(redacted)" "(redacted)" "(redacted)" "(redacted)""#,
+            ),
+        ] {
+            assert_eq!(show(words).as_deref(), Some(expected));
+        }
+        assert_eq!(show(&[b"config", b"set", b"maxmemory", b"1"]), None);
+        assert_eq!(show(&[b"client", b"id"]).as_deref(), Some(r#""client" "id""#));
+    }
+}

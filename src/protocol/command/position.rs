@@ -1,0 +1,64 @@
+//! The position of a client that reads CHANGES.
+
+use std::fmt;
+
+use crate::commands::table::parse_u64;
+use crate::types::Index;
+
+/// The client knows all changes up to an index, and perhaps a part of what follows. As text it is
+/// `412`, or `412-3-500` within an entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    /// The index.
+    pub index: Index,
+    /// The number of changes behind it that are known too.
+    pub changes: usize,
+    /// The place in the next change from which its commands go on.
+    pub at: u64,
+}
+
+impl Position {
+    /// The position behind all changes up to this index.
+    pub fn behind(index: Index) -> Position {
+        Position { index, ..Position::default() }
+    }
+
+    /// Reads the text form.
+    pub(in crate::protocol) fn parse(text: &[u8]) -> Option<Position> {
+        let parts: Option<Vec<u64>> = text.split(|byte| *byte == b'-').map(parse_u64).collect();
+        match parts?[..] {
+            [index] => Some(Position::behind(index)),
+            [index, changes, at] => Some(Position { index, changes: changes.try_into().ok()?, at }),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Position { index, changes: 0, at: 0 } => write!(f, "{index}"),
+            Position { index, changes, at } => write!(f, "{index}-{changes}-{at}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_reads_back() {
+        for (text, position) in [
+            ("412", Position::behind(412)),
+            ("412-3-500", Position { index: 412, changes: 3, at: 500 }),
+            ("412-0-1", Position { index: 412, changes: 0, at: 1 }),
+        ] {
+            assert_eq!(Position::parse(text.as_bytes()), Some(position));
+            assert_eq!(position.to_string(), text);
+        }
+        for text in ["", "x", "-1", "412-", "412-3", "1-2-3-4", "1--2"] {
+            assert_eq!(Position::parse(text.as_bytes()), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! The questions of a session that only its node can answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::commands::table::Reply;
+use crate::protocol::command::blocking_pop::BlockingPop;
+use crate::protocol::command::position::Position;
+use crate::protocol::connection::topics::Listening;
+use crate::protocol::connection::tracking::Tracking;
+use crate::protocol::server::parameters::Changes;
+use crate::protocol::server::shard::ShardQuestion;
+use crate::types::{Database, MemberChange, NodeId, Publication, TopicKind, Value};
+
+/// A subcommand of HOTKEYS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HotKeysQuestion {
+    /// Begins a new count.
+    Start(HotKeysOptions),
+    /// Ends the count, and keeps its results.
+    Stop,
+    /// Asks for the results so far.
+    Get,
+    /// Drops the results.
+    Reset,
+}
+
+/// The options of HOTKEYS START.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HotKeysOptions {
+    /// True to rank keys by the time of their commands.
+    pub by_time: bool,
+    /// True to rank keys by the bytes of their requests and replies.
+    pub by_bytes: bool,
+    /// The number of keys in each ranking.
+    pub count: usize,
+    /// The time after which the count ends by itself.
+    pub duration: Option<Duration>,
+    /// One command of this many counts for its keys.
+    pub ratio: u32,
+}
+
+/// The kinds of client connections, in Redis's words.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientKind {
+    /// It sends commands.
+    Normal,
+    /// It listens to channels.
+    PubSub,
+    /// A primary or replica of Redis, of which there are none.
+    Replica,
+}
+
+/// The filters of CLIENT KILL. It closes the connections that match all of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Victims {
+    /// The connection's number.
+    pub id: Option<u64>,
+    /// The client's address.
+    pub address: Option<String>,
+    /// The address that the client has connected to.
+    pub local_address: Option<String>,
+    /// The name of its user.
+    pub user: Option<String>,
+    /// The connection's kind.
+    pub kind: Option<ClientKind>,
+    /// The least age of the connection, in seconds.
+    pub age: Option<u64>,
+    /// True to spare the client that asks.
+    pub skip_self: bool,
+}
+
+/// How the wait of a client ends before its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unblocked {
+    /// As if its time were over.
+    AsTimedOut,
+    /// With an error.
+    WithError,
+}
+
+/// A question that only the node can answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// INFO. The answer is `Verbatim`: lines `# Section` and `name:value`.
+    Info {
+        /// The wanted sections in lower case. An empty list means the default ones.
+        sections: Vec<String>,
+    },
+    /// LEADER. The answer is [`Reply::leader`].
+    Leader,
+    /// NODES. The answer is an `Array` with a `Map` for each node.
+    Nodes,
+    /// MEMBER LIST. The answer is an `Array` for each member: its id, its role, its address.
+    Members,
+    /// MEMBER FOUNDERS. The answer is an `Array`: the cluster's name, then the ids.
+    Founders,
+    /// MEMBER JOIN, PROMOTE, REMOVE and MOVE. The answer is `OK`, for JOIN the members in their
+    /// byte form, or an error.
+    ChangeMembers(MemberChange),
+    /// ACL SETUSER and DELUSER: encoded [`Command`](crate::types::Command)s for the log. The answer
+    /// is `OK`, an error, or the `Integer` sum of their outcomes.
+    ChangeUsers(Bytes),
+    /// SLOTS LIST. The answer is an `Array` with a `Map` for each group.
+    Groups,
+    /// SLOTS MOVE and CANCEL: an encoded [`GroupStep`](crate::types::groups::GroupStep) for the
+    /// groups that it concerns. The answer is `OK` or an error.
+    MoveSlots(Bytes),
+    /// ACL GENPASS. The answer is a random text.
+    NewPassword {
+        /// The number of its hexadecimal digits.
+        digits: usize,
+    },
+    /// DEBUG LINK. The answer is `OK` or an error.
+    Links {
+        /// The peer at the other end. `None` for all peers.
+        peer: Option<NodeId>,
+        /// True to cut the links, false to heal them.
+        are_cut: bool,
+    },
+    /// ROLE. The answer is Redis's `Array`.
+    Role,
+    /// CLUSTER SLOTS and its relatives. The answer is that of
+    /// [`Topology::answer`](crate::protocol::Topology::answer).
+    Shard(ShardQuestion),
+    /// CLIENT LIST. The answer is `Verbatim`, a line for each connection.
+    ClientList {
+        /// The ids of the wanted connections; `None` for all.
+        ids: Option<Vec<u64>>,
+        /// The wanted kind; `None` for all.
+        kind: Option<ClientKind>,
+    },
+    /// CLIENT INFO. The answer is `Verbatim`, this connection's line of CLIENT LIST.
+    ClientInfo,
+    /// SUBSCRIBE and its relatives, and RESET: the client changes its subscriptions. The answer is
+    /// the given reply. Earlier messages come before it
+    /// ([`Session::push`](crate::protocol::Session::push)). After it there is no message for a
+    /// topic that has ended.
+    Listen(Listening, Reply),
+    /// CHANGES. The answer is an `Array`: the index to continue from, and an `Array` of changes.
+    Changes {
+        /// The database whose changes are wanted.
+        database: Database,
+        /// The position to continue from. `None` for the present one.
+        since: Option<Position>,
+        /// The glob that keys must match.
+        pattern: Option<Value>,
+        /// True for commands that repeat the changes, instead of values.
+        in_commands: bool,
+        /// The number of changes to look through.
+        count: usize,
+        /// The longest wait for a change, in milliseconds.
+        block_ms: u64,
+    },
+    /// PUBLISH and SPUBLISH. The answer is an `Integer`: the number of receivers.
+    Publish(Publication),
+    /// PUBSUB CHANNELS and SHARDCHANNELS. The answer is an `Array` of names.
+    ActiveChannels {
+        /// Channels or shard channels.
+        kind: TopicKind,
+        /// The glob that they must match.
+        pattern: Option<Value>,
+    },
+    /// PUBSUB NUMSUB and SHARDNUMSUB. The answer is an `Array`: each name, and its number of
+    /// listeners behind it.
+    Listeners {
+        /// Channels or shard channels.
+        kind: TopicKind,
+        /// The channels.
+        names: Vec<Value>,
+    },
+    /// PUBSUB NUMPAT. The answer is an `Integer`: the number of distinct patterns.
+    Patterns,
+    /// CLIENT TRACKING: the new tracking options, if any. The answer is `OK`, or an error if the
+    /// client to redirect to does not exist.
+    Track(Option<Tracking>),
+    /// CLIENT TRACKINGINFO. The answer is that of [`Tracking::describe`].
+    TrackingInfo {
+        /// True if CLIENT CACHING applies to the next command.
+        is_called: bool,
+    },
+    /// CLIENT KILL. The answer is the `Integer` number of closed connections, or with `is_one` an
+    /// error if there is none.
+    Kill {
+        /// The connections to be closed.
+        victims: Victims,
+        /// True if the client has named one connection by its address.
+        is_one: bool,
+    },
+    /// CLIENT PAUSE.
+    Pause {
+        /// The time in milliseconds.
+        timeout_ms: u64,
+        /// True if only writes are paused.
+        only_writes: bool,
+    },
+    /// CLIENT UNPAUSE.
+    Unpause,
+    /// BLPOP and its relatives. Finish it with `finish_pop`.
+    Pop {
+        /// What to pop.
+        pop: Arc<BlockingPop>,
+        /// The longest wait; `None`: for ever.
+        patience: Option<Duration>,
+        /// True if the client must not miss an element that was there before.
+        is_strong: bool,
+    },
+    /// CLIENT UNBLOCK. The answer is the `Integer` 1 if the client with this number has waited.
+    Unblock(u64, Unblocked),
+    /// SCRIPT KILL and FUNCTION KILL. The answer is `OK`, or [`Reply::NOT_BUSY`].
+    KillScript {
+        /// True if it is for a function. Each of the two ends only its own kind.
+        is_function: bool,
+    },
+    /// FUNCTION STATS. The answer is a `Map`.
+    FunctionStats,
+    /// SHUTDOWN.
+    Stop,
+    /// CONFIG SET.
+    Configure(Changes),
+    /// CONFIG RESETSTAT.
+    ResetStatistics,
+    /// BACKUP. The answer is null until there is a snapshot of everything that this node had
+    /// applied when the client first asked; then an `Array`: its index, its term, its length in
+    /// bytes.
+    Backup,
+    /// BACKUP READ. The answer is the next piece of that snapshot; null behind the last one.
+    BackupRead,
+    /// SLOWLOG GET or STAGES. The answer is an `Array`, the latest command first.
+    SlowLog {
+        /// The most entries.
+        count: usize,
+        /// True for the time of each stage instead of the client.
+        stages: bool,
+    },
+    /// SLOWLOG LEN.
+    SlowLogLen,
+    /// SLOWLOG RESET.
+    ResetSlowLog,
+    /// LATENCY HISTOGRAM. The answer is a `Map` by command.
+    LatencyHistogram {
+        /// The wanted commands in lower case; none stands for all.
+        names: Vec<String>,
+    },
+    /// HOTKEYS. The answer is that of Redis 8.8.
+    HotKeys(HotKeysQuestion),
+    /// LATENCY LATEST. The answer is an `Array` of events.
+    LatencyLatest,
+    /// LATENCY HISTORY. The answer is an `Array` of times and latencies.
+    LatencyHistory {
+        /// The event, such as `command`.
+        event: String,
+    },
+    /// LATENCY RESET. The answer is the `Integer` number of events that were reset.
+    ResetLatency {
+        /// The events; none stands for all.
+        events: Vec<String>,
+    },
+    /// LATENCY DOCTOR. The answer is `Verbatim`.
+    LatencyDoctor,
+    /// MEMORY STATS. The answer is a `Map`.
+    MemoryStats,
+    /// MEMORY DOCTOR. The answer is `Verbatim`.
+    MemoryDoctor,
+    /// TIME. The answer is [`Reply::time`].
+    Time,
+    /// WAIT. The answer is an `Integer`: the number of other nodes that hold this session's writes.
+    Wait {
+        /// The number of nodes that the client waits for; any number, as in Redis.
+        replicas: i64,
+        /// The longest wait in milliseconds. 0 means no limit.
+        timeout_ms: u64,
+    },
+}

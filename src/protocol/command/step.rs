@@ -1,0 +1,182 @@
+//! The commands that the interpreter of scripts runs, as their handlers return them.
+
+use bytes::Bytes;
+
+use crate::codec::byte_form;
+use crate::commands::Command;
+use crate::commands::table::{Args, Reply, ReplyShape, Span, level_is_unknown, not_allowed_yet};
+use crate::protocol::connection::state::ConnState;
+use crate::types::{Database, Level};
+
+/// The words before the keys of `EVAL script numkeys key …`.
+const HEAD_WORDS: usize = 3;
+
+/// One command of a job.
+#[derive(Debug)]
+pub enum Step {
+    /// EVAL, FCALL and their relatives.
+    Run(ScriptCall),
+    /// SCRIPT LOAD, with the text.
+    Load(Vec<u8>),
+    /// SCRIPT EXISTS, with each SHA-1 in lower case.
+    Exists(Vec<Vec<u8>>),
+    /// SCRIPT FLUSH.
+    Flush,
+    /// A subcommand of FUNCTION.
+    Library(LibraryStep),
+    /// Another command of a transaction.
+    Store(Queued),
+    /// A script that has passed a bound, with its error. It does not run again.
+    Failed(Reply),
+}
+
+/// A command on the libraries of functions.
+#[expect(missing_docs, reason = "the fields are the arguments of the commands")]
+#[derive(Clone, Debug)]
+pub enum LibraryStep {
+    /// FUNCTION LOAD.
+    Load { code: Bytes, replaces: bool },
+    /// FUNCTION RESTORE, with the texts in its payload.
+    Restore { codes: Vec<Bytes>, replaces: bool, flushes: bool },
+    /// FUNCTION DELETE.
+    Delete(Bytes),
+    /// FUNCTION FLUSH.
+    Flush,
+    /// FUNCTION LIST.
+    List { pattern: Option<Bytes>, with_code: bool },
+    /// FUNCTION DUMP.
+    Dump,
+}
+
+byte_form!(enum LibraryStep {
+    0 Load { code, replaces },
+    1 Restore { codes, replaces, flushes },
+    2 Delete(name),
+    3 Flush,
+    4 List { pattern, with_code },
+    5 Dump,
+});
+
+/// The call of a script or a function.
+#[derive(Debug)]
+pub struct ScriptCall {
+    request: Vec<u8>,
+    words: Vec<Span>,
+    keys: usize,
+    /// The database in which the script begins.
+    pub database: Database,
+    /// True if the call names the script by its SHA-1.
+    pub is_by_sha: bool,
+    /// True if it names a function instead.
+    pub is_function: bool,
+    /// True for EVAL_RO, EVALSHA_RO and FCALL_RO.
+    pub is_read_only: bool,
+}
+
+/// A command on keys in a transaction.
+#[derive(Debug)]
+pub struct Queued {
+    pub(in crate::protocol) encoded: Vec<u8>,
+    pub(in crate::protocol) shape: ReplyShape,
+}
+
+impl Step {
+    /// True if it cannot write.
+    pub(in crate::protocol) fn is_read_only(&self) -> bool {
+        matches!(
+            self,
+            Step::Run(ScriptCall { is_read_only: true, .. })
+                | Step::Exists(_)
+                | Step::Library(LibraryStep::List { .. } | LibraryStep::Dump)
+        )
+    }
+
+    /// True if it can change the libraries.
+    pub fn changes_libraries(&self) -> bool {
+        matches!(self, Step::Library(_)) && !self.is_read_only()
+    }
+
+    /// The feature level that it needs.
+    pub(in crate::protocol) fn level(&self) -> Level {
+        match self {
+            Step::Store(queued) => queued.command().level(),
+            Step::Run(ScriptCall { is_function: true, .. }) | Step::Library(_) => Level::STREAMS,
+            _ => Level::SCRIPTS,
+        }
+    }
+
+    /// The step of a client in this database. While some member is too old for scripts there are
+    /// none, and the error is the reply.
+    pub(in crate::protocol) fn admitted(
+        mut self,
+        database: Database,
+        conn: &ConnState,
+    ) -> Result<Step, Reply> {
+        if let Step::Run(call) = &mut self {
+            call.database = database;
+        }
+        match self {
+            step if conn.level >= step.level() => Ok(step),
+            Step::Exists(names) => Err(Reply::Array(vec![Reply::Integer(0); names.len()])),
+            Step::Flush => Err(Reply::OK),
+            // A node that does not know the level yet may find libraries in the log.
+            Step::Library(LibraryStep::Flush) if !conn.awaits_level => Err(Reply::OK),
+            Step::Library(LibraryStep::List { .. }) if !conn.awaits_level => {
+                Err(Reply::Array(Vec::new()))
+            }
+            _ if conn.awaits_level => Err(level_is_unknown()),
+            _ => Err(not_allowed_yet()),
+        }
+    }
+}
+
+impl ScriptCall {
+    /// The call in `args`, which have this many keys.
+    pub(in crate::protocol) fn new(
+        args: Args<'_>,
+        keys: usize,
+        is_by_sha: bool,
+        is_read_only: bool,
+    ) -> Self {
+        let (request, words) = args.to_owned();
+        let (database, is_function) = (Database::ZERO, false);
+        ScriptCall { request, words, keys, database, is_by_sha, is_function, is_read_only }
+    }
+
+    /// The same for a function.
+    pub(in crate::protocol) fn of_function(
+        args: Args<'_>,
+        keys: usize,
+        is_read_only: bool,
+    ) -> Self {
+        ScriptCall { is_function: true, ..ScriptCall::new(args, keys, false, is_read_only) }
+    }
+
+    /// The text of the script, its SHA-1, or the name of the function.
+    pub fn script(&self) -> &[u8] {
+        self.words[1].of(&self.request)
+    }
+
+    /// All words of the call.
+    pub fn words(&self) -> impl Iterator<Item = &[u8]> {
+        Args::new(&self.request, &self.words).rest(0)
+    }
+
+    /// `KEYS`.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        Args::new(&self.request, &self.words).rest(HEAD_WORDS).take(self.keys)
+    }
+
+    /// `ARGV`.
+    pub fn args(&self) -> impl Iterator<Item = &[u8]> {
+        Args::new(&self.request, &self.words).rest(HEAD_WORDS + self.keys)
+    }
+}
+
+impl Queued {
+    /// The command.
+    pub fn command(&self) -> Command<'_> {
+        let command = Command::decode_all(&self.encoded).next().and_then(Result::ok);
+        command.expect("the session has encoded it")
+    }
+}

@@ -1,0 +1,228 @@
+//! The commands of a session, counted for the node's statistics: COMMANDSTATS, ERRORSTATS, SLOWLOG.
+//!
+//! All commands of a run are answered together. So each has taken the time of the whole run, which
+//! is how long the client has waited. Successive calls of one command share an entry, which makes
+//! counting cheap. The driver passes the entries on in groups.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use crate::commands::table::ReplyShape;
+use crate::types::{Database, Outcome};
+
+/// The most entries before the node must count them.
+const GATHERED_MAX: usize = 8;
+
+/// Calls of one command that took the same time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CallCount {
+    /// The command in lower case, such as `client|list`.
+    pub name: &'static str,
+    /// Number of calls that were executed.
+    pub calls: u64,
+    /// The number of these calls with an error reply.
+    pub failed: u64,
+    /// The number of calls that were refused before: too few arguments, no password, no memory.
+    pub rejected: u64,
+    /// The time from the launch of the command to its reply.
+    pub took: Duration,
+}
+
+/// A command that took longer than SLOWLOG allows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlowCall {
+    /// The words of the request; long ones are cut.
+    pub args: Vec<Vec<u8>>,
+    /// See [`CallCount::took`].
+    pub took: Duration,
+}
+
+/// A command as MONITOR shows it.
+#[derive(Debug)]
+pub struct MonitorLine {
+    /// The database in which it was called.
+    pub database: Database,
+    /// True if a script has called it.
+    pub is_of_script: bool,
+    /// Its words in quotes.
+    pub words: String,
+}
+
+/// An answered request, while the node counts hot keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyUse {
+    /// The keys that it names, as the client knows them.
+    pub keys: Vec<Box<[u8]>>,
+    /// Its share of the time of its run.
+    pub micros: u64,
+    /// The length of the request and of its reply.
+    pub bytes: u64,
+}
+
+/// Answered commands that are not yet in the node's statistics.
+#[derive(Debug, Default)]
+pub struct Answered {
+    /// Calls by command and time.
+    pub calls: Vec<CallCount>,
+    /// The first word of each error reply, with its number.
+    pub errors: Vec<(Cow<'static, str>, u64)>,
+    /// The slow commands, the latest last.
+    pub slow: Vec<SlowCall>,
+    /// All requests as MONITOR shows them, while any client uses MONITOR.
+    pub shown: Vec<MonitorLine>,
+    /// All requests, while the node counts hot keys.
+    pub uses: Vec<KeyUse>,
+    /// Keys that were read and existed.
+    pub hits: u64,
+    /// Keys that were read and did not exist.
+    pub misses: u64,
+}
+
+impl Answered {
+    /// True if enough entries have gathered for the node to count them together.
+    pub fn is_due(&self) -> bool {
+        let is_awaited = !self.errors.is_empty() || !self.slow.is_empty() || !self.shown.is_empty();
+        is_awaited || !self.uses.is_empty() || self.calls.len() >= GATHERED_MAX
+    }
+
+    /// True if there is nothing to count.
+    pub fn is_empty(&self) -> bool {
+        self.calls.is_empty() && self.hits + self.misses == 0 && !self.is_due()
+    }
+
+    /// Moves the calls and the lookups to `kept`, where they gather while the client is idle. Once
+    /// enough have gathered, takes all of them back instead, and is due.
+    pub fn leave_with(&mut self, kept: &mut Answered) {
+        let is_enough = self.calls.len() + kept.calls.len() >= GATHERED_MAX;
+        let (from, to) = if is_enough { (kept, self) } else { (self, kept) };
+        to.calls.append(&mut from.calls);
+        to.hits += std::mem::take(&mut from.hits);
+        to.misses += std::mem::take(&mut from.misses);
+    }
+
+    pub(in crate::protocol) fn clear(&mut self) {
+        self.calls.clear();
+        self.errors.clear();
+        self.slow.clear();
+        self.shown.clear();
+        self.uses.clear();
+        (self.hits, self.misses) = (0, 0);
+    }
+}
+
+/// Counts the commands of one session.
+#[derive(Debug, Default)]
+pub struct Calls {
+    pub answered: Answered,
+    /// The current commands. Successive calls of one command share an entry.
+    under_way: Vec<CallCount>,
+    /// The entry of the next reply, and the number of calls in it that already have a reply.
+    next: (usize, u64),
+    /// The length of the current requests, which stay in the buffer before the unread bytes.
+    bytes: usize,
+    took: Duration,
+    /// True while the node counts hot keys.
+    pub counts_keys: bool,
+    /// Then the length of each reply to the current commands.
+    pub reply_lens: Vec<usize>,
+    /// The commands of the current script, which MONITOR shows after its call.
+    pub script_lines: Vec<MonitorLine>,
+}
+
+impl Calls {
+    /// Counts a command that is executed, or joins the run.
+    pub fn begin(&mut self, name: &'static str) {
+        match self.under_way.last_mut() {
+            Some(last) if std::ptr::eq(last.name, name) => last.calls += 1,
+            last => {
+                if last.is_none() {
+                    self.bytes = 0;
+                }
+                let took = Duration::ZERO;
+                self.under_way.push(CallCount { name, calls: 1, failed: 0, rejected: 0, took });
+            }
+        }
+    }
+
+    /// Notes that the request of the latest command is consumed.
+    pub fn consume(&mut self, len: usize) {
+        self.bytes += len;
+    }
+
+    /// Counts a command that is refused before it is executed.
+    pub fn reject(&mut self, name: &'static str) {
+        let took = Duration::ZERO;
+        self.answered.calls.push(CallCount { name, calls: 0, failed: 0, rejected: 1, took });
+    }
+
+    /// Counts the reply to the next command. `error` is the first word of an error.
+    pub fn answer(&mut self, error: Option<Cow<'static, str>>) {
+        if let Some(entry) = self.under_way.get_mut(self.next.0) {
+            entry.failed += u64::from(error.is_some());
+            self.next.1 += 1;
+            if self.next.1 == entry.calls {
+                self.next = (self.next.0 + 1, 0);
+            }
+        }
+        if let Some(code) = error {
+            self.count_error(code);
+        }
+    }
+
+    /// Counts a failed command of a transaction. Its call was counted when it was queued.
+    pub fn fail_queued(&mut self, name: &'static str, code: Cow<'static, str>) {
+        let took = Duration::ZERO;
+        self.answered.calls.push(CallCount { name, calls: 0, failed: 1, rejected: 0, took });
+        self.count_error(code);
+    }
+
+    fn count_error(&mut self, code: Cow<'static, str>) {
+        match self.answered.errors.iter_mut().find(|(known, _)| *known == code) {
+            Some((_, count)) => *count += 1,
+            None => self.answered.errors.push((code, 1)),
+        }
+    }
+
+    /// Counts the found and the missing keys of a read.
+    pub fn look_up(&mut self, shape: ReplyShape, outcome: &Outcome) {
+        let (hits, misses) = match outcome {
+            Outcome::Value(_) if shape == ReplyShape::Lookup => (1, 0),
+            Outcome::Nil if shape == ReplyShape::Lookup => (0, 1),
+            Outcome::Values(values) => {
+                let hits = values.iter().flatten().count();
+                (hits as u64, (values.len() - hits) as u64)
+            }
+            _ => return,
+        };
+        self.answered.hits += hits;
+        self.answered.misses += misses;
+    }
+
+    /// Records that the current commands have waited for this long.
+    pub fn note_time(&mut self, took: Duration) {
+        self.took += took;
+    }
+
+    /// Ends the current commands, which are all answered. Returns their time and the length of
+    /// their requests, if there are any.
+    pub fn settle(&mut self) -> Option<(Duration, usize)> {
+        let took = std::mem::take(&mut self.took);
+        if self.under_way.is_empty() {
+            // They are the replies to refused requests.
+            self.reply_lens.clear();
+            return None;
+        }
+        for entry in &mut self.under_way {
+            entry.took = took;
+        }
+        self.answered.calls.append(&mut self.under_way);
+        self.next = (0, 0);
+        Some((took, self.bytes))
+    }
+
+    pub fn own_bytes(&self) -> usize {
+        let counts = self.answered.calls.capacity() + self.under_way.capacity();
+        let uses = self.answered.uses.capacity() * size_of::<KeyUse>();
+        counts * size_of::<CallCount>() + uses + self.reply_lens.capacity() * size_of::<usize>()
+    }
+}

@@ -1,0 +1,418 @@
+//! The state of a connection: its protocol, its rights, its consistency and its profile. This is
+//! the part of a session that commands see and change.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::commands::Command;
+use crate::protocol::connection::calls::Calls;
+use crate::protocol::connection::topics::{Listening, Topics};
+use crate::protocol::connection::tracking::{Caching, Tracking};
+use crate::protocol::framing::Protocol;
+use crate::protocol::framing::push::CHANNEL;
+use crate::protocol::framing::resp::Bounds;
+use crate::protocol::server::access::{Access, Reason, Refusal, shortened};
+use crate::protocol::server::info::ServerInfo;
+use crate::types::{Consistency, Database, EndpointKind, Level, TopicKind, UnixTime, User, Users};
+
+/// The message that a client wants before its node stops: see CLIENT MAINT_NOTIFICATIONS.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MoveNotice {
+    /// Nothing.
+    #[default]
+    None,
+    /// A message that the node stops. The client reconnects to the address that it already has.
+    WithoutAddress,
+    /// A message that the node stops, with the address of another node.
+    Address(EndpointKind),
+}
+
+/// A connection's description of itself, for CLIENT LIST.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Profile {
+    /// The user.
+    pub user: Account,
+    /// True if AUTH has succeeded or any password is right.
+    pub is_authenticated: bool,
+    /// CLIENT SETNAME or HELLO SETNAME; may be empty.
+    pub name: String,
+    /// CLIENT SETINFO LIB-NAME; may be empty.
+    pub library: String,
+    /// CLIENT SETINFO LIB-VER; may be empty.
+    pub library_version: String,
+    /// The protocol that the connection speaks.
+    pub protocol: Protocol,
+    /// The selected database.
+    pub database: Database,
+    /// CLIENT NO-EVICT: the node does not close the connection to free memory.
+    pub is_kept: bool,
+    /// The latest command, in lower case, such as `client|list`; empty at first.
+    pub last_command: &'static str,
+    /// The length of the latest request that was answered at once.
+    pub request_bytes: usize,
+    /// The number of accepted commands, including failed ones. Those with a wrong number of
+    /// arguments do not count.
+    pub commands: u64,
+    /// The numbers of subscribed channels, patterns and shard channels, and 1 for MONITOR.
+    pub topics: [usize; 4],
+    /// The client that gets messages about changed keys, see [`Tracking::redirect_number`]. `None`
+    /// if the connection tracks no keys.
+    pub redirect: Option<i64>,
+    /// True if the client tracks all keys with certain prefixes.
+    pub broadcasts: bool,
+    /// The message that the client wants before the node stops.
+    pub move_notice: MoveNotice,
+    /// The number of commands since MULTI, while a transaction is open.
+    pub queued: Option<usize>,
+    /// Increases when a name, the topics, the tracking, the database or the protocol may have
+    /// changed. The publisher of profiles compares this number instead of the strings. Changes of
+    /// `last_command`, `commands`, `request_bytes` and `queued` do not increase it.
+    pub revision: u64,
+}
+
+/// The user of a connection, with the rights as of the latest command. It is `default` at first.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Account {
+    name: Option<Arc<str>>,
+    rights: Arc<User>,
+}
+
+impl Account {
+    /// The user `name`.
+    pub fn new(name: &str, rights: Arc<User>) -> Account {
+        Account { name: (name != Users::DEFAULT).then(|| name.into()), rights }
+    }
+
+    /// The user's name.
+    pub fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or(Users::DEFAULT)
+    }
+
+    /// The user's rights.
+    pub fn rights(&self) -> &Arc<User> {
+        &self.rights
+    }
+}
+
+impl fmt::Debug for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl Profile {
+    /// True if a change of the users ends the connection: its user was deleted or disabled, or has
+    /// lost the right to a channel that the connection may listen to.
+    pub fn is_ended_by(&self, users: &Users) -> bool {
+        let (former, [.., monitors]) = (self.user.rights(), self.topics);
+        let is_same = |user: &Arc<User>| user.is_on && user.life == former.life;
+        let Some(user) = users.get(self.user.name()).filter(is_same) else {
+            return self.is_authenticated;
+        };
+        // Most changes concern other users.
+        if Arc::ptr_eq(&user, former) {
+            return false;
+        }
+        let is_deaf = self.topics != [0; 4] && !user.hears_as_much_as(former);
+        is_deaf || monitors > 0 && user != *former && !user.is_unlimited()
+    }
+}
+
+/// Whether the next replies are written: see CLIENT REPLY.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replies {
+    /// They are written.
+    On,
+    /// They are dropped until CLIENT REPLY ON.
+    Off,
+    /// This many replies are dropped, including the one to CLIENT REPLY SKIP.
+    Skip(u8),
+}
+
+/// The part of a session that its commands read and change.
+pub struct ConnState {
+    pub id: u64,
+    pub server_info: Arc<ServerInfo>,
+    pub profile: Profile,
+    /// False if the user may call every command. Then no command needs a check of the rights.
+    pub is_limited: bool,
+    /// False while the node may not have the latest users.
+    pub knows_users: bool,
+    /// The number of changes of users that the connection has seen.
+    users_revision: u64,
+    /// The number of wrong passwords since the last right one.
+    pub wrong_passwords: u32,
+    /// True if the latest command was a wrong password and the client must still wait for it.
+    pub owes_delay: bool,
+    /// True if the connection closes as soon as its output is written.
+    pub closing: bool,
+    /// True between a RESET and the moment at which the session drops its transaction.
+    pub is_reset: bool,
+    /// True if the client has selected a database that does not exist, and no other one since.
+    pub has_lost_database: bool,
+    /// Whether the next replies are written.
+    pub replies: Replies,
+    /// The counts of the commands.
+    pub calls: Calls,
+    /// The time for which the client must wait: see DEBUG SLEEP.
+    pub pause: Option<Duration>,
+    /// The mode that CONSISTENCY has set.
+    pub consistency: Consistency,
+    /// True from READONLY to READWRITE.
+    pub readonly: bool,
+    /// The channels and patterns that the client listens to.
+    pub topics: Topics,
+    /// The keys that the client caches.
+    pub caching: Caching,
+    /// True while a client of this node uses MONITOR.
+    pub is_monitored: bool,
+    /// True while a node has no memory for more data.
+    pub memory_is_full: bool,
+    /// The number of commands refused for this reason.
+    pub refused_for_memory: u64,
+    /// The cluster's feature level.
+    pub level: Level,
+    /// True while a new cluster waits for its first feature level.
+    pub awaits_level: bool,
+    /// The time on the node's clock.
+    pub clock: UnixTime,
+    /// True if the commands come from a script of the client.
+    pub is_script: bool,
+}
+
+/// Whether the log may hold a command: an older member would stop at a tag that it does not know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// All members know the command.
+    Known,
+    /// A new cluster chooses its first feature level soon.
+    Awaited,
+    /// Some member is too old.
+    Refused,
+}
+
+impl ConnState {
+    pub fn new(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
+        let knows_users = server_info.access.users.are_known();
+        let mut conn = ConnState {
+            id,
+            profile: Profile::default(),
+            is_limited: true,
+            knows_users,
+            users_revision: 0,
+            wrong_passwords: 0,
+            owes_delay: false,
+            closing: false,
+            is_reset: false,
+            has_lost_database: false,
+            replies: Replies::On,
+            calls: Calls::default(),
+            pause: None,
+            consistency: server_info.consistency,
+            readonly: false,
+            topics: Topics::default(),
+            caching: Caching::default(),
+            is_monitored: false,
+            memory_is_full: false,
+            level: Level::NEWEST,
+            awaits_level: false,
+            clock: UnixTime::default(),
+            refused_for_memory: 0,
+            is_script: false,
+            server_info,
+        };
+        conn.log_out();
+        conn
+    }
+
+    /// What the cluster's feature level says about `command`.
+    pub fn standing(&self, command: &Command<'_>) -> Standing {
+        // Nearly always the cluster knows all commands of this program, and none is looked at.
+        match self.level >= Level::NEWEST || command.level() <= self.level {
+            true => Standing::Known,
+            false if self.awaits_level => Standing::Awaited,
+            false => Standing::Refused,
+        }
+    }
+
+    /// Changes back to the user `default`, who may have to authenticate first.
+    pub fn log_out(&mut self) {
+        let Access { users, .. } = &self.server_info.access;
+        self.users_revision = users.revision();
+        let users = users.get();
+        let default = users.get(Users::DEFAULT).unwrap_or_default();
+        let is_open = !users.need_login(self.server_info.password.is_some());
+        self.act_as(Account::new(Users::DEFAULT, default), is_open);
+    }
+
+    /// Changes to a user and its rights. `is_authenticated`: no further authentication is needed.
+    pub fn act_as(&mut self, user: Account, is_authenticated: bool) {
+        self.is_limited = !user.rights().is_unlimited() || !self.knows_users;
+        let profile = &mut self.profile;
+        if (&profile.user, profile.is_authenticated) != (&user, is_authenticated) {
+            (profile.user, profile.is_authenticated) = (user, is_authenticated);
+            profile.revision += 1;
+        }
+    }
+
+    /// Applies changes of the users to this connection: see [`Profile::is_ended_by`].
+    pub fn follow_users(&mut self) {
+        let Access { users, .. } = &self.server_info.access;
+        let revision = users.revision();
+        if revision == self.users_revision {
+            return;
+        }
+        self.users_revision = revision;
+        if users.are_known() != self.knows_users {
+            self.knows_users = !self.knows_users;
+            // The client has logged in with the node's own password, which may be wrong for the
+            // user.
+            self.closing |= self.profile.is_authenticated && self.server_info.password.is_some();
+            return self.log_out();
+        }
+        let (users, name) = (users.get(), self.profile.user.name());
+        if self.profile.is_ended_by(&users) {
+            self.closing = true;
+            // Without rights, the rest of a transaction is refused.
+            self.act_as(Account::new(name, Arc::default()), false);
+        } else if let Some(rights) = users.get(name) {
+            self.act_as(Account::new(name, rights), self.profile.is_authenticated);
+        }
+    }
+
+    /// The consistency of `command`, if it comes without WITH.
+    pub fn consistency_of(&self, command: &Command<'_>) -> Consistency {
+        // READONLY (Redis Cluster) allows stale reads, and does not change writes. WATCH is never
+        // stale, because a stale state would only make the transaction fail.
+        let may_be_stale = !command.is_write() && !matches!(command, Command::Watch(_));
+        let eventual_read = self.readonly && may_be_stale;
+        if eventual_read { Consistency::Eventual } else { self.consistency }
+    }
+
+    /// A number that no other command of this node has, for what is left to chance.
+    pub fn lot(&self) -> u64 {
+        self.clock.0 ^ self.id.rotate_left(40) ^ self.profile.commands.rotate_left(20)
+    }
+
+    /// The connection's id as the number of a reply.
+    pub fn id_number(&self) -> i64 {
+        i64::try_from(self.id).unwrap_or(i64::MAX)
+    }
+
+    /// True if the next reply is to be written.
+    pub fn wants_reply(&mut self) -> bool {
+        match self.replies {
+            Replies::On => true,
+            Replies::Off => false,
+            Replies::Skip(left) => {
+                self.replies = if left > 1 { Replies::Skip(left - 1) } else { Replies::On };
+                false
+            }
+        }
+    }
+
+    /// Selects a database.
+    pub fn select(&mut self, database: Database) {
+        self.profile.revision += u64::from(self.profile.database != database);
+        self.profile.database = database;
+    }
+
+    /// Sets the protocol.
+    pub fn set_protocol(&mut self, protocol: Protocol) {
+        self.profile.protocol = protocol;
+        self.profile.revision += 1;
+    }
+
+    /// Updates the profile after a change of the topics.
+    pub fn note_topics(&mut self) {
+        let kinds = [TopicKind::Channel, TopicKind::Pattern, TopicKind::Shard, TopicKind::Commands];
+        self.profile.topics = kinds.map(|kind| self.topics.of(kind).len());
+        self.profile.revision += 1;
+    }
+
+    /// Ends all subscriptions and the tracking of keys.
+    pub fn end_listening(&mut self) -> Listening {
+        let topics = self.topics.take();
+        self.note_topics();
+        let ends_tracking = self.caching.tracking.is_some();
+        if ends_tracking {
+            self.set_tracking(None);
+        }
+        Listening { begins: false, topics, ends_tracking }
+    }
+
+    /// Sets the tracking options of the client.
+    pub fn set_tracking(&mut self, tracking: Option<Tracking>) {
+        self.profile.redirect =
+            tracking.as_ref().map(|tracking| Tracking::redirect_number(Some(tracking)));
+        self.profile.broadcasts =
+            tracking.as_ref().is_some_and(|tracking| tracking.prefixes.is_some());
+        self.profile.revision += 1;
+        self.caching = Caching::new(tracking);
+    }
+
+    /// True while the client listens to channels in RESP2, where a message looks like a reply.
+    pub fn only_listens(&self) -> bool {
+        self.profile.protocol == Protocol::Resp2 && self.profile.topics != [0; 4]
+    }
+
+    /// True if the client can get messages about changed keys. In RESP2 and on a line it would take
+    /// them for replies, unless it listens to their channel.
+    pub fn hears_of_changes(&self) -> bool {
+        self.profile.protocol == Protocol::Resp3
+            || self.topics.of(TopicKind::Channel).contains(CHANNEL.as_bytes())
+    }
+
+    /// Records a call of the command `name`.
+    pub fn note_call(&mut self, name: &'static str) {
+        self.profile.last_command = name;
+        self.profile.commands += 1;
+        self.calls.begin(name);
+    }
+
+    /// Records in ACL LOG that `user` was refused `object`.
+    pub fn note_refusal(&self, reason: Reason, object: &[u8], user: &[u8]) {
+        let context = match self.profile.queued {
+            _ if self.is_script => "lua",
+            Some(_) => "multi",
+            None => "toplevel",
+        };
+        let client = format!("id={} name={}", self.id, self.profile.name);
+        let (object, user) = (shortened(object), shortened(user));
+        let refusal = Refusal { reason, context, object, user, client, at: self.clock };
+        self.server_info.access.note(refusal);
+    }
+
+    /// Counts a wrong password. The client must wait for the reply, and after too many the
+    /// connection closes.
+    pub fn note_wrong_password(&mut self) {
+        self.wrong_passwords += 1;
+        self.owes_delay = true;
+        self.closing |= self.wrong_passwords >= self.server_info.limits.wrong_passwords_max;
+    }
+
+    /// The limits on a RESP request.
+    pub fn bounds(&self) -> Bounds {
+        let limits = &self.server_info.limits;
+        let bounds = Bounds {
+            arguments_max: limits.arguments_max,
+            value_bytes_max: limits.value_bytes_max,
+            request_bytes_max: limits.request_bytes_max,
+            complaint: "invalid",
+            forgives: true,
+        };
+        if self.profile.is_authenticated {
+            return bounds;
+        }
+        // As in Redis, an unauthenticated client may only announce short requests: they cost memory
+        // before AUTH.
+        Bounds {
+            arguments_max: bounds.arguments_max.min(limits.unauthenticated_arguments_max),
+            value_bytes_max: bounds.value_bytes_max.min(limits.unauthenticated_value_bytes_max),
+            complaint: "unauthenticated",
+            forgives: false,
+            ..bounds
+        }
+    }
+}

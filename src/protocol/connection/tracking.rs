@@ -1,0 +1,154 @@
+//! Client-side caching in a session: the options of CLIENT TRACKING, and the keys of the commands
+//! that are about to be executed.
+//!
+//! The node must know a key before the client reads it. Otherwise it would miss a change right
+//! after the read. The message about a change comes after the reply to the read.
+
+use std::collections::BTreeSet;
+
+use crate::commands::Command;
+use crate::commands::table::Reply;
+use crate::types::{Database, Key, Value};
+
+/// The tracking options of a client.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tracking {
+    /// The client that gets the messages instead.
+    pub redirect: Option<u64>,
+    /// BCAST: the client tracks all keys with one of these prefixes. `None`: it tracks the keys
+    /// that it reads.
+    pub prefixes: Option<BTreeSet<Value>>,
+    /// The reads whose keys are tracked.
+    pub choice: Choice,
+    /// NOLOOP: no messages about the client's own changes.
+    pub no_loop: bool,
+}
+
+/// The reads whose keys a client tracks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Choice {
+    /// All reads.
+    #[default]
+    All,
+    /// OPTIN: only the reads after CLIENT CACHING YES.
+    OptIn,
+    /// OPTOUT: all reads but those after CLIENT CACHING NO.
+    OptOut,
+}
+
+impl Tracking {
+    /// The reply to CLIENT TRACKINGINFO. `is_called`: CLIENT CACHING applies to the next command.
+    /// `is_broken`: the client that should get the messages has left.
+    pub fn describe(tracking: Option<&Tracking>, is_called: bool, is_broken: bool) -> Reply {
+        let choice = tracking.map_or(Choice::All, |tracking| tracking.choice);
+        let prefixes = tracking.and_then(|tracking| tracking.prefixes.as_ref());
+        let flags = [
+            (tracking.is_none(), "off"),
+            (tracking.is_some(), "on"),
+            (prefixes.is_some(), "bcast"),
+            (choice == Choice::OptIn, "optin"),
+            (choice == Choice::OptIn && is_called, "caching-yes"),
+            (choice == Choice::OptOut, "optout"),
+            (choice == Choice::OptOut && is_called, "caching-no"),
+            (tracking.is_some_and(|tracking| tracking.no_loop), "noloop"),
+            (is_broken, "broken_redirect"),
+        ];
+        let flags = flags.into_iter().filter(|(is_set, _)| *is_set);
+        let prefixes = prefixes.into_iter().flatten();
+        Reply::Map(vec![
+            (Reply::text("flags"), Reply::Set(flags.map(|(_, flag)| Reply::text(flag)).collect())),
+            (Reply::text("redirect"), Reply::Integer(Tracking::redirect_number(tracking))),
+            (Reply::text("prefixes"), Reply::Array(prefixes.cloned().map(Reply::Bulk).collect())),
+        ])
+    }
+
+    /// The client that gets the messages, as Redis numbers it: 0 for the client itself, -1 for
+    /// none.
+    pub fn redirect_number(tracking: Option<&Tracking>) -> i64 {
+        tracking.map_or(-1, |tracking| tracking.redirect.unwrap_or(0).cast_signed())
+    }
+}
+
+/// The session's part of client-side caching.
+#[derive(Debug, Default)]
+pub struct Caching {
+    /// The tracking options of the client.
+    pub tracking: Option<Tracking>,
+    /// True if CLIENT CACHING applies to the next command.
+    pub is_called: bool,
+    /// The keys of the commands without a reply.
+    pub keys: RunKeys,
+    /// The memory of these keys and of the prefixes. There may be millions, so it is counted as
+    /// they are added.
+    key_bytes: usize,
+    prefix_bytes: usize,
+}
+
+/// The memory of a key or prefix besides its name.
+const KEY_BYTES: usize = 48;
+
+/// The keys of a run, as far as the client's tracking needs them.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct RunKeys {
+    /// Keys that the run reads and the client may cache.
+    pub read: Vec<Key>,
+    /// Keys that the run writes, if the client does not want messages about its own changes.
+    pub written: Vec<Key>,
+}
+
+impl RunKeys {
+    /// True if the node need not know of any key.
+    pub fn are_none(&self) -> bool {
+        self.read.is_empty() && self.written.is_empty()
+    }
+}
+
+impl Caching {
+    /// The caching state of a client with these options.
+    pub fn new(tracking: Option<Tracking>) -> Caching {
+        let prefixes = tracking.iter().filter_map(|tracking| tracking.prefixes.as_ref()).flatten();
+        let prefix_bytes = prefixes.map(|prefix| prefix.len() + KEY_BYTES).sum();
+        Caching { tracking, prefix_bytes, ..Caching::default() }
+    }
+
+    /// True if the client may cache what its next command reads.
+    pub fn tracks_reads(&self) -> bool {
+        self.tracking.as_ref().is_some_and(|tracking| match tracking.choice {
+            Choice::All => tracking.prefixes.is_none(),
+            Choice::OptIn => self.is_called,
+            Choice::OptOut => !self.is_called,
+        })
+    }
+
+    /// Adds the keys of a command that is about to be executed.
+    pub fn note(&mut self, command: &Command<'_>) {
+        let Some(tracking) = &self.tracking else { return };
+        let keys = if command.is_write() {
+            tracking.no_loop.then_some(&mut self.keys.written)
+        } else {
+            // WATCH returns no value that the client could cache.
+            let is_read = !matches!(command, Command::Watch(_));
+            (self.tracks_reads() && is_read).then_some(&mut self.keys.read)
+        };
+        if let Some(keys) = keys {
+            command.for_each_key(&mut |key| {
+                // As in Redis, a key is tracked by its name in all databases.
+                let (_, key) = Database::split(key);
+                self.key_bytes += key.len() + KEY_BYTES;
+                keys.push(Key::from(key));
+            });
+        }
+    }
+
+    /// Removes the keys of the run, which is answered.
+    pub fn forget_keys(&mut self) {
+        if !self.keys.are_none() {
+            (self.keys, self.key_bytes) = (RunKeys::default(), 0);
+        }
+    }
+
+    /// The memory of the keys and prefixes.
+    pub fn own_bytes(&self) -> usize {
+        self.key_bytes + self.prefix_bytes
+    }
+}

@@ -1,0 +1,222 @@
+//! The receive buffer: bytes that have arrived and are not consumed.
+//!
+//! Its size follows the bytes that arrive, so an announced length alone costs no memory. The buffer
+//! at most doubles, and only for a request longer than the buffer or after a read that filled it.
+//! An idle buffer shrinks again.
+
+/// The least free space for a read. It is small because each of ten thousand idle clients keeps a
+/// buffer of this size. A client that fills it gets a larger one.
+pub const READ_BYTES: usize = 4 << 10;
+
+/// The largest size that a buffer keeps between requests.
+pub const KEEP_BYTES: usize = 256 << 10;
+
+/// A buffer larger than this shrinks at once, not only at the next read.
+const RELEASE_BYTES: usize = 4 << 20;
+
+/// Received bytes, the consumed ones already dropped.
+#[derive(Debug, Default)]
+pub struct InputBuffer {
+    /// Initialised over its full length. `start..end` is received and not consumed.
+    bytes: Vec<u8>,
+    start: usize,
+    end: usize,
+    /// The length of the latest read.
+    latest: usize,
+    /// The length of the request as far as it was known when the buffer last grew.
+    grown_for: usize,
+}
+
+impl InputBuffer {
+    /// The bytes that are received and not consumed.
+    pub fn unread(&self) -> &[u8] {
+        &self.bytes[self.start..self.end]
+    }
+
+    /// The same bytes, for a change in place.
+    pub fn unread_mut(&mut self) -> &mut [u8] {
+        &mut self.bytes[self.start..self.end]
+    }
+
+    /// The latest `len` consumed bytes, unless they were overwritten since.
+    pub fn consumed(&self, len: usize) -> Option<&[u8]> {
+        self.start.checked_sub(len).map(|from| &self.bytes[from..self.start])
+    }
+
+    /// The memory that the buffer takes.
+    pub fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// Drops the first `len` unread bytes.
+    pub fn consume(&mut self, len: usize) {
+        self.start = self.end.min(self.start + len);
+    }
+
+    /// Frees the memory of a large request once its bytes are consumed: the client may stay silent
+    /// for long.
+    pub fn release(&mut self) {
+        if self.start == self.end && self.bytes.len() > RELEASE_BYTES {
+            self.start = self.end;
+            self.resize(READ_BYTES);
+        }
+    }
+
+    /// Drops everything.
+    pub fn clear(&mut self) {
+        self.start = self.end;
+    }
+
+    /// The free space for the next read. `needed` is the length of the current request, as far as
+    /// it is known.
+    pub fn space(&mut self, needed: usize) -> &mut [u8] {
+        let unread = self.end - self.start;
+        let len = self.bytes.len();
+        let idle = unread == 0 && len > READ_BYTES && self.latest < len / 8;
+        let filled = self.latest > 0 && self.end == len && len < KEEP_BYTES;
+        if idle {
+            // Reads have become much smaller than the buffer: shrink it in steps.
+            self.resize(if len > KEEP_BYTES { READ_BYTES } else { READ_BYTES.max(len / 2) });
+        } else if filled || len - unread < READ_BYTES {
+            // Grow to the announced length, but at most to twice the size. So the client has always
+            // sent half of the buffer's size.
+            let wanted = needed.max(unread) + READ_BYTES;
+            let is_in_one_argument = needed == self.grown_for && needed >= unread;
+            let wanted = if filled {
+                wanted.max(2 * len)
+            } else if is_in_one_argument {
+                wanted
+            } else {
+                // A request of many arguments announces them one by one. Steps of one read would
+                // copy the buffer again and again.
+                wanted.max(len + len / 8)
+            };
+            self.grown_for = needed;
+            self.resize(wanted.min(2 * len).max(unread + READ_BYTES));
+        } else if len - self.end < READ_BYTES {
+            self.compact();
+        }
+        &mut self.bytes[self.end..]
+    }
+
+    /// Adds the first `len` bytes of the space to the unread bytes.
+    ///
+    /// # Panics
+    /// If the space was shorter.
+    pub fn filled(&mut self, len: usize) {
+        assert!(len <= self.bytes.len() - self.end, "more was read than there was space");
+        self.end += len;
+        self.latest = len;
+    }
+
+    /// Moves the unread bytes to the front.
+    fn compact(&mut self) {
+        self.bytes.copy_within(self.start..self.end, 0);
+        self.end -= self.start;
+        self.start = 0;
+    }
+
+    /// Sets the length of the buffer to exactly `len` bytes.
+    fn resize(&mut self, len: usize) {
+        self.compact();
+        if len > self.bytes.len() {
+            self.bytes.reserve_exact(len - self.bytes.len());
+            self.bytes.resize(len, 0);
+        } else {
+            self.bytes.truncate(len);
+            self.bytes.shrink_to_fit();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One read that brings `len` bytes, or as many as fit.
+    fn receive(input: &mut InputBuffer, len: usize, needed: usize) -> usize {
+        let len = len.min(input.space(needed).len());
+        input.filled(len);
+        len
+    }
+
+    #[test]
+    fn an_announced_length_costs_nothing_until_its_bytes_arrive() {
+        let mut input = InputBuffer::default();
+        let announced = 512 << 20;
+        let mut received = receive(&mut input, 20, announced);
+        assert_eq!(input.bytes.len(), READ_BYTES);
+        while received < 3 << 20 {
+            received += receive(&mut input, 1_000, announced);
+            assert!(input.bytes.len() <= 2 * (received + READ_BYTES));
+            assert!(input.bytes.len() - input.end >= READ_BYTES - 1_000);
+        }
+        assert_eq!(input.unread().len(), received);
+    }
+
+    #[test]
+    fn the_buffer_of_a_value_is_no_longer_than_the_value_needs() {
+        let mut input = InputBuffer::default();
+        let (needed, mut received) = (1_000_000, 0);
+        while received < needed {
+            received += receive(&mut input, usize::MAX, needed).min(needed - received);
+        }
+        assert!(input.bytes.len() < needed + 2 * READ_BYTES, "{}", input.bytes.len());
+    }
+
+    #[test]
+    fn an_idle_buffer_shrinks_to_what_a_read_needs() {
+        let mut input = InputBuffer::default();
+        while input.end < 4 << 20 {
+            receive(&mut input, usize::MAX, 4 << 20);
+        }
+        input.clear();
+        for _ in 0..20 {
+            let len = receive(&mut input, 100, 0);
+            input.consume(len);
+        }
+        assert_eq!(input.bytes.len(), READ_BYTES);
+    }
+
+    #[test]
+    fn a_large_request_keeps_no_memory_once_it_is_consumed() {
+        let mut input = InputBuffer::default();
+        while input.end < 8 << 20 {
+            receive(&mut input, usize::MAX, 8 << 20);
+        }
+        input.release();
+        assert!(input.bytes.len() >= 8 << 20, "unread bytes stay");
+        input.consume(input.unread().len());
+        input.release();
+        assert_eq!(input.bytes.len(), READ_BYTES);
+        assert_eq!(receive(&mut input, 10, 0), 10);
+    }
+
+    #[test]
+    fn a_pipeline_that_fills_the_buffer_gets_a_longer_one_up_to_what_is_kept() {
+        let mut input = InputBuffer::default();
+        for _ in 0..20 {
+            receive(&mut input, usize::MAX, 0);
+            input.clear();
+        }
+        assert_eq!(input.bytes.len(), KEEP_BYTES);
+    }
+
+    #[test]
+    fn unread_bytes_survive_compaction_and_growth() {
+        let mut input = InputBuffer::default();
+        let mut expected = Vec::new();
+        for round in 0..200usize {
+            let byte = round as u8;
+            let space = input.space(0);
+            let len = (round * 97).min(space.len());
+            space[..len].fill(byte);
+            input.filled(len);
+            expected.extend(std::iter::repeat_n(byte, len));
+            let consumed = (round * 53).min(expected.len());
+            input.consume(consumed);
+            expected.drain(..consumed);
+            assert_eq!(input.unread(), expected);
+        }
+    }
+}

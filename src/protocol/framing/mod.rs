@@ -1,0 +1,35 @@
+//! Bytes to words, and replies to bytes. Nothing here knows a command or a client.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `input`, `output` | the buffers of a connection |
+//! | `resp`, `inline` | RESP, and Redis's inline commands |
+//! | `line` | the line protocol |
+//! | `number`, `scalars` | the pieces of replies |
+//! | `elements`, `parts` | long replies, written as the client reads them |
+//! | `push` | messages that no request has asked for |
+
+mod elements;
+pub mod inline;
+pub mod input;
+pub mod line;
+mod number;
+pub mod output;
+pub mod parts;
+pub mod push;
+pub mod resp;
+mod scalars;
+
+/// The protocol of a connection, chosen by its first byte and by HELLO.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Protocol {
+    /// No byte has arrived yet.
+    #[default]
+    Undecided,
+    /// The line protocol.
+    Line,
+    /// RESP, version 2.
+    Resp2,
+    /// RESP, version 3.
+    Resp3,
+}

@@ -1,0 +1,318 @@
+//! A long reply, written in parts as the client reads it.
+//!
+//! MGET can name one value a million times, and KEYS can list every key. The whole reply would need
+//! far more memory than anything else of the client. So a list is kept as items that share the
+//! store's values, and is written as far as the output has room. The same holds for a long text in
+//! the line protocol, which must be copied because it is escaped. The bytes on the wire are the
+//! same as without parts.
+
+use std::{iter, vec};
+
+use crate::commands::table::{Reply, ReplyShape};
+use crate::protocol::framing::Protocol;
+use crate::protocol::framing::elements::ElementsWriter;
+use crate::protocol::framing::line;
+use crate::protocol::framing::output::Output;
+use crate::protocol::framing::resp;
+use crate::protocol::framing::scalars;
+use crate::types::Value;
+
+/// The line protocol escapes a text in pieces of this many bytes. In a list it always quotes a
+/// longer text, because it would have to read all of it to find blanks.
+const TEXT_BYTES: usize = 64 << 10;
+
+/// The rest of the current reply. Empty if there is none.
+#[derive(Debug, Default)]
+pub struct Parts {
+    /// The lists and texts that are partly written, the innermost last.
+    open: Vec<Part>,
+    protocol: Protocol,
+}
+
+#[derive(Debug)]
+enum Part {
+    Items {
+        items: vec::IntoIter<Reply>,
+        /// True if a blank precedes the next item.
+        is_separated: bool,
+        end: &'static [u8],
+    },
+    Text {
+        value: Value,
+        at: usize,
+        is_quoted: bool,
+        end: &'static [u8],
+    },
+    /// Entries of a collection, and the end of their list.
+    Elements(ElementsWriter, &'static [u8]),
+    /// The several replies to one command.
+    Several(vec::IntoIter<Reply>),
+}
+
+impl Parts {
+    /// True if no reply is partly written.
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Writes `reply`. If it is long, writes as much as `out` has room for below `bytes_max`.
+    pub fn begin(
+        &mut self,
+        out: &mut Output,
+        protocol: Protocol,
+        (shape, reply): (ReplyShape, Reply),
+        bytes_max: usize,
+    ) {
+        debug_assert!(self.is_empty(), "one reply after the other");
+        self.protocol = protocol;
+        let reply = if protocol == Protocol::Line { in_pairs(reply) } else { reply };
+        match (protocol, reply) {
+            (Protocol::Line, Reply::Array(items))
+                if shape != ReplyShape::Nodes && !are_names(&items) =>
+            {
+                out.extend_from_slice(line::list_label(&items));
+                self.open(items, true, b"\n");
+            }
+            (Protocol::Line, Reply::Bulk(value)) if value.len() > TEXT_BYTES => {
+                out.extend_from_slice(b"VALUE: ");
+                self.open.push(Part::Text { value, at: 0, is_quoted: false, end: b"\n" });
+            }
+            (Protocol::Line, Reply::Elements(elements)) => {
+                out.extend_from_slice(line::elements_label(elements.count));
+                let writer = ElementsWriter::line(elements, true);
+                self.open.push(Part::Elements(writer, b"\n"));
+            }
+            (_, Reply::Several(replies)) => self.open.push(Part::Several(replies.into_iter())),
+            (Protocol::Line, reply) => line::write(out.own(), shape, &reply),
+            (_, reply) => self.put_resp(out, reply),
+        }
+        self.write_on(out, bytes_max);
+    }
+
+    /// Continues until the reply is complete or `out` holds `bytes_max`.
+    pub fn write_on(&mut self, out: &mut Output, bytes_max: usize) {
+        while let Some(part) = self.open.last_mut() {
+            match part {
+                // Write the end even into a full output: it is short, and waiting would cost one
+                // more flush.
+                Part::Items { items, end, .. } if items.as_slice().is_empty() => {
+                    out.extend_from_slice(end);
+                    self.open.pop();
+                }
+                Part::Text { value, at, end, .. } if *at == value.len() => {
+                    out.extend_from_slice(end);
+                    self.open.pop();
+                }
+                Part::Several(replies) if replies.as_slice().is_empty() => _ = self.open.pop(),
+                Part::Elements(writer, end) => {
+                    if !writer.write_on(out, self.protocol, bytes_max) {
+                        return;
+                    }
+                    out.extend_from_slice(end);
+                    self.open.pop();
+                }
+                _ if out.len() >= bytes_max => return,
+                Part::Several(replies) => match replies.next() {
+                    Some(reply) if self.protocol == Protocol::Line => {
+                        line::write(out.own(), ReplyShape::Plain, &reply);
+                    }
+                    Some(reply) => self.put_resp(out, reply),
+                    None => {}
+                },
+                Part::Items { items, is_separated, .. } => {
+                    let is_separated = std::mem::replace(is_separated, true);
+                    let Some(item) = items.next() else { continue };
+                    self.put_item(out, item, is_separated);
+                }
+                Part::Text { value, at, is_quoted, .. } => {
+                    let rest = value.content().pieces(*at).next().unwrap_or_default();
+                    let part = &rest[..rest.len().min(TEXT_BYTES)];
+                    scalars::put_text(out.own(), part, *is_quoted);
+                    *at += part.len();
+                }
+            }
+        }
+    }
+
+    fn put_item(&mut self, out: &mut Output, item: Reply, is_separated: bool) {
+        if self.protocol != Protocol::Line {
+            return self.put_resp(out, item);
+        }
+        if is_separated {
+            out.push(b' ');
+        }
+        self.put_line_item(out, item);
+    }
+
+    fn open(&mut self, items: Vec<Reply>, is_separated: bool, end: &'static [u8]) {
+        self.open.push(Part::Items { items: items.into_iter(), is_separated, end });
+    }
+
+    fn put_resp(&mut self, out: &mut Output, reply: Reply) {
+        let resp3 = self.protocol == Protocol::Resp3;
+        match reply {
+            Reply::Keyed(items) if resp3 => {
+                scalars::put_header(out, b'%', items.len() / 2);
+                self.open(items, false, b"");
+            }
+            keyed @ Reply::Keyed(_) => self.put_resp(out, in_pairs(keyed)),
+            Reply::Array(items) if !are_names(&items) => {
+                resp::put_array_header(out, items.len());
+                self.open(items, false, b"");
+            }
+            Reply::Elements(elements) => {
+                let writer = ElementsWriter::resp(elements, out, resp3);
+                self.open.push(Part::Elements(writer, b""));
+            }
+            other => resp::write(out, &other, resp3),
+        }
+    }
+
+    fn put_line_item(&mut self, out: &mut Output, item: Reply) {
+        match in_pairs(item) {
+            Reply::Array(items) if !are_names(&items) => {
+                out.push(b'[');
+                self.open(items, false, b"]");
+            }
+            Reply::Elements(elements) => {
+                out.push(b'[');
+                self.open.push(Part::Elements(ElementsWriter::line(elements, false), b"]"));
+            }
+            Reply::Bulk(value) if value.len() > TEXT_BYTES => {
+                out.push(b'"');
+                self.open.push(Part::Text { value, at: 0, is_quoted: true, end: b"\"" });
+            }
+            other => line::put_value(out.own(), &other),
+        }
+    }
+
+    /// The memory of the rest, without shared values.
+    pub fn own_bytes(&self) -> usize {
+        let items = |part: &Part| match part {
+            // The allocation lives until the last item is written.
+            Part::Items { items, .. } => size_of_val(items.as_slice()),
+            Part::Text { .. } | Part::Elements(..) => 0,
+            Part::Several(replies) => size_of_val(replies.as_slice()),
+        };
+        self.open.iter().map(items).sum()
+    }
+
+    /// Calls a function for each shared value in the rest.
+    pub fn for_each_share(&self, visit: &mut impl FnMut(&Value)) {
+        for part in &self.open {
+            match part {
+                Part::Items { items, .. } => {
+                    items.as_slice().iter().for_each(|item| item.for_each_share(visit));
+                }
+                Part::Text { value, .. } => visit(value),
+                Part::Elements(writer, _) => writer.rest().of.iter().for_each(&mut *visit),
+                Part::Several(replies) => {
+                    replies.as_slice().iter().for_each(|reply| reply.for_each_share(visit));
+                }
+            }
+        }
+    }
+}
+
+/// A [`Reply::Keyed`] as a list of pairs, without a copy. Other replies stay as they are.
+fn in_pairs(reply: Reply) -> Reply {
+    let Reply::Keyed(items) = reply else { return reply };
+    let mut items = items.into_iter();
+    Reply::Array(iter::from_fn(|| Some(Reply::Array(vec![items.next()?, items.next()?]))).collect())
+}
+
+/// True for a list of keys. It is written at once, because copies of the keys are smaller than the
+/// values that they would keep in memory.
+fn are_names(items: &[Reply]) -> bool {
+    matches!(items.first(), Some(Reply::Bulk(value)) if value.is_key())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VALUES: usize = 1_000;
+
+    /// An array with small and long values, nulls, and an array inside.
+    fn reply() -> Reply {
+        let items = (0..VALUES).map(|number| match number % 5 {
+            0 => Reply::Null,
+            1 => Reply::Array((0..number % 7).map(|n| Reply::Integer(n as i64)).collect()),
+            2 => Reply::Bulk(Value::from(vec![b'x'; number % 100 * 300])),
+            _ => Reply::Bulk(Value::from(number.to_string().into_bytes())),
+        });
+        Reply::Array(items.collect())
+    }
+
+    /// The bytes of `reply`, read in pieces while at most `bytes_max` may wait, and the length of
+    /// the largest output.
+    fn written(protocol: Protocol, reply: Reply, bytes_max: usize) -> (Vec<u8>, usize) {
+        let (mut parts, mut out) = (Parts::default(), Output::default());
+        let (mut bytes, mut capacity_max) = (Vec::new(), 0);
+        parts.begin(&mut out, protocol, (ReplyShape::Plain, reply), bytes_max);
+        loop {
+            capacity_max = capacity_max.max(out.own_bytes());
+            bytes.extend(out.take());
+            if parts.is_empty() {
+                return (bytes, capacity_max);
+            }
+            parts.write_on(&mut out, bytes_max);
+        }
+    }
+
+    #[test]
+    fn a_reply_in_parts_has_the_bytes_of_the_whole_reply() {
+        for protocol in [Protocol::Resp2, Protocol::Resp3, Protocol::Line] {
+            let mut whole = Output::default();
+            match protocol {
+                Protocol::Line => line::write(whole.own(), ReplyShape::Plain, &reply()),
+                _ => resp::write(&mut whole, &reply(), protocol == Protocol::Resp3),
+            }
+            let whole = whole.take();
+            for bytes_max in [1, 1_000, 100_000, usize::MAX] {
+                let (bytes, _) = written(protocol, reply(), bytes_max);
+                assert!(bytes == whole, "{protocol:?}, {bytes_max}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_list_of_one_value_many_times_never_takes_more_than_the_bound() {
+        let value = Value::from(vec![b'v'; 1_000]);
+        for protocol in [Protocol::Resp2, Protocol::Line] {
+            let reply = Reply::Array(vec![Reply::Bulk(value.clone()); 20_000]);
+            let (bytes, capacity_max) = written(protocol, reply, 100_000);
+            assert!(bytes.len() > 20_000_000);
+            assert!(capacity_max < 250_000, "{capacity_max}");
+        }
+    }
+
+    #[test]
+    fn the_replies_to_one_command_never_take_more_than_the_bound() {
+        let reply = |number| Reply::Push(vec![Reply::text("subscribe"), Reply::Integer(number)]);
+        for protocol in [Protocol::Resp2, Protocol::Resp3, Protocol::Line] {
+            let several = Reply::Several((0..20_000).map(reply).collect());
+            let (whole, _) = written(protocol, several.clone(), usize::MAX);
+            let (bytes, capacity_max) = written(protocol, several, 1_000);
+            assert!(bytes == whole && whole.len() > 300_000, "{protocol:?}");
+            assert!(capacity_max < 5_000, "{protocol:?}: {capacity_max}");
+        }
+    }
+
+    #[test]
+    fn a_long_text_on_a_line_is_escaped_in_pieces() {
+        let text = b"one\ntwo \"three\\".repeat(1 << 14);
+        let reply = Reply::Bulk(Value::from(&text[..]));
+        let (bytes, capacity_max) = written(Protocol::Line, reply.clone(), 100_000);
+        let mut whole = Vec::new();
+        line::write(&mut whole, ReplyShape::Plain, &reply);
+        assert!(bytes == whole);
+        assert!(capacity_max < 500_000, "{capacity_max}");
+        let list = Reply::Array(vec![reply.clone(), reply]);
+        let (bytes, capacity_max) = written(Protocol::Line, list.clone(), 100_000);
+        whole.clear();
+        line::write(&mut whole, ReplyShape::Plain, &list);
+        assert!(bytes == whole);
+        assert!(capacity_max < 500_000, "{capacity_max}");
+    }
+}

@@ -1,0 +1,103 @@
+//! Messages from a node to its clients, encoded once for all receivers.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use crate::commands::table::{Reply, ReplyShape};
+use crate::protocol::framing::Protocol;
+use crate::protocol::framing::line;
+use crate::protocol::framing::output::Output;
+use crate::protocol::framing::resp;
+use crate::types::{Key, Value};
+
+/// The channel on which a RESP2 client gets messages about changed keys.
+pub const CHANNEL: &str = "__redis__:invalidate";
+
+/// A message for any number of clients. It is encoded when the first client of each protocol gets
+/// it. The other clients share the bytes.
+#[derive(Debug)]
+pub struct Push {
+    reply: Reply,
+    /// The message in RESP2, if that differs: there it comes on a channel.
+    in_resp2: Option<Reply>,
+    len: usize,
+    /// The bytes in RESP2, in RESP3 and on a line.
+    encodings: [OnceLock<Value>; 3],
+}
+
+impl Push {
+    /// A message with `reply`, which is a [`Reply::Push`] or anything else that the client expects.
+    pub fn new(reply: Reply) -> Push {
+        let encodings = [const { OnceLock::new() }; 3];
+        Push { len: len(&reply), reply, in_resp2: None, encodings }
+    }
+
+    /// Tells a client that these keys have changed, or all keys.
+    pub fn invalidation(keys: Option<Vec<Key>>) -> Push {
+        let bulks = |keys: Vec<Key>| Reply::Array(keys.into_iter().map(Reply::Bulk).collect());
+        let keys = keys.map_or(Reply::Null, bulks);
+        let words = [Reply::text("message"), Reply::text(CHANNEL)];
+        let in_resp2 = Some(Reply::Push(words.into_iter().chain([keys.clone()]).collect()));
+        Push { in_resp2, ..Push::new(Reply::Push(vec![Reply::text("invalidate"), keys])) }
+    }
+
+    /// Tells a client that its tracking is broken: the client `redirect`, which should get the
+    /// messages about changed keys, has left.
+    pub fn broken_redirect(redirect: i64) -> Push {
+        let words = vec![Reply::text("tracking-redir-broken"), Reply::Integer(redirect)];
+        // RESP2 has no such message.
+        Push { in_resp2: Some(Reply::Several(Vec::new())), ..Push::new(Reply::Push(words)) }
+    }
+
+    /// Tells a client that the node is about to stop, where to reconnect, and within which time. If
+    /// two messages have the same `number`, the client ignores the second.
+    pub fn moving(number: i64, time: Duration, address: Option<String>) -> Push {
+        let address = address.map_or(Reply::Null, Reply::text);
+        let time = Reply::Integer(time.as_secs().try_into().unwrap_or(i64::MAX));
+        let words = vec![Reply::text("MOVING"), Reply::Integer(number), time, address];
+        Push { in_resp2: Some(Reply::Several(Vec::new())), ..Push::new(Reply::Push(words)) }
+    }
+
+    /// True for messages about changed keys. Only clients with RESP3, or on the channel for them,
+    /// get these.
+    pub(in crate::protocol) fn is_invalidation(&self) -> bool {
+        self.in_resp2.is_some()
+    }
+
+    /// The approximate number of bytes that each client gets.
+    #[expect(clippy::len_without_is_empty, reason = "no message is empty")]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The bytes for a client that speaks `protocol`.
+    pub(in crate::protocol) fn encoded(&self, protocol: Protocol) -> &Value {
+        let place = match protocol {
+            Protocol::Undecided | Protocol::Resp2 => 0,
+            Protocol::Resp3 => 1,
+            Protocol::Line => 2,
+        };
+        self.encodings[place].get_or_init(|| {
+            let mut out = Output::default();
+            let is_resp3 = protocol == Protocol::Resp3;
+            let reply = self.in_resp2.as_ref().filter(|_| !is_resp3).unwrap_or(&self.reply);
+            match protocol {
+                Protocol::Line => line::write(out.own(), ReplyShape::Plain, reply),
+                _ => resp::write(&mut out, reply, is_resp3),
+            }
+            Value::from(out.take())
+        })
+    }
+}
+
+/// The approximate length of an encoded reply.
+fn len(reply: &Reply) -> usize {
+    const FRAME: usize = 8;
+    FRAME
+        + match reply {
+            Reply::Bulk(value) => value.len(),
+            Reply::Text(text) => text.len(),
+            Reply::Array(items) | Reply::Push(items) => items.iter().map(len).sum(),
+            _ => 0,
+        }
+}

@@ -1,0 +1,434 @@
+//! RESP, Redis's serialization protocol: requests are read in place and incrementally, replies are
+//! written in version 2 or 3 (<https://redis.io/docs/latest/develop/reference/protocol-spec/>).
+//!
+//! A request is an array of bulk strings, `*2 $3 GET $1 k`, with CRLF after each part. [`Parser`]
+//! remembers its place in an incomplete request, so it reads each byte once even if the bytes
+//! arrive one at a time. The arguments stay in the receive buffer. Every announced length is
+//! checked before use.
+//!
+//! Two rules are stricter than in Redis, which would continue with a guess: the CRLF after a bulk
+//! string must be present, and a length line of more than 32 bytes is refused at once. Not
+//! supported: streamed types and attributes. A request that does not begin with `*` is an inline
+//! command, see `inline`.
+//!
+//! In Redis, a word beyond the limits ends the connection. A client that is still sending would
+//! then see a broken pipe instead of the reason. Here the rest of the request is read and dropped
+//! ([`Rest`]), which is possible because the length of the word is known, and the client gets an
+//! error.
+
+use crate::commands::table::{Reply, Span};
+use crate::protocol::framing::Protocol;
+use crate::protocol::framing::elements::ElementsWriter;
+use crate::protocol::framing::number::put_i64;
+use crate::protocol::framing::output::Output;
+use crate::protocol::framing::scalars::{put_bulk, put_double, put_header, put_line};
+use crate::types::{Rejected, Unserved, VALUE_LEN_MAX, parse_integer};
+
+/// The longest length line, in bytes. No valid length needs more.
+const LENGTH_LINE_BYTES_MAX: usize = 32;
+
+/// The most bytes of a refused request that are read and dropped. A longer one closes the
+/// connection.
+const DROPPED_BYTES_MAX: usize = 1 << 30;
+
+/// The limits on the lengths that a request announces.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    /// Most words, the name counted.
+    pub arguments_max: usize,
+    /// Most bytes of a word.
+    pub value_bytes_max: usize,
+    /// Most bytes of the whole request.
+    pub request_bytes_max: usize,
+    /// How errors describe a length beyond the limits: `unauthenticated` before AUTH, otherwise
+    /// `invalid`, as in Redis.
+    pub complaint: &'static str,
+    /// True if the connection stays open after a word that is too long.
+    pub forgives: bool,
+}
+
+/// An invalid request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BadRequest {
+    /// The text of a protocol error. The bytes after it cannot be understood.
+    Broken(String),
+    /// A word is too long, or makes the request too long. The words before it are known.
+    TooLong(TooLong),
+}
+
+/// A word that is too long, and the end of its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TooLong {
+    /// The length of the word.
+    pub len: usize,
+    /// The number of bytes of the request before the word.
+    pub at: usize,
+    /// The number of words after it.
+    pub behind: usize,
+}
+
+impl From<String> for BadRequest {
+    fn from(text: String) -> BadRequest {
+        BadRequest::Broken(text)
+    }
+}
+
+/// Reads one request at a time from the front of the unread bytes.
+#[derive(Debug, Default)]
+pub struct Parser {
+    /// The number of parsed bytes of the request.
+    at: usize,
+    /// The number of missing words. Unknown until the `*` line is complete.
+    missing: Option<usize>,
+    /// The length of the current word. Unknown until its `$` line is complete.
+    bulk: Option<usize>,
+}
+
+impl Parser {
+    /// Continues to parse the first request in `unread`. Returns its length once it is complete,
+    /// with its words in `spans`, and `None` if bytes are missing. A request without words (`*0`,
+    /// an empty line) has a length and no spans. Without new bytes the result stays the same.
+    ///
+    /// # Errors
+    /// The request is malformed or too long; `spans` has the words before that place.
+    pub fn poll(
+        &mut self,
+        unread: &[u8],
+        spans: &mut Vec<Span>,
+        bounds: &Bounds,
+    ) -> Result<Option<usize>, BadRequest> {
+        self.parse(unread, spans, bounds).map_err(|bad| {
+            self.reset(); // the same bytes give the same error again
+            match bad {
+                // The first word is the name of the command. Without it, no command can be refused.
+                BadRequest::TooLong(word) if !bounds.forgives || spans.is_empty() => {
+                    BadRequest::Broken(bounds.complain(word))
+                }
+                bad => bad,
+            }
+        })
+    }
+
+    fn parse(
+        &mut self,
+        unread: &[u8],
+        spans: &mut Vec<Span>,
+        bounds: &Bounds,
+    ) -> Result<Option<usize>, BadRequest> {
+        let mut missing = match self.missing {
+            Some(missing) => missing,
+            None => {
+                spans.clear();
+                match self.begin(unread, bounds)? {
+                    Some(count) => count,
+                    None => return Ok(None),
+                }
+            }
+        };
+        while missing > 0 {
+            let Some(span) = self.word(unread, bounds, missing - 1)? else {
+                self.missing = Some(missing);
+                return Ok(None);
+            };
+            spans.push(span);
+            missing -= 1;
+        }
+        self.missing = Some(0);
+        Ok(Some(self.at))
+    }
+
+    /// Begins with a new request. Call it once the request is consumed.
+    pub fn reset(&mut self) {
+        *self = Parser::default();
+    }
+
+    /// True before the first byte of a request is parsed.
+    pub fn is_fresh(&self) -> bool {
+        self.at == 0 && self.missing.is_none()
+    }
+
+    /// The length of the current request, as far as it is known.
+    pub fn needed(&self) -> usize {
+        self.at + self.bulk.map_or(0, |len| len + 2)
+    }
+
+    /// Reads the `*` line and returns the number of words.
+    fn begin(&mut self, unread: &[u8], bounds: &Bounds) -> Result<Option<usize>, String> {
+        let count = match unread {
+            [] => return Ok(None),
+            // redis-cli --pipe sends line breaks between requests: each is an empty request.
+            [b'\r' | b'\n', ..] => {
+                self.at = 1;
+                return Ok(Some(0));
+            }
+            [b'*', line @ ..] => length_line(line),
+            [other, ..] => return Err(unexpected('*', *other)),
+        };
+        match count {
+            Length::Incomplete => Ok(None),
+            Length::TooLong => Err("too big mbulk count string".into()),
+            Length::Is(count, len) => match usize::try_from(count) {
+                // Refuse it before the spans of that many words cost memory.
+                Ok(count) if count > bounds.arguments_max => {
+                    Err(format!("{} multibulk length", bounds.complaint))
+                }
+                count => {
+                    self.at = 1 + len;
+                    // As in Redis, a negative count is an empty request.
+                    Ok(Some(count.unwrap_or(0)))
+                }
+            },
+            Length::NoNumber => Err("invalid multibulk length".into()),
+        }
+    }
+
+    /// Reads one word: its `$` line, its bytes and their CRLF. `behind` is the number of words that
+    /// follow it.
+    fn word(
+        &mut self,
+        unread: &[u8],
+        bounds: &Bounds,
+        behind: usize,
+    ) -> Result<Option<Span>, BadRequest> {
+        let len = match self.bulk {
+            Some(len) => len,
+            None => match self.bulk_len(&unread[self.at..], bounds)? {
+                Some(len) => {
+                    let is_long = len > bounds.value_bytes_max;
+                    if is_long || self.at + len + 2 > bounds.request_bytes_max {
+                        return Err(BadRequest::TooLong(TooLong { len, at: self.at, behind }));
+                    }
+                    len
+                }
+                None => return Ok(None),
+            },
+        };
+        let end = self.at + len;
+        let Some(&[cr, lf]) = unread.get(end..end + 2) else {
+            self.bulk = Some(len);
+            return Ok(None);
+        };
+        if [cr, lf] != *b"\r\n" {
+            return Err(String::from("expected CRLF behind a bulk string").into());
+        }
+        let span = Span::new(self.at, end);
+        self.at = end + 2;
+        self.bulk = None;
+        Ok(Some(span))
+    }
+
+    /// Reads a `$` line and returns the length of the word. A word beyond [`VALUE_LEN_MAX`], which
+    /// no node may store, is an error.
+    #[inline(always)] // the parser reads every word by it; its other caller is rare
+    fn bulk_len(&mut self, rest: &[u8], bounds: &Bounds) -> Result<Option<usize>, String> {
+        let line = match rest {
+            [] => return Ok(None),
+            [b'$', line @ ..] => line,
+            [other, ..] => return Err(unexpected('$', *other)),
+        };
+        let (number, line_len) = match length_line(line) {
+            Length::Incomplete => return Ok(None),
+            Length::TooLong => return Err("too big bulk count string".into()),
+            Length::Is(number, line_len) => (number, line_len),
+            Length::NoNumber => return Err("invalid bulk length".into()),
+        };
+        let len = usize::try_from(number).map_err(|_| String::from("invalid bulk length"))?;
+        // Check the announced length, to refuse a long word before its bytes arrive.
+        if len > VALUE_LEN_MAX.max(bounds.value_bytes_max) {
+            return Err(format!("{} bulk length", bounds.complaint));
+        }
+        self.at += 1 + line_len;
+        Ok(Some(len))
+    }
+}
+
+impl Bounds {
+    /// The text of the protocol error for a word that is too long.
+    fn complain(&self, word: TooLong) -> String {
+        match word.len > self.value_bytes_max {
+            true => format!("{} bulk length", self.complaint),
+            false => format!("request longer than {} bytes", self.request_bytes_max),
+        }
+    }
+}
+
+/// The rest of a refused request, to be read and dropped.
+#[derive(Debug)]
+pub struct Rest {
+    /// The missing bytes of the current word, including its CRLF.
+    missing: usize,
+    /// The number of words after it.
+    behind: usize,
+    dropped: usize,
+}
+
+impl Rest {
+    /// The rest, from the word on that is too long.
+    pub fn new(TooLong { len, behind, .. }: TooLong) -> Rest {
+        Rest { missing: len + 2, behind, dropped: 0 }
+    }
+
+    /// True once the whole rest is dropped.
+    pub fn is_over(&self) -> bool {
+        self.missing == 0 && self.behind == 0
+    }
+
+    /// Returns the number of unread bytes that belong to the rest, and must be dropped.
+    ///
+    /// # Errors
+    /// The text of a protocol error.
+    pub fn poll(&mut self, unread: &[u8]) -> Result<usize, String> {
+        let bounds = Bounds {
+            arguments_max: 0,
+            value_bytes_max: VALUE_LEN_MAX,
+            request_bytes_max: usize::MAX,
+            complaint: "invalid",
+            forgives: false,
+        };
+        let mut at = 0;
+        loop {
+            let len = self.missing.min(unread.len() - at);
+            (self.missing, at) = (self.missing - len, at + len);
+            if self.missing > 0 || self.behind == 0 {
+                break;
+            }
+            let mut word = Parser::default();
+            let Some(len) = word.bulk_len(&unread[at..], &bounds)? else { break };
+            (self.missing, self.behind, at) = (len + 2, self.behind - 1, at + word.at);
+        }
+        self.dropped += at;
+        if self.dropped > DROPPED_BYTES_MAX {
+            return Err(format!("request longer than {DROPPED_BYTES_MAX} bytes"));
+        }
+        Ok(at)
+    }
+}
+
+/// The content of a length line, without its marker.
+enum Length {
+    Incomplete,
+    TooLong,
+    NoNumber,
+    /// The number, and the length of the line with its CRLF.
+    Is(i64, usize),
+}
+
+#[inline]
+fn length_line(line: &[u8]) -> Length {
+    // Nearly every length is below 100, and a request has one for each word.
+    match *line {
+        [ones @ b'0'..=b'9', b'\r', b'\n', ..] => Length::Is((ones - b'0').into(), 3),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Length::Is(((tens - b'0') * 10 + (ones - b'0')).into(), 4)
+        }
+        _ => any_length_line(line),
+    }
+}
+
+fn any_length_line(line: &[u8]) -> Length {
+    let window = &line[..line.len().min(LENGTH_LINE_BYTES_MAX)];
+    let Some(end) = window.iter().position(|&byte| byte == b'\r' || byte == b'\n') else {
+        return if window.len() < LENGTH_LINE_BYTES_MAX {
+            Length::Incomplete
+        } else {
+            Length::TooLong
+        };
+    };
+    match line[end..] {
+        [b'\r'] => Length::Incomplete,
+        [b'\r', b'\n', ..] => match parse_integer(&line[..end]) {
+            Some(number) => Length::Is(number, end + 2),
+            None => Length::NoNumber,
+        },
+        _ => Length::NoNumber,
+    }
+}
+
+fn unexpected(expected: char, got: u8) -> String {
+    format!("expected '{expected}', got '{}'", got.escape_ascii())
+}
+
+/// Appends `reply` in RESP3 if `resp3`, else in RESP2.
+pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
+    match reply {
+        Reply::Simple(text) => put_line(out, b'+', text),
+        Reply::Status(text) => put_line(out, b'+', text),
+        Reply::Error(text) => put_line(out, b'-', text),
+        // Clients compare this text with Redis's, so add nothing to it.
+        Reply::Unserved(oom @ Unserved::Rejected(Rejected::OutOfMemory)) => {
+            put_line(out, b'-', &format!("OOM {oom}"));
+        }
+        Reply::Unserved(unserved) => {
+            let (code, consequence) = (Reply::code(unserved), Reply::consequence(unserved));
+            put_line(out, b'-', &format!("{code} {unserved}: {consequence}"));
+        }
+        Reply::Loading(text) => {
+            put_line(out, b'-', &format!("LOADING {text}: the command was not done"));
+        }
+        Reply::Integer(number) => {
+            out.push(b':');
+            put_i64(out.own(), *number);
+            out.extend_from_slice(b"\r\n");
+        }
+        Reply::BigNumber(digits) if resp3 => put_line(out, b'(', digits),
+        Reply::Decimal(digits) if resp3 => put_line(out, b',', digits),
+        Reply::BigNumber(digits) | Reply::Decimal(digits) => put_bulk(out, digits.as_bytes()),
+        Reply::Boolean(yes) if resp3 => {
+            out.extend_from_slice(if *yes { b"#t\r\n" } else { b"#f\r\n" });
+        }
+        Reply::Boolean(yes) => out.extend_from_slice(if *yes { b":1\r\n" } else { b":0\r\n" }),
+        Reply::Bulk(value) => {
+            put_header(out, b'$', value.len());
+            out.put_value(value);
+            out.extend_from_slice(b"\r\n");
+        }
+        Reply::Text(text) => put_bulk(out, text.as_bytes()),
+        Reply::Double(number) => put_double(out, *number, resp3),
+        Reply::Elements(elements) => {
+            let protocol = if resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+            let mut writer = ElementsWriter::resp(elements.clone(), out, resp3);
+            writer.write_on(out, protocol, usize::MAX);
+        }
+        Reply::Null => out.extend_from_slice(if resp3 { b"_\r\n" } else { b"$-1\r\n" }),
+        Reply::NullArray => out.extend_from_slice(if resp3 { b"_\r\n" } else { b"*-1\r\n" }),
+        Reply::Array(items) => put_items(out, b'*', items, resp3),
+        Reply::Set(items) => put_items(out, if resp3 { b'~' } else { b'*' }, items, resp3),
+        Reply::Push(items) => put_items(out, if resp3 { b'>' } else { b'*' }, items, resp3),
+        Reply::Several(replies) => replies.iter().for_each(|reply| write(out, reply, resp3)),
+        Reply::Keyed(items) if resp3 => {
+            put_header(out, b'%', items.len() / 2);
+            items.iter().for_each(|item| write(out, item, resp3));
+        }
+        Reply::Keyed(items) => write(out, &Reply::pairs(items), resp3),
+        Reply::Map(pairs) => {
+            if resp3 {
+                put_header(out, b'%', pairs.len());
+            } else {
+                put_header(out, b'*', 2 * pairs.len());
+            }
+            for (name, value) in pairs {
+                write(out, name, resp3);
+                write(out, value, resp3);
+            }
+        }
+        Reply::Verbatim(text) if resp3 => {
+            put_header(out, b'=', text.len() + 4);
+            out.extend_from_slice(b"txt:");
+            out.extend_from_slice(text.as_bytes());
+            out.extend_from_slice(b"\r\n");
+        }
+        Reply::Verbatim(text) => put_bulk(out, text.as_bytes()),
+    }
+}
+
+/// Appends the head of an array of `len` items.
+pub fn put_array_header(out: &mut Output, len: usize) {
+    put_header(out, b'*', len);
+}
+
+fn put_items(out: &mut Output, marker: u8, items: &[Reply], resp3: bool) {
+    put_header(out, marker, items.len());
+    for item in items {
+        write(out, item, resp3);
+    }
+}

@@ -1,0 +1,75 @@
+//! The pieces that replies are made of: the headers and strings of RESP, and the escaped and quoted
+//! strings of the line protocol.
+
+use crate::protocol::framing::number::put_len;
+use crate::protocol::framing::output::Output;
+use crate::values::Score;
+
+/// Appends a number with a fraction.
+pub(super) fn put_double(out: &mut Output, number: Score, resp3: bool) {
+    let text = number.to_string();
+    match resp3 {
+        true => put_line(out, b',', &text),
+        false => put_bulk(out, text.as_bytes()),
+    }
+}
+
+/// Appends the head of a reply that has a length.
+pub(super) fn put_header(out: &mut Output, marker: u8, len: usize) {
+    let out = out.own();
+    out.push(marker);
+    put_len(out, len);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Appends a bulk string.
+pub(super) fn put_bulk(out: &mut Output, bytes: &[u8]) {
+    put_header(out, b'$', bytes.len());
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Appends a line of text. As in Redis, line breaks become blanks: an error may quote the client,
+/// and a line break there would begin another reply.
+pub(super) fn put_line(out: &mut Output, marker: u8, text: &str) {
+    out.push(marker);
+    out.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Appends `bytes` with line breaks escaped, so that the reply stays on one line.
+pub(super) fn put_escaped(out: &mut Vec<u8>, bytes: &[u8]) {
+    for &byte in bytes {
+        match byte {
+            b'\n' => out.extend_from_slice(b"\\n"),
+            b'\r' => out.extend_from_slice(b"\\r"),
+            _ => out.push(byte),
+        }
+    }
+}
+
+/// Appends `bytes`, in quotes if it would otherwise be unclear where they end.
+pub(super) fn put_quoted(out: &mut Vec<u8>, bytes: &[u8]) {
+    const SPECIAL: &[u8] = b" \t\r\n\"\\()[]{}=";
+    if !bytes.is_empty() && !bytes.iter().any(|byte| SPECIAL.contains(byte)) {
+        out.extend_from_slice(bytes);
+        return;
+    }
+    out.push(b'"');
+    put_text(out, bytes, true);
+    out.push(b'"');
+}
+
+/// Appends a piece of a text with line breaks escaped, and inside quotes also quotes and
+/// backslashes.
+pub(super) fn put_text(out: &mut Vec<u8>, bytes: &[u8], is_quoted: bool) {
+    if !is_quoted {
+        return put_escaped(out, bytes);
+    }
+    for &byte in bytes {
+        if matches!(byte, b'"' | b'\\') {
+            out.push(b'\\');
+        }
+        put_escaped(out, &[byte]);
+    }
+}

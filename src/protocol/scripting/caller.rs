@@ -1,0 +1,218 @@
+//! A client as its scripts call commands (`redis.call`). The calls pass the same admission and the
+//! same table as those of a connection, with the rights of the client's user.
+
+use std::sync::Arc;
+
+use crate::commands::Command;
+use crate::commands::table::{Args, Reply, Span};
+use crate::protocol::admission::{Call, Refused, admit, check_level, read};
+use crate::protocol::command::{self, CommandSpec, Handler, Question, Response, TABLE, shown};
+use crate::protocol::connection::calls::MonitorLine;
+use crate::protocol::connection::state::{Account, ConnState};
+use crate::protocol::framing::Protocol;
+use crate::protocol::server::info::{Limits, ServerInfo};
+use crate::script::Stopped;
+use crate::types::{Database, Level, Outcome, UnixTime};
+
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+
+/// The store and the node, as a script's commands reach them.
+pub trait Target {
+    /// Performs a command on keys.
+    fn execute(&mut self, command: Command<'_>) -> Result<Outcome, Stopped>;
+
+    /// Answers a question. `None` if a script may not ask it.
+    fn answer(&mut self, question: &Question) -> Result<Option<Reply>, Stopped>;
+}
+
+/// What the running script may do.
+#[derive(Clone, Copy, Debug)]
+pub struct Permits {
+    /// It may call commands that write.
+    pub may_write: bool,
+    /// It may call commands that add data.
+    pub may_grow: bool,
+}
+
+/// The client of a job, as it was when it made the job.
+#[derive(Debug)]
+pub struct Caller {
+    id: u64,
+    server_info: Arc<ServerInfo>,
+    user: Account,
+    knows_users: bool,
+    /// The feature level of the cluster.
+    pub level: Level,
+    clock: UnixTime,
+    /// Makes the numbers of [`ConnState::lot`] differ from script to script.
+    draws: u64,
+    /// True if a node had no memory for more data.
+    pub memory_is_full: bool,
+}
+
+/// The connection by which one script calls commands.
+pub struct ScriptConn {
+    conn: ConnState,
+    /// The words of the current call.
+    request: Vec<u8>,
+    spans: Vec<Span>,
+    /// True unless the current call was refused before it ran.
+    is_admitted: bool,
+}
+
+impl Caller {
+    /// The client of this connection, as it is now.
+    pub(in crate::protocol) fn new(conn: &ConnState) -> Caller {
+        let ConnState { id, knows_users, level, clock, memory_is_full, .. } = *conn;
+        let (server_info, user) = (Arc::clone(&conn.server_info), conn.profile.user.clone());
+        // Far from the numbers of the connection's own commands.
+        let draws = conn.profile.commands.rotate_left(32);
+        Caller { id, server_info, user, knows_users, level, clock, draws, memory_is_full }
+    }
+
+    /// What another node needs to act for the client: its user, its id and its draws.
+    pub(in crate::protocol) fn identity(&self) -> (String, (u64, u64)) {
+        (self.user.name().to_owned(), (self.id, self.draws))
+    }
+
+    /// The client of another node, with the rights that this node knows for its user.
+    pub(in crate::protocol) fn of_identity(
+        (name, (id, draws)): (String, (u64, u64)),
+        server_info: Arc<ServerInfo>,
+        (level, clock, memory_is_full): (Level, UnixTime, bool),
+    ) -> Option<Caller> {
+        let users = &server_info.access.users;
+        let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), users.are_known());
+        Some(Caller { id, server_info, user, knows_users, level, clock, draws, memory_is_full })
+    }
+
+    /// The bounds of the client.
+    pub fn limits(&self) -> &Limits {
+        &self.server_info.limits
+    }
+
+    /// The connection for its next script. A SELECT of the script changes this one alone.
+    pub fn connect(&mut self, database: Database) -> ScriptConn {
+        let mut conn = ConnState::new(self.id, Arc::clone(&self.server_info));
+        (conn.knows_users, conn.is_script) = (self.knows_users, true);
+        conn.act_as(self.user.clone(), true);
+        self.draws = self.draws.wrapping_add(1 << 20);
+        (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
+        conn.select(database);
+        (conn.level, conn.clock) = (self.level, self.clock);
+        ScriptConn { conn, request: Vec::new(), spans: Vec::new(), is_admitted: false }
+    }
+}
+
+impl ScriptConn {
+    /// A number for what the script leaves to chance.
+    pub fn lot(&self) -> u64 {
+        self.conn.lot()
+    }
+
+    /// Performs the command in `words`, and returns its reply.
+    ///
+    /// # Errors
+    /// The target has stopped the script.
+    pub fn call(
+        &mut self,
+        words: &[&[u8]],
+        permits: Permits,
+        target: &mut dyn Target,
+    ) -> Result<Reply, Stopped> {
+        self.take(words);
+        let (args, conn) = (Args::new(&self.request, &self.spans), &mut self.conn);
+        // A script that goes on after a failed SELECT has caught its error.
+        (conn.memory_is_full, conn.has_lost_database) = (!permits.may_grow, false);
+        conn.profile.commands = conn.profile.commands.wrapping_add(1);
+        let admitted = admit_to_script(conn, args, permits);
+        self.is_admitted = admitted.is_ok();
+        let spec = match admitted {
+            Ok(spec) => spec,
+            Err(reply) => return Ok(reply),
+        };
+        let mut names = Vec::new();
+        let response = match spec.handler {
+            // As in a transaction, a pop does not wait.
+            Handler::Store(_) => {
+                match read((spec, args), conn.profile.database, &mut names, conn) {
+                    Ok(parsed) if let Err(reply) = check_level(&parsed.command, conn) => Err(reply),
+                    Ok(parsed) => {
+                        let bytes_max = conn.server_info.limits.reply_bytes_max;
+                        return Ok(parsed.shape.reply(target.execute(parsed.command)?, bytes_max));
+                    }
+                    Err(reply) => Err(reply),
+                }
+            }
+            Handler::Session(run) => run(args, conn),
+            Handler::Catalog(describe) => describe(args, TABLE).map(Response::plain),
+            _ => Err(Reply::error(NOT_ALLOWED)),
+        };
+        Ok(match response {
+            Ok(Response::Now(reply, _)) | Err(reply) => reply,
+            Ok(Response::Ask(question, _)) => {
+                target.answer(&question)?.unwrap_or(Reply::error(NOT_ALLOWED))
+            }
+        })
+    }
+
+    /// The latest call as MONITOR shows it, if it does.
+    pub fn monitor_line(&self) -> Option<MonitorLine> {
+        let words = self.is_admitted.then(|| shown(Args::new(&self.request, &self.spans)))??;
+        Some(MonitorLine { database: self.conn.profile.database, is_of_script: true, words })
+    }
+
+    /// True if the client's user may call the command in `words`.
+    ///
+    /// # Errors
+    /// There is no such command.
+    pub fn may_call(&mut self, words: &[&[u8]]) -> Result<bool, String> {
+        self.take(words);
+        let args = Args::new(&self.request, &self.spans);
+        let spec = command::find(args.at(0)).map(|spec| spec.named(args));
+        match spec.ok_or("Invalid command passed to redis.acl_check_cmd()")? {
+            spec if spec.takes(args.count()) => {
+                Ok(command::check(self.conn.profile.user.rights(), spec, args).is_ok())
+            }
+            _ => Err("Wrong number of args for redis.acl_check_cmd()".into()),
+        }
+    }
+
+    fn take(&mut self, words: &[&[u8]]) {
+        self.request.clear();
+        self.spans.clear();
+        for word in words {
+            self.spans.push(Span::new(self.request.len(), self.request.len() + word.len()));
+            self.request.extend_from_slice(word);
+        }
+    }
+}
+
+/// The command that a script calls. The errors and their order are Redis's (`scriptCall`).
+fn admit_to_script(
+    conn: &ConnState,
+    args: Args<'_>,
+    permits: Permits,
+) -> Result<&'static CommandSpec, Reply> {
+    let Some(spec) = command::find(args.at(0)).map(|spec| spec.named(args)) else {
+        return Err(Reply::error("ERR Unknown Redis command called from script"));
+    };
+    if !spec.takes(args.count()) {
+        return Err(Reply::error("ERR Wrong number of args calling Redis command from script"));
+    }
+    if !spec.is_for_scripts() {
+        return Err(Reply::error(NOT_ALLOWED));
+    }
+    if !permits.may_write && spec.has_effects() {
+        return Err(Reply::error("ERR Write commands are not allowed from read-only scripts."));
+    }
+    match admit(conn, args) {
+        Ok(Call { spec, .. }) => Ok(spec),
+        Err(Refused::Denied(denied)) => {
+            let user = conn.profile.user.name();
+            conn.note_refusal(denied.reason, denied.object, user.as_bytes());
+            Err(Reply::error(format!("ERR ACL failure in script: {}", denied.text(user, false))))
+        }
+        Err(Refused::Other(reply)) => Err(reply),
+    }
+}

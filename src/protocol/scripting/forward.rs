@@ -1,0 +1,273 @@
+//! A job on its way to a node of the group that owns its keys, and its end on the way back. Of a
+//! transaction all steps travel, of a pipeline of scripts only the first one.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::codec::{ByteForm, Malformed, Reader, byte_form};
+use crate::commands::Command;
+use crate::commands::table::Args;
+use crate::commands::table::Reply;
+use crate::commands::table::ReplyShape;
+use crate::protocol::command::{LibraryStep, Queued, ScriptCall, Step};
+use crate::protocol::scripting::caller::Caller;
+use crate::protocol::scripting::job::{Job, JobEnd, Sight};
+use crate::protocol::server::info::ServerInfo;
+use crate::types::groups::ForeignId;
+use crate::types::{Database, Key, KeyState, Level, Outcome, UnixTime, Value, Version};
+
+/// The deepest nesting of a reply: that of a script's result, and some room.
+const DEPTH_MAX: usize = 110;
+
+/// The end of a job, as the node that has run it reports it.
+#[derive(Debug)]
+pub enum ForwardedEnd {
+    /// One reply for each step.
+    Done(Vec<Reply>),
+    /// See [`JobEnd::Discarded`].
+    Discarded,
+    /// Nothing is done, because that group does not serve this slot.
+    Elsewhere(u16),
+}
+
+struct ForwardedJob {
+    steps: Vec<ForwardedStep>,
+    is_transaction: bool,
+    watched: Vec<(Key, KeyState)>,
+    sight: Sight,
+    /// See [`Caller::identity`].
+    caller: (String, (u64, u64)),
+}
+
+enum ForwardedStep {
+    Run { words: Vec<Bytes>, keys: u32, database: u8, is_by_sha: bool, is_read_only: bool },
+    Load(Vec<u8>),
+    Exists(Vec<Vec<u8>>),
+    Flush,
+    Store(Vec<u8>),
+    Failed(Reply),
+    Function { words: Vec<Bytes>, keys: u32, database: u8, is_read_only: bool },
+    Library(LibraryStep),
+}
+
+byte_form!(enum ForwardedEnd { 0 Done(replies), 1 Discarded, 2 Elsewhere(slot) });
+byte_form!(enum Sight { 0 Strong, 1 Update, 2 Local });
+byte_form!(struct ForwardedJob { steps, is_transaction, watched, sight, caller });
+byte_form!(enum ForwardedStep {
+    0 Run { words, keys, database, is_by_sha, is_read_only },
+    1 Load(text),
+    2 Exists(names),
+    3 Flush,
+    4 Store(command),
+    5 Failed(reply),
+    50 Function { words, keys, database, is_read_only },
+    51 Library(step),
+});
+
+impl Job {
+    fn forwarded_steps(&self) -> &[Step] {
+        &self.steps[..if self.is_transaction { self.steps.len() } else { self.steps.len().min(1) }]
+    }
+
+    /// The stored names of the keys that the travelling steps name or watch.
+    pub fn forwarded_keys(&self) -> Vec<Key> {
+        let mut keys: Vec<Key> = self.watched.iter().map(|(key, _)| key.clone()).collect();
+        for step in self.forwarded_steps() {
+            match step {
+                Step::Run(call) => {
+                    keys.extend(call.keys().map(|key| call.database.qualify(key).into()))
+                }
+                Step::Store(queued) => {
+                    queued.command().for_each_key(&mut |key| keys.push(key.into()))
+                }
+                _ => {}
+            }
+        }
+        keys
+    }
+
+    /// True if a travelling step can write.
+    pub fn forwarded_may_write(&self) -> bool {
+        !self.forwarded_steps().iter().all(Step::is_read_only)
+    }
+
+    /// True if a travelling step can change the libraries, which only the first group may.
+    pub fn forwarded_changes_libraries(&self) -> bool {
+        self.forwarded_steps().iter().any(Step::changes_libraries)
+    }
+
+    /// The feature level that the travelling steps need. The commands of a script are checked where
+    /// it runs.
+    pub fn forwarded_level(&self) -> Level {
+        self.forwarded_steps().iter().map(Step::level).max().unwrap_or_default()
+    }
+
+    /// The byte form. Only a job that `stays` on its node may see that node's eventual writes.
+    /// `text_of` finds a script by its SHA-1.
+    pub fn forward(&self, stays: bool, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Bytes {
+        let step = |step: &Step| match step {
+            Step::Run(call) if call.is_function => ForwardedStep::Function {
+                words: call.words().map(Bytes::copy_from_slice).collect(),
+                keys: call.keys().count() as u32,
+                database: call.database.0,
+                is_read_only: call.is_read_only,
+            },
+            Step::Library(step) => ForwardedStep::Library(step.clone()),
+            Step::Run(call) => {
+                let mut words: Vec<Bytes> = call.words().map(Bytes::copy_from_slice).collect();
+                let is_needed = call.is_by_sha && !stays;
+                let text =
+                    is_needed.then(|| text_of(&call.script().to_ascii_lowercase())).flatten();
+                text.iter().for_each(|text| words[1] = Bytes::copy_from_slice(text));
+                ForwardedStep::Run {
+                    words,
+                    keys: call.keys().count() as u32,
+                    database: call.database.0,
+                    is_by_sha: call.is_by_sha && text.is_none(),
+                    is_read_only: call.is_read_only,
+                }
+            }
+            Step::Load(text) => ForwardedStep::Load(text.clone()),
+            Step::Exists(names) => ForwardedStep::Exists(names.clone()),
+            Step::Flush => ForwardedStep::Flush,
+            Step::Store(queued) => ForwardedStep::Store(queued.encoded.clone()),
+            Step::Failed(reply) => ForwardedStep::Failed(reply.clone()),
+        };
+        let job = ForwardedJob {
+            steps: self.forwarded_steps().iter().map(step).collect(),
+            is_transaction: self.is_transaction,
+            watched: self.watched.clone(),
+            sight: if stays { self.sight } else { Sight::Strong },
+            caller: self.caller.identity(),
+        };
+        job.to_bytes()
+    }
+
+    /// The job in these bytes, for a node with this feature level, clock and want of memory. `None`
+    /// if they hold none, or if this node does not know its user.
+    pub fn of_forwarded(
+        bytes: &[u8],
+        id: Option<ForeignId>,
+        server_info: Arc<ServerInfo>,
+        state: (Level, UnixTime, bool),
+    ) -> Option<Job> {
+        let ForwardedJob { steps, is_transaction, watched, sight, caller } =
+            ForwardedJob::from_bytes(bytes).ok()?;
+        let step = |step| match step {
+            ForwardedStep::Run { words, keys, database, is_by_sha, is_read_only } => {
+                let (request, spans) = Args::join(&words).filter(|_| words.len() > 2)?;
+                let args = Args::new(&request, &spans);
+                let mut call = ScriptCall::new(args, keys as usize, is_by_sha, is_read_only);
+                call.database = Database(database);
+                Some(Step::Run(call))
+            }
+            ForwardedStep::Function { words, keys, database, is_read_only } => {
+                let (request, spans) = Args::join(&words).filter(|_| words.len() > 2)?;
+                let args = Args::new(&request, &spans);
+                let mut call = ScriptCall::of_function(args, keys as usize, is_read_only);
+                call.database = Database(database);
+                Some(Step::Run(call))
+            }
+            ForwardedStep::Library(step) => Some(Step::Library(step)),
+            ForwardedStep::Load(text) => Some(Step::Load(text)),
+            ForwardedStep::Exists(names) => Some(Step::Exists(names)),
+            ForwardedStep::Flush => Some(Step::Flush),
+            ForwardedStep::Store(encoded) => {
+                Command::decode(&mut Reader::new(&encoded)).ok()?;
+                Some(Step::Store(Queued { encoded, shape: ReplyShape::Script }))
+            }
+            ForwardedStep::Failed(reply) => Some(Step::Failed(reply)),
+        };
+        Some(Job {
+            steps: steps.into_iter().map(step).collect::<Option<_>>()?,
+            is_transaction,
+            watched,
+            sight,
+            tracks_keys: false,
+            caller: Caller::of_identity(caller, server_info, state)?,
+            forwarded: Some(id),
+        })
+    }
+
+    /// Reads the end of the travelling steps. Commands on keys have come back as outcomes, because
+    /// only this node knows the shapes of their replies.
+    pub fn take_forwarded_end(&self, bytes: &[u8]) -> Option<ForwardedEnd> {
+        let mut end = ForwardedEnd::from_bytes(bytes).ok()?;
+        if let ForwardedEnd::Done(replies) = &mut end {
+            for (step, reply) in self.steps.iter().zip(replies) {
+                if let (Step::Store(queued), Reply::Bulk(outcome)) = (step, &*reply) {
+                    *reply = queued.reply(Outcome::from_bytes(outcome).ok()?, &self.caller);
+                }
+            }
+        }
+        Some(end)
+    }
+
+    /// The end of a job whose travelling steps have these replies.
+    pub fn done_elsewhere(&mut self, replies: Vec<Reply>) -> JobEnd {
+        // No change in another group reaches this node, so the keys count as changed at once.
+        let keys = if self.tracks_keys { self.forwarded_keys() } else { Vec::new() };
+        let read = keys.into_iter().map(|key| (key, KeyState::Present(Version::default())));
+        let rest = self.steps.split_off(replies.len().min(self.steps.len()));
+        JobEnd::Done { replies, rest, read: read.collect(), shown: Vec::new() }
+    }
+}
+
+impl ByteForm for Reply {
+    /// Only the replies of steps have one.
+    fn put(&self, out: &mut Vec<u8>) {
+        fn tagged(out: &mut Vec<u8>, tag: u8, content: &impl ByteForm) {
+            out.push(tag);
+            content.put(out);
+        }
+        match self {
+            Reply::Simple(word) => tagged(out, 0, &String::from(*word)),
+            Reply::Status(line) => tagged(out, 0, line),
+            Reply::Error(text) => tagged(out, 1, &text.to_string()),
+            Reply::Unserved(unserved) => tagged(out, 2, unserved),
+            Reply::Integer(number) => tagged(out, 3, number),
+            Reply::Double(score) => tagged(out, 4, score),
+            Reply::BigNumber(digits) => tagged(out, 5, digits),
+            Reply::Boolean(is_true) => tagged(out, 6, is_true),
+            Reply::Bulk(value) => tagged(out, 7, value),
+            Reply::Text(text) => tagged(out, 7, &text.to_string()),
+            Reply::Verbatim(text) => tagged(out, 8, text),
+            Reply::Array(items) => tagged(out, 9, items),
+            Reply::Set(items) => tagged(out, 10, items),
+            Reply::Map(pairs) => tagged(out, 11, pairs),
+            Reply::Null => out.push(12),
+            other => unreachable!("no step replies {other:?}"),
+        }
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Reply, Malformed> {
+        take_nested(reader, DEPTH_MAX)
+    }
+}
+
+fn take_nested(reader: &mut Reader<'_>, depth: usize) -> Result<Reply, Malformed> {
+    let item = |reader: &mut Reader<'_>| take_nested(reader, depth - 1);
+    Ok(match reader.u8("reply")? {
+        0 => Reply::Status(ByteForm::take(reader)?),
+        1 => Reply::error(String::take(reader)?),
+        2 => Reply::Unserved(ByteForm::take(reader)?),
+        3 => Reply::Integer(ByteForm::take(reader)?),
+        4 => Reply::Double(ByteForm::take(reader)?),
+        5 => Reply::BigNumber(ByteForm::take(reader)?),
+        6 => Reply::Boolean(ByteForm::take(reader)?),
+        7 => Reply::Bulk(ByteForm::take(reader)?),
+        8 => Reply::Verbatim(ByteForm::take(reader)?),
+        tag @ (9 | 10) if depth > 0 => {
+            let items = (0..reader.count(1, "items")?).map(|_| item(reader));
+            let items = items.collect::<Result<_, _>>()?;
+            if tag == 9 { Reply::Array(items) } else { Reply::Set(items) }
+        }
+        11 if depth > 0 => {
+            let pairs = (0..reader.count(2, "pairs")?).map(|_| Ok((item(reader)?, item(reader)?)));
+            Reply::Map(pairs.collect::<Result<_, _>>()?)
+        }
+        12 => Reply::Null,
+        _ => return Err(Malformed("reply")),
+    })
+}

@@ -1,0 +1,13 @@
+//! What a session hands to the interpreter of scripts.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `job` | the scripts of a pipeline, or a transaction that has one |
+//! | `caller` | the client as its scripts call commands |
+//! | `values` | replies as a script gets them, and its result as a reply |
+//! | `forward` | a job in bytes, for the group that owns its keys |
+
+pub mod caller;
+pub mod forward;
+pub mod job;
+pub mod values;

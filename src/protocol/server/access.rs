@@ -1,0 +1,147 @@
+//! The users of the cluster as the sessions of one node see them, and the node's list of refused
+//! requests (ACL LOG).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::commands::table::Reply;
+use crate::types::{SharedUsers, UnixTime};
+
+/// The most refusals that a node remembers (Redis: acllog-max-len).
+const REFUSALS_MAX: usize = 128;
+
+/// An equal refusal within this time is counted in the same entry.
+const SAME_MILLIS: u64 = 60_000;
+
+/// The longest text of an entry, in bytes. Unauthenticated clients choose these texts.
+const TEXT_BYTES_MAX: usize = 128;
+
+/// The users, and the refused requests. All sessions of a node share them.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// The users as of the last applied entry.
+    pub users: SharedUsers,
+    refusals: Arc<Mutex<Refusals>>,
+}
+
+#[derive(Debug, Default)]
+struct Refusals {
+    /// The latest first.
+    list: VecDeque<Entry>,
+    next_id: i64,
+    counts: [u64; 4],
+}
+
+/// The reason for a refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// A wrong password, or no such user.
+    Auth,
+    /// The user may not call the command.
+    Command,
+    /// The user may not use a key in this way.
+    Key,
+    /// The user may not use a channel.
+    Channel,
+}
+
+/// One refusal.
+#[derive(Clone, Debug)]
+pub struct Refusal {
+    pub reason: Reason,
+    /// `toplevel`, `multi` for a command of a transaction, or `lua` for one of a script.
+    pub context: &'static str,
+    /// The command, key or channel.
+    pub object: String,
+    pub user: String,
+    /// The client as CLIENT LIST begins to describe it.
+    pub client: String,
+    pub at: UnixTime,
+}
+
+/// An entry of ACL LOG: equal refusals within a short time.
+#[derive(Debug)]
+struct Entry {
+    id: i64,
+    count: i64,
+    since: UnixTime,
+    /// The latest of the equal refusals.
+    refusal: Refusal,
+}
+
+impl Entry {
+    fn reply(&self, now: UnixTime) -> Reply {
+        let Refusal { reason, context, object, user, client, at } = &self.refusal;
+        let age = now.0.saturating_sub(at.0);
+        let time = |at: &UnixTime| Reply::Integer(at.0.cast_signed());
+        let fields = [
+            ("count", Reply::Integer(self.count)),
+            ("reason", Reply::text(reason.as_str())),
+            ("context", Reply::text(*context)),
+            ("object", Reply::text(object.clone())),
+            ("username", Reply::text(user.clone())),
+            ("age-seconds", Reply::text(format!("{}.{:03}", age / 1000, age % 1000))),
+            ("client-info", Reply::text(client.clone())),
+            ("entry-id", Reply::Integer(self.id)),
+            ("timestamp-created", time(&self.since)),
+            ("timestamp-last-updated", time(at)),
+        ];
+        Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).into())
+    }
+}
+
+impl Reason {
+    /// In Redis's words.
+    fn as_str(self) -> &'static str {
+        ["auth", "command", "key", "channel"][self as usize]
+    }
+}
+
+/// The beginning of a word, as text.
+pub fn shortened(word: &[u8]) -> String {
+    String::from_utf8_lossy(&word[..word.len().min(TEXT_BYTES_MAX)]).into_owned()
+}
+
+impl Access {
+    /// Access for the users in the store.
+    pub fn new(users: SharedUsers) -> Access {
+        Access { users, refusals: Arc::default() }
+    }
+
+    /// The number of refusals for this reason since the process started.
+    pub fn refused(&self, reason: Reason) -> u64 {
+        self.refusals.lock().counts[reason as usize]
+    }
+
+    /// Records a refusal.
+    pub(in crate::protocol) fn note(&self, refusal: Refusal) {
+        let mut refusals = self.refusals.lock();
+        let Refusals { list, next_id, counts } = &mut *refusals;
+        counts[refusal.reason as usize] += 1;
+        let is_same = |entry: &Entry| {
+            let Refusal { reason, context, object, user, at, .. } = &entry.refusal;
+            (reason, context, object, user)
+                == (&refusal.reason, &refusal.context, &refusal.object, &refusal.user)
+                && refusal.at.0.abs_diff(at.0) <= SAME_MILLIS
+        };
+        let known = list.iter().position(is_same).and_then(|place| list.remove(place));
+        let entry = known.unwrap_or_else(|| {
+            *next_id += 1;
+            Entry { id: *next_id - 1, count: 0, since: refusal.at, refusal: refusal.clone() }
+        });
+        list.push_front(Entry { count: entry.count + 1, refusal, ..entry });
+        list.truncate(REFUSALS_MAX);
+    }
+
+    /// ACL LOG: the latest refusals, as of `now`.
+    pub(in crate::protocol) fn log(&self, count: usize, now: UnixTime) -> Reply {
+        Reply::Array(self.refusals.lock().list.iter().take(count).map(|it| it.reply(now)).collect())
+    }
+
+    /// ACL LOG RESET.
+    pub(in crate::protocol) fn forget(&self) {
+        self.refusals.lock().list.clear();
+    }
+}

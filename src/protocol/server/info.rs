@@ -1,0 +1,202 @@
+//! The data that all sessions of a node share and none changes: identity, password, limits and
+//! configuration.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+
+use crate::protocol::server::access::Access;
+use crate::protocol::server::parameters::Parameters;
+use crate::types::{Allowance, Consistency, Endpoints, NodeId, VALUE_LEN_MAX};
+
+/// The version of Redis that a node reports. Clients choose their commands by it. Errors and
+/// replies are those of Redis 7.0. But redis-py enables its cache only from 7.4 on, and the later
+/// commands on strings are supported.
+pub const REDIS_VERSION: &str = "7.4.0";
+
+/// The node as its sessions know it; they share it through an `Arc`.
+#[derive(Clone, Debug)]
+pub struct ServerInfo {
+    /// This node.
+    pub node: NodeId,
+    /// The version in HELLO's reply, such as [`REDIS_VERSION`].
+    pub version: &'static str,
+    /// The password of the user `default`, until the cluster sets another one. With `None`, every
+    /// client is authenticated from the start.
+    pub password: Option<Password>,
+    /// The bounds on each session.
+    pub limits: Limits,
+    /// The consistency of new sessions, and of a session after RESET.
+    pub consistency: Consistency,
+    /// The settings of CONFIG.
+    pub config: Parameters,
+    /// The members that this node still waits for.
+    pub awaited: Awaited,
+    /// The users, and the refused requests.
+    pub access: Access,
+    /// The addresses of all nodes for clients.
+    pub endpoints: Endpoints,
+}
+
+/// The founders that a node with an empty directory has not heard from yet. The node sets them, and
+/// its sessions report them to clients.
+#[derive(Clone, Debug, Default)]
+pub struct Awaited(Arc<Mutex<Vec<NodeId>>>);
+
+impl Awaited {
+    /// Replaces the members.
+    pub fn set(&self, members: Vec<NodeId>) {
+        *self.0.lock() = members;
+    }
+
+    /// Their ids. `None` if the node waits for no member.
+    pub fn ids(&self) -> Option<String> {
+        let ids: Vec<String> = self.0.lock().iter().map(ToString::to_string).collect();
+        (!ids.is_empty()).then(|| ids.join(", "))
+    }
+
+    /// Names the members and says why the node waits. `None` if it waits for no member.
+    pub fn text(&self) -> Option<String> {
+        Some(format!("waiting for {}: the first start needs all members", self.ids()?))
+    }
+}
+
+/// The limits of one session. Announced lengths are checked against them before any allocation, so
+/// a client costs no more memory than the bytes that it has sent. Each limit must be at least 1,
+/// and `request_bytes_max` below 4 GiB.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// The number of databases that a client may select, at most 256. Default 16, as in Redis.
+    pub databases: usize,
+    /// Longest key, in bytes; a longer one is answered with an error. Default 64 KiB.
+    pub key_bytes_max: usize,
+    /// The longest value, also as the result of a command, and so the longest argument of a
+    /// request, in bytes (Redis: proto-max-bulk-len). A RESP request with a longer one is read to
+    /// its end and answered with an error. But if no node may store a value of that length, the
+    /// connection closes. Default 512 MiB.
+    pub value_bytes_max: usize,
+    /// The longest pattern of KEYS and SCAN, in bytes. A longer one is answered with an error.
+    /// Default 64 KiB, the length of the longest key.
+    pub pattern_bytes_max: usize,
+    /// The most arguments of one RESP request, including its name. More close the connection.
+    /// Default 1,048,576, as in Redis up to version 6.
+    pub arguments_max: usize,
+    /// Longest line of the line protocol, in bytes; more closes the connection. Default 64 KiB,
+    /// Redis's limit for inline commands.
+    pub line_bytes_max: usize,
+    /// The longest RESP request as a whole, in bytes. A longer one is refused like a value that is
+    /// too long (Redis: client-query-buffer-limit). Default 513 MiB: one largest value with its key
+    /// and framing.
+    pub request_bytes_max: usize,
+    /// The longest reply, in bytes of values and names. A command with a longer one gets an error
+    /// instead, because MGET can name one large value a million times. Default 513 MiB.
+    pub reply_bytes_max: usize,
+    /// The memory for the outcomes of one run with writes. Default: no bound.
+    pub outcomes: Allowance,
+    /// From this many unwritten bytes on, including shared values,
+    /// [`Work::Flush`](crate::protocol::Work::Flush) asks the driver to write the output before the
+    /// session makes more. Default 1 MiB.
+    pub output_bytes_max: usize,
+    /// The most bytes of messages that wait for a slow client. One that exceeds it is closed.
+    /// Default 32 MiB, as in Redis for subscribers.
+    pub push_bytes_max: usize,
+    /// Most bytes of encoded commands in one [`Work::Write`](crate::protocol::Work::Write), or of
+    /// encoded writes in one [`Work::Stamp`](crate::protocol::Work::Stamp), unless a single command
+    /// is longer; approximate. Default 1 MiB.
+    pub batch_bytes_max: usize,
+    /// Most commands in one run of any kind. Default 4096.
+    pub batch_commands_max: usize,
+    /// The most eventual writes that are stamped in one step of the core. A longer run is stamped
+    /// in parts. Default 1024.
+    pub stamp_writes_max: usize,
+    /// Wrong passwords in a row before the connection is closed. Default 8.
+    pub wrong_passwords_max: u32,
+    /// Before authentication: most arguments of a RESP request. Default 10, as in Redis.
+    pub unauthenticated_arguments_max: usize,
+    /// Before authentication: longest argument of a RESP request, in bytes. Default 16 KiB, as in
+    /// Redis.
+    pub unauthenticated_value_bytes_max: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        const KIB: usize = 1 << 10;
+        const MIB: usize = 1 << 20;
+        Limits {
+            databases: 16,
+            key_bytes_max: 64 * KIB,
+            value_bytes_max: VALUE_LEN_MAX,
+            pattern_bytes_max: 64 * KIB,
+            arguments_max: 1_048_576,
+            line_bytes_max: 64 * KIB,
+            request_bytes_max: 513 * MIB,
+            reply_bytes_max: 513 * MIB,
+            outcomes: Allowance::UNLIMITED,
+            output_bytes_max: MIB,
+            push_bytes_max: 32 * MIB,
+            batch_bytes_max: MIB,
+            batch_commands_max: 4096,
+            stamp_writes_max: 1024,
+            wrong_passwords_max: 8,
+            unauthenticated_arguments_max: 10,
+            unauthenticated_value_bytes_max: 16 * KIB,
+        }
+    }
+}
+
+impl ServerInfo {
+    /// A node with default settings and without a password.
+    pub fn new(node: NodeId, version: &'static str) -> ServerInfo {
+        ServerInfo {
+            node,
+            version,
+            password: None,
+            limits: Limits::default(),
+            consistency: Consistency::Strong,
+            config: Parameters::default(),
+            awaited: Awaited::default(),
+            access: Access::default(),
+            endpoints: Endpoints::default(),
+        }
+    }
+}
+
+/// A password, kept only as its SHA-256 digest, so that no log line and no core dump shows it.
+#[derive(Clone)]
+pub struct Password {
+    digest: [u8; 32],
+}
+
+impl Password {
+    /// Keeps the digest of `password`.
+    pub fn new(password: &[u8]) -> Password {
+        Password { digest: Sha256::digest(password).into() }
+    }
+
+    /// The digest.
+    pub fn digest(&self) -> [u8; 32] {
+        self.digest
+    }
+}
+
+impl std::fmt::Debug for Password {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Password(…)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_matches_itself_only_and_is_never_shown() {
+        let password = Password::new(b"secret");
+        assert!(password.digest() == Password::new(b"secret").digest());
+        for guess in ["", "secre", "secret ", "Secret"] {
+            assert!(password.digest() != Password::new(guess.as_bytes()).digest(), "{guess:?}");
+        }
+        assert_eq!(format!("{password:?}"), "Password(…)");
+    }
+}

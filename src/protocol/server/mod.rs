@@ -1,0 +1,14 @@
+//! What all sessions of a node share.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `info` | identity, password and limits |
+//! | `access` | the users, and the log of refused requests |
+//! | `parameters`, `event_classes` | the settings of CONFIG GET and CONFIG SET |
+//! | `shard` | the cluster as CLUSTER shows it |
+
+pub mod access;
+pub mod event_classes;
+pub mod info;
+pub mod parameters;
+pub mod shard;

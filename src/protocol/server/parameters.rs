@@ -1,0 +1,365 @@
+//! The settings that CONFIG GET returns and CONFIG SET changes.
+//!
+//! Most settings stay the same while a node runs. Some can change, and the node applies them.
+//! Others exist only in Redis and describe features that a node does not have, such as the
+//! encodings of lists. Tools set them routinely, so they can be set and have no effect.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::commands::StreamTrim;
+use crate::commands::table::parse_u64;
+use crate::protocol::server::event_classes::EventClasses;
+use crate::types::parse_integer;
+
+/// The values that a setting takes.
+enum Kind {
+    YesNo,
+    /// An integer between these two.
+    Number(i64, i64),
+    /// Bytes, with a unit such as `10mb`.
+    Bytes,
+    /// Bytes, or a part of `maxmemory` such as `5%`.
+    BytesOrPercent,
+    OneOf(&'static [&'static str]),
+    /// Numbers from 0 to 100.
+    Percentiles,
+    /// Letters of `notify-keyspace-events`.
+    Events,
+    Text,
+}
+
+use Kind::{Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, YesNo};
+
+const COUNT: Kind = Number(0, i64::MAX);
+
+/// The settings that CONFIG SET may change, with their initial values. For `maxclients`,
+/// `maxmemory`, `maxmemory-clients` and `loglevel`, the node has its own initial values.
+#[rustfmt::skip]
+static CHANGEABLE: &[(&str, Kind, &str)] = &[
+    // Settings that the node or its sessions apply.
+    ("hll-sparse-max-bytes", Bytes, "3000"),
+    ("latency-monitor-threshold", COUNT, "0"),
+    ("latency-tracking", YesNo, "yes"),
+    ("latency-tracking-info-percentiles", Percentiles, "50 99 99.9"),
+    ("loglevel", OneOf(&["debug", "verbose", "notice", "warning"]), "notice"),
+    ("maxclients", Number(1, u32::MAX as i64), "10000"),
+    ("maxmemory", Bytes, "0"),
+    ("maxmemory-clients", BytesOrPercent, "0"),
+    ("notify-keyspace-events", Events, ""),
+    ("script-time-limit", Number(1, i32::MAX as i64), "5000"),
+    // Ten times Redis's default: a write waits for disks and other nodes.
+    ("slowlog-log-slower-than", Number(-1, i64::MAX), "100000"),
+    ("slowlog-max-len", Number(0, 1_000_000), "128"),
+    ("stream-node-max-entries", COUNT, "100"),
+    ("timeout", Number(0, i32::MAX as i64), "0"),
+    ("tracking-table-max-keys", COUNT, "1000000"),
+    // Settings without an effect.
+    ("active-expire-effort", Number(1, 10), "1"),
+    ("activedefrag", OneOf(&["no"]), "no"),
+    ("activerehashing", YesNo, "yes"),
+    ("aof-rewrite-incremental-fsync", YesNo, "yes"),
+    ("aof-use-rdb-preamble", YesNo, "yes"),
+    ("auto-aof-rewrite-min-size", Bytes, "67108864"),
+    ("auto-aof-rewrite-percentage", COUNT, "100"),
+    ("busy-reply-threshold", COUNT, "5000"),
+    ("dynamic-hz", YesNo, "yes"),
+    ("hash-max-listpack-entries", COUNT, "512"),
+    ("hash-max-listpack-value", COUNT, "64"),
+    ("hash-max-ziplist-entries", COUNT, "512"),
+    ("hash-max-ziplist-value", COUNT, "64"),
+    ("hz", Number(1, 500), "10"),
+    ("jemalloc-bg-thread", YesNo, "yes"),
+    ("lazyfree-lazy-eviction", YesNo, "no"),
+    ("lazyfree-lazy-expire", YesNo, "no"),
+    ("lazyfree-lazy-server-del", YesNo, "no"),
+    ("lazyfree-lazy-user-del", YesNo, "no"),
+    ("lazyfree-lazy-user-flush", YesNo, "no"),
+    ("lfu-decay-time", COUNT, "1"),
+    ("lfu-log-factor", COUNT, "10"),
+    ("list-compress-depth", COUNT, "0"),
+    ("list-max-listpack-size", Number(i32::MIN as i64, i32::MAX as i64), "-2"),
+    ("list-max-ziplist-size", Number(i32::MIN as i64, i32::MAX as i64), "-2"),
+    ("lua-time-limit", COUNT, "5000"),
+    ("maxmemory-eviction-tenacity", Number(0, 100), "10"),
+    ("maxmemory-samples", Number(1, 64), "5"),
+    ("no-appendfsync-on-rewrite", YesNo, "no"),
+    ("rdb-save-incremental-fsync", YesNo, "yes"),
+    ("rdbcompression", YesNo, "yes"),
+    ("repl-backlog-size", Bytes, "1048576"),
+    // RESTORE always checks its payload.
+    ("sanitize-dump-payload", OneOf(&["no", "yes", "clients"]), "yes"),
+    ("save", Text, ""),
+    ("set-max-intset-entries", COUNT, "512"),
+    ("set-max-listpack-entries", COUNT, "128"),
+    ("set-max-listpack-value", COUNT, "64"),
+    ("stop-writes-on-bgsave-error", YesNo, "yes"),
+    ("stream-node-max-bytes", Bytes, "4096"),
+    ("zset-max-listpack-entries", COUNT, "128"),
+    ("zset-max-listpack-value", COUNT, "64"),
+    ("zset-max-ziplist-entries", COUNT, "128"),
+    ("zset-max-ziplist-value", COUNT, "64"),
+];
+
+/// Settings of Redis that are fixed here. CONFIG SET accepts only the value that they have.
+const FIXED: &[(&str, &str)] = &[
+    ("daemonize", "no"),
+    ("logfile", ""),
+    ("masterauth", ""),
+    ("pidfile", ""),
+    ("replicaof", ""),
+    ("slaveof", ""),
+];
+
+/// The settings of a node, which all its sessions share.
+#[derive(Clone, Debug, Default)]
+pub struct Parameters(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    values: Mutex<BTreeMap<&'static str, String>>,
+    /// `slowlog-log-slower-than` and `slowlog-max-len`, cached because each run reads them.
+    slow: (AtomicI64, AtomicUsize),
+    /// `hll-sparse-max-bytes`, cached because each PFADD reads it.
+    sparse_len_max: AtomicU32,
+    /// `stream-node-max-entries`, cached because many an XADD reads it.
+    trim_step: AtomicU64,
+}
+
+impl Default for Shared {
+    fn default() -> Shared {
+        let slow = (AtomicI64::new(-1), AtomicUsize::new(0));
+        Shared {
+            values: Mutex::default(),
+            slow,
+            sparse_len_max: AtomicU32::new(3000),
+            trim_step: StreamTrim::DEFAULT_STEP.into(),
+        }
+    }
+}
+
+/// Changes by CONFIG SET: known names with values in their canonical form.
+pub type Changes = Vec<(&'static str, String)>;
+
+impl Parameters {
+    /// The settings with which the node was `started`, with names in lower case, and those of
+    /// Redis.
+    pub fn new(started: Vec<(&'static str, String)>) -> Parameters {
+        let parameters = Parameters::default();
+        parameters.change(FIXED.iter().map(|(name, value)| (*name, String::from(*value))));
+        parameters.change(CHANGEABLE.iter().map(|(name, _, value)| (*name, String::from(*value))));
+        parameters.change(started);
+        parameters
+    }
+
+    /// Replaces values.
+    pub fn change(&self, changes: impl IntoIterator<Item = (&'static str, String)>) {
+        let mut values = self.0.values.lock();
+        values.extend(changes);
+        let number = |name: &str| values.get(name).and_then(|value| value.parse::<i64>().ok());
+        let (slower_than, len) = (number("slowlog-log-slower-than"), number("slowlog-max-len"));
+        self.0.slow.0.store(slower_than.unwrap_or(-1), Ordering::Relaxed);
+        let len = len.and_then(|len| usize::try_from(len).ok());
+        self.0.slow.1.store(len.unwrap_or(0), Ordering::Relaxed);
+        if let Some(len) = number("hll-sparse-max-bytes") {
+            self.0.sparse_len_max.store(len.try_into().unwrap_or(u32::MAX), Ordering::Relaxed);
+        }
+        let step = number("stream-node-max-entries").filter(|step| *step > 0);
+        let step = step.map_or(StreamTrim::DEFAULT_STEP, i64::cast_unsigned);
+        self.0.trim_step.store(step, Ordering::Relaxed);
+    }
+
+    /// See [`Trim::step`].
+    pub fn trim_step(&self) -> u64 {
+        self.0.trim_step.load(Ordering::Relaxed)
+    }
+
+    /// The length beyond which a HyperLogLog becomes dense.
+    pub(in crate::protocol) fn sparse_len_max(&self) -> u32 {
+        self.0.sparse_len_max.load(Ordering::Relaxed)
+    }
+
+    /// The settings whose name fulfils the condition.
+    pub fn list(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<(&'static str, String)> {
+        let values = self.0.values.lock();
+        let wanted = values.iter().filter(|(name, _)| is_wanted(name));
+        wanted.map(|(name, value)| (*name, value.clone())).collect()
+    }
+
+    /// The value of a setting; empty if there is none.
+    pub fn get(&self, name: &str) -> String {
+        self.0.values.lock().get(name).cloned().unwrap_or_default()
+    }
+
+    /// If a command that `took` this long belongs into SLOWLOG: the number of commands that SLOWLOG
+    /// keeps.
+    pub fn keeps_slow(&self, took: Duration) -> Option<usize> {
+        let slower_than = u64::try_from(self.0.slow.0.load(Ordering::Relaxed)).ok()?;
+        let is_slow = took.as_micros() >= u128::from(slower_than);
+        is_slow.then(|| self.0.slow.1.load(Ordering::Relaxed))
+    }
+
+    /// The change that `CONFIG SET name value` asks for.
+    ///
+    /// # Errors
+    /// Redis's text without its `ERR`.
+    pub(in crate::protocol) fn parse(
+        &self,
+        name: &[u8],
+        value: &[u8],
+    ) -> Result<(&'static str, String), String> {
+        let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+        let value = String::from_utf8_lossy(value);
+        let failed = |why: String| {
+            format!("CONFIG SET failed (possibly related to argument '{name}') - {why}")
+        };
+        if let Some((name, kind, _)) = CHANGEABLE.iter().find(|(known, ..)| *known == name) {
+            return kind.parse(&value).map(|value| (*name, value)).map_err(failed);
+        }
+        let values = self.0.values.lock();
+        match values.get_key_value(&*name) {
+            // Accept a value that holds anyway, such as appendonly yes, because tools set it.
+            Some((name, own)) if *own == value => Ok((name, own.clone())),
+            Some(_) if name == "port" => Err(failed(
+                "Unable to listen on this port: a node keeps the one that it was started with"
+                    .into(),
+            )),
+            None => Err(format!("Unknown option or number of arguments for CONFIG SET - '{name}'")),
+            _ => Err(failed("can't set immutable config".into())),
+        }
+    }
+}
+
+impl Kind {
+    /// The canonical form of `value`. An error is the reason in Redis's words.
+    fn parse(&self, value: &str) -> Result<String, String> {
+        match *self {
+            YesNo if ["yes", "no"].iter().any(|word| value.eq_ignore_ascii_case(word)) => {
+                Ok(value.to_ascii_lowercase())
+            }
+            YesNo => Err("argument must be 'yes' or 'no'".into()),
+            Number(min, max) => {
+                let number = parse_integer(value.as_bytes())
+                    .ok_or("argument couldn't be parsed into an integer")?;
+                let is_within = (min..=max).contains(&number);
+                let range = || format!("argument must be between {min} and {max} inclusive");
+                is_within.then(|| number.to_string()).ok_or_else(range)
+            }
+            Bytes => {
+                let bytes = parse_bytes(value).ok_or("argument must be a memory value")?;
+                Ok(bytes.to_string())
+            }
+            BytesOrPercent => match value.strip_suffix('%').map(str::parse) {
+                Some(Ok(0..=100)) => Ok(value.into()),
+                Some(Ok(101u64..)) => {
+                    Err("percentage argument must be less or equal to 100".into())
+                }
+                Some(Err(_)) => Err("argument must be a memory or percent value".into()),
+                None => parse_bytes(value)
+                    .map(|bytes| bytes.to_string())
+                    .ok_or_else(|| "argument must be a memory or percent value".into()),
+            },
+            OneOf(words) => {
+                let found = words.iter().find(|word| value.eq_ignore_ascii_case(word));
+                let others = || {
+                    let words = words.join(", ");
+                    format!("argument(s) must be one of the following: {words}")
+                };
+                found.map(|word| String::from(*word)).ok_or_else(others)
+            }
+            Percentiles => {
+                let name = "latency-tracking-info-percentiles parameters";
+                let numbers = value.split_whitespace().map(str::parse::<f64>);
+                let numbers: Vec<f64> =
+                    numbers.collect::<Result<_, _>>().map_err(|_| format!("Invalid {name}"))?;
+                if !numbers.iter().all(|number| (0.0..=100.0).contains(number)) {
+                    return Err(format!("{name} should sit between [0.0,100.0]"));
+                }
+                Ok(numbers.iter().map(f64::to_string).collect::<Vec<_>>().join(" "))
+            }
+            Events => EventClasses::parse(value)
+                .map(|classes| classes.to_string())
+                .ok_or_else(|| "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".into()),
+            Text => Ok(value.to_owned()),
+        }
+    }
+}
+
+/// A number of bytes, with Redis's units: `k` is 1000 and `kb` 1024.
+fn parse_bytes(value: &str) -> Option<u64> {
+    let digits = value.trim_end_matches(|char: char| char.is_ascii_alphabetic());
+    let unit: u64 = match value[digits.len()..].to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" => 1000,
+        "kb" => 1 << 10,
+        "m" => 1_000_000,
+        "mb" => 1 << 20,
+        "g" => 1_000_000_000,
+        "gb" => 1 << 30,
+        _ => return None,
+    };
+    parse_u64(digits.as_bytes())?.checked_mul(unit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(name: &str, value: &str) -> Result<String, String> {
+        let parameters = Parameters::new(vec![("appendonly", "yes".into())]);
+        parameters.parse(name.as_bytes(), value.as_bytes()).map(|(_, value)| value)
+    }
+
+    #[test]
+    fn values_are_checked_and_refused_in_redis_words() {
+        for (name, value, expected) in [
+            ("latency-tracking", "NO", "no"),
+            ("MaxMemory", "10kb", "10240"),
+            ("maxmemory", "5g", "5000000000"),
+            ("slowlog-log-slower-than", "-1", "-1"),
+            ("list-max-listpack-size", "-6", "-6"),
+            ("latency-tracking-info-percentiles", "0.0 50.0 99.9", "0 50 99.9"),
+            ("loglevel", "Debug", "debug"),
+            ("save", "3600 1", "3600 1"),
+            ("maxmemory-clients", "5%", "5%"),
+            ("notify-keyspace-events", "KEA", "AKE"),
+            ("masterauth", "", ""),
+            ("appendonly", "yes", "yes"),
+        ] {
+            assert_eq!(parse(name, value).as_deref(), Ok(expected), "{name}");
+        }
+        for (name, value, reason) in [
+            ("latency-tracking", "maybe", "argument must be 'yes' or 'no'"),
+            ("maxmemory", "5x", "argument must be a memory value"),
+            ("maxmemory", "99999999999gb", "argument must be a memory value"),
+            ("maxmemory-clients", "101%", "percentage argument must be less or equal to 100"),
+            ("maxmemory-clients", "x", "argument must be a memory or percent value"),
+            ("hz", "x", "argument couldn't be parsed into an integer"),
+            ("hz", "501", "argument must be between 1 and 500 inclusive"),
+            ("activedefrag", "yes", "argument(s) must be one of the following: no"),
+            ("appendonly", "no", "can't set immutable config"),
+            ("daemonize", "yes", "can't set immutable config"),
+        ] {
+            let head = format!("CONFIG SET failed (possibly related to argument '{name}') - ");
+            assert_eq!(parse(name, value), Err(head + reason), "{name} {value}");
+        }
+        let unknown = "Unknown option or number of arguments for CONFIG SET - 'nosuch'";
+        assert_eq!(parse("nosuch", "1"), Err(unknown.into()));
+    }
+
+    #[test]
+    fn the_log_of_slow_commands_follows_its_settings() {
+        let parameters = Parameters::new(Vec::new());
+        assert_eq!(parameters.keeps_slow(Duration::from_micros(99_999)), None);
+        assert_eq!(parameters.keeps_slow(Duration::from_micros(100_000)), Some(128));
+        parameters.change([("slowlog-log-slower-than", "-1".into())]);
+        assert_eq!(parameters.keeps_slow(Duration::MAX), None);
+        parameters
+            .change([("slowlog-log-slower-than", "0".into()), ("slowlog-max-len", "5".into())]);
+        assert_eq!(parameters.keeps_slow(Duration::ZERO), Some(5));
+    }
+}

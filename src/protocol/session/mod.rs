@@ -1,0 +1,819 @@
+//! One client connection as a value: bytes of the client go in, work for the node and bytes for the
+//! client come out. A session never waits, and knows neither sockets nor time. So a blocking thread
+//! and a loop that serves many connections use the same code.
+//!
+//! The driver's loop:
+//!
+//! ```text
+//! loop {
+//!     match session.next() {
+//!         Wait              => write output(); read into space(), then filled(n)
+//!         WaitFor(time)     => the same, but go on if nothing comes in this time
+//!         Flush             => write output()
+//!         Write { .. }      => propose the commands, then finish_write(outcomes, leader)
+//!         Read              => wait for a ReadIndex, then finish_read(access to the store)
+//!         Stamp { writes }  => have them stamped, then finish_stamp(existed, stamper)
+//!         ReadLocal         => finish_read(access to the state of this node)
+//!         Script { .. }     => run take_job(), then finish_job(its end)
+//!         Ask(question)     => finish_ask(answer)
+//!         Delay(failures)   => wait a while, write nothing meanwhile
+//!         Pause(time)       => the same for this time
+//!         Close             => write output(), close
+//!     }
+//! }
+//! ```
+//!
+//! Rules:
+//! - Replies leave in the order of the requests. Successive store commands with the same route
+//!   share a run. Any other request (PING, a wrong argument, INFO, CONSISTENCY) stays unread until
+//!   the run before it is answered, and takes effect only then.
+//! - One piece of work at a time: until it is finished, `next` returns `Wait`.
+//! - [`Limits`](crate::protocol::Limits) and the bytes that the client has sent bound the memory.
+//!   If a client does not read its replies, the driver stops serving it: it calls `next` only when
+//!   the output is written.
+
+mod counting;
+mod finish;
+mod first_lines;
+mod requests;
+mod run;
+mod scripts;
+mod transaction;
+mod watched;
+pub(super) mod work;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::commands::Command;
+use crate::commands::table::{Args, ParsedCommand, Reply, ReplyShape, Span};
+use crate::protocol::admission::{Call, admit, check_level, depends_on_level, read, too_long};
+use crate::protocol::command::{
+    self, BlockingPop, CommandSpec, Handler, Question, Response, TransactionStep,
+};
+use crate::protocol::connection::state::{ConnState, Profile};
+use crate::protocol::connection::topics::Listening;
+use crate::protocol::connection::tracking::{RunKeys, Tracking};
+use crate::protocol::framing::Protocol;
+use crate::protocol::framing::inline::Inline;
+use crate::protocol::framing::input::{InputBuffer, KEEP_BYTES};
+use crate::protocol::framing::line::{BadLine, Lines};
+use crate::protocol::framing::output::Output;
+use crate::protocol::framing::parts::Parts;
+use crate::protocol::framing::push::Push;
+use crate::protocol::framing::resp::{BadRequest, Parser, Rest, TooLong};
+use crate::protocol::server::info::{Limits, ServerInfo};
+use crate::protocol::session::first_lines::{FirstLines, Speaker};
+use crate::protocol::session::run::{Route, Run};
+use crate::protocol::session::transaction::Transaction;
+use crate::protocol::session::work::Work;
+use crate::types::{Consistency, Level, NodeId, Outcome, Rejected, UnixTime, Value};
+
+/// One client connection. The module's text shows the loop that drives it.
+pub struct Session {
+    conn: ConnState,
+    input: InputBuffer,
+    /// The words of the first request in the input.
+    words: Vec<Span>,
+    parser: Parser,
+    /// The rest of a refused request, and the reply to it.
+    refused: Option<(Rest, Reply)>,
+    lines: Lines,
+    first_lines: FirstLines,
+    /// How long to wait for more of the first lines, while their sender is not known.
+    awaits_lines: Option<Duration>,
+    /// True once the client has sent a line that no health check sends.
+    is_by_hand: bool,
+    inline: Inline,
+    run: Run,
+    transaction: Transaction,
+    in_progress: InProgress,
+    /// The results of writes whose replies had no room in the output.
+    unreplied: Option<WriteResults>,
+    /// A question to the node by a command of a transaction. The reply to EXEC waits for its
+    /// answer.
+    question: Option<Question>,
+    /// The rest of a reply that had no room in the output.
+    parts: Parts,
+    output: Output,
+    /// The number of output bytes that the client does not read, see [`Session::go_on_unread`].
+    unread: usize,
+    /// See [`Session::held_revision`].
+    held_revision: u64,
+    /// True once the client sends no more.
+    input_has_ended: bool,
+    /// True if a request in the input has waited for the feature level in vain. The others that
+    /// have come with it do not wait again.
+    is_level_overdue: bool,
+}
+
+/// The work that the driver has taken and not finished yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum InProgress {
+    Nothing,
+    Write,
+    Stamp,
+    Read,
+    Ask(ReplyShape),
+    AwaitLevel,
+}
+
+/// The outcomes of writes.
+struct WriteResults {
+    outcomes: std::vec::IntoIter<Outcome>,
+    /// Scripts have replies instead.
+    replies: std::vec::IntoIter<Reply>,
+    /// The leader, or for eventual writes the node that has stamped them.
+    by: Option<NodeId>,
+}
+
+/// Why the bytes at the front of the input are not a valid request.
+enum BadFrame {
+    /// The connection ends after this reply, if there is one.
+    Last(Option<Reply>),
+    /// The request has this word, which is too long. The connection continues after it.
+    TooLong(TooLong),
+}
+
+/// The reply to bytes that cannot be understood.
+fn broken(text: impl std::fmt::Display) -> Reply {
+    Reply::error(format!("ERR Protocol error: {text}"))
+}
+
+/// What happened to the first request in the input.
+enum Taken {
+    /// The request is answered, or has joined the run.
+    Done,
+    /// The request stays in the input: it is incomplete, or waits for the run before it.
+    NotYet,
+    /// The request needs an answer of the node.
+    Ask(Question),
+    /// The request stays in the input until the node knows the feature level.
+    AwaitLevel,
+}
+
+/// Queues a command between MULTI and EXEC. An error is the reply.
+fn queue(
+    transaction: &mut Transaction,
+    conn: &mut ConnState,
+    call: Call<'_>,
+) -> Result<Reply, Reply> {
+    let Call { spec, args, mode } = call;
+    match spec.handler {
+        _ if mode.is_some() || !spec.may_be_queued() => {
+            transaction.spoil();
+            Err(Reply::error("ERR Command not allowed inside a transaction"))
+        }
+        Handler::Store(_) => {
+            let mut names = Vec::new();
+            let parsed = read((spec, args), transaction.database(conn), &mut names, conn);
+            parsed.iter().for_each(|parsed| conn.caching.note(&parsed.command));
+            transaction.push_store(spec.name, parsed, conn)
+        }
+        Handler::Script(parse) => {
+            let step = parse(args).and_then(|step| step.admitted(transaction.database(conn), conn));
+            transaction.push_script((spec.name, args.end()), step, &conn.server_info.limits)
+        }
+        _ => transaction.push_session(spec, args, &conn.server_info.limits),
+    }
+}
+
+impl Session {
+    /// A new connection. `id` is its number on this node, which CLIENT ID returns.
+    pub fn new(id: u64, server_info: Arc<ServerInfo>) -> Session {
+        Session {
+            conn: ConnState::new(id, server_info),
+            input: InputBuffer::default(),
+            words: Vec::new(),
+            parser: Parser::default(),
+            refused: None,
+            lines: Lines::default(),
+            first_lines: FirstLines::default(),
+            awaits_lines: None,
+            is_by_hand: false,
+            inline: Inline::default(),
+            run: Run::default(),
+            transaction: Transaction::default(),
+            in_progress: InProgress::Nothing,
+            unreplied: None,
+            question: None,
+            parts: Parts::default(),
+            output: Output::default(),
+            unread: 0,
+            held_revision: 0,
+            input_has_ended: false,
+            is_level_overdue: false,
+        }
+    }
+
+    /// The free space for the client's bytes, at least 4 KiB. Ask for it before each read. It grows
+    /// only as the bytes of a large value arrive, and shrinks afterwards.
+    pub fn space(&mut self) -> &mut [u8] {
+        self.output.shrink_to(KEEP_BYTES);
+        if self.words.is_empty() {
+            self.words.shrink_to(KEEP_BYTES / size_of::<Span>());
+        }
+        self.input.space(match self.conn.profile.protocol {
+            Protocol::Undecided => self.first_lines.needed(),
+            _ => self.parser.needed(),
+        })
+    }
+
+    /// Adds the first `len` bytes of the space to the input.
+    ///
+    /// # Panics
+    /// If the space was shorter.
+    pub fn filled(&mut self, len: usize) {
+        self.input.filled(len);
+    }
+
+    /// Notes that the node has no memory for more of the first lines, after `WaitFor`.
+    pub fn stop_reading_ahead(&mut self) {
+        self.first_lines.is_cut_short = true;
+    }
+
+    /// Notes that the client sends no more. Call it when its bytes have ended and `next` has
+    /// returned `Wait`. Returns true if there is one more request: the last line counts without a
+    /// line feed too, as `printf 'GET k' | nc` sends it (POSIX: an incomplete line). Then call
+    /// `next` until it returns `Close`.
+    pub fn end_input(&mut self) -> bool {
+        let is_undecided = self.conn.profile.protocol == Protocol::Undecided;
+        if is_undecided && !self.input.unread().is_empty() {
+            self.conn.set_protocol(Protocol::Line);
+        }
+        let is_line = self.conn.profile.protocol == Protocol::Line;
+        if !is_line || self.input_has_ended || self.input.unread().is_empty() {
+            return false;
+        }
+        self.input_has_ended = true;
+        self.input.space(0)[0] = b'\n';
+        self.input.filled(1);
+        true
+    }
+
+    /// The next work for the driver. Call it until it returns `Wait` or `Close`.
+    #[expect(clippy::should_implement_trait, reason = "a session is no iterator: it never ends")]
+    pub fn next(&mut self) -> Work {
+        if self.in_progress != InProgress::Nothing {
+            return Work::Wait;
+        }
+        self.unread = self.unread.min(self.output.len());
+        let bytes_max = self.output_max();
+        self.parts.write_on(&mut self.output, bytes_max);
+        self.reply_to_writes();
+        if let Some(question) = self.question.take() {
+            self.in_progress = InProgress::Ask(ReplyShape::Exec);
+            return Work::Ask(question);
+        }
+        self.settle();
+        self.conn.follow_users();
+        loop {
+            // Delay the client before the reply is written, so that each guess of a password costs
+            // this time.
+            if std::mem::take(&mut self.conn.owes_delay) {
+                return Work::Delay { wrong_passwords: self.conn.wrong_passwords };
+            }
+            if let Some(pause) = self.conn.pause.take() {
+                return Work::Pause(pause);
+            }
+            // After QUIT or a protocol error: answer the earlier requests, and drop the later ones.
+            if self.run.is_empty() && self.conn.closing {
+                self.input.clear();
+                return Work::Close;
+            }
+            // Back pressure: make no more output before the client has read some of it.
+            if self.is_output_full() {
+                return Work::Flush;
+            }
+            // Only a part of the reads or scripts had room for their replies: launch the rest.
+            if self.run.is_under_way() {
+                return self.launch();
+            }
+            match self.take_request() {
+                Taken::Done => {}
+                // No further request can join the run: launch it.
+                Taken::NotYet => return self.launch(),
+                Taken::Ask(question) => return Work::Ask(question),
+                Taken::AwaitLevel => {
+                    self.in_progress = InProgress::AwaitLevel;
+                    return Work::AwaitLevel;
+                }
+            }
+        }
+    }
+
+    /// The output, which the driver writes to the client.
+    pub fn output(&mut self) -> &mut Output {
+        &mut self.output
+    }
+
+    /// The number of output bytes since the last write, or since [`Session::go_on_unread`].
+    pub fn new_output(&self) -> usize {
+        self.output.len() - self.unread.min(self.output.len())
+    }
+
+    /// Continues although the client does not read. Some clients send a whole pipeline before they
+    /// read, and both sides would wait for ever. So the output keeps the replies. Once it has
+    /// `bytes_max` and no reply is partly written, the session ends with an error, and this returns
+    /// true.
+    pub fn go_on_unread(&mut self, bytes_max: usize) -> bool {
+        self.unread = self.output.len();
+        let is_between = self.run.is_empty() && self.parts.is_empty() && self.question.is_none();
+        let may_end = is_between && self.in_progress == InProgress::Nothing && !self.conn.closing;
+        let ends = self.unread >= bytes_max && may_end;
+        if ends {
+            self.end_with(Some(Reply::error(format!(
+                "ERR {bytes_max} bytes of replies are not read: read while you send. This command \
+                 and all behind it are not done"
+            ))));
+        }
+        ends
+    }
+
+    /// Sends a message to the client. False if a reply is partly written: then try again once the
+    /// output is written.
+    pub fn push(&mut self, push: &Push) -> bool {
+        // A message about a changed key must come after the reply with its old value.
+        if !self.parts.is_empty() || self.unreplied.is_some() {
+            return false;
+        }
+        if push.is_invalidation() && !self.conn.hears_of_changes() {
+            return true;
+        }
+        let shares = self.output.shares_added();
+        self.output.put_value(push.encoded(self.conn.profile.protocol));
+        self.held_revision += u64::from(self.output.shares_added() != shares);
+        true
+    }
+
+    /// Ends all subscriptions, because the client leaves.
+    pub fn end_listening(&mut self) -> Listening {
+        self.conn.end_listening()
+    }
+
+    /// Sets the tracking options of the client, after the node has accepted them.
+    pub fn set_tracking(&mut self, tracking: Option<Tracking>) {
+        self.conn.set_tracking(tracking);
+    }
+
+    /// The keys of the current run, as far as the client's tracking needs them.
+    pub fn run_keys(&self) -> &RunKeys {
+        &self.conn.caching.keys
+    }
+
+    /// The memory of this session, without the values that it shares with the store.
+    pub fn own_bytes(&self) -> usize {
+        let outcomes = self.unreplied.as_ref().map_or(&[][..], |held| held.outcomes.as_slice());
+        let words = self.words.capacity() * size_of::<Span>();
+        let replies = self.parts.own_bytes() + self.output.own_bytes() + size_of_val(outcomes);
+        let commands =
+            self.run.own_bytes() + self.transaction.own_bytes() + self.conn.calls.own_bytes();
+        let topics = self.conn.topics.own_bytes() + self.conn.caching.own_bytes();
+        self.input.capacity() + words + commands + replies + topics
+    }
+
+    /// Increases whenever the session begins to share values with the store. While it stays the
+    /// same, the shared values can only become fewer, so the node need not visit them again.
+    pub fn held_revision(&self) -> u64 {
+        self.held_revision
+    }
+
+    /// Calls a function for each shared value in the output. The store may have replaced these
+    /// values since.
+    pub fn for_each_held(&self, mut visit: impl FnMut(&Value)) {
+        self.output.shares().for_each(&mut visit);
+        self.parts.for_each_share(&mut visit);
+        let outcomes = self.unreplied.as_ref().map_or(&[][..], |held| held.outcomes.as_slice());
+        for outcome in outcomes {
+            match outcome {
+                Outcome::Value(value) | Outcome::Collection(value) => visit(value),
+                Outcome::Elements(elements) => elements.of.iter().for_each(&mut visit),
+                Outcome::Values(values) => values.iter().flatten().for_each(&mut visit),
+                _ => {}
+            }
+        }
+        let replies = self.unreplied.as_ref().map_or(&[][..], |held| held.replies.as_slice());
+        replies.iter().for_each(|reply| reply.for_each_share(&mut visit));
+    }
+
+    /// Sets whether a node has no memory left for data. If so, commands that add data are refused.
+    pub fn set_memory_is_full(&mut self, is_full: bool) {
+        self.conn.memory_is_full = is_full;
+    }
+
+    /// Sets the cluster's feature level, which limits the commands that the log takes.
+    /// `is_awaited`: the cluster is new and waits for its first level.
+    pub fn set_level(&mut self, level: Level, is_awaited: bool) {
+        (self.conn.level, self.conn.awaits_level) = (level, is_awaited);
+    }
+
+    /// Sets the time of the node's clock, from which the expiry of an eventual write counts.
+    pub fn set_clock(&mut self, clock: UnixTime) {
+        self.conn.clock = clock;
+    }
+
+    /// The number of commands that were refused because there was no memory for them.
+    pub fn refused_for_memory(&self) -> u64 {
+        self.conn.refused_for_memory
+    }
+
+    /// Closes the connection once all replies so far are written.
+    pub fn close(&mut self) {
+        self.conn.closing = true;
+    }
+
+    /// The bounds of this session.
+    pub fn limits(&self) -> &Limits {
+        &self.conn.server_info.limits
+    }
+
+    /// The connection's description of itself.
+    pub fn profile(&self) -> &Profile {
+        &self.conn.profile
+    }
+
+    /// True if the client has authenticated, or needs no password.
+    pub fn is_authenticated(&self) -> bool {
+        self.conn.profile.is_authenticated
+    }
+
+    /// The number of commands in the run that the driver has taken.
+    pub fn commands_under_way(&self) -> usize {
+        self.run.len()
+    }
+
+    /// The encoded commands of the [`Work::Read`] or [`Work::ReadLocal`] that the driver has taken.
+    pub fn reads_under_way(&self) -> &[u8] {
+        self.run.unanswered()
+    }
+
+    /// The same reads, also one that stays out of the log, encoded for another group.
+    pub fn reads_for_other_group(&self) -> Vec<u8> {
+        self.run.for_other_group()
+    }
+
+    /// The command of the [`Work::Read`] or [`Work::ReadLocal`] that the driver has taken, if it
+    /// reads the whole store. Such a command has a run of its own.
+    pub fn unlogged_read_under_way(&self) -> Option<Command<'_>> {
+        self.run.unlogged()
+    }
+
+    fn is_output_full(&self) -> bool {
+        self.output.len() >= self.output_max()
+    }
+
+    /// From this length on, the output must be written first.
+    fn output_max(&self) -> usize {
+        self.unread.saturating_add(self.conn.server_info.limits.output_bytes_max)
+    }
+
+    /// Gives the run to the driver. Without a run, the driver waits for more bytes.
+    fn launch(&mut self) -> Work {
+        self.input.release();
+        if let Some(pause) = self.awaits_lines.take() {
+            return Work::WaitFor(pause);
+        }
+        if self.run.is_empty() {
+            self.is_level_overdue = false;
+            return if self.input_has_ended { Work::Close } else { Work::Wait };
+        }
+        // The line protocol repeats the key of a SET in its reply, so the run must keep its
+        // commands.
+        let keep = self.conn.profile.protocol == Protocol::Line;
+        let (in_progress, work) = match self.run.route() {
+            // Reads alone need no log entry: a ReadIndex is enough (thesis §6.4). Reads beside a
+            // write go through the log with it, to see exactly the writes before them.
+            Route::Strong if !self.run.has_write() => (InProgress::Read, Work::Read),
+            Route::ReadLocal => (InProgress::Read, Work::ReadLocal),
+            Route::Script(_) => {
+                (InProgress::Write, Work::Script { may_write: self.run.has_write() })
+            }
+            Route::Stamp => (InProgress::Stamp, Work::Stamp { writes: self.run.take_writes(keep) }),
+            route @ (Route::Strong | Route::Update) => {
+                let eventual = route == Route::Update;
+                let (may_take_long, commands) = (self.run.may_take_long(), self.run.batch(keep));
+                (InProgress::Write, Work::Write { commands, eventual, may_take_long })
+            }
+        };
+        self.in_progress = in_progress;
+        work
+    }
+
+    /// Takes the first request in the input.
+    fn take_request(&mut self) -> Taken {
+        if self.refused.is_some() {
+            return self.drop_refused();
+        }
+        let len = match self.frame() {
+            Ok(Some(len)) => len,
+            Ok(None) => return Taken::NotYet,
+            // Replies keep the order of the requests. That includes the reply to a protocol error.
+            Err(_) if !self.run.is_empty() => return Taken::NotYet,
+            Err(BadFrame::TooLong(word)) => return self.refuse_long(word),
+            Err(BadFrame::Last(reply)) => return self.end_with(reply),
+        };
+        if self.words.is_empty() {
+            self.consume(len);
+            return Taken::Done;
+        }
+        self.execute(len)
+    }
+
+    /// Closes the connection after this reply.
+    fn end_with(&mut self, last_reply: Option<Reply>) -> Taken {
+        if let Some(reply) = last_reply {
+            self.put(ReplyShape::Plain, reply);
+        }
+        self.conn.closing = true;
+        Taken::Done
+    }
+
+    /// Refuses the first request in the input because of this word. The reply follows once the rest
+    /// of the request has come.
+    fn refuse_long(&mut self, word: TooLong) -> Taken {
+        let reply = too_long(Args::new(self.input.unread(), &self.words), word, self.limits());
+        self.transaction.spoil();
+        self.note_call(None);
+        self.consume(word.at);
+        self.refused = Some((Rest::new(word), reply));
+        Taken::Done
+    }
+
+    /// Drops the part of a refused request that has come. At its end, sends the reply.
+    fn drop_refused(&mut self) -> Taken {
+        let Some((mut rest, reply)) = self.refused.take() else { return Taken::Done };
+        match rest.poll(self.input.unread()) {
+            Err(text) => return self.end_with(Some(broken(text))),
+            Ok(len) => self.input.consume(len),
+        }
+        if !rest.is_over() {
+            self.refused = Some((rest, reply));
+            return Taken::NotYet;
+        }
+        self.put(ReplyShape::Plain, reply);
+        Taken::Done
+    }
+
+    /// Finds the first request in the input. Returns its length if it is complete, with its words
+    /// in `words`.
+    fn frame(&mut self) -> Result<Option<usize>, BadFrame> {
+        let unread = self.input.unread();
+        // The first byte that is not a line break decides the protocol of the connection.
+        if self.conn.profile.protocol == Protocol::Undecided {
+            match unread {
+                [] => return Ok(None),
+                [b'\r' | b'\n', ..] => return Ok(Some(1)),
+                [b'*', ..] => self.conn.set_protocol(Protocol::Resp2),
+                _ => match self.first_lines.speaker(unread, &self.conn) {
+                    Speaker::Lines => self.conn.set_protocol(Protocol::Line),
+                    Speaker::Redis => self.conn.set_protocol(Protocol::Resp2),
+                    Speaker::Incomplete => return Ok(None),
+                    Speaker::Unclear(pause) => {
+                        self.awaits_lines = Some(pause);
+                        return Ok(None);
+                    }
+                },
+            }
+        }
+        if self.conn.profile.protocol == Protocol::Line {
+            let bytes_max = self.conn.server_info.limits.line_bytes_max;
+            let line = self.lines.poll(unread, &mut self.words, bytes_max, command::tail_of);
+            return line.map_err(|bad| match bad {
+                BadLine::TooLong => BadFrame::Last(Some(broken("too big inline request"))),
+                BadLine::Http => BadFrame::Last(None),
+            });
+        }
+        let is_inline = !matches!(unread, [] | [b'*' | b'\r' | b'\n', ..]);
+        if is_inline && self.parser.is_fresh() {
+            let bytes_max = self.conn.server_info.limits.line_bytes_max;
+            let found = self.inline.poll(self.input.unread_mut(), &mut self.words, bytes_max);
+            return found.map_err(|text| BadFrame::Last(Some(broken(text))));
+        }
+        let bounds = self.conn.bounds();
+        self.parser.poll(unread, &mut self.words, &bounds).map_err(|bad| match bad {
+            BadRequest::Broken(text) => BadFrame::Last(Some(broken(text))),
+            BadRequest::TooLong(word) => BadFrame::TooLong(word),
+        })
+    }
+
+    /// Executes the request in `words`, or adds it to the run. A request that cannot join the run
+    /// stays in the input until the run is answered.
+    fn execute(&mut self, len: usize) -> Taken {
+        let words = Args::new(self.input.unread(), &self.words);
+        let Call { spec, args, mode } = match admit(&self.conn, words) {
+            Ok(call) if self.conn.awaits_level && self.must_await_level(&call) => {
+                return if self.run.is_empty() { Taken::AwaitLevel } else { Taken::NotYet };
+            }
+            Ok(call) => call,
+            Err(refused) => {
+                let reply = refused.reply(&self.conn, self.run.is_empty());
+                return self.refuse_request(len, reply);
+            }
+        };
+        if self.transaction.is_open() && !spec.runs_at_once() {
+            let queued = queue(&mut self.transaction, &mut self.conn, Call { spec, args, mode });
+            return self.reply_now(len, Some(spec), queued.map(Response::plain));
+        }
+        let (database, mut names) = (self.conn.profile.database, Vec::new());
+        let parsed = match spec.handler {
+            Handler::Store(_) => read((spec, args), database, &mut names, &self.conn),
+            Handler::Transaction(TransactionStep::Watch) if !self.transaction.is_open() => {
+                self.transaction.read_watch((spec, args), &mut names, &self.conn)
+            }
+            Handler::Script(parse) => return self.join_script((len, spec), parse(args)),
+            // The command may change how later requests are served (CONSISTENCY, HELLO, QUIT), so
+            // it takes effect only after the run before it.
+            _ if !self.run.is_empty() => return Taken::NotYet,
+            Handler::Session(run) => {
+                let response = run(args, &mut self.conn);
+                if std::mem::take(&mut self.conn.is_reset) {
+                    self.transaction.discard();
+                }
+                return self.reply_now(len, Some(spec), response);
+            }
+            Handler::Access(run) => {
+                let response = run(args, &mut self.conn, command::TABLE);
+                return self.reply_now(len, Some(spec), response);
+            }
+            Handler::Catalog(describe) => {
+                let reply = describe(args, command::TABLE);
+                return self.reply_now(len, Some(spec), reply.map(Response::plain));
+            }
+            Handler::Transaction(TransactionStep::Exec) => return self.exec(len, spec),
+            Handler::Transaction(step) => {
+                let reply = self.transaction.take(step, &self.conn);
+                return self.reply_now(len, Some(spec), reply.map(Response::plain));
+            }
+            Handler::With => {
+                Err(Reply::error("ERR WITH takes a command that reads or writes keys"))
+            }
+        };
+        match parsed {
+            Ok(parsed) => {
+                if let Err(reply) = check_level(&parsed.command, &self.conn) {
+                    return self.reply_now(len, Some(spec), Err(reply));
+                }
+                let mode = mode.unwrap_or_else(|| self.conn.consistency_of(&parsed.command));
+                if let Some(timeout) = spec.timeout(args) {
+                    let pop = BlockingPop::new(&parsed.command).called_by(&self.conn, args);
+                    let (pop, is_strong) = (Arc::new(pop), mode == Consistency::Strong);
+                    let ask = |patience| Question::Pop { pop, patience, is_strong };
+                    let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
+                    return self.reply_now(len, Some(spec), response);
+                }
+                let route = Route::of(&parsed.command, mode);
+                // Another route or a full run: this command begins the next run.
+                if !self.run.push(&parsed, route, len, &self.conn) {
+                    return Taken::NotYet;
+                }
+                self.conn.caching.note(&parsed.command);
+                self.joined(len, spec)
+            }
+            Err(reply) => self.reply_now(len, Some(spec), Err(reply)),
+        }
+    }
+
+    /// True if a call waits while the node does not know the feature level of its cluster.
+    #[cold]
+    fn must_await_level(&self, call: &Call<'_>) -> bool {
+        let database = self.transaction.database(&self.conn);
+        !self.is_level_overdue && depends_on_level(call, database, &self.conn)
+    }
+
+    /// Refuses the first request in the input with this reply.
+    fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
+        if Args::new(self.input.unread(), &self.words).is(0, "exec") {
+            return self.refuse_exec(len, reply);
+        }
+        self.transaction.spoil();
+        let is_refused = self.conn.memory_is_full && self.run.is_empty();
+        if is_refused && reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
+            self.conn.refused_for_memory += 1;
+        }
+        self.reply_now(len, None, Err(reply))
+    }
+
+    /// Refuses EXEC itself for this reason. As in Redis, the transaction is over then.
+    fn refuse_exec(&mut self, len: usize, reason: Reply) -> Taken {
+        self.transaction.discard();
+        let reply = match reason {
+            Reply::Error(text) => {
+                let reason = text.strip_prefix("ERR ").unwrap_or(&text);
+                Reply::error(format!("EXECABORT Transaction discarded because of: {reason}"))
+            }
+            unserved => unserved,
+        };
+        self.reply_now(len, None, Err(reply))
+    }
+
+    /// EXEC: the queued commands become one operation of the store.
+    fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        let commands = match self.transaction.close(&self.conn) {
+            Ok(commands) => commands,
+            Err(reply) => return self.reply_now(len, Some(spec), Err(reply)),
+        };
+        if let Some(steps) = self.transaction.take_steps(&commands) {
+            self.run.push_steps(steps, (ReplyShape::Exec, len), self.sight(), &self.conn);
+            return self.joined(len, spec);
+        }
+        if commands.is_empty() && !self.transaction.watches() {
+            // Without store commands, the store is not needed.
+            let response = self.transaction.finish(Outcome::All(Vec::new()), &mut self.conn);
+            return self.reply_now(len, Some(spec), Ok(response));
+        }
+        let command = self.transaction.command(&commands);
+        let route = Route::of(&command, self.conn.consistency_of(&command));
+        let parsed = ParsedCommand { command, shape: ReplyShape::Exec };
+        // The run is empty, so it takes any command.
+        self.run.push(&parsed, route, commands.len(), &self.conn);
+        // The database of the next command depends on whether the transaction is executed.
+        if self.transaction.selects() {
+            self.run.close();
+        }
+        self.joined(len, spec)
+    }
+
+    /// Ends the first request in the input, which has joined the run.
+    fn joined(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        self.note_call(Some(spec));
+        self.consume(len);
+        Taken::Done
+    }
+
+    /// Answers the first request in the input, unless the run before it still waits for its
+    /// replies.
+    fn reply_now(
+        &mut self,
+        len: usize,
+        spec: Option<&'static CommandSpec>,
+        response: Result<Response, Reply>,
+    ) -> Taken {
+        if !self.run.is_empty() {
+            return Taken::NotYet;
+        }
+        self.note_call(spec);
+        self.conn.profile.request_bytes = len;
+        let has_return = self.lines.has_return;
+        self.consume(len);
+        match response {
+            // A health check that ends with QUIT expects `+OK`. The lines of telnet end alike, but
+            // a person there has had all replies in the form of the line protocol.
+            Ok(Response::Now(reply, ReplyShape::Status))
+                if !has_return || self.is_by_hand && self.conn.closing =>
+            {
+                self.put(ReplyShape::Plain, reply);
+            }
+            Ok(Response::Now(reply, shape)) => self.put(shape, reply),
+            Err(reply) => self.put(ReplyShape::Plain, reply),
+            Ok(Response::Ask(question, shape)) => {
+                self.in_progress = InProgress::Ask(shape);
+                return Taken::Ask(question);
+            }
+        }
+        self.settle();
+        Taken::Done
+    }
+
+    /// True if the rights of the client's user have changed since its latest command.
+    pub fn has_other_rights(&mut self) -> bool {
+        let before = self.conn.profile.user.clone();
+        self.conn.follow_users();
+        self.conn.profile.user != before
+    }
+
+    /// Removes the first request from the input.
+    fn consume(&mut self, len: usize) {
+        self.inline.hide(&mut self.input.unread_mut()[..len], &self.words);
+        self.input.consume(len);
+        self.conn.calls.consume(len);
+        self.words.clear();
+        match self.conn.profile.protocol {
+            Protocol::Undecided => {}
+            Protocol::Line => self.lines.reset(),
+            Protocol::Resp2 | Protocol::Resp3 => {
+                self.parser.reset();
+                self.inline.reset();
+            }
+        }
+    }
+
+    /// Appends a reply to the output, unless CLIENT REPLY forbids it.
+    fn put(&mut self, shape: ReplyShape, reply: Reply) {
+        self.conn.calls.answer(reply.error_code());
+        // The replies to SUBSCRIBE count as messages, and CLIENT REPLY does not affect messages.
+        let is_message = matches!(reply, Reply::Several(_));
+        if !self.conn.wants_reply() && !is_message {
+            return;
+        }
+        let bytes_max = self.output_max();
+        let protocol = self.conn.profile.protocol;
+        let (shares, len) = (self.output.shares_added(), self.output.len());
+        self.parts.begin(&mut self.output, protocol, (shape, reply), bytes_max);
+        if self.conn.calls.counts_keys {
+            self.conn.calls.reply_lens.push(self.output.len() - len);
+        }
+        if !self.parts.is_empty() || self.output.shares_added() != shares {
+            self.held_revision += 1;
+        }
+    }
+}

@@ -1,0 +1,432 @@
+//! The transaction of a connection: the commands between MULTI and EXEC, and the keys of WATCH.
+//!
+//! A store command is queued in its encoded form, so that EXEC proposes all of them as one
+//! operation. Other commands (PING, PUBLISH, …) are queued as words, and run in order when EXEC is
+//! answered. Some of them need an answer of the node, so the reply to EXEC may take several steps.
+//! A transaction with a script becomes a job instead, whose steps are its scripts and its store
+//! commands.
+//!
+//! As in Redis, the whole transaction fails if a command does not exist, has too few arguments or
+//! finds no memory. Other wrong arguments fail only their own command.
+//!
+//! # The path of a transaction
+//!
+//! 1. WATCH is a strong read of versions (`src/store/read.rs:states`), which `watch` keeps.
+//! 2. After MULTI, `push_store` encodes and queues each command. `src/protocol/session.rs:exec`
+//!    makes one command of all, which travels like a strong SET.
+//! 3. `src/store/apply.rs:transaction` does nothing if `is_unchanged` finds another version.
+//!    Otherwise the commands write into a stage of their own, and `src/store/apply.rs:publish`
+//!    shows all records at one moment.
+//! 4. `finish` makes one reply.
+
+use std::sync::Arc;
+
+use crate::codec::Reader;
+use crate::commands::table::{
+    Args, ParsedCommand, Reply, ReplyShape, Span, level_is_unknown, not_in_transactions_yet,
+};
+use crate::commands::{Command, Exec, Watch};
+use crate::protocol::admission::check_rights;
+use crate::protocol::admission::databases::{Scope, direct};
+use crate::protocol::command::{
+    CommandSpec, Handler, Queued, Response, Step, TABLE, TransactionStep, database_named,
+};
+use crate::protocol::connection::state::{ConnState, Standing};
+use crate::protocol::server::info::Limits;
+use crate::protocol::session::watched::Watched;
+use crate::types::{Database, Failure, Key, KeyState, Outcome, Unknown, User};
+
+/// The reply to the EXEC of a transaction for which there is no memory.
+pub(super) const DISCARDED_FOR_MEMORY: &str = "EXECABORT Transaction discarded because of: OOM \
+    command not allowed when used memory > 'maxmemory'.";
+
+const QUEUED: Reply = Reply::Simple("QUEUED");
+
+/// A connection's transaction, from WATCH to the reply of EXEC.
+#[derive(Debug, Default)]
+pub(super) struct Transaction {
+    watched: Watched,
+    /// The commands since MULTI.
+    queue: Option<Queue>,
+    /// The items of the transaction that EXEC has proposed.
+    executing: Vec<Item>,
+    /// The part of the reply to EXEC that is known so far.
+    answer: Answer,
+}
+
+#[derive(Debug, Default)]
+struct Answer {
+    items: std::vec::IntoIter<Item>,
+    outcomes: std::vec::IntoIter<Outcome>,
+    replies: Vec<Reply>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// Encoded commands of the store.
+    commands: Vec<u8>,
+    items: Vec<Item>,
+    /// The length of all other commands.
+    words_len: usize,
+    /// True if a command could not be queued: then EXEC fails.
+    is_spoiled: bool,
+    /// The rights with which the commands were checked.
+    user: Arc<User>,
+    /// The database of the next command, after a queued SELECT.
+    database: Option<Database>,
+}
+
+/// A queued command.
+#[derive(Debug)]
+pub(super) enum Item {
+    /// A command that the store executes.
+    Store(&'static str, ReplyShape),
+    /// A command that the interpreter of scripts executes. EXEC takes its step.
+    Script(&'static str, Option<Step>),
+    /// A command with wrong arguments, and its error.
+    Reply(&'static str, Reply),
+    /// A command that the session executes.
+    Session { spec: &'static CommandSpec, request: Vec<u8>, words: Vec<Span> },
+}
+
+impl Transaction {
+    /// True between MULTI and EXEC.
+    pub fn is_open(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    /// The number of commands since MULTI. `None` outside of a transaction.
+    pub fn queued(&self) -> Option<usize> {
+        self.queue.as_ref().map(|queue| queue.items.len())
+    }
+
+    /// The database of the next command. A queued SELECT changes it for the rest of the queue, and
+    /// for the connection only if the transaction is executed.
+    pub fn database(&self, conn: &ConnState) -> Database {
+        self.queue.as_ref().and_then(|queue| queue.database).unwrap_or(conn.profile.database)
+    }
+
+    /// True if the transaction that EXEC has proposed holds a SELECT.
+    pub fn selects(&self) -> bool {
+        let is_select =
+            |item: &Item| matches!(item, Item::Session { spec, .. } if spec.name == "select");
+        self.executing.iter().any(is_select)
+    }
+
+    /// True if any key is watched.
+    pub fn watches(&self) -> bool {
+        !self.watched.is_empty()
+    }
+
+    /// Handles a step that needs only the queue. An error is the reply. WATCH outside of a
+    /// transaction and EXEC also need the store.
+    pub fn take(&mut self, step: TransactionStep, conn: &ConnState) -> Result<Reply, Reply> {
+        match (step, &mut self.queue) {
+            (TransactionStep::Multi, None) => {
+                self.queue = Some(Queue {
+                    user: Arc::clone(conn.profile.user.rights()),
+                    ..Queue::default()
+                });
+            }
+            (TransactionStep::Multi, Some(_)) => {
+                return Err(Reply::error("ERR MULTI calls can not be nested"));
+            }
+            (TransactionStep::Discard, Some(_)) => self.discard(),
+            (TransactionStep::Discard, None) => {
+                return Err(Reply::error("ERR DISCARD without MULTI"));
+            }
+            (TransactionStep::Unwatch, None) => self.watched.clear(),
+            (TransactionStep::Unwatch, Some(queue)) => {
+                queue.items.push(Item::Reply("unwatch", Reply::OK));
+                return Ok(QUEUED);
+            }
+            (TransactionStep::Watch | TransactionStep::Exec, _) => {
+                return Err(Reply::error("ERR WATCH inside MULTI is not allowed"));
+            }
+        }
+        Ok(Reply::OK)
+    }
+
+    /// Drops the queue and the watched keys.
+    pub fn discard(&mut self) {
+        self.queue = None;
+        self.watched.clear();
+    }
+
+    /// The read with which WATCH gets the states of its keys.
+    ///
+    /// # Errors
+    /// There would be too many watched keys. All of them are a part of the operation that EXEC
+    /// proposes.
+    pub fn read_watch<'a>(
+        &self,
+        (spec, args): (&CommandSpec, Args<'a>),
+        names: &'a mut Vec<u8>,
+        conn: &ConnState,
+    ) -> Result<ParsedCommand<'a>, Reply> {
+        let limits = &conn.server_info.limits;
+        if self.watched.bytes() + Watched::bytes_of(args.rest(1)) > limits.request_bytes_max / 2 {
+            return Err(Reply::error("ERR too many watched keys"));
+        }
+        let mut command = Command::Watch(Watch { keys: args.rest(1).collect() });
+        let scope = Scope { database: conn.profile.database, limits, log: conn.level };
+        direct(&mut command, (spec, args), scope, names)?;
+        Ok(ParsedCommand { command, shape: ReplyShape::Plain })
+    }
+
+    /// Stores the result of WATCH.
+    pub fn watch(&mut self, keys: &[&[u8]], states: &[KeyState]) {
+        for (key, state) in keys.iter().zip(states) {
+            self.watched.add(key, *state);
+        }
+    }
+
+    /// Marks the transaction as failed, because a command was refused.
+    pub fn spoil(&mut self) {
+        if let Some(queue) = &mut self.queue {
+            queue.is_spoiled = true;
+        }
+    }
+
+    /// The memory of the queue and of the watched keys.
+    pub fn own_bytes(&self) -> usize {
+        let queue = self
+            .queue
+            .as_ref()
+            .map_or(0, |queue| queue.len() + queue.items.len() * size_of::<Item>());
+        self.watched.bytes() + queue + self.executing.len() * size_of::<Item>()
+    }
+
+    /// Queues a store command, or the error in its arguments.
+    pub fn push_store(
+        &mut self,
+        name: &'static str,
+        parsed: Result<ParsedCommand<'_>, Reply>,
+        conn: &ConnState,
+    ) -> Result<Reply, Reply> {
+        let Some(queue) = &mut self.queue else { return Ok(Reply::OK) };
+        queue.check_len(&conn.server_info.limits)?;
+        queue.items.push(match parsed {
+            Ok(parsed) => match conn.standing(&parsed.command) {
+                Standing::Known => {
+                    parsed.command.encode(&mut queue.commands);
+                    Item::Store(name, parsed.shape)
+                }
+                Standing::Awaited => {
+                    queue.is_spoiled = true;
+                    return Err(level_is_unknown());
+                }
+                // The other writes must not be done without this one.
+                Standing::Refused if parsed.command.is_write() => {
+                    queue.is_spoiled = true;
+                    return Err(not_in_transactions_yet());
+                }
+                Standing::Refused => Item::Reply(name, not_in_transactions_yet()),
+            },
+            Err(reply) => Item::Reply(name, reply),
+        });
+        Ok(QUEUED)
+    }
+
+    /// Queues a command about scripts whose request has `len` bytes, or its reply.
+    pub fn push_script(
+        &mut self,
+        (name, len): (&'static str, usize),
+        step: Result<Step, Reply>,
+        limits: &Limits,
+    ) -> Result<Reply, Reply> {
+        if let Some(queue) = &mut self.queue {
+            queue.check_len(limits)?;
+            queue.words_len += len;
+            queue.items.push(match step {
+                Ok(step) => Item::Script(name, Some(step)),
+                Err(reply) => Item::Reply(name, reply),
+            });
+        }
+        Ok(QUEUED)
+    }
+
+    /// Queues a command that the session executes.
+    pub fn push_session(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: Args<'_>,
+        limits: &Limits,
+    ) -> Result<Reply, Reply> {
+        if let Some(queue) = &mut self.queue {
+            queue.check_len(limits)?;
+            if spec.name == "select" {
+                queue.database = database_named(args.at(1), limits).ok().or(queue.database);
+            }
+            let (request, words) = args.to_owned();
+            queue.words_len += request.len();
+            queue.items.push(Item::Session { spec, request, words });
+        }
+        Ok(QUEUED)
+    }
+
+    /// EXEC: closes the queue. Returns the commands for [`Transaction::command`], which the caller
+    /// proposes. An error is the reply.
+    pub fn close(&mut self, conn: &ConnState) -> Result<Vec<u8>, Reply> {
+        let Some(queue) = self.queue.take() else {
+            return Err(Reply::error("ERR EXEC without MULTI"));
+        };
+        let error = match queue.is_spoiled {
+            true => "EXECABORT Transaction discarded because of previous errors.",
+            // Check each command again, as Redis does, and execute those that are still allowed.
+            false if queue.user != *conn.profile.user.rights() => {
+                "EXECABORT Transaction discarded because the rights of the user have changed."
+            }
+            false => "",
+        };
+        if !error.is_empty() {
+            self.watched.clear();
+            return Err(Reply::error(error));
+        }
+        self.executing = queue.items;
+        Ok(queue.commands)
+    }
+
+    /// The operation that EXEC proposes.
+    pub fn command<'a>(&'a self, commands: &'a [u8]) -> Command<'a> {
+        Command::Exec(Exec { watched: self.watched.iter().collect(), commands })
+    }
+
+    /// The steps of the job that EXEC makes instead, if the transaction has a script.
+    pub fn take_steps(&mut self, commands: &[u8]) -> Option<Vec<Step>> {
+        self.executing.iter().find(|item| matches!(item, Item::Script(..)))?;
+        let mut reader = Reader::new(commands);
+        let step = |item: &mut Item| match *item {
+            Item::Script(_, ref mut step) => step.take(),
+            Item::Store(_, shape) => {
+                let rest = reader.rest();
+                Command::decode(&mut reader).expect("the queue holds what was encoded");
+                let encoded = rest[..rest.len() - reader.rest().len()].to_vec();
+                Some(Step::Store(Queued { encoded, shape }))
+            }
+            Item::Reply(..) | Item::Session { .. } => None,
+        };
+        Some(self.executing.iter_mut().filter_map(step).collect())
+    }
+
+    /// The watched keys with their states, for that job.
+    pub fn watched(&self) -> Vec<(Key, KeyState)> {
+        self.watched.iter().map(|(key, state)| (key.into(), state)).collect()
+    }
+
+    /// Takes the replies of that job. Then no item needs an outcome.
+    pub fn take_replies(&mut self, replies: Vec<Reply>) {
+        let mut replies = replies.into_iter();
+        for item in &mut self.executing {
+            if let Item::Store(name, _) | Item::Script(name, _) = *item
+                && let Some(reply) = replies.next()
+            {
+                *item = Item::Reply(name, reply);
+            }
+        }
+    }
+
+    /// Continues after the store has executed the transaction, with `outcome`. Returns the reply to
+    /// EXEC, or a question that must be answered first.
+    pub fn finish(&mut self, outcome: Outcome, conn: &mut ConnState) -> Response {
+        let items = self.abandon().into_iter();
+        let outcomes = match outcome {
+            Outcome::All(outcomes) => outcomes,
+            Outcome::Failed(Failure::OUT_OF_MEMORY) => {
+                return Response::Now(Reply::error(DISCARDED_FOR_MEMORY), ReplyShape::Plain);
+            }
+            Outcome::Failed(
+                failure @ (Failure::SeveralGroups
+                | Failure::AllGroups
+                | Failure::TooLongToForward
+                | Failure::OwnerNotUpgraded
+                | Failure::Unserved(_)),
+            ) => return Response::Now(Reply::of_failure(failure), ReplyShape::Plain),
+            Outcome::Failed(failure) => {
+                let error = Reply::error(format!("EXECABORT Transaction {failure}"));
+                return Response::Now(error, ReplyShape::Plain);
+            }
+            // A watched key has changed.
+            _ => return Response::Now(Reply::NullArray, ReplyShape::Plain),
+        };
+        self.answer = Answer { items, outcomes: outcomes.into_iter(), replies: Vec::new() };
+        self.go_on(conn)
+    }
+
+    /// Adds the answer to a question.
+    pub fn answer(&mut self, reply: Reply) {
+        self.answer.replies.push(reply);
+    }
+
+    /// Continues the reply to EXEC. Returns the reply, or the next question.
+    pub fn go_on(&mut self, conn: &mut ConnState) -> Response {
+        conn.follow_users();
+        let bytes_max = conn.server_info.limits.reply_bytes_max;
+        let Answer { items, outcomes, replies } = &mut self.answer;
+        for item in items {
+            let (name, reply) = match item {
+                Item::Reply(name, reply) => (name, reply),
+                Item::Store(name, shape) => match outcomes.next() {
+                    Some(outcome) => (name, shape.reply(outcome, bytes_max)),
+                    None => (name, Reply::Unserved(Unknown::ResultLost.into())),
+                },
+                Item::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),
+                Item::Session { spec, request, words } => {
+                    match run(spec, Args::new(&request, &words), conn) {
+                        Ok(Response::Now(reply, _)) | Err(reply) => (spec.name, reply),
+                        Ok(Response::Ask(question, _)) => {
+                            return Response::Ask(question, ReplyShape::Exec);
+                        }
+                    }
+                }
+            };
+            if let Some(code) = reply.error_code() {
+                conn.calls.fail_queued(name, code);
+            }
+            replies.push(reply);
+        }
+        let replies = std::mem::take(&mut self.answer).replies;
+        Response::Now(Reply::Array(replies), ReplyShape::Plain)
+    }
+
+    /// Ends an executed transaction whose result is unknown.
+    pub fn abandon(&mut self) -> Vec<Item> {
+        self.watched.clear();
+        std::mem::take(&mut self.executing)
+    }
+}
+
+impl Queue {
+    /// The length of all commands.
+    fn len(&self) -> usize {
+        self.commands.len() + self.words_len
+    }
+
+    /// Returns an error if there is no room for another command.
+    fn check_len(&mut self, limits: &Limits) -> Result<(), Reply> {
+        if self.len() > limits.request_bytes_max / 2 {
+            self.is_spoiled = true;
+            return Err(Reply::error("ERR the transaction is too long"));
+        }
+        Ok(())
+    }
+}
+
+fn run(
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    conn: &mut ConnState,
+) -> Result<Response, Reply> {
+    // An earlier command of the transaction may have changed the user or its rights.
+    if conn.is_limited {
+        check_rights(conn, spec, args).map_err(|refused| refused.reply(conn, true))?;
+    }
+    match spec.handler {
+        Handler::Session(run) => run(args, conn),
+        Handler::Access(run) => run(args, conn, TABLE),
+        Handler::Catalog(describe) => {
+            describe(args, TABLE).map(|reply| Response::Now(reply, ReplyShape::Plain))
+        }
+        _ => Err(Reply::error("ERR this command is not allowed in a transaction")),
+    }
+}
