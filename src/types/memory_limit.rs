@@ -6,7 +6,6 @@
 
 use bytes::BufMut;
 
-use super::{Failure, Outcome, Rejected, Unserved};
 use crate::codec::{Malformed, Reader};
 
 /// Bounds on the size of the data ([`Stats::memory`](crate::store::Stats::memory)), in bytes.
@@ -56,14 +55,4 @@ impl Default for MemoryLimit {
     fn default() -> MemoryLimit {
         MemoryLimit::NONE
     }
-}
-
-impl Failure {
-    /// The failure of a write that the limit of its entry has refused.
-    pub const OUT_OF_MEMORY: Failure = Failure::Unserved(Unserved::Rejected(Rejected::OutOfMemory));
-}
-
-impl Outcome {
-    /// The outcome of a write that the limit of its entry has refused.
-    pub const OUT_OF_MEMORY: Outcome = Outcome::Failed(Failure::OUT_OF_MEMORY);
 }

@@ -3,9 +3,7 @@
 
 use std::fmt;
 
-use super::MemoryLimit;
-
-use super::SharedBytes;
+use super::{MemoryLimit, SharedBytes};
 use crate::clock::date;
 
 /// A key as it is stored: cheap to share between the store, the log and a reply.

@@ -98,7 +98,8 @@ borrowed_form!(enum Shown {
 
 /// Encodes a [`Kind`] that must not be a stream.
 pub mod no_stream {
-    use super::*;
+    use crate::codec::{BorrowedForm, Malformed, Reader};
+    use crate::values::Kind;
 
     /// Appends the type.
     pub fn encode(kind: &Kind, out: &mut Vec<u8>) {

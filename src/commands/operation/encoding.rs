@@ -234,7 +234,7 @@ pub const fn positions<const END: usize>(operations: &[&[usize]]) -> [u8; END] {
 
 /// Encodes a key as a list of exactly one.
 pub mod one_key {
-    use super::*;
+    use super::{BorrowedForm, Malformed, Reader, list_of_one};
 
     /// Appends the list.
     pub fn encode(key: &[u8], out: &mut Vec<u8>) {
@@ -249,7 +249,7 @@ pub mod one_key {
 
 /// Encodes an optional byte string as a list of at most one.
 pub mod list_of_one {
-    use super::*;
+    use super::{BorrowedForm, Malformed, Reader};
 
     /// Appends the list.
     pub fn encode(item: &Option<&[u8]>, out: &mut Vec<u8>) {

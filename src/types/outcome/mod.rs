@@ -7,7 +7,7 @@ mod form;
 pub use allowance::Allowance;
 pub use elements::{Elements, Shown};
 
-use super::{KeyState, RuleError, UnixTime, Unserved, Value};
+use super::{KeyState, Rejected, RuleError, UnixTime, Unserved, Value};
 use crate::values::Score;
 
 /// The result of a command.
@@ -50,7 +50,15 @@ pub enum Outcome {
     Elsewhere(Value),
 }
 
+impl Failure {
+    /// The failure of a write that the limit of its entry has refused.
+    pub const OUT_OF_MEMORY: Failure = Failure::Unserved(Unserved::Rejected(Rejected::OutOfMemory));
+}
+
 impl Outcome {
+    /// The outcome of a write that the limit of its entry has refused.
+    pub const OUT_OF_MEMORY: Outcome = Outcome::Failed(Failure::OUT_OF_MEMORY);
+
     /// A count or an index.
     pub fn count(number: usize) -> Outcome {
         Outcome::Integer(number as i64)
