@@ -21,12 +21,12 @@ use clap::Parser;
 
 use crate::types::{Consistency, Database, Endpoints, Level, NodeId, full_version};
 pub use access::{AccessArgs, PeerSecretArgs, read_password, read_peer_secrets, without_secrets};
-pub use address::{AdvertisedAddress, PeerAddress, server_address};
+pub use address::{AdvertisedAddress, PeerAddress, PeerList, server_address};
 use address::{check_members, endpoints};
 pub use environment::{unknown_variables, without_empty_variables};
 pub use file::{Completed, complete, name as setting_name, settings};
 pub use mistakes::explained;
-pub use place::{PeerList, Place, is_list, values as setting_values};
+pub use place::{Place, is_list, values as setting_values};
 pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
 pub use values::{BackupPlan, ByteSize, ConsistencyArg, Http, Io, LogFormat, Span, Switch};
 use values::{listen_address, log_level, millis, seconds};

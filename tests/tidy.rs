@@ -199,13 +199,9 @@ const EXCEPTIONS: &[Exception] = &[
 /// The exceptions from the rule against circles: a folder, and exactly those of its modules that
 /// lie on a circle. No other module may join them, and one that is freed must leave the list.
 const KNOWN_CIRCLES: &[(&str, &str)] = &[
-    ("src/admin/transfer/", "json streams"),
-    ("src/client/", "cluster connection error pool"),
-    ("src/config/", "address place"),
     ("src/replica/", "contract greeting message raft"),
     ("src/script/", "convert library run"),
     ("src/service/", "groups shell"),
-    ("src/service/groups/", "calls gateway gossip watchers"),
     ("src/store/", "base databases garbage ledger overlay ranges read slot walk"),
     ("src/testing/linearizability/", "queue streams"),
     (
@@ -214,11 +210,9 @@ const KNOWN_CIRCLES: &[(&str, &str)] = &[
          sweeps words workload",
     ),
     ("src/testing/sim/groups/", "federation followers inspectors levels links operators ownership"),
-    ("src/tools/status/", "ask groups view"),
     ("src/types/", "record version"),
     ("src/types/groups/", "layout step"),
     ("src/values/", "pages prefetch tree"),
-    ("src/wal/", "data_dir disk frame recover segment snapshots"),
 ];
 
 /// Signs of unfinished work; in pieces, so that this file passes.

@@ -19,6 +19,7 @@
 
 mod fields;
 mod json;
+mod json_text;
 mod read;
 mod streams;
 

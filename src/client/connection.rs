@@ -587,5 +587,15 @@ fn length(text: &[u8]) -> io::Result<Option<usize>> {
     }
 }
 
+impl From<Error> for ClientError {
+    fn from(error: Error) -> ClientError {
+        match error {
+            Error::NotSent(error) => ClientError::Unavailable(error.to_string()),
+            Error::Refused(text) => ClientError::from_reply(&text),
+            Error::Lost(error) => ClientError::Unknown(error.to_string()),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests;

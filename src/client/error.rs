@@ -1,7 +1,5 @@
 //! [`ClientError`]: the errors of a client, and what each error reply means.
 
-use super::connection::Error;
-
 /// The result of a call of a [`Client`](super::Client).
 pub type Result<T> = std::result::Result<T, ClientError>;
 
@@ -97,16 +95,6 @@ impl ClientError {
             },
             // Also `OOM`: a repeated write frees no memory.
             _ => ClientError::Refused(text.into()),
-        }
-    }
-}
-
-impl From<Error> for ClientError {
-    fn from(error: Error) -> ClientError {
-        match error {
-            Error::NotSent(error) => ClientError::Unavailable(error.to_string()),
-            Error::Refused(text) => ClientError::from_reply(&text),
-            Error::Lost(error) => ClientError::Unknown(error.to_string()),
         }
     }
 }

@@ -7,7 +7,6 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-use super::place::PeerList;
 use crate::types::{Endpoint, Endpoints, NodeId};
 
 /// A member as named on the command line: `HOST:PORT` or `ID=HOST:PORT`.
@@ -213,6 +212,24 @@ pub(super) fn check_members(
         }
     }
     Ok(())
+}
+
+/// The members in one text, separated by commas or blanks. There may be none, because a variable
+/// may be empty.
+#[derive(Clone, Debug)]
+pub struct PeerList(pub(super) Vec<PeerAddress>);
+
+impl FromStr for PeerList {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<PeerList, String> {
+        split(text).map(str::parse).collect::<Result<_, _>>().map(PeerList)
+    }
+}
+
+/// The words of a list, which commas or blanks separate.
+pub(super) fn split(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty())
 }
 
 #[cfg(test)]

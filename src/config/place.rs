@@ -9,7 +9,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 
-use super::address::PeerAddress;
+use super::address::{PeerAddress, PeerList, split};
 use super::environment::is_service_link;
 
 /// The ids of the flags, and of the words that can replace them.
@@ -60,23 +60,6 @@ impl FromStr for FirstWord {
 /// True if a word looks like the name of a file with settings.
 fn is_file(text: &str) -> bool {
     text.contains('/') || [".conf", ".toml", ".cfg", ".ini"].iter().any(|end| text.ends_with(end))
-}
-
-/// The members in one text, separated by commas or blanks. There may be none, because a variable
-/// may be empty.
-#[derive(Clone, Debug)]
-pub struct PeerList(pub(super) Vec<PeerAddress>);
-
-impl FromStr for PeerList {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<PeerList, String> {
-        split(text).map(str::parse).collect::<Result<_, _>>().map(PeerList)
-    }
-}
-
-fn split(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty())
 }
 
 impl Args for Place {

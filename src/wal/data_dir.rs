@@ -27,7 +27,7 @@ use thiserror::Error;
 
 use crate::types::{Founding, Level, NodeId, conflict};
 
-use super::disk::sync_dir;
+use super::disk::{FILE_MODE, sync_dir};
 use super::identity::{FORMAT, Identity, IdentityFile, Unusable, format_at};
 use super::segment::FileKind;
 use super::snapshots::{UNFINISHED, is_full};
@@ -37,9 +37,6 @@ const LOCK: &str = "lock";
 
 /// The mode of the directory.
 const DIR_MODE: u32 = 0o700;
-
-/// The mode of each file in it.
-pub(super) const FILE_MODE: u32 = 0o600;
 
 /// The bits of a mode that let other users in.
 const OTHERS: u32 = 0o077;

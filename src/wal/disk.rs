@@ -16,7 +16,8 @@ use rustix::fs::{Access, access};
 #[cfg(not(target_vendor = "apple"))]
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 
-use super::data_dir::FILE_MODE;
+/// The mode of each file in a data directory: only its owner may read and write it.
+pub(super) const FILE_MODE: u32 = 0o600;
 
 /// A directory of files, as the log needs it. The thread that makes spare segments shares it.
 pub trait Disk: Send + Sync {

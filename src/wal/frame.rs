@@ -47,8 +47,8 @@ use crate::types::{
     encode_writes,
 };
 
-use super::segment::FORMAT_WITHOUT_FOUNDING;
-
+/// The previous format of segments, which this program still reads.
+pub(super) const FORMAT_WITHOUT_FOUNDING: u8 = 2;
 /// Bytes before the payload.
 pub(super) const HEADER_LEN: usize = 24;
 /// Frames begin at multiples of this.

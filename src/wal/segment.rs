@@ -23,15 +23,13 @@
 use crate::codec::{Malformed, Reader};
 use crate::types::GroupId;
 
-use super::frame::{self, ALIGN, LogFrame, LoggedRecord, Place};
+use super::frame::{self, ALIGN, FORMAT_WITHOUT_FOUNDING, LogFrame, LoggedRecord, Place};
 use super::retention::Contents;
 
 /// Bytes of the header.
 pub(super) const HEADER_LEN: usize = 64;
 /// The format that this program writes.
 pub(super) const FORMAT: u8 = 3;
-/// The format before it, which this program reads.
-pub(super) const FORMAT_WITHOUT_FOUNDING: u8 = 2;
 
 const MAGIC: &[u8; 8] = b"NSYNCWAL";
 

@@ -2,10 +2,9 @@
 
 use std::io::{self, Write};
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use serde_json::{Map, Number, Value, json};
 
+use super::json_text::{bytes_of, text};
 use super::{Content, Item, PART_BYTES, Steps, add, expire};
 use crate::types::{Database, UnixTime};
 use crate::values::{Collection, CollectionRef, Entry, Kind, Score, StreamRef};
@@ -121,13 +120,6 @@ fn write_line(
 /// The name of a field, which says whether its texts are in base64.
 fn name(name: &str, is_text: bool) -> String {
     if is_text { name.into() } else { format!("{name}_base64") }
-}
-
-pub fn text(bytes: &[u8], is_text: bool) -> Value {
-    match std::str::from_utf8(bytes) {
-        Ok(text) if is_text => text.into(),
-        _ => BASE64_STANDARD.encode(bytes).into(),
-    }
 }
 
 fn value_of(kind: Kind, entries: &[Entry<'_>], is_text: bool) -> Value {
@@ -267,21 +259,6 @@ fn field<'o>(object: &'o Map<String, Value>, name: &str) -> Result<(&'o Value, b
         (None, Some(value)) => Ok((value, true)),
         (None, None) => Err(format!("it has no `{name}`")),
         (Some(_), Some(_)) => Err(format!("it has both `{name}` and `{coded}`")),
-    }
-}
-
-/// The bytes of a text in the field `name`.
-pub fn bytes_of(name: &str, value: &Value, is_base64: bool) -> Result<Vec<u8>, String> {
-    match value {
-        Value::String(text) if is_base64 => {
-            BASE64_STANDARD.decode(text).map_err(|error| format!("`{name}_base64`: {error}"))
-        }
-        Value::String(text) => Ok(text.clone().into_bytes()),
-        _ if is_base64 => Err(format!("`{name}_base64` must be a text")),
-        Value::Number(_) | Value::Bool(_) => {
-            Err(format!("`{name}` must be a text: write \"{name}\":\"{value}\""))
-        }
-        _ => Err(format!("`{name}` must be a text, not a list, an object or null")),
     }
 }
 

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::PART_BYTES;
-use super::json::{bytes_of, text};
+use super::json_text::{bytes_of, text};
 use crate::clock::wall_micros;
 use crate::values::{Collection, Group, Kind, Pending, Step, StreamId, StreamRef};
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::gossip::Talk;
 use super::hints::Hints;
 use super::message::{Addressed, Body, Call, Response};
 use super::node::{GroupNode, GroupSettings};
@@ -41,6 +40,14 @@ pub(super) enum Purpose {
     Move(u64),
     Gossip(Talk),
     Relay(GroupId),
+}
+
+/// The purpose of a call of the gossip.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Talk {
+    Ask(GroupId),
+    Learn(GroupId),
+    Enter,
 }
 
 /// The end of a call.

@@ -12,7 +12,7 @@ use super::calls::Context;
 use super::gossip::{Gossip, describe};
 use super::levels::is_allowed;
 use super::message::{Addressed, Body, Call, Response};
-use super::node::Way;
+use super::node::Origin;
 use super::survey::Survey;
 use super::watchers::{Watcher, Watchers};
 use crate::clock::Now;
@@ -27,13 +27,6 @@ use crate::types::{Awaited, Failure, GroupId, Key, Level, Outcome, Rejected, Unk
 
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
 const READ_BYTES: usize = 4 << 20;
-
-/// Where the response to a call goes, and the caller's number for it.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Origin {
-    Own(u64),
-    Link(Way, u64),
-}
 
 /// The calls that this node serves.
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::calls::{Context, Ended, OWN, Purpose};
+use super::calls::{Context, Ended, OWN, Purpose, Talk};
 use super::message::{Addressed, Body, Call, Description};
 use crate::clock::Now;
 use crate::store::Store;
@@ -27,14 +27,6 @@ const URGENT_INTERVAL: Duration = Duration::from_millis(20);
 /// A restored copy of a group is not believed until the original has been silent for this long. So
 /// a backup that somebody tries out beside a running cluster takes nothing over.
 const SILENCE: Duration = Duration::from_secs(3);
-
-/// The purpose of a call.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Talk {
-    Ask(GroupId),
-    Learn(GroupId),
-    Enter,
-}
 
 /// This node's talk with the other groups.
 #[derive(Debug, Default)]

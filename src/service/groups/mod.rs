@@ -45,12 +45,13 @@ mod watchers;
 use std::mem;
 
 use self::calls::{Calls, Context, OWN, Purpose};
-use self::gateway::{Gateway, Origin};
+use self::gateway::Gateway;
 use self::gossip::Gossip;
 use self::hints::Hints;
 pub use self::hints::Picture;
 pub use self::message::{Addressed, Body, Call, Description, Response};
 use self::mover::Mover;
+use self::node::Origin;
 pub use self::node::{Facts, GroupNode, GroupSettings, Way};
 use self::relay::Relay;
 use self::router::Router;

@@ -17,6 +17,13 @@ use crate::types::{Index, Level, NodeId, Publication, Rejected, UnixTime, Versio
 /// Names the link by which a call has come.
 pub type Way = u64;
 
+/// Where the response to a call goes, and the caller's number for it.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin {
+    Own(u64),
+    Link(Way, u64),
+}
+
 /// What stays the same while a node runs.
 #[derive(Clone, Debug)]
 pub struct GroupSettings {

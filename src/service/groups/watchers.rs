@@ -4,8 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::gateway::Origin;
-use super::node::GroupNode;
+use super::node::{GroupNode, Origin};
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::service::Ticket;

@@ -1,6 +1,7 @@
 //! Bits rot and files vanish: the log reports the damage, or the damage hit nothing that matters.
 
 use super::*;
+use crate::wal::frame::FORMAT_WITHOUT_FOUNDING;
 use crate::wal::frame::Place;
 use crate::wal::segment::{self as files, HEADER_LEN, Header, Start};
 
@@ -252,7 +253,7 @@ fn the_log_of_another_node_or_group_is_refused() {
 
 #[test]
 fn another_format_is_refused_with_its_number() {
-    for format in [files::FORMAT_WITHOUT_FOUNDING - 1, files::FORMAT + 1] {
+    for format in [FORMAT_WITHOUT_FOUNDING - 1, files::FORMAT + 1] {
         let (disk, _) = sample(true);
         let name = segment_names(&disk).remove(1);
         let mut header = disk.read(&name).unwrap()[..HEADER_LEN].to_vec();
