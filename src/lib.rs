@@ -26,7 +26,7 @@
 //! | room | what it holds |
 //! |---|---|
 //! | `types`, `codec`, `clock`, `rng` | words of every room: entries, slots, bytes, time, chance |
-//! | `values` | lists, hashes, sets, sorted sets and streams as data structures |
+//! | `values` | collections, and each `ValueType`, as data structures |
 //! | `commands` | the commands on data, one folder for each family: rows, parsers, operations |
 //! | `script` | the interpreter of Lua scripts, their sandbox and libraries; it uses no room |
 //! | `replica` | Raft and the eventual mode as one pure state machine: inputs in, effects out |

@@ -14,6 +14,9 @@
 //!
 //! `fields` has the deadlines of the fields of a hash in both forms, `streams` streams.
 //!
+//! A [`ValueType`](crate::values::ValueType) has its encoding as the `value` in JSON, and in RESP
+//! its own commands after the `DEL`.
+//!
 //! **Libraries** of functions come last: an object with the field `library`, which has the code, or
 //! `FUNCTION LOAD REPLACE code`.
 
@@ -31,7 +34,7 @@ use clap::ValueEnum;
 use crate::client::encode;
 use crate::types::dump::pack;
 use crate::types::{Database, Record, UnixTime, Version};
-use crate::values::{Collection, CollectionRef, Entry, Kind, Score};
+use crate::values::{Collection, CollectionRef, Entry, Kind, Object, ObjectRef, ObjectType, Score};
 
 pub use fields::expire;
 use fields::expiring;
@@ -67,6 +70,10 @@ pub enum Content {
     Text(Vec<u8>),
     Elements(Collection),
     Stream(Steps),
+    /// A whole value that is a `ValueType`.
+    Object(Object),
+    /// A piece of the encoding of such a value. [`Items`] joins the pieces.
+    Piece(ObjectType, Vec<u8>),
 }
 
 impl Item {
@@ -79,26 +86,23 @@ impl Item {
     /// value.
     pub fn request(&self, keeps: bool) -> Vec<u8> {
         let deadline = self.deadline.map(|deadline| deadline.0.to_string());
-        let (payload, mut words);
-        match &self.value {
+        let object = match &self.value {
             Content::Text(value) => {
-                words = vec![&b"SET"[..], &self.key, value];
+                let mut words = vec![&b"SET"[..], &self.key, value];
                 words.extend(deadline.iter().flat_map(|at| [&b"PXAT"[..], at.as_bytes()]));
                 words.extend(keeps.then_some(&b"NX"[..]));
+                return encoded(&words);
             }
-            Content::Stream(steps) => {
-                let value = Content::Elements(steps.build());
-                return Item { key: self.key.clone(), value, ..*self }.request(keeps);
-            }
-            Content::Elements(elements) => {
-                let record = Record::of_collection(Version::default(), &[], elements.clone(), None);
-                let value = record.share_collection().expect("the record was made of one");
-                payload = pack(&value);
-                let at = deadline.as_deref().unwrap_or("0");
-                words = vec![&b"RESTORE"[..], &self.key, at.as_bytes(), &payload, b"ABSTTL"];
-                words.extend((!keeps).then_some(&b"REPLACE"[..]));
-            }
-        }
+            Content::Elements(elements) => Object::Collection(elements.clone()),
+            Content::Stream(steps) => Object::Collection(steps.build()),
+            Content::Object(object) => object.clone(),
+            Content::Piece(..) => unreachable!("the reader joins pieces"),
+        };
+        let record = Record::of_object(Version::default(), &[], object, None);
+        let payload = pack(&record.share_object().expect("the record was made of one"));
+        let at = deadline.as_deref().unwrap_or("0");
+        let mut words = vec![&b"RESTORE"[..], &self.key, at.as_bytes(), &payload, b"ABSTTL"];
+        words.extend((!keeps).then_some(&b"REPLACE"[..]));
         encoded(&words)
     }
 }
@@ -124,6 +128,20 @@ pub fn adding(key: &[u8], elements: CollectionRef<'_>) -> impl Iterator<Item = V
         next = end;
         Some([add].into_iter().chain(expire).collect())
     })
+}
+
+/// Calls `put` with each command that builds an object at a missing key, up to the first error.
+pub fn rewrite<E>(
+    key: &[u8],
+    object: ObjectRef<'_>,
+    mut put: impl FnMut(Vec<Vec<u8>>) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut result = Ok(());
+    object.rewrite(key, 0, &mut |command| {
+        result = put(command.into_iter().map(Vec::from).collect());
+        result.is_ok()
+    });
+    result
 }
 
 /// Adds an element, a member with its score, or a field with its value, which are texts. False if
@@ -168,10 +186,13 @@ pub fn write(
     if form == Form::Resp && record.has_value() && mem::replace(selected, database) != database {
         out.write_all(&encoded(&["SELECT", &database.to_string()]))?;
     }
-    if let Some(elements) = record.collection() {
-        match form {
-            Form::Json => json::write_elements(record.key(), elements, deadline, out)?,
-            Form::Resp => write_commands(key, elements, deadline, out)?,
+    if let Some(object) = record.object() {
+        match (form, object.collection()) {
+            (Form::Json, Some(elements)) => {
+                json::write_elements(record.key(), elements, deadline, out)?
+            }
+            (Form::Json, None) => json::write_encoded(record.key(), object, deadline, out)?,
+            (Form::Resp, _) => write_commands(key, object, deadline, out)?,
         }
         return Ok(true);
     }
@@ -189,16 +210,16 @@ pub fn write(
 
 fn write_commands(
     key: &[u8],
-    elements: CollectionRef<'_>,
+    object: ObjectRef<'_>,
     deadline: Option<UnixTime>,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     out.write_all(&encoded(&[b"DEL", key]))?;
-    let mut write =
-        |part: Vec<Vec<Vec<u8>>>| part.iter().try_for_each(|words| out.write_all(&encoded(words)));
-    match elements.stream() {
-        Some(stream) => Steps::of(stream).try_for_each(|part| write(part.commands(key)))?,
-        None => adding(key, elements).try_for_each(write)?,
+    let mut write = |words: Vec<Vec<u8>>| out.write_all(&encoded(&words));
+    match object.collection().filter(|it| it.kind() != Kind::Stream) {
+        // An import reads these in parts, so each part has the expiries of its own fields.
+        Some(elements) => adding(key, elements).flatten().try_for_each(&mut write)?,
+        None => rewrite(key, object, &mut write)?,
     }
     match deadline {
         Some(at) => out.write_all(&encoded(&[b"PEXPIREAT", key, at.0.to_string().as_bytes()])),

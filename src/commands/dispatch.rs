@@ -66,7 +66,7 @@ impl<'a> Command<'a> {
             }
             // There are only strings.
             Command::Scan(scan) if log < Level::COLLECTIONS => {
-                scan.only.take_if(|only| *only == crate::types::ValueType::Text);
+                scan.only.take_if(|only| *only == crate::types::KeyType::String);
             }
             _ => {}
         }

@@ -223,7 +223,7 @@ fn head(change: &Change) -> [Reply; 3] {
         }
         false => Reply::Bulk(Database::client_key(change.key.clone())),
     };
-    let event = Reply::text(super::notifications::name(change.event));
+    let event = Reply::text(change.event.name());
     [Reply::Integer(change.index as i64), event, key]
 }
 
@@ -348,7 +348,7 @@ mod tests {
             2,
             &[
                 Change::new(2, Event::RenameFrom, key("old")),
-                Change { value: set.share_collection(), deadline, ..renamed },
+                Change { value: set.share_object(), deadline, ..renamed },
             ],
         );
         let mut client = Following { count: 10, ..following(None, true) };

@@ -35,10 +35,6 @@ const GROWTH_PER_BYTE: u64 = 2 << 10;
 /// queues.
 const COPIES_MIN: u64 = 16 << 20;
 
-/// The copied bytes for each element of a large collection that changes: its page and the branches
-/// above it, in up to two trees.
-const COPY_PER_ELEMENT: u64 = 4 << 10;
-
 /// The copied bytes for each change of a string: all of a short one, or a chunk of a long one.
 const COPY_PER_EDIT: u64 = 32 << 10;
 const _: () = assert!(CHUNKED_LEN_MIN as u64 <= COPY_PER_EDIT);
@@ -206,14 +202,14 @@ impl<'c> Staged<'c> {
             _ => None,
         };
         command.for_each_key(&mut |key| {
-            if dry_run.stage.as_ref().is_none_or(|stage| stage.get(key).is_none()) {
+            let Some(staged) = dry_run.stage.as_ref().and_then(|stage| stage.get(key)) else {
                 return;
-            }
+            };
             let Size { count, weight, .. } = dry_run.size(key);
             // The first change copies all of a small collection.
-            let (first, each) = match count {
-                0 => (0, COPY_PER_EDIT),
-                _ => (SMALL_LEN_MAX, COPY_PER_ELEMENT),
+            let (first, each) = match staged.object().filter(|_| count > 0) {
+                None => (0, COPY_PER_EDIT),
+                Some(object) => (SMALL_LEN_MAX, object.copied_per_element() as u64),
             };
             let copied = match command {
                 _ if computed == Some(key) => weight,

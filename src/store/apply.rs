@@ -366,7 +366,7 @@ impl<'a> Batch<'a> {
             {
                 self.changes.fill(old);
             }
-            if old.is_large_collection() {
+            if old.is_large_object() {
                 self.ledger.discard(old);
             }
         }
@@ -400,7 +400,7 @@ impl<'a> Batch<'a> {
         self.store.count_forgotten(usize::from(overlay.is_some()));
     }
 
-    /// Notes that a collection that exists was changed in place.
+    /// Notes that an object that exists was changed in place.
     pub fn note_change(&mut self, event: Event, record: &Record, overlay: Option<Record>) {
         self.note_write(record, overlay);
         if self.changes.are_wanted {

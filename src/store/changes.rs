@@ -6,7 +6,7 @@
 //! were the newest of their keys. A snapshot changes the state without a list of changes, so after
 //! [`Writer::restore`](super::Writer::restore) a follower has to begin anew.
 //!
-//! A change of a text has the whole new text. A change of a collection has only what was done to
+//! A change of a text has the whole new text. A change of an object has only what was done to
 //! its elements, unless all of it is new: a list of a million jobs changes with each job.
 //!
 //! The writer notes nothing until somebody asks for it
@@ -28,11 +28,11 @@ pub struct Change {
     pub event: Event,
     /// The stored name. That of the empty key if the event has cleared a database or all.
     pub key: Key,
-    /// The text that the key has now, or a collection that is new as a whole. `None` if the key is
-    /// gone, or if its collection is the former one with other elements or another deadline.
+    /// The string that the key has now, or an object that is new as a whole. `None` if the key is
+    /// gone, or if its object is the former one with other elements or another expiry.
     pub value: Option<Value>,
-    /// What was done to the elements of its collection: encoded
-    /// [`Edit`](crate::commands::Edit)s, which do the same to an equal one.
+    /// What was done to the elements of its object: encoded [`Edit`](crate::commands::Edit)s, or
+    /// for [`Event::Module`] the commands of a [`Propagation`](crate::commands::Propagation).
     pub edits: Option<Value>,
     /// The deadline that the key has now.
     pub deadline: Option<UnixTime>,
@@ -48,12 +48,12 @@ impl Change {
 
     /// The text that the key has now.
     pub fn text(&self) -> Option<&Value> {
-        self.value.as_ref().filter(|value| value.collection().is_none())
+        self.value.as_ref().filter(|value| value.object().is_none())
     }
 
-    /// True if it keeps a collection, which may take long to free.
-    pub fn has_collection(&self) -> bool {
-        self.value.as_ref().is_some_and(|value| value.collection().is_some())
+    /// True if it keeps an object, which may take long to free.
+    pub fn has_object(&self) -> bool {
+        self.value.as_ref().is_some_and(|value| value.object().is_some())
     }
 
     /// The memory that it keeps.
@@ -137,7 +137,7 @@ impl Changes {
     fn news(&self, event: Event, record: &Record) -> (Key, Option<Value>, Option<Value>) {
         let is_new = self.edits.is_empty() && !matches!(event, Event::Expire | Event::Persist);
         if is_new || record.is_text() || !record.has_value() {
-            let value = record.share_value().or_else(|| record.share_collection());
+            let value = record.share_value().or_else(|| record.share_object());
             return (record.share_key(), value, None);
         }
         // A share of the record would keep all elements, and the next change would have to copy

@@ -1,17 +1,18 @@
-//! Edits of collections in the base, by the one writer.
+//! Changes of objects in the base, by the one writer.
 //!
-//! A small collection is copied for an edit, like a string. A large one is changed in place, under
-//! the lock of its slot: a change of one element takes about a microsecond. A bulk edit copies the
-//! pages that it touches instead, so that no reader waits for it. So does every edit while a
-//! snapshot or a reader holds the collection, which keeps its own version.
+//! A small collection is copied for an edit, like a string. Any other object is changed in place,
+//! under the lock of its slot: a change of one element takes about a microsecond. A bulk edit
+//! copies the pages that it touches instead, so that no reader waits for it. So does every edit
+//! while a snapshot or a reader holds the object, which keeps its own version.
 
 use super::apply::Batch;
 use super::slot::slot_of;
 use crate::commands::{
-    Edit, EditContext, EditProperties, Edited, Event, FieldAction, Keyspace, Ran, Records, of_kind,
+    Edit, EditContext, EditProperties, Edited, Event, FieldAction, Held, Keyspace, Propagation,
+    Ran, Records, of_kind, typed,
 };
-use crate::types::{Failure, Record};
-use crate::values::{Collection, CollectionRef, Kind};
+use crate::types::{Failure, Outcome, Record};
+use crate::values::{Collection, CollectionRef, Kind, Listed, Object};
 
 /// True if an edit only removes expired fields. Nothing is written, so the key keeps its version.
 fn is_sweep(edit: &Edit<'_>) -> bool {
@@ -37,7 +38,7 @@ impl Batch<'_> {
     pub(super) fn edit_found(&mut self, key: &[u8], held: Option<Record>, edit: &Edit<'_>) -> Ran {
         let EditProperties { kind, is_bulk, .. } = edit.properties();
         let found = of_kind(held.as_ref(), kind)?;
-        if held.as_ref().is_some_and(Record::is_large_collection) {
+        if held.as_ref().is_some_and(Record::is_large_object) {
             // The writer must be the only one to hold it.
             drop(held);
             return self.edit_large(key, edit, is_bulk);
@@ -66,8 +67,55 @@ impl Batch<'_> {
         edit.apply(collection, EditContext { key, now, time_of_fields, wants_outcome, propagated })
     }
 
-    /// Changes a large collection that exists: in place, or a version that shares its pages.
+    /// Edits a large collection that exists.
     fn edit_large(&mut self, key: &[u8], edit: &Edit<'_>, is_bulk: bool) -> Ran {
+        self.change_in_place(key, is_bulk, is_sweep(edit), |batch, object| {
+            let collection = object.collection_mut().expect("the caller has checked the type");
+            let before = collection.as_ref().count();
+            let edited = batch.apply_edit(key, collection, edit)?;
+            batch.store.count_effort(edited.work + edit.work(before, collection.as_ref().count()));
+            Ok((batch.announce(edit, &edited, collection.as_ref()), edited.outcome))
+        })
+    }
+
+    /// Changes or creates a value that is a `ValueType`: see [`Keyspace::modify`].
+    pub(super) fn modify_value<T: Listed>(
+        &mut self,
+        key: &[u8],
+        is_bulk: bool,
+        change: impl FnOnce(Held<'_, T>, &mut Propagation<'_>) -> Ran,
+    ) -> Ran {
+        let run = |batch: &mut Self, held: Held<'_, T>| {
+            let changes = &mut batch.changes;
+            let mut propagation =
+                Propagation::new(changes.are_wanted.then_some(&mut changes.edits));
+            let outcome = change(held, &mut propagation)?;
+            Ok((propagation.event().map(Event::Module), outcome))
+        };
+        // The record is dropped before the change: the writer must be the only one to hold it.
+        let exists = typed::<T>(self.find(key).as_ref())?.is_some();
+        if exists {
+            return self.change_in_place(key, is_bulk, false, |batch, object| {
+                run(batch, Held::Present(T::of_mut(object).expect("the type was checked above")))
+            });
+        }
+        let mut created = None;
+        let (event, outcome) = run(self, Held::Absent(&mut created))?;
+        if let Some((event, value)) = event.zip(created) {
+            self.put(event, Record::of_object(self.version(), key, value.into_object(), None));
+        }
+        Ok(outcome)
+    }
+
+    /// Changes a large object that exists: in place, or a version that shares its pages. `change`
+    /// returns the event if it has changed anything.
+    fn change_in_place(
+        &mut self,
+        key: &[u8],
+        is_bulk: bool,
+        keeps_version: bool,
+        change: impl FnOnce(&mut Self, &mut Object) -> Result<(Option<Event>, Outcome), Failure>,
+    ) -> Ran {
         let place = slot_of(key);
         let (store, mut freed) = (self.store, Vec::new());
         let mut slot = None;
@@ -79,15 +127,9 @@ impl Batch<'_> {
         // In a transaction the first change of a key leaves the base alone.
         let mut held = taken.or_else(|| self.raw(key)).expect("the caller has found it");
         self.ledger.remove(&held);
-        let edited = held.change_collection(|collection| {
-            let before = collection.as_ref().count();
-            let edited = self.apply_edit(key, collection, edit)?;
-            store.count_effort(edited.work + edit.work(before, collection.as_ref().count()));
-            Ok(edited)
-        });
-        let changed = edited.as_ref().ok().zip(held.collection());
-        let event = changed.and_then(|(edited, changed)| self.announce(edit, edited, changed));
-        let version = if is_sweep(edit) { held.version() } else { self.version() };
+        let result = held.change_object(|object| change(self, object));
+        let event = result.as_ref().ok().and_then(|(event, _)| *event);
+        let version = if keeps_version { held.version() } else { self.version() };
         let changed = if event.is_some() { held.changed(version) } else { held };
         let overlay = if let Some(stage) = &mut self.stage {
             stage.put(changed.clone());
@@ -108,7 +150,7 @@ impl Batch<'_> {
         if let Some(event) = event {
             self.note_change(event, &changed, overlay);
         }
-        edited.map(|edited| edited.outcome)
+        result.map(|(_, outcome)| outcome)
     }
 
     /// The event of an edit that has changed its collection. Also propagates the edit to CHANGES.

@@ -35,11 +35,11 @@ pub(super) fn digest_at(record: &Record, version: Version) -> u64 {
             value.pieces(0).for_each(|piece| hasher.update(piece));
             hasher.digest()
         }
-        None => match record.collection() {
-            // It keeps the digest of its entries.
-            Some(collection) => {
-                let mut bytes = [collection.kind() as u8; 9];
-                bytes[..8].copy_from_slice(&collection.digest().to_le_bytes());
+        None => match record.object() {
+            // An object keeps its own digest current.
+            Some(object) => {
+                let mut bytes = [object.object_type().tag(); 9];
+                bytes[..8].copy_from_slice(&object.digest().to_le_bytes());
                 xxh3_64_with_seed(&bytes, seed)
             }
             None => xxh3_64_with_seed(&[], !seed),

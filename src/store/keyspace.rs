@@ -11,11 +11,12 @@ use super::slot::{Replaced, slot_of};
 use super::stage::Stage;
 use super::walk::Walk;
 use crate::commands::{
-    Command, Edit, Event, Find, Headroom, Keyspace, Ran, Records, unless_expired,
+    Command, Edit, Event, Find, Headroom, Held, Keyspace, Propagation, Ran, Records, unless_expired,
 };
 use crate::types::{
     Awaited, CHUNKED_LEN_MIN, Database, Failure, Outcome, Record, UnixTime, Version,
 };
+use crate::values::Listed;
 
 /// The longest walk of KEYS or SCAN in a transaction: about a second, over some millions of names.
 const NAMES_STEPS_MAX: u64 = 1_000_000_000;
@@ -126,6 +127,15 @@ impl Keyspace for Batch<'_> {
         self.edit_collection(key, edit)
     }
 
+    fn modify<T: Listed>(
+        &mut self,
+        key: &[u8],
+        is_bulk: bool,
+        change: impl FnOnce(Held<'_, T>, &mut Propagation<'_>) -> Ran,
+    ) -> Ran {
+        self.modify_value(key, is_bulk, change)
+    }
+
     fn before_change(&mut self, held: Record) -> Record {
         // In a transaction the old version of a string stays until the end.
         if self.stage.is_some() { self.in_chunks(held) } else { held }
@@ -140,7 +150,7 @@ impl Keyspace for Batch<'_> {
     ) -> Record {
         // Both records share all pages, so one of them is cheap to free. If it waited for another
         // thread, it would keep each page alive that later commands replace.
-        if held.is_large_collection() {
+        if held.is_large_object() {
             self.count_built(held.value_weight() as u64);
         }
         let held = if is_copy { self.in_chunks(held) } else { self.before_change(held) };

@@ -185,13 +185,13 @@ impl Ledger {
         }
     }
 
-    /// Takes a large collection that was replaced. Another thread frees it as a rule. But a loop of
+    /// Takes a large object that was replaced. Another thread frees it as a rule. But a loop of
     /// ZUNIONSTOREs replaces gigabytes while that thread writes a snapshot, or within one entry. So
     /// the writer frees as much as it has built, which takes far less time than building.
-    pub fn discard(&mut self, collection: &Record) {
-        match self.built.checked_sub(collection.value_weight() as u64) {
+    pub fn discard(&mut self, object: &Record) {
+        match self.built.checked_sub(object.value_weight() as u64) {
             Some(left) => self.built = left,
-            None => self.garbage.add([collection.clone()]),
+            None => self.garbage.add([object.clone()]),
         }
     }
 

@@ -13,7 +13,7 @@ use super::slot::{SLOTS, Slot, slot_number};
 use crate::commands::{Command, KeyRange, Keys, Scan};
 use crate::types::glob::{Glob, Place};
 use crate::types::groups::{SlotRange, SlotSet};
-use crate::types::{Database, Outcome, Record, UnixTime, Value, ValueType};
+use crate::types::{Database, KeyType, Outcome, Record, UnixTime, Value};
 
 /// The cost of a name beside its match, in steps of a match: mostly the way to its record.
 const NAME_STEPS: u64 = 200;
@@ -26,7 +26,7 @@ pub struct Walk {
     clock: UnixTime,
     pattern: Option<Glob>,
     /// The only type that it finds.
-    only: Option<ValueType>,
+    only: Option<KeyType>,
     database: Database,
     /// The next slot, counted from the database's first.
     slot: usize,
@@ -116,7 +116,7 @@ impl SlotWalk {
     fn go_on(
         &mut self,
         view: View<'_>,
-        (pattern, only): (Option<&Glob>, Option<ValueType>),
+        (pattern, only): (Option<&Glob>, Option<KeyType>),
         names: &mut Vec<Value>,
         steps: &mut u64,
     ) -> bool {
@@ -127,7 +127,7 @@ impl SlotWalk {
         for record in records.skip(self.done) {
             let (_, key) = Database::split(record.key());
             let matches = match pattern {
-                _ if !view.is_live(record) || !is_of(record, only) => false,
+                _ if !view.is_live(record) || only.is_some() && record.key_type() != only => false,
                 None => true,
                 Some(glob) => match glob.resume(key, &mut self.place, steps) {
                     Some(matches) => matches,
@@ -151,17 +151,6 @@ pub fn slots_of_range(range: &KeyRange<'_>) -> SlotSet {
     let slot = slot_number(&Database(1).qualify(range.prefix));
     let one = SlotRange::new(slot, slot).filter(|_| range.has_one_slot());
     SlotSet::of(one.unwrap_or(SlotRange::ALL))
-}
-
-/// True if the value of a record has the wanted type.
-fn is_of(record: &Record, only: Option<ValueType>) -> bool {
-    match only {
-        None => true,
-        Some(ValueType::Text) => record.is_text(),
-        Some(ValueType::Collection(kind)) => {
-            record.collection().is_some_and(|held| held.kind() == kind)
-        }
-    }
 }
 
 impl Store {

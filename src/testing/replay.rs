@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use crate::codec::{BorrowedForm, Malformed, Reader};
+use crate::commands::table::{Args, Parser};
 use crate::commands::{
-    Command, Del, Edit, EditCollection, Event, Expire, FlushAll, FlushDb, Restore, Set, When,
+    Command, Del, Edit, Event, Expire, FlushAll, FlushDb, Propagation, ROWS, Restore, Set, When,
 };
 use crate::store::{Change, Writer};
 use crate::types::{Database, ExpireWhen, Expiry, Record};
@@ -13,7 +14,7 @@ use crate::types::{Database, ExpireWhen, Expiry, Record};
 /// Calls `apply` with the commands that repeat a change.
 ///
 /// # Errors
-/// The edits of a collection cannot be decoded.
+/// The edits of an object cannot be decoded.
 pub fn repeat(change: &Change, apply: &mut dyn FnMut(Command<'_>)) -> Result<(), Malformed> {
     let key = &change.key[..];
     let expiry = change.deadline.map_or(Expiry::Never, Expiry::At);
@@ -21,16 +22,20 @@ pub fn repeat(change: &Change, apply: &mut dyn FnMut(Command<'_>)) -> Result<(),
         (_, Some(edits)) => {
             let mut reader = Reader::new(edits);
             while !reader.is_empty() {
-                let edit = Edit::decode(&mut reader)?;
-                apply(Command::EditCollection(EditCollection { key, edit }));
+                if let Event::Module(_) = change.event {
+                    let words = Propagation::read(&mut reader, key).ok_or(Malformed("words"))?;
+                    with_parsed(&words, &mut *apply)?;
+                } else {
+                    apply(Edit::decode(&mut reader)?.at(key));
+                }
             }
         }
-        (Some(value), None) => match value.collection() {
+        (Some(value), None) => match value.object() {
             None => apply(Command::Set(Set { key, value, when: When::Always, get: false, expiry })),
-            Some(collection) => {
+            Some(object) => {
                 let mut bytes = Vec::new();
-                collection.encode(&mut |piece| bytes.extend_from_slice(piece));
-                let (kind, value) = (collection.kind(), &bytes[..]);
+                object.encode(&mut |piece| bytes.extend_from_slice(piece));
+                let (kind, value) = (object.object_type(), &bytes[..]);
                 apply(Command::Restore(Restore { key, kind, value, replace: true, expiry }));
             }
         },
@@ -55,16 +60,33 @@ pub fn repeat(change: &Change, apply: &mut dyn FnMut(Command<'_>)) -> Result<(),
     Ok(())
 }
 
-/// The values of all keys in words, each with its number of entries if it is a collection.
+/// Calls `see` with the operation of a request on data.
+///
+/// # Errors
+/// The table has no such command, or its parser refuses the arguments.
+pub fn with_parsed<T>(words: &[&[u8]], see: impl FnOnce(Command<'_>) -> T) -> Result<T, Malformed> {
+    let (request, spans) = Args::join(words).ok_or(Malformed("request"))?;
+    let args = Args::new(&request, &spans);
+    let mut rows = ROWS.iter().copied().flatten().copied().flatten();
+    let row = rows.find(|row| row.takes(args.count()) && args.is(0, row.name));
+    let Some(Parser::Store(parse)) = row.map(|row| row.handler) else {
+        return Err(Malformed("name of a command"));
+    };
+    Ok(see(parse(args).map_err(|_| Malformed("arguments"))?.command))
+}
+
+/// The values of all keys in words, each with its number of entries if it is an object.
 pub fn values(writer: &Writer) -> BTreeMap<Vec<u8>, (String, usize)> {
     let live = writer.store().base_records().into_iter().filter(Record::has_value);
     let value = |record: &Record| {
-        let (count, value) = match record.collection() {
+        let (count, value) = match record.object() {
             // Steps do not carry the times of consumers.
-            Some(held) if let Some(stream) = held.stream() => {
+            Some(held) if let Some(stream) = held.collection().and_then(|it| it.stream()) => {
                 (stream.entries().len(), format!("{:?}", stream.steps(0).collect::<Vec<_>>()))
             }
-            Some(held) => (held.count(), format!("{:?} {}", held.kind(), held.digest())),
+            Some(held) => {
+                (held.count(), format!("{} {}", held.object_type().name(), held.digest()))
+            }
             None => (0, format!("{:?}", record.value())),
         };
         (format!("{value} {:?}", record.deadline()), count)

@@ -3,16 +3,16 @@
 //!
 //! | part | |
 //! |---|---|
-//! | value | a text; or the type of a collection, u8, and its byte form |
-//! | format u8 | 1 for a text, 2 for a collection, 50 for the libraries of FUNCTION DUMP |
+//! | value | a text; or the tag of an object, u8, and its byte form |
+//! | format u8 | 1 for a text, 2 for an object, 50 for the libraries of FUNCTION DUMP |
 //! | checksum u32 | CRC32 (IEEE) of all before it, little-endian |
 
 use bytes::BufMut;
 
 use super::Value;
-use crate::values::Kind;
+use crate::values::ObjectType;
 
-/// The format of a collection.
+/// The format of an object.
 const FORMAT: u8 = 2;
 const FORMAT_OF_TEXT: u8 = 1;
 const FORMAT_OF_LIBRARIES: u8 = 50;
@@ -23,28 +23,28 @@ const CHECKSUM_LEN: usize = 4;
 pub enum Dumped<'a> {
     /// A text.
     Text(&'a [u8]),
-    /// The byte form of a collection, which is not checked yet.
-    Collection(Kind, &'a [u8]),
+    /// The encoding of an object, which is not checked yet.
+    Object(ObjectType, &'a [u8]),
 }
 
 /// Serialises a value.
 pub fn pack(value: &Value) -> Value {
-    let (len, format) = match value.collection() {
+    let (len, format) = match value.object() {
         None => (value.len(), FORMAT_OF_TEXT),
-        Some(collection) => (1 + collection.encoded_len(), FORMAT),
+        Some(object) => (1 + object.encoded_len(), FORMAT),
     };
-    // Large collections are serialised whole, so copy their entries once.
+    // Large objects are serialised whole, so copy their bytes once.
     Value::filled(len + 1 + CHECKSUM_LEN, |mut rest| {
         let mut checksum = crc32fast::Hasher::new();
         let mut put = |bytes: &[u8]| {
             checksum.update(bytes);
             rest.put_slice(bytes);
         };
-        match value.collection() {
+        match value.object() {
             None => value.content().pieces(0).for_each(&mut put),
-            Some(collection) => {
-                put(&[collection.kind() as u8]);
-                collection.encode(&mut put);
+            Some(object) => {
+                put(&[object.object_type().tag()]);
+                object.encode(&mut put);
             }
         }
         put(&[format]);
@@ -60,8 +60,8 @@ pub fn unpack(bytes: &[u8]) -> Option<Dumped<'_>> {
     match *format {
         FORMAT_OF_TEXT if is_sound => Some(Dumped::Text(value)),
         FORMAT if is_sound => {
-            let (kind, value) = value.split_first()?;
-            Some(Dumped::Collection(*Kind::ALL.get(usize::from(*kind))?, value))
+            let (tag, value) = value.split_first()?;
+            Some(Dumped::Object(ObjectType::of_tag(*tag)?, value))
         }
         _ => None,
     }

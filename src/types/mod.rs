@@ -3,7 +3,6 @@
 //! Plain values and their byte forms; no behaviour.
 
 mod awaited;
-mod chunks;
 mod database;
 pub mod dump;
 mod endpoints;
@@ -29,8 +28,8 @@ mod users;
 mod value;
 mod version;
 
+pub use crate::values::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use awaited::Awaited;
-pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use database::Database;
 pub use endpoints::{Endpoint, EndpointKind, Endpoints};
 pub use entry::{Entry, Payload, Proposal, SnapshotMeta};
@@ -50,7 +49,7 @@ pub use users::{
     Grants, KeyAccess, RuleError, SharedUsers, User, Users, hashed_rule, is_removal_at_node,
     is_user_name, removal_at_node, split_rules,
 };
-pub use value::{VALUE_LEN_MAX, Value, ValueType};
+pub use value::{KeyType, VALUE_LEN_MAX, Value};
 pub use version::{Consistency, Key, Stamp, UnixTime, Version};
 
 use std::fmt;

@@ -6,9 +6,9 @@
 //! snapshot shares them.
 //!
 //! Two kinds of values stand apart, behind a pointer, because a small change must not copy all of
-//! them: a long text that has been changed, in chunks that its versions share, and a large
-//! collection ([`values`](crate::values)). All else in the crate sees the bytes of a text, and the
-//! same bytes are equal in either form.
+//! them: a long text that has been changed, in chunks that its versions share, and any
+//! [`Object`] but a small collection. All else in the crate sees the bytes of a text, and the same
+//! bytes are equal in either form.
 
 mod codec;
 mod shared;
@@ -22,9 +22,10 @@ use std::sync::OnceLock;
 
 use triomphe::{Arc, ThinArc};
 
-use super::chunks::{CHUNKED_LEN_MIN, Chunks, Content};
-use super::{UnixTime, Version};
-use crate::values::{Collection, CollectionRef, Kind, touch};
+use super::{KeyType, UnixTime, Version};
+use crate::values::{
+    CHUNKED_LEN_MIN, Chunks, Collection, CollectionRef, Content, Kind, Object, ObjectRef, touch,
+};
 
 /// A key with its value, or a tombstone if it was deleted, and its version. A value may have a
 /// deadline, after which it counts as deleted. Cheap to clone; immutable.
@@ -47,7 +48,7 @@ enum Head {
     Apart(Box<Apart>),
 }
 
-/// What stands behind the key, and its code in byte forms. It fills the head, so that the compiler
+/// What stands behind the key in a flat record. It fills the head, so that the compiler
 /// tells the forms of a head by it and has no place for a tag in front. There a tag would often be
 /// in another cache line than the key, and each look-up would read both.
 ///
@@ -118,7 +119,7 @@ struct Apart {
 
 enum ApartValue {
     Text(LongText),
-    Collection(Collection),
+    Object(Object),
 }
 
 /// A text in chunks.
@@ -189,7 +190,23 @@ impl Record {
                 let fill = |to: &mut [u8]| collection.write_flat(to);
                 Record::build(version, key, form, len, deadline, fill)
             }
-            None => Record::apart(version, key, ApartValue::Collection(collection), deadline),
+            None => {
+                let value = ApartValue::Object(Object::Collection(collection));
+                Record::apart(version, key, value, deadline)
+            }
+        }
+    }
+
+    /// A record of an object; a tombstone if that is an empty collection.
+    pub fn of_object(
+        version: Version,
+        key: &[u8],
+        mut object: Object,
+        deadline: Option<UnixTime>,
+    ) -> Record {
+        match object.collection_mut().filter(|it| is_flat(it)) {
+            Some(small) => Record::of_collection(version, key, small.clone(), deadline),
+            None => Record::apart(version, key, ApartValue::Object(object), deadline),
         }
     }
 
@@ -246,7 +263,7 @@ impl Record {
         Record(ThinArc::from_header_and_slice(Head::Apart(apart), key))
     }
 
-    /// A record with the value of this one, which must have one. A large collection is shared, and
+    /// A record with the value of this one, which must have one. A large object is shared, and
     /// so is a long text if it is held in chunks already; else it is copied into chunks.
     pub fn with_value_of(
         old: &Record,
@@ -264,9 +281,8 @@ impl Record {
                 Record::build(version, key, form, value.len(), deadline, fill)
             }
             (Head::Apart(apart), _) => match &apart.value {
-                ApartValue::Collection(collection) => {
-                    let value = ApartValue::Collection(collection.clone());
-                    Record::apart(version, key, value, deadline)
+                ApartValue::Object(object) => {
+                    Record::apart(version, key, ApartValue::Object(object.clone()), deadline)
                 }
                 // Only tests hold short texts in chunks.
                 ApartValue::Text(_) => Record::expiring(version, key, old.value(), deadline),
@@ -318,7 +334,7 @@ impl Record {
     }
 
     /// The text in one piece; a tombstone, which remembers a deletion against older writes, has
-    /// none, and neither has a collection. A text in chunks is joined for it, and stays so beside
+    /// none, and neither has an object. A text in chunks is joined for it, and stays so beside
     /// them: whoever may meet a long one asks for [`Record::content`].
     pub fn value(&self) -> Option<&[u8]> {
         self.is_text().then(|| self.whole_text())
@@ -333,48 +349,62 @@ impl Record {
             Head::Flat { .. } => None,
             Head::Apart(apart) => match &apart.value {
                 ApartValue::Text(text) => Some(Content::Chunked(&text.chunks)),
-                ApartValue::Collection(_) => None,
+                ApartValue::Object(_) => None,
+            },
+        }
+    }
+
+    /// The value, unless it is a string.
+    #[inline]
+    pub fn object(&self) -> Option<ObjectRef<'_>> {
+        match self.head() {
+            Head::Flat { form, .. } => {
+                let small = CollectionRef::from_flat(form.kind()?, self.flat_value());
+                Some(ObjectRef::Collection(small))
+            }
+            Head::Apart(apart) => match &apart.value {
+                ApartValue::Text(_) => None,
+                ApartValue::Object(object) => Some(object.as_ref()),
             },
         }
     }
 
     /// The collection, if the value is one.
     pub fn collection(&self) -> Option<CollectionRef<'_>> {
-        match self.head() {
-            Head::Flat { form, .. } => {
-                form.kind().map(|kind| CollectionRef::from_flat(kind, self.flat_value()))
-            }
-            Head::Apart(apart) => match &apart.value {
-                ApartValue::Text(_) => None,
-                ApartValue::Collection(collection) => Some(collection.as_ref()),
-            },
+        self.object()?.collection()
+    }
+
+    /// The type of its value; `None` for a tombstone.
+    pub fn key_type(&self) -> Option<KeyType> {
+        match self.object() {
+            Some(object) => Some(KeyType::Object(object.object_type())),
+            None => self.has_value().then_some(KeyType::String),
         }
     }
 
-    /// Changes a large collection: in place, or if others hold the record, in a new one that shares
-    /// its pages. Then [`Record::changed`] must follow.
+    /// Changes a large object: in place, or if others hold the record, in a new one that shares its
+    /// memory. Then [`Record::changed`] must follow.
     ///
     /// # Panics
-    /// If the value is no large collection.
-    pub fn change_collection<T>(&mut self, change: impl FnOnce(&mut Collection) -> T) -> T {
+    /// If the value is no large object.
+    pub fn change_object<T>(&mut self, change: impl FnOnce(&mut Object) -> T) -> T {
         if self.is_shared() {
             *self = Record::with_value_of(self, self.version(), self.key(), self.deadline());
         }
         self.0.with_arc_mut(|arc| {
             if let Some(Head::Apart(apart)) = Arc::get_mut(arc).map(|record| record.header_mut())
-                && let ApartValue::Collection(collection) = &mut apart.value
+                && let ApartValue::Object(object) = &mut apart.value
             {
-                return change(collection);
+                return change(object);
             }
-            panic!("only a large collection is changed in place")
+            panic!("only a large object is changed in place")
         })
     }
 
-    /// The record of a changed collection at its new version: a tombstone if it has become empty,
-    /// and flat if it has become small.
+    /// The record of a changed object at its new version: a tombstone if a collection has become
+    /// empty, and flat if it has become small.
     pub fn changed(mut self, version: Version) -> Record {
-        let shrunk = |it: &mut Collection| (it.is_empty() || !it.is_large()).then(|| it.clone());
-        match self.change_collection(shrunk) {
+        match self.change_object(|it| it.collection_mut().filter(|it| is_flat(it)).cloned()) {
             Some(small) => Record::of_collection(version, self.key(), small, self.deadline()),
             None => self.stamped(version),
         }
@@ -403,11 +433,11 @@ impl Record {
         }
     }
 
-    /// True for a collection that is changed in place, because a copy would take too long.
-    pub fn is_large_collection(&self) -> bool {
+    /// True for any object but a small collection. It stands apart, and is changed in place.
+    pub fn is_large_object(&self) -> bool {
         match self.head() {
             Head::Flat { .. } => false,
-            Head::Apart(apart) => matches!(apart.value, ApartValue::Collection(_)),
+            Head::Apart(apart) => matches!(apart.value, ApartValue::Object(_)),
         }
     }
 
@@ -430,7 +460,7 @@ impl Record {
                     let join = || Content::Chunked(&text.chunks).join().into();
                     text.whole.get_or_init(join)
                 }
-                ApartValue::Collection(_) => &[],
+                ApartValue::Object(_) => &[],
             },
         }
     }
@@ -461,7 +491,7 @@ impl Record {
             Head::Flat { .. } => None,
             Head::Apart(apart) => match &apart.value {
                 ApartValue::Text(text) => Some(text),
-                ApartValue::Collection(_) => None,
+                ApartValue::Object(_) => None,
             },
         }
     }
@@ -470,7 +500,7 @@ impl Record {
     pub fn value_weight(&self) -> usize {
         match self.content() {
             Some(text) => text.len(),
-            None => self.collection().map_or(0, CollectionRef::weight),
+            None => self.object().map_or(0, ObjectRef::memory),
         }
     }
 
@@ -538,13 +568,18 @@ impl Record {
     }
 }
 
+/// True if a collection needs no place apart from its record.
+fn is_flat(collection: &Collection) -> bool {
+    collection.is_empty() || !collection.is_large()
+}
+
 impl PartialEq for Record {
     fn eq(&self, other: &Record) -> bool {
         (self.version(), self.deadline()) == (other.version(), other.deadline())
             && self.key() == other.key()
             && self.has_value() == other.has_value()
             && self.content() == other.content()
-            && self.collection() == other.collection()
+            && self.object() == other.object()
     }
 }
 
@@ -556,7 +591,7 @@ impl fmt::Debug for Record {
             .field("version", &self.version())
             .field("key", &self.key())
             .field("value", &self.value())
-            .field("collection", &self.collection())
+            .field("collection", &self.object())
             .field("deadline", &self.deadline())
             .finish()
     }
@@ -630,7 +665,7 @@ mod tests {
         (0..2_000).for_each(|_| list.insert(0, b"element"));
         let mut record = Record::of_collection(VERSION, b"k", list, None);
         let cut = |mut record: Record, count| {
-            record.change_collection(|list| list.remove_range(0..count));
+            record.change_object(|list| list.collection_mut().unwrap().remove_range(0..count));
             record.changed(Version(8))
         };
         let (address, count) = (record.address(), |it: &Record| it.collection().unwrap().count());
@@ -639,7 +674,7 @@ mod tests {
         let held = record.clone();
         record = cut(record, 1_998);
         assert_eq!((count(&held), count(&record)), (1_999, 1));
-        assert!(!record.is_large_collection() && !cut(held, 1_999).has_value());
+        assert!(!record.is_large_object() && !cut(held, 1_999).has_value());
     }
 
     #[test]
@@ -658,7 +693,7 @@ mod tests {
             }
             for deadline in [None, Some(UnixTime(5))] {
                 let record = Record::of_collection(VERSION, b"k", collection.clone(), deadline);
-                assert_eq!(record.is_large_collection(), count > 3);
+                assert_eq!(record.is_large_object(), count > 3);
                 assert_eq!((record.key(), record.deadline()), (&b"k"[..], deadline));
                 assert!(record.has_value() && record.value().is_none() && !record.is_text());
                 assert_eq!(record.collection(), Some(collection.as_ref()));

@@ -1,8 +1,8 @@
 //! Values of keys, and their types.
 
-use super::SharedBytes;
+use super::{Level, SharedBytes};
 use crate::codec::{BorrowedForm, Malformed, Reader};
-use crate::values::Kind;
+use crate::values::ObjectType;
 
 /// A stored value: cheap to share with a snapshot or a reply.
 pub type Value = SharedBytes;
@@ -10,43 +10,57 @@ pub type Value = SharedBytes;
 /// The longest value of all, in bytes (Redis: `proto-max-bulk-len`). A node may have a lower limit.
 pub const VALUE_LEN_MAX: usize = 512 << 20;
 
-/// The type of a key's value.
+/// The type of a key's value, as TYPE and SCAN name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ValueType {
+pub enum KeyType {
     /// A string.
-    Text,
-    /// A list, a hash, a set, a sorted set or a stream.
-    Collection(Kind),
+    String,
+    /// Any other type.
+    Object(ObjectType),
 }
 
-impl ValueType {
+impl KeyType {
+    fn all() -> impl Iterator<Item = KeyType> {
+        ObjectType::all().map(KeyType::Object).chain([KeyType::String])
+    }
+
     /// The type that Redis calls so, in upper or lower case.
-    pub fn named(name: &[u8]) -> Option<ValueType> {
-        let is_named = |kind: &Kind| name.eq_ignore_ascii_case(kind.name().as_bytes());
-        match name.eq_ignore_ascii_case(b"string") {
-            true => Some(ValueType::Text),
-            false => Kind::ALL.into_iter().find(is_named).map(ValueType::Collection),
+    pub fn named(name: &[u8]) -> Option<KeyType> {
+        KeyType::all().find(|it| name.eq_ignore_ascii_case(it.name().as_bytes()))
+    }
+
+    /// The reply to TYPE.
+    pub fn name(self) -> &'static str {
+        match self {
+            KeyType::String => "string",
+            KeyType::Object(of) => of.name(),
+        }
+    }
+
+    /// The feature level from which on a cluster may hold it.
+    pub fn level(self) -> Level {
+        match self {
+            KeyType::String => Level::FIRST,
+            KeyType::Object(of) => Level(of.level()),
+        }
+    }
+
+    /// Its number in SCAN. Strings got theirs when there were four types of objects.
+    fn code(self) -> u8 {
+        match self {
+            KeyType::String => 4,
+            KeyType::Object(of) => of.tag() + u8::from(of.tag() >= 4),
         }
     }
 }
 
-/// The types of values by their numbers.
-const TYPES: [ValueType; 6] = [
-    ValueType::Collection(Kind::List),
-    ValueType::Collection(Kind::Hash),
-    ValueType::Collection(Kind::Set),
-    ValueType::Collection(Kind::SortedSet),
-    ValueType::Text,
-    ValueType::Collection(Kind::Stream),
-];
-
-impl BorrowedForm<'_> for ValueType {
+impl BorrowedForm<'_> for KeyType {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.push(TYPES.iter().position(|known| known == self).expect("all types are listed") as u8);
+        out.push(self.code());
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<ValueType, Malformed> {
-        let code = usize::from(reader.u8("type of values")?);
-        TYPES.get(code).copied().ok_or(Malformed("type of values"))
+    fn decode(reader: &mut Reader<'_>) -> Result<KeyType, Malformed> {
+        let code = reader.u8("type of values")?;
+        KeyType::all().find(|it| it.code() == code).ok_or(Malformed("type of values"))
     }
 }

@@ -1,8 +1,12 @@
-//! Values that are collections: lists, hashes, sets, sorted sets and streams. Pure data structures,
-//! which know no key, no version and no clock.
+//! The values of keys as pure data structures, which know no key, no version and no clock.
+//!
+//! Any value but a string is an [`Object`]: a collection (list, hash, set, sorted set, stream), or
+//! a [`ValueType`] with a file of its own.
 //!
 //! | file | holds |
 //! |---|---|
+//! | `value_type`, `object` | the trait of a type; the methods of a value of any type |
+//! | `chunks` | long bytes that versions share |
 //! | `page` | entries packed into bytes |
 //! | `tree` | pages under a tree that counts entries; versions share it |
 //! | `pages` | both, for reading |
@@ -36,12 +40,14 @@
 //! alone. It does not depend on how entries are laid out in memory.
 
 mod arguments;
+mod chunks;
 mod deadlines;
 mod form;
 pub mod geo;
 pub mod hyperloglog;
 mod list;
 mod names;
+mod object;
 mod page;
 mod pages;
 mod prefetch;
@@ -52,10 +58,13 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod value_type;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use deadlines::DEADLINE_MAX;
+pub use object::Listed;
 pub use page::Entry;
 pub use pages::{Backward, Forward};
 pub use prefetch::{Aim, prefetch, touch};
@@ -64,11 +73,15 @@ pub use stream::{
     Consumer, Fields, Group, Head, Pending, STREAM_NAME_LEN_MAX, Shapes, Step, StreamId, StreamMut,
     StreamRef,
 };
+pub use value_type::{CommandWords, ValueType};
 
 use deadlines::Deadlines;
 use page::{Page, Width};
 use pages::Pages;
 use tree::{Order, Tree};
+
+// A new type needs its file and its name here, and nowhere else.
+value_type::value_types!();
 
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,6 +109,15 @@ impl Kind {
             Kind::Set => "set",
             Kind::SortedSet => "zset",
             Kind::Stream => "stream",
+        }
+    }
+
+    /// An upper bound of [`CollectionRef::weight`] for elements of this packed length.
+    pub fn weight_bound(self, len: u64) -> u64 {
+        match self {
+            Kind::List | Kind::Stream => len,
+            Kind::Hash | Kind::Set => len.saturating_add(len.div_ceil(2)),
+            Kind::SortedSet => len.saturating_mul(3),
         }
     }
 

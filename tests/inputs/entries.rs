@@ -11,8 +11,8 @@ use nodesync::commands::*;
 use nodesync::store::Writer;
 use nodesync::types::libraries::{Function, Library, LibraryChange, LibraryEffects};
 use nodesync::types::{
-    Database, Entry, ExpireWhen, Expiry, KeyState, MemoryLimit, NodeId, Payload, Proposal,
-    RequestId, Shown, Stamp, UnixTime, ValueType, Version, Write, decode_writes, encode_writes,
+    Database, Entry, ExpireWhen, Expiry, KeyState, KeyType, MemoryLimit, NodeId, Payload, Proposal,
+    RequestId, Shown, Stamp, UnixTime, Version, Write, decode_writes, encode_writes,
 };
 use nodesync::values::geo::{Area, Unit};
 use nodesync::values::{Kind, Score, StreamId};
@@ -235,7 +235,7 @@ fn on_several_collections() -> Vec<Command<'static>> {
     let score = |number| Score::new(number).unwrap();
     let (shown, limit) = (Shown::Pairs, Limit { skip: 1, take: Some(2) });
     let range = MemberRange::Scores((score(1.0), true), (Score::MAX, false));
-    let only = Some(ValueType::Collection(Kind::Hash));
+    let only = Some(KeyType::Object(Kind::Hash.into()));
     vec![
         SortedSetAlgebra {
             how: SetOperator::Union,
@@ -256,7 +256,7 @@ fn on_several_collections() -> Vec<Command<'static>> {
         LMove { from: (b"l", End::Left), to: (b"k", End::Right) }.into(),
         Restore {
             key: b"r",
-            kind: Kind::List,
+            kind: Kind::List.into(),
             value: b"\0\x01a\x01b",
             replace: true,
             expiry: Expiry::After(1 << 40),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::{PATIENCE, PAUSE};
 use crate::admin::Failure;
-use crate::admin::transfer::{Content, adding};
+use crate::admin::transfer::{Content, adding, rewrite};
 use crate::client::{Client, ClientError, Command, Transaction};
 use crate::clock::wall_micros;
 use crate::store::slot::slot_number;
@@ -66,7 +66,10 @@ impl LongValue {
     pub fn add(&mut self, content: &Content) -> Result<(), Failure> {
         let built = self.built.clone();
         match content {
-            Content::Text(_) => unreachable!("a string is whole"),
+            Content::Text(_) | Content::Piece(..) => unreachable!("neither comes in parts"),
+            Content::Object(object) => {
+                rewrite(&built, object.as_ref(), |command| self.add_part(vec![command]))
+            }
             Content::Stream(steps) => {
                 steps.parts().try_for_each(|part| self.add_part(part.commands(&built)))
             }

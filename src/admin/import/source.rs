@@ -14,8 +14,9 @@ use crate::admin::info::Info;
 use crate::admin::transfer::{Content, Item, PART_BYTES, add, expire};
 use crate::client::{Connection, Reply};
 use crate::clock::wall_micros;
+use crate::types::dump::{Dumped, unpack};
 use crate::types::{UnixTime, VALUE_LEN_MAX};
-use crate::values::{Collection, DEADLINE_MAX, Kind};
+use crate::values::{Collection, DEADLINE_MAX, Kind, ObjectType};
 
 /// A collection of up to this many elements is short. The server needs some milliseconds for it.
 const SHORT_MAX: i64 = 20_000;
@@ -233,6 +234,7 @@ impl<'a> Copying<'a> {
                 Some(kind) => known.push((key, kind)),
                 // The key was deleted meanwhile.
                 None if name == "none" => {}
+                None if ObjectType::named(&name).is_some() && self.copy_dumped(key)? => {}
                 None => self.found.skipped.add(format!("of the type {name}"), key),
             }
         }
@@ -261,6 +263,23 @@ impl<'a> Copying<'a> {
             }
         }
         self.copy_short(&short)
+    }
+
+    /// Copies an object by DUMP. False if the server has another format than NodeSync, or refuses.
+    fn copy_dumped(&mut self, key: &Key) -> Result<bool, Failure> {
+        let replies = self.ask_all(&[words("DUMP", key), words("PTTL", key)])?;
+        let [Reply::Bulk(payload), left] = &replies[..] else {
+            // Nil: the key was deleted or has expired meanwhile.
+            return Ok(replies.first() == Some(&Reply::Nil));
+        };
+        let Some(Dumped::Object(of, encoded)) = unpack(payload) else { return Ok(false) };
+        let Ok(object) = of.decode(encoded) else { return Ok(false) };
+        if let Expiry::Live(deadline) = self.expiry(left, now())? {
+            let (key, value) = (key.clone(), Content::Object(object));
+            self.target.add(&Item { key, value, deadline, has_more: false })?;
+            self.found.keys += 1;
+        }
+        Ok(true)
     }
 
     /// The most memory that a short collection takes in the server. One reply must hold it. Within

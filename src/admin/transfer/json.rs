@@ -1,13 +1,16 @@
 //! Keys with their values as JSON objects.
 
 use std::io::{self, Write};
+use std::mem;
 
 use serde_json::{Map, Number, Value, json};
 
 use super::json_text::{bytes_of, text};
 use super::{Content, Item, PART_BYTES, Steps, add, expire};
 use crate::types::{Database, UnixTime};
-use crate::values::{Collection, CollectionRef, Entry, Kind, Score, StreamRef};
+use crate::values::{
+    Collection, CollectionRef, Entry, Kind, ObjectRef, ObjectType, Score, StreamRef,
+};
 
 /// Integers up to here are written without a fraction.
 const PLAIN_MAX: f64 = (1_u64 << 53) as f64;
@@ -67,6 +70,31 @@ pub fn write_elements(
         write_line(key, fields, deadline.filter(|_| next == count), out)?;
     }
     Ok(())
+}
+
+/// Writes the encoding of an object, in several lines if it is long. `key` is its stored name.
+pub fn write_encoded(
+    key: &[u8],
+    object: ObjectRef<'_>,
+    deadline: Option<UnixTime>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let mut write = |part: &[u8], has_more: bool| {
+        let is_text = str::from_utf8(part).is_ok();
+        let mut fields = Map::from_iter([(name("value", is_text), text(part, is_text))]);
+        fields.insert("type".into(), object.object_type().name().into());
+        fields.extend(has_more.then(|| ("more".into(), true.into())));
+        write_line(key, fields, deadline.filter(|_| !has_more), out)
+    };
+    let (mut part, mut written) = (Vec::new(), Ok(()));
+    object.encode(&mut |piece| {
+        if part.len() >= PART_BYTES {
+            written = mem::replace(&mut written, Ok(())).and_then(|()| write(&part, true));
+            part.clear();
+        }
+        part.extend_from_slice(piece);
+    });
+    written.and_then(|()| write(&part, false))
 }
 
 /// Writes the line of a library of functions.
@@ -192,10 +220,10 @@ pub fn item_of(object: &Map<String, Value>) -> Result<Item, String> {
     let kind = match object.get("type") {
         None => None,
         Some(kind) if kind == "string" => None,
-        Some(kind) => {
-            let known = Kind::ALL.into_iter().find(|known| kind == known.name());
-            Some(known.ok_or("`type` is string, list, hash, set, zset or stream")?)
-        }
+        Some(kind) => Some(kind.as_str().and_then(ObjectType::named).ok_or_else(|| {
+            let names: Vec<_> = ObjectType::all().map(ObjectType::name).collect();
+            format!("`type` is one of string, {}", names.join(", "))
+        })?),
     };
     let (key, is_base64) = field(object, "key")?;
     let key = bytes_of("key", key, is_base64)?;
@@ -205,8 +233,11 @@ pub fn item_of(object: &Map<String, Value>) -> Result<Item, String> {
             return Err("`value` must be a text, unless a `type` says what it is".into());
         }
         None => Content::Text(bytes_of("value", value, is_base64)?),
-        Some(Kind::Stream) => Content::Stream(Steps::of_json(value, is_base64)?),
-        Some(kind) => Content::Elements(elements_of(kind, value, is_base64)?),
+        Some(of) => match of.kind() {
+            Some(Kind::Stream) => Content::Stream(Steps::of_json(value, is_base64)?),
+            Some(kind) => Content::Elements(elements_of(kind, value, is_base64)?),
+            None => Content::Piece(of, bytes_of("value", value, is_base64)?),
+        },
     };
     if let Some(deadlines) = object.get(FIELD_DEADLINES).filter(|it| !it.is_null()) {
         expire_fields(&mut value, deadlines, is_base64)?;

@@ -7,7 +7,7 @@ use serde_json::{Deserializer, Map, Value};
 use super::streams::step_of;
 use super::{Content, Item, Steps, add, fields, json};
 use crate::types::UnixTime;
-use crate::values::{Collection, Kind};
+use crate::values::{Collection, Kind, ObjectType};
 
 /// The longest key or value of any node, in bytes: see
 /// [`VALUE_LEN_MAX`](crate::types::VALUE_LEN_MAX).
@@ -35,7 +35,9 @@ pub struct Items<R> {
     /// The key whose value the next commands make.
     begun: Option<Vec<u8>>,
     /// Database, key and type of a value of which the next item has more.
-    open: Option<(u32, Vec<u8>, Kind)>,
+    open: Option<(u32, Vec<u8>, ObjectType)>,
+    /// The pieces of that value so far, if it comes as its encoding.
+    pieces: Vec<u8>,
     /// The database of commands, which SELECT changes.
     selected: u32,
     /// The database of the latest item.
@@ -55,6 +57,7 @@ impl<R: BufRead> Items<R> {
             ahead: None,
             begun: None,
             open: None,
+            pieces: Vec::new(),
             selected: 0,
             database: 0,
             libraries: Vec::new(),
@@ -98,6 +101,7 @@ impl<R: BufRead> Items<R> {
                 Some(_) => Err(invalid(NO_ITEM)),
             };
             let item = item.and_then(|item| self.continues(&item).map(|()| item));
+            let Some(item) = item.and_then(|item| self.joined(item)).transpose() else { continue };
             return item.map(Some).map_err(|error| match error.kind() {
                 ErrorKind::InvalidData | ErrorKind::UnexpectedEof => {
                     io::Error::new(ErrorKind::InvalidData, format!("line {line}: {error}"))
@@ -105,6 +109,17 @@ impl<R: BufRead> Items<R> {
                 _ => error,
             });
         }
+    }
+
+    /// The item, or for a piece of an encoding the whole value; `None` until its last piece.
+    fn joined(&mut self, item: Item) -> io::Result<Option<Item>> {
+        let Content::Piece(of, piece) = &item.value else { return Ok(Some(item)) };
+        self.pieces.extend_from_slice(piece);
+        if item.has_more {
+            return Ok(None);
+        }
+        let object = of.decode(&std::mem::take(&mut self.pieces)).map_err(invalid)?;
+        Ok(Some(Item { value: Content::Object(object), ..item }))
     }
 
     /// Takes the next command if it is a SELECT, or loads a library.
@@ -135,9 +150,10 @@ impl<R: BufRead> Items<R> {
     /// Checks that an item has more of the value before it, if that is not complete.
     fn continues(&mut self, item: &Item) -> io::Result<()> {
         let kind = match &item.value {
-            Content::Text(_) => None,
-            Content::Elements(elements) => Some(elements.as_ref().kind()),
-            Content::Stream(_) => Some(Kind::Stream),
+            Content::Text(_) | Content::Object(_) => None,
+            Content::Elements(elements) => Some(elements.as_ref().kind().into()),
+            Content::Stream(_) => Some(Kind::Stream.into()),
+            Content::Piece(of, _) => Some(*of),
         };
         if let Some((database, key, open)) = self.open.take()
             && (database != self.database || key != item.key || Some(open) != kind)
@@ -237,6 +253,7 @@ impl<R: BufRead> Items<R> {
                 return self.command();
             }
             _ if self.is_step(&words) => return self.steps(words),
+            _ if let Some(of) = self.type_built_by(&words) => return self.replayed(of, words),
             _ if self.begun.as_ref() == words.get(1) && words.len() > 2 => {
                 return self.elements(&words).and_then(|item| item.ok_or_else(|| invalid(KNOWN)));
             }
@@ -246,6 +263,25 @@ impl<R: BufRead> Items<R> {
         let mut words = words.into_iter().skip(1);
         let (key, value) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
         Ok(Item::text(key, value, deadline))
+    }
+
+    /// The `ValueType` that a command builds at the key whose value has begun.
+    fn type_built_by(&self, words: &[Vec<u8>]) -> Option<ObjectType> {
+        let has_key = self.begun.is_some() && self.begun.as_ref() == words.get(1);
+        ObjectType::all().find(|of| has_key && of.replays(&words[0]))
+    }
+
+    /// A whole value of such a type, from this command and those after it.
+    fn replayed(&mut self, of: ObjectType, first: Vec<Vec<u8>>) -> io::Result<Item> {
+        let (mut commands, mut next) = (Vec::new(), Some(first));
+        while let Some(words) = next.take_if(|words| self.type_built_by(words) == Some(of)) {
+            commands.push(words);
+            next = if self.next_byte()? == Some(b'*') { Some(self.words()?) } else { None };
+        }
+        let value = Content::Object(of.replay(&commands).map_err(invalid)?);
+        let key = self.begun.clone().unwrap_or_default();
+        let deadline = self.end_part(&key, next, false)?;
+        Ok(Item { key, value, deadline, has_more: false })
     }
 
     /// True for a command that builds a stream at the key whose value has begun.
@@ -575,7 +611,7 @@ mod tests {
             (r#"{"key": "a", "value": "b", "id": 1}"#, "no field `id`: the fields are key, "),
             (r#"{"key": "a", "value": "b", "db": "1"}"#, "`db` is the number of a database"),
             ("*2\r\n$6\r\nSELECT\r\n$1\r\nx\r\n", "SELECT takes"),
-            (r#"{"key": "a", "value": "b", "type": "json"}"#, "list, hash, set, zset or stream"),
+            (r#"{"key": "a", "value": "b", "type": "json"}"#, "list, hash, set, zset, stream"),
             (r#"{"key": "a", "value": [{"id": "1"}], "type": "stream"}"#, "has entries such as"),
             (r#"{"key": "a", "value": {}, "type": "list"}"#, "`value` of a list is a list"),
             (r#"{"key": "a", "value": {"f": 1}, "type": "hash"}"#, r#"write "1""#),

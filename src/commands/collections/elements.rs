@@ -137,7 +137,7 @@ pub fn listed(
     if count == 0 {
         return Outcome::Elements(Elements::none(shown));
     }
-    let of = Record::of_collection(Version::default(), &[], collection, None).share_collection();
+    let of = Record::of_collection(Version::default(), &[], collection, None).share_object();
     let start = if is_reversed { count } else { 0 };
     Outcome::Elements(Elements { of, start, count, is_reversed, shown })
 }

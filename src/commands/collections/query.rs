@@ -88,7 +88,7 @@ impl<'r> Queried<'r> {
     pub fn share(&self, range: Range<usize>, shown: Shown, is_reversed: bool) -> Outcome {
         let Some(record) = self.record else { return Outcome::Elements(Elements::none(shown)) };
         let start = if is_reversed { range.end } else { range.start };
-        let (of, count) = (record.share_collection(), range.len());
+        let (of, count) = (record.share_object(), range.len());
         Outcome::Elements(Elements { of, start, count, is_reversed, shown })
     }
 

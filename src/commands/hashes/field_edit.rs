@@ -301,7 +301,7 @@ impl<'a> FieldEdit<'a> {
             (FieldAction::Sweep, _) => "hexpired",
             (_, Fate::Deleted) => "hdel",
             // Notifications publish it as two events.
-            (FieldAction::Set { .. }, Fate::Expires(_)) => "hsetex",
+            (FieldAction::Set { .. }, Fate::Expires(_)) => "hset hexpire",
             (FieldAction::Set { .. }, _) => "hset",
             (_, Fate::Expires(_)) => "hexpire",
             (_, Fate::Persists | Fate::Unchanged) => "hpersist",

@@ -4,7 +4,9 @@ use super::del::Exists;
 use crate::commands::collections::*;
 use crate::commands::prelude::*;
 use crate::commands::strings::{Set, When, any_value};
+use crate::types::KeyType;
 use crate::types::dump::{Dumped, pack, unpack};
+use crate::values::ObjectType;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -20,7 +22,7 @@ pub(super) const ROWS: &[Row] = &[
 
 fn dump(args: Args<'_>) -> Parsed<'_> {
     formatted(Query::from(Dump).at(args.at(1), Kind::Hash), |outcome| match outcome {
-        Outcome::Value(value) | Outcome::Collection(value) => Reply::Bulk(pack(&value)),
+        Outcome::Value(value) | Outcome::Object(value) => Reply::Bulk(pack(&value)),
         outcome => Reply::of(outcome),
     })
 }
@@ -86,7 +88,7 @@ fn restore(args: Args<'_>) -> Parsed<'_> {
     let when = if replace { When::Always } else { When::Absent };
     match value {
         Dumped::Text(value) => formatted(Set { key, value, when, get: false, expiry }, unless_busy),
-        Dumped::Collection(kind, value) => {
+        Dumped::Object(kind, value) => {
             formatted(Restore { key, kind, value, replace, expiry }, unless_busy)
         }
     }
@@ -112,12 +114,12 @@ fn unless_busy(outcome: Outcome) -> Reply {
     if outcome == Outcome::Nil { Reply::error(BUSYKEY) } else { Reply::of(outcome) }
 }
 
-/// RESTORE of a collection → `Done`, or `Nil` if the key exists and may not be replaced.
+/// RESTORE of an object → `Done`, or `Nil` if the key exists and may not be replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restore<'a> {
     pub key: &'a [u8],
-    pub kind: Kind,
-    /// The encoded collection.
+    pub kind: ObjectType,
+    /// The encoded object.
     pub value: &'a [u8],
     pub replace: bool,
     pub expiry: Expiry,
@@ -131,7 +133,7 @@ opcodes!(Restore<'a> = RESTORE);
 /// The bits of the flags: type 0 to 1 and from 5 on, `replace` 2, expiry 3 to 4.
 impl<'a> BorrowedForm<'a> for Restore<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
-        let (kind, (expiry, millis)) = (self.kind as u8, self.expiry.split());
+        let (kind, (expiry, millis)) = (self.kind.tag(), self.expiry.split());
         let flags = kind & 3 | u8::from(self.replace) << 2 | expiry << 3 | kind >> 2 << 5;
         ((RESTORE, [self.key, self.value]), flags).encode(out);
         millis.iter().for_each(|millis| millis.encode(out));
@@ -139,7 +141,7 @@ impl<'a> BorrowedForm<'a> for Restore<'a> {
 
     fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
         let ((_tag, [key, value]), flags) = <((u8, [_; 2]), u8)>::decode(reader)?;
-        let kind = Kind::decode(&mut Reader::new(&[flags & 3 | flags >> 5 << 2]))?;
+        let kind = ObjectType::of_tag(flags & 3 | flags >> 5 << 2).ok_or(Malformed("type"))?;
         let expiry = Expiry::join(flags >> 3, reader)?;
         Ok(Restore { key, kind, value, replace: flags & 4 != 0, expiry })
     }
@@ -147,16 +149,16 @@ impl<'a> BorrowedForm<'a> for Restore<'a> {
 
 impl<'a> Operation<'a> for Restore<'a> {
     fn properties(&self) -> Properties {
-        let is_new =
-            self.kind == Kind::Stream || Collection::has_deadlines_in(self.kind, self.value);
-        Properties::write(if is_new { Level::STREAMS } else { Level::COLLECTIONS }, GROWS)
+        let has_expiring_fields =
+            self.kind == Kind::Hash.into() && Collection::has_deadlines_in(Kind::Hash, self.value);
+        let level =
+            if has_expiring_fields { Level::STREAMS } else { KeyType::Object(self.kind).level() };
+        Properties::write(level, GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
         let len = self.value.len() as u64;
-        // The payload of a hash may be nearly all the sorted set of its expiries.
-        let heaviest = if self.kind == Kind::Hash { Kind::SortedSet } else { self.kind };
-        let size = Size { len, count: len / 2, weight: weight_bound(heaviest, len) };
+        let size = Size { len, count: len / 2, weight: self.kind.memory_bound(len) };
         estimate.may_replace(self.key, size)
     }
 
@@ -165,14 +167,13 @@ impl<'a> Operation<'a> for Restore<'a> {
         if !self.replace && held.is_some() {
             return Ok(Outcome::Nil);
         }
-        let decoded = Collection::decode_anew(self.kind, self.value);
-        let mut collection = decoded.map_err(|_| Failure::Malformed)?;
-        collection.remove_expired(keys.time_of_fields().0);
+        let restored = self.kind.restore(self.value, keys.time_of_fields().0);
+        let object = restored.map_err(|_| Failure::Malformed)?;
         let expiry = self.expiry.deadline(keys.now(), held.as_ref().and_then(Record::deadline));
         let record = if expiry.is_some_and(|expiry| expiry < keys.now()) {
             Record::new(keys.version(), self.key, None)
         } else {
-            Record::of_collection(keys.version(), self.key, collection, expiry)
+            Record::of_object(keys.version(), self.key, object, expiry)
         };
         keys.put(Event::Restore, record);
         Ok(Outcome::Done)

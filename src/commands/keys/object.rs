@@ -3,6 +3,7 @@
 use super::expire::Ttl;
 use crate::commands::prelude::*;
 use crate::commands::strings::Get;
+use crate::types::KeyType;
 
 const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not \
                             tracked. Please note that when switching between policies at runtime \
@@ -56,15 +57,14 @@ impl<'a> Operation<'a> for Type<'a> {
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
-        let name = |held: &Record| held.collection().map_or("string", |it| it.kind().name());
-        let name = keys.see(self.key, |held| held.map_or("none", name));
+        let name = keys.see(self.key, |held| held?.key_type()).map_or("none", KeyType::name);
         Ok(Outcome::Names(vec![name.as_bytes().into()]))
     }
 }
 
 fn object_encoding(args: Args<'_>) -> Parsed<'_> {
     formatted(Get { key: args.at(2) }, |outcome| match outcome {
-        Outcome::Value(value) | Outcome::Collection(value) => Reply::text(encoding(&value)),
+        Outcome::Value(value) | Outcome::Object(value) => Reply::text(encoding(&value)),
         outcome => Reply::of(outcome),
     })
 }
@@ -85,6 +85,8 @@ fn encoding(value: &Value) -> &'static str {
         };
     }
     match value.len() {
+        // Redis's modules do not name their encodings.
+        _ if value.object().is_some() => "raw",
         ..=20 if parse_integer(value).is_some() => "int",
         ..=44 => "embstr",
         _ => "raw",
@@ -119,7 +121,7 @@ fn memory_usage(args: Args<'_>) -> Parsed<'_> {
         return Err(syntax_error());
     }
     formatted(Get { key: args.at(2) }, |outcome| match outcome {
-        Outcome::Value(value) | Outcome::Collection(value) => {
+        Outcome::Value(value) | Outcome::Object(value) => {
             Reply::Integer(i64::try_from(value.record_bytes()).unwrap_or(i64::MAX))
         }
         outcome => Reply::of(outcome),

@@ -3,7 +3,7 @@
 
 use crate::commands::collections::{ScanOptions, cursor};
 use crate::commands::prelude::*;
-use crate::types::{Database, ValueType};
+use crate::types::{Database, KeyType};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -109,7 +109,7 @@ fn scan(args: Args<'_>) -> Parsed<'_> {
     let cursor = cursor(args.at(1))?;
     let ScanOptions { pattern, count, only, .. } =
         ScanOptions::read(args, 2, None).map_err(Reply::error)?;
-    let wanted = only.and_then(ValueType::named);
+    let wanted = only.and_then(KeyType::named);
     if only.is_some() && wanted.is_none() {
         // No value has another type.
         return Err(Reply::of(Outcome::Page(0, Vec::new())));
@@ -125,7 +125,7 @@ pub struct Scan<'a> {
     pub pattern: Option<&'a [u8]>,
     pub count: u64,
     /// The type of the keys that it returns.
-    pub only: Option<ValueType>,
+    pub only: Option<KeyType>,
 }
 
 /// The tags without and with a pattern. The third one and a type may stand before either.
@@ -148,7 +148,7 @@ impl<'a> BorrowedForm<'a> for Scan<'a> {
 
     fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
         let (only, tag) = match reader.u8("tag")? {
-            SCAN_TYPE => (Some(ValueType::decode(reader)?), reader.u8("tag")?),
+            SCAN_TYPE => (Some(KeyType::decode(reader)?), reader.u8("tag")?),
             tag => (None, tag),
         };
         let pattern = match tag {
@@ -163,11 +163,8 @@ impl<'a> BorrowedForm<'a> for Scan<'a> {
 
 impl<'a> Operation<'a> for Scan<'a> {
     fn properties(&self) -> Properties {
-        let level = match self.only {
-            None => Level::MEMBERS,
-            Some(ValueType::Collection(Kind::Stream)) => Level::STREAMS,
-            Some(_) => Level::COLLECTIONS,
-        };
+        // SCAN got its TYPE with the collections, also for strings.
+        let level = self.only.map_or(Level::MEMBERS, |only| only.level().max(Level::COLLECTIONS));
         Properties::read(level, LONG)
     }
 

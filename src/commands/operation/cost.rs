@@ -24,7 +24,7 @@ use std::ops::{Add, BitOr};
 
 use crate::commands::Command;
 use crate::types::{Database, Failure, Record};
-use crate::values::Kind;
+use crate::values::{Kind, Listed};
 
 /// The most work of a command or transaction that is proposed, in its
 /// [best case](Estimate::best_case). It takes some three seconds.
@@ -142,7 +142,7 @@ impl Add for Cost {
 /// The size of a value; all zero for a missing key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
-    /// The length of a string, or of the packed elements of a collection.
+    /// The length of a string, or of the packed elements of a collection; 0 for other types.
     pub len: u64,
     /// The number of elements; 0 for a string.
     pub count: u64,
@@ -155,8 +155,11 @@ impl Size {
     pub fn of(record: Option<&Record>) -> Size {
         let Some(record) = record else { return Size::default() };
         let weight = record.value_weight() as u64;
-        match record.collection() {
-            Some(held) => Size { len: held.len() as u64, count: held.count() as u64, weight },
+        match record.object() {
+            Some(held) => {
+                let len = held.collection().map_or(0, |held| held.len() as u64);
+                Size { len, count: held.count() as u64, weight }
+            }
             None => Size::of_string(weight),
         }
     }
@@ -169,7 +172,7 @@ impl Size {
     /// The size of `count` elements that have `len` bytes of contents together.
     pub fn of_elements(kind: Kind, count: u64, len: u64) -> Size {
         let len = len.saturating_add(count.saturating_mul(PACKING_BYTES));
-        Size::default() + Size { len, count, weight: weight_bound(kind, len) }
+        Size::default() + Size { len, count, weight: kind.weight_bound(len) }
     }
 
     /// The size of the elements with these lengths.
@@ -201,20 +204,10 @@ impl Add for Size {
     }
 }
 
-/// An upper bound of [`CollectionRef::weight`](crate::values::CollectionRef::weight) for elements
-/// of this packed length.
-pub fn weight_bound(kind: Kind, len: u64) -> u64 {
-    match kind {
-        Kind::List | Kind::Stream => len,
-        Kind::Hash | Kind::Set => len.saturating_add(len.div_ceil(2)),
-        Kind::SortedSet => len.saturating_mul(3),
-    }
-}
-
 /// The memory for one element of this length while a new collection is gathered and built.
 pub fn element_bytes(kind: Kind, len: usize) -> u64 {
     let packing = if kind == Kind::SortedSet { 10 } else { 1 };
-    weight_bound(kind, len as u64 + packing) + SCRATCH_BYTES
+    kind.weight_bound(len as u64 + packing) + SCRATCH_BYTES
 }
 
 /// The memory of a record without its value, with an expiry.
@@ -306,6 +299,15 @@ impl<'a, S: Sizes> Estimate<'a, S> {
         self.written.get(key).copied().unwrap_or_else(|| self.stored.size(key))
     }
 
+    /// A figure of the value at a key, 0 if it has none of this type. `None` if the value is
+    /// unknown: an earlier command has written it, or another group has it.
+    pub fn measure<T: Listed>(&self, key: &[u8], figure: impl Fn(&T) -> u64) -> Option<u64> {
+        if self.written.contains_key(key) {
+            return None;
+        }
+        self.stored.measure(key, &|record| record.object().and_then(T::of).map_or(0, &figure))
+    }
+
     /// Work that a command does only in the worst case.
     pub fn at_worst(&self, work: u64) -> u64 {
         if self.is_best_case { 0 } else { work }
@@ -337,6 +339,12 @@ impl<'a, S: Sizes> Estimate<'a, S> {
         Cost::of_growth(size.weight.saturating_add(record_bytes(key)))
     }
 
+    /// Notes that a value may be created or may grow, by this much.
+    pub fn grow(&mut self, key: &'a [u8], added: Size) -> Cost {
+        self.written.insert(key, self.size(key) + added);
+        Cost::of_growth(added.weight.saturating_add(record_bytes(key)))
+    }
+
     /// Notes that a string may grow to `len` bytes.
     pub fn lengthen(&mut self, key: &'a [u8], len: u64) -> Cost {
         let before = self.size(key);
@@ -352,7 +360,7 @@ impl<'a, S: Sizes> Estimate<'a, S> {
         let before = self.size(key);
         // One more element may make a small collection a large one, which weighs more.
         let small_len = if before.len <= SMALL_LEN_MAX { before.len } else { 0 };
-        let converted = weight_bound(kind, small_len).saturating_sub(before.weight);
+        let converted = kind.weight_bound(small_len).saturating_sub(before.weight);
         // The same holds for the sorted set that has the expiries of a hash's fields.
         let expiries =
             if kind == Kind::Hash { before.weight.saturating_sub(before.len) } else { 0 };

@@ -25,8 +25,11 @@ pub enum Event {
     Expire,
     /// It lost its deadline.
     Persist,
-    /// A collection was changed; in Redis's words.
+    /// A collection was changed. Its family names the event in Redis's words: two events with a
+    /// blank between them, and one that only CHANGES has in parentheses.
     Collection(Kind, &'static str),
+    /// A [`ValueType`](crate::values::ValueType) was changed. Its family names the event.
+    Module(&'static str),
     /// RESTORE.
     Restore,
     /// It has become another key.
@@ -59,6 +62,54 @@ pub enum Event {
 }
 
 impl Event {
+    /// Its keyspace notifications in Redis's order: the letter of the class, and the name.
+    pub fn notifications(self) -> impl Iterator<Item = (u8, &'static str)> {
+        let (class, names) = self.class_and_names();
+        let own = names.split(' ').filter(|name| !name.starts_with('('));
+        let expire = (self == Event::SetWithDeadline).then_some((b'g', "expire"));
+        own.map(move |name| (class, name)).chain(expire)
+    }
+
+    /// Its name in CHANGES.
+    pub fn name(self) -> &'static str {
+        let (_, names) = self.class_and_names();
+        names.split(' ').next().unwrap_or(names).trim_matches(['(', ')'])
+    }
+
+    fn class_and_names(self) -> (u8, &'static str) {
+        match self {
+            Event::Set | Event::SetWithDeadline => (b'$', "set"),
+            Event::Append => (b'$', "append"),
+            Event::Increment => (b'$', "incrby"),
+            Event::IncrementFloat => (b'$', "incrbyfloat"),
+            Event::SetRange => (b'$', "setrange"),
+            Event::SetBit => (b'$', "setbit"),
+            Event::AddDistinct => (b'$', "pfadd"),
+            Event::Collection(Kind::List, names) => (b'l', names),
+            Event::Collection(Kind::Hash, names) => (b'h', names),
+            Event::Collection(Kind::Set, names) => (b's', names),
+            Event::Collection(Kind::SortedSet, names) => (b'z', names),
+            Event::Collection(Kind::Stream, names) => (b't', names),
+            Event::Module(names) => (b'd', names),
+            Event::Restore => (b'g', "restore"),
+            Event::Expire => (b'g', "expire"),
+            Event::Persist => (b'g', "persist"),
+            Event::RenameFrom => (b'g', "rename_from"),
+            Event::RenameTo => (b'g', "rename_to"),
+            Event::CopyTo => (b'g', "copy_to"),
+            Event::MoveFrom => (b'g', "move_from"),
+            Event::MoveTo => (b'g', "move_to"),
+            Event::Delete => (b'g', "del"),
+            Event::Expired => (b'x', "expired"),
+            // Redis sends no notification for SWAPDB, FLUSHALL, FLUSHDB and moves of slots.
+            Event::SwapFrom => (b'g', "(del)"),
+            Event::SwapTo => (b'g', "(restore)"),
+            Event::Clear | Event::ClearDatabase => (b'g', "(flushall)"),
+            Event::SlotsOut => (b'g', "(slots_out)"),
+            Event::SlotsIn => (b'g', "(slots_in)"),
+        }
+    }
+
     /// True if it has deleted all keys of a database, or of all databases.
     pub fn clears(self) -> bool {
         matches!(self, Event::Clear | Event::ClearDatabase)

@@ -3,9 +3,10 @@
 
 use super::cost::{ELEMENT_WORK, Headroom};
 use super::event::Event;
+use super::modify::{Held, Propagation, typed};
 use crate::commands::{Command, Edit};
 use crate::types::{Awaited, Database, Failure, Outcome, Record, UnixTime, Version};
-use crate::values::Collection;
+use crate::values::{Collection, Listed};
 
 /// Finds the record of a key that exists, unless the given field of it has expired. An error ends
 /// the command.
@@ -60,6 +61,18 @@ pub trait Records {
         found
     }
 
+    /// Calls `read` with the value of a key, which must have this type. Writers wait meanwhile,
+    /// unless the work `is_bulk`.
+    fn read_value<T: Listed>(
+        &self,
+        key: &[u8],
+        is_bulk: bool,
+        read: impl FnOnce(Option<&T>) -> Outcome,
+    ) -> Result<Outcome, Failure> {
+        let read = |held: Option<&Record>| typed(held).map(read);
+        if is_bulk { read(self.find(key).as_ref()) } else { self.see(key, read) }
+    }
+
     /// The record of a key that exists, which must hold a string.
     fn find_string(&self, key: &[u8]) -> Result<Option<Record>, Failure> {
         match self.find(key) {
@@ -86,6 +99,18 @@ pub trait Keyspace: Records {
     /// Changes one collection, in place if it is large. A missing key is an empty collection, and
     /// an empty collection is deleted.
     fn edit(&mut self, key: &[u8], edit: &Edit<'_>) -> Result<Outcome, Failure>;
+
+    /// Changes or creates the value of a key, which must have this type and keeps its expiry. A
+    /// failure must leave the value unchanged.
+    ///
+    /// The value is changed in place while readers of its slot wait. If the work `is_bulk`, or if a
+    /// snapshot, a reader or a transaction needs the old version, a clone is changed instead.
+    fn modify<T: Listed>(
+        &mut self,
+        key: &[u8],
+        is_bulk: bool,
+        change: impl FnOnce(Held<'_, T>, &mut Propagation<'_>) -> Result<Outcome, Failure>,
+    ) -> Result<Outcome, Failure>;
 
     /// Prepares the record of a string for a change: in a transaction, the new version of a long
     /// string shares its unchanged bytes with the old one.

@@ -6,18 +6,21 @@
 //! | `encoding` | their bytes, and the enums that hold them |
 //! | `event` | what a write does to a key |
 //! | `keyspace` | the records that they read and write |
+//! | `modify` | a change of a value that is a `ValueType` |
 //! | `named_keys` | their keys |
 
 mod cost;
 mod encoding;
 mod event;
 mod keyspace;
+mod modify;
 mod named_keys;
 
 pub use cost::*;
 pub use encoding::*;
 pub use event::Event;
 pub use keyspace::*;
+pub use modify::*;
 pub use named_keys::*;
 
 use crate::commands::table::Reply;

@@ -125,7 +125,8 @@ pub struct Editor<'e> {
     pub context: EditContext<'e>,
     /// The time of the change, in milliseconds.
     pub now: u64,
-    /// Redis's keyspace event; `None` while the stream is unchanged.
+    /// Its [`Event::Collection`]; `None` while the stream is unchanged. Redis announces no
+    /// deliveries, so only CHANGES has them.
     pub event: Option<&'static str>,
     /// What is left of [`REPLY_BUDGET`].
     pub budget: u64,

@@ -137,7 +137,7 @@ impl Editor<'_> {
     pub fn acknowledge(&mut self, group: &[u8], id: StreamId) -> bool {
         let was_pending = self.stream.remove_pending(group, id);
         if was_pending {
-            self.event = self.event.or(Some("xack"));
+            self.event = self.event.or(Some("(xack)"));
             self.propagate(|| Step::RemovePending { group, id });
         }
         was_pending

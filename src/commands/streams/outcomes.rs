@@ -52,7 +52,7 @@ pub fn entry<'f>(id: StreamId, fields: Option<impl Iterator<Item = [&'f [u8]; 2]
 /// Up to `count` of the entries in these rows, which the outcome shares with the record.
 pub fn shared(record: &Record, rows: Range<usize>, count: u64, is_reversed: bool) -> Outcome {
     let start = if is_reversed { rows.end } else { rows.start };
-    let (of, count) = (record.share_collection(), rows.len().min(saturated(count)));
+    let (of, count) = (record.share_object(), rows.len().min(saturated(count)));
     Outcome::Elements(Elements { of, start, count, is_reversed, shown: Shown::Entries })
 }
 

@@ -128,7 +128,7 @@ impl<'a> ChangesStream<'a> for XAdd<'a> {
         {
             head.duplicates = head.duplicates.saturating_add(1);
             editor.stream.set_head(head);
-            editor.event = Some("xadd-duplicate");
+            editor.event = Some("(xadd-duplicate)");
             return Ok(id_string(known));
         }
         let id = new_id(id, head.last, editor.now)?;
@@ -145,7 +145,7 @@ impl<'a> ChangesStream<'a> for XAdd<'a> {
         editor.event = Some("xadd");
         editor.propagate(|| Step::Add { id, words: words.clone() });
         if let Some(trim) = trim {
-            editor.trim(trim, "xadd-xtrim");
+            editor.trim(trim, "xadd xtrim");
         }
         Ok(id_string(id))
     }

@@ -83,7 +83,7 @@ impl<'a> ChangesStream<'a> for XAutoClaim<'a> {
                 break;
             }
         }
-        editor.touch_consumer(self.claim.by, !claimed.is_empty(), "xautoclaim");
+        editor.touch_consumer(self.claim.by, !claimed.is_empty(), "(xautoclaim)");
         let next = id_string(ids.next().unwrap_or_default());
         Ok(Outcome::All(vec![next, Outcome::All(claimed), Outcome::All(deleted)]))
     }

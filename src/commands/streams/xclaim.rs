@@ -100,7 +100,7 @@ impl<'a> ChangesStream<'a> for XClaim<'a> {
         let place = editor.group(group, "")?;
         if self.last > place.last {
             let place = Group { last: self.last, ..place };
-            editor.take("xclaim", Step::SetGroup { group, place, is_new: false });
+            editor.take("(xclaim)", Step::SetGroup { group, place, is_new: false });
         }
         let mut claimed = Vec::new();
         for &id in &self.ids {
@@ -110,7 +110,7 @@ impl<'a> ChangesStream<'a> for XClaim<'a> {
                 claimed.extend(self.claim.claim_one(editor, id, self.force));
             }
         }
-        editor.touch_consumer(self.claim.by, !claimed.is_empty(), "xclaim");
+        editor.touch_consumer(self.claim.by, !claimed.is_empty(), "(xclaim)");
         Ok(Outcome::All(claimed))
     }
 }

@@ -90,7 +90,7 @@ impl<'a> ChangesStream<'a> for XNack<'a> {
             };
             // At time 0 it has been idle long enough for any claim.
             editor.set_pending(self.group, id, Pending { owner: None, time: 0, count });
-            editor.event = Some("xnack");
+            editor.event = Some("(xnack)");
             released += 1;
         }
         Ok(Outcome::Integer(released))

@@ -42,7 +42,7 @@ impl<'a> ChangesStream<'a> for XReadGroup<'a> {
         };
         editor.visited += entries.len().saturating_sub(1);
         let has_got = needs_ack && after.is_none() && !entries.is_empty();
-        editor.touch_consumer(to, has_got, "xreadgroup");
+        editor.touch_consumer(to, has_got, "(xreadgroup)");
         Ok(if after.is_none() && entries.is_empty() { Outcome::Nil } else { Outcome::All(entries) })
     }
 }

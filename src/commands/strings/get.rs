@@ -69,7 +69,7 @@ impl<'a> Operation<'a> for Get<'a> {
 pub fn any_value(held: Option<&Record>) -> Outcome {
     let Some(held) = held else { return Outcome::Nil };
     let string = held.share_value().map(Outcome::Value);
-    string.or_else(|| held.share_collection().map(Outcome::Collection)).unwrap_or(Outcome::Nil)
+    string.or_else(|| held.share_object().map(Outcome::Object)).unwrap_or(Outcome::Nil)
 }
 
 /// A share of a key's value, which must be a string.

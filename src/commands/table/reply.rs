@@ -25,6 +25,7 @@ use crate::values::Score;
 /// | `Set` | `*2` … | `~2` … | `VALUES: a b` |
 /// | `Map` | `*4` … | `%2` … | `VALUES: k=v k=v` |
 /// | `Keyed` | `*2` `*2` … | `%2` … | `VALUES: [k v] [k v]` |
+/// | `ByProtocol` | the first | the second | the first |
 /// | `Elements` | as [`Shown`](crate::types::Shown) says | the same | `VALUES: a b` |
 /// | `Push` | `*3` … | `>3` … | `MESSAGE: a b`, the label is the first item |
 /// | `Several` | one reply after the other | the same | one line for each |
@@ -69,6 +70,8 @@ pub enum Reply {
     Map(Vec<(Reply, Reply)>),
     /// Keys and values in turn, which RESP2 shows as a list of pairs: the streams of XREAD.
     Keyed(Vec<Reply>),
+    /// The replies for RESP2 and for RESP3, where no other shape has both.
+    ByProtocol(Box<[Reply; 2]>),
     /// Text of several lines for people to read, such as INFO's.
     Verbatim(String),
     /// A message, which no request has asked for. Its first item is its kind.

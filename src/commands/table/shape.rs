@@ -106,7 +106,7 @@ impl Reply {
             Outcome::Nil => Reply::Null,
             Outcome::Integer(number) => Reply::Integer(number),
             Outcome::Value(value) => Reply::Bulk(value),
-            Outcome::Collection(_) => Reply::of_failure(Failure::WrongType),
+            Outcome::Object(_) => Reply::of_failure(Failure::WrongType),
             Outcome::Elements(elements) => Reply::Elements(elements),
             Outcome::Score(score) => Reply::Double(score),
             Outcome::Values(values) => {
@@ -148,8 +148,8 @@ fn kind(outcome: &Outcome) -> Option<Reply> {
     Some(match outcome {
         Outcome::Nil => Reply::Simple("none"),
         Outcome::Value(_) => Reply::Simple("string"),
-        Outcome::Collection(value) => {
-            Reply::Simple(value.collection().map_or("none", |held| held.kind().name()))
+        Outcome::Object(value) => {
+            Reply::Simple(value.object().map_or("none", |held| held.object_type().name()))
         }
         Outcome::Names(names) => {
             Reply::Status(names.iter().map(|name| String::from_utf8_lossy(name)).collect())
@@ -167,7 +167,7 @@ fn weight(outcome: &Outcome) -> usize {
         }
         Outcome::Value(value) => value.len(),
         // They are written from the store's own memory.
-        Outcome::Collection(_) | Outcome::Elements(_) | Outcome::Score(_) => 0,
+        Outcome::Object(_) | Outcome::Elements(_) | Outcome::Score(_) => 0,
         Outcome::All(outcomes) => outcomes.iter().map(weight).sum(),
         Outcome::Done
         | Outcome::Nil

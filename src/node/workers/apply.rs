@@ -252,7 +252,7 @@ impl Applier<'_> {
                 } else {
                     let old = feed.add(entry.index, self.writer.changes());
                     drop(feed);
-                    if old.iter().any(Change::has_collection) {
+                    if old.iter().any(Change::has_object) {
                         let _ = self.snapshot_work.send(SnapshotWork::Discard(Box::new(old)));
                     }
                 }

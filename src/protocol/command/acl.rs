@@ -10,7 +10,7 @@ use crate::commands::table::{
     Args, Reply, excerpt, level_is_unknown, not_an_integer, syntax_error,
 };
 use crate::commands::{ChangeUser, Command};
-use crate::protocol::command::catalog::{self, CATEGORIES, is_in};
+use crate::protocol::command::catalog::{self, all_categories, is_in};
 use crate::protocol::command::connection::{ask, now};
 use crate::protocol::command::question::Question;
 use crate::protocol::command::rights::check;
@@ -38,10 +38,11 @@ pub fn whoami(_: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
 /// `ACL CAT [category]`
 pub fn cat(args: Args<'_>, _: &mut ConnState, table: Table) -> Handled {
     let Some(wanted) = args.rest(2).next() else {
-        return now(Reply::Array(CATEGORIES.iter().map(|name| Reply::text(&name[1..])).collect()));
+        let names = all_categories(table).into_iter().map(|name| Reply::text(&name[1..]));
+        return now(Reply::Array(names.collect()));
     };
     let category = format!("@{}", excerpt(wanted).to_ascii_lowercase());
-    if args.count() > 3 || !CATEGORIES.contains(&&*category) {
+    if args.count() > 3 || !all_categories(table).contains(&&*category) {
         return Err(Reply::error(format!("ERR Unknown category '{}'", excerpt(wanted))));
     }
     // The name of a family alone is not a command.
@@ -217,7 +218,7 @@ fn names_are_known(rule: &[u8], table: Table) -> bool {
         [b'(', inner @ .., b')'] => split_rules(inner).all(|rule| names_are_known(rule, table)),
         [b'+' | b'-', b'@', ..] => {
             let category = rule[1..].to_ascii_lowercase();
-            category == b"@all" || CATEGORIES.iter().any(|known| known.as_bytes() == category)
+            category == b"@all" || all_categories(table).iter().any(|it| it.as_bytes() == category)
         }
         [b'+' | b'-', name @ ..] => catalog::lookup(table, name).is_some(),
         _ => true,

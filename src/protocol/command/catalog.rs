@@ -3,6 +3,8 @@
 //! Every handler gets the table as an argument. So the table names its handlers, and they do not
 //! import the table.
 
+use std::collections::BTreeSet;
+
 use crate::commands::table::{Args, Begin, FindKeys, KeySpec, Reply, Usage, syntax_error};
 use crate::protocol::command::spec::CommandSpec;
 use crate::protocol::command::syntax::arguments;
@@ -161,9 +163,9 @@ fn description(spec: &'static CommandSpec) -> Reply {
     ])
 }
 
-/// The access categories in Redis's names and order.
+/// The access categories of Redis's core, in its order. A row may name others.
 #[rustfmt::skip]
-pub const CATEGORIES: [&str; 21] = [
+const CORE_CATEGORIES: [&str; 21] = [
     "@keyspace", "@read", "@write", "@set", "@sortedset", "@list", "@hash", "@string", "@bitmap",
     "@hyperloglog", "@geo", "@stream", "@pubsub", "@admin", "@fast", "@slow", "@blocking",
     "@dangerous", "@connection", "@transaction", "@scripting",
@@ -204,8 +206,20 @@ fn own_categories(spec: &CommandSpec) -> &'static str {
     })
 }
 
+/// The categories in a command's row that only its family has.
+fn family_categories(spec: &CommandSpec) -> impl Iterator<Item = &'static str> + use<> {
+    own_categories(spec).split_ascii_whitespace().filter(|own| !CORE_CATEGORIES.contains(own))
+}
+
 fn categories(spec: &CommandSpec) -> Vec<&'static str> {
-    CATEGORIES.into_iter().filter(|category| is_in(spec, category)).collect()
+    let core = CORE_CATEGORIES.into_iter().filter(|category| is_in(spec, category));
+    core.chain(family_categories(spec)).collect()
+}
+
+/// All access categories.
+pub fn all_categories(table: Table) -> Vec<&'static str> {
+    let of_families: BTreeSet<_> = all(table).flat_map(family_categories).collect();
+    CORE_CATEGORIES.into_iter().chain(of_families).collect()
 }
 
 /// First key, last key and step, for clients that know no key specifications. As in Redis

@@ -214,6 +214,7 @@ pub fn write(out: &mut Vec<u8>, shape: ReplyShape, reply: &Reply) {
             put_list(out, "VALUES:", pairs.iter().map(|(name, value)| ListItem::Pair(name, value)));
         }
         (_, Reply::Keyed(items)) => return write(out, shape, &Reply::pairs(items)),
+        (_, Reply::ByProtocol(both)) => return write(out, shape, &both[0]),
         (_, Reply::Elements(_)) => {
             out.extend_from_slice(b"VALUES: ");
             put_value(out, reply);
@@ -310,6 +311,7 @@ pub fn put_value(out: &mut Vec<u8>, item: &Reply) {
             put_nested(out, *b"{}", pairs);
         }
         Reply::Keyed(items) => put_value(out, &Reply::pairs(items)),
+        Reply::ByProtocol(both) => put_value(out, &both[0]),
         Reply::Bulk(bytes) => put_quoted(out, bytes),
         Reply::Text(text) => put_quoted(out, text.as_bytes()),
         Reply::Verbatim(text)

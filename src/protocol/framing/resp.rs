@@ -400,6 +400,7 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
             items.iter().for_each(|item| write(out, item, resp3));
         }
         Reply::Keyed(items) => write(out, &Reply::pairs(items), resp3),
+        Reply::ByProtocol(both) => write(out, &both[usize::from(resp3)], resp3),
         Reply::Map(pairs) => {
             if resp3 {
                 put_header(out, b'%', pairs.len());

@@ -386,7 +386,7 @@ impl Session {
         let outcomes = self.unreplied.as_ref().map_or(&[][..], |held| held.outcomes.as_slice());
         for outcome in outcomes {
             match outcome {
-                Outcome::Value(value) | Outcome::Collection(value) => visit(value),
+                Outcome::Value(value) | Outcome::Object(value) => visit(value),
                 Outcome::Elements(elements) => elements.of.iter().for_each(&mut visit),
                 Outcome::Values(values) => values.iter().flatten().for_each(&mut visit),
                 _ => {}

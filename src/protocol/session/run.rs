@@ -15,7 +15,7 @@ use crate::protocol::command::Step;
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::framing::input::KEEP_BYTES;
 use crate::protocol::scripting::job::Sight;
-use crate::types::{Consistency, Database, Key, Outcome, UnixTime, ValueType, Write};
+use crate::types::{Consistency, Database, Key, KeyType, Outcome, UnixTime, Write};
 
 /// The most scripts of one run. They wait for each other, and after a conflict all run again.
 const STEPS_MAX: usize = 256;
@@ -126,7 +126,7 @@ enum UnloggedRead {
     RandomKey,
     Keys { pattern: Vec<u8> },
     Range { encoded: Vec<u8> },
-    Scan { cursor: u64, pattern: Option<Vec<u8>>, count: u64, only: Option<ValueType> },
+    Scan { cursor: u64, pattern: Option<Vec<u8>>, count: u64, only: Option<KeyType> },
 }
 
 impl UnloggedRead {

@@ -7,11 +7,11 @@
 use std::borrow::Cow;
 
 use crate::codec::{BorrowedForm, Reader};
-use crate::commands::{Edit, Event, Words};
+use crate::commands::{Edit, Event, Propagation};
 use crate::protocol::Reply;
 use crate::store::Change;
 use crate::types::{Database, Key, SharedBytes};
-use crate::values::CollectionRef;
+use crate::values::{CommandWords, ObjectRef};
 
 /// A part of a reply ends behind the command or the entry that brings it to this many bytes.
 pub const PART_BYTES: usize = 1 << 20;
@@ -43,7 +43,7 @@ impl Commands {
         let key = &Database::client_key(change.key.clone());
         let from = usize::try_from(at).unwrap_or(usize::MAX);
         if let Some(edits) = &change.edits {
-            return self.edit(key, edits, from);
+            return self.edit(change.event, key, edits, from);
         }
         let deadline =
             change.deadline.map(|deadline| Cow::from(deadline.0.to_string().into_bytes()));
@@ -56,8 +56,8 @@ impl Commands {
             (Event::SlotsOut | Event::SlotsIn, _) => None,
             (Event::Persist, _) => self.add("PERSIST", key, []),
             (Event::Expire, _) => None,
-            (_, Some(value)) => match value.collection() {
-                Some(collection) => self.build(key, collection, from),
+            (_, Some(value)) => match value.object() {
+                Some(object) => self.build(key, object, from),
                 None if value.len() <= PART_BYTES => {
                     let expiry = deadline.into_iter().flat_map(|at| [b"PXAT"[..].into(), at]);
                     return self.add(
@@ -96,7 +96,7 @@ impl Commands {
     }
 
     /// Adds one command.
-    fn push(&mut self, Words(words): Words<'_>) {
+    fn push(&mut self, words: CommandWords<'_>) {
         self.bytes += words.iter().map(|word| word.len() + WORD_BYTES).sum::<usize>();
         self.list.push(Reply::Array(words.iter().map(|word| Reply::bulk(word)).collect()));
     }
@@ -111,47 +111,29 @@ impl Commands {
         (end < value.len()).then_some(end as u64)
     }
 
-    /// A collection: the first part removes what there was.
-    fn build(&mut self, key: &Key, collection: CollectionRef<'_>, from: usize) -> Option<u64> {
+    /// An object: the first part removes what there was.
+    fn build(&mut self, key: &Key, object: ObjectRef<'_>, from: usize) -> Option<u64> {
         if from == 0 {
             self.add("DEL", key, []);
         }
-        if let Some(stream) = collection.stream() {
-            for (next, step) in (from..).zip(stream.steps(from)) {
-                if self.is_full() && next > from {
-                    return Some(next as u64);
-                }
-                self.push(Words(step.command(key)));
-            }
-            return None;
-        }
-        let (arguments, end) = collection.arguments(from, PART_BYTES);
-        if !arguments.is_empty() {
-            self.add(collection.kind().adding_command(), key, arguments);
-        }
-        if end < collection.count() {
-            return Some(end as u64);
-        }
-        // The deadlines of fields follow the entries, and their places count on.
-        let mut next = end.max(from);
-        while let Some((words, count)) =
-            collection.expiring_arguments(next - collection.count(), PART_BYTES)
-        {
-            if self.is_full() && next > from {
-                return Some(next as u64);
-            }
-            self.add("HPEXPIREAT", key, words);
-            next += count;
-        }
-        None
+        let next = object.rewrite(key, from, &mut |command| {
+            self.push(command);
+            !self.is_full()
+        });
+        next.map(|next| next as u64)
     }
 
     /// Changes of elements, from a byte of their form on.
-    fn edit(&mut self, key: &Key, edits: &SharedBytes, from: usize) -> Option<u64> {
+    fn edit(&mut self, event: Event, key: &Key, edits: &SharedBytes, from: usize) -> Option<u64> {
         let mut reader = Reader::new(edits.get(from..).unwrap_or_default());
         while !reader.is_empty() {
             // Only a position that no node has returned can lie within an edit.
-            self.push(Edit::decode(&mut reader).ok()?.rewrite(key)?);
+            self.push(match event {
+                Event::Module(_) => {
+                    Propagation::read(&mut reader, key)?.into_iter().map(Cow::from).collect()
+                }
+                _ => Edit::decode(&mut reader).ok()?.rewrite(key)?.0,
+            });
             if self.is_full() && !reader.is_empty() {
                 return Some((edits.len() - reader.rest().len()) as u64);
             }

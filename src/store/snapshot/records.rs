@@ -39,7 +39,7 @@ pub(super) fn by_key(slot: &Map) -> impl Iterator<Item = &Record> {
     records.into_iter().map(|(_, record)| record)
 }
 
-/// The length of all parts of a long collection but the last.
+/// The length of all parts of a long object but the last.
 const PART_LEN: usize = SECTION_LEN / 2;
 
 /// Stands in the kind of a record that goes on in the next one.
@@ -55,15 +55,15 @@ pub(super) fn put(
     if !content.is_empty() && content.len() + len > SECTION_LEN {
         close(content)?;
     }
-    let Some(collection) = record.collection().filter(|_| len > SECTION_LEN) else {
+    let Some(object) = record.object().filter(|_| len > SECTION_LEN) else {
         put_head(record, 0, content);
         record.encode_value(content);
         return Ok(());
     };
-    // In parts: a collection may be longer than any buffer. All are equally long, wherever its
+    // In parts: an object may be longer than any buffer. All are equally long, wherever its
     // pages end.
     let (mut part, mut written) = (Vec::with_capacity(PART_LEN), Ok(()));
-    collection.encode(&mut |mut piece| {
+    object.encode(&mut |mut piece| {
         while !piece.is_empty() && written.is_ok() {
             if part.len() == PART_LEN {
                 put_head(record, MORE, content);
@@ -89,7 +89,7 @@ fn put_head(record: &Record, more: u8, out: &mut Vec<u8>) {
     out.put_u64_le(record.version().0);
 }
 
-/// The parts of a collection that have come.
+/// The parts of an object that have come.
 #[derive(Default)]
 struct Parts {
     /// Key, kind and version, which all parts repeat.

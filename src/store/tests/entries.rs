@@ -5,7 +5,7 @@ use crate::codec::Malformed;
 use crate::commands::*;
 use crate::store::slot::{SLOTS, slot_of};
 use crate::store::{ApplyError, Stats};
-use crate::types::ValueType;
+use crate::types::KeyType;
 use crate::values::Kind;
 
 #[test]
@@ -44,9 +44,9 @@ fn a_scan_finds_the_keys_of_one_type() {
     let add = Edit::SAdd(SAdd { members: vec![b"m"] });
     apply(&mut writer, Command::EditCollection(EditCollection { key: b"set", edit: add }));
     for (only, found) in [
-        (ValueType::Text, &["text"][..]),
-        (ValueType::Collection(Kind::Set), &["set"]),
-        (ValueType::Collection(Kind::List), &[]),
+        (KeyType::String, &["text"][..]),
+        (KeyType::Object(Kind::Set.into()), &["set"]),
+        (KeyType::Object(Kind::List.into()), &[]),
     ] {
         let scan = Command::Scan(Scan { cursor: 0, pattern: None, count: 100, only: Some(only) });
         let names = found.iter().map(|name| name.as_bytes().into()).collect();

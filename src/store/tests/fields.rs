@@ -171,7 +171,7 @@ fn only_a_hash_with_deadlines_has_a_new_form_and_needs_the_new_level() {
     assert_eq!(timed, b"\x02\x05\0\0\0\0\0\0\0\0\x01a\x01\x0a\x01a\x011");
     assert_ne!(hash.as_ref().digest(), digest);
     let level = |value| {
-        let (kind, expiry) = (Kind::Hash, Expiry::Never);
+        let (kind, expiry) = (Kind::Hash.into(), Expiry::Never);
         Command::Restore(Restore { key: b"h", kind, value, replace: false, expiry }).level()
     };
     assert_eq!([level(&plain), level(&timed)], [Level::COLLECTIONS, Level::STREAMS]);

@@ -131,7 +131,7 @@ fn compare(writer: &Writer, model: &Model, names: &[&[u8]], rng: &mut Rng) {
         let deadline = if let Outcome::Lifetime(it) = time { Some(it.deadline) } else { None };
         assert_eq!(deadline, model.get(*name).map(|held| held.1.map(UnixTime)));
     }
-    if let Outcome::Collection(dumped) = read(Query::Dump(Dump)) {
+    if let Outcome::Object(dumped) = read(Query::Dump(Dump)) {
         let mut bytes = Vec::new();
         dumped.collection().unwrap().encode(&mut |piece| bytes.extend_from_slice(piece));
         let hash = Collection::decode_anew(Kind::Hash, &bytes).unwrap();

@@ -82,7 +82,7 @@ impl Allowance {
 fn own_bytes(outcome: &Outcome) -> usize {
     let own = |value: &Value| if value.is_shared() { 0 } else { value.record_bytes() };
     match outcome {
-        Outcome::Value(value) | Outcome::Collection(value) => own(value),
+        Outcome::Value(value) | Outcome::Object(value) => own(value),
         Outcome::Elements(elements) => elements.of.as_ref().map_or(0, own),
         Outcome::Values(all) => {
             size_of_val(&all[..]) + all.iter().flatten().map(own).sum::<usize>()

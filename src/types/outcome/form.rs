@@ -3,7 +3,7 @@
 use super::{Elements, Failure, Lifetime, Outcome, Shown, Value};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
 use crate::types::{Publication, Record, Rejected, RuleError, Unknown, Unserved, Version};
-use crate::values::{Collection, Entry, Kind, Score, Shapes};
+use crate::values::{Collection, Entry, Kind, Object, ObjectType, Score, Shapes};
 
 /// The deepest nesting: a request, a transaction, and the seven levels of XINFO STREAM FULL.
 const DEPTH_MAX: usize = 10;
@@ -85,14 +85,14 @@ impl ByteForm for Elements {
         let shapes = (kind == Kind::Stream).then(|| Shapes::of(entries.iter().copied()));
         let start = shapes.map_or(0, |shapes| shapes.rows().len());
         let count = entries.len() - start;
-        let of = share(Collection::listed(kind, &mut entries.into_iter()));
+        let of = share(Object::Collection(Collection::listed(kind, &mut entries.into_iter())));
         Ok(Elements { of, start, count, ..Elements::none(shown) })
     }
 }
 
-/// A share of a collection; `None` if it is empty.
-fn share(collection: Collection) -> Option<Value> {
-    Record::of_collection(Version::default(), &[], collection, None).share_collection()
+/// A share of an object; `None` if it is an empty collection.
+fn share(object: Object) -> Option<Value> {
+    Record::of_object(Version::default(), &[], object, None).share_object()
 }
 
 impl ByteForm for Outcome {
@@ -106,9 +106,9 @@ impl ByteForm for Outcome {
             Outcome::Nil => out.push(1),
             Outcome::Integer(number) => tagged(out, 2, number),
             Outcome::Value(value) => tagged(out, 3, value),
-            Outcome::Collection(value) => {
-                let held = value.collection().expect("the outcome shares a collection");
-                tagged(out, 4, &(held.kind(), held.encoded_len() as u64));
+            Outcome::Object(value) => {
+                let held = value.object().expect("the outcome shares an object");
+                tagged(out, 4, &(held.object_type(), held.encoded_len() as u64));
                 held.encode(&mut |piece| out.extend_from_slice(piece));
             }
             Outcome::Elements(elements) => tagged(out, 5, elements),
@@ -141,10 +141,9 @@ fn take_nested(reader: &mut Reader<'_>, depth: usize) -> Result<Outcome, Malform
         2 => Outcome::Integer(ByteForm::take(reader)?),
         3 => Outcome::Value(ByteForm::take(reader)?),
         4 => {
-            let (kind, len): (Kind, u64) = ByteForm::take(reader)?;
-            let bytes = reader.take(usize::try_from(len).unwrap_or(usize::MAX), "collection")?;
-            let held = share(Collection::decode(kind, bytes)?);
-            Outcome::Collection(held.ok_or(Malformed("collection"))?)
+            let (of, len): (ObjectType, u64) = ByteForm::take(reader)?;
+            let bytes = reader.take(usize::try_from(len).unwrap_or(usize::MAX), "object")?;
+            Outcome::Object(share(of.decode(bytes)?).ok_or(Malformed("object"))?)
         }
         5 => Outcome::Elements(ByteForm::take(reader)?),
         6 => Outcome::Score(ByteForm::take(reader)?),
@@ -171,7 +170,7 @@ impl Outcome {
         let value = |value: &Value| 5 + value.len();
         let content = match self {
             Outcome::Value(text) | Outcome::Error(text) => value(text),
-            Outcome::Collection(held) => held.collection().map_or(0, |held| held.encoded_len()),
+            Outcome::Object(held) => held.object().map_or(0, |held| held.encoded_len()),
             Outcome::Elements(elements) => {
                 elements.entries().map(|entry| 8 + entry.first.len() + entry.second.len()).sum()
             }

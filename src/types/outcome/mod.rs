@@ -21,10 +21,8 @@ pub enum Outcome {
     Integer(i64),
     /// A value.
     Value(Value),
-    /// The collection of a key whose text was wanted: see [`SharedBytes::collection`].
-    ///
-    /// [`SharedBytes::collection`]: crate::types::SharedBytes::collection
-    Collection(Value),
+    /// The value of a key that holds no string: see [`Value::object`].
+    Object(Value),
     /// Entries of a collection.
     Elements(Elements),
     /// The score of a member.
@@ -105,7 +103,7 @@ pub enum Failure {
     /// A sum of scores that is no number: infinity less infinity.
     #[error("resulting score is not a number (NaN)")]
     NotANumber,
-    /// The bytes of a collection do not follow the format.
+    /// The bytes of an object do not follow the format.
     #[error("Bad data format")]
     Malformed,
     /// The sum leaves the range of 64 bits.

@@ -2,10 +2,15 @@
 
 use bytes::BufMut;
 
-use super::{DEADLINE_LEN, Form, Head, Record, Write, Writes};
+use super::{DEADLINE_LEN, Head, Record, Write, Writes};
 use crate::codec::{Malformed, Reader, put_bytes};
 use crate::types::{UnixTime, Version};
-use crate::values::{Collection, CollectionRef};
+use crate::values::ObjectType;
+
+/// The code of a tombstone, of a string, and of an object with the tag 0.
+const TOMBSTONE: u8 = 0;
+const STRING: u8 = 1;
+const FIRST_OBJECT: u8 = 3;
 
 impl Record {
     /// The smallest byte form, in bytes.
@@ -13,8 +18,8 @@ impl Record {
 
     /// The length of the byte form, in bytes.
     pub fn encoded_len(&self) -> usize {
-        let value_len = match self.collection() {
-            Some(collection) => 4 + collection.encoded_len(),
+        let value_len = match self.object() {
+            Some(object) => 4 + object.encoded_len(),
             None => self.content().map_or(0, |value| 4 + value.len()),
         };
         let deadline_len = self.deadline().map_or(0, |_| DEADLINE_LEN);
@@ -31,25 +36,26 @@ impl Record {
     }
 
     /// The code of the form: 0 for a tombstone, 1 for a text, 2 for a text with a deadline, then
-    /// the same for each type of collection.
+    /// the same for each type of object, in the order of their tags.
     pub fn code(&self) -> u8 {
-        let form = match self.head() {
-            Head::Flat { form, .. } => *form,
+        match self.head() {
+            Head::Flat { form, .. } => *form as u8,
             Head::Apart(apart) => {
-                Form::of(self.collection().map(CollectionRef::kind), apart.deadline.is_some())
+                let tag = self.object().map(|object| object.object_type().tag());
+                tag.map_or(STRING, |tag| FIRST_OBJECT + 2 * tag)
+                    + u8::from(apart.deadline.is_some())
             }
-        };
-        form as u8
+        }
     }
 
     /// Appends the value behind its length u32, and the deadline.
     pub fn encode_value(&self, out: &mut Vec<u8>) {
         if let Some(value) = self.content() {
             value.put(out);
-        } else if let Some(collection) = self.collection() {
-            let len = u32::try_from(collection.encoded_len());
+        } else if let Some(object) = self.object() {
+            let len = u32::try_from(object.encoded_len());
             out.put_u32_le(len.expect("longer ones are written in parts"));
-            collection.encode(&mut |piece| out.put_slice(piece));
+            object.encode(&mut |piece| out.put_slice(piece));
         }
         if let Some(deadline) = self.deadline() {
             out.put_u64_le(deadline.0);
@@ -71,7 +77,7 @@ impl Record {
         code: u8,
         reader: &mut Reader<'_>,
     ) -> Result<Record, Malformed> {
-        let value = if code == Form::Tombstone as u8 { &[] } else { reader.bytes("value")? };
+        let value = if code == TOMBSTONE { &[] } else { reader.bytes("value")? };
         Record::of_code(version, key, code, value, reader)
     }
 
@@ -83,17 +89,16 @@ impl Record {
         value: &[u8],
         reader: &mut Reader<'_>,
     ) -> Result<Record, Malformed> {
-        let form = *Form::ALL.get(usize::from(code)).ok_or(Malformed("kind of a record"))?;
-        let mut deadline = None;
-        if form.has_deadline() {
-            deadline = Some(UnixTime(reader.u64("deadline")?));
+        if code == TOMBSTONE {
+            return Ok(Record::new(version, key, None));
         }
-        Ok(match form.kind() {
-            _ if form == Form::Tombstone => Record::new(version, key, None),
+        let of_object = |code| ObjectType::of_tag(code / 2).ok_or(Malformed("kind of a record"));
+        let object_type = code.checked_sub(FIRST_OBJECT).map(of_object).transpose()?;
+        let deadline = code.is_multiple_of(2).then(|| reader.u64("deadline").map(UnixTime));
+        let deadline = deadline.transpose()?;
+        Ok(match object_type {
             None => Record::expiring(version, key, Some(value), deadline),
-            Some(kind) => {
-                Record::of_collection(version, key, Collection::decode(kind, value)?, deadline)
-            }
+            Some(of) => Record::of_object(version, key, of.decode(value)?, deadline),
         })
     }
 }

@@ -10,7 +10,7 @@ use std::ops::Deref;
 
 use super::{Apart, Head, RECORD_HEAD_BYTES, Record};
 use crate::types::{Content, Version};
-use crate::values::CollectionRef;
+use crate::values::{CollectionRef, ObjectRef};
 
 /// A key or a value that shares its record's memory: bytes that are cheap to clone.
 #[derive(Clone)]
@@ -36,8 +36,8 @@ impl Record {
         self.is_text().then(|| self.clone().into_value())
     }
 
-    /// A share of it for its collection, if it has one: see [`SharedBytes::collection`].
-    pub fn share_collection(&self) -> Option<SharedBytes> {
+    /// A share of it for its object, if it has one: see [`SharedBytes::object`].
+    pub fn share_object(&self) -> Option<SharedBytes> {
         let is_one = self.has_value() && !self.is_text();
         is_one.then(|| self.clone().into_value())
     }
@@ -59,7 +59,12 @@ impl SharedBytes {
         self.field == Field::Key
     }
 
-    /// The collection that it shares; as bytes it is empty then.
+    /// The object that it shares; as bytes it is empty then.
+    pub fn object(&self) -> Option<ObjectRef<'_>> {
+        self.record.object()
+    }
+
+    /// The object that it shares, if that is a collection.
     pub fn collection(&self) -> Option<CollectionRef<'_>> {
         self.record.collection()
     }

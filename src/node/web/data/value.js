@@ -38,6 +38,7 @@ async function loadKey(change = {}, isNew = false) {
       addKeyFacts(content, head, key, facts, memory);
       if (facts.type === "string") await addString(content, place, facts.size ?? 0);
       else if (TYPES.has(facts.type)) await addElements(content, place, TYPES.get(facts.type), facts.size ?? 0);
+      else add(content, "p", { class: "hollow" }, "This type has no rows to show. The console takes its commands.");
     }
   } catch (error) {
     if (!(error instanceof Refusal)) throw error;

@@ -147,7 +147,7 @@ impl Nemesis<'_> {
         let mut values = BTreeMap::new();
         let read = Snapshot::visit(&mut File::open(file)?, &mut |record| {
             let text = record.value().map(|value| value.to_vec());
-            let digest = || Some(record.collection()?.digest().to_string().into_bytes());
+            let digest = || Some(record.object()?.digest().to_string().into_bytes());
             if let (Some(value), None) = (text.or_else(digest), record.deadline()) {
                 values.insert(record.key().to_vec(), value);
             }

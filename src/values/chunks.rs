@@ -6,11 +6,12 @@
 //! value of 512 MiB has 512 groups, so the lists stay as short as a chunk.
 
 use std::borrow::Cow;
+use std::iter;
 use std::sync::Arc;
 
 use bytes::BufMut;
 
-use crate::values::steps;
+use super::steps;
 
 /// The bytes of a chunk. Output refers to pieces of this size instead of copying them.
 const CHUNK_LEN: usize = 16 << 10;
@@ -22,8 +23,8 @@ const GROUP_LEN: usize = 64;
 /// that costs less than to look for what has changed.
 pub const CHUNKED_LEN_MIN: usize = 2 * CHUNK_LEN;
 
-/// Bytes in chunks. A clone shares them; neither sees later changes of the other. Tests use smaller
-/// sizes than a value does.
+/// Bytes in chunks. A clone shares them; neither sees later changes of the other. A value with many
+/// scattered changes takes smaller chunks than a string.
 #[derive(Clone, Default)]
 pub struct Chunks<const CHUNK: usize = CHUNK_LEN, const GROUP: usize = GROUP_LEN> {
     len: usize,
@@ -45,17 +46,23 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
         self.len == 0
     }
 
-    /// Extends the bytes by zeros to `len`, if they are fewer. The zeros of full chunks are shared.
+    /// Extends the bytes by zeros to `len`, if they are fewer. Full chunks and groups share theirs.
     pub fn grow(&mut self, len: usize) {
-        let mut zeros = None;
+        let (mut zeros, mut zero_group) = (None, None);
         while self.len < len {
+            if self.len.is_multiple_of(CHUNK * GROUP) && len - self.len >= CHUNK * GROUP {
+                let group = || Arc::new(iter::repeat_n(Arc::new(vec![0; CHUNK]), GROUP).collect());
+                self.groups.push(Arc::clone(zero_group.get_or_insert_with(group)));
+                self.len += CHUNK * GROUP;
+                continue;
+            }
             let used = self.len % CHUNK;
             let more = (CHUNK - used).min(len - self.len);
             if used > 0 {
                 let chunk = self.chunk_mut(self.len / CHUNK);
                 // One copy, also if the chunk is shared: `make_mut` would copy it a second time to
                 // make room.
-                let mut longer = Vec::with_capacity(CHUNK);
+                let mut longer = Vec::with_capacity(used + more);
                 longer.extend_from_slice(chunk);
                 longer.resize(used + more, 0);
                 *chunk = Arc::new(longer);
@@ -91,12 +98,21 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
         }
     }
 
+    /// The bytes from `at` to the end of their chunk.
+    ///
+    /// # Panics
+    /// If `at` does not lie within the value.
+    #[inline]
+    pub fn piece(&self, at: usize) -> &[u8] {
+        &self.groups[at / CHUNK / GROUP][at / CHUNK % GROUP][at % CHUNK..]
+    }
+
     /// The bytes from `at` on, piece by piece.
     pub fn pieces(&self, at: usize) -> impl Iterator<Item = &[u8]> {
         let (first, start) = (at / CHUNK, at % CHUNK);
         let groups = self.groups.iter().skip(first / GROUP);
         let chunks = groups.flat_map(|group| group.iter()).skip(first % GROUP);
-        let starts = std::iter::once(start).chain(std::iter::repeat(0));
+        let starts = iter::once(start).chain(iter::repeat(0));
         chunks.zip(starts).map(|(chunk, start)| &chunk[start..])
     }
 
