@@ -24,6 +24,7 @@
 #![allow(missing_docs, reason = "rustc cannot leave out fields alone")]
 
 mod bitmaps;
+mod bloom;
 mod collections;
 mod dispatch;
 mod geo;
@@ -49,6 +50,7 @@ pub use operation::*;
 families! {
     bitmaps { GetBit<'a>, SetBit<'a>, BitCount<'a>, BitPos<'a>, BitOp<'a>, BitField<'a>,
         BitFieldRo<'a> };
+    bloom { BfReserve<'a>, BfAdd<'a>, BfExists<'a>, BfInfo<'a>, BfScanDump<'a>, BfLoadChunk<'a> };
     collections { EditCollection<'a>, QueryCollection<'a> }
         edits { Remove<'a> }
         queries { Len, Range, Random, ScanElements<'a>, Lookup<'a>, LookupEach<'a>, Contains<'a>,

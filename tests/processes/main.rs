@@ -7,6 +7,7 @@ mod address_space;
 mod backup;
 mod bad_input;
 mod bench_command;
+mod bloom;
 mod browser;
 mod caches;
 mod changes;

@@ -37,6 +37,7 @@ fn a_browser_shows_and_changes_the_data() {
     visit.pages_and_edits_a_list();
     visit.makes_and_edits_each_type();
     visit.pages_a_stream();
+    visit.shows_a_type_without_rows();
     visit.renames_and_deletes();
     visit.shows_markup_as_text();
     visit.types_commands();
@@ -201,6 +202,14 @@ impl Visit {
         self.button("Delete 0");
         self.page.press("Tab Enter");
         self.page.shows("#value", "100 entries");
+    }
+
+    fn shows_a_type_without_rows(&mut self) {
+        self.call(&["BF.ADD", "sieve", "item"]);
+        self.open("sieve");
+        for text in ["MBbloom--", "in memory", "no rows to show"] {
+            self.page.shows("#value", text);
+        }
     }
 
     /// Makes a key whose name is its type. That is so many places down in the choice of types.
