@@ -1,7 +1,7 @@
 //! What operators do while clients work: they replace a member, take a backup, and move slots. None
 //! of this may disturb a client.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -15,6 +15,7 @@ use crate::store::slot::SLOTS;
 use crate::tools::Port;
 use crate::tools::process::{self, NodeProcess};
 use crate::tools::verify::groups;
+use crate::types::Record;
 
 /// The exit code of a node that was removed.
 const REMOVED: i32 = 77;
@@ -28,6 +29,33 @@ pub struct Backup {
     pub tickets: [u64; 2],
     /// The values of all keys; of collections their digests.
     pub values: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+/// The keys of a backup.
+#[derive(Default)]
+struct State {
+    /// The values that only a write changes; of other types than strings their digests.
+    values: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The keys that expire, or have a field that does.
+    expiring: BTreeSet<Vec<u8>>,
+}
+
+impl State {
+    fn add(&mut self, record: &Record) {
+        let digest = || Some(record.object()?.digest().to_string().into_bytes());
+        if record.first_deadline().is_some() {
+            self.expiring.insert(record.key().to_vec());
+        } else if let Some(value) = record.value().map(|it| it.to_vec()).or_else(digest) {
+            self.values.insert(record.key().to_vec(), value);
+        }
+    }
+
+    /// True if expiry alone explains the difference.
+    fn may_become(&self, mut later: State) -> bool {
+        // A hash stays without its expired fields.
+        later.values.retain(|key, _| !self.expiring.contains(key));
+        later.values == self.values && later.expiring.is_subset(&self.expiring)
+    }
 }
 
 impl Nemesis<'_> {
@@ -101,11 +129,11 @@ impl Nemesis<'_> {
         self.backups_taken += 1;
         let file = self.cluster.dir.join(format!("{}.backup", self.backups_taken));
         let began = self.board.tickets.draw();
-        let values = self.read_backup(&self.board.addresses[source], &file)?;
+        let state = self.read_backup(&self.board.addresses[source], &file)?;
         let tickets = [began, self.board.tickets.draw()];
         self.note(
             FaultKind::Backup,
-            &format!("{} keys of node {}", values.len(), self.cluster.nodes[source].port),
+            &format!("{} keys of node {}", state.values.len(), self.cluster.nodes[source].port),
         );
 
         let mut port = Port::reserve(1)?;
@@ -128,33 +156,24 @@ impl Nemesis<'_> {
         let again = self.read_backup(&address, &file.with_extension("again"))?;
         process::stop(&mut [restored], STOP_LIMIT)?;
         std::fs::remove_dir_all(&dir)?;
-        if again != values {
+        if !state.may_become(again) {
             let text = format!("a cluster restored from {} has another state", file.display());
             return Err(EndCause::Violation(text));
         }
-        self.backups.push(Backup { tickets, values });
+        self.backups.push(Backup { tickets, values: state.values });
         Ok(())
     }
 
-    /// Takes a backup with the program's own command; the values in it. Keys with deadlines are
-    /// left out: they may be gone in the restored cluster.
-    fn read_backup(
-        &self,
-        address: &str,
-        file: &Path,
-    ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, EndCause> {
+    /// Takes a backup with the program's own command, and reads it.
+    fn read_backup(&self, address: &str, file: &Path) -> Result<State, EndCause> {
         self.tool(&[Path::new("backup"), Path::new("--from"), Path::new(address), file])?;
-        let mut values = BTreeMap::new();
+        let mut state = State::default();
         let read = Snapshot::visit(&mut File::open(file)?, &mut |record| {
-            let text = record.value().map(|value| value.to_vec());
-            let digest = || Some(record.object()?.digest().to_string().into_bytes());
-            if let (Some(value), None) = (text.or_else(digest), record.deadline()) {
-                values.insert(record.key().to_vec(), value);
-            }
+            state.add(record);
             true
         });
         read.map_err(|error| EndCause::Violation(format!("{}: {error}", file.display())))?;
-        Ok(values)
+        Ok(state)
     }
 
     /// Runs this program with these words.
@@ -170,5 +189,31 @@ impl Nemesis<'_> {
         }
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         Err(EndCause::Io(io::Error::other(format!("{}: {text}", words[0].display()))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Version;
+    use crate::values::{Collection, Entry, Kind};
+
+    fn state_of(fields: &[(&str, Option<u64>)]) -> State {
+        let mut hash = Collection::new(Kind::Hash);
+        for (field, expiry) in fields {
+            hash.put(Entry::two(field.as_bytes(), b"value"));
+            hash.set_deadline(field.as_bytes(), *expiry);
+        }
+        let mut state = State::default();
+        state.add(&Record::of_collection(Version::default(), b"hash", hash, None));
+        state
+    }
+
+    #[test]
+    fn a_restored_hash_may_lose_a_field_only_if_it_has_one_that_expires() {
+        let rest = || state_of(&[("lasting", None)]);
+        assert!(state_of(&[("lasting", None), ("other", Some(5))]).may_become(rest()));
+        assert!(!state_of(&[("lasting", None), ("other", None)]).may_become(rest()));
+        assert!(!rest().may_become(state_of(&[("lasting", Some(5))])));
     }
 }
