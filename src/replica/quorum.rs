@@ -58,16 +58,18 @@ mod tests {
             prop_assert!(at(reached) >= majority(positions.len()));
             prop_assert!(at(reached + 1) < majority(positions.len()));
         }
+    }
 
-        #[test]
-        fn an_election_is_lost_exactly_when_the_remaining_votes_cannot_win_it(
-            members in 1usize..8, granted in 0usize..8, refused in 0usize..8
-        ) {
-            prop_assume!(granted + refused <= members);
-            let result = count_votes(members, granted, refused);
-            prop_assert_eq!(result == VoteResult::Won, granted >= majority(members));
-            let best = members - refused;
-            prop_assert_eq!(result == VoteResult::Lost, best < majority(members));
+    #[test]
+    fn an_election_is_lost_exactly_when_the_remaining_votes_cannot_win_it() {
+        for members in 1..8 {
+            for granted in 0..=members {
+                for refused in 0..=members - granted {
+                    let result = count_votes(members, granted, refused);
+                    assert_eq!(result == VoteResult::Won, granted >= majority(members));
+                    assert_eq!(result == VoteResult::Lost, members - refused < majority(members));
+                }
+            }
         }
     }
 }
