@@ -153,7 +153,7 @@ impl<'w> Words<'w> {
     }
 }
 
-/// Calls `put` with all items, in parts of [`PART_BYTES`] or one item.
+/// Calls `put` with all items, in parts of `PART_BYTES` or one item.
 pub fn in_parts<T: Clone>(items: &[T], len: impl Fn(&T) -> usize, mut put: impl FnMut(Vec<T>)) {
     let mut rest = items;
     while !rest.is_empty() {

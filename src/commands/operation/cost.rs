@@ -102,7 +102,7 @@ pub struct Cost {
     pub work: u64,
     /// The bytes that they need only while they run.
     pub scratch: u64,
-    /// The bytes that they add to [`Stats::memory`](super::Stats::memory).
+    /// The bytes that they add to `Stats::memory`.
     pub growth: u64,
 }
 
@@ -146,7 +146,7 @@ pub struct Size {
     pub len: u64,
     /// The number of elements; 0 for a string.
     pub count: u64,
-    /// Its part of [`Stats::bytes`](super::Stats::bytes).
+    /// Its part of `Stats::bytes`.
     pub weight: u64,
 }
 

@@ -1,6 +1,6 @@
 //! The keys of an operation. Slots, groups, locks, claims and databases all go by this one list.
 
-/// The keys that an operation names. [`keys!`] implements it.
+/// The keys that an operation names. `keys!` implements it.
 pub trait NamedKeys<'a> {
     /// Calls `visit` with each key.
     fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8]));

@@ -98,7 +98,7 @@ impl<'a> CollectionEdit<'a> for StreamEdit<'a> {
         Ok(Edited { outcome, event: editor.event, work: editor.visited as u64 * ELEMENT_WORK })
     }
 
-    /// The [`Editor`] has propagated each step while it took it.
+    /// The `Editor` has propagated each step while it took it.
     fn propagate(&self, _: CollectionRef<'_>, _: &Outcome, _: &mut Vec<u8>) {}
 
     fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>> {

@@ -173,7 +173,7 @@ impl Parameters {
         self.0.trim_step.store(step, Ordering::Relaxed);
     }
 
-    /// See [`Trim::step`].
+    /// With `~`, XTRIM and XADD remove entries only in multiples of this number.
     pub fn trim_step(&self) -> u64 {
         self.0.trim_step.load(Ordering::Relaxed)
     }

@@ -19,7 +19,7 @@ pub enum Work {
     Flush,
     /// Propose a run that has a write, then call `finish_write`.
     Write {
-        /// Encoded [`Command`](crate::types::Command)s, one after the other, none of them a read of
+        /// Encoded [`Command`](crate::commands::Command)s, one after the other, none of them a read of
         /// the whole store. The batch limits bound their number and size; a single longer command
         /// is a batch of its own.
         commands: Bytes,
