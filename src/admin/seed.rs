@@ -69,7 +69,10 @@ fn fill(
     };
     let (mut log, _) = Wal::open(Arc::clone(&disk), options).map_err(Failure::log(dir))?;
     let index = index_ahead(&snapshot, founding.at_ms);
-    let level = if keeps_restored_empty(config, &snapshot) { Level::BOUNDS } else { Level::FIRST };
+    let (level, snapshot) = match keeps_restored_empty(config, &snapshot) {
+        true => (Level::BOUNDS, snapshot),
+        false => (Level::FIRST, snapshot.without_restored_empty()),
+    };
     let snapshot = snapshot.refounded(founding, index);
     let meta = snapshot.meta();
     // The state belongs to this term, so the term has begun. The node itself has made no promise
@@ -79,7 +82,7 @@ fn fill(
     log.close().map_err(Failure::log(dir))?;
     let snapshots = Snapshots::new(disk);
     let mut file = snapshots.begin().map_err(Failure::at(dir))?;
-    snapshot.write_at(level, &mut file).map_err(Failure::at(dir))?;
+    snapshot.write(&mut file).map_err(Failure::at(dir))?;
     snapshots.finish(file, meta).map_err(Failure::at(dir))?;
     data_dir.note_cluster(founding, level);
     Ok(data_dir.begin()?)

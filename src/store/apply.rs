@@ -23,8 +23,8 @@ use crate::commands::{
 };
 use crate::types::groups::Layout;
 use crate::types::{
-    Allowance, Database, Expiry, Failure, KeyState, MemoryLimit, Outcome, Publication, Record,
-    RuleError, UnixTime, is_user_name,
+    Allowance, Database, Expiry, Failure, KeyState, Level, MemoryLimit, Outcome, Publication,
+    Record, RuleError, UnixTime, is_user_name,
 };
 
 /// The result of a merged write.
@@ -48,6 +48,8 @@ pub(super) struct Batch<'a> {
     pub allowance: Allowance,
     /// The encoded commands that share this allowance.
     pub commands: &'a [u8],
+    /// The feature level of the cluster.
+    pub level: Level,
     /// The limit of the entry that is applied.
     pub limit: MemoryLimit,
     /// The memory that the current command may take for its result.
@@ -82,6 +84,7 @@ impl<'a> Batch<'a> {
             want_outcomes,
             allowance: Allowance::UNLIMITED,
             commands: &[],
+            level: Level::NEWEST,
             limit: MemoryLimit::NONE,
             headroom: Headroom::UNLIMITED,
             changes,

@@ -284,6 +284,7 @@ impl Writer {
         self.store.time.store(self.ledger.time().0, Ordering::Relaxed);
         let mut batch = Batch::new(&self.store, &mut self.ledger, &mut self.changes, want_outcomes);
         (batch.allowance, batch.commands, batch.limit) = (self.allowance, commands, stamp.memory);
+        batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
         batch.throttle = throttle;
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.

@@ -36,7 +36,7 @@ use super::slot::slot_number;
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::commands::Command;
 use crate::types::groups::{ForeignId, Layout, SlotMap, SlotSet};
-use crate::types::{Founding, KeyState, Level, Outcome, Record, Version};
+use crate::types::{Founding, KeyState, Outcome, Record, Version};
 
 /// The part of a store that concerns groups.
 #[derive(Default)]
@@ -56,6 +56,9 @@ struct Books {
     requests: ForeignRequests,
     /// See [`Store::restored_empty`].
     restored_empty: SlotSet,
+    /// Those of them that came below feature level 8, whose snapshots cannot name them. A member
+    /// that has restarted has forgotten them, so no later snapshot names them either.
+    unsaved: SlotSet,
     /// Not replicated.
     outcomes: KeptOutcomes,
 }
@@ -96,15 +99,18 @@ impl GroupsSnapshot {
         GroupsSnapshot { layout, ..self }
     }
 
-    /// Appends the byte form of all but the copy, for a cluster at this feature level.
-    pub fn encode(&self, level: Level, out: &mut Vec<u8>) {
+    pub fn without_restored_empty(self) -> GroupsSnapshot {
+        GroupsSnapshot { restored_empty: SlotSet::default(), ..self }
+    }
+
+    /// Appends the byte form of all but the copy.
+    pub fn encode(&self, out: &mut Vec<u8>) {
         self.layout.put(out);
         self.arrivals.put(out);
         self.requests.put(out);
         self.arrived.received.put(out);
-        // An older program refuses further bytes. No command depends on these slots, so replicas
-        // still agree if one of them forgets.
-        if level >= Level::BOUNDS && !self.restored_empty.is_empty() {
+        // A program below feature level 8 refuses further bytes.
+        if !self.restored_empty.is_empty() {
             self.restored_empty.put(out);
         }
     }
@@ -136,7 +142,7 @@ impl Groups {
             arrivals: books.arrivals.clone(),
             requests: books.requests.clone(),
             arrived: books.arrived.clone(),
-            restored_empty: books.restored_empty.clone(),
+            restored_empty: books.restored_empty.without(&books.unsaved),
         })
     }
 
@@ -149,7 +155,7 @@ impl Groups {
         };
         let mut books = self.books.lock();
         (books.arrivals, books.arrived, books.requests) = (arrivals, arrived, requests);
-        books.restored_empty = restored_empty;
+        (books.restored_empty, books.unsaved) = (restored_empty, SlotSet::default());
         drop(books);
         self.publish(layout, replace)
     }
@@ -245,29 +251,5 @@ impl Store {
     /// would tell whether an absent key has come and gone. A present one has a new version.
     pub(super) fn has_moved(&self, key: &[u8], state: KeyState) -> bool {
         matches!(state, KeyState::Absent(seen) if seen < self.arrival(key).watched_from)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::groups::{Group, SlotRange};
-
-    #[test]
-    fn slots_that_came_back_empty_stand_in_a_snapshot_only_from_level_8_on() {
-        let founding = Founding { id: 1, at_ms: 1 };
-        let layout = Layout::first(Group { founding, members_epoch: 0, members: Vec::new() });
-        let groups = Groups::default();
-        groups.publish(Arc::new(layout), || {});
-        let bytes_at = |level| {
-            let mut bytes = Vec::new();
-            groups.snapshot().unwrap().encode(level, &mut bytes);
-            bytes
-        };
-        let (plain, empty) = (bytes_at(Level::STREAMS), SlotSet::of(SlotRange::ALL));
-        groups.books.lock().restored_empty = empty.clone();
-        assert_eq!(bytes_at(Level::STREAMS), plain);
-        let read = GroupsSnapshot::decode(&mut Reader::new(&bytes_at(Level::BOUNDS))).unwrap();
-        assert_eq!(read.restored_empty, empty);
     }
 }

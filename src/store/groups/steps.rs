@@ -13,7 +13,7 @@ use crate::types::groups::{
     Arriving, ForeignId, GroupStep, Layout, Leaving, Order, Owner, Receipt, SlotRange, SlotSet,
     Stage, Testimony, Title,
 };
-use crate::types::{Failure, Outcome, Record, Value};
+use crate::types::{Failure, Level, Outcome, Record, Value};
 
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
@@ -255,7 +255,12 @@ impl Batch<'_> {
         }
         // A move brings a copy. Only a restored group learns that it owns slots without one.
         let copied = given.map(|(arriving, _)| SlotSet::of(arriving.slots)).unwrap_or_default();
-        books.restored_empty = books.restored_empty.without(&lost).or(&gained.without(&copied));
+        let empty = gained.without(&copied);
+        books.restored_empty = books.restored_empty.without(&lost).or(&empty);
+        books.unsaved = books.unsaved.without(&lost);
+        if self.level < Level::BOUNDS {
+            books.unsaved = books.unsaved.or(&empty);
+        }
         drop(books);
         store.groups.publish(Arc::clone(&next), || {
             lost.ranges().for_each(|slots| self.drop_slots(slots));

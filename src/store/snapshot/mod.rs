@@ -192,6 +192,11 @@ impl Snapshot {
         self.groups.as_ref().map(|groups| groups.restored_empty().clone()).unwrap_or_default()
     }
 
+    /// The same state without [`Snapshot::restored_empty`].
+    pub fn without_restored_empty(self) -> Snapshot {
+        Snapshot { groups: self.groups.map(GroupsSnapshot::without_restored_empty), ..self }
+    }
+
     /// The feature level of the cluster.
     pub fn level(&self) -> Level {
         self.members.as_ref().map(Members::level).unwrap_or_default()
@@ -235,13 +240,6 @@ impl Snapshot {
     /// Writes the byte form, in pieces of at least a section, and returns its length in bytes. Does
     /// not flush.
     pub fn write(self, out: &mut dyn Write) -> io::Result<u64> {
-        let level = self.level();
-        self.write_at(level, out)
-    }
-
-    /// Writes the byte form for programs that know `level`. A [refounded](Snapshot::refounded)
-    /// state needs this, because it has lost its level with its members.
-    pub fn write_at(self, level: Level, out: &mut dyn Write) -> io::Result<u64> {
         let Snapshot { meta, founding, members, users, requests, slots, totals, unread, .. } = self;
         let mut sink = SectionWriter { out, offset: 0 };
         sink.head(meta, founding)?;
@@ -279,7 +277,7 @@ impl Snapshot {
             sink.section(DATABASES, &mut content)?;
         }
         if let Some(groups) = self.groups {
-            groups.encode(level, &mut content);
+            groups.encode(&mut content);
             sink.section(GROUPS, &mut content)?;
             groups.pieces().try_for_each(|mut piece| sink.section(COPY, &mut piece))?;
         }

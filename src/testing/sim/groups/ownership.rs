@@ -11,7 +11,7 @@ use crate::store::slot::slot_number;
 use crate::store::{SlotCopy, Snapshot, Writer};
 use crate::testing::sim::promises::{Versions, version};
 use crate::types::groups::{GroupStep, Layout, Leaving, Owner, SlotRange, SlotSet, Stage, Title};
-use crate::types::{Entry, Key, Payload, UnixTime, Version};
+use crate::types::{Entry, Key, Level, Payload, UnixTime, Version};
 
 /// The encoded value and the deadline of each key.
 type Records = BTreeMap<Key, (Vec<u8>, Option<UnixTime>)>;
@@ -203,6 +203,11 @@ impl Federation {
             self.fail("a restored group names the slots that came back empty", how);
         } else if !new.is_empty() {
             self.coverage.count("slots restored empty");
+            let snapshot = self.ownership.states[place].snapshot();
+            let is_saved = !new.and(&snapshot.restored_empty()).is_empty();
+            if is_saved != (snapshot.level() >= Level::BOUNDS) {
+                self.fail("snapshots name empty slots from level 8 on", format!("group {place}"));
+            }
         }
     }
 
