@@ -27,6 +27,9 @@ use crate::values::{
     CHUNKED_LEN_MIN, Chunks, Collection, CollectionRef, Content, Kind, Object, ObjectRef, touch,
 };
 
+/// A stored value: cheap to share with a snapshot or a reply.
+pub type Value = SharedBytes;
+
 /// A key with its value, or a tombstone if it was deleted, and its version. A value may have a
 /// deadline, after which it counts as deleted. Cheap to clone; immutable.
 #[derive(Clone)]

@@ -1,11 +1,8 @@
 //! Values of keys, and their types.
 
-use super::{Level, SharedBytes};
+use super::Level;
 use crate::codec::{BorrowedForm, Malformed, Reader};
 use crate::values::ObjectType;
-
-/// A stored value: cheap to share with a snapshot or a reply.
-pub type Value = SharedBytes;
 
 /// The longest value of all, in bytes (Redis: `proto-max-bulk-len`). A node may have a lower limit.
 pub const VALUE_LEN_MAX: usize = 512 << 20;

@@ -457,9 +457,9 @@ mod tests {
     fn no_item_is_lost_and_false_positives_keep_to_the_error_rate() {
         const TRIED: usize = 40_000;
         let mut rng = Rng::new(7);
-        // The last filter is full after seven sub-filters.
+        // The last filter is full after four sub-filters. In smaller ones chance would decide.
         for (rate, capacity, expansion, count) in
-            [(0.01, 5_000, 0, 5_000), (0.3, 5_000, 0, 5_000), (0.02, 50, 2, 6_350)]
+            [(0.01, 5_000, 0, 5_000), (0.3, 5_000, 0, 5_000), (0.02, 400, 2, 6_000)]
         {
             let mut filter = Bloom::new(layout(rate, capacity, expansion).unwrap());
             let items: Vec<_> = (0..count).map(|_| rng.bits().to_string()).collect();

@@ -100,8 +100,8 @@ pub enum Question {
     /// MEMBER JOIN, PROMOTE, REMOVE and MOVE. The answer is `OK`, for JOIN the members in their
     /// byte form, or an error.
     ChangeMembers(MemberChange),
-    /// ACL SETUSER and DELUSER: encoded [`Command`](crate::commands::Command)s for the log. The answer
-    /// is `OK`, an error, or the `Integer` sum of their outcomes.
+    /// ACL SETUSER and DELUSER: encoded [`Command`](crate::commands::Command)s for the log. The
+    /// answer is `OK`, an error, or the `Integer` sum of their outcomes.
     ChangeUsers(Bytes),
     /// SLOTS LIST. The answer is an `Array` with a `Map` for each group.
     Groups,

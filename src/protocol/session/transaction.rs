@@ -12,7 +12,7 @@
 //! # The path of a transaction
 //!
 //! 1. WATCH is a strong read of versions (`src/store/read.rs:states`), which `watch` keeps.
-//! 2. After MULTI, `push_store` encodes and queues each command. `src/protocol/session.rs:exec`
+//! 2. After MULTI, `push_store` encodes and queues each command. `src/protocol/session/mod.rs:exec`
 //!    makes one command of all, which travels like a strong SET.
 //! 3. `src/store/apply.rs:transaction` does nothing if `is_unchanged` finds another version.
 //!    Otherwise the commands write into a stage of their own, and `src/store/apply.rs:publish`

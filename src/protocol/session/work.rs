@@ -19,9 +19,9 @@ pub enum Work {
     Flush,
     /// Propose a run that has a write, then call `finish_write`.
     Write {
-        /// Encoded [`Command`](crate::commands::Command)s, one after the other, none of them a read of
-        /// the whole store. The batch limits bound their number and size; a single longer command
-        /// is a batch of its own.
+        /// Encoded [`Command`](crate::commands::Command)s, one after the other, none of them a read
+        /// of the whole store. The batch limits bound their number and size; a single longer
+        /// command is a batch of its own.
         commands: Bytes,
         /// True if all of them are eventual writes that depend on the stored value (INCR, SET NX,
         /// GETSET, FLUSHALL, …). Then the driver puts the node's undrained writes to the same keys
