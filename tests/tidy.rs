@@ -201,7 +201,6 @@ const EXCEPTIONS: &[Exception] = &[
 const KNOWN_CIRCLES: &[(&str, &str)] = &[
     ("src/replica/", "contract greeting message raft"),
     ("src/script/", "convert library run"),
-    ("src/service/", "groups shell"),
     ("src/store/", "base databases garbage ledger overlay ranges read slot walk"),
     ("src/testing/linearizability/", "queue streams"),
     (

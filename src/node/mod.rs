@@ -44,7 +44,7 @@
 //! | `sweep` | the next deadline of a key | lets time pass in the log | `workers/sweep.rs` |
 //! | `pop` | elements of keys | pops for the clients that wait for them | `workers/pop.rs` |
 //! | `script` | jobs, answers | runs the scripts of this node's clients | `workers/script.rs` |
-//! | `groups` | errands, calls | talks with other groups, moves slots | `groups/mod.rs` |
+//! | `groups` | requests, calls | talks with other groups, moves slots | `groups/mod.rs` |
 //! | `log` | lines of the log | writes them to standard error | `process/logging.rs` |
 //!
 //! `client-i` and `reader-p` are threads of one pool (`threading/pool.rs`). `log` belongs to the
@@ -222,11 +222,11 @@ impl Node {
         shared.core.step([Input::Stop]);
         let deadline = Instant::now() + FINISH_MAX;
         let idle = || {
-            let has_errands = !shared.groups.is_idle.load(Ordering::Relaxed);
+            let is_forwarding = !shared.groups.is_idle.load(Ordering::Relaxed);
             shared.core.is_idle()
                 && shared.clients.are_idle()
                 && shared.core.pops.is_idle()
-                && !has_errands
+                && !is_forwarding
         };
         // A node that has failed may never become idle: its disk may be the cause.
         while !idle() && Instant::now() < deadline && !shared.stop.has_failed() {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::completion::{Answer, ClientAnswer, Inbox, ReplyTo, Ticket};
-use super::groups::Errand;
+use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
 use crate::clock::Now;
 use crate::protocol::Limits;
@@ -110,8 +110,8 @@ enum Contents {
         bytes: usize,
     },
     Read,
-    /// The errand of one client. Errands are joined where they are split by group.
-    Errand(Errand),
+    /// The request of one client. The router joins such requests, after it has split them by group.
+    Forwarded(ForwardedRequest),
 }
 
 /// A request that other clients may still join.
@@ -131,7 +131,7 @@ struct Waiting {
 
 impl Waiting {
     fn may_time_out(&self) -> bool {
-        self.handle != RequestHandle::Errand
+        self.handle != RequestHandle::Forwarded
     }
 }
 
@@ -170,8 +170,8 @@ impl Coalescer {
         match request {
             Request::Write(bytes) => self.add_batch(Requester { client, count: commands }, bytes),
             Request::Stamp(writes) => self.add_stamp(client, writes),
-            Request::Errand(errand) => {
-                self.begin(Contents::Errand(errand), Requester { client, count: usize::MAX });
+            Request::Forwarded(request) => {
+                self.begin(Contents::Forwarded(request), Requester { client, count: usize::MAX });
             }
             Request::Read => {
                 let requester = Requester { client, count: 0 };
@@ -259,7 +259,7 @@ impl Coalescer {
                 Contents::Batch { parts, .. } => Request::Write(parts.concat().into()),
                 Contents::Stamp { writes, .. } => Request::Stamp(writes),
                 Contents::Read => Request::Read,
-                Contents::Errand(errand) => Request::Errand(errand),
+                Contents::Forwarded(request) => Request::Forwarded(request),
             };
             requests.push((request, ReplyTo { inbox: Arc::clone(&self.inbox), ticket, deadline }));
             lists.push(requesters);

@@ -36,7 +36,7 @@ use super::chunks::StampChunks;
 use super::coalescer::WHOLE_ENTRY;
 use super::completion::ClientAnswer;
 use super::feed::Following;
-use super::groups::Errand;
+use super::forwarded::{ForwardedRequest, RoutedCommand};
 use super::node_view::{AwaitedEntry, Kind, NodeView, Signal};
 use super::shell::Request;
 use super::tracking::ChangeSource;
@@ -92,7 +92,7 @@ pub struct SessionDriver {
     /// The log entry that the latest answered work has waited for.
     awaited: Option<AwaitedEntry>,
     activity: Activity,
-    /// The keys that the client would cache, and that an errand reads.
+    /// The keys that the client would cache, and that a forwarded request reads.
     uncached: Vec<Key>,
     /// With NOLOOP: the sources of changes that hold only writes of the client's current run.
     /// `None` if its entries also bring eventual writes into the log: they may be another client's.
@@ -127,7 +127,7 @@ enum Activity {
     /// The node has the client's scripts.
     Script,
     /// The client's scripts are on their way to another group.
-    Errand,
+    ForwardedJob,
     /// A command waits for the feature level, and a ReadIndex is under way for it.
     AwaitLevel,
     /// WAIT.
@@ -341,7 +341,7 @@ impl SessionDriver {
             Activity::WriteLong(chunks) => self.propose_chunk(view, chunks),
             under_way @ (Activity::Write
             | Activity::Read
-            | Activity::Errand
+            | Activity::ForwardedJob
             | Activity::AwaitLevel
             | Activity::Administer(_)) => {
                 self.activity = under_way;
@@ -470,7 +470,7 @@ impl SessionDriver {
     fn propose_chunk(&mut self, view: &impl NodeView, mut chunks: WriteChunks) -> Option<Next> {
         if chunks.is_next_long() {
             view.wake_at(&Signal::Permit);
-            chunks.permit = view.effort_permit();
+            chunks.permit = view.work_permit();
             if chunks.permit.is_none() {
                 let since = *chunks.waits_since.get_or_insert(view.now());
                 let until = since + self.request_timeout;
@@ -517,7 +517,8 @@ impl SessionDriver {
                 self.session.finish_ask(Reply::error(ONE_GROUP));
             }
             Question::MoveSlots(step) => {
-                return self.ask(Activity::Administer(1), Request::Errand(Errand::Write(step)));
+                let request = ForwardedRequest::Write(RoutedCommand::decode_all(&step));
+                return self.ask(Activity::Administer(1), Request::Forwarded(request));
             }
             Question::ChangeMembers(change) => {
                 let deadline = view.now() + self.request_timeout;

@@ -31,6 +31,7 @@
 //! | `pops` | the clients that wait for elements of keys: BLPOP and its relatives |
 //! | `turns` | which node pops next when clients of several nodes wait for one key |
 //! | `scripts` | the scripts of a node's clients: their runs, their entries, their conflicts |
+//! | `forwarded` | requests for other groups, decoded once to find their way |
 //! | `groups` | commands for the keys of other groups, and moves of slots |
 //! | `feed` | the latest changes, for the command CHANGES |
 //! | `notifications` | changes of keys as messages on channels |
@@ -45,6 +46,7 @@ mod coalescer;
 mod completion;
 mod driver;
 mod feed;
+mod forwarded;
 mod gathering;
 pub mod groups;
 mod node_view;
@@ -69,12 +71,12 @@ pub use completion::{
 };
 pub use driver::{Next, SessionDriver, wrong_password_delay};
 pub use feed::{Compacted, Feed, Followed, Following, Page};
+pub use forwarded::{ForwardedRequest, Forwarder, RoutedCommand};
 pub use gathering::Gathering;
-pub use groups::{Errand, ErrandBox};
 pub use node_view::{
-    Administration, AwaitedEntry, BlockingPops, EFFORTS_MAX, EffortPermit, KeyTracking, Kind,
-    Monitoring, NodeCommands, NodeState, NodeView, Prefetching, Signal, StoreReads, Throttling,
-    WakeUps,
+    Administration, AwaitedEntry, BlockingPops, KeyTracking, Kind, Monitoring, NodeCommands,
+    NodeState, NodeView, Prefetching, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps,
+    WorkPermit,
 };
 pub use notifications::notify;
 pub use outside::{ApplyWork, Outside};

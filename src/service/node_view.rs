@@ -31,7 +31,7 @@ pub struct AwaitedEntry {
 
 /// The number of clients per node whose proposals may read long values at the same time. All
 /// clients of all nodes wait while such a proposal is applied.
-pub const EFFORTS_MAX: usize = 1;
+pub const WORK_PERMITS_MAX: usize = 1;
 
 /// The kinds of work that a node counts for INFO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub enum Kind {
 }
 
 /// A permit to propose work that blocks the log for a while. It lasts until it is dropped.
-pub type EffortPermit = Arc<dyn fmt::Debug + Send + Sync>;
+pub type WorkPermit = Arc<dyn fmt::Debug + Send + Sync>;
 
 /// An event of the node that a client waits for.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,7 @@ pub enum Signal {
     Change,
     /// Enough other nodes hold the writes of a WAIT.
     Replicas(Wait),
-    /// Another client has given back its [`EffortPermit`].
+    /// Another client has given back its [`WorkPermit`].
     Permit,
 }
 
@@ -198,9 +198,9 @@ pub trait WakeUps {
 
 /// The limits of the node that hold back or refuse a command before it is proposed.
 pub trait Throttling {
-    /// A permit for long work. `None` while other clients have all of them ([`EFFORTS_MAX`]): then
+    /// A permit for long work. `None` while other clients have all of them ([`WORK_PERMITS_MAX`]): then
     /// [`Signal::Permit`] follows.
-    fn effort_permit(&self) -> Option<EffortPermit>;
+    fn work_permit(&self) -> Option<WorkPermit>;
 
     /// True while this node, or another live one, has no memory for more data.
     fn memory_is_full(&self) -> bool;

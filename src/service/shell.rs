@@ -21,7 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::completion::{Answer, Answers, ReplyTo};
-use super::groups::{Errand, ErrandBox};
+use super::forwarded::{ForwardedRequest, Forwarder};
 use super::outside::{ApplyWork, Outside};
 use crate::clock::Now;
 use crate::replica::{Alarm, Apply, Effects, Event, Input, Pull, ReadId, Replica, Unusable};
@@ -42,8 +42,8 @@ pub enum Request {
     Stamp(Vec<Write>),
     /// Grant a linearizable read of this node's store: [`Answer::MayRead`].
     Read,
-    /// Take this to the groups that serve it.
-    Errand(Errand),
+    /// Forward this to the groups that serve it.
+    Forwarded(ForwardedRequest),
 }
 
 /// The handle of a request, to cancel it.
@@ -55,8 +55,8 @@ pub enum RequestHandle {
     Stamp(RequestId),
     /// A [`Request::Read`].
     Read(ReadId),
-    /// A [`Request::Errand`], which has a time-out of its own.
-    Errand,
+    /// A [`Request::Forwarded`], which has a time-out of its own.
+    Forwarded,
 }
 
 /// The replica with the requests that wait for it.
@@ -68,7 +68,7 @@ pub struct Shell {
     /// The clients whose requests wait. Ordered, so that a simulated run can be repeated.
     waiting: BTreeMap<RequestHandle, ReplyTo>,
     /// The way to the node's [`Groups`](super::groups::Groups), if it has any.
-    errands: Option<Arc<dyn ErrandBox>>,
+    forwarder: Option<Arc<dyn Forwarder>>,
     /// A snapshot that has just arrived, for the `Apply::Restore` that the same step may decide.
     arrived: Option<Box<Snapshot>>,
     /// The deadlines as the watchers of these alarms know them.
@@ -148,7 +148,7 @@ impl Shell {
             effects: Effects::default(),
             store,
             waiting: BTreeMap::new(),
-            errands: None,
+            forwarder: None,
             arrived: None,
             election_at: Now(u64::MAX),
             drain_at: Now(u64::MAX),
@@ -158,13 +158,13 @@ impl Shell {
         }
     }
 
-    /// Gives the requests that this group does not serve to `errands`.
-    pub fn send_errands_to(&mut self, errands: Arc<dyn ErrandBox>) {
-        self.errands = Some(errands);
+    /// Gives the requests that this group does not serve to `forwarder`.
+    pub fn set_forwarder(&mut self, forwarder: Arc<dyn Forwarder>) {
+        self.forwarder = Some(forwarder);
     }
 
-    fn hand_on(&self, errand: Errand, reply_to: ReplyTo) {
-        self.errands.as_ref().expect("a node among groups takes errands").put(errand, reply_to);
+    fn forward(&self, request: ForwardedRequest, reply_to: ReplyTo) {
+        self.forwarder.as_ref().expect("a node among groups has one").forward(request, reply_to);
     }
 
     /// True once this node holds no eventual write for frozen slots, and will take none, even after
@@ -205,12 +205,16 @@ impl Shell {
                 let id = self.replica.next_request();
                 (RequestHandle::Write(id), Input::Propose { id, commands })
             }
-            Request::Errand(errand) => {
-                self.hand_on(errand, reply_to);
-                return RequestHandle::Errand;
+            Request::Forwarded(request) => {
+                self.forward(request, reply_to);
+                return RequestHandle::Forwarded;
             }
             Request::Stamp(writes) if !self.store.serves_writes(&writes) => {
-                return self.ask(now, Request::Errand(Errand::Stamp(writes)), reply_to);
+                return self.ask(
+                    now,
+                    Request::Forwarded(ForwardedRequest::Stamp(writes)),
+                    reply_to,
+                );
             }
             Request::Stamp(writes) => {
                 let id = self.replica.next_stamp(self.store.latest());
@@ -232,7 +236,7 @@ impl Shell {
         let waited = self.waiting.remove(&handle).is_some();
         let unserved = match handle {
             RequestHandle::Write(_) | RequestHandle::Stamp(_) if !waited => return None,
-            RequestHandle::Errand => return None,
+            RequestHandle::Forwarded => return None,
             RequestHandle::Write(id) => self.replica.cancel(id).outcome(self.replica.leader()),
             RequestHandle::Stamp(id) => {
                 self.replica.cancel_stamp(id).outcome(self.replica.stamper())
@@ -262,7 +266,7 @@ impl Shell {
             let Some(reply_to) = self.waiting.remove(&RequestHandle::Write(id)) else { continue };
             match answer {
                 Answer::Outcomes(all, entry) if has_groups && all.iter().any(is_elsewhere) => {
-                    self.hand_on(Errand::Rest(all, entry), reply_to);
+                    self.forward(ForwardedRequest::Rest(all, entry), reply_to);
                 }
                 answer => answers.push(reply_to, answer),
             }

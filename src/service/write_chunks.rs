@@ -4,7 +4,7 @@
 //! - **Long work.** BITOP, LCS, SORT and ZUNIONSTORE read long values, and FLUSHALL visits the
 //!   whole store, so a pipeline of a few kilobytes can ask for minutes of work. One entry holds at
 //!   most [`CHUNK_WORK_MAX`] of it, and a node proposes few long chunks at a time
-//!   ([`Throttling::effort_permit`](super::Throttling::effort_permit)). A run without a write
+//!   ([`Throttling::work_permit`](super::Throttling::work_permit)). A run without a write
 //!   executes on the client's thread, which turns to other clients after the same amount of work.
 //! - **A long DEL.** Half a million deletions would block all clients of all nodes for a second.
 //!   Each chunk of them is atomic, and other commands may run between two chunks.
@@ -12,10 +12,13 @@
 //! No other command is cut, and no transaction. If one is certain to block the cluster for seconds,
 //! it is refused ([`COMMAND_WORK_MAX`]).
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use super::chunks::Chunked;
-use super::node_view::EffortPermit;
+use super::forwarded::with_bytes;
+use super::node_view::WorkPermit;
 use crate::clock::Now;
 use crate::codec::Reader;
 use crate::commands::{COMMAND_WORK_MAX, Command, Del, Estimate, Exec, Sizes};
@@ -51,17 +54,16 @@ pub(super) fn work_done(command: &Command<'_>, outcome: &Outcome, sizes: impl Si
     }
 }
 
-/// The most work of each of these encoded commands, or the refusal of one that is too much work.
-fn work_of_each(commands: &[u8], sizes: impl Sizes) -> Vec<Result<u64, Failure>> {
-    let decoded = || Command::decode_all(commands).map_while(Result::ok);
+/// The most work of each of these commands, or the refusal of one that is too much work.
+fn work_of_each(commands: &[Command<'_>], sizes: impl Sizes) -> Vec<Result<u64, Failure>> {
     let mut worst_case = Estimate::new(&sizes);
-    let mut works: Vec<_> = decoded().map(|command| Ok(worst_case.next(&command).work)).collect();
+    let mut works: Vec<_> = commands.iter().map(|it| Ok(worst_case.next(it).work)).collect();
     // The worst case may be far off: 32 unions of two sets into each other double the bound each
     // time, and LREM mostly finds its element at once. So only the best case refuses a command.
     if works.iter().flatten().any(|work| *work > COMMAND_WORK_MAX) {
         let mut best_case = Estimate::best_case(&sizes);
-        for (command, work) in decoded().zip(&mut works) {
-            *work = match best_case.next(&command).work {
+        for (command, work) in commands.iter().zip(&mut works) {
+            *work = match best_case.next(command).work {
                 ..=COMMAND_WORK_MAX => work.map(|work| work.min(COMMAND_WORK_MAX)),
                 _ => Err(Failure::TooMuchWork),
             };
@@ -82,16 +84,19 @@ pub(super) struct Withheld {
 }
 
 impl Withheld {
-    /// Returns the commands to propose in the place of these.
-    pub fn split(commands: Bytes, sizes: impl Sizes) -> (Bytes, Withheld) {
-        if !Command::cost_flags_of_all(&commands).takes_long {
-            return (commands, Withheld::default());
+    /// Returns the encoded commands to propose in the place of `commands`, whose bytes are `batch`.
+    pub fn split<'a>(
+        batch: &'a [u8],
+        commands: &[Command<'_>],
+        sizes: impl Sizes,
+    ) -> (Cow<'a, [u8]>, Withheld) {
+        if !commands.iter().any(Command::may_take_long) {
+            return (batch.into(), Withheld::default());
         }
         let (mut proposed, mut position, mut positions) = (Vec::new(), 0, Vec::new());
-        let mut works = work_of_each(&commands, sizes).into_iter();
-        for command in Command::decode_all(&commands).map_while(Result::ok) {
+        for (command, work) in commands.iter().zip(work_of_each(commands, sizes)) {
             let mut key = None;
-            if works.next() == Some(Err(Failure::TooMuchWork)) {
+            if work == Err(Failure::TooMuchWork) {
                 command.for_each_key(&mut |named| key = Some(named));
             }
             if let Some(key) = key {
@@ -137,7 +142,7 @@ pub(super) struct WriteChunks {
     /// The memory that the outcomes of later chunks may take.
     allowance: Allowance,
     /// The permit for the chunk under way, if that is long.
-    pub permit: Option<EffortPermit>,
+    pub permit: Option<WorkPermit>,
     /// The time since which the next chunk has waited for a permit.
     pub waits_since: Option<Now>,
 }
@@ -157,20 +162,19 @@ impl WriteChunks {
         has_undrained: bool,
         allowance: Allowance,
     ) -> WriteChunks {
-        let (mut chunks, mut reader) = (Vec::new(), Reader::new(commands));
-        let mut works = work_of_each(commands, sizes).into_iter();
-        let (mut start, mut count, mut sum) = (0, 0, 0);
+        let (decoded, encoded): (Vec<_>, Vec<_>) = with_bytes(commands).unzip();
+        let works = work_of_each(&decoded, sizes);
+        let (mut chunks, mut start, mut end, mut count, mut sum) = (Vec::new(), 0, 0, 0, 0);
         let chunk = |from: usize, to: usize, count: usize, sum: u64| Chunk::Propose {
             commands: commands.slice(from..to),
             count,
             is_long: sum >= LONG_WORK_MIN,
         };
-        while !reader.is_empty() {
-            let at = commands.len() - reader.rest().len();
-            let Ok(command) = Command::decode(&mut reader) else { break };
-            let work = works.next().expect("each command that decodes has its work");
+        for ((command, bytes), work) in decoded.iter().zip(encoded).zip(works) {
+            let at = end;
+            end += bytes.len();
             let (more, refusal) = match work {
-                _ if has_undrained && swaps(&command) => (0, Some(Failure::SwapBesideEventual)),
+                _ if has_undrained && swaps(command) => (0, Some(Failure::SwapBesideEventual)),
                 Ok(work) => (work, None),
                 Err(failure) => (0, Some(failure)),
             };
@@ -180,7 +184,7 @@ impl WriteChunks {
             }
             if let Some(failure) = refusal {
                 chunks.push(Chunk::Refuse(failure));
-                start = commands.len() - reader.rest().len();
+                start = end;
                 continue;
             }
             sum += more;
@@ -195,6 +199,10 @@ impl WriteChunks {
 
     /// Cuts a batch by its keys, if it is one DEL of very many.
     pub fn of_del(commands: &[u8]) -> Option<WriteChunks> {
+        // Every write passes here. A short one cannot name enough keys, and needs no decoding.
+        if commands.len() <= DEL_KEYS_MAX {
+            return None;
+        }
         let mut reader = Reader::new(commands);
         let Ok(Command::Del(Del { keys })) = Command::decode(&mut reader) else { return None };
         if keys.len() <= DEL_KEYS_MAX || !reader.is_empty() {
@@ -430,7 +438,7 @@ mod tests {
         let del = |keys: &[&[u8]]| Command::from(Del { keys: keys.to_vec() }).to_vec();
         assert!(WriteChunks::of_del(&del(&keys[..DEL_KEYS_MAX])).is_none());
         assert!(WriteChunks::of_del(&[del(&keys), del(&keys[..1])].concat()).is_none());
-        assert!(WriteChunks::of_del(b"nonsense").is_none());
+        assert!(WriteChunks::of_del(&b"nonsense".repeat(DEL_KEYS_MAX)).is_none());
 
         let (mut chunks, mut sent) = (WriteChunks::of_del(&del(&keys)).unwrap(), Vec::new());
         while let Some(chunk) = chunks.send() {

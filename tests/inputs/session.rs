@@ -31,9 +31,9 @@ use nodesync::protocol::{
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
-    Administration, Answer, AwaitedEntry, BlockingPops, ChangeSource, Compacted, EffortPermit,
-    KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, Place, PopState,
-    Prefetching, Request, SessionDriver, Signal, StoreReads, Throttling, WakeUps,
+    Administration, Answer, AwaitedEntry, BlockingPops, ChangeSource, Compacted, KeyTracking, Kind,
+    Monitoring, Next, NodeCommands, NodeState, Page, Place, PopState, Prefetching, Request,
+    SessionDriver, Signal, StoreReads, Throttling, WakeUps, WorkPermit,
 };
 use nodesync::store::Store;
 use nodesync::store::Writer;
@@ -201,7 +201,7 @@ impl WakeUps for FakeNode<'_> {
 }
 
 impl Throttling for FakeNode<'_> {
-    fn effort_permit(&self) -> Option<EffortPermit> {
+    fn work_permit(&self) -> Option<WorkPermit> {
         Some(Arc::new(()))
     }
 
@@ -410,7 +410,7 @@ impl FakeNode<'_> {
             Request::Write(bytes) => self.write(&bytes, commands),
             Request::Stamp(writes) => self.stamp(&writes),
             Request::Read => Answer::MayRead,
-            Request::Errand(errand) => panic!("this cluster has one group: {errand:?}"),
+            Request::Forwarded(request) => panic!("this cluster has one group: {request:?}"),
         };
         self.setting.refused.map_or(answer, Answer::Unserved)
     }

@@ -15,9 +15,9 @@ use nodesync::protocol::{
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
-    Administration, Answer, AwaitedEntry, BlockingPops, ChangeSource, Compacted, EffortPermit,
-    Feed, KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, Place, PopState,
-    Prefetching, Request, SessionDriver, Signal, StoreReads, Throttling, WakeUps,
+    Administration, Answer, AwaitedEntry, BlockingPops, ChangeSource, Compacted, Feed, KeyTracking,
+    Kind, Monitoring, Next, NodeCommands, NodeState, Page, Place, PopState, Prefetching, Request,
+    SessionDriver, Signal, StoreReads, Throttling, WakeUps, WorkPermit,
 };
 use nodesync::store::{Applied, AppliedSizes, Change, Store, Writer};
 use nodesync::types::groups::{SlotRange, SlotSet};
@@ -388,7 +388,7 @@ impl WakeUps for FakeNode {
 }
 
 impl Throttling for FakeNode {
-    fn effort_permit(&self) -> Option<EffortPermit> {
+    fn work_permit(&self) -> Option<WorkPermit> {
         Some(Arc::new(()))
     }
 
@@ -588,7 +588,7 @@ impl Driven {
         let mut answer = match request {
             Request::Write(commands) => self.node.write(&commands),
             Request::Stamp(writes) => self.node.stamp(&writes),
-            Request::Errand(errand) => panic!("the only group has no {errand:?}"),
+            Request::Forwarded(request) => panic!("the only group has no {request:?}"),
             Request::Read => self.node.refuse.map_or(Answer::MayRead, Answer::Unserved),
         };
         self.driver.complete(&self.node, answer.for_one_client());

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use super::registry::ConnectedClient;
-use crate::service::{EFFORTS_MAX, Signal, WaitingForReplicas};
+use crate::service::{Signal, WORK_PERMITS_MAX, WaitingForReplicas};
 use crate::types::Index;
 
 /// The clients of a node that wait.
@@ -130,7 +130,7 @@ impl Waits {
     /// A permit to propose long work, unless all are in use.
     pub fn permit(self: &Arc<Waits>) -> Option<Permit> {
         let mut in_use = self.in_use.lock();
-        let is_free = *in_use < EFFORTS_MAX;
+        let is_free = *in_use < WORK_PERMITS_MAX;
         *in_use += usize::from(is_free);
         is_free.then(|| Permit(Arc::clone(self)))
     }

@@ -17,9 +17,9 @@ use crate::protocol::{
 };
 use crate::replica::Status;
 use crate::service::{
-    Administration, AwaitedEntry, BlockingPops, ChangeSource, Compacted, EffortPermit, KeyTracking,
-    Kind, Monitoring, NodeCommands, NodeState, Page, Place, PopState, Prefetching, Signal,
-    StoreReads, Throttling, WakeUps,
+    Administration, AwaitedEntry, BlockingPops, ChangeSource, Compacted, KeyTracking, Kind,
+    Monitoring, NodeCommands, NodeState, Page, Place, PopState, Prefetching, Signal, StoreReads,
+    Throttling, WakeUps, WorkPermit,
 };
 use crate::store::Store;
 use crate::types::{Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version};
@@ -193,8 +193,8 @@ impl WakeUps for ClientView<'_> {
 }
 
 impl Throttling for ClientView<'_> {
-    fn effort_permit(&self) -> Option<EffortPermit> {
-        self.shared.core.waits.permit().map(|permit| Arc::new(permit) as EffortPermit)
+    fn work_permit(&self) -> Option<WorkPermit> {
+        self.shared.core.waits.permit().map(|permit| Arc::new(permit) as WorkPermit)
     }
 
     fn memory_is_full(&self) -> bool {

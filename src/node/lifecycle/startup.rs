@@ -160,12 +160,12 @@ fn means(config: &mut Config, listener: &TcpListener) -> Result<Means, Fatal> {
     Ok(Means { certificates, port, room, maxclients_asked, memory })
 }
 
-/// The shell, and the two ends of the way by which its errands reach the thread `groups`.
+/// The shell, and the two ends of the way by which forwarded requests reach the thread `groups`.
 fn shell(replica: Replica, writer: &Writer) -> Result<(Shell, Poll, Arc<GroupsThread>), Fatal> {
     let (poll, thread) =
         groups::prepare().map_err(|e| Fatal::Io(format!("cannot wait for other groups: {e}")))?;
     let mut shell = Shell::new(replica, writer.store());
-    shell.send_errands_to(Arc::clone(&thread) as _);
+    shell.set_forwarder(Arc::clone(&thread) as _);
     Ok((shell, poll, thread))
 }
 

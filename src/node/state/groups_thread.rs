@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::node::threading::mailbox::{Mail, Mailbox};
 use crate::service::groups::{GroupInput, Picture};
-use crate::service::{Answer, Answers, Errand, ErrandBox, ReplyTo, Ticket};
+use crate::service::{Answer, Answers, ForwardedRequest, Forwarder, ReplyTo, Ticket};
 use crate::tls::Tls;
 use crate::types::Unknown;
 
@@ -53,7 +53,7 @@ pub struct GroupsThread {
     pub mailbox: Arc<Mailbox<GroupsMail, Waker>>,
     /// True while a call waits for an element: then the apply thread reports filled keys.
     pub wants_filled: AtomicBool,
-    /// False while the thread has errands of this node's clients.
+    /// False while the thread has forwarded requests of this node's clients.
     pub is_idle: AtomicBool,
     /// The number of open links.
     pub links: AtomicUsize,
@@ -84,30 +84,30 @@ impl GroupsThread {
         self.mailbox.post(|mail| mail.is_poked = true);
     }
 
-    /// Answers the errands that are left, and later ones, because the thread has ended.
+    /// Answers the requests that are left, and later ones, because the thread has ended.
     pub fn close(&self) {
         let mut mail = GroupsMail::default();
         self.mailbox.close();
         self.mailbox.take(&mut mail);
         for input in mail.inputs {
-            if let GroupInput::Errand(_, reply_to) = input {
+            if let GroupInput::Forwarded(_, reply_to) = input {
                 refuse(reply_to);
             }
         }
     }
 }
 
-/// An errand may be the rest of a run that is partly done.
+/// A forwarded request may be the rest of a run that is partly done, so its result is unknown.
 fn refuse(reply_to: ReplyTo) {
     let mut answers = Answers::default();
     answers.push(reply_to, Answer::Unserved(Unknown::Stopped.into()));
     answers.deliver();
 }
 
-impl ErrandBox for GroupsThread {
-    fn put(&self, errand: Errand, reply_to: ReplyTo) {
+impl Forwarder for GroupsThread {
+    fn forward(&self, request: ForwardedRequest, reply_to: ReplyTo) {
         let posted = self.mailbox.try_post(reply_to, |mail, reply_to| {
-            mail.inputs.push(GroupInput::Errand(errand, reply_to));
+            mail.inputs.push(GroupInput::Forwarded(request, reply_to));
             self.is_idle.store(false, Ordering::Relaxed);
         });
         posted.unwrap_or_else(refuse);

@@ -10,10 +10,9 @@ use std::time::Duration;
 use super::waiting::{UNBLOCKED, waiting_time};
 use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
-use crate::commands::Command;
 use crate::protocol::{BlockingPop, Reply, Unblocked};
 use crate::service::completion::ClientAnswer;
-use crate::service::groups::{Errand, Watch};
+use crate::service::forwarded::{ForwardedRequest, Watch};
 use crate::service::node_view::NodeView;
 use crate::service::pops::{Place, PopState, Popped};
 use crate::service::shell::Request;
@@ -200,9 +199,8 @@ impl SessionDriver {
         }
         view.block();
         (popping.stage, popping.has_waited) = (Stage::Watching, true);
-        let errand =
-            Errand::Watch(Watch { pop: Arc::clone(&popping.pop), since: popping.since, time });
-        self.ask(Activity::Pop(popping), Request::Errand(errand))
+        let watch = Watch { pop: Arc::clone(&popping.pop), since: popping.since, time };
+        self.ask(Activity::Pop(popping), Request::Forwarded(ForwardedRequest::Watch(watch)))
     }
 
     /// Ends a blocking pop whose time is over.
@@ -295,9 +293,7 @@ impl SessionDriver {
 fn is_elsewhere(view: &impl NodeView, pop: &BlockingPop) -> bool {
     let Some(layout) = view.store().and_then(Store::layout) else { return false };
     let mut is_elsewhere = false;
-    for command in Command::decode_all(&pop.command).flatten() {
-        command.for_each_key(&mut |key| is_elsewhere |= !layout.holds(slot_number(key)));
-    }
+    pop.decoded().for_each_key(&mut |key| is_elsewhere |= !layout.holds(slot_number(key)));
     is_elsewhere
 }
 

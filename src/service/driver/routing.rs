@@ -1,34 +1,42 @@
 //! The part of a driver that finds out whether its own group serves a request. If not, the request
-//! becomes an [`Errand`]. A cluster of one group pays the look at one number for this.
+//! becomes a [`ForwardedRequest`]. In a cluster of one group this costs the load of one number.
 
 use std::borrow::Cow;
 
 use super::{Activity, Next, SessionDriver};
-use crate::service::groups::Errand;
+use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::service::node_view::NodeView;
 use crate::service::shell::Request;
 use crate::types::{Key, Outcome};
 
 impl SessionDriver {
-    /// The request itself, or the errand for it. That is only a shortcut: the shell also hands on
-    /// whatever the log finds to be elsewhere.
+    /// Returns the request itself, or its forwarded form. That is only a shortcut: the shell also
+    /// forwards the commands that the log finds to be elsewhere.
     pub(super) fn route(&mut self, view: &impl NodeView, request: Request) -> Request {
         let Some(store) = view.store().filter(|store| store.layout_revision() > 0) else {
             return request;
         };
-        let errand = match request {
-            Request::Write(commands) if !store.serves(&commands) => Errand::Write(commands),
-            Request::Stamp(writes) if !store.serves_writes(&writes) => Errand::Stamp(writes),
+        let forwarded = match request {
+            Request::Write(batch) => {
+                let layout = store.hold_layout();
+                match layout.and_then(|layout| RoutedCommand::unless_served(&layout, &batch)) {
+                    Some(commands) => ForwardedRequest::Write(commands),
+                    None => return Request::Write(batch),
+                }
+            }
+            Request::Stamp(writes) if !store.serves_writes(&writes) => {
+                ForwardedRequest::Stamp(writes)
+            }
             Request::Read
                 if matches!(self.activity, Activity::Read) && !store.serves(&self.reads()) =>
             {
-                self.read_errand(view, false)
+                self.forwarded_read(view, false)
             }
-            Request::Errand(errand) => errand,
+            Request::Forwarded(forwarded) => forwarded,
             request => return request,
         };
         self.uncached = self.session.run_keys().read.clone();
-        Request::Errand(errand)
+        Request::Forwarded(forwarded)
     }
 
     /// The encoded reads under way.
@@ -39,11 +47,12 @@ impl SessionDriver {
         }
     }
 
-    /// The errand for the reads under way.
-    fn read_errand(&mut self, view: &impl NodeView, is_eventual: bool) -> Errand {
+    /// The forwarded request for the reads under way.
+    fn forwarded_read(&mut self, view: &impl NodeView, is_eventual: bool) -> ForwardedRequest {
         self.track(view);
         self.activity = Activity::Read;
-        Errand::Read { commands: self.session.reads_for_other_group().into(), is_eventual }
+        let commands = RoutedCommand::decode_all(&self.session.reads_for_other_group().into());
+        ForwardedRequest::Read { commands, is_eventual }
     }
 
     /// Sends the reads under way to their groups.
@@ -52,7 +61,7 @@ impl SessionDriver {
         view: &impl NodeView,
         is_eventual: bool,
     ) -> Option<Next> {
-        Some(Next::Ask(Request::Errand(self.read_errand(view, is_eventual))))
+        Some(Next::Ask(Request::Forwarded(self.forwarded_read(view, is_eventual))))
     }
 
     /// Takes the outcomes of the first reads. The others become new work.
@@ -60,12 +69,12 @@ impl SessionDriver {
         let mut outcomes = outcomes.into_iter();
         self.session.finish_read(Ok(&mut |_, needs_rest| {
             *needs_rest = outcomes.len() <= 1;
-            outcomes.next().expect("an errand brings at least one outcome")
+            outcomes.next().expect("a forwarded read brings at least one outcome")
         }));
     }
 
-    /// Tells a client that caches keys to forget those that an errand has read. This node hears of
-    /// no change in another group.
+    /// Tells a client that caches keys to forget those that a forwarded request has read. This node
+    /// hears of no change in another group.
     pub(super) fn forbid_caching(&mut self, view: &impl NodeView) {
         if !self.uncached.is_empty() {
             let keys: Vec<Key> = std::mem::take(&mut self.uncached);

@@ -6,7 +6,7 @@ use crate::clock::Now;
 use crate::protocol::{JobEnd, RunKeys, ScriptCall, Work};
 use crate::script;
 use crate::service::node_view::NodeView;
-use crate::service::{Errand, Request};
+use crate::service::{ForwardedRequest, Request};
 use crate::store::Store;
 use crate::types::{Database, Key, KeyState};
 
@@ -30,7 +30,8 @@ impl SessionDriver {
             return self.sleep(Activity::Script, Next::Wait(view.now() + self.request_timeout));
         };
         if let JobEnd::Elsewhere(job) = end {
-            return self.ask(Activity::Errand, Request::Errand(Errand::Job(job)));
+            let request = Request::Forwarded(ForwardedRequest::Job(job));
+            return self.ask(Activity::ForwardedJob, request);
         }
         self.end_job(view, end);
         None

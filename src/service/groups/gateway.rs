@@ -13,7 +13,7 @@ use super::gossip::{Gossip, describe};
 use super::levels::is_allowed;
 use super::message::{Addressed, Body, Call, Response};
 use super::node::Origin;
-use super::survey::Survey;
+use super::scatter_read::ScatterRead;
 use super::watchers::{Watcher, Watchers};
 use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
@@ -28,13 +28,15 @@ use crate::types::{Awaited, Failure, GroupId, Key, Level, Outcome, Rejected, Unk
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
 const READ_BYTES: usize = 4 << 20;
 
+const NONSENSE: &str = "the call makes no sense";
+
 /// The calls that this node serves.
 #[derive(Debug, Default)]
 pub(super) struct Gateway {
     /// Tickets and deadlines grow together.
     asked: BTreeMap<Ticket, Asked>,
     jobs: BTreeMap<Ticket, Origin>,
-    surveys: VecDeque<(Origin, Survey)>,
+    scatter_reads: VecDeque<(Origin, ScatterRead)>,
     watchers: Watchers,
     last_ticket: Ticket,
     /// A feature level that this group has reached. Asking the node for it costs a lock.
@@ -55,7 +57,7 @@ struct Asked {
 enum Then {
     Outcomes(Withheld),
     Read(Bytes),
-    Survey(SlotSet, Bytes),
+    ScatterRead(SlotSet, Bytes),
     Describe,
     Done,
 }
@@ -94,22 +96,13 @@ impl Gateway {
     /// Begins to serve a call for this group. Returns its response if there is one already.
     fn serve(&mut self, cx: &mut Context<'_>, origin: Origin, call: Call) -> Option<Body> {
         match call {
-            // Not an outcome: this member may lag, and another one may have taken an earlier copy.
-            Call::Write { commands, .. } if !self.are_allowed(cx, &commands) => {
-                Some(Body::Unserved(Rejected::Loading.into()))
-            }
-            Call::Write { id, commands } if is_sound(&commands) => {
-                let (commands, withheld) =
-                    Withheld::split(commands, AppliedSizes(Some(cx.node.store())));
-                let request = Command::Foreign(Foreign { id, commands: &commands }).to_vec();
-                self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld))
-            }
+            Call::Write { id, commands } => self.propose(cx, origin, id, &commands),
             Call::Read { commands, is_eventual: true } => Some(read(cx, &commands, true)),
             Call::Read { commands, .. } => {
                 self.ask(cx, origin, Request::Read, Then::Read(commands))
             }
             Call::Survey { slots, command } => {
-                self.ask(cx, origin, Request::Read, Then::Survey(slots, command))
+                self.ask(cx, origin, Request::Read, Then::ScatterRead(slots, command))
             }
             Call::Common => self.ask(cx, origin, Request::Read, Then::Describe),
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
@@ -122,19 +115,40 @@ impl Gateway {
                 Some(Body::Done(true))
             }
             Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
-            _ => Some(Body::Refused("the call makes no sense".into())),
+            _ => Some(Body::Refused(NONSENSE.into())),
         }
     }
 
-    /// True if the feature level of this group allows these encoded commands.
-    fn are_allowed(&mut self, cx: &Context<'_>, commands: &[u8]) -> bool {
-        if self.level >= Level::NEWEST {
-            return true;
+    /// Checks the encoded commands of a write, and proposes them. The caller's own checks do not
+    /// count, because it may run another version of the program.
+    fn propose(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        id: ForeignId,
+        commands: &[u8],
+    ) -> Option<Body> {
+        if self.level < Level::NEWEST {
+            // A restored group begins at the first level, but only programs that know groups can
+            // have loaded its layout.
+            self.level = cx.node.facts().level.max(Level::GROUPS);
         }
-        // A restored group begins at the first level, but only programs that know groups can have
-        // loaded its layout.
-        self.level = cx.node.facts().level.max(Level::GROUPS);
-        Command::decode_all(commands).flatten().all(|it| is_allowed(&it, self.level))
+        let mut decoded = Vec::new();
+        for command in Command::decode_all(commands) {
+            match command {
+                // Not an outcome: this member may lag, and another may have taken an earlier copy.
+                Ok(command) if !is_allowed(&command, self.level) => {
+                    return Some(Body::Unserved(Rejected::Loading.into()));
+                }
+                // An entry that the store cannot apply would stop every member.
+                Ok(Command::Foreign(_)) | Err(_) => return Some(Body::Refused(NONSENSE.into())),
+                Ok(command) => decoded.push(command),
+            }
+        }
+        let sizes = AppliedSizes(Some(cx.node.store()));
+        let (commands, withheld) = Withheld::split(commands, &decoded, sizes);
+        let request = Command::Foreign(Foreign { id, commands: &commands }).to_vec();
+        self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld))
     }
 
     /// Lets a call wait for an element, unless its client should pop at once.
@@ -249,14 +263,15 @@ impl Gateway {
                 _ => Body::Unserved(Unknown::Forgotten.into()),
             },
             (Then::Read(commands), _) => read(cx, &commands, false),
-            (Then::Survey(slots, command), _) => {
+            (Then::ScatterRead(slots, command), _) => {
                 let (store, command) =
                     (cx.node.store(), Command::decode(&mut Reader::new(&command)));
-                let survey =
-                    command.ok().and_then(|it| Survey::new(store, &slots, &it, cx.node.clock()));
-                match survey {
-                    Some(survey) => return self.surveys.push_back((origin, survey)),
-                    None => Body::Refused("the call makes no sense".into()),
+                let read = command
+                    .ok()
+                    .and_then(|it| ScatterRead::new(store, &slots, &it, cx.node.clock()));
+                match read {
+                    Some(read) => return self.scatter_reads.push_back((origin, read)),
+                    None => Body::Refused(NONSENSE.into()),
                 }
             }
             (Then::Describe, _) => description(cx, None),
@@ -273,7 +288,7 @@ impl Gateway {
         }
     }
 
-    /// Ends what is overdue, and gives one survey its turn.
+    /// Ends what is overdue, and gives one scatter read its turn.
     pub fn go_on(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         while let Some(first) = self.asked.first_entry().filter(|it| it.get().deadline <= now) {
@@ -289,22 +304,22 @@ impl Gateway {
         // A node without a leader may have missed elements. The client's pop finds another member.
         let may_have_missed = !overdue.is_empty() && cx.node.facts().leader.is_none();
         overdue.into_iter().for_each(|origin| respond(cx, origin, Body::Done(may_have_missed)));
-        if let Some((origin, mut survey)) = self.surveys.pop_front() {
-            match survey.go_on(cx.node.store()) {
+        if let Some((origin, mut read)) = self.scatter_reads.pop_front() {
+            match read.go_on(cx.node.store()) {
                 Some((slots, outcome)) => {
                     let outcome = fitting(cx, vec![outcome]).remove(0);
                     respond(cx, origin, Body::Surveyed { slots, outcome });
                 }
-                None => self.surveys.push_back((origin, survey)),
+                None => self.scatter_reads.push_back((origin, read)),
             }
         }
     }
 
     /// The time at which [`Gateway::go_on`] has work.
     pub fn next_at(&self) -> Option<Now> {
-        let survey = self.surveys.front().map(|_| Now(0));
+        let scatter_read = self.scatter_reads.front().map(|_| Now(0));
         let asked = self.asked.first_key_value().map(|(_, asked)| asked.deadline);
-        [survey, asked, self.watchers.next_at()].into_iter().flatten().min()
+        [scatter_read, asked, self.watchers.next_at()].into_iter().flatten().min()
     }
 
     /// True while a call waits for an element.
@@ -318,18 +333,13 @@ fn description(cx: &Context<'_>, users_digest: Option<u64>) -> Body {
     own.map_or(Body::Unserved(Rejected::Loading.into()), Body::Description)
 }
 
-/// True if the log can apply these encoded commands. One that it cannot would stop every member.
-fn is_sound(commands: &[u8]) -> bool {
-    Command::decode_all(commands).all(|it| it.is_ok_and(|it| !matches!(it, Command::Foreign(_))))
-}
-
 /// The outcomes of the first of these encoded reads.
 fn read(cx: &Context<'_>, commands: &[u8], is_eventual: bool) -> Body {
     let (store, clock) = (cx.node.store(), cx.node.clock());
     let Some(layout) = store.hold_layout() else { return Body::Unserved(Rejected::Loading.into()) };
     let view = if is_eventual { store.newest_view(clock) } else { store.applied_view(clock) };
     store.prefetch_commands([commands]);
-    let (mut outcomes, mut weight, mut effort) = (Vec::new(), 0, 0);
+    let (mut outcomes, mut weight, mut work) = (Vec::new(), 0, 0);
     for command in Command::decode_all(commands).map_while(Result::ok) {
         let outcome = match verdict(&layout, &command) {
             _ if command.is_write() => return Body::Refused("a write is no read".into()),
@@ -339,10 +349,10 @@ fn read(cx: &Context<'_>, commands: &[u8], is_eventual: bool) -> Body {
         };
         weight += outcome.weight();
         if command.may_take_long() {
-            effort += work_done(&command, &outcome, AppliedSizes(Some(store)));
+            work += work_done(&command, &outcome, AppliedSizes(Some(store)));
         }
         outcomes.push(outcome);
-        if weight >= READ_BYTES || effort >= CHUNK_WORK_MAX {
+        if weight >= READ_BYTES || work >= CHUNK_WORK_MAX {
             break;
         }
     }

@@ -24,7 +24,8 @@ pub enum Call {
     /// → `Outcomes` of the first of these encoded reads, at least of one. Only a node's own
     /// eventual sessions read without a ReadIndex
     Read { commands: Bytes, is_eventual: bool },
-    /// → `Surveyed`. An encoded read of all keys, as far as the group serves these slots
+    /// → `Surveyed`. A scatter read: an encoded read of all keys, as far as the group serves these
+    /// slots
     Survey { slots: SlotSet, command: Bytes },
     /// → `Job`. An encoded job; with an id if it may write
     Job { id: Option<ForeignId>, job: Bytes },

@@ -6,7 +6,7 @@
 //! is repeated at the next member until one does. No call decides anything. Logs do.
 //!
 //! ```text
-//!  Shell ──Errand──▶ router ─┐                 ┌─▶ gateway ──▶ Shell, store, scripts
+//!  Shell ─forwards─▶ router ─┐                 ┌─▶ gateway ──▶ Shell, store, scripts
 //!                    mover ──┼─▶ calls ─ ─ ─ ─ ┤   of the called node,
 //!                    gossip ─┘                 └─▶ gossip     which may be this one
 //! ```
@@ -17,29 +17,30 @@
 //! | `message` | calls and responses |
 //! | `calls` | repeats a call at one member after the other; not done, or unknown |
 //! | `hints` | what this node has heard of owners and members |
-//! | `router` | the errands of this node's clients, joined into calls |
-//! | `trip`, `job_trip` | the commands of one errand, or its script, until each has its outcome |
+//! | `router` | the forwarded requests of this node's clients, joined into calls |
+//! | `fan_out` | the commands of one request, until each has its outcome |
+//! | `job_forwarding` | a script on its way to the owner of its keys |
 //! | `levels` | what a group at a lower feature level may get |
 //! | `gateway` | serves calls |
-//! | `survey` | a group's share of KEYS, SCAN, DBSIZE and RANDOMKEY |
+//! | `scatter_read` | a group's share of KEYS, SCAN, DBSIZE and RANDOMKEY |
 //! | `watchers` | calls that wait for an element |
 //! | `gossip` | groups describe themselves to each other; a new group enters |
 //! | `mover` | a leader works on its group's order |
 //! | `relay` | publications on their way to other groups |
 
 mod calls;
+mod fan_out;
 mod gateway;
 mod gossip;
 mod hints;
-mod job_trip;
+mod job_forwarding;
 mod levels;
 mod message;
 mod mover;
 mod node;
 mod relay;
 mod router;
-mod survey;
-mod trip;
+mod scatter_read;
 mod watchers;
 
 use std::mem;
@@ -55,8 +56,8 @@ use self::node::Origin;
 pub use self::node::{Facts, GroupNode, GroupSettings, Way};
 use self::relay::Relay;
 use self::router::Router;
-pub use self::router::{Errand, ErrandBox, Watch};
 use super::completion::{Answer, Answers, ReplyTo, Ticket};
+use super::forwarded::ForwardedRequest;
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::protocol::JobEnd;
@@ -66,7 +67,7 @@ use crate::types::{Key, Publication};
 #[derive(Debug)]
 pub enum GroupInput {
     /// From the shell: a request of this node's clients.
-    Errand(Errand, ReplyTo),
+    Forwarded(ForwardedRequest, ReplyTo),
     /// An encoded [`Addressed`] has come under the caller's number.
     #[expect(missing_docs, reason = "the fields are what their names say")]
     Call { way: Way, number: u64, bytes: bytes::Bytes },
@@ -120,7 +121,7 @@ impl Groups {
         for input in inputs {
             let now = cx.node.now();
             match input {
-                GroupInput::Errand(errand, reply_to) => router.take(cx, errand, reply_to),
+                GroupInput::Forwarded(request, reply_to) => router.take(cx, request, reply_to),
                 GroupInput::Call { way, number, bytes } => {
                     gateway.take(cx, gossip, Origin::Link(way, number), &bytes);
                 }
@@ -177,12 +178,12 @@ impl Groups {
         self.gateway.has_watchers()
     }
 
-    /// True if no errand of this node's clients is under way.
+    /// True if no forwarded request of this node's clients is under way.
     pub fn is_idle(&self) -> bool {
         self.router.is_idle()
     }
 
-    /// Answers all errands, because the node ends.
+    /// Answers all forwarded requests, because the node ends.
     pub fn refuse_all(&mut self) {
         let mut answers = Answers::default();
         self.router.refuse_all(&mut answers);

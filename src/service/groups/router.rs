@@ -1,28 +1,27 @@
-//! The errands of this node's clients. The commands that several of them have for one group share a
-//! call, and so an entry of its log or a ReadIndex.
+//! The forwarded requests of this node's clients. The commands that several requests have for one
+//! group share a call, and so an entry of that group's log or a ReadIndex.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::mem;
 use std::time::Duration;
-use std::{fmt, mem};
 
 use bytes::Bytes;
 
 use super::calls::{Context, Ended, Purpose};
-use super::job_trip::{JobTrip, Unsent};
+use super::fan_out::{FanOut, SubRequest};
+use super::job_forwarding::{JobForwarding, Unsent};
 use super::message::{Body, Call};
-use super::trip::{Piece, Trip};
 use crate::clock::Now;
 use crate::commands::{Command, Del, Set, When};
-use crate::protocol::{BlockingPop, Job};
 use crate::rng::Rng;
+use crate::service::forwarded::{ForwardedRequest, RoutedCommand, Watch};
 use crate::service::{Answer, Answers, ReplyTo};
 use crate::store::slot::slot_number;
 use crate::types::{
     Expiry, Failure, GroupId, Index, Level, Outcome, Rejected, Unknown, Unserved, Write,
 };
 
-/// From this many bytes on, a call takes the commands of no further errand.
+/// From this many bytes on, a call takes the commands of no further request.
 const CALL_BYTES: usize = 1 << 20;
 
 /// From this many bytes of outcomes on, reads return to their client, which asks for the rest once
@@ -35,55 +34,14 @@ const PAUSE_MAX: Duration = Duration::from_millis(16);
 /// A watch ends this long after its time, even if the other group is silent.
 const WATCH_SLACK: Duration = Duration::from_millis(100);
 
-/// A request of a client that its own group may not serve. It gets its answer in any case, so it
-/// cannot be cancelled.
-#[derive(Debug)]
-pub enum Errand {
-    /// Encoded commands, as for [`Request::Write`](crate::service::Request::Write).
-    Write(Bytes),
-    /// Encoded reads → [`Answer::Outcomes`] of the first ones, at least of one.
-    Read {
-        /// The reads.
-        commands: Bytes,
-        /// True if those for this node's group are eventual. Others are strong in any case.
-        is_eventual: bool,
-    },
-    /// Eventual writes, which become strong ones → [`Answer::Stamped`].
-    Stamp(Vec<Write>),
-    /// The outcomes of this entry, of which some are `Elsewhere` → [`Answer::Outcomes`].
-    Rest(Vec<Outcome>, Index),
-    /// → [`Answer::Job`].
-    Job(Box<Job>),
-    /// → [`Answer::MayRead`] if a key of the pop may have an element for it, or the outcome nil if
-    /// none has come in its time.
-    Watch(Watch),
-}
-
-/// A client's wait for an element at another group, or a part of it.
-#[derive(Debug)]
-pub struct Watch {
-    /// The pop that waits.
-    pub pop: Arc<BlockingPop>,
-    /// The moment at which its client began to wait.
-    pub since: Now,
-    /// The length of this part.
-    pub time: Duration,
-}
-
-/// Takes errands to [`Groups`](super::Groups), from any thread. It must not block.
-pub trait ErrandBox: fmt::Debug + Send + Sync {
-    /// Takes an errand.
-    fn put(&self, errand: Errand, reply_to: ReplyTo);
-}
-
-/// The errands under way.
+/// The requests under way.
 #[derive(Debug, Default)]
 pub(super) struct Router {
-    errands: BTreeMap<u64, Underway>,
-    /// The errands whose next round is due, and when.
+    requests: BTreeMap<u64, Underway>,
+    /// The requests whose next round is due, and when.
     agenda: BTreeSet<(Now, u64)>,
-    /// The pieces of each call, with their errands.
-    calls: BTreeMap<u64, Vec<(u64, Vec<Piece>)>>,
+    /// The sub-requests of each call, with their requests.
+    calls: BTreeMap<u64, Vec<(u64, Vec<SubRequest>)>>,
     last_number: u64,
 }
 
@@ -101,8 +59,8 @@ struct Underway {
 
 #[derive(Debug)]
 enum Task {
-    Commands(Trip, Form),
-    Job(JobTrip),
+    Commands(FanOut, Form),
+    Job(JobForwarding),
     Watch {
         watch: Watch,
         /// True if the called group says whether the client has anything to look for.
@@ -110,7 +68,7 @@ enum Task {
     },
 }
 
-/// The kind of errand that commands stem from.
+/// The kind of request that the commands come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Write(Index),
@@ -126,40 +84,42 @@ enum Mode {
     EventualRead,
 }
 
-/// A call that further errands may join.
+/// A call that further requests may join.
 #[derive(Default)]
 struct Gathered {
     commands: Vec<u8>,
-    pieces: Vec<(u64, Vec<Piece>)>,
+    parts: Vec<(u64, Vec<SubRequest>)>,
     deadline: Now,
 }
 
 impl Router {
-    /// Takes an errand. It sets out with the next [`Router::go_on`].
-    pub fn take(&mut self, cx: &mut Context<'_>, errand: Errand, reply_to: ReplyTo) {
-        let task = match errand {
-            Errand::Write(commands) => Task::Commands(Trip::of_commands(&commands), Form::Write(0)),
-            Errand::Read { commands, is_eventual } => {
-                Task::Commands(Trip::of_commands(&commands), Form::Read { is_eventual })
+    /// Takes a request. The next [`Router::go_on`] sends its first round.
+    pub fn take(&mut self, cx: &mut Context<'_>, request: ForwardedRequest, reply_to: ReplyTo) {
+        let task = match request {
+            ForwardedRequest::Write(commands) => {
+                Task::Commands(FanOut::of_commands(commands), Form::Write(0))
             }
-            Errand::Rest(outcomes, entry) => {
-                Task::Commands(Trip::of_outcomes(outcomes), Form::Write(entry))
+            ForwardedRequest::Read { commands, is_eventual } => {
+                Task::Commands(FanOut::of_commands(commands), Form::Read { is_eventual })
             }
-            Errand::Stamp(writes) => match strong_trip(cx, &writes) {
-                Ok(trip) => Task::Commands(trip, Form::Stamp),
+            ForwardedRequest::Rest(outcomes, entry) => {
+                Task::Commands(FanOut::of_outcomes(outcomes), Form::Write(entry))
+            }
+            ForwardedRequest::Stamp(writes) => match as_strong_writes(cx, &writes) {
+                Ok(fan_out) => Task::Commands(fan_out, Form::Stamp),
                 Err(reason) => return cx.answers.push(reply_to, Answer::Unserved(reason.into())),
             },
-            Errand::Job(job) => {
-                let mut trip = JobTrip::new(job);
-                match trip.refusal(cx) {
+            ForwardedRequest::Job(job) => {
+                let mut job = JobForwarding::new(job);
+                match job.refusal(cx) {
                     Some(end) => return cx.answers.push(reply_to, Answer::Job(Box::new(end))),
-                    None => Task::Job(trip),
+                    None => Task::Job(job),
                 }
             }
-            Errand::Watch(watch) => Task::Watch { watch, is_in_line: false },
+            ForwardedRequest::Watch(watch) => Task::Watch { watch, is_in_line: false },
         };
         let (number, deadline) = (self.next_number(), cx.deadline());
-        self.errands.insert(number, Underway { reply_to, task, deadline, calls: 0, setbacks: 0 });
+        self.requests.insert(number, Underway { reply_to, task, deadline, calls: 0, setbacks: 0 });
         self.agenda.insert((cx.node.now(), number));
     }
 
@@ -184,10 +144,10 @@ impl Router {
         number: u64,
         gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
     ) {
-        let Some(errand) = self.errands.get_mut(&number) else { return };
-        let (purpose, deadline) = (Purpose::Route(number), errand.deadline);
-        let (trip, form) = match &mut errand.task {
-            Task::Commands(trip, form) => (trip, *form),
+        let Some(request) = self.requests.get_mut(&number) else { return };
+        let (purpose, deadline) = (Purpose::Route(number), request.deadline);
+        let (fan_out, form) = match &mut request.task {
+            Task::Commands(fan_out, form) => (fan_out, *form),
             Task::Job(job) => {
                 return match job.call(cx, purpose, deadline) {
                     Ok(()) => {}
@@ -209,31 +169,34 @@ impl Router {
                 return cx.call(group, call, purpose, cx.node.now() + *time + WATCH_SLACK);
             }
         };
-        let round = trip.next_round(cx.hints, Rng::new(cx.node.now().0 ^ number).bits());
+        let round = fan_out.next_round(cx.hints, Rng::new(cx.node.now().0 ^ number).bits());
         if round.is_empty() {
             return self.round_ended(cx, number);
         }
-        errand.calls = round.len();
-        let (merges, mut full) = (trip.merges.clone(), Vec::new());
-        for (group, pieces) in round {
+        request.calls = round.len();
+        let (merges, mut full) = (fan_out.merges.clone(), Vec::new());
+        for (group, parts) in round {
             let is_own = group == cx.hints.own();
             let mode = match form {
-                _ if pieces.iter().any(|piece| piece.is_write) => Mode::Write,
-                _ if is_own && !merges.is_empty() && pieces[0].slots().is_none() => Mode::Write,
+                _ if parts.iter().any(|part| part.command.is_write) => Mode::Write,
+                _ if is_own && !merges.is_empty() && parts[0].slots().is_none() => Mode::Write,
                 Form::Read { is_eventual: true } if is_own => Mode::EventualRead,
                 _ => Mode::Read,
             };
-            let is_survey = mode != Mode::Write && pieces[0].slots().is_some();
+            let is_scatter_read = mode != Mode::Write && parts[0].slots().is_some();
             let mut alone = Gathered::default();
-            let call =
-                if is_survey { &mut alone } else { gathered.entry((group, mode)).or_default() };
+            let call = if is_scatter_read {
+                &mut alone
+            } else {
+                gathered.entry((group, mode)).or_default()
+            };
             if is_own && mode == Mode::Write {
                 call.commands.extend_from_slice(&merges);
             }
-            pieces.iter().for_each(|piece| call.commands.extend_from_slice(&piece.for_log()));
-            call.pieces.push((number, pieces));
+            parts.iter().for_each(|part| call.commands.extend_from_slice(&part.for_log()));
+            call.parts.push((number, parts));
             call.deadline = call.deadline.max(deadline);
-            if is_survey || call.commands.len() >= CALL_BYTES {
+            if is_scatter_read || call.commands.len() >= CALL_BYTES {
                 full.push(((group, mode), mem::take(call)));
             }
         }
@@ -241,21 +204,21 @@ impl Router {
     }
 
     fn send(&mut self, cx: &mut Context<'_>, (group, mode): (GroupId, Mode), call: Gathered) {
-        let Gathered { commands, pieces, deadline } = call;
-        let Some((_, first)) = pieces.first() else { return };
+        let Gathered { commands, parts, deadline } = call;
+        let Some((_, first)) = parts.first() else { return };
         let (number, commands) = (self.next_number(), Bytes::from(commands));
         let call = match (mode, first[0].slots()) {
             (Mode::Write, _) => Call::Write { id: cx.next_id(), commands },
             (_, Some(slots)) => Call::Survey { slots: slots.clone(), command: commands },
             (_, None) => Call::Read { commands, is_eventual: mode == Mode::EventualRead },
         };
-        self.calls.insert(number, pieces);
+        self.calls.insert(number, parts);
         cx.call(group, call, Purpose::Route(number), deadline);
     }
 
     /// Takes the end of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
-        let Some(parts) = self.calls.remove(&number) else {
+        let Some(requests) = self.calls.remove(&number) else {
             return self.own_call_ended(cx, number, ended);
         };
         let (mut outcomes, covered, unserved) = match ended {
@@ -264,33 +227,33 @@ impl Router {
             Ok(_) => (Vec::new().into_iter(), None, Some(Unknown::Forgotten.into())),
             Err(unserved) => (Vec::new().into_iter(), None, Some(unserved)),
         };
-        for (number, pieces) in parts {
-            let Some(errand) = self.errands.get_mut(&number) else { continue };
-            let Task::Commands(trip, _) = &mut errand.task else { continue };
+        for (number, parts) in requests {
+            let Some(request) = self.requests.get_mut(&number) else { continue };
+            let Task::Commands(fan_out, _) = &mut request.task else { continue };
             let mut has_progress = false;
-            for piece in pieces {
+            for part in parts {
                 match (unserved, &covered, outcomes.next()) {
-                    (Some(unserved), ..) => trip.fail(&piece, unserved),
+                    (Some(unserved), ..) => fan_out.fail(&part, unserved),
                     (_, Some(slots), Some(outcome)) => {
-                        has_progress |= trip.cover(piece, slots, outcome)
+                        has_progress |= fan_out.cover(part, slots, outcome)
                     }
-                    (.., outcome) => has_progress |= trip.take(piece, outcome),
+                    (.., outcome) => has_progress |= fan_out.take(part, outcome),
                 }
             }
             if has_progress {
-                (errand.deadline, errand.setbacks) = (cx.deadline(), 0);
+                (request.deadline, request.setbacks) = (cx.deadline(), 0);
             }
-            errand.calls -= 1;
-            if errand.calls == 0 {
+            request.calls -= 1;
+            if request.calls == 0 {
                 self.round_ended(cx, number);
             }
         }
     }
 
-    /// Takes the end of the call of a job or a watch, which has the number of its errand.
+    /// Takes the end of the call of a job or a watch, which has the number of its request.
     fn own_call_ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
-        let Some(errand) = self.errands.get_mut(&number) else { return };
-        match &mut errand.task {
+        let Some(request) = self.requests.get_mut(&number) else { return };
+        match &mut request.task {
             Task::Job(job) => match job.ended(cx, ended) {
                 Some(end) => self.answer(cx, number, Answer::Job(Box::new(end))),
                 None => self.round_ended(cx, number),
@@ -304,22 +267,22 @@ impl Router {
     }
 
     fn round_ended(&mut self, cx: &mut Context<'_>, number: u64) {
-        let Some(errand) = self.errands.get_mut(&number) else { return };
+        let Some(request) = self.requests.get_mut(&number) else { return };
         // After a first refusal the hints are new. A second one means that the slot is frozen.
-        let pause = match errand.setbacks {
+        let pause = match request.setbacks {
             0 | 1 => Duration::ZERO,
             setbacks => Duration::from_millis(1 << (setbacks - 2).min(8)).min(PAUSE_MAX),
         };
         let next_at = cx.node.now() + pause;
-        errand.setbacks += 1;
-        let is_overdue = next_at >= errand.deadline;
-        match &mut errand.task {
-            Task::Commands(trip, form) => {
-                let has_enough = matches!(form, Form::Read { .. }) && trip.weight >= READ_BYTES;
+        request.setbacks += 1;
+        let is_overdue = next_at >= request.deadline;
+        match &mut request.task {
+            Task::Commands(fan_out, form) => {
+                let has_enough = matches!(form, Form::Read { .. }) && fan_out.weight >= READ_BYTES;
                 if is_overdue {
-                    trip.fail_pending(Rejected::NoOwner);
+                    fan_out.fail_pending(Rejected::NoOwner);
                 }
-                if !trip.has_pending() || has_enough && trip.has_first() {
+                if !fan_out.has_pending() || has_enough && fan_out.has_first() {
                     return self.finish(cx, number);
                 }
             }
@@ -333,16 +296,16 @@ impl Router {
     }
 
     fn answer(&mut self, cx: &mut Context<'_>, number: u64, answer: Answer) {
-        if let Some(errand) = self.errands.remove(&number) {
-            cx.answers.push(errand.reply_to, answer);
+        if let Some(request) = self.requests.remove(&number) {
+            cx.answers.push(request.reply_to, answer);
         }
     }
 
     fn finish(&mut self, cx: &mut Context<'_>, number: u64) {
-        if let Some(Underway { reply_to, task: Task::Commands(trip, form), .. }) =
-            self.errands.remove(&number)
+        if let Some(Underway { reply_to, task: Task::Commands(fan_out, form), .. }) =
+            self.requests.remove(&number)
         {
-            cx.answers.push(reply_to, answer_of(trip.into_outcomes(), form));
+            cx.answers.push(reply_to, answer_of(fan_out.into_outcomes(), form));
         }
     }
 
@@ -351,14 +314,14 @@ impl Router {
         self.agenda.first().map(|(at, _)| *at)
     }
 
-    /// True if no errand is under way, except for those that only wait for an element.
+    /// True if no request is under way, except for those that only wait for an element.
     pub fn is_idle(&self) -> bool {
-        self.errands.values().all(|errand| matches!(errand.task, Task::Watch { .. }))
+        self.requests.values().all(|request| matches!(request.task, Task::Watch { .. }))
     }
 
-    /// Answers all errands, because the node ends.
+    /// Answers all requests, because the node ends.
     pub fn refuse_all(&mut self, answers: &mut Answers) {
-        for Underway { reply_to, task, .. } in mem::take(self).errands.into_values() {
+        for Underway { reply_to, task, .. } in mem::take(self).requests.into_values() {
             let unserved = match task {
                 Task::Commands(_, Form::Read { .. }) | Task::Watch { .. } => {
                     Rejected::Stopping.into()
@@ -370,9 +333,9 @@ impl Router {
     }
 }
 
-/// The trip that does eventual writes as strong ones, behind this node's earlier writes to their
+/// The fan-out that does eventual writes as strong ones, after this node's earlier writes to their
 /// keys.
-fn strong_trip(cx: &Context<'_>, writes: &[Write]) -> Result<Trip, Rejected> {
+fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Rejected> {
     let mut commands = Vec::new();
     for write in writes {
         let (key, expiry) = (write.key(), write.deadline().map_or(Expiry::Never, Expiry::At));
@@ -386,10 +349,10 @@ fn strong_trip(cx: &Context<'_>, writes: &[Write]) -> Result<Trip, Rejected> {
     if !merges.is_empty() {
         cx.node.trust(newest)?;
     }
-    Ok(Trip::of_commands(&[merges, commands].concat().into()))
+    Ok(FanOut::of_commands(RoutedCommand::decode_all(&[merges, commands].concat().into())))
 }
 
-/// The answer of an errand with these outcomes.
+/// The answer of a request with these outcomes.
 fn answer_of(outcomes: Vec<Outcome>, form: Form) -> Answer {
     let unserved = |outcome: &Outcome| match outcome {
         Outcome::Failed(Failure::Unserved(unserved)) => Some(*unserved),

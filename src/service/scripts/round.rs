@@ -129,7 +129,7 @@ impl Round {
     }
 
     fn run_steps(&mut self, engine: &mut Engine, job: &mut Job) -> Result<JobEnd, Interrupted> {
-        // Among groups a change of libraries is a trip: to the first one, then to all others.
+        // Among groups a change of libraries is forwarded to the first one, then to all others.
         if job.forwarded.is_none()
             && job.steps.iter().any(Step::changes_libraries)
             && self.node.store().layout_revision() > 0

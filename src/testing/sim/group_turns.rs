@@ -144,7 +144,7 @@ impl World {
         };
         let settings = GroupSettings { id, boot: process.life, ..membership.settings.clone() };
         let thread = GroupThread::new(settings);
-        process.shell.send_errands_to(Arc::clone(&thread.inbox) as _);
+        process.shell.set_forwarder(Arc::clone(&thread.inbox) as _);
         process.groups = Some(Box::new(thread));
     }
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use crate::clock::Now;
 use crate::protocol::{Answered, Profile, Reply, RunKeys, Unblocked, Work};
 use crate::service::{
-    Administration, AwaitedEntry, ChangeSource, EffortPermit, KeyTracking, Kind, Monitoring,
-    Prefetching, Signal, Throttling, WakeUps,
+    Administration, AwaitedEntry, ChangeSource, KeyTracking, Kind, Monitoring, Prefetching, Signal,
+    Throttling, WakeUps, WorkPermit,
 };
 use crate::testing::sim::sessions::RecordingView;
 use crate::types::{Key, MemberChange};
@@ -35,7 +35,7 @@ impl WakeUps for RecordingView<'_> {
 /// are small. A server's session refuses a write early if memory is full; here the write goes on to
 /// the replica, whose own refusals are the ones that `memory` checks.
 impl Throttling for RecordingView<'_> {
-    fn effort_permit(&self) -> Option<EffortPermit> {
+    fn work_permit(&self) -> Option<WorkPermit> {
         Some(Arc::new(()))
     }
 

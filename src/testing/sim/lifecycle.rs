@@ -225,8 +225,8 @@ impl World {
     /// A stopping process checks whether it has finished. When its patience is over it ends anyway.
     pub fn stop_check(&mut self, node: usize, patience: u32) {
         let Some(process) = &self.nodes[node].process else { return };
-        let has_errands = process.groups.as_ref().is_some_and(|thread| !thread.groups.is_idle());
-        let idle = process.shell.is_idle() && process.pops.borrow().is_idle() && !has_errands;
+        let is_forwarding = process.groups.as_ref().is_some_and(|thread| !thread.groups.is_idle());
+        let idle = process.shell.is_idle() && process.pops.borrow().is_idle() && !is_forwarding;
         if patience > 0 && !idle {
             let (life, patience) = (process.life, patience - 1);
             let at = self.now + Duration::from_millis(20);

@@ -191,7 +191,7 @@ impl World {
         let mut rest = writes;
         let requesters = answer.split(|connection, own_answer| {
             let count = match &own_answer {
-                // An errand has made strong writes of them.
+                // They were forwarded to another group as strong writes.
                 ClientAnswer::Stamped { by: None, .. }
                     if self.membership.is_some() && writes.is_empty() =>
                 {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Now;
 use crate::service::groups::{GroupInput, GroupSettings, Groups, Way};
-use crate::service::{Answer, Errand, ErrandBox, Inbox, ReplyTo, Ticket};
+use crate::service::{Answer, ForwardedRequest, Forwarder, Inbox, ReplyTo, Ticket};
 use crate::store::Snapshot;
 use crate::testing::sim::trace::mix_bytes;
 use crate::types::groups::Layout;
@@ -99,9 +99,9 @@ impl Inbox for GroupInbox {
     fn wake(&self) {}
 }
 
-impl ErrandBox for GroupInbox {
-    fn put(&self, errand: Errand, reply_to: ReplyTo) {
-        self.push(GroupInput::Errand(errand, reply_to));
+impl Forwarder for GroupInbox {
+    fn forward(&self, request: ForwardedRequest, reply_to: ReplyTo) {
+        self.push(GroupInput::Forwarded(request, reply_to));
     }
 }
 

@@ -148,7 +148,7 @@ pub fn handle(handle: RequestHandle, key: &str) -> String {
         RequestHandle::Write(id) => request(&id),
         RequestHandle::Stamp(id) => stamp_id(&id),
         RequestHandle::Read(_) => format!("read of {key}"),
-        RequestHandle::Errand => panic!("the only group has no errands"),
+        RequestHandle::Forwarded => panic!("the only group forwards nothing"),
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::federation::Federation;
 use crate::clock::Now;
-use crate::service::{Errand, ReplyTo, Request};
+use crate::service::{ForwardedRequest, ReplyTo, Request, RoutedCommand};
 use crate::store::slot::slot_number;
 use crate::store::{Snapshot, Writer};
 use crate::testing::linearizability::Operation;
@@ -110,7 +110,8 @@ impl Federation {
             return;
         }
         self.note(group, || format!("ORDER at #{node}: {step:?}"));
-        let request = Request::Errand(Errand::Write(step.command()));
+        let commands = RoutedCommand::decode_all(&step.command());
+        let request = Request::Forwarded(ForwardedRequest::Write(commands));
         let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline: Now(u64::MAX) };
         self.act(group, |world| world.turn(node, |it, now| it.shell.ask(now, request, reply_to)));
     }

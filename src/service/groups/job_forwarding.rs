@@ -24,9 +24,9 @@ use crate::types::{Failure, GroupId, Level, Rejected, Unknown};
 /// The longest time for which a reply waits until this group has the text of its script.
 const CACHING_MAX: Duration = Duration::from_millis(500);
 
-/// A job on its way.
+/// A job on its way to another group, and the steps that follow its run there.
 #[derive(Debug)]
-pub(super) struct JobTrip {
+pub(super) struct JobForwarding {
     job: Box<Job>,
     /// The slot that chooses the group: that of the first named key, or else of the first key that
     /// the script was refused.
@@ -67,14 +67,14 @@ struct Spreading {
     groups: Vec<GroupId>,
 }
 
-impl JobTrip {
-    /// The trip of a job.
-    pub fn new(job: Box<Job>) -> JobTrip {
+impl JobForwarding {
+    /// Nothing is sent yet.
+    pub fn new(job: Box<Job>) -> JobForwarding {
         let anchor = job.forwarded_keys().first().map(|key| slot_number(key));
-        JobTrip { job, anchor, asked: GroupId::FIRST, spreading: None, caching: None }
+        JobForwarding { job, anchor, asked: GroupId::FIRST, spreading: None, caching: None }
     }
 
-    /// The end of a job that must not set out: a group may be too old to read libraries.
+    /// The end of a job that must not be sent: a group may be too old to read libraries.
     pub fn refusal(&mut self, cx: &Context<'_>) -> Option<JobEnd> {
         let layout = cx.hints.layout().filter(|_| self.job.forwarded_changes_libraries())?;
         let others = layout.groups.keys().filter(|group| **group != layout.own);

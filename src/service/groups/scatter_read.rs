@@ -1,5 +1,5 @@
-//! A group's share of a read of all keys. It names the slots that it has covered, and the caller
-//! asks their owners for the others. So each slot counts once, also while slots move.
+//! A scatter read: one group's share of a read of all keys. It names the slots that it has covered,
+//! and the caller asks the owners of the others. So each slot counts once, also while slots move.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ const WALK_STEPS: u64 = 1_000_000;
 
 /// A read of all keys under way.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct ScatterRead {
     /// The wanted slots that the group served when it began, …
     slots: SlotSet,
     /// … by this layout.
@@ -28,14 +28,14 @@ enum Stage {
     Done(Outcome),
 }
 
-impl Survey {
+impl ScatterRead {
     /// Begins a read; `None` for a command of another kind.
     pub fn new(
         store: &Store,
         wanted: &SlotSet,
         command: &Command<'_>,
         clock: UnixTime,
-    ) -> Option<Survey> {
+    ) -> Option<ScatterRead> {
         let layout = store.hold_layout()?;
         let mut slots = wanted.and(&layout.served());
         let stage = match command.without_database() {
@@ -61,7 +61,7 @@ impl Survey {
                 }
             }
         };
-        Some(Survey { slots, layout: Arc::clone(&layout), stage })
+        Some(ScatterRead { slots, layout: Arc::clone(&layout), stage })
     }
 
     /// Works for one turn. In the end returns the covered slots and their outcome.

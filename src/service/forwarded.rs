@@ -1,0 +1,154 @@
+//! Requests that a node forwards to the groups that own their keys. The driver and the shell make
+//! them, and [`Groups`](super::groups::Groups) carries them out.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::completion::ReplyTo;
+use crate::clock::Now;
+use crate::codec::Reader;
+use crate::commands::{Command, Scan};
+use crate::protocol::{BlockingPop, Job};
+use crate::store::slot::slot_number;
+use crate::store::{Verdict, slots_of_range, verdict};
+use crate::types::groups::{GroupStep, Layout, SlotRange, SlotSet};
+use crate::types::{Index, Outcome, Write};
+
+/// A client's request that its own group may not serve. It always gets an
+/// [`Answer`](super::Answer), so it cannot be cancelled.
+#[derive(Debug)]
+pub enum ForwardedRequest {
+    /// A run with a write → `Outcomes`.
+    Write(Vec<RoutedCommand>),
+    /// Reads → `Outcomes` of the first ones, at least of one.
+    Read {
+        /// The reads.
+        commands: Vec<RoutedCommand>,
+        /// True if the reads of this node's group are eventual. All others are strong.
+        is_eventual: bool,
+    },
+    /// Eventual writes, which become strong ones → `Stamped`.
+    Stamp(Vec<Write>),
+    /// The outcomes of this entry, of which some are `Elsewhere` → `Outcomes`.
+    Rest(Vec<Outcome>, Index),
+    /// Scripts → `Job`.
+    Job(Box<Job>),
+    /// → `MayRead` if a key of the pop may have an element for it, or the outcome nil if none has
+    /// come in time.
+    Watch(Watch),
+}
+
+/// A client's wait for an element at another group, or a part of that wait.
+#[derive(Debug)]
+pub struct Watch {
+    /// The pop that waits.
+    pub pop: Arc<BlockingPop>,
+    /// The moment at which its client began to wait.
+    pub since: Now,
+    /// The length of this part.
+    pub time: Duration,
+}
+
+/// Takes requests to [`Groups`](super::groups::Groups), from any thread.
+pub trait Forwarder: fmt::Debug + Send + Sync {
+    /// Takes a request. It must not block: the caller holds the core's lock.
+    fn forward(&self, request: ForwardedRequest, reply_to: ReplyTo);
+}
+
+/// An encoded command with the facts that route it, so that no round of a fan-out decodes it again.
+#[derive(Debug)]
+pub struct RoutedCommand {
+    pub(super) bytes: Bytes,
+    pub(super) is_write: bool,
+    pub(super) target: Target,
+}
+
+/// The groups that a command must reach.
+#[derive(Debug)]
+pub(super) enum Target {
+    /// The owners of its keys. A command without keys stays in this group.
+    Keys {
+        first_slot: Option<u16>,
+        /// Mostly empty, which saves an allocation.
+        other_slots: Vec<u16>,
+        /// True if it also uses keys that it does not name, as SORT BY does.
+        concerns_all_keys: bool,
+    },
+    /// The owners of these slots, one after the other. The outcome is that of no slots.
+    Slots(SlotSet, Outcome),
+    /// The first group, which keeps the users.
+    FirstGroup,
+    /// This group: an undrained eventual write, which later commands must see. It has no outcome.
+    Merge,
+}
+
+impl RoutedCommand {
+    pub(super) fn new(command: &Command<'_>, bytes: Bytes) -> RoutedCommand {
+        RoutedCommand { bytes, is_write: command.is_write(), target: Target::of(command) }
+    }
+
+    /// Decodes a batch of commands.
+    pub fn decode_all(batch: &Bytes) -> Vec<RoutedCommand> {
+        with_bytes(batch).map(|(it, bytes)| Self::new(&it, batch.slice_ref(bytes))).collect()
+    }
+
+    /// Decodes a batch that must be forwarded. `None` if the group with this layout serves all of
+    /// its commands: then nothing is allocated.
+    pub(super) fn unless_served(layout: &Layout, batch: &Bytes) -> Option<Vec<RoutedCommand>> {
+        let mut rest = with_bytes(batch).enumerate();
+        let (served, first) = rest.find(|(_, (it, _))| verdict(layout, it) != Verdict::Here)?;
+        let all = with_bytes(batch).take(served).chain([first]).chain(rest.map(|(_, it)| it));
+        Some(all.map(|(it, bytes)| Self::new(&it, batch.slice_ref(bytes))).collect())
+    }
+}
+
+/// The commands of a batch, each with its own bytes.
+pub(super) fn with_bytes(batch: &[u8]) -> impl Iterator<Item = (Command<'_>, &[u8])> {
+    let mut reader = Reader::new(batch);
+    std::iter::from_fn(move || {
+        let rest = Some(reader.rest()).filter(|rest| !rest.is_empty())?;
+        let command = Command::decode(&mut reader).ok()?;
+        Some((command, &rest[..rest.len() - reader.rest().len()]))
+    })
+}
+
+impl Target {
+    fn of(command: &Command<'_>) -> Target {
+        let all_slots = |outcome| Target::Slots(SlotSet::of(SlotRange::ALL), outcome);
+        match command.without_database().1 {
+            Command::Merge(_) => Target::Merge,
+            Command::ChangeUser(_) => Target::FirstGroup,
+            Command::DbSize(_) => all_slots(Outcome::Integer(0)),
+            Command::Keys(_) => all_slots(Outcome::Names(Vec::new())),
+            Command::RandomKey(_) => all_slots(Outcome::Nil),
+            Command::KeyRange(range) => {
+                Target::Slots(slots_of_range(range), Outcome::All(Vec::new()))
+            }
+            Command::Scan(Scan { cursor, .. }) => {
+                let first = u16::try_from(*cursor).ok();
+                let rest = first.and_then(|first| SlotRange::new(first, SlotRange::ALL.last));
+                let slots = rest.map(SlotSet::of).unwrap_or_default();
+                Target::Slots(slots, Outcome::Page(0, Vec::new()))
+            }
+            Command::FlushAll(_) | Command::FlushDb(_) => all_slots(Outcome::Done),
+            Command::Group(group) => match *group.step {
+                GroupStep::Order(order) => Target::Slots(SlotSet::of(order.slots), Outcome::Done),
+                _ => all_slots(Outcome::Done),
+            },
+            _ => {
+                let (mut first_slot, mut other_slots) = (None, Vec::new());
+                command.for_each_key(&mut |key| {
+                    let slot = slot_number(key);
+                    if *first_slot.get_or_insert(slot) != slot {
+                        other_slots.push(slot);
+                    }
+                });
+                let concerns_all_keys = command.concerns_all_keys();
+                Target::Keys { first_slot, other_slots, concerns_all_keys }
+            }
+        }
+    }
+}
