@@ -585,7 +585,7 @@ impl SessionDriver {
 
     /// Ends what the client waits for, because it has left.
     pub fn leave(&mut self, view: &impl NodeView) {
-        self.leave_line(view);
+        self.leave_queues(view);
         self.report(view);
     }
 

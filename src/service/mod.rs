@@ -29,6 +29,7 @@
 //! | `completion` | answers and where they go; why three tables keep a waiting request |
 //! | `parked_reads` | reads that wait until their index is applied |
 //! | `pops` | the clients that wait for elements of keys: BLPOP and its relatives |
+//! | `wait_queues` | blocked clients by key, and the loop that hands out the elements of a key |
 //! | `turns` | which node pops next when clients of several nodes wait for one key |
 //! | `scripts` | the scripts of a node's clients: their runs, their entries, their conflicts |
 //! | `forwarded` | requests for other groups, decoded once to find their way |
@@ -57,11 +58,11 @@ mod pops;
 mod scripts;
 mod shell;
 mod subscriptions;
-mod supply;
 mod sweeper;
 mod tracking;
 mod turns;
 mod wait;
+mod wait_queues;
 mod write_chunks;
 
 pub use coalescer::{Coalescer, Requester, SharedAnswer};
@@ -81,7 +82,7 @@ pub use node_view::{
 pub use notifications::notify;
 pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;
-pub use pops::{Place, PopState, Popped, Served, WaitingPops};
+pub use pops::{BlockedId, PopState, Popped, Served, WaitingPops};
 pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
 pub use subscriptions::{Heard, Listeners, Subscriptions};

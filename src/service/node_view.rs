@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::feed::{Compacted, Page};
-use super::pops::{Place, PopState};
+use super::pops::{BlockedId, PopState};
 use super::tracking::ChangeSource;
 use super::wait::Wait;
 use crate::clock::Now;
@@ -167,17 +167,17 @@ pub trait NodeCommands {
 
 /// The queues of clients that wait for elements: BLPOP and its relatives.
 pub trait BlockingPops {
-    /// True if clients stand in line for any of these keys.
-    fn have_line(&self, keys: &[Key]) -> bool;
+    /// True if clients are blocked on any of these keys.
+    fn has_blocked_clients(&self, keys: &[Key]) -> bool;
 
-    /// Puts the client in line for a pop. The node wakes it once it is served.
-    fn line_up(&self, pop: &Arc<BlockingPop>) -> Place;
+    /// Adds the client to the queues of its keys. The node wakes it once it is served.
+    fn block_on_keys(&self, pop: &Arc<BlockingPop>) -> BlockedId;
 
     /// The state of the client's pop: see [`WaitingPops::state`](super::WaitingPops::state).
-    fn pop_state(&self, place: Place, is_over: bool) -> PopState;
+    fn pop_state(&self, id: BlockedId, is_over: bool) -> PopState;
 
-    /// Takes the client out of line: see [`WaitingPops::leave`](super::WaitingPops::leave).
-    fn leave_line(&self, place: Place);
+    /// Takes the client out of its queues: see [`WaitingPops::leave`](super::WaitingPops::leave).
+    fn leave_queues(&self, id: BlockedId);
 }
 
 /// Waits for a [`Signal`], and their end by CLIENT UNBLOCK.

@@ -1,13 +1,13 @@
 //! The clients of a node that wait for elements of keys: BLPOP and its relatives.
 //!
-//! The log never holds a waiting client. A client stands in line for each of its keys, and when one
-//! of them may have elements, the node proposes ordinary pops for the clients in front, all in one
-//! request. They execute in the order in which the clients have come, so first come is first served
-//! on each node. The nodes take [turns](super::turns). If another node was faster all the same, the
-//! outcome is nil and the client keeps its place.
+//! The log never holds a blocked client. A client joins the queue of each of its keys. When a key
+//! may have elements, the node proposes ordinary pops for the first clients, all in one request.
+//! They execute in the order in which the clients have come, so first come is first served on each
+//! node. The nodes take [turns](super::turns). If another node was faster all the same, the outcome
+//! is nil and the client keeps its position.
 //!
-//! Only one request at a time is under way: with a second one, a client behind could get an element
-//! that the first request has missed. Whoever comes meanwhile is served by the next request, so
+//! Only one request at a time is under way: with a second one, a later client could get an element
+//! that the first request has missed. The next request serves the clients that come meanwhile, so
 //! more clients make longer requests and not more of them.
 //!
 //! XREAD takes nothing away, so the node reads for its clients without the log.
@@ -25,8 +25,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::completion::Answer;
-use super::supply::{Share, Supply};
-use super::turns::{Contender, SHOWN_MAX, Turns, Yields};
+use super::turns::{Contender, SHOWN_MAX, Turns};
+use super::wait_queues::{Demand, WaitQueues};
 use crate::clock::Now;
 use crate::commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen, ZAdd};
 use crate::protocol::BlockingPop;
@@ -47,12 +47,12 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// be working on a job, and must not be first again when it comes back.
 const TURNS_KEPT: Duration = Duration::from_secs(600);
 
-/// The place of a client in all its lines. A client with a lower one has waited longer.
-pub type Place = u64;
+/// The number of a blocked client. A client with a lower one has waited longer.
+pub type BlockedId = u64;
 
-/// The order of a line: true for a client that waits for a list or a sorted set, and its place.
-/// Those that wait for a stream come first, because even a missing key may have an error for them.
-type Rank = (bool, Place);
+/// A client's position in a queue: true if it waits for a list or a sorted set, and its number.
+/// The readers of a stream come first, because even a missing key may have an error for them.
+type Position = (bool, BlockedId);
 
 /// The end of a pop: its outcome, or the reason why that is unknown.
 pub type Popped = Result<Outcome, Unserved>;
@@ -60,35 +60,33 @@ pub type Popped = Result<Outcome, Unserved>;
 /// The state of a client's pop.
 #[derive(Debug, PartialEq, Eq)]
 pub enum PopState {
-    /// There was no element for it. If its time is over, the client has left its lines.
+    /// There was no element for it. If its time is over, the client has left its queues.
     Nothing,
-    /// A pop for it is under way. It keeps its place until that has its outcome.
+    /// A pop for it is under way. It stays in its queues until that has its outcome.
     UnderWay,
     /// The client is served, and waits no more.
     Popped(Popped),
-    /// There was an element for it, but its user has lost a right. The client has left its lines.
+    /// There was an element for it, but its user has lost a right. The client has left its queues.
     Denied,
 }
 
 /// Clients that wait for elements. `L` is the way to a client.
 #[derive(Debug)]
 pub struct WaitingPops<L> {
-    clients: BTreeMap<Place, Popper<L>>,
-    /// The places of the clients that wait for each key, and what they wait for.
-    lines: BTreeMap<Key, BTreeMap<Rank, Awaited>>,
-    /// Keys that may have elements for their lines.
-    filled: BTreeSet<Key>,
+    clients: BTreeMap<BlockedId, BlockedClient<L>>,
+    queues: WaitQueues<Position>,
+    /// The keys that may have elements for their queues.
+    ready_keys: BTreeSet<Key>,
     under_way: UnderWay,
     /// The clients that were served by a read or denied, and have not been woken.
-    settled: Vec<Place>,
+    settled: Vec<BlockedId>,
     /// `None` while this node has had no waiting client for a long time.
     turns: Option<Turns>,
     /// The moment from which on no client has waited, as far as it has been noticed.
     idle_since: Option<Now>,
-    yields: Yields,
     /// Encoded commands that put elements back.
     returns: VecDeque<Bytes>,
-    next_place: Place,
+    next_id: BlockedId,
     /// There is no request for clients before this time.
     pop_at: Now,
     /// No elements are put back before this time.
@@ -96,10 +94,10 @@ pub struct WaitingPops<L> {
 }
 
 #[derive(Debug)]
-struct Popper<L> {
+struct BlockedClient<L> {
     way: L,
     pop: Arc<BlockingPop>,
-    /// Set once the client is served or denied. Then it stands in no line any more.
+    /// Set once the client is served or denied. Then it is in no queue any more.
     end: Option<PopState>,
 }
 
@@ -110,28 +108,28 @@ enum UnderWay {
     #[default]
     Nothing,
     Returns(Vec<Bytes>),
-    Pops(BTreeMap<Place, Arc<BlockingPop>>),
+    Pops(BTreeMap<BlockedId, Arc<BlockingPop>>),
 }
 
 /// The clients that a look at the keys has chosen.
 #[derive(Default)]
 struct Chosen {
-    pops: BTreeMap<Place, Arc<BlockingPop>>,
+    pops: BTreeMap<BlockedId, Arc<BlockingPop>>,
     /// The length of the commands of `pops`.
     bytes: usize,
-    readers: BTreeSet<Place>,
-    denied: BTreeSet<Place>,
+    readers: BTreeSet<BlockedId>,
+    denied: BTreeSet<BlockedId>,
     /// Keys with elements for clients that the request has no room for.
     unfinished: Vec<Key>,
 }
 
 impl Chosen {
     /// Adds the pop of a client. False if the request is full.
-    fn add(&mut self, place: Place, pop: &Arc<BlockingPop>) -> bool {
+    fn add(&mut self, id: BlockedId, pop: &Arc<BlockingPop>) -> bool {
         let has_room = self.pops.len() < CLIENTS_MAX && self.bytes < REQUEST_BYTES;
         if has_room {
             self.bytes += pop.command.len();
-            self.pops.insert(place, Arc::clone(pop));
+            self.pops.insert(id, Arc::clone(pop));
         }
         has_room
     }
@@ -151,15 +149,14 @@ impl<L> Default for WaitingPops<L> {
     fn default() -> WaitingPops<L> {
         WaitingPops {
             clients: BTreeMap::new(),
-            lines: BTreeMap::new(),
-            filled: BTreeSet::new(),
+            queues: WaitQueues::default(),
+            ready_keys: BTreeSet::new(),
             under_way: UnderWay::Nothing,
             settled: Vec::new(),
             turns: None,
             idle_since: None,
-            yields: Yields::default(),
             returns: VecDeque::new(),
-            next_place: 0,
+            next_id: 0,
             pop_at: Now(0),
             return_at: Now(0),
         }
@@ -167,21 +164,18 @@ impl<L> Default for WaitingPops<L> {
 }
 
 impl<L> WaitingPops<L> {
-    /// Puts a client at the end of the lines of all its keys. They may have elements already, so
+    /// Puts a client at the end of the queues of all its keys. They may have elements already, so
     /// the next request looks at them.
-    pub fn join(&mut self, way: L, pop: Arc<BlockingPop>) -> Place {
-        let place = self.next_place;
-        self.next_place += 1;
+    pub fn join(&mut self, way: L, pop: Arc<BlockingPop>) -> BlockedId {
+        let id = self.next_id;
+        self.next_id += 1;
         for (key, awaited) in pop.wants() {
-            let own = self.lines.entry(key.clone()).or_default().entry(rank(place, awaited));
-            // XREAD may name a key twice: the lower id counts.
-            let own = own.or_insert_with(|| awaited.clone());
-            *own = awaited.min(own).clone();
-            self.filled.insert(key.clone());
+            self.queues.add(key, position(id, awaited), awaited);
+            self.ready_keys.insert(key.clone());
         }
-        self.clients.insert(place, Popper { way, pop, end: None });
+        self.clients.insert(id, BlockedClient { way, pop, end: None });
         self.follow_turns();
-        place
+        id
     }
 
     /// Begins to follow the turns of the nodes, or goes on with it, because a client waits.
@@ -198,13 +192,13 @@ impl<L> WaitingPops<L> {
         if let Some(turns) = self.turns.as_mut().filter(|_| !attempts.is_empty()) {
             turns.note(proposer.map_or(Contender::Own, Contender::Member), attempts);
             // The rivals may have had their turn.
-            self.filled.extend(self.yields.due(Now(u64::MAX)).cloned());
+            self.ready_keys.extend(self.queues.yielded_until(Now(u64::MAX)).cloned());
         }
     }
 
-    /// For each client in a line, the waiting clients of other nodes that come before it.
-    pub fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
-        self.turns.as_ref().map(|turns| turns.rivals_ahead(queue, is_in_line)).unwrap_or_default()
+    /// For each client in a queue, the waiting clients of other nodes that come before it.
+    pub fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
+        self.turns.as_ref().map(|turns| turns.rivals_ahead(queue, is_in_queue)).unwrap_or_default()
     }
 
     /// True if the table needs no report of what the store applies.
@@ -220,31 +214,31 @@ impl<L> WaitingPops<L> {
     /// True unless a request is under way, a client has not taken its element, or elements must be
     /// put back.
     pub fn is_idle(&self) -> bool {
-        let is_served = |client: &Popper<L>| client.end.is_some();
+        let is_served = |client: &BlockedClient<L>| client.end.is_some();
         self.returns.is_empty() && !self.is_under_way() && !self.clients.values().any(is_served)
     }
 
-    /// True if any client stands in line for one of these keys.
-    pub fn have_line(&self, keys: &[Key]) -> bool {
-        keys.iter().any(|key| self.lines.contains_key(key))
+    /// True if any client is blocked on one of these keys.
+    pub fn has_blocked_clients(&self, keys: &[Key]) -> bool {
+        keys.iter().any(|key| self.queues.by_key().contains_key(key))
     }
 
     /// The number of keys that clients wait for, and of those among them with waiting consumers.
     pub fn count_keys(&self) -> (usize, usize) {
         let is_consumer = |awaited: &Awaited| matches!(awaited, Awaited::Undelivered(_));
-        let with_consumers = self.lines.values().filter(|line| line.values().any(is_consumer));
-        (self.lines.len(), with_consumers.count())
+        let queues = self.queues.by_key().values();
+        (queues.len(), queues.filter(|queue| queue.values().any(is_consumer)).count())
     }
 
     /// Reports that these keys have changed.
     pub fn changed<'a>(&mut self, keys: impl IntoIterator<Item = &'a Key>) {
-        let keys = keys.into_iter().filter(|key| self.lines.contains_key(*key));
-        self.filled.extend(keys.cloned());
+        let keys = keys.into_iter().filter(|key| self.queues.by_key().contains_key(*key));
+        self.ready_keys.extend(keys.cloned());
     }
 
     /// Reports that the whole state was replaced.
     pub fn all_changed(&mut self) {
-        self.filled = self.lines.keys().cloned().collect();
+        self.ready_keys = self.queues.by_key().keys().cloned().collect();
     }
 
     /// The ways to all clients that wait.
@@ -259,7 +253,7 @@ impl<L> WaitingPops<L> {
     /// The time from which on [`WaitingPops::next_request`] may have one. `None` until something
     /// happens.
     pub fn next_at(&self) -> Option<Now> {
-        let look_at = if self.filled.is_empty() { self.yields.next_at() } else { Some(Now(0)) };
+        let look_at = if self.ready_keys.is_empty() { self.queues.next_at() } else { Some(Now(0)) };
         let pop_at = look_at.map(|at| at.max(self.pop_at));
         let return_at = (!self.returns.is_empty()).then_some(self.return_at);
         pop_at.into_iter().chain(return_at).min().filter(|_| !self.is_under_way())
@@ -291,21 +285,20 @@ impl<L> WaitingPops<L> {
 
     fn next_pops(&mut self, now: Now, read: &dyn Fn(&Command<'_>) -> Outcome) -> Option<Bytes> {
         let mut chosen = Chosen::default();
-        self.filled.extend(self.yields.due(now).cloned());
-        for key in mem::take(&mut self.filled) {
-            let has_yielded = self.choose(&key, now, read, &mut chosen);
-            self.yields.note(&key, has_yielded, now);
+        self.ready_keys.extend(self.queues.yielded_until(now).cloned());
+        for key in mem::take(&mut self.ready_keys) {
+            self.choose(&key, now, read, &mut chosen);
         }
         let Chosen { pops, readers, denied, unfinished, .. } = chosen;
-        self.filled.extend(unfinished);
+        self.ready_keys.extend(unfinished);
         // The rights may have changed between two keys of a client: then its pop counts.
-        let denied = denied.into_iter().filter(|place| !pops.contains_key(place));
-        denied.for_each(|place| self.settle(place, PopState::Denied));
-        for place in readers {
+        let denied = denied.into_iter().filter(|id| !pops.contains_key(id));
+        denied.for_each(|id| self.settle(id, PopState::Denied));
+        for id in readers {
             // Its entries may have gone meanwhile.
-            let outcome = read(&self.clients[&place].pop.decoded());
+            let outcome = read(&self.clients[&id].pop.decoded());
             if outcome != Outcome::Nil {
-                self.settle(place, PopState::Popped(Ok(outcome)));
+                self.settle(id, PopState::Popped(Ok(outcome)));
             }
         }
         if pops.is_empty() {
@@ -317,66 +310,52 @@ impl<L> WaitingPops<L> {
         Some(commands)
     }
 
-    /// Chooses the clients that get the elements of a key. True if it leaves some to other nodes.
+    /// Chooses the clients that get the elements of a key.
     fn choose(
-        &self,
+        &mut self,
         key: &Key,
         now: Now,
         read: &dyn Fn(&Command<'_>) -> Outcome,
         chosen: &mut Chosen,
-    ) -> bool {
-        let Some(line) = self.lines.get(key) else { return false };
-        let turns = self.turns.as_ref().filter(|_| !self.yields.is_over(key, now));
+    ) {
+        let turns = self.turns.as_ref();
         let is_own = |contender| contender == Contender::Own;
         let rivals_ahead =
             |queue| turns.map(|it| it.rivals_ahead(queue, is_own)).unwrap_or_default();
-        let mut supply = Supply::of(key, read).in_turns(&rivals_ahead);
         // The number of further clients to show, for each queue that has rivals.
         let mut to_show = BTreeMap::new();
-        for ((_, place), awaited) in line {
-            let pop = &self.clients[place].pop;
-            match supply.peek(awaited) {
-                Share::Nothing => continue,
-                Share::NoMore => break,
-                // Its element stays for the next client.
-                Share::Some if !pop.is_permitted() => {
-                    chosen.denied.insert(*place);
-                    continue;
-                }
-                Share::Some if pop.only_reads() => _ = chosen.readers.insert(*place),
-                Share::Some if !chosen.add(*place, pop) => {
-                    chosen.unfinished.push(key.clone());
-                    break;
-                }
-                Share::Some if self.turns.iter().any(|it| it.has_rivals(awaited.queue(key))) => {
-                    to_show.insert(awaited, SHOWN_MAX);
-                }
-                Share::Some => {}
+        let has_yielded = self.queues.hand_out(key, now, read, rivals_ahead, |(_, id), awaited| {
+            let pop = &self.clients[&id].pop;
+            if !pop.is_permitted() {
+                chosen.denied.insert(id);
+                return Demand::Skip;
             }
-            supply.take(awaited, pop.count);
-        }
+            if pop.only_reads() {
+                chosen.readers.insert(id);
+            } else if !chosen.add(id, pop) {
+                chosen.unfinished.push(key.clone());
+                return Demand::Stop;
+            } else if turns.is_some_and(|it| it.has_rivals(awaited.queue(key))) {
+                to_show.insert(awaited.clone(), SHOWN_MAX);
+            }
+            Demand::Take(pop.count)
+        });
         // A further pop would take the element that is left to another node.
-        if !supply.has_yielded() {
-            self.show(line, to_show, chosen);
+        if !has_yielded {
+            self.show(key, to_show, chosen);
         }
-        supply.has_yielded()
     }
 
     /// Adds pops for clients that will get nothing, so that the log shows them to the other nodes.
-    fn show(
-        &self,
-        line: &BTreeMap<Rank, Awaited>,
-        mut to_show: BTreeMap<&Awaited, usize>,
-        chosen: &mut Chosen,
-    ) {
-        for ((_, place), awaited) in line {
+    fn show(&self, key: &Key, mut to_show: BTreeMap<Awaited, usize>, chosen: &mut Chosen) {
+        for ((_, id), awaited) in self.queues.by_key().get(key).into_iter().flatten() {
             if to_show.is_empty() {
                 return;
             }
-            let pop = &self.clients[place].pop;
+            let pop = &self.clients[id].pop;
             let Some(left) = to_show.get_mut(awaited) else { continue };
-            if !chosen.pops.contains_key(place) && pop.is_permitted() {
-                *left = if chosen.add(*place, pop) { *left - 1 } else { 0 };
+            if !chosen.pops.contains_key(id) && pop.is_permitted() {
+                *left = if chosen.add(*id, pop) { *left - 1 } else { 0 };
             }
             if *left == 0 {
                 to_show.remove(awaited);
@@ -385,12 +364,12 @@ impl<L> WaitingPops<L> {
     }
 
     /// Ends the wait of a client without a pop.
-    fn settle(&mut self, place: Place, end: PopState) {
-        let Some(client) = self.clients.get_mut(&place) else { return };
+    fn settle(&mut self, id: BlockedId, end: PopState) {
+        let Some(client) = self.clients.get_mut(&id) else { return };
         client.end = Some(end);
         let pop = Arc::clone(&client.pop);
-        self.settled.push(place);
-        self.leave_lines(place, &pop);
+        self.settled.push(id);
+        self.leave_queues(id, &pop);
     }
 
     /// The ways to the clients whose waits [`WaitingPops::next_request`] has ended without a pop.
@@ -398,7 +377,7 @@ impl<L> WaitingPops<L> {
     where
         L: Clone,
     {
-        let settled = self.settled.drain(..).filter_map(|place| self.clients.get(&place));
+        let settled = self.settled.drain(..).filter_map(|id| self.clients.get(&id));
         settled.map(|client| client.way.clone()).collect()
     }
 
@@ -429,7 +408,7 @@ impl<L> WaitingPops<L> {
             UnderWay::Nothing => return served,
         };
         // Look at all these keys again: a client may have got its element from another one of its
-        // keys, and then the next in line can have this one.
+        // keys, and then the next client can have this one.
         self.changed(pops.values().flat_map(|pop| &pop.keys));
         let outcomes: Vec<Popped> = match answer {
             Answer::Outcomes(outcomes, _) => outcomes.into_iter().map(Ok).collect(),
@@ -448,16 +427,16 @@ impl<L> WaitingPops<L> {
             }
         };
         let mut abandoned = Vec::new();
-        for ((place, pop), popped) in pops.into_iter().zip(outcomes) {
+        for ((id, pop), popped) in pops.into_iter().zip(outcomes) {
             // Another node was faster.
             if popped == Ok(Outcome::Nil) {
                 continue;
             }
-            match (self.clients.get_mut(&place), popped) {
+            match (self.clients.get_mut(&id), popped) {
                 (Some(client), popped) => {
                     client.end = Some(PopState::Popped(popped));
                     served.woken.push(client.way.clone());
-                    self.leave_lines(place, &pop);
+                    self.leave_queues(id, &pop);
                 }
                 (None, Ok(outcome)) => abandoned.extend(put_back(&pop, &outcome)),
                 (None, Err(_)) => served.doubtful += 1,
@@ -476,53 +455,49 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    fn leave_lines(&mut self, place: Place, pop: &BlockingPop) {
+    fn leave_queues(&mut self, id: BlockedId, pop: &BlockingPop) {
         for (key, awaited) in pop.wants() {
-            if let Some(line) = self.lines.get_mut(key) {
-                line.remove(&rank(place, awaited));
-                if line.is_empty() {
-                    self.lines.remove(key);
-                    self.filled.remove(key);
-                }
+            if self.queues.remove(key, position(id, awaited)) {
+                self.ready_keys.remove(key);
             }
         }
     }
 
-    /// What has become of a client's pop. If `is_over`, the client wants to wait no longer.
-    pub fn state(&mut self, place: Place, is_over: bool) -> PopState {
-        let Some(client) = self.clients.get_mut(&place) else { return PopState::Nothing };
+    /// The state of a client's pop. If `is_over`, the client wants to wait no longer.
+    pub fn state(&mut self, id: BlockedId, is_over: bool) -> PopState {
+        let Some(client) = self.clients.get_mut(&id) else { return PopState::Nothing };
         if let Some(end) = client.end.take() {
-            self.clients.remove(&place);
+            self.clients.remove(&id);
             return end;
         }
         if let UnderWay::Pops(pops) = &self.under_way
-            && pops.contains_key(&place)
+            && pops.contains_key(&id)
         {
             return PopState::UnderWay;
         }
-        if is_over && let Some(client) = self.clients.remove(&place) {
-            self.leave_lines(place, &client.pop);
+        if is_over && let Some(client) = self.clients.remove(&id) {
+            self.leave_queues(id, &client.pop);
         }
         PopState::Nothing
     }
 
     /// Removes a client that has left. Elements that it has got, or will get, are put back: see
     /// [`WaitingPops::answered`].
-    pub fn leave(&mut self, place: Place) {
-        if let Some(Popper { pop, end, .. }) = self.clients.remove(&place) {
+    pub fn leave(&mut self, id: BlockedId) {
+        if let Some(BlockedClient { pop, end, .. }) = self.clients.remove(&id) {
             match end {
                 Some(PopState::Popped(Ok(outcome))) => {
                     self.returns.extend(put_back(&pop, &outcome))
                 }
                 Some(_) => {}
-                None => self.leave_lines(place, &pop),
+                None => self.leave_queues(id, &pop),
             }
         }
     }
 }
 
-fn rank(place: Place, awaited: &Awaited) -> Rank {
-    (matches!(awaited, Awaited::Elements(_)), place)
+fn position(id: BlockedId, awaited: &Awaited) -> Position {
+    (matches!(awaited, Awaited::Elements(_)), id)
 }
 
 /// The command that puts the elements of an outcome back where they came from. `None` if the pop
@@ -567,7 +542,7 @@ mod tests {
     struct Node {
         pops: WaitingPops<&'static str>,
         writer: Writer,
-        places: BTreeMap<&'static str, Place>,
+        ids: BTreeMap<&'static str, BlockedId>,
         now: Now,
     }
 
@@ -603,7 +578,7 @@ mod tests {
         ) {
             let command = Command::PopFirst(PopFirst { kind, keys: words(names), end, count });
             let pop = Arc::new(BlockingPop::new(&command));
-            self.places.insert(client, self.pops.join(client, pop));
+            self.ids.insert(client, self.pops.join(client, pop));
         }
 
         fn wait(&mut self, client: &'static str, names: &str) {
@@ -661,14 +636,14 @@ mod tests {
         }
 
         fn take(&mut self, client: &str) -> String {
-            match self.pops.state(self.places[client], false) {
+            match self.pops.state(self.ids[client], false) {
                 PopState::Popped(Ok(outcome)) => texts(&outcome),
                 other => format!("{other:?}"),
             }
         }
 
         fn leave(&mut self, client: &str) {
-            self.pops.leave(self.places[client]);
+            self.pops.leave(self.ids[client]);
         }
     }
 
@@ -691,12 +666,12 @@ mod tests {
         assert_eq!(node.pops.answered(node.now, Answer::Outcomes(outcomes, 1)).woken, ["c1", "c2"]);
         assert_eq!([node.take("c1"), node.take("c2")], ["a: 1", "a: 2"]);
         assert_eq!(node.serve(), "c3 a: 3");
-        assert_eq!(node.pops.state(node.places["c3"], false), PopState::Nothing);
-        assert!(node.pops.is_empty() && node.pops.lines.is_empty());
+        assert_eq!(node.pops.state(node.ids["c3"], false), PopState::Nothing);
+        assert!(node.pops.is_empty() && node.pops.queues.by_key().is_empty());
     }
 
     #[test]
-    fn a_client_with_several_keys_is_served_once_and_leaves_all_lines() {
+    fn a_client_with_several_keys_is_served_once_and_leaves_all_queues() {
         let mut node = Node::default();
         node.wait("c1", "b a");
         node.wait("c2", "a");
@@ -704,7 +679,7 @@ mod tests {
         node.push("b", "2");
         // The first key of the command counts, so the element of the other one is free again.
         assert_eq!(node.serve(), "c1 b: 2, c2 a: 1");
-        assert!(node.pops.is_empty() && node.pops.lines.is_empty());
+        assert!(node.pops.is_empty() && node.pops.queues.by_key().is_empty());
     }
 
     #[test]
@@ -724,7 +699,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_keeps_its_place_if_another_node_was_faster_or_the_log_refuses() {
+    fn a_client_keeps_its_position_if_another_node_was_faster_or_the_log_refuses() {
         let mut node = Node::default();
         node.wait("c1", "a");
         node.wait("c2", "a");
@@ -757,7 +732,7 @@ mod tests {
         node.leave("c1");
         node.push("a", "1 2 3 4 5 6");
         let request = node.request().expect("three can be served");
-        assert_eq!(node.pops.state(node.places["c3"], true), PopState::UnderWay);
+        assert_eq!(node.pops.state(node.ids["c3"], true), PopState::UnderWay);
         ["c2", "c3", "c4"].into_iter().for_each(|client| node.leave(client));
         let outcomes = node.apply(request);
         assert_eq!(node.list("a"), "4");
@@ -791,11 +766,11 @@ mod tests {
         let from = (&b"a"[..], End::Left);
         let pop = Command::LMove(LMove { from, to: (b"b", End::Left) });
         let pop = BlockingPop::new(&pop);
-        let place = node.pops.join("move", Arc::new(pop));
+        let id = node.pops.join("move", Arc::new(pop));
         node.request().expect("it can be served");
         assert_eq!(node.pops.answered(node.now, full()).woken, ["move"]);
         let refused = PopState::Popped(Err(Rejected::OutOfMemory.into()));
-        assert_eq!(node.pops.state(place, false), refused);
+        assert_eq!(node.pops.state(id, false), refused);
     }
 
     #[test]
@@ -804,12 +779,12 @@ mod tests {
         node.wait("c1", "a b");
         node.wait("c2", "a");
         node.push("a", "1");
-        assert_eq!(node.pops.state(node.places["c1"], true), PopState::Nothing);
-        assert_eq!(node.pops.lines.len(), 1);
+        assert_eq!(node.pops.state(node.ids["c1"], true), PopState::Nothing);
+        assert_eq!(node.pops.queues.by_key().len(), 1);
         let request = node.request().expect("it can be served");
         let outcomes = node.apply(request);
         assert_eq!(node.pops.answered(node.now, Answer::Outcomes(outcomes, 1)).woken, ["c2"]);
-        assert!(matches!(node.pops.state(node.places["c2"], true), PopState::Popped(Ok(_))));
+        assert!(matches!(node.pops.state(node.ids["c2"], true), PopState::Popped(Ok(_))));
         assert!(node.pops.is_empty());
     }
 

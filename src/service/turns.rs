@@ -16,9 +16,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::Duration;
 
-use crate::clock::Now;
 use crate::store::{Found, PopAttempt};
-use crate::types::{Entry, Key, NodeId, Payload, RequestId};
+use crate::types::{Entry, NodeId, Payload, RequestId};
 
 /// The longest time for which a node leaves an element to another one. That node's pop only has to
 /// reach the leader meanwhile.
@@ -112,12 +111,12 @@ impl Turns {
         self.seats(queue).any(|seat| seat.of != Contender::Own)
     }
 
-    /// For each client in a line: the waiting seats of rivals between it and the client before it.
-    /// `is_in_line` tells the nodes whose clients stand in that line.
-    pub fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
+    /// For each client in a queue: the waiting seats of rivals between it and the client before it.
+    /// `is_in_queue` is true for the nodes whose clients are in that queue.
+    pub fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
         let (mut gaps, mut gap) = (Vec::new(), 0);
         for seat in self.seats(queue) {
-            if is_in_line(seat.of) {
+            if is_in_queue(seat.of) {
                 gaps.push(mem::take(&mut gap));
             } else {
                 gap += u64::from(seat.is_waiting);
@@ -163,36 +162,6 @@ impl Seats {
         }
         seats.retain(|seat| seat.passes < PASSES_MAX);
         seats.push_back(Seat { of, is_waiting: false, passes: 0 });
-    }
-}
-
-/// The keys whose elements are left to other nodes, and until when.
-#[derive(Debug, Default)]
-pub struct Yields(BTreeMap<Key, Now>);
-
-impl Yields {
-    /// True if the other nodes have had their time for the elements of this key.
-    pub fn is_over(&self, key: &[u8], now: Now) -> bool {
-        self.0.get(key).is_some_and(|until| *until <= now)
-    }
-
-    /// Notes whether the latest look at a key has left elements to other nodes.
-    pub fn note(&mut self, key: &Key, has_yielded: bool, now: Now) {
-        if has_yielded {
-            self.0.entry(key.clone()).or_insert(now + YIELD_MAX);
-        } else {
-            self.0.remove(key);
-        }
-    }
-
-    /// The keys whose time is over by then.
-    pub fn due(&self, now: Now) -> impl Iterator<Item = &Key> {
-        self.0.iter().filter(move |(_, until)| **until <= now).map(|(key, _)| key)
-    }
-
-    /// The time at which the next key is due.
-    pub fn next_at(&self) -> Option<Now> {
-        self.0.values().min().copied()
     }
 }
 

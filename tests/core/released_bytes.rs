@@ -37,7 +37,7 @@ const UNRELEASED: &[&str] = &[
     // It never travels: a node refuses its own client with it.
     "OwnerNotUpgraded",
     // `service/groups/router.rs` sends it only to a group of level 8.
-    "WatchInLine",
+    "WatchInQueue",
 ];
 
 /// Bytes of a frame's length and checksum.

@@ -15,9 +15,9 @@ use nodesync::protocol::{
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
-    Administration, Answer, AwaitedEntry, BlockingPops, ChangeSource, Compacted, Feed, KeyTracking,
-    Kind, Monitoring, Next, NodeCommands, NodeState, Page, Place, PopState, Prefetching, Request,
-    SessionDriver, Signal, StoreReads, Throttling, WakeUps, WorkPermit,
+    Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, Compacted, Feed,
+    KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, PopState, Prefetching,
+    Request, SessionDriver, Signal, StoreReads, Throttling, WakeUps, WorkPermit,
 };
 use nodesync::store::{Applied, AppliedSizes, Change, Store, Writer};
 use nodesync::types::groups::{SlotRange, SlotSet};
@@ -356,19 +356,19 @@ impl NodeCommands for FakeNode {
 }
 
 impl BlockingPops for FakeNode {
-    fn have_line(&self, _: &[Key]) -> bool {
+    fn has_blocked_clients(&self, _: &[Key]) -> bool {
         false
     }
 
-    fn line_up(&self, _: &Arc<BlockingPop>) -> Place {
+    fn block_on_keys(&self, _: &Arc<BlockingPop>) -> BlockedId {
         0
     }
 
-    fn pop_state(&self, _: Place, _: bool) -> PopState {
+    fn pop_state(&self, _: BlockedId, _: bool) -> PopState {
         PopState::Nothing
     }
 
-    fn leave_line(&self, _: Place) {}
+    fn leave_queues(&self, _: BlockedId) {}
 }
 
 impl WakeUps for FakeNode {

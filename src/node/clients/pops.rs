@@ -7,8 +7,8 @@
 //! # The path of a blocking pop
 //!
 //! 1. `BLPOP jobs 0` finds nothing (`src/service/driver/popping.rs:may_pop`), even after the node
-//!    has applied all that was committed before. So `line_up` queues the client, and its loop
-//!    forgets it.
+//!    has applied all that was committed before. So `block_on_keys` queues the client, and its
+//!    loop forgets it.
 //! 2. The apply thread reports the keys of an `LPUSH` to `changed`. The thread `pop` proposes pops
 //!    for the clients in front, all in one request (`src/service/pops.rs:next_request`).
 //! 3. The outcomes come back in that order, and `src/service/pops.rs:answered` wakes the clients.
@@ -25,7 +25,7 @@ use super::registry::ConnectedClient;
 use crate::clock::{Clock, Now};
 use crate::commands::Command;
 use crate::protocol::BlockingPop;
-use crate::service::{Answer, Contender, Inbox, Place, PopState, Served, Ticket, WaitingPops};
+use crate::service::{Answer, BlockedId, Contender, Inbox, PopState, Served, Ticket, WaitingPops};
 use crate::store::Writer;
 use crate::types::{Key, NodeId, Outcome};
 
@@ -135,8 +135,8 @@ impl Pops {
     }
 
     /// See [`WaitingPops::rivals_ahead`].
-    pub fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
-        self.table.lock().rivals_ahead(queue, is_in_line)
+    pub fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
+        self.table.lock().rivals_ahead(queue, is_in_queue)
     }
 
     /// Reports that any key may have changed.
@@ -150,9 +150,9 @@ impl Pops {
         ConnectedClient::wake_all(clients.into_iter());
     }
 
-    /// True if clients stand in line for any of these keys.
-    pub fn have_line(&self, keys: &[Key]) -> bool {
-        self.are_there() && self.table.lock().have_line(keys)
+    /// True if clients are blocked on any of these keys.
+    pub fn has_blocked_clients(&self, keys: &[Key]) -> bool {
+        self.are_there() && self.table.lock().has_blocked_clients(keys)
     }
 
     /// See [`WaitingPops::count_keys`].
@@ -160,18 +160,22 @@ impl Pops {
         self.table.lock().count_keys()
     }
 
-    /// Puts a client in line.
-    pub fn line_up(&self, client: &Arc<ConnectedClient>, pop: &Arc<BlockingPop>) -> Place {
+    /// Adds a client to the queues of its keys.
+    pub fn block_on_keys(
+        &self,
+        client: &Arc<ConnectedClient>,
+        pop: &Arc<BlockingPop>,
+    ) -> BlockedId {
         self.with(|table| table.join(Arc::clone(client), Arc::clone(pop)))
     }
 
     /// See [`WaitingPops::state`].
-    pub fn state(&self, place: Place, is_over: bool) -> PopState {
-        self.with(|table| table.state(place, is_over))
+    pub fn state(&self, id: BlockedId, is_over: bool) -> PopState {
+        self.with(|table| table.state(id, is_over))
     }
 
     /// See [`WaitingPops::leave`].
-    pub fn leave(&self, place: Place) {
-        self.with(|table| table.leave(place));
+    pub fn leave(&self, id: BlockedId) {
+        self.with(|table| table.leave(id));
     }
 }

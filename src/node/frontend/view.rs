@@ -17,8 +17,8 @@ use crate::protocol::{
 };
 use crate::replica::Status;
 use crate::service::{
-    Administration, AwaitedEntry, BlockingPops, ChangeSource, Compacted, KeyTracking, Kind,
-    Monitoring, NodeCommands, NodeState, Page, Place, PopState, Prefetching, Signal, StoreReads,
+    Administration, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, Compacted, KeyTracking,
+    Kind, Monitoring, NodeCommands, NodeState, Page, PopState, Prefetching, Signal, StoreReads,
     Throttling, WakeUps, WorkPermit,
 };
 use crate::store::Store;
@@ -149,21 +149,21 @@ impl NodeCommands for ClientView<'_> {
 }
 
 impl BlockingPops for ClientView<'_> {
-    fn have_line(&self, keys: &[Key]) -> bool {
-        self.shared.core.pops.have_line(keys)
+    fn has_blocked_clients(&self, keys: &[Key]) -> bool {
+        self.shared.core.pops.has_blocked_clients(keys)
     }
 
-    fn line_up(&self, pop: &Arc<BlockingPop>) -> Place {
+    fn block_on_keys(&self, pop: &Arc<BlockingPop>) -> BlockedId {
         self.client.block();
-        self.shared.core.pops.line_up(self.client, pop)
+        self.shared.core.pops.block_on_keys(self.client, pop)
     }
 
-    fn pop_state(&self, place: Place, is_over: bool) -> PopState {
-        self.shared.core.pops.state(place, is_over)
+    fn pop_state(&self, id: BlockedId, is_over: bool) -> PopState {
+        self.shared.core.pops.state(id, is_over)
     }
 
-    fn leave_line(&self, place: Place) {
-        self.shared.core.pops.leave(place);
+    fn leave_queues(&self, id: BlockedId) {
+        self.shared.core.pops.leave(id);
     }
 }
 

@@ -169,8 +169,8 @@ impl GroupNode for Node<'_> {
         self.shared.core.pops.follow_turns();
     }
 
-    fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
-        self.shared.core.pops.rivals_ahead(queue, is_in_line)
+    fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
+        self.shared.core.pops.rivals_ahead(queue, is_in_queue)
     }
 
     fn publish(&mut self, publication: &Publication) {

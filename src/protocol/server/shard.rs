@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_have_lines_like_those_of_redis() {
+    fn nodes_has_blocked_clientss_like_those_of_redis() {
         let shard = shard([Condition::Online, Condition::Online, Condition::Fail]);
         let names = [5000, 5001, 5002].map(|id| shard.name(GroupId::FIRST, Some(NodeId(id))));
         let whole = shard.name(GroupId::FIRST, None);

@@ -1,7 +1,7 @@
 //! The part of a driver that serves BLPOP and its relatives.
 //!
-//! An element that is there is popped by an ordinary write. Otherwise the client stands in line,
-//! and the node pops for it: see [`pops`](crate::service::pops).
+//! An element that is there is popped by an ordinary write. Otherwise the client joins the queues
+//! of its keys, and the node pops for it: see [`pops`](crate::service::pops).
 
 use std::mem;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::protocol::{BlockingPop, Reply, Unblocked};
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::{ForwardedRequest, Watch};
 use crate::service::node_view::NodeView;
-use crate::service::pops::{Place, PopState, Popped};
+use crate::service::pops::{BlockedId, PopState, Popped};
 use crate::service::shell::Request;
 use crate::store::Store;
 use crate::store::slot::slot_number;
@@ -28,8 +28,8 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// client has left or was unblocked, or that the keys have moved.
 const WATCH_MAX: Duration = Duration::from_millis(500);
 
-/// The memory of a place in the line of a key, approximately.
-const PLACE_BYTES: usize = 200;
+/// The memory of an entry in the queue of a key, approximately.
+const QUEUE_ENTRY_BYTES: usize = 200;
 
 /// A client's blocking pop.
 pub(super) struct Popping {
@@ -39,7 +39,7 @@ pub(super) struct Popping {
     /// `None`: it waits for ever.
     deadline: Option<Now>,
     stage: Stage,
-    /// True once it has counted as blocked, in a line or at another group.
+    /// True once it has counted as blocked, in a queue or at another group.
     has_waited: bool,
     /// True until the first request of a consumer, which is due also without an element.
     must_ask: bool,
@@ -59,10 +59,10 @@ enum Stage {
     Watching,
     /// It has ended. A client that has left meanwhile must not pop.
     Woken,
-    /// The client stands in line.
-    InLine(Place),
+    /// The client is in the queues of its keys.
+    Queued(BlockedId),
     /// Its time is over, but a pop for it is under way. It waits until this time.
-    Overdue(Place, Now),
+    Overdue(BlockedId, Now),
 }
 
 impl Popping {
@@ -77,9 +77,9 @@ impl Popping {
         Popping { pop, since, deadline, stage, has_waited: false, must_ask }
     }
 
-    /// The memory of the pop, with its places in line.
+    /// The memory of the pop, with its entries in queues.
     pub fn own_bytes(&self) -> usize {
-        let keys = self.pop.keys.iter().map(|key| key.len() + PLACE_BYTES);
+        let keys = self.pop.keys.iter().map(|key| key.len() + QUEUE_ENTRY_BYTES);
         self.pop.own_bytes() + keys.sum::<usize>()
     }
 }
@@ -99,7 +99,7 @@ impl SessionDriver {
             {
                 let outcome = view.read(&popping.pop.decoded(), view.clock());
                 let mut popping = self.finish_unless_nil(view, popping, outcome)?;
-                popping.stage = Stage::InLine(view.line_up(&popping.pop));
+                popping.stage = Stage::Queued(view.block_on_keys(&popping.pop));
                 self.pop(view, popping)
             }
             Stage::Look { is_sure } => {
@@ -107,7 +107,7 @@ impl SessionDriver {
                 let request = if is_due || may_pop(view, &popping.pop) {
                     Request::Write(popping.pop.command.clone())
                 } else if is_sure {
-                    popping.stage = Stage::InLine(view.line_up(&popping.pop));
+                    popping.stage = Stage::Queued(view.block_on_keys(&popping.pop));
                     return self.pop(view, popping);
                 } else {
                     // An element may be in the log that this node has not applied yet.
@@ -138,34 +138,34 @@ impl SessionDriver {
                 self.activity = Activity::Pop(popping);
                 None
             }
-            Stage::InLine(place) => self.wait_in_line(view, popping, place),
-            Stage::Overdue(place, until) => match view.pop_state(place, true) {
+            Stage::Queued(id) => self.wait_in_queues(view, popping, id),
+            Stage::Overdue(id, until) => match view.pop_state(id, true) {
                 PopState::Popped(popped) => self.end_pop(view, popped),
                 PopState::UnderWay if view.now() < until => {
                     self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(Some(until)))
                 }
                 PopState::UnderWay | PopState::Nothing | PopState::Denied => {
-                    view.leave_line(place);
+                    view.leave_queues(id);
                     self.end_without_element(view)
                 }
             },
         }
     }
 
-    fn wait_in_line(
+    fn wait_in_queues(
         &mut self,
         view: &impl NodeView,
         mut popping: Box<Popping>,
-        place: Place,
+        id: BlockedId,
     ) -> Option<Next> {
         let is_over = popping.deadline.is_some_and(|deadline| view.now() >= deadline);
         if is_over || view.is_stopping() || view.unblocked().is_some() {
-            popping.stage = Stage::Overdue(place, view.now() + PATIENCE);
+            popping.stage = Stage::Overdue(id, view.now() + PATIENCE);
             return self.pop(view, popping);
         }
-        // The keys may have gone to another group: then the client leaves the line.
+        // The keys may have gone to another group: then the client leaves its queues.
         let has_gone = is_elsewhere(view, &popping.pop);
-        match view.pop_state(place, has_gone) {
+        match view.pop_state(id, has_gone) {
             PopState::Popped(popped) => return self.end_pop(view, popped),
             PopState::Denied => return self.look_again(view, popping),
             PopState::Nothing if has_gone => return self.look_again(view, popping),
@@ -180,7 +180,7 @@ impl SessionDriver {
         self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(until))
     }
 
-    /// Begins a pop anew whose client has left its lines.
+    /// Begins a pop anew whose client has left its queues.
     fn look_again(&mut self, view: &impl NodeView, mut popping: Box<Popping>) -> Option<Next> {
         (popping.stage, popping.has_waited) = (Stage::Look { is_sure: false }, true);
         self.pop(view, popping)
@@ -279,12 +279,12 @@ impl SessionDriver {
         view.end_wait();
     }
 
-    /// Leaves the line, because the client has left.
-    pub(super) fn leave_line(&mut self, view: &impl NodeView) {
+    /// Leaves the queues, because the client has left.
+    pub(super) fn leave_queues(&mut self, view: &impl NodeView) {
         if let Activity::Pop(popping) = &self.activity
-            && let Stage::InLine(place) | Stage::Overdue(place, _) = popping.stage
+            && let Stage::Queued(id) | Stage::Overdue(id, _) = popping.stage
         {
-            view.leave_line(place);
+            view.leave_queues(id);
         }
     }
 }
@@ -298,14 +298,14 @@ fn is_elsewhere(view: &impl NodeView, pop: &BlockingPop) -> bool {
 }
 
 /// True if the pop is likely to get an element at once, or an error. False while other clients
-/// stand in line for it.
+/// are blocked on its keys.
 fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
     if pop.only_reads() {
         return false;
     }
     let count = |(key, awaited): (&Key, &Awaited)| view.read(&awaited.count(key), view.clock());
     match pop.wants().map(count).find(|count| *count != Outcome::Integer(0)) {
-        Some(Outcome::Integer(_)) => !view.have_line(&pop.keys),
+        Some(Outcome::Integer(_)) => !view.has_blocked_clients(&pop.keys),
         is_wrong_type => is_wrong_type.is_some(),
     }
 }

@@ -181,7 +181,7 @@ impl Calls {
         let bytes = addressed.to_bytes();
         let (seq, wait_ms) = match addressed.call {
             Call::Write { id, .. } | Call::Job { id: Some(id), .. } => (Some(id.request.seq), 0),
-            Call::Watch { millis, .. } | Call::WatchInLine { millis, .. } => (None, millis),
+            Call::Watch { millis, .. } | Call::WatchInQueue { millis, .. } => (None, millis),
             _ => (None, 0),
         };
         self.open_seqs.extend(seq);

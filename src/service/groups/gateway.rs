@@ -107,7 +107,7 @@ impl Gateway {
             Call::Common => self.ask(cx, origin, Request::Read, Then::Describe),
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
             Call::Watch { wants, millis } => self.watch(cx, origin, wants, millis, 0),
-            Call::WatchInLine { wants, millis, waited_micros } => {
+            Call::WatchInQueue { wants, millis, waited_micros } => {
                 self.watch(cx, origin, wants, millis, waited_micros)
             }
             Call::Publish(publications) => {
@@ -166,8 +166,8 @@ impl Gateway {
         let until = cx.deadline().min(now + Duration::from_millis(millis));
         let watcher = Watcher { origin, wants: wants.into_iter().collect(), until };
         // The client may have begun to wait before this node started.
-        let place = (i128::from(now.0) - i128::from(waited_micros), self.next_ticket());
-        self.watchers.add(cx.node.store(), place, watcher).map(|_| Body::Done(true))
+        let position = (i128::from(now.0) - i128::from(waited_micros), self.next_ticket());
+        self.watchers.add(cx.node.store(), position, watcher).map(|_| Body::Done(true))
     }
 
     fn next_ticket(&mut self) -> Ticket {

@@ -43,9 +43,9 @@ pub enum Call {
     Drain { freeze: Index, slots: SlotRange },
     /// → `Description` after a ReadIndex, with the first group's users and libraries
     Common,
-    /// `Watch` of a client that has waited this long already, which decides its place in line.
+    /// `Watch` of a client that has waited this long already, which decides its position.
     /// → `Done`, with false if the client need not pop before its next watch. From level 8 on
-    WatchInLine { wants: Vec<(Key, Awaited)>, millis: u64, waited_micros: u64 },
+    WatchInQueue { wants: Vec<(Key, Awaited)>, millis: u64, waited_micros: u64 },
 }
 
 /// The response to a call.
@@ -112,7 +112,7 @@ byte_form!(enum Call {
     8 Enter { id, told },
     9 Drain { freeze, slots },
     50 Common,
-    60 WatchInLine { wants, millis, waited_micros },
+    60 WatchInQueue { wants, millis, waited_micros },
 });
 byte_form!(struct Response { body, owners });
 byte_form!(enum Body {

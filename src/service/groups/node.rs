@@ -141,7 +141,7 @@ pub trait GroupNode {
     fn watch_filled(&mut self);
 
     /// See [`WaitingPops::rivals_ahead`](crate::service::WaitingPops::rivals_ahead).
-    fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64>;
+    fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64>;
 
     /// Tells the listeners of all members of this group.
     fn publish(&mut self, publication: &Publication);

@@ -64,7 +64,7 @@ enum Task {
     Watch {
         watch: Watch,
         /// True if the called group says whether the client has anything to look for.
-        is_in_line: bool,
+        is_in_queue: bool,
     },
 }
 
@@ -116,7 +116,7 @@ impl Router {
                     None => Task::Job(job),
                 }
             }
-            ForwardedRequest::Watch(watch) => Task::Watch { watch, is_in_line: false },
+            ForwardedRequest::Watch(watch) => Task::Watch { watch, is_in_queue: false },
         };
         let (number, deadline) = (self.next_number(), cx.deadline());
         self.requests.insert(number, Underway { reply_to, task, deadline, calls: 0, setbacks: 0 });
@@ -155,14 +155,14 @@ impl Router {
                     Err(Unsent::Refused(end)) => self.answer(cx, number, Answer::Job(end)),
                 };
             }
-            Task::Watch { watch: Watch { pop, since, time }, is_in_line } => {
+            Task::Watch { watch: Watch { pop, since, time }, is_in_queue } => {
                 let group = cx.hints.owner(pop.keys.first().map_or(0, |key| slot_number(key)));
                 let wants = pop.wants().map(|(key, awaited)| (key.clone(), awaited.clone()));
                 let (wants, millis) = (wants.collect(), time.as_millis() as u64 + 1);
                 let waited_micros = cx.node.now().since(*since).as_micros() as u64;
-                *is_in_line = cx.hints.level(group) >= Some(Level::BOUNDS);
-                let call = if *is_in_line {
-                    Call::WatchInLine { wants, millis, waited_micros }
+                *is_in_queue = cx.hints.level(group) >= Some(Level::BOUNDS);
+                let call = if *is_in_queue {
+                    Call::WatchInQueue { wants, millis, waited_micros }
                 } else {
                     Call::Watch { wants, millis }
                 };
@@ -258,7 +258,7 @@ impl Router {
                 Some(end) => self.answer(cx, number, Answer::Job(Box::new(end))),
                 None => self.round_ended(cx, number),
             },
-            Task::Watch { is_in_line: true, .. } if matches!(ended, Ok(Body::Done(false))) => {
+            Task::Watch { is_in_queue: true, .. } if matches!(ended, Ok(Body::Done(false))) => {
                 self.answer(cx, number, Answer::Outcomes(vec![Outcome::Nil], 0));
             }
             // Whatever has ended it, the client's next pop finds out.

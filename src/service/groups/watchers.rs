@@ -1,6 +1,6 @@
 //! Calls that wait until a key has an element. A client of another group's node that finds none
-//! waits so, and then pops again. No element is taken for it here: a watch that is lost with its
-//! node loses nothing.
+//! makes such a call, and then pops again. No element is taken for it here, so a watch that is lost
+//! with its node loses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,23 +8,21 @@ use super::node::{GroupNode, Origin};
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::service::Ticket;
-use crate::service::supply::{Share, Supply};
-use crate::service::turns::{Contender, Yields};
+use crate::service::turns::Contender;
+use crate::service::wait_queues::{Demand, WaitQueues, available};
 use crate::store::Store;
 use crate::types::{Awaited, Key};
 
-/// The place of a call in its lines: the moment at which its client began to wait, in microseconds
-/// of this node's clock. So a client keeps its place from one watch to the next.
-pub(super) type Place = (i128, Ticket);
+/// The position of a call in its queues: the moment at which its client began to wait, in
+/// microseconds of this node's clock. So a client keeps its position from one watch to the next.
+pub(super) type Position = (i128, Ticket);
 
 /// The calls that wait.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
-    by_place: BTreeMap<Place, Watcher>,
-    /// For each key the calls that wait for it, the oldest first.
-    lines: BTreeMap<Key, BTreeSet<Place>>,
-    ends: BTreeSet<(Now, Place)>,
-    yields: Yields,
+    calls: BTreeMap<Position, Watcher>,
+    queues: WaitQueues<Position>,
+    timeouts: BTreeSet<(Now, Position)>,
 }
 
 /// A call that waits.
@@ -37,19 +35,17 @@ pub(super) struct Watcher {
 
 impl Watchers {
     /// Lets a call wait. Returns it instead if its client should pop at once.
-    pub fn add(&mut self, store: &Store, place: Place, watcher: Watcher) -> Option<Origin> {
+    pub fn add(&mut self, store: &Store, position: Position, watcher: Watcher) -> Option<Origin> {
         let read = |command: &Command<'_>| store.read(command);
         let is_worth_a_try = |(key, awaited): (&Key, _)| {
-            !store.serves_key(key) || Supply::of(key, &read).peek(awaited) == Share::Some
+            !store.serves_key(key) || available(key, awaited, &read).is_some_and(|it| it > 0)
         };
         if watcher.wants.iter().any(is_worth_a_try) {
             return Some(watcher.origin);
         }
-        for key in watcher.wants.keys() {
-            self.lines.entry(key.clone()).or_default().insert(place);
-        }
-        self.ends.insert((watcher.until, place));
-        self.by_place.insert(place, watcher);
+        watcher.wants.iter().for_each(|(key, awaited)| self.queues.add(key, position, awaited));
+        self.timeouts.insert((watcher.until, position));
+        self.calls.insert(position, watcher);
         None
     }
 
@@ -57,52 +53,38 @@ impl Watchers {
     /// turns.
     pub fn filled(&mut self, node: &dyn GroupNode, key: &Key) -> Vec<Origin> {
         let read = |command: &Command<'_>| node.store().read(command);
-        let is_over = self.yields.is_over(key, node.now());
         let is_caller = |contender| matches!(contender, Contender::Caller(..));
-        let rivals_ahead =
-            |queue| if is_over { Vec::new() } else { node.rivals_ahead(queue, is_caller) };
-        let (mut supply, mut woken) = (Supply::of(key, &read).in_turns(&rivals_ahead), Vec::new());
-        for place in self.lines.get(key).into_iter().flatten() {
-            let awaited = &self.by_place[place].wants[key];
-            match supply.peek(awaited) {
-                Share::Some => {
-                    supply.take(awaited, u64::from(!matches!(awaited, Awaited::Behind(_))));
-                    woken.push(*place);
-                }
-                Share::Nothing => {}
-                Share::NoMore => break,
-            }
-        }
-        let has_yielded = supply.has_yielded();
-        self.yields.note(key, has_yielded, node.now());
-        woken.into_iter().filter_map(|place| self.remove(place)).collect()
+        let rivals_ahead = |queue| node.rivals_ahead(queue, is_caller);
+        let mut woken = Vec::new();
+        self.queues.hand_out(key, node.now(), &read, rivals_ahead, |position, awaited| {
+            woken.push(position);
+            // XREAD takes nothing away. A call does not say how many elements its pop will take.
+            Demand::Take(u64::from(!matches!(awaited, Awaited::Behind(_))))
+        });
+        woken.into_iter().filter_map(|position| self.remove(position)).collect()
     }
 
     /// The keys whose elements the members of this group have left for too long.
     pub fn yielded(&self, now: Now) -> Vec<Key> {
-        self.yields.due(now).cloned().collect()
+        self.queues.yielded_until(now).cloned().collect()
     }
 
     /// Ends the calls whose time is over.
     pub fn overdue(&mut self, now: Now) -> Vec<Origin> {
-        let over: Vec<Place> =
-            self.ends.range(..=(now, (i128::MAX, Ticket::MAX))).map(|it| it.1).collect();
-        over.into_iter().filter_map(|place| self.remove(place)).collect()
+        let over: Vec<Position> =
+            self.timeouts.range(..=(now, (i128::MAX, Ticket::MAX))).map(|it| it.1).collect();
+        over.into_iter().filter_map(|position| self.remove(position)).collect()
     }
 
-    fn remove(&mut self, place: Place) -> Option<Origin> {
-        let watcher = self.by_place.remove(&place)?;
-        self.ends.remove(&(watcher.until, place));
-        for key in watcher.wants.keys() {
-            if self.lines.get_mut(key).is_some_and(|line| line.remove(&place) && line.is_empty()) {
-                self.lines.remove(key);
-            }
-        }
+    fn remove(&mut self, position: Position) -> Option<Origin> {
+        let watcher = self.calls.remove(&position)?;
+        self.timeouts.remove(&(watcher.until, position));
+        watcher.wants.keys().for_each(|key| _ = self.queues.remove(key, position));
         Some(watcher.origin)
     }
 
     /// The time at which the next call ends or a key is due; `None` if none waits.
     pub fn next_at(&self) -> Option<Now> {
-        self.ends.first().map(|(at, _)| *at).into_iter().chain(self.yields.next_at()).min()
+        self.timeouts.first().map(|(at, _)| *at).into_iter().chain(self.queues.next_at()).min()
     }
 }

@@ -103,8 +103,8 @@ impl GroupNode for Turn<'_> {
         self.pops.follow_turns();
     }
 
-    fn rivals_ahead(&self, queue: u32, is_in_line: fn(Contender) -> bool) -> Vec<u64> {
-        self.pops.rivals_ahead(queue, is_in_line)
+    fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
+        self.pops.rivals_ahead(queue, is_in_queue)
     }
 
     fn publish(&mut self, publication: &Publication) {
@@ -201,7 +201,7 @@ impl World {
         self.wake_loops(node);
     }
 
-    /// One turn of the thread. Also returns the connections in line for elements, if the layout has
+    /// One turn of the thread. Also returns the connections blocked on keys, if the layout has
     /// changed: their keys may have left.
     fn turn_for_groups(&mut self, node: usize) -> Option<(Output, Vec<usize>)> {
         let (group, first) = (self.membership.as_ref()?.place, self.nodes[0].id);

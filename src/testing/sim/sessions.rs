@@ -14,8 +14,8 @@ use crate::protocol::{
 };
 use crate::replica::Status;
 use crate::service::{
-    BlockingPops, ClientAnswer, Compacted, Next, NodeCommands, NodeState, Page, Place, PopState,
-    Request, SessionDriver, StoreReads,
+    BlockedId, BlockingPops, ClientAnswer, Compacted, Next, NodeCommands, NodeState, Page,
+    PopState, Request, SessionDriver, StoreReads,
 };
 use crate::store::Store;
 use crate::testing::sim::audience::Talk;
@@ -155,20 +155,20 @@ impl NodeCommands for RecordingView<'_> {
 }
 
 impl BlockingPops for RecordingView<'_> {
-    fn have_line(&self, keys: &[Key]) -> bool {
-        self.process.pops.borrow().have_line(keys)
+    fn has_blocked_clients(&self, keys: &[Key]) -> bool {
+        self.process.pops.borrow().has_blocked_clients(keys)
     }
 
-    fn line_up(&self, pop: &Arc<BlockingPop>) -> Place {
+    fn block_on_keys(&self, pop: &Arc<BlockingPop>) -> BlockedId {
         self.process.pops.borrow_mut().join(self.connection, Arc::clone(pop))
     }
 
-    fn pop_state(&self, place: Place, is_over: bool) -> PopState {
-        self.process.pops.borrow_mut().state(place, is_over)
+    fn pop_state(&self, id: BlockedId, is_over: bool) -> PopState {
+        self.process.pops.borrow_mut().state(id, is_over)
     }
 
-    fn leave_line(&self, place: Place) {
-        self.process.pops.borrow_mut().leave(place);
+    fn leave_queues(&self, id: BlockedId) {
+        self.process.pops.borrow_mut().leave(id);
     }
 }
 

@@ -208,7 +208,7 @@ impl Federation {
             Ok(Call::Read { .. }) => "calls that read",
             Ok(Call::Survey { .. }) => "calls that read all keys",
             Ok(Call::Job { .. }) => "calls with scripts",
-            Ok(Call::Watch { .. } | Call::WatchInLine { .. }) => "calls that wait for an element",
+            Ok(Call::Watch { .. } | Call::WatchInQueue { .. }) => "calls that wait for an element",
             _ => return,
         });
     }
