@@ -31,7 +31,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use self::popping::Popping;
-use self::waiting::{is_level_awaited, waiting_time};
+use self::waiting::{is_level_awaited, must_await_progress, waiting_time};
 use super::chunks::StampChunks;
 use super::coalescer::WHOLE_ENTRY;
 use super::completion::ClientAnswer;
@@ -67,10 +67,6 @@ const OUTPUT_BYTES: usize = 64 << 10;
 /// start no client sees an error. After a slow start the client soon gets one, and tries another
 /// node.
 const LOADING_PATIENCE: Duration = Duration::from_millis(100);
-
-/// The interval at which a client checks again whether the node has loaded the latest data. That
-/// takes at most [`LOADING_PATIENCE`], once in the life of a node, so nobody wakes the client.
-const LOADING_STEP: Duration = Duration::from_millis(10);
 
 /// The most entries with which a new or restored cluster begins, up to its first feature level.
 const FOUNDING_ENTRIES: Index = 4;
@@ -355,13 +351,14 @@ impl SessionDriver {
     fn begin(&mut self, view: &impl NodeView, work: Work) -> Option<Next> {
         let (next, refusal) = if let Some(until) = self.paused_until(view, &work) {
             (Next::Wait(until), view.is_stopping().then_some(Rejected::Stopping))
-        } else if is_too_early(view, &work) {
-            let is_over = view.now().since(self.launched) >= LOADING_PATIENCE;
-            (Next::Delay(LOADING_STEP), is_over.then_some(Rejected::Loading))
+        } else if must_await_progress(view, || is_too_early(view, &work)) {
+            let until = self.launched + LOADING_PATIENCE;
+            (Next::Wait(until), (view.now() >= until).then_some(Rejected::Loading))
         } else {
             return self.serve(view, work);
         };
         if let Some(rejected) = refusal {
+            view.end_wait();
             self.refuse(view, &work, rejected.into());
             return Some(Next::Flush);
         }

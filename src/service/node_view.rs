@@ -58,6 +58,9 @@ pub enum Signal {
     Replicas(Wait),
     /// Another client has given back its [`WorkPermit`].
     Permit,
+    /// The node has applied entries, or has learned of a new leader, a new feature level or the
+    /// index that it must reach after its start. MEMBER and the clients of a loading node wait so.
+    Progress,
 }
 
 /// The node as a driver sees it. A type that implements all of these traits is one.
@@ -198,8 +201,8 @@ pub trait WakeUps {
 
 /// The limits of the node that hold back or refuse a command before it is proposed.
 pub trait Throttling {
-    /// A permit for long work. `None` while other clients have all of them ([`WORK_PERMITS_MAX`]): then
-    /// [`Signal::Permit`] follows.
+    /// A permit for long work. `None` while other clients have all [`WORK_PERMITS_MAX`] of them:
+    /// then [`Signal::Permit`] follows.
     fn work_permit(&self) -> Option<WorkPermit>;
 
     /// True while this node, or another live one, has no memory for more data.
@@ -209,7 +212,7 @@ pub trait Throttling {
 /// MEMBER, CLIENT PAUSE and CLIENT KILL.
 pub trait Administration {
     /// Works on a change of the members. Returns the reply once the change is made or has failed;
-    /// until then, ask again.
+    /// until then, ask again after each [`Signal::Progress`].
     fn change_members(&self, change: &MemberChange) -> Option<Reply>;
 
     /// The time until which CLIENT PAUSE holds back this work, if it does. The node wakes the

@@ -2,7 +2,8 @@
 //!
 //! | event | who waits | who wakes |
 //! |---|---|---|
-//! | a change of a key | CHANGES | the apply thread |
+//! | entries are applied | CHANGES, MEMBER, clients of a loading node | the apply thread |
+//! | a new leader, level or index to load | the same | the turn that learns of it |
 //! | other nodes hold a write | WAIT | the turn in which the leader learns of it |
 //! | a permit for long work is free | BITOP and others | the client that gives it back |
 //!
@@ -10,6 +11,9 @@
 //! makes it visible under a lock, then it reads a flag here. The client looks under the same lock.
 //! So if it has not seen the event, it had the lock earlier, and the thread sees its flag. That
 //! holds for relaxed flags too, and while nobody waits an event costs one load.
+//!
+//! The clients of a loading node look without a lock, so the apply thread may just miss one. But
+//! the next turn publishes the end of the loading, and [`Waits::progressed`] trusts no flag.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +28,7 @@ use crate::types::Index;
 /// The clients of a node that wait.
 #[derive(Default)]
 pub struct Waits {
-    /// They wait for a change.
+    /// They wait for applied entries or other progress. One bell for both costs an entry one load.
     changes: Bell,
     /// They wait for a permit.
     permits: Bell,
@@ -57,15 +61,19 @@ impl Bell {
         self.is_awaited.store(!clients.is_empty(), Ordering::Relaxed);
     }
 
-    /// Wakes all of them. Whoever still waits then registers again.
     fn ring(&self) {
         if self.is_awaited.load(Ordering::Relaxed) {
-            let mut clients = self.clients.lock();
-            self.is_awaited.store(false, Ordering::Relaxed);
-            let woken = std::mem::take(&mut *clients);
-            drop(clients);
-            woken.values().for_each(|client| client.wake());
+            self.wake_all();
         }
+    }
+
+    /// Wakes all clients. A client that must wait longer registers again.
+    fn wake_all(&self) {
+        let mut clients = self.clients.lock();
+        self.is_awaited.store(false, Ordering::Relaxed);
+        let woken = std::mem::take(&mut *clients);
+        drop(clients);
+        woken.values().for_each(|client| client.wake());
     }
 }
 
@@ -89,7 +97,7 @@ impl Waits {
     /// Lets the next such event wake the client. Call it before the client looks.
     pub fn add(&self, client: &Arc<ConnectedClient>, signal: &Signal) {
         match signal {
-            Signal::Change => self.changes.add(client),
+            Signal::Change | Signal::Progress => self.changes.add(client),
             Signal::Permit => self.permits.add(client),
             Signal::Replicas(wait) => {
                 let mut replicas = self.replicas.lock();
@@ -108,9 +116,14 @@ impl Waits {
         self.want_replicas.store(!replicas.is_empty(), Ordering::Relaxed);
     }
 
-    /// There are new changes in the feed.
+    /// The store has applied entries, and the feed has their changes.
     pub fn changed(&self) {
         self.changes.ring();
+    }
+
+    /// A turn has published a new leader, feature level or index to load.
+    pub fn progressed(&self) {
+        self.changes.wake_all();
     }
 
     /// True if any client waits for other nodes.

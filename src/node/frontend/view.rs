@@ -169,7 +169,8 @@ impl BlockingPops for ClientView<'_> {
 
 impl WakeUps for ClientView<'_> {
     fn wake_at(&self, signal: &Signal) {
-        if !matches!(signal, Signal::Permit) {
+        // Only blocking commands count as blocked, and CLIENT UNBLOCK ends no other wait.
+        if matches!(signal, Signal::Change | Signal::Replicas(_)) {
             self.client.block();
         }
         self.shared.core.waits.add(self.client, signal);

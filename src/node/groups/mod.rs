@@ -8,8 +8,8 @@
 //!
 //! 1. `src/service/driver/routing.rs:route` decodes it and finds the slots of its keys, and
 //!    `src/service/groups/router.rs:begin_round` joins it with others into a call.
-//! 2. At a member of the owner, `src/service/groups/gateway.rs:propose` checks and proposes it. Every
-//!    member does it once and keeps the outcomes (`src/store/groups/steps.rs:foreign`).
+//! 2. At a member of the owner, `src/service/groups/gateway.rs:propose` checks and proposes it.
+//!    Every member does it once and keeps the outcomes (`src/store/groups/steps.rs:foreign`).
 //! 3. `src/service/groups/router.rs:ended` gives them to the client, or sends again what was
 //!    elsewhere.
 

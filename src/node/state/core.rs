@@ -184,13 +184,16 @@ impl Core {
         shell.begin_turn();
         let result = act(&mut shell, now);
         shell.route(&mut turn, &mut after);
-        let term = self.publish(&shell, now);
+        let (term, has_progress) = self.publish(&shell, now);
         let held = self.waits.want_replicas().then(|| held_elsewhere(&shell.replica().status()));
         drop(shell);
         // After the unlock: writing to a socket is I/O, and pulling takes the lock again.
         turn.links.into_iter().for_each(|peer| self.flush(peer));
         self.complete(after, term);
         held.iter().for_each(|held| self.waits.replicated(held));
+        if has_progress {
+            self.waits.progressed();
+        }
         result
     }
 
@@ -220,14 +223,17 @@ impl Core {
         }
     }
 
-    /// Publishes the values that sessions read without the lock. Returns the term.
-    fn publish(&self, shell: &Shell, now: Now) -> Term {
+    /// Publishes the values that sessions read without the lock. Returns the term, and true if a
+    /// value has changed that clients may wait for.
+    fn publish(&self, shell: &Shell, now: Now) -> (Term, bool) {
+        let mut has_progress = false;
         let leader = shell.replica().leader().map_or(NO_LEADER, |leader| leader.0.into());
         // Compare first: a store at every turn would take the cache line from all readers. Relaxed
         // is enough, because the value only guides replies and proves no leadership.
         if self.leader.load(Ordering::Relaxed) != leader {
             self.leader.store(leader, Ordering::Relaxed);
             self.leader_since.store(now.0, Ordering::Relaxed);
+            has_progress = true;
         }
         let is_full = shell.replica().memory_is_full();
         if self.memory_is_full.load(Ordering::Relaxed) != is_full {
@@ -236,13 +242,18 @@ impl Core {
         let level = shell.replica().committed_members().level();
         if self.level.load(Ordering::Relaxed) != level.0 {
             self.level.store(level.0, Ordering::Relaxed);
+            has_progress = true;
         }
         let awaits_level = shell.replica().awaits_level();
         if self.awaits_level.load(Ordering::Relaxed) != awaits_level {
             self.awaits_level.store(awaits_level, Ordering::Relaxed);
+            has_progress = true;
         }
+        // The node waits for its store only once, after its start.
         if self.awaited.load(Ordering::Relaxed) != 0 {
-            self.await_start(shell.replica().awaited());
+            let index = shell.replica().awaited();
+            let awaited = if self.store.applied() >= index { 0 } else { index };
+            has_progress |= self.awaited.swap(awaited, Ordering::Relaxed) != awaited;
         }
         let correction = shell.replica().clock_correction(now);
         if self.clock_correction.load(Ordering::Relaxed) != correction {
@@ -253,13 +264,7 @@ impl Core {
         if let Some(took) = committed.filter(|_| shell.replica().is_leader()) {
             self.stages.quorum.note(took);
         }
-        term
-    }
-
-    /// Makes the node wait with serving until its store has reached this index. It waits only once.
-    fn await_start(&self, index: Index) {
-        let has_reached = self.store.applied() >= index;
-        self.awaited.store(if has_reached { 0 } else { index }, Ordering::Relaxed);
+        (term, has_progress)
     }
 
     /// The index that the store must reach before this node serves. `Index::MAX` while the index is

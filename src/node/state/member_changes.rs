@@ -1,6 +1,6 @@
 //! Changes of the members that clients have requested with MEMBER. A client's loop must not wait
-//! for the log. So it leaves the change here and checks later. The sweep thread proposes one change
-//! after the other.
+//! for the log. So it leaves the change here, and the node wakes the client when it has made
+//! progress. The sweep thread proposes one change after the other.
 
 use std::collections::VecDeque;
 

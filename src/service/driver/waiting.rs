@@ -1,9 +1,7 @@
 //! The part of a driver that waits: for its client, or for events of the node (WAIT, CHANGES,
 //! MEMBER, the first feature level of a cluster).
 
-use std::time::Duration;
-
-use super::{Activity, LOADING_STEP, Next, SessionDriver};
+use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
 use crate::protocol::{Reply, Unblocked, Work};
 use crate::service::completion::ClientAnswer;
@@ -13,9 +11,8 @@ use crate::service::shell::Request;
 use crate::service::wait::Wait;
 use crate::types::{Index, Level, MemberChange, Unknown};
 
-/// The interval at which MEMBER looks at its change again. The change may get lost with a leader,
-/// so somebody must repeat it anyway.
-const MEMBER_STEP: Duration = Duration::from_millis(10);
+/// The most times that MEMBER repeats its change without an event, within the request time-out.
+const MEMBER_RETRIES: u32 = 20;
 
 /// The reply to a command whose wait CLIENT UNBLOCK has ended with an error.
 pub(super) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
@@ -84,9 +81,10 @@ impl SessionDriver {
     /// Lets a command wait until the node knows the feature level, as long as SET would wait for a
     /// leader. Returns the client's next need until then.
     pub(super) fn await_level(&mut self, view: &impl NodeView) -> Option<Next> {
-        let is_awaited = is_level_awaited(view);
-        if !is_awaited || waiting_time(view) >= self.launched + self.request_timeout {
-            self.session.finish_level_wait(is_awaited);
+        let deadline = self.launched + self.request_timeout;
+        let is_over = waiting_time(view) >= deadline;
+        if is_over || !must_await_progress(view, || is_level_awaited(view)) {
+            self.session.finish_level_wait(is_over && is_level_awaited(view));
             return None;
         }
         // The node has met no leader yet. The replica holds a read while one may come, and refuses
@@ -94,7 +92,7 @@ impl SessionDriver {
         if view.awaited() == Some(Index::MAX) && !self.has_read_index {
             return self.ask(Activity::AwaitLevel, Request::Read);
         }
-        self.sleep(Activity::Held(Box::new(Work::AwaitLevel)), Next::Delay(LOADING_STEP))
+        self.sleep(Activity::Held(Box::new(Work::AwaitLevel)), Next::Wait(deadline))
     }
 
     /// Takes the answer to the read of a command that waits for the feature level.
@@ -115,18 +113,35 @@ impl SessionDriver {
         change: MemberChange,
         deadline: Now,
     ) -> Option<Next> {
-        let mut reply = view.change_members(&change);
-        if view.now() >= deadline {
-            reply = reply.or_else(|| Some(Reply::Unserved(Unknown::TimedOut.into())));
-        }
-        let Some(reply) = reply else {
-            let activity = Activity::ChangeMembers(change, deadline);
-            return self.sleep(activity, Next::Delay(MEMBER_STEP));
+        // Each wake-up proposes the change again: it may have been lost with a leader, or refused
+        // while another change was uncommitted. A learner's promotion is an applied entry, too.
+        view.wake_at(&Signal::Progress);
+        let reply = match view.change_members(&change) {
+            Some(reply) => reply,
+            None if view.is_stopping() => Reply::Unserved(Unknown::Stopped.into()),
+            None if view.now() >= deadline => Reply::Unserved(Unknown::TimedOut.into()),
+            None => {
+                // On an idle cluster a refusal may end without an event on this node, as when the
+                // leader gives up a transfer of its leadership.
+                let retry_at = deadline.min(view.now() + self.request_timeout / MEMBER_RETRIES);
+                return self.sleep(Activity::ChangeMembers(change, deadline), Next::Wait(retry_at));
+            }
         };
-        self.session.finish_ask(reply);
+        self.end_wait(view, reply);
         self.note_time(view);
         None
     }
+}
+
+/// True if the node `lags`: then its next [`Signal::Progress`] wakes the client.
+#[inline]
+pub(super) fn must_await_progress(view: &impl NodeView, lags: impl Fn() -> bool) -> bool {
+    if !lags() {
+        return false;
+    }
+    view.wake_at(&Signal::Progress);
+    // The event may have come just before the client has registered.
+    lags()
 }
 
 /// True if the feature level may be higher in a moment: a new or restored cluster is about to raise

@@ -16,11 +16,15 @@ use crate::service::{
 use crate::testing::sim::sessions::RecordingView;
 use crate::types::{Key, MemberChange};
 
-/// No thread wakes a client for a signal. Readers of CHANGES look again at random times (`feeds`),
-/// no client calls WAIT or CLIENT UNBLOCK, and a permit is always free. Clients that wait for an
-/// element or a script are woken by `pops` and `scripts`.
+/// Only the node's progress wakes a client. Readers of CHANGES look again at random times
+/// (`feeds`), no client calls WAIT or CLIENT UNBLOCK, and a permit is always free. Clients that
+/// wait for an element or a script are woken by `pops` and `scripts`.
 impl WakeUps for RecordingView<'_> {
-    fn wake_at(&self, _: &Signal) {}
+    fn wake_at(&self, signal: &Signal) {
+        if matches!(signal, Signal::Progress) {
+            self.process.awaiting_progress.borrow_mut().insert(self.connection);
+        }
+    }
 
     fn block(&self) {}
 

@@ -53,6 +53,12 @@ impl World {
         self.schedule_loop(node, place, self.now + delay + late);
     }
 
+    /// Wakes the connections that wait for the progress of a node.
+    pub fn wake_for_progress(&mut self, node: usize) {
+        let Some(process) = &self.nodes[node].process else { return };
+        process.awaiting_progress.take().into_iter().for_each(|it| self.has_turn_soon(it));
+    }
+
     /// Wakes the loops that answers have come for.
     pub fn wake_loops(&mut self, node: usize) {
         self.wake_pops(node);

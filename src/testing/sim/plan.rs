@@ -25,6 +25,13 @@ pub fn slow_script_every(seed: u64) -> u64 {
     if has_second_repertoire(seed) && seed % 16 == 11 { 10 } else { 0 }
 }
 
+/// True if the nodes of this seed wake the clients that wait for their progress, as a server does.
+/// In other seeds these clients look again regularly, which the driver must bear too: the runs of
+/// the seeds that tests and documents name must stay as they are.
+pub fn has_wake_ups(seed: u64) -> bool {
+    seed >= 1_000_000 && seed % 8 == 5
+}
+
 /// The world that a seed draws.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -79,6 +86,8 @@ pub struct Plan {
     pub second_repertoire: bool,
     /// In one of this many rounds the scripts take time; 0 for none. The seed's number decides it.
     pub slow_script_every: u64,
+    /// See [`has_wake_ups`].
+    pub has_wake_ups: bool,
 }
 
 impl Plan {
@@ -161,6 +170,7 @@ impl Plan {
             faults: faults::draw(rng),
             second_repertoire: false,
             slow_script_every: 0,
+            has_wake_ups: false,
             held: None,
         }
     }

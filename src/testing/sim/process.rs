@@ -20,7 +20,7 @@ use crate::testing::sim::membership::GroupThread;
 use crate::testing::sim::plan::Plan;
 use crate::testing::sim::storage::Storage;
 use crate::testing::sim::sweeps::SweepRequest;
-use crate::types::{Index, Term};
+use crate::types::{Index, Level, NodeId, Term};
 
 /// One running node.
 #[derive(Debug)]
@@ -48,6 +48,8 @@ pub struct Process {
     pub parked_reads: ParkedReads,
     /// The loops that serve its clients. If each client has a thread, one loop for each client.
     pub loops: Vec<ClientLoop>,
+    /// The connections that wait for [`Signal::Progress`](crate::service::Signal::Progress).
+    pub awaiting_progress: RefCell<BTreeSet<usize>>,
     /// The connections that wait for elements.
     pub pops: RefCell<WaitingPops<usize>>,
     /// The answers for them.
@@ -135,6 +137,7 @@ impl Process {
             apply_queue: VecDeque::new(),
             apply_is_busy: false,
             parked_reads: ParkedReads::default(),
+            awaiting_progress: RefCell::default(),
             pops: RefCell::default(),
             pop_inbox: Arc::default(),
             pops_at: None,
@@ -163,6 +166,14 @@ impl Process {
             serves: false,
             is_hasty: false,
         }
+    }
+
+    /// The state whose change in a turn wakes [`Process::awaiting_progress`], if any client waits.
+    pub fn awaited_state(&self) -> Option<(Option<NodeId>, Level, bool, Option<Index>)> {
+        let replica = self.shell.replica();
+        let level = replica.committed_members().level();
+        let state = || (replica.leader(), level, replica.awaits_level(), self.awaited());
+        (!self.awaiting_progress.borrow().is_empty()).then(state)
     }
 
     /// The index that its store must reach before it serves, see

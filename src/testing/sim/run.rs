@@ -6,7 +6,7 @@ use crate::rng::Rng;
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::options::{Options, TraceDetail};
-use crate::testing::sim::plan::{Plan, has_second_repertoire, slow_script_every};
+use crate::testing::sim::plan::{Plan, has_second_repertoire, has_wake_ups, slow_script_every};
 use crate::testing::sim::report::{Report, Violation, failure_of};
 use crate::testing::sim::trace::Trace;
 use crate::testing::sim::{groups, memory};
@@ -43,7 +43,8 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
     let second_repertoire = has_second_repertoire(seed);
     let mut plan = Plan { second_repertoire, ..Plan::draw(&mut rng, options) };
     memory::limit(seed, &mut plan.settings);
-    let plan = Plan { slow_script_every: slow_script_every(seed), ..plan };
+    plan.slow_script_every = slow_script_every(seed);
+    plan.has_wake_ups = has_wake_ups(seed);
     let mut world = World::new(rng, plan, trace, options, None);
     // A panic may leave the world in any state. That is sound: only its trace is read afterwards.
     let report = catch_unwind(AssertUnwindSafe(|| world.live(options))).unwrap_or_else(|panic| {

@@ -26,13 +26,16 @@ use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::process::Process;
 use crate::types::{Index, Key, Level, NodeId, Outcome, Rejected, UnixTime, Version, Write};
 
+/// The interval at which a client polls the progress of its node, in a seed without wake-ups.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A driver's view of its node. It remembers local reads, which the checks look at afterwards.
 /// `left_out.rs` has the jobs of a node that it does not simulate.
 pub struct RecordingView<'a> {
     /// The node's monotonic clock and its wall clock.
     now: Now,
     clock: UnixTime,
-    process: &'a Process,
+    pub process: &'a Process,
     store: &'a Store,
     /// The connection, by which the node finds a client that waits for an element.
     pub connection: usize,
@@ -271,6 +274,8 @@ impl World {
             let view = RecordingView { connection: number, ..view };
             let next = driver.next(&view);
             let commands = driver.commands_under_way();
+            let polls =
+                !self.plan.has_wake_ups && process.awaiting_progress.borrow_mut().remove(&number);
             let incremented = view.incremented.into_inner();
             let local_reads = view.local_reads.into_inner();
             self.wake_scripts(node);
@@ -286,6 +291,10 @@ impl World {
                     connection.waits_for = WaitsFor::Answer;
                     connection.incremented = incremented;
                     return Some((request, commands));
+                }
+                Next::Wait(_) if polls => {
+                    self.has_turn_after(number, POLL_INTERVAL);
+                    return None;
                 }
                 Next::Wait(until) | Next::WaitWhileOpen(Some(until)) => {
                     self.has_turn_after(number, until.since(clocks.0));

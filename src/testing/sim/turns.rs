@@ -31,9 +31,13 @@ impl World {
         let now = self.local(node);
         let process = self.nodes[node].process.as_mut()?;
         let (mut decisions, mut after) = (Decisions::default(), AfterStep::default());
+        let before = process.awaited_state();
         process.shell.begin_turn();
         let result = act(process, now);
         process.shell.route(&mut decisions, &mut after);
+        if process.awaited_state() != before {
+            self.wake_for_progress(node);
+        }
         self.note_members(node);
         self.record_status(node);
         self.carry_out(node, decisions, after);
@@ -154,6 +158,7 @@ impl World {
         match work {
             Some(ApplyWork::Entries(entries)) => {
                 entries.iter().for_each(|entry| self.apply_entry(node, entry, &mut answers));
+                self.wake_for_progress(node);
             }
             Some(ApplyWork::Read(index, reply_to)) => {
                 process.parked_reads.park(now, index, reply_to, &mut answers);
@@ -161,7 +166,10 @@ impl World {
             Some(ApplyWork::RefuseReads(reason)) => {
                 process.parked_reads.refuse(reason, &mut answers);
             }
-            Some(ApplyWork::Restore(snapshot)) => self.restore(node, *snapshot, &mut answers),
+            Some(ApplyWork::Restore(snapshot)) => {
+                self.restore(node, *snapshot, &mut answers);
+                self.wake_for_progress(node);
+            }
             Some(ApplyWork::Snapshot(meta)) => self.take_snapshot(node, meta),
             None => {}
         }

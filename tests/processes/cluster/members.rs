@@ -69,6 +69,27 @@ fn a_cluster_grows_and_shrinks_without_a_failed_request() {
     counting.finish(&cluster.nodes[0]);
 }
 
+/// With this time-out MEMBER looks again only after half an hour, so the node must wake the client:
+/// once to propose the change to the new leader, and once for the reply.
+#[test]
+fn a_change_that_found_no_leader_is_made_as_soon_as_there_is_one() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(2, &["--request-timeout=36000000"]);
+    cluster.nodes[1].kill();
+    let (mut client, newcomer) = (cluster.nodes[0].resp(), Port::take());
+    // From then on the node refuses a proposal at once, and keeps nothing for the next leader.
+    eventually("it refuses", SOON, || {
+        let reply = client.call(&["SET", "key", "value"]).unwrap();
+        reply.error()?.starts_with("CLUSTERDOWN ").then_some(())
+    });
+    let (id, address) = (newcomer.number.to_string(), format!("127.0.0.1:{}", newcomer.number));
+    client.send(&["MEMBER", "JOIN", &id, "7", &address]).unwrap();
+    cluster.nodes[1].start();
+    let reply = client.receive().unwrap();
+    assert_eq!(reply.error(), None);
+    assert_eq!(members(&mut client).1, [newcomer.number]);
+}
+
 /// A member whose disk is lost is replaced although another one is down, too.
 #[test]
 fn a_lost_member_is_replaced_by_a_majority() {

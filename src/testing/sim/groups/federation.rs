@@ -16,7 +16,7 @@ use crate::store::Snapshot;
 use crate::testing::sim::cluster::{BEGINNING, World};
 use crate::testing::sim::membership::{Address, Membership};
 use crate::testing::sim::options::Options;
-use crate::testing::sim::plan::{Plan, has_second_repertoire, slow_script_every};
+use crate::testing::sim::plan::{Plan, has_second_repertoire, has_wake_ups, slow_script_every};
 use crate::testing::sim::report::GroupCoverage;
 use crate::testing::sim::trace::Trace;
 
@@ -67,6 +67,7 @@ impl Federation {
             let mut plan = cluster.plan.draw_group(&mut cluster.rng, options);
             plan.second_repertoire = has_second_repertoire(seed);
             plan.slow_script_every = slow_script_every(seed);
+            plan.has_wake_ups = has_wake_ups(seed);
             plan.held = held(seed, place);
             if plan.second_repertoire {
                 // A script looks at each stream in the end, and any group may be asked.
