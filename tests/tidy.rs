@@ -199,19 +199,13 @@ const EXCEPTIONS: &[Exception] = &[
 /// The exceptions from the rule against circles: a folder, and exactly those of its modules that
 /// lie on a circle. No other module may join them, and one that is freed must leave the list.
 const KNOWN_CIRCLES: &[(&str, &str)] = &[
-    ("src/replica/", "contract greeting message raft"),
-    ("src/script/", "convert library run"),
     ("src/store/", "base databases garbage ledger overlay ranges read slot walk"),
-    ("src/testing/linearizability/", "queue streams"),
     (
         "src/testing/sim/",
         "client_loop cluster directories mutant options plan process recording report scripts \
          sweeps words workload",
     ),
     ("src/testing/sim/groups/", "federation followers inspectors levels links operators ownership"),
-    ("src/types/", "record version"),
-    ("src/types/groups/", "layout step"),
-    ("src/values/", "pages prefetch tree"),
 ];
 
 /// Signs of unfinished work; in pieces, so that this file passes.

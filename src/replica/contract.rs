@@ -22,8 +22,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::detector::Liveness;
-use super::greeting::Greeting;
-use super::{Envelope, WalRecord};
+use super::{Envelope, Greeting, WalRecord};
 use crate::types::{
     Entry, Founding, Index, Members, NodeId, Rejected, RequestId, SnapshotMeta, Term, Unserved,
     Write, Writes,

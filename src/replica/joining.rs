@@ -58,9 +58,8 @@
 
 use std::collections::BTreeMap;
 
-use super::greeting::Greeting;
 use super::raft::Role;
-use super::{Effects, Event, Heartbeat, PeerState, Replica, Standing, WalRecord};
+use super::{Effects, Event, Greeting, Heartbeat, PeerState, Replica, Standing, WalRecord};
 use crate::clock::Now;
 use crate::types::{Index, NodeId, Term};
 

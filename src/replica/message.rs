@@ -3,10 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::greeting::Met;
 use crate::types::{
-    Entry, Founding, Index, MemoryLimit, NodeId, Proposal, Rejected, RequestId, SnapshotMeta,
-    Stamp, Term, Version, Write, Writes,
+    Entry, Founding, Index, Level, Members, MemoryLimit, NodeId, Proposal, Rejected, RequestId,
+    SnapshotMeta, Stamp, Term, Version, Write, Writes,
 };
 
 /// A message with its addresses and the sender's term.
@@ -207,6 +206,40 @@ pub struct Chunk {
     pub data: bytes::Bytes,
 }
 
+/// What a node says of its directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Greeting {
+    /// The id of its cluster, if it has learnt of it.
+    pub founding: Option<Founding>,
+    /// The random number that the directory was created with.
+    pub directory: u64,
+    /// The numbers of the latest starts from this directory, ascending; the last one is this
+    /// process. None is earlier than the start in which the directory last had to catch up.
+    pub boots: Vec<u64>,
+    /// Its log is durable up to here.
+    pub last: Index,
+    /// What it claims to remember.
+    pub claim: Claim,
+    /// The newest list of members that it knows to be committed.
+    pub members: Members,
+    /// The newest feature level that its program knows.
+    pub level_known: Level,
+    /// The highest one that it agrees to.
+    pub level_max: Level,
+}
+
+/// What a node claims to remember of its promises.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Claim {
+    /// Nothing: it knows that it has forgotten promises.
+    #[default]
+    Nothing,
+    /// That this directory has made none: it is new.
+    New,
+    /// All of them.
+    All,
+}
+
 /// A decision that must be durable before a replica may act on it, in the order of decisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WalRecord {
@@ -242,6 +275,18 @@ pub struct HardState {
     pub founding: Option<Founding>,
     /// Its memory of its peers' directories, and of its own (greeting.rs).
     pub met: BTreeMap<NodeId, Met>,
+}
+
+/// What a node remembers of a peer's directory; of its own, the start in which it last had to catch
+/// up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Met {
+    /// The directory's number.
+    pub directory: u64,
+    /// The latest start that this node has met.
+    pub boot: u64,
+    /// The directory holds the committed log up to here, or further.
+    pub held: Index,
 }
 
 /// A node's rights. They depend on the votes and acknowledgements that it may have forgotten.

@@ -111,7 +111,7 @@ pub struct Replica {
     /// What this node says of its directory: as much as is on the disk.
     testimony: greeting::Testimony,
     /// Greetings from founded clusters, while this node does not know which one is its own.
-    early: BTreeMap<NodeId, greeting::Greeting>,
+    early: BTreeMap<NodeId, Greeting>,
     /// Entries up to here are committed and have been handed to apply.
     commit: Index,
     /// The commit index that the log on disk has, or is about to have, …

@@ -23,8 +23,10 @@
 mod convert;
 mod engine;
 mod functions;
+mod json_settings;
 mod library;
 mod number;
+mod random;
 mod run;
 mod shebang;
 mod source;

@@ -10,7 +10,8 @@ use std::rc::Rc;
 
 use mlua::{Error, Lua, Result};
 
-use super::library::{JsonSettings, Random};
+use super::json_settings::JsonSettings;
+use super::random::Random;
 use super::{Aborted, Host, Stopped};
 
 /// The host is asked after this many steps whether the script may go on.

@@ -43,14 +43,14 @@ pub use members::{Member, MemberChange, Members, Unchangeable};
 pub use memory_limit::MemoryLimit;
 pub use outcome::{Allowance, Elements, Failure, Lifetime, Outcome, Shown};
 pub use program::{COMMIT, VERSION, full_version};
-pub use record::{Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes};
+pub use record::{Key, Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes};
 pub use topic::{Publication, Relayed, TopicKind};
 pub use users::{
     Grants, KeyAccess, RuleError, SharedUsers, User, Users, hashed_rule, is_removal_at_node,
     is_user_name, removal_at_node, split_rules,
 };
 pub use value::{KeyType, VALUE_LEN_MAX};
-pub use version::{Consistency, Key, Stamp, UnixTime, Version};
+pub use version::{Consistency, Stamp, UnixTime, Version};
 
 use std::fmt;
 

@@ -27,6 +27,9 @@ use crate::values::{
     CHUNKED_LEN_MIN, Chunks, Collection, CollectionRef, Content, Kind, Object, ObjectRef, touch,
 };
 
+/// A key as it is stored: cheap to share between the store, the log and a reply.
+pub type Key = SharedBytes;
+
 /// A stored value: cheap to share with a snapshot or a reply.
 pub type Value = SharedBytes;
 

@@ -3,11 +3,8 @@
 
 use std::fmt;
 
-use super::{MemoryLimit, SharedBytes};
+use super::MemoryLimit;
 use crate::clock::date;
-
-/// A key as it is stored: cheap to share between the store, the log and a reply.
-pub type Key = SharedBytes;
 
 /// A session's choice between linearizability and availability, made with CONSISTENCY, WITH and
 /// READONLY.

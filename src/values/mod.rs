@@ -13,7 +13,7 @@
 //! | `list`, `names`, `sorted_set` | the operations of lists; of hashes and sets; of sorted sets |
 //! | `deadlines` | the deadlines of the fields of a hash |
 //! | `stream` | streams |
-//! | `prefetch` | the pages of several collections into the cache |
+//! | `touch`, `prefetch` | bytes into the cache; the pages of several collections |
 //! | `form` | the byte form |
 //! | `geo`, `hyperloglog` | places as scores; counts of distinct elements as texts |
 //! | `arguments` | the commands that make a collection |
@@ -57,6 +57,7 @@ pub mod steps;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod touch;
 mod tree;
 mod value_type;
 
@@ -67,12 +68,13 @@ pub use deadlines::DEADLINE_MAX;
 pub use object::Listed;
 pub use page::Entry;
 pub use pages::{Backward, Forward};
-pub use prefetch::{Aim, prefetch, touch};
+pub use prefetch::{Aim, prefetch};
 pub use score::{PackedScore, Score};
 pub use stream::{
     Consumer, Fields, Group, Head, Pending, STREAM_NAME_LEN_MAX, Shapes, Step, StreamId, StreamMut,
     StreamRef,
 };
+pub use touch::touch;
 pub use value_type::{CommandWords, ValueType};
 
 use deadlines::Deadlines;

@@ -7,12 +7,6 @@ use super::pages::Pages;
 use super::tree::{Descent, Goal};
 use super::{CollectionRef, Kind, Score, hash};
 
-/// The bytes that a processor fetches at once.
-pub(super) const LINE: usize = 64;
-
-/// No more is read of one value: a processor fetches the rest of a long one by itself.
-const TOUCHED_MAX: usize = 16 * LINE;
-
 /// The entries that a command is about to touch.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Aim<'a> {
@@ -29,14 +23,6 @@ pub enum Aim<'a> {
     Score(Score),
     /// A member, and its new place among the scores.
     Scored(&'a [u8], Score),
-}
-
-/// Reads a byte of each cache line. Returns a number of no meaning.
-#[inline]
-pub fn touch(bytes: &[u8]) -> usize {
-    let bytes = &bytes[..bytes.len().min(TOUCHED_MAX)];
-    let last = bytes.last().copied().unwrap_or_default();
-    bytes.iter().step_by(LINE).fold(last, |sum, byte| sum ^ byte).into()
 }
 
 /// Reads the ways to the pages that commands aim at in large collections.

@@ -23,9 +23,9 @@ use triomphe::Arc;
 
 use super::hash;
 use super::page::{Entries, Entry, Page, PageRef, Width};
-use super::prefetch::{LINE, touch};
 use super::score::Score;
 use super::steps;
+use super::touch::{LINE, touch};
 
 pub use single::Single;
 

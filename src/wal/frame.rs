@@ -40,8 +40,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes};
 
 use crate::codec::{Malformed, Reader};
-use crate::replica::greeting::Met;
-use crate::replica::{HardState, Standing};
+use crate::replica::{HardState, Met, Standing};
 use crate::types::{
     Entry, Founding, GroupId, Index, NodeId, SnapshotMeta, Version, Write, Writes, decode_writes,
     encode_writes,

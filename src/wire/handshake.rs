@@ -44,7 +44,8 @@ use bytes::BufMut;
 use hmac::Mac;
 
 use crate::codec::{Malformed, Reader, put_bytes};
-use crate::replica::greeting::{Claim, Greeting, Objection};
+use crate::replica::greeting::Objection;
+use crate::replica::{Claim, Greeting};
 use crate::types::{Founding, Level, Members, NodeId};
 pub use credentials::Credentials;
 use credentials::mac;

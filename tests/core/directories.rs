@@ -1,10 +1,10 @@
 //! Directories that are not what a node takes them for: foreign ones and older copies
 //! (`replica/greeting.rs`), and a leader whose log contradicts what is committed here.
 
-use nodesync::replica::greeting::{Claim, Greeting, Met, Objection, Proof};
+use nodesync::replica::greeting::{Objection, Proof};
 use nodesync::replica::{
-    Alarm, Append, Envelope, Event, HardState, Heartbeat, Input, Message, Recovered, RoleName,
-    Standing, Unusable, WalRecord,
+    Alarm, Append, Claim, Envelope, Event, Greeting, HardState, Heartbeat, Input, Message, Met,
+    Recovered, RoleName, Standing, Unusable, WalRecord,
 };
 use nodesync::types::{
     Entry, Founding, Index, Level, Members, NodeId, Payload, Rejected, RequestId, SnapshotMeta,

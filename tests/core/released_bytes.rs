@@ -19,8 +19,7 @@ use bytes::{Bytes, BytesMut};
 use nodesync::codec::{ByteForm, Malformed, Reader};
 use nodesync::commands::Command;
 use nodesync::protocol::{ForwardedEnd, Job, REDIS_VERSION, ServerInfo};
-use nodesync::replica::greeting::{Claim, Greeting};
-use nodesync::replica::{Envelope, Message};
+use nodesync::replica::{Claim, Envelope, Greeting, Message};
 use nodesync::service::groups::{Addressed, Response};
 use nodesync::types::{
     Entry, Founding, Level, Members, NodeId, Outcome, Proposal, RequestId, UnixTime,

@@ -6,7 +6,7 @@
 //!   answer to its own hello;
 //! - the reason of a refusal, which goes into a log, has no control characters.
 
-use nodesync::replica::greeting::{Claim, Greeting};
+use nodesync::replica::{Claim, Greeting};
 use nodesync::types::{Founding, Level, Members, NodeId};
 use nodesync::wire::handshake::{
     Acceptor, Credentials, Dialer, HEAD_LEN, HandshakeError, VERSION, accepted, message_len,

@@ -15,8 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync::codec::Reader;
-use nodesync::replica::greeting::Met;
-use nodesync::replica::{HardState, Recovered, Standing, WalRecord};
+use nodesync::replica::{HardState, Met, Recovered, Standing, WalRecord};
 use nodesync::testing::MemoryDisk;
 use nodesync::types::{Entry, Founding, NodeId, Payload, SnapshotMeta, Version, decode_writes};
 use nodesync::wal::{Disk, Wal, WalError, WalOptions};

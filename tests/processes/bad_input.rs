@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::common::client::{Line, Reply, Resp, request};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
-use nodesync::replica::greeting::{Claim, Greeting};
+use nodesync::replica::{Claim, Greeting};
 use nodesync::rng::Rng;
 use nodesync::types::{Level, NodeId};
 use nodesync::wire::handshake::{self, Credentials, Dialer, HandshakeError};

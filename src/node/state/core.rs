@@ -31,8 +31,8 @@ use crate::node::monitoring::stages::Stages;
 use crate::node::monitoring::timeline::Timeline;
 use crate::node::threading::stop::Stop;
 use crate::node::threading::waiter::Waiter;
-use crate::replica::greeting::{Greeting, Objection};
-use crate::replica::{Alarm, Envelope, Input, JobNo, Pull, Status, WalRecord};
+use crate::replica::greeting::Objection;
+use crate::replica::{Alarm, Envelope, Greeting, Input, JobNo, Pull, Status, WalRecord};
 use crate::service::groups::Facts;
 use crate::service::{
     AfterStep, Answer, Answers, ApplyWork, ChangeSource, Outside, ReplyTo, Request, RequestHandle,

@@ -19,8 +19,6 @@ use super::number;
 use super::run::{Meter, Run};
 
 pub use base::OUT_OF_MEMORY;
-pub use cjson::JsonSettings;
-pub use random::Random;
 
 /// Puts the libraries into `globals`, and returns the helpers that only the prelude gets.
 pub fn install(lua: &Lua, run: &Rc<Run>, globals: &Table) -> Result<Table> {

@@ -45,7 +45,6 @@ mod model;
 pub mod queue;
 mod search;
 mod stale;
-pub mod streams;
 #[cfg(test)]
 mod tests;
 

@@ -18,10 +18,12 @@
 //!
 //! Left out: the place of an element that was given back, until it is taken again.
 
+pub mod streams;
+
 use std::collections::BTreeMap;
 
 use crate::testing::linearizability::history::NEVER;
-use crate::testing::linearizability::{Action, Operation, Seen, streams};
+use crate::testing::linearizability::{Action, Operation, Seen};
 use crate::types::parse_integer;
 
 /// The type of a queue. It decides which element is taken next.

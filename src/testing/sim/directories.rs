@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::replica::greeting::{Greeting, Objection};
-use crate::replica::{HardState, Input, Standing, WalRecord};
+use crate::replica::greeting::Objection;
+use crate::replica::{Greeting, HardState, Input, Standing, WalRecord};
 use crate::testing::MemoryDisk;
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::disk::{Death, SimDisk};

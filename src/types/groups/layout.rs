@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{GROUPS_MAX, SlotMap, SlotRange, SlotSet, Testimony};
+use bytes::Bytes;
+
+use super::{GROUPS_MAX, SlotMap, SlotRange, SlotSet};
 use crate::codec::byte_form;
 use crate::types::{Founding, GroupId, Index, NodeId, UnixTime, Version};
 
@@ -144,6 +146,20 @@ pub struct Layout {
     pub retired: Vec<u64>,
 }
 
+/// What a node says of its group's applied log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Testimony {
+    /// The layout, as of `applied` or later.
+    pub layout: Layout,
+    /// An applied index.
+    pub applied: Index,
+    /// The group with its present members.
+    pub group: Group,
+    /// From the first group to one whose copy differs: the encoded users and libraries as of
+    /// `applied`: see `store/groups/common.rs`.
+    pub users: Option<Bytes>,
+}
+
 byte_form!(struct Owner { group, epoch });
 byte_form!(struct Group { founding, members_epoch, members });
 byte_form!(enum Title { 0 Valid, 1 Unconfirmed(by), 2 Replaced });
@@ -151,6 +167,7 @@ byte_form!(struct Order { slots, to, rate });
 byte_form!(struct Leaving { attempt, slots, to, stage });
 byte_form!(enum Stage { 0 Copying, 1 Frozen { index, time }, 2 Given });
 byte_form!(struct Arriving { from, attempt, slots, epoch, since, ready });
+byte_form!(struct Testimony { layout, applied, group, users });
 byte_form!(struct Layout {
     cluster, own, title, groups, owners, order, order_from, failure, leaving, arriving, offered,
     users_from, retired,

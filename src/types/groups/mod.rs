@@ -11,9 +11,9 @@ mod layout;
 mod slots;
 mod step;
 
-pub use layout::{Arriving, Group, Layout, Leaving, Order, Owner, Stage, Title};
+pub use layout::{Arriving, Group, Layout, Leaving, Order, Owner, Stage, Testimony, Title};
 pub use slots::{SlotMap, SlotRange, SlotSet, tag_of};
-pub use step::{ForeignId, GroupStep, Receipt, Testimony};
+pub use step::{ForeignId, GroupStep, Receipt};
 
 use super::{Founding, GroupId, Level, NodeId, RequestId, UnixTime, Version};
 use crate::codec::byte_form;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Group, Layout, Order, SlotRange};
+use super::{Group, Order, SlotRange, Testimony};
 use crate::codec::byte_form;
 use crate::types::{GroupId, Index, RequestId, UnixTime, Version};
 
@@ -28,20 +28,6 @@ pub struct Receipt {
     pub response: Bytes,
 }
 
-/// What a node says of its group's applied log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Testimony {
-    /// The layout, as of `applied` or later.
-    pub layout: Layout,
-    /// An applied index.
-    pub applied: Index,
-    /// The group with its present members.
-    pub group: Group,
-    /// From the first group to one whose copy differs: the encoded users and libraries as of
-    /// `applied`: see `store/groups/common.rs`.
-    pub users: Option<Bytes>,
-}
-
 /// An operation of the store on behalf of groups. A step of an attempt that is over, or that comes
 /// out of turn, does nothing and has the outcome `Nil`; others have `Done` unless they say more.
 #[expect(missing_docs, reason = "the fields are what their names say")]
@@ -51,7 +37,7 @@ pub enum GroupStep {
     Admit { own: Group, newcomer: Group },
     /// A new group, whose log has this id, becomes a part of the cluster. It must have no keys.
     Enter { id: u64, told: Box<Testimony> },
-    /// See [`Layout::after`]. At a destination this is `own`.
+    /// See [`Layout::after`](super::Layout::after). At a destination this is `own`.
     Learn(Box<Testimony>),
     /// → `Value`, the encoded set of the ordered slots that this group owns; `Failed`
     Order(Order),
@@ -85,7 +71,6 @@ pub enum GroupStep {
 
 byte_form!(struct ForeignId { group, request, floor });
 byte_form!(struct Receipt { id, response });
-byte_form!(struct Testimony { layout, applied, group, users });
 byte_form!(enum GroupStep {
     0 Admit { own, newcomer },
     1 Enter { id, told },

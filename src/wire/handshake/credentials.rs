@@ -6,7 +6,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use super::{ACCEPTOR, ProofBytes};
-use crate::replica::greeting::Greeting;
+use crate::replica::Greeting;
 use crate::types::NodeId;
 
 /// The credentials that one end presents and proves.

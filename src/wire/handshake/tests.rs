@@ -3,7 +3,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::replica::greeting::{Claim, Proof};
+use crate::replica::Claim;
+use crate::replica::greeting::Proof;
 
 fn credentials(node: u32, password: &[u8]) -> Credentials {
     Credentials {

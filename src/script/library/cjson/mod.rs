@@ -11,58 +11,11 @@ use std::rc::Rc;
 use mlua::{IntoLuaMulti, Result, Table, Value};
 
 use super::{Args, Library};
+use crate::script::json_settings::{DEPTH_MAX, JsonSettings, Switch};
 use crate::script::number;
-
-/// How deep tables may nest, whatever a script sets: each level takes room on the thread's stack.
-const DEPTH_MAX: usize = 1000;
 
 /// A table is an array, also an empty one, if its metatable has this field.
 const ARRAY_MARK: &str = "__is_cjson_array";
-
-/// What a script may set. Each run starts with the defaults.
-#[derive(Clone, Copy)]
-pub struct JsonSettings {
-    encode_depth_max: usize,
-    decode_depth_max: usize,
-    digits: usize,
-    /// What to do with an array that is too sparse: `On` writes an object.
-    sparse_as_object: Switch,
-    /// An array is too sparse if its last index exceeds both its items times this (0: never)
-    sparse_ratio: usize,
-    /// and this.
-    sparse_safe: usize,
-    encode_invalid_numbers: Switch,
-    decode_invalid_numbers: Switch,
-    /// `On` gives decoded arrays a metatable with the [`ARRAY_MARK`], as in Redis 8.
-    marks_arrays: Switch,
-    /// It has no effect, but a script can read it back.
-    keep_buffer: Switch,
-}
-
-impl Default for JsonSettings {
-    fn default() -> Self {
-        JsonSettings {
-            encode_depth_max: DEPTH_MAX,
-            decode_depth_max: DEPTH_MAX,
-            digits: number::LUA_DIGITS,
-            sparse_as_object: Switch::Off,
-            sparse_ratio: 2,
-            sparse_safe: 10,
-            encode_invalid_numbers: Switch::Off,
-            decode_invalid_numbers: Switch::On,
-            marks_arrays: Switch::Off,
-            keep_buffer: Switch::On,
-        }
-    }
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Switch {
-    Off,
-    On,
-    /// Only for `encode_invalid_numbers`: write `null`.
-    Null,
-}
 
 /// Fills the table. Its functions share `settings`.
 pub(super) fn install(cjson: &Library<'_>, settings: &Rc<Cell<JsonSettings>>) -> Result<()> {

@@ -1,11 +1,9 @@
-//! A stream with a consumer group as a [`queue`](super::queue). The entries that the group has not
+//! A stream with a consumer group as a [`queue`](super). The entries that the group has not
 //! delivered are in the queue, and the pending ones are worked on. So an entry that two consumers
 //! get without a claim is doubled, and one that is neither new, pending nor acknowledged is lost.
 
+use super::QueueStep::{self, Await, AwaitWork, Begin, Claim, Finish, GiveBack, Look, Put, Take};
 use crate::testing::linearizability::Seen;
-use crate::testing::linearizability::queue::QueueStep::{
-    self, Await, AwaitWork, Begin, Claim, Finish, GiveBack, Look, Put, Take,
-};
 
 /// Acknowledges the entry with a value.
 const FINISH: &str = "for _, entry in ipairs(redis.call('XRANGE', KEYS[1], '-', '+')) do \
@@ -46,7 +44,7 @@ pub fn commands(step: &QueueStep, key: &[u8]) -> Vec<Vec<Vec<u8>>> {
     vec![words("XGROUP CREATE KEY g 0 MKSTREAM"), command]
 }
 
-/// See [`queue::result`](super::queue::result).
+/// See [`queue::result`](super::result).
 pub fn result(step: &QueueStep, reply: &Seen) -> Option<Seen> {
     match (step, reply) {
         (Put(_), Seen::Value(_)) | (Claim, Seen::List(_)) => Some(Seen::Done),
