@@ -60,14 +60,14 @@ macro_rules! byte_form {
         }
     };
     (enum $name:ident {
-        $($tag:literal $variant:ident $(($item:ident))? $({ $($field:ident),* })?),* $(,)?
+        $($tag:literal $variant:ident $(($($item:ident),*))? $({ $($field:ident),* })?),* $(,)?
     }) => {
         impl $crate::codec::ByteForm for $name {
             fn put(&self, out: &mut Vec<u8>) {
                 match self {
-                    $($name::$variant $(($item))? $({ $($field),* })? => {
+                    $($name::$variant $(($($item),*))? $({ $($field),* })? => {
                         out.push($tag);
-                        $($crate::codec::ByteForm::put($item, out);)?
+                        $($($crate::codec::ByteForm::put($item, out);)*)?
                         $($($crate::codec::ByteForm::put($field, out);)*)?
                     })*
                 }
@@ -78,9 +78,9 @@ macro_rules! byte_form {
             ) -> Result<Self, $crate::codec::Malformed> {
                 match reader.u8(stringify!($name))? {
                     $($tag => {
-                        $(let $item = $crate::codec::ByteForm::take(reader)?;)?
+                        $($(let $item = $crate::codec::ByteForm::take(reader)?;)*)?
                         $($(let $field = $crate::codec::ByteForm::take(reader)?;)*)?
-                        Ok($name::$variant $(($item))? $({ $($field),* })?)
+                        Ok($name::$variant $(($($item),*))? $({ $($field),* })?)
                     })*
                     _ => Err($crate::codec::Malformed(stringify!($name))),
                 }
@@ -114,6 +114,16 @@ impl ByteForm for bool {
 
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         reader.bool("flag")
+    }
+}
+
+impl<const N: usize> ByteForm for [u8; N] {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_slice(self);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        reader.array("bytes")
     }
 }
 

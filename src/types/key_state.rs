@@ -1,7 +1,7 @@
 //! The states in which WATCH and scripts find keys.
 
 use super::{Record, UnixTime, Version};
-use crate::codec::{BorrowedForm, ByteForm, Malformed, Reader, owned_form};
+use crate::codec::{BorrowedForm, Malformed, Reader, byte_form, owned_form};
 
 /// The state in which WATCH has found a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,25 +32,8 @@ impl KeyState {
     }
 }
 
-impl ByteForm for KeyState {
-    fn put(&self, out: &mut Vec<u8>) {
-        match *self {
-            KeyState::Absent(version) => (0_u8, version).put(out),
-            KeyState::Present(version) => (1_u8, version).put(out),
-            KeyState::PresentUntil(version, end) => (2_u8, (version, end)).put(out),
-            KeyState::Until(end) => (3_u8, end).put(out),
-        }
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<KeyState, Malformed> {
-        Ok(match reader.u8("state of a watched key")? {
-            0 => KeyState::Absent(Version::take(reader)?),
-            1 => KeyState::Present(Version::take(reader)?),
-            2 => KeyState::PresentUntil(Version::take(reader)?, UnixTime::take(reader)?),
-            3 => KeyState::Until(UnixTime::take(reader)?),
-            _ => return Err(Malformed("state of a watched key")),
-        })
-    }
-}
+byte_form!(enum KeyState {
+    0 Absent(version), 1 Present(version), 2 PresentUntil(version, end), 3 Until(end),
+});
 
 owned_form!(KeyState);

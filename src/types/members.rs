@@ -4,7 +4,7 @@
 use bytes::BufMut;
 
 use super::{Level, NodeId, Version};
-use crate::codec::{Malformed, Reader, put_bytes};
+use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub struct Member {
     /// with.
     pub address: String,
 }
+
+byte_form!(struct Member { id, origin, directory, is_voter, address });
 
 /// The members after a number of changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -231,13 +233,7 @@ impl Members {
         out.put_u8(self.level.0);
         out.put_u8(self.next_origin);
         out.put_u8(self.list.len() as u8);
-        for member in &self.list {
-            out.put_u32_le(member.id.0);
-            out.put_u8(member.origin);
-            out.put_u64_le(member.directory);
-            out.put_u8(u8::from(member.is_voter));
-            put_bytes(out, member.address.as_bytes());
-        }
+        self.list.iter().for_each(|member| member.put(out));
     }
 
     /// Reads what [`Members::encode`] has written.
@@ -249,15 +245,12 @@ impl Members {
         let next_origin = reader.u8("next origin")?;
         let mut list: Vec<Member> = Vec::new();
         for _ in 0..reader.u8("members")? {
-            let (id, origin) = (NodeId(reader.u32("member")?), reader.u8("origin")?);
-            let directory = reader.u64("directory of a member")?;
-            let is_voter = reader.bool("vote of a member")?;
-            let address = std::str::from_utf8(reader.bytes("address of a member")?)
-                .map_err(|_| Malformed("address of a member"))?;
-            if origin >= next_origin || list.last().is_some_and(|last| last.id >= id) {
+            let member = Member::take(reader)?;
+            if member.origin >= next_origin || list.last().is_some_and(|last| last.id >= member.id)
+            {
                 return Err(Malformed("members"));
             }
-            list.push(Member { id, origin, directory, is_voter, address: address.to_owned() });
+            list.push(member);
         }
         Ok(Members { epoch, level, next_origin, list })
     }

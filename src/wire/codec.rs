@@ -3,13 +3,13 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::{Malformed, Reader, put_bytes};
+use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes};
 use crate::replica::{
     Append, AppendAck, Chunk, Envelope, Heartbeat, Message, VoteReply, VoteRequest,
 };
 use crate::types::{
-    Entry, MemoryLimit, NodeId, Proposal, Publication, Rejected, Relayed, RequestId, SnapshotMeta,
-    Term, Version, Writes, decode_writes, encode_writes,
+    Entry, MemoryLimit, NodeId, Proposal, Rejected, Relayed, RequestId, SnapshotMeta, Term,
+    Version, Writes, decode_writes, encode_writes,
 };
 
 use super::HEAD_LEN;
@@ -47,6 +47,10 @@ pub enum Frame {
     Relayed(Relayed),
 }
 
+byte_form!(struct VoteRequest { pre, transfer, last_index, last_term });
+byte_form!(struct VoteReply { pre, granted });
+byte_form!(struct Relayed { boot, number, publication });
+
 /// Appends the frame of a message.
 pub fn encode(envelope: &Envelope, out: &mut Vec<u8>) {
     frame(out, |out| put_content(envelope, out));
@@ -78,14 +82,11 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>) {
         }
         Message::Vote(vote) => {
             head(out, kind::VOTE, term);
-            out.put_u8(u8::from(vote.pre));
-            out.put_u8(u8::from(vote.transfer));
-            put_u64s(out, &[vote.last_index, vote.last_term]);
+            vote.put(out);
         }
         Message::VoteReply(reply) => {
             head(out, kind::VOTE_REPLY, term);
-            out.put_u8(u8::from(reply.pre));
-            out.put_u8(u8::from(reply.granted));
+            reply.put(out);
         }
         Message::Forward(proposals) => {
             head(out, kind::FORWARD, term);
@@ -95,8 +96,7 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>) {
         Message::Refuse { ids, reason } => {
             head(out, kind::REFUSE, term);
             out.put_u8(reason_code(*reason));
-            out.put_u32_le(ids.len() as u32);
-            ids.iter().for_each(|id| put_id(out, *id));
+            ids.put(out);
         }
         Message::ReadIndex { position } => {
             head(out, kind::READ_INDEX, term);
@@ -126,7 +126,7 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>) {
 fn put_stamp_requests(out: &mut Vec<u8>, requests: &[(RequestId, Writes)]) {
     out.put_u32_le(requests.len() as u32);
     for (id, writes) in requests {
-        put_id(out, *id);
+        id.put(out);
         encode_writes(writes, out);
     }
 }
@@ -134,7 +134,7 @@ fn put_stamp_requests(out: &mut Vec<u8>, requests: &[(RequestId, Writes)]) {
 fn put_stamps(out: &mut Vec<u8>, stamps: &[(RequestId, Result<Version, Rejected>)]) {
     out.put_u32_le(stamps.len() as u32);
     for (id, stamp) in stamps {
-        put_id(out, *id);
+        id.put(out);
         out.put_u8(stamp.err().map_or(0, reason_code));
         out.put_u64_le(stamp.map_or(0, |version| version.0));
     }
@@ -152,12 +152,8 @@ pub fn encode_chunk(chunk: &Chunk, out: &mut Vec<u8>) {
 /// Appends the frame of a publication. It has no term: no replica sees it.
 pub fn encode_relayed(relayed: &Relayed, out: &mut Vec<u8>) {
     frame(out, |out| {
-        let Relayed { boot, number, publication } = relayed;
         head(out, kind::RELAYED, 0);
-        put_u64s(out, &[*boot, *number]);
-        out.put_u8(u8::from(publication.is_sharded));
-        put_bytes(out, &publication.channel);
-        put_bytes(out, &publication.message);
+        relayed.put(out);
     });
 }
 
@@ -186,11 +182,6 @@ fn put_u64s(out: &mut Vec<u8>, numbers: &[u64]) {
     numbers.iter().for_each(|number| out.put_u64_le(*number));
 }
 
-fn put_id(out: &mut Vec<u8>, id: RequestId) {
-    out.put_u32_le(id.node.0);
-    put_u64s(out, &[id.boot, id.seq]);
-}
-
 fn put_option(out: &mut Vec<u8>, value: Option<u64>) {
     out.put_u8(u8::from(value.is_some()));
     out.put_u64_le(value.unwrap_or(0));
@@ -209,9 +200,8 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
         ],
     );
     out.put_u64_le(heartbeat.incarnation);
-    for flag in [heartbeat.admitted, heartbeat.voter] {
-        out.put_u8(u8::from(flag));
-    }
+    heartbeat.admitted.put(out);
+    heartbeat.voter.put(out);
     // Four bits of one byte: fit to lead, memory full, disk full, a memory limit stands at the end.
     let has_limit = heartbeat.memory_limit.is_set();
     let flags = [heartbeat.fit, heartbeat.memory_full, heartbeat.disk_full, has_limit];
@@ -243,7 +233,7 @@ pub fn decode(body: &Bytes) -> Result<Frame, Malformed> {
     let term = reader.u64("term")?;
     let frame = match kind {
         kind::CHUNK => Frame::Chunk(take_chunk(&mut reader, term, body)?),
-        kind::RELAYED if term == 0 => Frame::Relayed(take_relayed(&mut reader)?),
+        kind::RELAYED if term == 0 => Frame::Relayed(Relayed::take(&mut reader)?),
         _ => Frame::Message(term, take_message(&mut reader, kind, body)?),
     };
     reader.finish("frame")?;
@@ -265,16 +255,8 @@ fn take_message(reader: &mut Reader<'_>, kind: u8, body: &Bytes) -> Result<Messa
             hint_index: reader.u64("hint index")?,
             hint_term: reader.u64("hint term")?,
         }),
-        kind::VOTE => Message::Vote(VoteRequest {
-            pre: reader.bool("pre-vote")?,
-            transfer: reader.bool("transfer")?,
-            last_index: reader.u64("last index")?,
-            last_term: reader.u64("last term")?,
-        }),
-        kind::VOTE_REPLY => Message::VoteReply(VoteReply {
-            pre: reader.bool("pre-vote")?,
-            granted: reader.bool("granted")?,
-        }),
+        kind::VOTE => Message::Vote(VoteRequest::take(reader)?),
+        kind::VOTE_REPLY => Message::VoteReply(VoteReply::take(reader)?),
         kind::FORWARD => {
             let count = reader.count(Proposal::OVERHEAD, "proposals")?;
             let proposals = (0..count).map(|_| Proposal::decode(reader, body));
@@ -282,9 +264,7 @@ fn take_message(reader: &mut Reader<'_>, kind: u8, body: &Bytes) -> Result<Messa
         }
         kind::REFUSE => {
             let reason = reason(reader.u8("reason")?)?;
-            let count = reader.count(ID_LEN, "ids")?;
-            let ids = (0..count).map(|_| take_id(reader));
-            Message::Refuse { ids: ids.collect::<Result<_, _>>()?, reason }
+            Message::Refuse { reason, ids: Vec::take(reader)? }
         }
         kind::READ_INDEX => Message::ReadIndex { position: reader.u64("position")? },
         kind::READ_INDEX_REPLY => Message::ReadIndexReply {
@@ -295,13 +275,14 @@ fn take_message(reader: &mut Reader<'_>, kind: u8, body: &Bytes) -> Result<Messa
             let (sent, seen) = (reader.u64("time of sending")?, reader.u64("version")?);
             let (seen, floor) = (Version(seen), reader.u64("floor")?);
             let count = reader.count(ID_LEN + 4, "requests")?;
-            let requests = (0..count).map(|_| Ok((take_id(reader)?, decode_writes(reader)?)));
+            let requests =
+                (0..count).map(|_| Ok((RequestId::take(reader)?, decode_writes(reader)?)));
             let requests = requests.collect::<Result<_, _>>()?;
             Message::Stamp { sent, seen, floor, requests }
         }
         kind::STAMPED => {
             let count = reader.count(ID_LEN + 9, "stamps")?;
-            let stamps = (0..count).map(|_| Ok((take_id(reader)?, take_stamp(reader)?)));
+            let stamps = (0..count).map(|_| Ok((RequestId::take(reader)?, take_stamp(reader)?)));
             Message::Stamped(stamps.collect::<Result<_, _>>()?)
         }
         kind::SPREAD => Message::Spread(decode_writes(reader)?),
@@ -312,11 +293,6 @@ fn take_message(reader: &mut Reader<'_>, kind: u8, body: &Bytes) -> Result<Messa
 
 /// The length of a request's id, in bytes.
 const ID_LEN: usize = 4 + 8 + 8;
-
-fn take_id(reader: &mut Reader<'_>) -> Result<RequestId, Malformed> {
-    let node = NodeId(reader.u32("request node")?);
-    Ok(RequestId { node, boot: reader.u64("request boot")?, seq: reader.u64("request number")? })
-}
 
 fn take_stamp(reader: &mut Reader<'_>) -> Result<Result<Version, Rejected>, Malformed> {
     Ok(match (reader.u8("reason")?, reader.u64("version")?) {
@@ -396,16 +372,6 @@ fn take_chunk(reader: &mut Reader<'_>, term: Term, body: &Bytes) -> Result<Chunk
     let (offset, total) = (reader.u64("offset")?, reader.u64("total")?);
     let data = body.slice_ref(reader.bytes("chunk")?);
     Ok(Chunk { term, meta, offset, total, data })
-}
-
-fn take_relayed(reader: &mut Reader<'_>) -> Result<Relayed, Malformed> {
-    let (boot, number) = (reader.u64("boot")?, reader.u64("number")?);
-    let publication = Publication {
-        is_sharded: reader.bool("shard channel")?,
-        channel: reader.bytes("channel")?.into(),
-        message: reader.bytes("message")?.into(),
-    };
-    Ok(Relayed { boot, number, publication })
 }
 
 fn reason_code(reason: Rejected) -> u8 {

@@ -43,7 +43,7 @@ mod tests;
 use bytes::BufMut;
 use hmac::Mac;
 
-use crate::codec::{Malformed, Reader, put_bytes};
+use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::replica::greeting::Objection;
 use crate::replica::{Claim, Greeting};
 use crate::types::{Founding, Level, Members, NodeId};
@@ -106,12 +106,15 @@ struct Hello {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RefusalKind {
     /// None: it may try again.
-    Other = 0,
+    Other,
     /// Its directory is an older copy.
-    RolledBack = 1,
+    RolledBack,
     /// It is no member any more.
-    Removed = 2,
+    Removed,
 }
+
+byte_form!(enum RefusalKind { 0 Other, 1 RolledBack, 2 Removed });
+byte_form!(enum Claim { 0 Nothing, 1 New, 2 All });
 
 /// Why there is no link.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
@@ -415,7 +418,7 @@ impl HandshakeMessage {
             }
             HandshakeMessage::Accepted => tag::ACCEPTED,
             HandshakeMessage::Refused { kind, reason } => {
-                body.put_u8(*kind as u8);
+                kind.put(&mut body);
                 body.put_slice(reason.as_bytes());
                 tag::REFUSED
             }
@@ -437,18 +440,13 @@ impl HandshakeMessage {
             tag::HELLO => HandshakeMessage::Hello(Hello::decode(&mut body)?),
             tag::WELCOME => HandshakeMessage::Welcome {
                 greeting: take_greeting(&mut body, version)?,
-                nonce: take(&mut body, "nonce")?,
-                proof: take(&mut body, "proof")?,
+                nonce: Nonce::take(&mut body)?,
+                proof: ProofBytes::take(&mut body)?,
             },
-            tag::PROOF => HandshakeMessage::Proof { proof: take(&mut body, "proof")? },
+            tag::PROOF => HandshakeMessage::Proof { proof: ProofBytes::take(&mut body)? },
             tag::ACCEPTED => HandshakeMessage::Accepted,
             tag::REFUSED => HandshakeMessage::Refused {
-                kind: match body.u8("kind")? {
-                    0 => RefusalKind::Other,
-                    1 => RefusalKind::RolledBack,
-                    2 => RefusalKind::Removed,
-                    _ => return Err(Malformed("kind of refusal")),
-                },
+                kind: RefusalKind::take(&mut body)?,
                 reason: printable(body.take(body.rest().len(), "reason")?),
             },
             _ => return Err(Malformed("tag")),
@@ -469,14 +467,13 @@ fn framed(tag: u8, body: &[u8]) -> Vec<u8> {
 impl Hello {
     fn encode(&self, out: &mut Vec<u8>) {
         out.put_u8(self.version);
-        put_bytes(out, self.name.as_bytes());
-        out.put_u32_le(self.members.len() as u32);
-        self.members.iter().for_each(|member| out.put_u32_le(member.0));
-        out.put_u32_le(self.from.0);
-        out.put_u32_le(self.to.0);
-        put_bytes(out, self.address.as_bytes());
+        self.name.put(out);
+        self.members.put(out);
+        self.from.put(out);
+        self.to.put(out);
+        self.address.put(out);
         if self.version > OLDEST_VERSION {
-            put_bytes(out, self.advertised.as_bytes());
+            self.advertised.put(out);
         }
         put_greeting(&self.greeting, self.version, out);
         out.put_slice(&self.nonce);
@@ -484,25 +481,19 @@ impl Hello {
 
     fn decode(body: &mut Reader<'_>) -> Result<Hello, Malformed> {
         let version = body.u8("version")?;
-        let name = body.bytes("name")?;
-        let name = std::str::from_utf8(name).map_err(|_| Malformed("name"))?.to_owned();
-        let mut members = Vec::new();
-        for _ in 0..body.count(4, "members")? {
-            members.push(NodeId(body.u32("member")?));
-        }
         Ok(Hello {
             version,
-            name,
-            members,
-            from: NodeId(body.u32("from")?),
-            to: NodeId(body.u32("to")?),
+            name: String::take(body)?,
+            members: Vec::take(body)?,
+            from: NodeId::take(body)?,
+            to: NodeId::take(body)?,
             address: printable(body.bytes("address")?),
             advertised: match version {
                 OLDEST_VERSION => String::new(),
                 _ => printable(body.bytes("advertised address")?),
             },
             greeting: take_greeting(body, version)?,
-            nonce: take(body, "nonce")?,
+            nonce: Nonce::take(body)?,
         })
     }
 }
@@ -510,14 +501,9 @@ impl Hello {
 fn put_greeting(greeting: &Greeting, version: u8, out: &mut Vec<u8>) {
     Founding::encode(greeting.founding, out);
     out.put_u64_le(greeting.directory);
-    out.put_u32_le(greeting.boots.len() as u32);
-    greeting.boots.iter().for_each(|boot| out.put_u64_le(*boot));
+    greeting.boots.put(out);
     out.put_u64_le(greeting.last);
-    out.put_u8(match greeting.claim {
-        Claim::Nothing => 0,
-        Claim::New => 1,
-        Claim::All => 2,
-    });
+    greeting.claim.put(out);
     if version > OLDEST_VERSION {
         greeting.members.encode(out);
         out.put_u8(greeting.level_known.0);
@@ -528,21 +514,13 @@ fn put_greeting(greeting: &Greeting, version: u8, out: &mut Vec<u8>) {
 fn take_greeting(body: &mut Reader<'_>, version: u8) -> Result<Greeting, Malformed> {
     let founding = Founding::decode(body)?;
     let directory = body.u64("directory")?;
-    let mut boots = Vec::new();
-    for _ in 0..body.count(8, "boots")? {
-        boots.push(body.u64("boot")?);
-    }
+    let boots = Vec::<u64>::take(body)?;
     // The last one is the process itself, and the list is in order: judging relies on both.
     if boots.is_empty() || !boots.is_sorted_by(|a, b| a < b) {
         return Err(Malformed("boots"));
     }
     let last = body.u64("last index")?;
-    let claim = match body.u8("claim")? {
-        0 => Claim::Nothing,
-        1 => Claim::New,
-        2 => Claim::All,
-        _ => return Err(Malformed("claim")),
-    };
+    let claim = Claim::take(body)?;
     let mut greeting = Greeting { founding, directory, boots, last, claim, ..Greeting::default() };
     if version > OLDEST_VERSION {
         greeting.members = Members::decode(body)?;
@@ -555,11 +533,4 @@ fn take_greeting(body: &mut Reader<'_>, version: u8) -> Result<Greeting, Malform
 /// Text for a log, whose sender is not authenticated: no control characters.
 fn printable(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).chars().filter(|c| !c.is_control()).collect()
-}
-
-fn take<const N: usize>(
-    reader: &mut Reader<'_>,
-    field: &'static str,
-) -> Result<[u8; N], Malformed> {
-    reader.take(N, field)?.try_into().map_err(|_| Malformed(field))
 }

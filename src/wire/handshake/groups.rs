@@ -7,9 +7,9 @@ use hmac::Mac;
 use super::credentials::mac;
 use super::{
     ACCEPTOR, Credentials, DIALER, HandshakeError, HandshakeMessage, MAGIC_BYTE, Nonce, ProofBytes,
-    VERSION, framed, printable, tag, take,
+    VERSION, framed, printable, tag,
 };
-use crate::codec::{Malformed, Reader, put_bytes};
+use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
 
 /// The version of this handshake, and of the calls behind it.
 const CALLS_VERSION: u8 = 1;
@@ -58,8 +58,7 @@ pub fn proof(own: &Credentials, hello: &[u8], welcome: &[u8]) -> Result<Vec<u8>,
         return Err(HandshakeError::Refused(reason));
     }
     let mut body = body_of(welcome, tag::CALLER_WELCOME)?;
-    let (nonce, proof): (Nonce, ProofBytes) =
-        (take(&mut body, "nonce")?, take(&mut body, "proof")?);
+    let (nonce, proof) = (Nonce::take(&mut body)?, ProofBytes::take(&mut body)?);
     let secret = own.secret_of(&proof, [hello, &nonce]).ok_or_else(other_secret)?;
     let proof = mac(secret, DIALER, [hello, &nonce]).finalize().into_bytes().into();
     Ok(HandshakeMessage::Proof { proof }.encode(VERSION))
