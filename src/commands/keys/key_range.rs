@@ -3,7 +3,7 @@
 use super::scan::cost_to_scan;
 use crate::commands::collections::NameBound;
 use crate::commands::prelude::*;
-use crate::types::groups::tag_of;
+use crate::types::groups::hash_tag;
 
 /// The keys of a page without LIMIT, and the most.
 const LIMIT: u32 = 1_000;
@@ -123,7 +123,7 @@ impl<'a> KeyRange<'a> {
 
     /// True if its prefix has a hash tag: all its keys are in the slot of the prefix.
     pub fn has_one_slot(&self) -> bool {
-        tag_of(self.prefix).is_some()
+        hash_tag(self.prefix).is_some()
     }
 
     /// The page of two groups together.

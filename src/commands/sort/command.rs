@@ -6,7 +6,7 @@ use crate::commands::collections::Limit;
 use crate::commands::operation::Find;
 use crate::commands::prelude::*;
 use crate::types::Database;
-use crate::types::groups::tag_of;
+use crate::types::groups::hash_tag;
 
 const SORTS: &str = "@set @sortedset @list @dangerous";
 
@@ -157,8 +157,8 @@ impl<'a> Sort<'a> {
     /// True if a pattern lacks the hash tag of the sorted key.
     fn reaches_all_slots(&self) -> bool {
         let (_, key) = Database::split(self.key);
-        let tag = tag_of(key).unwrap_or(key);
-        self.patterns().any(|pattern| tag_of(pattern.before) != Some(tag))
+        let tag = hash_tag(key).unwrap_or(key);
+        self.patterns().any(|pattern| hash_tag(pattern.before) != Some(tag))
     }
 }
 

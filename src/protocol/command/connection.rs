@@ -13,7 +13,7 @@ use crate::protocol::connection::topics::Listening;
 use crate::protocol::framing::Protocol;
 use crate::protocol::server::access::Reason;
 use crate::protocol::server::info::Password;
-use crate::protocol::server::shard::{SLOTS, slot_of};
+use crate::types::groups::{self, SLOTS};
 use crate::types::{Consistency, Database, User, Users, parse_integer};
 
 /// Longest client name, library name or library version, in bytes. Redis has no such limit.
@@ -112,7 +112,7 @@ pub fn reset(_: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// `CLUSTER KEYSLOT key`
 pub fn key_slot(args: Args<'_>, _: &mut ConnState) -> Handled {
-    now(Reply::Integer(slot_of(args.at(2)).into()))
+    now(Reply::Integer(groups::key_slot(args.at(2)).into()))
 }
 
 /// `CLUSTER COUNTKEYSINSLOT slot`: an error, because counting would read all keys of the node.

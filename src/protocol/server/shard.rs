@@ -9,11 +9,8 @@ use std::fmt::Write;
 use sha2::{Digest, Sha256};
 
 use crate::commands::table::Reply;
-use crate::types::groups::{SlotRange, SlotSet};
+use crate::types::groups::{SLOTS, SlotRange, SlotSet};
 use crate::types::{GroupId, NodeId};
-
-/// The number of slots in a Redis Cluster.
-pub const SLOTS: u16 = 16_384;
 
 /// A question about the shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -239,27 +236,6 @@ fn ends(range: SlotRange) -> [Reply; 2] {
     [range.first, range.last].map(|slot| Reply::Integer(slot.into()))
 }
 
-/// The slot of a key: the CRC-16 of the part in braces if there is one, else of the whole key.
-pub fn slot_of(key: &[u8]) -> u16 {
-    let position = |bytes: &[u8], wanted| bytes.iter().position(|&byte| byte == wanted);
-    // The hash tag lies between the first `{` and the first `}` after it. An empty one does not
-    // count.
-    let tag = position(key, b'{').and_then(|open| {
-        let rest = &key[open + 1..];
-        position(rest, b'}').filter(|&len| len > 0).map(|len| &rest[..len])
-    });
-    crc16(tag.unwrap_or(key)) % SLOTS
-}
-
-/// CRC-16/XMODEM, as Redis Cluster specifies it: polynomial 0x1021, initial value 0.
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, &byte| {
-        (0..8).fold(crc ^ u16::from(byte) << 8, |crc, _| {
-            if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 }
-        })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -285,24 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_those_of_redis() {
-        // The slots as CLUSTER KEYSLOT of Redis 7.0.15 returns them.
-        for (key, slot) in [
-            ("foo", 12182),
-            ("123456789", 12739),
-            ("", 0),
-            ("{foo}.bar", 12182),
-            ("a{foo}{bar}", 12182),
-            ("foo{}{bar}", 8363),
-            ("foo{{bar}}zap", 4015),
-            ("foo{bar", 15278),
-        ] {
-            assert_eq!(slot_of(key.as_bytes()), slot, "{key}");
-        }
-    }
-
-    #[test]
-    fn nodes_has_blocked_clientss_like_those_of_redis() {
+    fn nodes_have_lines_like_those_of_redis() {
         let shard = shard([Condition::Online, Condition::Online, Condition::Fail]);
         let names = [5000, 5001, 5002].map(|id| shard.name(GroupId::FIRST, Some(NodeId(id))));
         let whole = shard.name(GroupId::FIRST, None);

@@ -3,16 +3,19 @@
 //!
 //! | file | holds |
 //! |---|---|
+//! | `key_slot` | the slot and the hash tag of a key |
 //! | `slots` | ranges of slots, and a value for each slot |
 //! | `layout` | a group's knowledge of groups, owners and moves, and how it learns from others |
 //! | `step` | the entries of the log that change this knowledge |
 
+mod key_slot;
 mod layout;
 mod slots;
 mod step;
 
+pub use key_slot::{SLOTS, hash_tag, key_slot};
 pub use layout::{Arriving, Group, Layout, Leaving, Order, Owner, Stage, Testimony, Title};
-pub use slots::{SlotMap, SlotRange, SlotSet, tag_of};
+pub use slots::{SlotMap, SlotRange, SlotSet};
 pub use step::{ForeignId, GroupStep, Receipt};
 
 use super::{Founding, GroupId, Level, NodeId, RequestId, UnixTime, Version};

@@ -190,13 +190,6 @@ impl<T: ByteForm + Eq> ByteForm for SlotMap<T> {
     }
 }
 
-/// The hash tag of all keys that begin with these bytes, if they have one.
-pub fn tag_of(start: &[u8]) -> Option<&[u8]> {
-    let inside = &start[start.iter().position(|byte| *byte == b'{')? + 1..];
-    let tag = &inside[..inside.iter().position(|byte| *byte == b'}')?];
-    (!tag.is_empty()).then_some(tag)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
