@@ -15,6 +15,12 @@ pub enum TopicKind {
     Commands,
 }
 
+impl TopicKind {
+    /// All kinds, in the order of their declaration.
+    pub const ALL: [TopicKind; 4] =
+        [TopicKind::Channel, TopicKind::Pattern, TopicKind::Shard, TopicKind::Commands];
+}
+
 /// A client's message to all that listen to a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publication {

@@ -23,7 +23,7 @@ pub use keyspace::*;
 pub use modify::*;
 pub use named_keys::*;
 
-use crate::commands::table::Reply;
+use crate::commands::table::{Reply, check_len};
 use crate::types::{Awaited, Expiry, Failure, Level, Outcome, UnixTime, Write};
 
 /// The result of an operation. Every replica agrees on the failure of a write.
@@ -170,13 +170,7 @@ pub struct LengthLimits {
 impl LengthLimits {
     /// Refuses a pattern that is too long.
     pub fn check_pattern(self, pattern: Option<&[u8]>) -> Result<(), Reply> {
-        let (len, len_max) = (pattern.map_or(0, <[u8]>::len), self.pattern);
-        if len > len_max {
-            return Err(Reply::error(format!(
-                "ERR pattern of {len} bytes is longer than {len_max}"
-            )));
-        }
-        Ok(())
+        check_len("pattern", pattern.unwrap_or_default(), self.pattern)
     }
 }
 

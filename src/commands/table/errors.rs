@@ -48,6 +48,16 @@ pub fn not_an_integer() -> Reply {
     Reply::error(NOT_AN_INTEGER)
 }
 
+/// Refuses a key, a pattern or another name that has more than `bytes_max` bytes.
+pub fn check_len(what: &str, name: &[u8], bytes_max: usize) -> Result<(), Reply> {
+    if name.len() > bytes_max { Err(longer_than(what, name.len(), bytes_max)) } else { Ok(()) }
+}
+
+/// The error of [`check_len`].
+pub fn longer_than(what: &str, bytes: usize, bytes_max: usize) -> Reply {
+    Reply::error(format!("ERR {what} of {bytes} bytes is longer than {bytes_max}"))
+}
+
 /// The part of a client's input that an error quotes.
 pub fn excerpt(word: &[u8]) -> Cow<'_, str> {
     excerpt_up_to(word, EXCERPT_BYTES_MAX)

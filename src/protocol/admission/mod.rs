@@ -9,8 +9,8 @@ pub mod databases;
 pub mod http;
 
 use crate::commands::table::{
-    Args, ParsedCommand, Reply, level_is_unknown, no_such_database, not_allowed_yet,
-    unknown_command, users_are_unknown,
+    Args, ParsedCommand, Reply, check_len, excerpt, level_is_unknown, longer_than,
+    no_such_database, not_allowed_yet, unknown_command, users_are_unknown,
 };
 use crate::commands::{Command, LengthLimits, NodeSettings};
 use crate::protocol::admission::databases::{Scope, direct};
@@ -18,7 +18,6 @@ use crate::protocol::command::{self, BlockingPop, CommandSpec, Denied, Handler};
 use crate::protocol::connection::state::{ConnState, Standing};
 use crate::protocol::framing::Protocol;
 use crate::protocol::framing::resp::TooLong;
-use crate::protocol::server::access::shortened;
 use crate::protocol::server::info::Limits;
 use crate::types::{Consistency, Database, Failure, Level, Rejected};
 
@@ -133,10 +132,7 @@ fn check_keys(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
         return Ok(());
     }
     for (word, _) in call.spec.key_words(args, args.count()) {
-        let bytes = args.at(word).len();
-        if bytes > bytes_max {
-            return Err(long_key(bytes, bytes_max));
-        }
+        check_len("key", args.at(word), bytes_max)?;
     }
     Ok(())
 }
@@ -151,10 +147,10 @@ pub fn too_long(args: Args<'_>, word: TooLong, limits: &Limits) -> Reply {
     let words = keys.into_iter().flatten().map(|(word, _)| word);
     let last_key = words.take_while(|word| *word <= at).last();
     if last_key == Some(at) {
-        return long_key(len, limits.key_bytes_max);
+        return longer_than("key", len, limits.key_bytes_max);
     }
     let owner = match last_key {
-        Some(key) => format!("the value of '{}'", shortened(args.at(key))),
+        Some(key) => format!("the value of '{}'", excerpt(args.at(key))),
         None => "an argument".into(),
     };
     let text = if len > limits.value_bytes_max {
@@ -164,10 +160,6 @@ pub fn too_long(args: Args<'_>, word: TooLong, limits: &Limits) -> Reply {
         format!("ERR the request is longer than {} bytes: not done", limits.request_bytes_max)
     };
     Reply::error(text)
-}
-
-fn long_key(bytes: usize, bytes_max: usize) -> Reply {
-    Reply::error(format!("ERR key of {bytes} bytes is longer than {bytes_max}"))
 }
 
 fn check_values(args: Args<'_>, limits: &Limits) -> Result<(), Reply> {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::commands::table::{
-    Args, Reply, excerpt, level_is_unknown, not_an_integer, syntax_error,
+    Args, Reply, excerpt, integer, level_is_unknown, not_an_integer, syntax_error,
 };
 use crate::commands::{ChangeUser, Command};
 use crate::protocol::command::catalog::{self, all_categories, is_in};
@@ -266,7 +266,7 @@ pub fn log(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
             return now(Reply::OK);
         }
         3 => {
-            let count = parse_integer(args.at(2)).ok_or_else(not_an_integer)?;
+            let count = integer(args.at(2))?;
             usize::try_from(count).unwrap_or(0)
         }
         _ => return Err(syntax_error()),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::commands::table::{Args, Reply, misused, not_an_integer, syntax_error};
+use crate::commands::table::{Args, Reply, integer, misused, syntax_error};
 use crate::protocol::command::acl;
 use crate::protocol::command::catalog::matches;
 use crate::protocol::command::connection::{ask, now};
@@ -258,7 +258,7 @@ pub fn debug(args: Args<'_>, conn: &mut ConnState) -> Handled {
 /// `LOLWUT [VERSION version]`
 pub fn lolwut(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if args.count() > 2 && args.is(1, "version") {
-        parse_integer(args.at(2)).ok_or_else(not_an_integer)?;
+        integer(args.at(2))?;
     }
     let version = conn.server_info.version;
     now(Reply::Verbatim(format!(

@@ -1,8 +1,6 @@
 //! CLIENT: commands about the client connections of this node.
 
-use crate::commands::table::{
-    Args, Reply, excerpt, misused, not_an_integer, parse_u64, syntax_error,
-};
+use crate::commands::table::{Args, Reply, excerpt, integer, misused, parse_u64, syntax_error};
 use crate::protocol::command::connection::{ask, now, parse_timeout, printable_name};
 use crate::protocol::command::question::{ClientKind, Question, Unblocked, Victims};
 use crate::protocol::command::spec::Handled;
@@ -139,7 +137,7 @@ pub fn unblock(args: Args<'_>, _: &mut ConnState) -> Handled {
         4 => return Err(Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
         _ => return Err(misused(args)),
     };
-    let id = parse_integer(args.at(2)).ok_or_else(not_an_integer)?;
+    let id = integer(args.at(2))?;
     // No client has a negative number.
     u64::try_from(id).map_or_else(|_| now(Reply::Integer(0)), |id| ask(Question::Unblock(id, how)))
 }

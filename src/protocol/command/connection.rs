@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::commands::table::{
-    Args, Reply, ReplyShape, excerpt, not_an_integer, syntax_error, users_are_unknown, wrong_count,
+    Args, Reply, ReplyShape, excerpt, integer, syntax_error, users_are_unknown, wrong_count,
 };
 use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::{Handled, Response};
@@ -117,7 +117,7 @@ pub fn key_slot(args: Args<'_>, _: &mut ConnState) -> Handled {
 
 /// `CLUSTER COUNTKEYSINSLOT slot`: an error, because counting would read all keys of the node.
 pub fn count_keys_in_slot(args: Args<'_>, _: &mut ConnState) -> Handled {
-    let slot = parse_integer(args.at(2)).ok_or_else(not_an_integer)?;
+    let slot = integer(args.at(2))?;
     let is_slot = (0..SLOTS.into()).contains(&slot);
     let text = if is_slot { "ERR keys are not counted by slot" } else { "ERR Invalid slot" };
     Err(Reply::error(text))
@@ -296,7 +296,7 @@ pub fn time(_: Args<'_>, _: &mut ConnState) -> Handled {
 
 /// `WAIT numreplicas timeout`, the timeout in milliseconds, 0 for none
 pub fn wait(args: Args<'_>, _: &mut ConnState) -> Handled {
-    let replicas = parse_integer(args.at(1)).ok_or_else(not_an_integer)?;
+    let replicas = integer(args.at(1))?;
     ask(Question::Wait { replicas, timeout_ms: parse_timeout(args.at(2))? })
 }
 

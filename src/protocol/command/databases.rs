@@ -1,11 +1,11 @@
 //! SELECT, and the arguments of MOVE, COPY and SWAPDB that name a database.
 
-use crate::commands::table::{Args, Reply, no_such_database, not_an_integer, syntax_error};
+use crate::commands::table::{Args, Reply, integer, no_such_database, syntax_error};
 use crate::protocol::command::connection::now;
 use crate::protocol::command::spec::Handled;
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::server::info::Limits;
-use crate::types::{Database, parse_integer};
+use crate::types::Database;
 
 /// The database with this number, if the node offers it. An error is the reply.
 pub fn existing(number: i64, limits: &Limits) -> Result<Database, Reply> {
@@ -16,7 +16,7 @@ pub fn existing(number: i64, limits: &Limits) -> Result<Database, Reply> {
 
 /// The database that a word names. An error is the reply.
 pub fn named(word: &[u8], limits: &Limits) -> Result<Database, Reply> {
-    let number = parse_integer(word).ok_or_else(not_an_integer)?;
+    let number = integer(word)?;
     if i32::try_from(number).is_err() {
         let (min, max) = (i32::MIN, i32::MAX);
         let text = format!("ERR value is out of range, value must between {min} and {max}");
@@ -27,7 +27,7 @@ pub fn named(word: &[u8], limits: &Limits) -> Result<Database, Reply> {
 
 /// `SELECT index`
 pub fn select(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    parse_integer(args.at(1)).ok_or_else(not_an_integer)?;
+    integer(args.at(1))?;
     let selected = named(args.at(1), &conn.server_info.limits);
     // ioredis ignores the error and continues. Its keys must not end up in another database, so
     // refuse all commands until it selects one that exists.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::commands::table::{Args, Reply, excerpt, misused};
+use crate::commands::table::{Args, Reply, check_len, excerpt, misused};
 use crate::protocol::command::connection::ask;
 use crate::protocol::command::question::Question;
 use crate::protocol::command::scripting::{check_flush, keys};
@@ -85,10 +85,7 @@ pub fn list(args: Args<'_>) -> Result<Step, Reply> {
         }
         index += 1;
     }
-    if let Some(bytes) = pattern.map(<[u8]>::len).filter(|bytes| *bytes > PATTERN_BYTES_MAX) {
-        let text = format!("ERR pattern of {bytes} bytes is longer than {PATTERN_BYTES_MAX}");
-        return Err(Reply::error(text));
-    }
+    check_len("pattern", pattern.unwrap_or_default(), PATTERN_BYTES_MAX)?;
     Ok(Step::Library(LibraryStep::List { pattern: pattern.map(Bytes::copy_from_slice), with_code }))
 }
 

@@ -1,17 +1,14 @@
 //! MEMBER: lists and changes the members of the cluster.
 
-use crate::commands::table::{Args, Reply, ReplyShape, parse_u64};
+use crate::commands::table::{Args, Reply, parse_u64};
+use crate::protocol::command::connection::ask;
 use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::{Handled, Response};
+use crate::protocol::command::spec::Handled;
 use crate::protocol::connection::state::ConnState;
 use crate::types::{MemberChange, NodeId};
 
 /// The longest address of a member, in bytes.
 const ADDRESS_BYTES_MAX: usize = 255;
-
-fn ask(question: Question) -> Handled {
-    Ok(Response::Ask(question, ReplyShape::Plain))
-}
 
 pub(super) fn parse_id(word: &[u8]) -> Result<NodeId, Reply> {
     let id = parse_u64(word).and_then(|id| u32::try_from(id).ok());

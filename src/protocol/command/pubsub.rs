@@ -3,11 +3,11 @@
 //! A client that listens in RESP2 may call only few other commands ([`check_listener`]), because it
 //! could not tell a message from a reply. RESP3 marks messages with a type of their own.
 
-use crate::commands::table::{Args, Reply, ReplyShape, parse_u64, syntax_error};
-use crate::protocol::command::connection::parse_timeout;
+use crate::commands::table::{Args, Reply, check_len, misused, parse_u64, syntax_error};
+use crate::protocol::command::connection::{ask, parse_timeout};
 use crate::protocol::command::position::Position;
 use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::{CommandSpec, Handled, Response};
+use crate::protocol::command::spec::{CommandSpec, Handled};
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::connection::topics::Listening;
 use crate::types::{Publication, TopicKind, Value};
@@ -30,10 +30,6 @@ const HELP: [&str; 14] = [
     "HELP",
     "    Prints this help.",
 ];
-
-fn ask(question: Question) -> Handled {
-    Ok(Response::Ask(question, ReplyShape::Plain))
-}
 
 /// `SUBSCRIBE channel …`
 pub fn subscribe(args: Args<'_>, conn: &mut ConnState) -> Handled {
@@ -76,7 +72,7 @@ fn begin(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static s
         }
     };
     // Check all names before any subscription takes effect.
-    args.rest(1).try_for_each(|name| check_name(what, name, bytes_max))?;
+    args.rest(1).try_for_each(|name| check_len(what, name, bytes_max))?;
     let (mut topics, mut replies) = (Vec::new(), Vec::new());
     for name in args.rest(1).map(Value::from) {
         if conn.topics.add(kind, &name) {
@@ -106,16 +102,6 @@ fn end(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static str
     }
     conn.note_topics();
     answer(Listening { begins: false, topics, ends_tracking: false }, replies)
-}
-
-fn check_name(what: &str, name: &[u8], bytes_max: usize) -> Result<(), Reply> {
-    let bytes = name.len();
-    if bytes > bytes_max {
-        return Err(Reply::error(format!(
-            "ERR {what} of {bytes} bytes is longer than {bytes_max}"
-        )));
-    }
-    Ok(())
 }
 
 fn confirm(word: &'static str, name: Reply, count: i64) -> Reply {
@@ -150,7 +136,7 @@ pub fn changes(args: Args<'_>, conn: &mut ConnState) -> Handled {
         }
         let value = args.at(index + 1);
         if args.is(index, "match") {
-            check_name("pattern", value, conn.server_info.limits.pattern_bytes_max)?;
+            check_len("pattern", value, conn.server_info.limits.pattern_bytes_max)?;
             pattern = Some(Value::from(value));
         } else if args.is(index, "count") {
             let number = parse_u64(value).filter(|&number| number > 0).ok_or_else(syntax_error)?;
@@ -187,7 +173,7 @@ pub fn spublish(args: Args<'_>, conn: &mut ConnState) -> Handled {
 }
 
 fn say(args: Args<'_>, conn: &ConnState, is_sharded: bool) -> Handled {
-    check_name("channel", args.at(1), conn.server_info.limits.key_bytes_max)?;
+    check_len("channel", args.at(1), conn.server_info.limits.key_bytes_max)?;
     let (channel, message) = (args.at(1).into(), args.at(2).into());
     ask(Question::Publish(Publication { is_sharded, channel, message }))
 }
@@ -204,13 +190,10 @@ pub fn shard_channels(args: Args<'_>, conn: &mut ConnState) -> Handled {
 
 fn active(args: Args<'_>, conn: &ConnState, kind: TopicKind) -> Handled {
     if args.count() > 3 {
-        let name = String::from_utf8_lossy(args.at(1)).into_owned();
-        return Err(Reply::error(format!(
-            "ERR unknown subcommand or wrong number of arguments for '{name}'. Try PUBSUB HELP."
-        )));
+        return Err(misused(args));
     }
     let pattern = args.rest(2).next();
-    check_name("pattern", pattern.unwrap_or_default(), conn.server_info.limits.pattern_bytes_max)?;
+    check_len("pattern", pattern.unwrap_or_default(), conn.server_info.limits.pattern_bytes_max)?;
     ask(Question::ActiveChannels { kind, pattern: pattern.map(Value::from) })
 }
 

@@ -1,6 +1,6 @@
 //! The keys that a request reaches, for a tool that sends it again and again to a cluster in use.
 
-use crate::commands::table::{Args, Reply, Span};
+use crate::commands::table::{Args, Reply};
 use crate::protocol::command::table::find;
 
 /// The keys of a request that acts on them alone.
@@ -19,12 +19,7 @@ impl Reach<'_> {
     /// In words, if there is no such request, or if it acts on more than the keys that it names: on
     /// all keys, on the connection or on the node.
     pub fn of<W: AsRef<[u8]>>(words: &[W]) -> Result<Reach<'_>, String> {
-        let (mut request, mut spans) = (Vec::new(), Vec::new());
-        for word in words.iter().map(AsRef::as_ref) {
-            let start = request.len();
-            request.extend_from_slice(word);
-            spans.push(Span::new(start, request.len()));
-        }
+        let (request, spans) = Args::join(words).ok_or("the command is too long")?;
         let args = Args::new(&request, &spans);
         let name = words.first().map_or(&[][..], AsRef::as_ref);
         let spec = find(name)

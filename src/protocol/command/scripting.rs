@@ -1,12 +1,11 @@
 //! EVAL, its relatives and SCRIPT: from arguments to the [`Step`] of a job.
 
-use crate::commands::table::{Args, Reply, misused, not_an_integer};
+use crate::commands::table::{Args, Reply, integer, misused};
 use crate::protocol::command::connection::ask;
 use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::Handled;
 use crate::protocol::command::step::{ScriptCall, Step};
 use crate::protocol::connection::state::ConnState;
-use crate::types::parse_integer;
 
 /// `EVAL script numkeys [key …] [arg …]`
 pub fn eval(args: Args<'_>) -> Result<Step, Reply> {
@@ -30,7 +29,7 @@ pub fn evalsha_ro(args: Args<'_>) -> Result<Step, Reply> {
 
 /// The number of keys of a call.
 pub(super) fn keys(args: Args<'_>) -> Result<usize, Reply> {
-    match usize::try_from(parse_integer(args.at(2)).ok_or_else(not_an_integer)?) {
+    match usize::try_from(integer(args.at(2))?) {
         Ok(keys) if keys <= args.rest(3).len() => Ok(keys),
         Ok(_) => Err(Reply::error("ERR Number of keys can't be greater than number of args")),
         Err(_) => Err(Reply::error("ERR Number of keys can't be negative")),

@@ -2,9 +2,9 @@
 
 use super::connection::ask;
 use super::spec::Handled;
-use crate::commands::table::Reply;
-use crate::commands::table::{Args, parse_u64};
-use crate::commands::table::{level_is_unknown, not_allowed_yet};
+use crate::commands::table::{
+    Args, Reply, level_is_unknown, not_allowed_yet, parse_u64, syntax_error,
+};
 use crate::commands::{Command, Group};
 use crate::protocol::command::question::Question;
 use crate::protocol::connection::state::{ConnState, Standing};
@@ -27,7 +27,7 @@ pub fn order(args: Args<'_>, _: &mut ConnState) -> Handled {
         6 if args.is(4, "rate") => parse_u64(args.at(5)),
         _ => None,
     };
-    let rate = rate.ok_or_else(|| Reply::error("ERR syntax error"))?;
+    let rate = rate.ok_or_else(syntax_error)?;
     ask(Question::MoveSlots(GroupStep::Order(Order { slots, to, rate }).command()))
 }
 

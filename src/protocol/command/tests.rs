@@ -7,13 +7,9 @@ use crate::protocol::ServerInfo;
 use crate::protocol::admission::admit;
 use crate::protocol::command::syntax::{Argument, arguments};
 use crate::protocol::command::table::TABLE;
-use crate::protocol::command::{CommandSpec, Handler, catalog, find};
+use crate::protocol::command::{Handler, catalog, find};
 use crate::protocol::connection::state::ConnState;
 use crate::types::NodeId;
-
-fn specs() -> impl Iterator<Item = &'static CommandSpec> {
-    TABLE.iter().flat_map(|spec| [spec].into_iter().chain(spec.family))
-}
 
 /// A request of `count` words, all alike.
 fn words(word: &str, count: usize) -> (Vec<u8>, Vec<Span>) {
@@ -46,7 +42,7 @@ fn the_table_is_sorted_and_every_name_is_found_in_any_case() {
 
 #[test]
 fn no_command_reads_words_that_its_arity_does_not_promise() {
-    for spec in specs() {
+    for spec in catalog::all(TABLE) {
         let least = usize::from(spec.arity.unsigned_abs());
         for word in ["0", "id", "nx", "type", "filterby", "auth", "match", "ex"] {
             for count in least..=if spec.arity < 0 { least + 4 } else { least } {
@@ -72,7 +68,7 @@ fn no_command_reads_words_that_its_arity_does_not_promise() {
 
 #[test]
 fn the_syntax_of_a_command_takes_as_many_words_as_its_arity() {
-    for spec in specs().filter(|spec| spec.family.is_empty()) {
+    for spec in catalog::all(TABLE).filter(|spec| spec.family.is_empty()) {
         let arguments = arguments(spec.syntax);
         let name = spec.name.split('|').count();
         let least = name + arguments.iter().map(Argument::words_min).sum::<usize>();

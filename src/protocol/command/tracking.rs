@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use crate::commands::table::{Args, Reply, excerpt, not_an_integer, syntax_error};
+use crate::commands::table::{Args, Reply, check_len, excerpt, integer, syntax_error};
 use crate::protocol::command::connection::{ask, now};
 use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::Handled;
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::connection::tracking::{Choice, Tracking};
-use crate::types::{Value, parse_integer};
+use crate::types::Value;
 
 /// `CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
 pub fn tracking(args: Args<'_>, conn: &mut ConnState) -> Handled {
@@ -46,7 +46,7 @@ impl<'a> Options<'a> {
                     let text = "ERR A client can only redirect to a single other client";
                     return Err(Reply::error(text));
                 }
-                let id = parse_integer(args.at(index + 1)).ok_or_else(not_an_integer)?;
+                let id = integer(args.at(index + 1))?;
                 // No client has the id 0, so the node refuses an id that cannot exist.
                 options.redirect = Some(u64::try_from(id).unwrap_or(0));
                 index += 1;
@@ -124,10 +124,7 @@ fn add_prefixes(
     }
     let held = prefixes.clone();
     for &prefix in new {
-        if prefix.len() > bytes_max {
-            let text = format!("ERR prefix of {} bytes is longer than {bytes_max}", prefix.len());
-            return Err(Reply::error(text));
-        }
+        check_len("prefix", prefix, bytes_max)?;
         // No present prefix begins with another one, so only the neighbours can overlap with the
         // new one.
         let mut before = prefixes.range::<[u8], _>((Bound::Unbounded, Bound::Included(prefix)));

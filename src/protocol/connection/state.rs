@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::commands::Command;
+use crate::commands::table::excerpt;
 use crate::protocol::connection::calls::Calls;
 use crate::protocol::connection::topics::{Listening, Topics};
 use crate::protocol::connection::tracking::{Caching, Tracking};
 use crate::protocol::framing::Protocol;
 use crate::protocol::framing::push::CHANNEL;
 use crate::protocol::framing::resp::Bounds;
-use crate::protocol::server::access::{Access, Reason, Refusal, shortened};
+use crate::protocol::server::access::{Access, Reason, Refusal};
 use crate::protocol::server::info::ServerInfo;
 use crate::types::{Consistency, Database, EndpointKind, Level, TopicKind, UnixTime, User, Users};
 
@@ -326,8 +327,7 @@ impl ConnState {
 
     /// Updates the profile after a change of the topics.
     pub fn note_topics(&mut self) {
-        let kinds = [TopicKind::Channel, TopicKind::Pattern, TopicKind::Shard, TopicKind::Commands];
-        self.profile.topics = kinds.map(|kind| self.topics.of(kind).len());
+        self.profile.topics = TopicKind::ALL.map(|kind| self.topics.of(kind).len());
         self.profile.revision += 1;
     }
 
@@ -379,7 +379,8 @@ impl ConnState {
             None => "toplevel",
         };
         let client = format!("id={} name={}", self.id, self.profile.name);
-        let (object, user) = (shortened(object), shortened(user));
+        // Unauthenticated clients choose these texts, so they are cut.
+        let (object, user) = (excerpt(object).into_owned(), excerpt(user).into_owned());
         let refusal = Refusal { reason, context, object, user, client, at: self.clock };
         self.server_info.access.note(refusal);
     }

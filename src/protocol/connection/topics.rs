@@ -11,10 +11,8 @@ const TOPIC_BYTES: usize = 256;
 /// The topics of a client, by kind.
 #[derive(Debug, Default)]
 pub struct Topics {
-    channels: BTreeSet<Value>,
-    patterns: BTreeSet<Value>,
-    shard: BTreeSet<Value>,
-    commands: BTreeSet<Value>,
+    /// In the order of [`TopicKind::ALL`].
+    names: [BTreeSet<Value>; 4],
     bytes: usize,
 }
 
@@ -32,57 +30,39 @@ pub struct Listening {
 impl Topics {
     /// The names of one kind.
     pub fn of(&self, kind: TopicKind) -> &BTreeSet<Value> {
-        match kind {
-            TopicKind::Channel => &self.channels,
-            TopicKind::Pattern => &self.patterns,
-            TopicKind::Shard => &self.shard,
-            TopicKind::Commands => &self.commands,
-        }
-    }
-
-    fn of_mut(&mut self, kind: TopicKind) -> &mut BTreeSet<Value> {
-        match kind {
-            TopicKind::Channel => &mut self.channels,
-            TopicKind::Pattern => &mut self.patterns,
-            TopicKind::Shard => &mut self.shard,
-            TopicKind::Commands => &mut self.commands,
-        }
+        &self.names[kind as usize]
     }
 
     /// Adds a topic. False if the client listened to it already.
     pub fn add(&mut self, kind: TopicKind, name: &Value) -> bool {
-        let is_new = self.of_mut(kind).insert(name.clone());
+        let is_new = self.names[kind as usize].insert(name.clone());
         self.bytes += if is_new { TOPIC_BYTES + 2 * name.len() } else { 0 };
         is_new
     }
 
     /// Removes a topic. False if the client did not listen to it.
     pub fn remove(&mut self, kind: TopicKind, name: &[u8]) -> bool {
-        let was_there = self.of_mut(kind).remove(name);
+        let was_there = self.names[kind as usize].remove(name);
         self.bytes -= if was_there { TOPIC_BYTES + 2 * name.len() } else { 0 };
         was_there
     }
 
     /// Removes all topics and returns them.
     pub fn take(&mut self) -> Vec<(TopicKind, Value)> {
-        let Topics { channels, patterns, shard, commands, .. } = std::mem::take(self);
-        let named = |kind| move |name| (kind, name);
-        let channels = channels.into_iter().map(named(TopicKind::Channel));
-        let patterns = patterns.into_iter().map(named(TopicKind::Pattern));
-        let shard = shard.into_iter().map(named(TopicKind::Shard));
-        let commands = commands.into_iter().map(named(TopicKind::Commands));
-        channels.chain(patterns).chain(shard).chain(commands).collect()
+        let by_kind = TopicKind::ALL.into_iter().zip(std::mem::take(self).names);
+        by_kind.flat_map(|(kind, names)| names.into_iter().map(move |name| (kind, name))).collect()
     }
 
     /// The number in the reply to a command about topics of this kind. Redis counts channels and
     /// patterns together.
     pub fn count(&self, kind: TopicKind) -> i64 {
-        let count = match kind {
-            TopicKind::Channel | TopicKind::Pattern => self.channels.len() + self.patterns.len(),
-            TopicKind::Shard => self.shard.len(),
-            TopicKind::Commands => self.commands.len(),
-        };
-        count as i64
+        let len = |kind| self.of(kind).len() as i64;
+        match kind {
+            TopicKind::Channel | TopicKind::Pattern => {
+                len(TopicKind::Channel) + len(TopicKind::Pattern)
+            }
+            TopicKind::Shard | TopicKind::Commands => len(kind),
+        }
     }
 
     /// The memory of the topics, including that in the node's table.

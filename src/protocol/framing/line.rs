@@ -265,13 +265,8 @@ enum ListItem<'a> {
 }
 
 /// The beginning of a list with these items. A blank precedes each item.
-pub fn elements_label(count: usize) -> &'static [u8] {
+pub fn list_label(count: usize) -> &'static [u8] {
     if count == 0 { b"VALUES: (empty)" } else { b"VALUES:" }
-}
-
-/// The same for replies.
-pub fn list_label(items: &[Reply]) -> &'static [u8] {
-    elements_label(items.len())
 }
 
 fn put_list<'a>(

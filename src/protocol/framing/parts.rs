@@ -70,7 +70,7 @@ impl Parts {
             (Protocol::Line, Reply::Array(items))
                 if shape != ReplyShape::Nodes && !are_names(&items) =>
             {
-                out.extend_from_slice(line::list_label(&items));
+                out.extend_from_slice(line::list_label(items.len()));
                 self.open(items, true, b"\n");
             }
             (Protocol::Line, Reply::Bulk(value)) if value.len() > TEXT_BYTES => {
@@ -78,7 +78,7 @@ impl Parts {
                 self.open.push(Part::Text { value, at: 0, is_quoted: false, end: b"\n" });
             }
             (Protocol::Line, Reply::Elements(elements)) => {
-                out.extend_from_slice(line::elements_label(elements.count));
+                out.extend_from_slice(line::list_label(elements.count));
                 let writer = ElementsWriter::line(elements, true);
                 self.open.push(Part::Elements(writer, b"\n"));
             }
@@ -157,7 +157,7 @@ impl Parts {
             }
             keyed @ Reply::Keyed(_) => self.put_resp(out, in_pairs(keyed)),
             Reply::Array(items) if !are_names(&items) => {
-                resp::put_array_header(out, items.len());
+                scalars::put_header(out, b'*', items.len());
                 self.open(items, false, b"");
             }
             Reply::Elements(elements) => {

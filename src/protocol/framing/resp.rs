@@ -422,11 +422,6 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
     }
 }
 
-/// Appends the head of an array of `len` items.
-pub fn put_array_header(out: &mut Output, len: usize) {
-    put_header(out, b'*', len);
-}
-
 fn put_items(out: &mut Output, marker: u8, items: &[Reply], resp3: bool) {
     put_header(out, marker, items.len());
     for item in items {

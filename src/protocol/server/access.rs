@@ -15,9 +15,6 @@ const REFUSALS_MAX: usize = 128;
 /// An equal refusal within this time is counted in the same entry.
 const SAME_MILLIS: u64 = 60_000;
 
-/// The longest text of an entry, in bytes. Unauthenticated clients choose these texts.
-const TEXT_BYTES_MAX: usize = 128;
-
 /// The users, and the refused requests. All sessions of a node share them.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
@@ -97,11 +94,6 @@ impl Reason {
     fn as_str(self) -> &'static str {
         ["auth", "command", "key", "channel"][self as usize]
     }
-}
-
-/// The beginning of a word, as text.
-pub fn shortened(word: &[u8]) -> String {
-    String::from_utf8_lossy(&word[..word.len().min(TEXT_BYTES_MAX)]).into_owned()
 }
 
 impl Access {

@@ -10,12 +10,12 @@ use bytes::Bytes;
 
 use crate::codec::Reader;
 use crate::commands::table::{ParsedCommand, ReplyShape};
-use crate::commands::{Command, Get, Keys, RandomKey, Scan, Set, Type, Watch};
+use crate::commands::{Command, Get, Set, Type};
 use crate::protocol::command::Step;
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::framing::input::KEEP_BYTES;
 use crate::protocol::scripting::job::Sight;
-use crate::types::{Consistency, Database, Key, KeyType, Outcome, UnixTime, Write};
+use crate::types::{Consistency, Key, Outcome, UnixTime, Write};
 
 /// The most scripts of one run. They wait for each other, and after a conflict all run again.
 const STEPS_MAX: usize = 256;
@@ -67,10 +67,8 @@ pub(super) struct Run {
     may_take_long: bool,
     /// True if no further command may join.
     is_closed: bool,
-    /// The single command of a run that stays out of the log.
-    unlogged: Option<UnloggedRead>,
-    /// The database whose names that command reads.
-    database: Database,
+    /// The single command of a run that stays out of the log, encoded.
+    unlogged: Option<Vec<u8>>,
     /// The writes of a run to be stamped.
     blind: BlindWrites,
     /// The steps of a run of scripts, until the driver takes them, …
@@ -116,36 +114,6 @@ impl BlindWrites {
         self.commands.clear();
         self.keys.clear();
         self.bytes = 0;
-    }
-}
-
-/// A read that stays out of the log, with its own copy of its arguments.
-#[derive(Debug)]
-enum UnloggedRead {
-    States { keys: Vec<Vec<u8>> },
-    RandomKey,
-    Keys { pattern: Vec<u8> },
-    Range { encoded: Vec<u8> },
-    Scan { cursor: u64, pattern: Option<Vec<u8>>, count: u64, only: Option<KeyType> },
-}
-
-impl UnloggedRead {
-    fn command(&self, database: Database) -> Command<'_> {
-        match self {
-            UnloggedRead::States { keys } => {
-                Command::Watch(Watch { keys: keys.iter().map(Vec::as_slice).collect() })
-            }
-            UnloggedRead::RandomKey => Command::RandomKey(RandomKey).in_database(database),
-            UnloggedRead::Keys { pattern } => Command::Keys(Keys { pattern }).in_database(database),
-            UnloggedRead::Range { encoded } => {
-                let range = Command::decode(&mut Reader::new(encoded));
-                range.expect("the run has encoded it").in_database(database)
-            }
-            UnloggedRead::Scan { cursor, pattern, count, only } => {
-                let (cursor, pattern, count, only) = (*cursor, pattern.as_deref(), *count, *only);
-                Command::Scan(Scan { cursor, pattern, count, only }).in_database(database)
-            }
-        }
     }
 }
 
@@ -207,26 +175,9 @@ impl Run {
             return false;
         }
         self.route = route;
-        let mut command = &parsed.command;
-        if seeks_names {
-            (self.database, command) = command.without_database();
-        }
-        match command {
-            Command::Watch(Watch { keys }) => {
-                let keys = keys.iter().map(|key| key.to_vec()).collect();
-                self.unlogged = Some(UnloggedRead::States { keys });
-            }
-            Command::RandomKey(RandomKey) => self.unlogged = Some(UnloggedRead::RandomKey),
-            Command::KeyRange(_) => {
-                self.unlogged = Some(UnloggedRead::Range { encoded: command.to_vec() })
-            }
-            Command::Keys(Keys { pattern }) => {
-                self.unlogged = Some(UnloggedRead::Keys { pattern: pattern.to_vec() });
-            }
-            Command::Scan(Scan { cursor, pattern, count, only }) => {
-                let (cursor, pattern) = (*cursor, pattern.map(<[u8]>::to_vec));
-                let (count, only) = (*count, *only);
-                self.unlogged = Some(UnloggedRead::Scan { cursor, pattern, count, only });
+        match &parsed.command {
+            command if seeks_names || matches!(command, Command::Watch(_)) => {
+                self.unlogged = Some(command.to_vec());
             }
             command if route == Route::Stamp => self.blind.push(command, conn.clock),
             command => {
@@ -305,8 +256,8 @@ impl Run {
 
     /// The same for another group, which must not send a value whose type alone is wanted.
     pub(super) fn for_other_group(&self) -> Vec<u8> {
-        if let Some(command) = self.unlogged() {
-            return command.to_vec();
+        if let Some(encoded) = &self.unlogged {
+            return encoded.clone();
         }
         let (commands, mut encoded) =
             (Command::decode_all(self.unanswered()).flatten(), Vec::new());
@@ -366,7 +317,8 @@ impl Run {
 
     /// The command of the run, if it stays out of the log.
     pub(super) fn unlogged(&self) -> Option<Command<'_>> {
-        self.unlogged.as_ref().map(|read| read.command(self.database))
+        let encoded = self.unlogged.as_ref()?;
+        Some(Command::decode(&mut Reader::new(encoded)).expect("the run has encoded it"))
     }
 
     /// The next command without a reply, and its shape. After [`Run::batch`], only if `keep` was
@@ -374,8 +326,8 @@ impl Run {
     pub(super) fn next_command(&mut self) -> Option<(Command<'_>, ReplyShape)> {
         let shape = *self.shapes.get(self.answered)?;
         self.answered += 1;
-        if let Some(read) = &self.unlogged {
-            return Some((read.command(self.database), shape));
+        if self.unlogged.is_some() {
+            return self.unlogged().map(|command| (command, shape));
         }
         let mut reader = Reader::new(&self.encoded[self.at..]);
         let command = Command::decode(&mut reader).expect("the run holds what was encoded");

@@ -333,7 +333,7 @@ impl Transaction {
         let outcomes = match outcome {
             Outcome::All(outcomes) => outcomes,
             Outcome::Failed(Failure::OUT_OF_MEMORY) => {
-                return Response::Now(Reply::error(DISCARDED_FOR_MEMORY), ReplyShape::Plain);
+                return Response::plain(Reply::error(DISCARDED_FOR_MEMORY));
             }
             Outcome::Failed(
                 failure @ (Failure::SeveralGroups
@@ -341,13 +341,13 @@ impl Transaction {
                 | Failure::TooLongToForward
                 | Failure::OwnerNotUpgraded
                 | Failure::Unserved(_)),
-            ) => return Response::Now(Reply::of_failure(failure), ReplyShape::Plain),
+            ) => return Response::plain(Reply::of_failure(failure)),
             Outcome::Failed(failure) => {
                 let error = Reply::error(format!("EXECABORT Transaction {failure}"));
-                return Response::Now(error, ReplyShape::Plain);
+                return Response::plain(error);
             }
             // A watched key has changed.
-            _ => return Response::Now(Reply::NullArray, ReplyShape::Plain),
+            _ => return Response::plain(Reply::NullArray),
         };
         self.answer = Answer { items, outcomes: outcomes.into_iter(), replies: Vec::new() };
         self.go_on(conn)
@@ -386,7 +386,7 @@ impl Transaction {
             replies.push(reply);
         }
         let replies = std::mem::take(&mut self.answer).replies;
-        Response::Now(Reply::Array(replies), ReplyShape::Plain)
+        Response::plain(Reply::Array(replies))
     }
 
     /// Ends an executed transaction whose result is unknown.
@@ -424,9 +424,7 @@ fn run(
     match spec.handler {
         Handler::Session(run) => run(args, conn),
         Handler::Access(run) => run(args, conn, TABLE),
-        Handler::Catalog(describe) => {
-            describe(args, TABLE).map(|reply| Response::Now(reply, ReplyShape::Plain))
-        }
+        Handler::Catalog(describe) => describe(args, TABLE).map(Response::plain),
         _ => Err(Reply::error("ERR this command is not allowed in a transaction")),
     }
 }

@@ -2,17 +2,13 @@
 
 use super::*;
 use crate::commands::table::Span;
-use crate::protocol::command::{Handler, TABLE};
+use crate::protocol::command::{Handler, TABLE, catalog};
 use crate::types::{Users, split_rules};
 
 fn user(rules: &str) -> User {
     let mut users = Users::default();
     users.change("u", split_rules(rules.as_bytes())).expect("these rules fit");
     User::clone(&users.get("u").expect("it was made"))
-}
-
-fn specs() -> impl Iterator<Item = &'static CommandSpec> {
-    TABLE.iter().flat_map(|spec| [spec].into_iter().chain(spec.family))
 }
 
 /// Calls `see` with a request of `spec` whose words are `own`, but for word `other`.
@@ -30,7 +26,7 @@ fn with_request<T>(spec: &CommandSpec, other: usize, see: impl FnOnce(Args<'_>) 
 #[test]
 fn no_command_reaches_a_key_or_a_channel_of_others() {
     let (limited, mut keys, mut channels) = (user("on +@all ~own &own"), 0, 0);
-    for spec in specs() {
+    for spec in catalog::all(TABLE) {
         let is_refused = |place, reason| {
             with_request(spec, place, |args| {
                 let expected = Denied { reason, object: b"other" };
@@ -62,7 +58,7 @@ fn no_command_reaches_a_key_or_a_channel_of_others() {
 fn commands_without_keys_are_known() {
     let is_whole =
         |spec: &&CommandSpec| matches!(spec.handler, Handler::Store(_)) && spec.keys.is_empty();
-    let names: Vec<_> = specs().filter(is_whole).map(|spec| spec.name).collect();
+    let names: Vec<_> = catalog::all(TABLE).filter(is_whole).map(|spec| spec.name).collect();
     let known =
         ["dbsize", "flushall", "flushdb", "keyrange", "keys", "randomkey", "scan", "swapdb"];
     assert_eq!(names, known);
@@ -71,7 +67,7 @@ fn commands_without_keys_are_known() {
 #[test]
 fn no_command_is_allowed_that_no_rule_allows() {
     let nobody = user("on allkeys allchannels");
-    let free: Vec<_> = specs()
+    let free: Vec<_> = catalog::all(TABLE)
         .filter(|spec| with_request(spec, 0, |args| check(&nobody, spec, args).is_ok()))
         .map(|spec| spec.name)
         .collect();
@@ -81,7 +77,7 @@ fn no_command_is_allowed_that_no_rule_allows() {
 #[test]
 fn whoever_shows_everything_needs_the_right_to_read_everything() {
     for name in ["backup", "changes", "monitor"] {
-        let spec = specs().find(|spec| spec.name == name).expect("it is in the table");
+        let spec = catalog::all(TABLE).find(|spec| spec.name == name).expect("it is in the table");
         let is_allowed =
             |rules| with_request(spec, 0, |args| check(&user(rules), spec, args).is_ok());
         assert!(!is_allowed("on +@all ~own"), "{name}");
@@ -114,7 +110,7 @@ fn operators_are_those_of_the_category_admin() {
         "shutdown",
         "slowlog|get",
     ] {
-        let spec = specs().find(|spec| spec.name == name).expect("it is in the table");
+        let spec = catalog::all(TABLE).find(|spec| spec.name == name).expect("it is in the table");
         let checked = with_request(spec, 0, |args| check(&user, spec, args).is_ok());
         assert!(!checked, "{name}");
     }
