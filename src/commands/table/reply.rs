@@ -117,6 +117,11 @@ impl Reply {
         Reply::Bulk(Value::from(bytes))
     }
 
+    /// A map whose names are constants.
+    pub fn fields(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
+        Reply::Map(fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())
+    }
+
     /// The reply to LEADER: the leader's id, or null.
     pub fn leader(leader: Option<NodeId>) -> Reply {
         leader.map_or(Reply::Null, |node| Reply::Integer(i64::from(node.0)))

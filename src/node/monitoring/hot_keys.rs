@@ -172,8 +172,7 @@ impl Count {
             (by_bytes, "by-net-bytes", self.by_bytes.top(count)),
         ];
         let shown = fields.into_iter().filter(|(is_shown, ..)| *is_shown);
-        let fields = shown.map(|(_, name, value)| (Reply::text(name), value));
-        Reply::Array(vec![Reply::Map(fields.collect())])
+        Reply::Array(vec![Reply::fields(shown.map(|(_, name, value)| (name, value)))])
     }
 }
 

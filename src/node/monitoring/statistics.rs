@@ -278,13 +278,10 @@ impl Statistics {
             let counts = usage.latencies.by_powers_of_two().into_iter();
             let counts =
                 counts.map(|(up_to, count)| (Reply::Integer(up_to), Reply::Integer(count)));
-            let details = vec![
-                (Reply::text("calls"), Reply::Integer(usage.latencies.len() as i64)),
-                (Reply::text("histogram_usec"), Reply::Map(counts.collect())),
-            ];
-            (Reply::text(name), Reply::Map(details))
+            let calls = ("calls", Reply::Integer(usage.latencies.len() as i64));
+            (name, Reply::fields([calls, ("histogram_usec", Reply::Map(counts.collect()))]))
         };
-        Reply::Map(used.map(entry).collect())
+        Reply::fields(used.map(entry))
     }
 
     /// LATENCY LATEST: event, time, latest and longest latency.
@@ -432,7 +429,7 @@ impl SlowEntry {
         let Some(Stops { queue, log, quorum }) = self.stops else { return Reply::Map(vec![]) };
         let apply = self.call.took.saturating_sub(queue + log + quorum);
         let stages = [("queue", queue), ("log", log), ("quorum", quorum), ("apply", apply)];
-        Reply::Map(stages.map(|(name, time)| (Reply::text(name), micros(time))).into())
+        Reply::fields(stages.map(|(name, time)| (name, micros(time))))
     }
 }
 

@@ -108,16 +108,13 @@ fn member_map(
     let number = |n: Option<Index>| {
         n.map_or(Reply::Null, |n| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX)))
     };
-    Reply::Map(vec![
-        (Reply::text("id"), Reply::Integer(id.0.into())),
-        (Reply::text("address"), Reply::text(host_and_port(shared, id))),
-        (Reply::text("alive"), Reply::text(if alive { "yes" } else { "no" })),
-        (Reply::text("role"), Reply::text(role)),
-        (Reply::text("match"), number(matched)),
-        (
-            Reply::text("lag"),
-            number(matched.map(|matched| status.leader_last.saturating_sub(matched))),
-        ),
+    Reply::fields([
+        ("id", Reply::Integer(id.0.into())),
+        ("address", Reply::text(host_and_port(shared, id))),
+        ("alive", Reply::text(if alive { "yes" } else { "no" })),
+        ("role", Reply::text(role)),
+        ("match", number(matched)),
+        ("lag", number(matched.map(|matched| status.leader_last.saturating_sub(matched)))),
     ])
 }
 

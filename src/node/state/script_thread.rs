@@ -132,21 +132,18 @@ impl ScriptThread {
 
     /// Answers FUNCTION STATS.
     pub fn function_stats(&self, now: Now, libraries: &Libraries) -> Reply {
-        let map = |fields: Vec<(&'static str, Reply)>| {
-            Reply::Map(fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())
-        };
         let running = self.function.lock().as_ref().map_or(Reply::Null, |(begun, words)| {
-            map(vec![
+            Reply::fields([
                 ("name", Reply::bulk(&words[1])),
                 ("command", Reply::Array(words.iter().map(|word| Reply::bulk(word)).collect())),
                 ("duration_ms", Reply::Integer(now.since(*begun).as_millis() as i64)),
             ])
         });
-        let counts = map(vec![
+        let counts = Reply::fields([
             ("libraries_count", Reply::Integer(libraries.iter().len() as i64)),
             ("functions_count", Reply::Integer(libraries.functions() as i64)),
         ]);
-        map(vec![("running_script", running), ("engines", map(vec![("LUA", counts)]))])
+        Reply::fields([("running_script", running), ("engines", Reply::fields([("LUA", counts)]))])
     }
 
     /// Ends the thread. It answers all jobs that it has.

@@ -91,23 +91,21 @@ fn find(conn: &ConnState, name: &[u8]) -> Option<User> {
 /// `ACL GETUSER name`
 pub fn getuser(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
     let Some(user) = find(conn, args.at(2)) else { return now(Reply::Null) };
-    let pair = |name: &'static str, value| (Reply::text(name), value);
     let rights = |grants: &Grants| {
         vec![
-            pair("commands", Reply::text(grants.describe_commands())),
-            pair("keys", Reply::bulk(&grants.describe_keys())),
-            pair("channels", Reply::bulk(&grants.describe_channels())),
+            ("commands", Reply::text(grants.describe_commands())),
+            ("keys", Reply::bulk(&grants.describe_keys())),
+            ("channels", Reply::bulk(&grants.describe_channels())),
         ]
     };
     let mut flags = vec![Reply::text(if user.is_on { "on" } else { "off" })];
     flags.extend(user.needs_no_password.then(|| Reply::text("nopass")));
     let passwords = user.password_digests().map(Reply::text).collect();
-    let mut fields =
-        vec![pair("flags", Reply::Set(flags)), pair("passwords", Reply::Array(passwords))];
+    let mut fields = vec![("flags", Reply::Set(flags)), ("passwords", Reply::Array(passwords))];
     fields.extend(rights(&user.grants[0]));
-    let selectors = user.grants[1..].iter().map(|grants| Reply::Map(rights(grants))).collect();
-    fields.push(pair("selectors", Reply::Array(selectors)));
-    now(Reply::Map(fields))
+    let selectors = user.grants[1..].iter().map(|grants| Reply::fields(rights(grants))).collect();
+    fields.push(("selectors", Reply::Array(selectors)));
+    now(Reply::fields(fields))
 }
 
 /// Lets the node put a change into the log, unless some member is too old to read it.

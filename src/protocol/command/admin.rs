@@ -80,7 +80,7 @@ pub fn shutdown(args: Args<'_>, conn: &mut ConnState) -> Handled {
 pub fn config_get(args: Args<'_>, conn: &mut ConnState) -> Handled {
     let is_wanted = |name: &str| args.rest(2).any(|pattern| matches(pattern, name.as_bytes()));
     let settings = conn.server_info.config.list(is_wanted).into_iter();
-    now(Reply::Map(settings.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect()))
+    now(Reply::fields(settings.map(|(name, value)| (name, Reply::text(value)))))
 }
 
 /// `CONFIG SET name value …`: all of them or none.

@@ -24,10 +24,6 @@ pub fn all(table: Table) -> impl Iterator<Item = &'static CommandSpec> {
     table.iter().flat_map(|spec| [spec].into_iter().chain(spec.family))
 }
 
-fn name_and(name: &'static str, value: Reply) -> (Reply, Reply) {
-    (Reply::text(name), value)
-}
-
 /// `COMMAND`: all commands as `COMMAND INFO` describes them.
 pub fn command(_: Args<'_>, table: Table) -> Answer {
     Ok(Reply::Array(table.iter().map(description).collect()))
@@ -58,11 +54,11 @@ pub fn command_info(args: Args<'_>, table: Table) -> Answer {
 /// `COMMAND DOCS [name …]`; skips unknown names.
 pub fn command_docs(args: Args<'_>, table: Table) -> Answer {
     check_names(args)?;
-    let entry = |spec: &'static CommandSpec| (Reply::text(spec.name), docs(spec));
-    Ok(Reply::Map(match args.count() {
-        2 => table.iter().map(entry).collect(),
-        _ => args.rest(2).filter_map(|name| lookup(table, name)).map(entry).collect(),
-    }))
+    let entry = |spec: &'static CommandSpec| (spec.name, docs(spec));
+    Ok(match args.count() {
+        2 => Reply::fields(table.iter().map(entry)),
+        _ => Reply::fields(args.rest(2).filter_map(|name| lookup(table, name)).map(entry)),
+    })
 }
 
 /// `COMMAND LIST [FILTERBY PATTERN pattern|ACLCAT category|MODULE name]`
@@ -246,20 +242,20 @@ fn integer(number: usize) -> Reply {
 
 /// A group of keys, in the words of Redis 7's key specifications.
 fn key_specification(keys: &'static KeySpec) -> Reply {
-    let kind = |kind: &'static str, details| {
-        Reply::Map(vec![name_and("type", Reply::text(kind)), name_and("spec", Reply::Map(details))])
+    let kind = |kind: &'static str, details: Vec<_>| {
+        Reply::fields([("type", Reply::text(kind)), ("spec", Reply::fields(details))])
     };
     let begin = match keys.begin {
-        Begin::At(at) => kind("index", vec![name_and("index", integer(at))]),
+        Begin::At(at) => kind("index", vec![("index", integer(at))]),
         Begin::Behind(option) => {
             let keyword = Reply::text(option.name.to_ascii_uppercase());
-            let from = name_and("startfrom", integer(option.from));
-            kind("keyword", vec![name_and("keyword", keyword), from])
+            let from = ("startfrom", integer(option.from));
+            kind("keyword", vec![("keyword", keyword), from])
         }
     };
     let range = |last: isize, step, limit| {
-        let last = name_and("lastkey", Reply::Integer(last as i64));
-        let (step, limit) = (name_and("keystep", integer(step)), name_and("limit", integer(limit)));
+        let last = ("lastkey", Reply::Integer(last as i64));
+        let (step, limit) = (("keystep", integer(step)), ("limit", integer(limit)));
         kind("range", vec![last, step, limit])
     };
     let find = match keys.find {
@@ -268,22 +264,22 @@ fn key_specification(keys: &'static KeySpec) -> Reply {
         FindKeys::Counted | FindKeys::CountedPairs => {
             let step = if matches!(keys.find, FindKeys::CountedPairs) { 2 } else { 1 };
             let numbers = [("keynumidx", 0), ("firstkey", 1), ("keystep", step)];
-            kind("keynum", numbers.map(|(name, number)| name_and(name, integer(number))).into())
+            kind("keynum", numbers.map(|(name, number)| (name, integer(number))).into())
         }
     };
-    Reply::Map(vec![
-        name_and("flags", words(keys.usage.flags)),
-        name_and("begin_search", begin),
-        name_and("find_keys", find),
+    Reply::fields([
+        ("flags", words(keys.usage.flags)),
+        ("begin_search", begin),
+        ("find_keys", find),
     ])
 }
 
 /// A command as `COMMAND DOCS` describes it.
 fn docs(spec: &'static CommandSpec) -> Reply {
     let mut entries = vec![
-        name_and("summary", Reply::text(spec.summary)),
-        name_and("since", Reply::text("0.1.0")),
-        name_and("group", Reply::text(spec.group)),
+        ("summary", Reply::text(spec.summary)),
+        ("since", Reply::text("0.1.0")),
+        ("group", Reply::text(spec.group)),
     ];
     let arguments = arguments(spec.syntax);
     if !arguments.is_empty() {
@@ -291,13 +287,13 @@ fn docs(spec: &'static CommandSpec) -> Reply {
         let last = spec.keys.len().saturating_sub(1);
         let mut specs = (0..).map(|index: usize| index.min(last));
         let arguments = arguments.iter().map(|argument| argument.reply(&mut specs)).collect();
-        entries.push(name_and("arguments", Reply::Array(arguments)));
+        entries.push(("arguments", Reply::Array(arguments)));
     }
     if !spec.family.is_empty() {
-        let members = spec.family.iter().map(|spec| (Reply::text(spec.name), docs(spec)));
-        entries.push(name_and("subcommands", Reply::Map(members.collect())));
+        let members = spec.family.iter().map(|spec| (spec.name, docs(spec)));
+        entries.push(("subcommands", Reply::fields(members)));
     }
-    Reply::Map(entries)
+    Reply::fields(entries)
 }
 
 /// True if `name` matches `pattern`, ignoring case. `*` stands for any bytes and `?` for one.

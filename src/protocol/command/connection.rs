@@ -237,16 +237,15 @@ pub fn hello(args: Args<'_>, conn: &mut ConnState) -> Handled {
 }
 
 fn hello_reply(conn: &ConnState) -> Reply {
-    let pair = |name: &'static str, value| (Reply::text(name), value);
-    Reply::Map(vec![
+    Reply::fields([
         // redis-py enables its cache only for a server with this name and a version from 7.4 on.
-        pair("server", Reply::text("redis")),
-        pair("version", Reply::text(conn.server_info.version)),
-        pair("proto", Reply::Integer(if conn.profile.protocol == Protocol::Resp3 { 3 } else { 2 })),
-        pair("id", Reply::Integer(conn.id_number())),
-        pair("mode", Reply::text("standalone")),
-        pair("role", Reply::text("master")),
-        pair("modules", Reply::Array(Vec::new())),
+        ("server", Reply::text("redis")),
+        ("version", Reply::text(conn.server_info.version)),
+        ("proto", Reply::Integer(if conn.profile.protocol == Protocol::Resp3 { 3 } else { 2 })),
+        ("id", Reply::Integer(conn.id_number())),
+        ("mode", Reply::text("standalone")),
+        ("role", Reply::text("master")),
+        ("modules", Reply::Array(Vec::new())),
     ])
 }
 

@@ -120,25 +120,24 @@ impl Argument {
     /// The argument as COMMAND DOCS returns it. `specs` are the positions of the key specifications
     /// of this key and the next ones.
     pub fn reply(&self, specs: &mut dyn Iterator<Item = usize>) -> Reply {
-        let text =
-            |name: &'static str, value: &str| (Reply::text(name), Reply::text(value.to_owned()));
+        let text = |name: &'static str, value: &str| (name, Reply::text(value.to_owned()));
         let mut entries = vec![text("name", &self.name), text("type", self.kind)];
         if self.kind == "key" {
             let index = specs.next().unwrap_or(0);
-            entries.push((Reply::text("key_spec_index"), Reply::Integer(index as i64)));
+            entries.push(("key_spec_index", Reply::Integer(index as i64)));
         }
         entries.extend(self.token.map(|token| text("token", token)));
         let flags = [(self.is_optional, "optional"), (self.is_multiple, "multiple")];
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set);
         let flags: Vec<Reply> = flags.map(|(_, flag)| Reply::Simple(flag)).collect();
         if !flags.is_empty() {
-            entries.push((Reply::text("flags"), Reply::Set(flags)));
+            entries.push(("flags", Reply::Set(flags)));
         }
         if !self.members.is_empty() {
             let members = self.members.iter().map(|member| member.reply(specs)).collect();
-            entries.push((Reply::text("arguments"), Reply::Array(members)));
+            entries.push(("arguments", Reply::Array(members)));
         }
-        Reply::Map(entries)
+        Reply::fields(entries)
     }
 
     /// The least number of words that it takes.

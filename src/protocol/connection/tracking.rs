@@ -55,10 +55,10 @@ impl Tracking {
         ];
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set);
         let prefixes = prefixes.into_iter().flatten();
-        Reply::Map(vec![
-            (Reply::text("flags"), Reply::Set(flags.map(|(_, flag)| Reply::text(flag)).collect())),
-            (Reply::text("redirect"), Reply::Integer(Tracking::redirect_number(tracking))),
-            (Reply::text("prefixes"), Reply::Array(prefixes.cloned().map(Reply::Bulk).collect())),
+        Reply::fields([
+            ("flags", Reply::Set(flags.map(|(_, flag)| Reply::text(flag)).collect())),
+            ("redirect", Reply::Integer(Tracking::redirect_number(tracking))),
+            ("prefixes", Reply::Array(prefixes.cloned().map(Reply::Bulk).collect())),
         ])
     }
 

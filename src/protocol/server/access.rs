@@ -85,7 +85,7 @@ impl Entry {
             ("timestamp-created", time(&self.since)),
             ("timestamp-last-updated", time(at)),
         ];
-        Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).into())
+        Reply::fields(fields)
     }
 }
 

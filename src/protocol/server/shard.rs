@@ -205,7 +205,6 @@ impl Topology {
 
     /// A shard's entry in CLUSTER SHARDS.
     fn describe(&self, shard: &Shard) -> Reply {
-        let pair = |name, value| (Reply::text(name), value);
         let nodes = shard.nodes.iter().map(|node| {
             let role = if node.id == shard.master { "master" } else { "replica" };
             let health = match node.condition {
@@ -214,19 +213,19 @@ impl Topology {
                 Condition::Fail => "fail",
             };
             let offset = i64::try_from(node.offset).unwrap_or(i64::MAX);
-            Reply::Map(vec![
-                pair("id", Reply::text(self.name(shard.group, Some(node.id)))),
-                pair("port", Reply::Integer(node.port.into())),
-                pair("ip", Reply::text(node.host.clone())),
-                pair("endpoint", Reply::text(node.host.clone())),
-                pair("role", Reply::text(role)),
-                pair("replication-offset", Reply::Integer(offset)),
-                pair("health", Reply::text(health)),
+            Reply::fields([
+                ("id", Reply::text(self.name(shard.group, Some(node.id)))),
+                ("port", Reply::Integer(node.port.into())),
+                ("ip", Reply::text(node.host.clone())),
+                ("endpoint", Reply::text(node.host.clone())),
+                ("role", Reply::text(role)),
+                ("replication-offset", Reply::Integer(offset)),
+                ("health", Reply::text(health)),
             ])
         });
-        Reply::Map(vec![
-            pair("slots", Reply::Array(shard.slots.ranges().flat_map(ends).collect())),
-            pair("nodes", Reply::Array(nodes.collect())),
+        Reply::fields([
+            ("slots", Reply::Array(shard.slots.ranges().flat_map(ends).collect())),
+            ("nodes", Reply::Array(nodes.collect())),
         ])
     }
 }

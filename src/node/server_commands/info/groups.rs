@@ -122,7 +122,7 @@ pub fn list(shared: &Shared) -> Reply {
             ("to", to.map_or(Reply::Null, |to| Reply::Integer(to.0.into()))),
             ("note", Reply::text(group.note)),
         ];
-        Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).into())
+        Reply::fields(fields)
     };
     Reply::Array(groups(shared).into_iter().map(row).collect())
 }

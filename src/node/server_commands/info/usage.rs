@@ -104,9 +104,7 @@ pub fn memory_stats(shared: &Shared) -> Reply {
     let parts = shared.memory_parts(&shared.core.status());
     let (used, keys) = (parts.total(), shared.store.stats().keys);
     let resident = resident_bytes();
-    let entry = |(name, number): (&'static str, u64)| {
-        (Reply::text(name), Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX)))
-    };
+    let integer = |number| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
     let entries = [
         ("peak.allocated", shared.samples.memory_peak.note(used)),
         ("total.allocated", used),
@@ -121,7 +119,7 @@ pub fn memory_stats(shared: &Shared) -> Reply {
         ("allocator.resident", resident),
         ("fragmentation.bytes", resident.saturating_sub(used)),
     ];
-    Reply::Map(entries.into_iter().map(entry).collect())
+    Reply::fields(entries.map(|(name, number): (_, u64)| (name, integer(number))))
 }
 
 pub fn memory_doctor(shared: &Shared) -> Reply {
