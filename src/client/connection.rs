@@ -545,7 +545,7 @@ pub(crate) fn host_of(address: &str) -> &str {
 }
 
 /// Connects to the first IP address of the host that accepts. Returns the last error if none does.
-fn dial(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+pub(crate) fn dial(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
     for address in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, timeout) {

@@ -76,9 +76,9 @@ pub use changes::{Change, Changes};
 pub use cluster::{Builder, Client};
 pub use command::{Command, SetOptions};
 use connection::after;
-#[cfg(feature = "server")]
-pub(crate) use connection::host_of;
 pub use connection::{Connection, Error, Options, Reply, encode};
+#[cfg(feature = "server")]
+pub(crate) use connection::{dial, host_of};
 pub use consistency::Consistency;
 pub use error::{ClientError, Result};
 pub use pipeline::Pipeline;

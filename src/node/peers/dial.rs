@@ -1,10 +1,9 @@
-//! Connecting to a peer and the handshake's bytes, for the sender and the receiver.
+//! The bytes of a handshake with a peer, for the sender and the receiver.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use crate::config::PeerAddress;
 use crate::node::links::contacts::Sign;
 use crate::node::state::shared::Shared;
 use crate::tls::Wire;
@@ -13,18 +12,6 @@ use crate::wire::handshake::{self, HandshakeError};
 
 /// The longest time for one message of a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Connects to a peer. Tries each address of its host for `timeout`, until one answers.
-pub fn dial(peer: &PeerAddress, timeout: Duration) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
-    for address in peer.address().to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, timeout) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
 
 /// Random bytes for one handshake, so that a recorded handshake cannot be replayed.
 pub fn nonce() -> io::Result<[u8; 16]> {

@@ -5,7 +5,8 @@ use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use super::dial::{self, HANDSHAKE_TIMEOUT, nonce, read_message, refuse};
+use super::dial::{HANDSHAKE_TIMEOUT, nonce, read_message, refuse};
+use crate::client;
 use crate::config::PeerAddress;
 use crate::node::state::groups_thread::{LinkNews, Linked};
 use crate::node::state::shared::Shared;
@@ -27,9 +28,8 @@ pub fn dial(shared: &Arc<Shared>, address: &str) {
 fn connect(shared: &Shared, address: &str) -> io::Result<Linked> {
     let refused = |error: HandshakeError| io::Error::new(ErrorKind::PermissionDenied, error);
     let peer: PeerAddress = address.parse().map_err(io::Error::other)?;
-    let stream = Arc::new(dial::dial(&peer, shared.config.election_timeout)?);
+    let stream = Arc::new(client::dial(&peer.address(), shared.config.election_timeout)?);
     let _registered = shared.stop.register(&stream);
-    stream.set_nodelay(true)?;
     stream.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
     stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
     let mut tls = shared.call_by_tls(peer.bare_host())?;

@@ -8,8 +8,9 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use super::dial::{HANDSHAKE_TIMEOUT, dial, gone, nonce, read_message, refuse};
+use super::dial::{HANDSHAKE_TIMEOUT, gone, nonce, read_message, refuse};
 use super::group_handshake;
+use crate::client::dial;
 use crate::node::clients::strangers::Stranger;
 use crate::node::links::link::LinkNote;
 use crate::node::process::files::IncomingSnapshot;
@@ -227,7 +228,7 @@ fn probe(shared: &Shared, peer: NodeId) {
         return;
     }
     let Some(peer) = shared.address_of(peer) else { return };
-    match dial(&peer, PROBE_TIMEOUT) {
+    match dial(&peer.address(), PROBE_TIMEOUT) {
         Ok(stream) => drop(stream),
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => gone(shared, peer.id),
         Err(_) => {}

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
-use super::dial::{dial, gone, nonce, read_message};
+use super::dial::{gone, nonce, read_message};
+use crate::client::dial;
 use crate::clock::Now;
 use crate::config::PeerAddress;
 use crate::node::links::link::{LinkNote, PeerLink};
@@ -132,10 +133,9 @@ fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Conne
     let refused = |error: HandshakeError| io::Error::new(ErrorKind::PermissionDenied, error);
     // The system repeats a lost SYN only after a second (RFC 6298 §2.1). A new attempt is faster.
     let timeout = shared.config.election_timeout;
-    let connected = Arc::new(dial(peer, timeout / 2)?);
+    let connected = Arc::new(dial(&peer.address(), timeout / 2)?);
     // Register the socket, so that a stop need not wait for the time-out of the handshake.
     let _registered = shared.stop.register(&connected);
-    connected.set_nodelay(true)?;
     connected.set_write_timeout(Some(timeout))?;
     let mut tls = shared.call_by_tls(peer.bare_host())?;
     let mut wire = Wire::new(&*connected, &mut tls);

@@ -30,6 +30,7 @@ use info::{groups, host_and_port, info, leader, nodes, processor_seconds, role, 
 use users::new_password;
 
 /// Answers a question of `client`.
+#[expect(clippy::too_many_lines, reason = "one flat match")]
 pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Question) -> Reply {
     let (clients, statistics) = (&shared.clients, &shared.statistics);
     if concerns_counted_commands(question) {
@@ -41,12 +42,34 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
         Question::FunctionStats => {
             shared.scripts.function_stats(shared.clock.now(), &shared.store.libraries())
         }
-        Question::ClientList { .. }
-        | Question::ClientInfo
-        | Question::Kill { .. }
-        | Question::Pause { .. }
-        | Question::Unpause
-        | Question::Unblock(..) => answer_about_clients(shared, client, question),
+        Question::ClientList { ids, kind } => {
+            let is_wanted = |client: &&Arc<ConnectedClient>| {
+                kind.is_none_or(|kind| kind == client.kind())
+                    && ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
+            };
+            let listed = clients.list();
+            let lines = listed.iter().filter(is_wanted).map(|listed| client_line(listed, client));
+            Reply::Verbatim(lines.collect())
+        }
+        Question::ClientInfo => Reply::Verbatim(client_line(client, client)),
+        Question::Kill { victims, is_one } => match clients.kill(client, victims) {
+            0 if *is_one => Reply::error("ERR No such client"),
+            _ if *is_one => Reply::OK,
+            killed => Reply::Integer(killed),
+        },
+        Question::Pause { timeout_ms, only_writes } => {
+            let now = shared.clock.now();
+            clients.pause.begin(now, (now + Duration::from_millis(*timeout_ms), *only_writes));
+            Reply::OK
+        }
+        Question::Unpause => {
+            clients.unpause();
+            Reply::OK
+        }
+        Question::Unblock(id, how) => {
+            let was_blocked = clients.get(*id).is_some_and(|client| client.unblock(*how));
+            Reply::Integer(was_blocked.into())
+        }
         Question::Stop => {
             shared.stop.ask();
             Reply::OK
@@ -112,57 +135,6 @@ pub fn describe(shared: &Shared, question: &Question) -> Option<Reply> {
         }
         _ => return None,
     })
-}
-
-/// Answers a question of `client` about the clients of this node.
-fn answer_about_clients(
-    shared: &Shared,
-    client: &Arc<ConnectedClient>,
-    question: &Question,
-) -> Reply {
-    let clients = &shared.clients;
-    match question {
-        Question::ClientList { ids, kind } => {
-            let wanted = |client: &ConnectedClient| {
-                kind.is_none_or(|kind| kind == client.kind())
-                    && ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
-            };
-            client_list(&clients.list(), client, wanted)
-        }
-        Question::ClientInfo => Reply::Verbatim(client_line(client, client)),
-        Question::Kill { victims, is_one } => match clients.kill(client, victims) {
-            0 if *is_one => Reply::error("ERR No such client"),
-            _ if *is_one => Reply::OK,
-            killed => Reply::Integer(killed),
-        },
-        Question::Pause { timeout_ms, only_writes } => {
-            let now = shared.clock.now();
-            clients.pause.begin(now, (now + Duration::from_millis(*timeout_ms), *only_writes));
-            Reply::OK
-        }
-        Question::Unpause => {
-            clients.unpause();
-            Reply::OK
-        }
-        Question::Unblock(id, how) => {
-            let was_blocked = clients.get(*id).is_some_and(|client| client.unblock(*how));
-            Reply::Integer(was_blocked.into())
-        }
-        _ => {
-            debug_assert!(false, "this is no question about clients");
-            Reply::OK
-        }
-    }
-}
-
-/// CLIENT LIST for the client `asking`.
-fn client_list(
-    listed: &[Arc<ConnectedClient>],
-    asking: &ConnectedClient,
-    wanted: impl Fn(&ConnectedClient) -> bool,
-) -> Reply {
-    let lines = listed.iter().filter(|client| wanted(client));
-    Reply::Verbatim(lines.map(|client| client_line(client, asking)).collect())
 }
 
 /// CLIENT TRACKING: sets the client's options, unless the client to redirect to does not exist.
