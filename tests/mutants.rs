@@ -52,7 +52,7 @@ fn main() -> std::process::ExitCode {
         Sim(tools::sim::SimArgs),
     }
     let Tool::Sim(args) = clap::Parser::parse();
-    tools::sim::run(&args).into()
+    tools::sim::run(&args).expect("the test passes sound flags").into()
 }
 
 /// True if this mistake is switched on.

@@ -68,17 +68,9 @@ enum Action {
 }
 
 /// Runs the tool. Returns the exit code of the process.
-pub fn run(args: &MemberArgs) -> u8 {
-    match act(args) {
-        Ok(text) => {
-            print!("{text}");
-            0
-        }
-        Err((code, text)) => {
-            eprintln!("nodesync member: {text}");
-            code
-        }
-    }
+pub fn run(args: &MemberArgs) -> Result<u8, ToolError> {
+    print!("{}", act(args)?);
+    Ok(0)
 }
 
 fn act(args: &MemberArgs) -> Result<String, ToolError> {

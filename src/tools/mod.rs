@@ -91,24 +91,29 @@ pub enum Tool {
 impl Tool {
     /// Runs the tool and returns the exit code of the process.
     pub fn run(self) -> u8 {
-        match self {
-            Tool::Up(args) => up::run(&args),
-            Tool::Cli(args) => cli::run(args),
-            Tool::Status(args) => status::run(&args),
-            Tool::Doctor(args) => doctor::run(&args),
-            Tool::Top(args) => top::run(&args),
+        let (name, ended) = match self {
+            // It names itself as it was called, and stops its nodes after an error.
+            Tool::Up(args) => return up::run(&args),
+            Tool::Cli(args) => ("cli", cli::run(args)),
+            Tool::Status(args) => ("status", status::run(&args)),
+            Tool::Doctor(args) => ("doctor", doctor::run(&args)),
+            Tool::Top(args) => ("top", top::run(&args)),
             #[cfg(target_os = "linux")]
-            Tool::Cluster(args) => cluster::run(&args),
+            Tool::Cluster(args) => ("cluster", cluster::run(&args)),
             #[cfg(feature = "tools")]
-            Tool::Lab(args) => lab::run(&args),
+            Tool::Lab(args) => ("lab", lab::run(&args)),
             #[cfg(feature = "tools")]
-            Tool::Sim(args) => sim::run(&args),
+            Tool::Sim(args) => ("sim", sim::run(&args)),
             #[cfg(feature = "tools")]
-            Tool::Verify(args) => verify::run(&args),
-            Tool::Member(args) => member::run(&args),
-            Tool::Slots(args) => slots::run(&args),
+            Tool::Verify(args) => ("verify", verify::run(&args)),
+            Tool::Member(args) => ("member", member::run(&args)),
+            Tool::Slots(args) => ("slots", slots::run(&args)),
             #[cfg(all(feature = "tools", target_os = "linux"))]
-            Tool::Bench(args) => bench::run(&args),
-        }
+            Tool::Bench(args) => ("bench", bench::run(&args)),
+        };
+        ended.unwrap_or_else(|(code, text)| {
+            eprintln!("nodesync {name}: {text}");
+            code
+        })
     }
 }

@@ -48,15 +48,9 @@ use nodes::Nodes;
 use results::ResultRow;
 use run::RunResult;
 
-/// Runs the command and returns its exit code.
-pub fn run(args: &BenchArgs) -> u8 {
-    match BenchPlan::new(args).map_err(|error| (USAGE, error)).and_then(|plan| measure(&plan)) {
-        Ok(code) => code,
-        Err((code, text)) => {
-            eprintln!("nodesync bench: {text}");
-            code
-        }
-    }
+/// Runs the tool. Returns the exit code of the process.
+pub fn run(args: &BenchArgs) -> Result<u8, ToolError> {
+    measure(&BenchPlan::new(args).map_err(|error| (USAGE, error))?)
 }
 
 fn measure(plan: &BenchPlan) -> Result<u8, ToolError> {

@@ -34,14 +34,8 @@ use session::Session;
 const UNBALANCED: &str = "a quote is not closed, or no blank follows it";
 
 /// Runs the tool. Returns the exit code of the process.
-pub fn run(args: CliArgs) -> u8 {
-    match act(args) {
-        Ok(()) => 0,
-        Err((code, text)) => {
-            eprintln!("nodesync cli: {text}");
-            code
-        }
-    }
+pub fn run(args: CliArgs) -> Result<u8, ToolError> {
+    act(args).map(|()| 0)
 }
 
 fn act(args: CliArgs) -> Result<(), ToolError> {

@@ -89,15 +89,9 @@ struct Chosen {
     nodes: Vec<String>,
 }
 
-/// Runs the command and returns its exit code.
-pub fn run(args: &ClusterArgs) -> u8 {
-    match act(args) {
-        Ok(said) => io::stdout().write_all(said.as_bytes()).map_or(IO, |()| 0),
-        Err((code, text)) => {
-            eprintln!("nodesync cluster: {text}");
-            code
-        }
-    }
+/// Runs the tool. Returns the exit code of the process.
+pub fn run(args: &ClusterArgs) -> Result<u8, ToolError> {
+    Ok(io::stdout().write_all(act(args)?.as_bytes()).map_or(IO, |()| 0))
 }
 
 /// Does what is asked; returns the words for the user.

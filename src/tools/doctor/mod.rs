@@ -43,18 +43,10 @@ pub struct DoctorArgs {
 }
 
 /// Runs the tool. Returns the exit code of the process.
-pub fn run(args: &DoctorArgs) -> u8 {
-    match examine(args) {
-        Ok(findings) => {
-            let needs_care = findings.iter().any(|finding| !finding.is_well);
-            print!("{}", paint::verdicts(&page(&findings)));
-            if needs_care { INCONCLUSIVE } else { 0 }
-        }
-        Err((code, text)) => {
-            eprintln!("nodesync doctor: {text}");
-            code
-        }
-    }
+pub fn run(args: &DoctorArgs) -> Result<u8, ToolError> {
+    let findings = examine(args)?;
+    print!("{}", paint::verdicts(&page(&findings)));
+    Ok(if findings.iter().all(|finding| finding.is_well) { 0 } else { INCONCLUSIVE })
 }
 
 fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, ToolError> {

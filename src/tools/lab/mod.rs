@@ -59,27 +59,19 @@ const LESSONS: [Lesson; 8] = [
     ("Plant a bug, and let the simulator find it", planted::find),
 ];
 
-/// Runs the command and returns its exit code.
-pub fn run(args: &LabArgs) -> u8 {
+/// Runs the tool. Returns the exit code of the process.
+pub fn run(args: &LabArgs) -> Result<u8, ToolError> {
     let lessons = (1..).zip(LESSONS);
     if args.list {
         lessons.for_each(|(number, (name, _))| println!("{number}  {name}"));
-        return 0;
+        return Ok(0);
     }
     let chosen = lessons.filter(|(number, _)| args.lesson.is_none_or(|lesson| lesson == *number));
-    let done = Stage::new(args.auto)
-        .map_err(|error| (IO, format!("cannot handle signals: {error}")))
-        .and_then(|stage| {
-            chosen.into_iter().try_for_each(|(number, (name, teach))| {
-                stage.title(&format!("Lesson {number} of {}: {name}", LESSONS.len()))?;
-                teach(&stage)
-            })
-        });
-    done.map_or_else(
-        |(code, text)| {
-            eprintln!("nodesync lab: {text}");
-            code
-        },
-        |()| 0,
-    )
+    let stage =
+        Stage::new(args.auto).map_err(|error| (IO, format!("cannot handle signals: {error}")))?;
+    for (number, (name, teach)) in chosen {
+        stage.title(&format!("Lesson {number} of {}: {name}", LESSONS.len()))?;
+        teach(&stage)?;
+    }
+    Ok(0)
 }

@@ -26,23 +26,14 @@ use runs::{RunsSummary, Signals};
 /// Most seeds that a list names.
 const NAMED_MAX: usize = 20;
 
-/// Runs the command and returns its exit code.
-pub fn run(args: &SimArgs) -> u8 {
-    let ready = SimPlan::new(args).map_err(|error| (USAGE, error)).and_then(|plan| {
-        let signals = Signals::catch().map_err(|error| (IO, error.to_string()))?;
-        Ok((plan, signals))
-    });
-    let done = match ready {
-        Ok((plan, signals)) => match &plan.drawing {
-            None => Ok(carry_out(&plan, &signals)),
-            Some(drawing) => draw(drawing, &plan, &signals),
-        },
-        Err(error) => Err(error),
-    };
-    done.unwrap_or_else(|(code, error)| {
-        eprintln!("nodesync sim: {error}");
-        code
-    })
+/// Runs the tool. Returns the exit code of the process.
+pub fn run(args: &SimArgs) -> Result<u8, ToolError> {
+    let plan = SimPlan::new(args).map_err(|error| (USAGE, error))?;
+    let signals = Signals::catch().map_err(|error| (IO, error.to_string()))?;
+    match &plan.drawing {
+        None => Ok(carry_out(&plan, &signals)),
+        Some(drawing) => draw(drawing, &plan, &signals),
+    }
 }
 
 /// Draws a run. Returns the exit code of its verdict.

@@ -75,14 +75,8 @@ enum Action {
 }
 
 /// Runs the tool. Returns the exit code of the process.
-pub fn run(args: &SlotsArgs) -> u8 {
-    match act(args) {
-        Ok(text) => stdout().write_all(text.as_bytes()).map_or(IO, |()| 0),
-        Err((code, text)) => {
-            eprintln!("nodesync slots: {text}");
-            code
-        }
-    }
+pub fn run(args: &SlotsArgs) -> Result<u8, ToolError> {
+    Ok(stdout().write_all(act(args)?.as_bytes()).map_or(IO, |()| 0))
 }
 
 fn act(args: &SlotsArgs) -> Result<String, ToolError> {

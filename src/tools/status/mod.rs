@@ -17,7 +17,7 @@ use clap::ValueEnum;
 
 use crate::config::AccessArgs;
 use crate::config::PeerAddress;
-use crate::tools::exit::{INCONCLUSIVE, IO, USAGE, VIOLATION};
+use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
 use crate::tools::table::terminal_width;
@@ -75,23 +75,19 @@ enum Output {
 }
 
 /// Runs the command and returns its exit code.
-pub fn run(args: &StatusArgs) -> u8 {
-    let options = match args.access.options() {
-        Ok(options) => options,
-        Err(error) => {
-            eprintln!("nodesync status: {error}");
-            return USAGE;
-        }
-    };
+pub fn run(args: &StatusArgs) -> Result<u8, ToolError> {
+    let options = args.access.options().map_err(|error| (USAGE, error))?;
     let mut addresses = addresses(args.nodes.iter().chain(&args.peers));
     let keyboard = args.watch.map(|_| Keyboard::new());
     loop {
         let view = ClusterView::of_all_groups(&ask_all_groups(&addresses, &options, &[]));
         let shown = show(args, &view);
-        let Some(seconds) = args.watch.filter(|_| shown.is_ok()) else { return code(view.health) };
+        let Some(seconds) = args.watch.filter(|_| shown.is_ok()) else {
+            return Ok(code(view.health));
+        };
         view.complete(&mut addresses);
         if keyboard.as_ref().is_some_and(|keys| keys.wait(Duration::from_secs(seconds))) {
-            return code(view.health);
+            return Ok(code(view.health));
         }
     }
 }

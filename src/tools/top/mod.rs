@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::config::{AccessArgs, PeerAddress};
-use crate::tools::exit::{IO, USAGE};
+use crate::tools::exit::{IO, ToolError, USAGE};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
 use crate::tools::status::{
@@ -54,14 +54,8 @@ pub struct TopArgs {
 }
 
 /// Runs the tool. Returns the exit code of the process.
-pub fn run(args: &TopArgs) -> u8 {
-    let options = match args.access.options() {
-        Ok(options) => options,
-        Err(error) => {
-            eprintln!("nodesync top: {error}");
-            return USAGE;
-        }
-    };
+pub fn run(args: &TopArgs) -> Result<u8, ToolError> {
+    let options = args.access.options().map_err(|error| (USAGE, error))?;
     let mut addresses = addresses(&args.nodes);
     let is_terminal = stdout().is_terminal();
     let keyboard = is_terminal.then(Keyboard::new);
@@ -70,9 +64,7 @@ pub fn run(args: &TopArgs) -> u8 {
     for views in 0.. {
         let view = ClusterView::of_all_groups(&ask_all_groups(&addresses, &options, &SECTIONS));
         if views == 0 && view.health == Health::Unreachable {
-            eprint!("nodesync top: {}", view.concerns.join("\n"));
-            eprintln!();
-            return IO;
+            return Err((IO, view.concerns.join("\n")));
         }
         let now = reports(&view);
         if views > 0 {
@@ -88,7 +80,7 @@ pub fn run(args: &TopArgs) -> u8 {
             if out.write_all(shown.as_bytes()).and_then(|()| out.flush()).is_err()
                 || args.count == Some(views)
             {
-                return 0;
+                return Ok(0);
             }
         } else if is_terminal {
             print!("\x1b[2J");
@@ -97,12 +89,12 @@ pub fn run(args: &TopArgs) -> u8 {
         before = now;
         let pause = Duration::from_secs(args.interval);
         match &keyboard {
-            Some(keyboard) if keyboard.wait(pause) => return 0,
+            Some(keyboard) if keyboard.wait(pause) => return Ok(0),
             Some(_) => {}
             None => thread::sleep(pause),
         }
     }
-    0
+    Ok(0)
 }
 
 /// The reports by the groups and ids of their nodes.

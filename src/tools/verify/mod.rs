@@ -191,23 +191,14 @@ fn io(subject: &str) -> impl Fn(std::io::Error) -> ToolError {
     move |error| (IO, format!("{subject}: {error}"))
 }
 
-/// Runs the command and returns its exit code.
-pub fn run(args: &VerifyArgs) -> u8 {
-    let done = VerifyPlan::new(args).map_err(|error| (USAGE, error)).and_then(|plan| {
-        let watch =
-            Watch::new().map_err(|error| (IO, format!("cannot handle signals: {error}")))?;
-        if args.spawn.is_some() { spawned(args, &plan, watch) } else { live(args, &plan, watch) }
-    });
-    match done {
-        Ok(verdict) => {
-            print!("{}", paint::verdicts(&verdict.to_string()));
-            verdict.exit_code()
-        }
-        Err((code, text)) => {
-            eprintln!("nodesync verify: {text}");
-            code
-        }
-    }
+/// Runs the tool. Returns the exit code of the process.
+pub fn run(args: &VerifyArgs) -> Result<u8, ToolError> {
+    let plan = VerifyPlan::new(args).map_err(|error| (USAGE, error))?;
+    let watch = Watch::new().map_err(|error| (IO, format!("cannot handle signals: {error}")))?;
+    let verify = if args.spawn.is_some() { spawned } else { live };
+    let verdict = verify(args, &plan, watch)?;
+    print!("{}", paint::verdicts(&verdict.to_string()));
+    Ok(verdict.exit_code())
 }
 
 /// Verifies a live cluster.
