@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use nodesync::testing::name_of;
 use nodesync::testing::sim::{Coverage, Mutant, NO_PANIC, Options, Report, TraceDetail, run};
 use parking_lot::Mutex;
 
@@ -299,10 +300,6 @@ fn a_panic_is_a_violation_of_its_seed() {
     let violation = run(5, &Options { nodes: Some(0), ..Options::default() }).unwrap_err();
     assert_eq!((violation.seed, violation.invariant), (5, NO_PANIC));
     assert!(!violation.how.is_empty(), "the violation keeps the message of the panic");
-}
-
-fn name_of(mutant: Mutant) -> String {
-    mutant.to_possible_value().unwrap().get_name().to_owned()
 }
 
 /// Invariant that a deliberate bug breaks with this seed, if any.

@@ -8,3 +8,8 @@ pub mod sim;
 
 pub use decisions::{Decision, Decisions, LogJob};
 pub use memory_disk::MemoryDisk;
+
+/// The name of a fault, a mutant or another value on the command line.
+pub fn name_of(value: impl clap::ValueEnum) -> String {
+    value.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
+}

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::clock::Now;
 use crate::rng::Rng;
+use crate::testing::name_of;
 use crate::testing::sim::cluster::{SKEW_MICROS, SimNode, World};
 use crate::testing::sim::disk::{Death, SimDisk};
 use crate::testing::sim::events::SimEvent;
 use crate::testing::sim::faults::{Fault, FaultStep, Struck};
 use crate::testing::sim::trace::mix;
-use crate::testing::sim::words;
 use crate::types::{Member, Members};
 
 impl World {
@@ -40,7 +40,7 @@ impl World {
         let size = self.nodes.len() as u64;
         let node = self.rng.below(size) as usize;
         let other = (node + 1 + self.rng.below(size.max(2) - 1) as usize) % self.nodes.len();
-        let what = || format!("FAULT {number}: {} (other: #{other})", words::fault(fault));
+        let what = || format!("FAULT {number}: {} (other: #{other})", name_of(fault));
         self.note(node, [20, fault as u64, other as u64], what);
         match fault {
             Fault::Partition => self.partition(),

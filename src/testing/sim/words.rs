@@ -4,8 +4,6 @@
 
 use std::fmt::Display;
 
-use clap::ValueEnum;
-
 use crate::codec::ByteForm;
 use crate::commands::{Command, Set};
 use crate::replica::{
@@ -14,7 +12,6 @@ use crate::replica::{
 use crate::service::groups::{Addressed, Call, Response};
 use crate::testing::linearizability::Seen;
 use crate::testing::sim::disk::Death;
-use crate::testing::sim::faults::Fault;
 use crate::testing::sim::membership::Sent;
 use crate::testing::sim::workload::{RequestState, SimRequest};
 use crate::types::{
@@ -251,11 +248,6 @@ pub fn inputs(inputs: &[Input]) -> String {
         other => name(other),
     };
     inputs.iter().map(input).collect::<Vec<_>>().join(", ")
-}
-
-/// The name of a fault, as `--without` takes it.
-pub fn fault(fault: Fault) -> String {
-    fault.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
 /// The way in which a process ends.

@@ -3,8 +3,7 @@
 
 use std::fmt::Write;
 
-use clap::ValueEnum;
-
+use crate::testing::name_of;
 use crate::tools::bench::args::{BenchPlan, MeasuredModes, SessionMode, To, Until};
 use crate::tools::bench::command::CommandTemplate;
 use crate::tools::bench::run::RunResult;
@@ -59,7 +58,7 @@ pub fn load(plan: &BenchPlan) -> String {
         plan.pipeline,
         plan.size,
         grouped(plan.keys as f64, 0),
-        name(plan.distribution),
+        name_of(plan.distribution),
         plan.threads,
         plural(plan.threads)
     );
@@ -117,7 +116,7 @@ fn repeat(plan: &BenchPlan) -> String {
     add("ratio", &plan.ratio);
     add("size", &plan.size);
     add("keys", &plan.keys);
-    add("distribution", &name(plan.distribution));
+    add("distribution", &name_of(plan.distribution));
     match plan.until {
         Until::Time(time) => add("seconds", &time.as_secs_f64()),
         Until::Requests(requests) => add("requests", &requests),
@@ -126,16 +125,16 @@ fn repeat(plan: &BenchPlan) -> String {
     if let Some(rate) = plan.rate {
         add("rate", &rate);
     }
-    add("to", &name(plan.to));
+    add("to", &name_of(plan.to));
     let modes = match plan.modes[..] {
         [SessionMode::Strong] => MeasuredModes::Strong,
         [SessionMode::Eventual] => MeasuredModes::Eventual,
         [SessionMode::Default] => MeasuredModes::Default,
         _ => MeasuredModes::Both,
     };
-    add("consistency", &name(modes));
+    add("consistency", &name_of(modes));
     add("rounds", &plan.rounds);
-    add("protocol", &name(plan.protocol));
+    add("protocol", &name_of(plan.protocol));
     add("threads", &plan.threads);
     add("seed", &plan.seed);
     if let Some(command) = &plan.preload {
@@ -147,11 +146,6 @@ fn repeat(plan: &BenchPlan) -> String {
 /// The text as one word of a shell's command line.
 fn in_quotes(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-/// The name of a value on the command line.
-fn name(value: impl ValueEnum) -> String {
-    value.to_possible_value().map_or_else(String::new, |value| value.get_name().into())
 }
 
 #[cfg(test)]

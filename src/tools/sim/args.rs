@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, ValueEnum};
 
+use crate::testing::name_of;
 use crate::testing::sim::{Fault, Mutant, Options, TraceDetail};
 
 /// Lines of the trace before a violation that are shown without `--trace`.
@@ -262,11 +263,6 @@ impl SimPlan {
             jobs: args.jobs.map_or_else(processors, usize::from),
         })
     }
-}
-
-/// The name of a value on the command line.
-pub fn name_of(kind: impl ValueEnum) -> String {
-    kind.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
 /// The command line that repeats the run of a seed.

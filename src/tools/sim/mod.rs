@@ -16,10 +16,11 @@ use std::io::Write as _;
 
 pub use args::SimArgs;
 
+use crate::testing::name_of;
 use crate::testing::sim::{Options, Recording, Violation};
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::paint;
-use args::{Drawing, ReplayCommand, SeedChoice, SimPlan, name_of, write_options};
+use args::{Drawing, ReplayCommand, SeedChoice, SimPlan, write_options};
 use diagram::Part;
 use runs::{RunsSummary, Signals};
 

@@ -42,6 +42,7 @@ use crate::client::{Connection, Options};
 use crate::config::{PeerAddress, read_password};
 use crate::rng::Rng;
 use crate::testing::linearizability::{Action, Seen};
+use crate::testing::name_of;
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::paint;
 use crate::tools::watch::Watch;
@@ -137,10 +138,10 @@ impl VerifyPlan {
         }
         let mut faults = args.faults.clone();
         if let Some(fault) = faults.iter().find(|fault| !fault.fits(nodes)) {
-            return Err(format!("--faults {} needs more nodes than {nodes}", fault.name()));
+            return Err(format!("--faults {} needs more nodes than {nodes}", name_of(*fault)));
         }
         if let Some(fault) = faults.iter().find(|fault| !fault.fits_groups(groups)) {
-            return Err(format!("--faults {} does not go with --groups {groups}", fault.name()));
+            return Err(format!("--faults {} does not go with --groups {groups}", name_of(*fault)));
         }
         if faults.contains(&FaultKind::None) && faults.len() > 1 {
             return Err("--faults none stands alone".into());
@@ -158,7 +159,7 @@ impl VerifyPlan {
         let seed = args.seed.unwrap_or(random >> 40);
         again += &format!(" --seconds {} --clients {clients} --seed {seed}", args.seconds);
         if !faults.is_empty() {
-            let names: Vec<_> = faults.iter().map(|fault| fault.name()).collect();
+            let names: Vec<_> = faults.iter().map(|fault| name_of(*fault)).collect();
             again += &format!(" --faults {}", names.join(","));
         } else if args.spawn.is_some() {
             faults = FaultKind::fitting(nodes, groups);

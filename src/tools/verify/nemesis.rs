@@ -26,6 +26,7 @@ use clap::ValueEnum;
 use rustix::process::Signal;
 
 use crate::rng::Rng;
+use crate::testing::name_of;
 use crate::tools::verify::cluster::Cluster;
 use crate::tools::verify::ending;
 use crate::tools::verify::proxy::LinkMode;
@@ -106,25 +107,6 @@ impl FaultKind {
             | FaultKind::Rollback
             | FaultKind::Foreign
             | FaultKind::Replace => size >= 3,
-        }
-    }
-
-    /// Its name on the command line.
-    pub fn name(self) -> &'static str {
-        match self {
-            FaultKind::Kill => "kill",
-            FaultKind::Pause => "pause",
-            FaultKind::All => "all",
-            FaultKind::Cut => "cut",
-            FaultKind::Stall => "stall",
-            FaultKind::Wipe => "wipe",
-            FaultKind::Corrupt => "corrupt",
-            FaultKind::Rollback => "rollback",
-            FaultKind::Foreign => "foreign",
-            FaultKind::Replace => "replace",
-            FaultKind::Backup => "backup",
-            FaultKind::Move => "move",
-            FaultKind::None => "none",
         }
     }
 }
@@ -215,7 +197,7 @@ impl<'a> Nemesis<'a> {
     fn strikes(&mut self) -> Result<(), EndCause> {
         self.wait(CALM)?;
         while let Some(fault) = self.draw() {
-            self.activity = fault.name().into();
+            self.activity = name_of(fault);
             match fault {
                 FaultKind::Wipe => self.wipe()?,
                 FaultKind::Corrupt => self.corrupt()?,
@@ -326,7 +308,7 @@ impl<'a> Nemesis<'a> {
     /// Counts a strike and prints it.
     fn note(&mut self, fault: FaultKind, target: &str) {
         *self.struck.entry(fault).or_default() += 1;
-        self.watch.print(&format!("{:<8} {target}", fault.name()));
+        self.watch.print(&format!("{:<8} {target}", name_of(fault)));
     }
 
     /// A running node; in half of the draws the leader of a group, if one is known.
@@ -365,7 +347,7 @@ impl<'a> Nemesis<'a> {
             self.wait(delay)?;
             hold -= delay;
             let other = others[self.rng.below(others.len() as u64) as usize];
-            self.activity = format!("{} and {}", fault.name(), other.name());
+            self.activity = format!("{} and {}", name_of(fault), name_of(other));
             self.begin(other, hold)?;
         }
         self.wait(hold)?;
@@ -464,9 +446,9 @@ mod tests {
         assert!(!FaultKind::fitting(2, 1).contains(&FaultKind::Wipe));
         assert_eq!(FaultKind::fitting(3, 1).len(), 11);
         assert_eq!(FaultKind::fitting(3, 2).len(), 10);
-        for fault in FaultKind::value_variants() {
-            let name = fault.to_possible_value().unwrap();
-            assert_eq!(name.get_name(), fault.name());
-        }
+        let names: Vec<_> = FaultKind::value_variants().iter().copied().map(name_of).collect();
+        let released =
+            "kill pause all cut stall wipe corrupt rollback foreign replace backup move none";
+        assert_eq!(names.join(" "), released);
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
+use crate::testing::name_of;
 use crate::tools::verify::history::FateCounts;
 use crate::tools::verify::judge::Judgement;
 use crate::tools::verify::nemesis::FaultKind;
@@ -88,7 +89,7 @@ impl Display for VerdictPage {
         if let Some(struck) = &self.struck {
             let total: u64 = struck.values().sum();
             let kinds: Vec<_> =
-                struck.iter().map(|(kind, count)| format!("{} {count}", kind.name())).collect();
+                struck.iter().map(|(kind, count)| format!("{} {count}", name_of(*kind))).collect();
             writeln!(f, "faults         {total:>10}   {}", kinds.join(", "))?;
         }
         writeln!(f, "keys checked   {:>10}   of strong sessions", self.judgement.keys)?;
