@@ -254,6 +254,7 @@ fn members(members: &Members) -> Line {
 }
 
 /// An event as a line of text.
+#[expect(clippy::too_many_lines, reason = "one flat match")]
 fn words(event: &Event) -> Line {
     match event {
         Event::Campaign { term, cause } => {
@@ -317,19 +318,6 @@ fn words(event: &Event) -> Line {
         Event::Members(list) => members(list),
         Event::CaughtUp => info("Caught up with the log"),
         Event::Memory { is_full, used } => memory(*is_full, used >> 20),
-        Event::ClockJumped { .. }
-        | Event::ClockFollowed { .. }
-        | Event::ClockDoubted { .. }
-        | Event::VersionsBarred { .. }
-        | Event::VersionsAhead { .. }
-        | Event::VersionsUsedUp
-        | Event::FutureWrites { .. } => clocks(event),
-    }
-}
-
-/// An event about clocks or versions as a line of text.
-fn clocks(event: &Event) -> Line {
-    match event {
         Event::ClockJumped { by } => failure(format!(
             "The clock of this machine has jumped by {} ms, more than --max-clock-offset: the jump \
              is ignored, because no majority of the members confirms it",
@@ -368,7 +356,7 @@ fn clocks(event: &Event) -> Line {
              agree",
             ahead / 1000
         )),
-        _ => failure(
+        Event::VersionsUsedUp => failure(
             "The versions of eventual writes are used up: this node takes no eventual writes",
         ),
     }
