@@ -106,7 +106,7 @@ impl<'a> LoadWorker<'a> {
             targets: shared.targets(),
             pace: None,
             times: Times { load: u64::MAX, measured: u64::MAX, end: u64::MAX },
-            tally: Tally::new(),
+            tally: Tally::default(),
             buffer: vec![0; READ_BYTES],
             share,
         })

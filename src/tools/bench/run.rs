@@ -98,7 +98,7 @@ pub fn run(
         let mut guide =
             Guide { plan, shared: &shared, leader, kill: None, checked_at: 0, cpu: 0.0 };
         let times = guide.guide(&threads, nodes, watch)?;
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         for thread in threads {
             let part = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             let (part, sent) = part.map_err(trouble)?;

@@ -25,13 +25,15 @@ pub struct Side {
     pub lost: u64,
 }
 
-impl Side {
-    fn new() -> Side {
+impl Default for Side {
+    fn default() -> Side {
         let latencies = Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3);
         let latencies = latencies.expect("the bounds are in order and the digits at most five");
         Side { latencies, errors: 0, lost: 0 }
     }
+}
 
+impl Side {
     /// Adds the measurements of another side.
     pub fn add(&mut self, other: &Side) {
         self.latencies.add(&other.latencies).expect("all histograms have the same bounds");
@@ -56,7 +58,7 @@ pub struct Errors {
 }
 
 /// The measurements of one thread, or of all threads, in one run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Tally {
     /// SETs.
     pub writes: Side,
@@ -81,22 +83,6 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// An empty tally.
-    pub fn new() -> Tally {
-        Tally {
-            writes: Side::new(),
-            reads: Side::new(),
-            points: Vec::new(),
-            failures: Vec::new(),
-            errors: Vec::new(),
-            last_answer: 0,
-            late: 0,
-            late_by_generator: 0,
-            unsent: 0,
-            reconnects: 0,
-        }
-    }
-
     /// The side of reads, or of writes.
     #[inline]
     pub fn side(&mut self, read: bool) -> &mut Side {
@@ -193,7 +179,7 @@ mod tests {
 
     #[test]
     fn tallies_of_threads_add_up() {
-        let (mut one, mut two) = (Tally::new(), Tally::new());
+        let (mut one, mut two) = (Tally::default(), Tally::default());
         one.answer(true, 5, 1_000_000);
         one.error(1, false, "CLUSTERDOWN no quorum");
         two.answer(false, 3 * POINT_NS, 3_000_000);
