@@ -199,7 +199,6 @@ const EXCEPTIONS: &[Exception] = &[
 /// The exceptions from the rule against circles: a folder, and exactly those of its modules that
 /// lie on a circle. No other module may join them, and one that is freed must leave the list.
 const KNOWN_CIRCLES: &[(&str, &str)] = &[
-    ("src/store/", "base databases garbage ledger overlay ranges read slot walk"),
     (
         "src/testing/sim/",
         "client_loop cluster directories mutant options plan process recording report scripts \

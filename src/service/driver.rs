@@ -57,9 +57,6 @@ const LOCAL_READS_MAX: usize = 16;
 /// Encoded reads up to this length name only a few keys.
 const SHORT_READS_BYTES: usize = 128;
 
-/// The steps of a walk in one turn: about 2 ms.
-const WALK_STEPS: u64 = 1_000_000;
-
 /// From this many bytes on, replies are written even within a pipeline.
 const OUTPUT_BYTES: usize = 64 << 10;
 
@@ -730,7 +727,7 @@ impl SessionDriver {
     /// Continues a walk for one turn. Returns the client's next need if there is more to do.
     fn walk(&mut self, view: &impl NodeView, mut walk: Box<Walk>, revision: u64) -> Option<Next> {
         let store = view.store()?;
-        let Some(outcome) = store.walk(&mut walk, WALK_STEPS) else {
+        let Some(outcome) = store.walk(&mut walk, Walk::TURN_WORK) else {
             self.activity = Activity::Walk(walk, revision);
             return Some(Next::Yield);
         };

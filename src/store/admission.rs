@@ -22,7 +22,6 @@ use std::sync::atomic::Ordering;
 
 use super::Store;
 use super::apply::{Batch, keep_ahead};
-use super::changes::Changes;
 use super::stage::Stage;
 use crate::commands::{Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scripted, Size, Sizes};
 use crate::types::{CHUNKED_LEN_MIN, Outcome};
@@ -133,9 +132,9 @@ impl Batch<'_> {
     /// Runs the writes among `commands` on a stage and an account of their own. True if none of
     /// them has passed the hard limit.
     fn passes_dry_run<'c>(&self, commands: impl Iterator<Item = Command<'c>>) -> bool {
-        let (mut ledger, mut changes) = (self.ledger.for_dry_run(), Changes::default());
-        let mut batch = Batch::new(self.store, &mut ledger, &mut changes, false);
-        (batch.stage, batch.trial_writes) = (Some(Stage::default()), Some(0));
+        let mut ledger = self.ledger.for_dry_run();
+        let mut batch = Batch::new(self.store, &mut ledger, None, false);
+        batch.stage = Some(Stage::default());
         batch.throttle = self.throttle;
         // Above the limit, a script that deletes a job may still add less than it has freed.
         let mut limit = self.limit.hard.max(self.used());

@@ -11,11 +11,10 @@ use std::sync::atomic::Ordering;
 
 use super::Store;
 use super::base::Base;
-use super::changes::Changes;
-use super::databases::{database_of, slots_of};
+use super::changes::{Changes, Modification};
 use super::ledger::Ledger;
 use super::map::Map;
-use super::slot::{LockOrder, Maps, Replaced, SLOTS, slot_of};
+use super::slot::{LockOrder, Maps, Replaced, SLOTS, database_of, slot_of, slots_of};
 use super::stage::Stage;
 use crate::codec::Malformed;
 use crate::commands::{
@@ -54,12 +53,13 @@ pub(super) struct Batch<'a> {
     pub limit: MemoryLimit,
     /// The memory that the current command may take for its result.
     pub headroom: Headroom,
-    pub changes: &'a mut Changes,
+    /// `None` if the writes are thrown away: in a script's optimistic run, and in a dry run.
+    pub changes: Option<&'a mut Changes>,
     /// While a transaction runs.
     pub stage: Option<Stage>,
-    /// In a trial: the number of its writes, which the store must not count.
-    pub trial_writes: Option<u64>,
-    /// `None` in a cluster of one group, and in a trial, which judges each key itself.
+    /// The number of its writes.
+    pub writes: u64,
+    /// `None` in a cluster of one group, and in a script's run, which judges each key itself.
     pub layout: Option<Arc<Layout>>,
     /// True once a command had the outcome `Elsewhere`.
     pub has_refused: bool,
@@ -73,10 +73,10 @@ impl<'a> Batch<'a> {
     pub fn new(
         store: &'a Store,
         ledger: &'a mut Ledger,
-        changes: &'a mut Changes,
+        changes: Option<&'a mut Changes>,
         want_outcomes: bool,
     ) -> Batch<'a> {
-        let (stage, trial_writes, has_refused) = Default::default();
+        let (stage, writes, has_refused) = Default::default();
         let layout = store.layout();
         Batch {
             store,
@@ -89,7 +89,7 @@ impl<'a> Batch<'a> {
             headroom: Headroom::UNLIMITED,
             changes,
             stage,
-            trial_writes,
+            writes,
             layout,
             has_refused,
             throttle: None,
@@ -228,7 +228,9 @@ impl<'a> Batch<'a> {
             Scripted::Claim { .. } | Scripted::LongClaim { .. } => {}
             &Scripted::Publish { is_sharded, channel, message } => {
                 let (channel, message) = (channel.into(), message.into());
-                self.changes.published.push(Publication { is_sharded, channel, message });
+                if let Some(changes) = &mut self.changes {
+                    changes.published.push(Publication { is_sharded, channel, message });
+                }
             }
             Scripted::Load { sha, text, is_kept } => {
                 Arc::make_mut(&mut self.store.scripts.write()).load(sha, text, *is_kept);
@@ -253,13 +255,9 @@ impl<'a> Batch<'a> {
             false => self.empty_slots(&cleared, &records),
         };
         // The ledger has them already.
-        for (record, replaced) in records.iter().zip(&replaced) {
-            self.changes.hide(replaced.overlay.as_ref(), !record.has_value());
-        }
-        let forgotten = replaced.iter().filter(|replaced| replaced.overlay.is_some()).count();
-        self.store.count_forgotten(forgotten);
-        for record in &records {
-            self.store.due.note(slot_of(record.key()), record.first_deadline());
+        for (record, replaced) in records.iter().zip(replaced) {
+            self.supersede(replaced.overlay, !record.has_value());
+            self.store.due.note_record(record);
         }
     }
 
@@ -277,8 +275,7 @@ impl<'a> Batch<'a> {
             let settled = held.map_or(version, |held| held.max(version));
             let forgotten = slot.overlay.forget(key, settled);
             drop(slot);
-            self.store.count_forgotten(usize::from(forgotten.is_some()));
-            self.changes.hide(forgotten.as_ref(), held.is_none());
+            self.supersede(forgotten, held.is_none());
             if held.is_some() {
                 return Merged::Older;
             }
@@ -348,7 +345,7 @@ impl<'a> Batch<'a> {
     /// Empties the slots of databases that the ledger has cleared, and puts records in the same
     /// moment; returns what these have replaced.
     pub fn empty_slots(&mut self, databases: &[Database], records: &[Record]) -> Vec<Replaced> {
-        self.store.count_effort(CLEAR_WORK * databases.len() as u64);
+        self.store.count_work(CLEAR_WORK * databases.len() as u64);
         let empty = databases.iter().map(|database| (*database, empty_maps())).collect();
         let (old, replaced) = self.store.replace_all(empty, self.ledger, records, || {});
         self.ledger.garbage.add_slots(old);
@@ -360,54 +357,60 @@ impl<'a> Batch<'a> {
     pub fn settle(&mut self, event: Event, record: &Record, replaced: Replaced) -> Option<Record> {
         let Replaced { base, overlay, freed } = replaced;
         self.ledger.garbage.add(freed);
-        self.note_write(record, overlay);
+        self.supersede(overlay, !record.has_value());
         // In this order: two deletions of a key in one batch have the same version.
         if let Some(old) = &base {
             self.ledger.remove(old);
-            // The consumers of a stream that has gone get an error.
-            if self.changes.want_filled && old.collection().is_some_and(|it| it.stream().is_some())
-            {
-                self.changes.fill(old);
-            }
             if old.is_large_object() {
                 self.ledger.discard(old);
             }
         }
         self.ledger.add(record);
-        let old = base.filter(Record::has_value);
         let (now, of_fields) = (self.now(), self.time_of_fields());
-        let is_gone = old.as_ref().is_some_and(|old| !old.is_live_at(now, of_fields));
-        // Otherwise it was a hash whose fields have all expired.
-        let has_expired =
-            is_gone && old.as_ref().and_then(Record::deadline).is_some_and(|end| end < now);
-        if has_expired && self.trial_writes.is_none() {
-            self.store.expired.fetch_add(1, Ordering::Relaxed);
+        let mut old = base.filter(Record::has_value);
+        if let Some(expired) = old.take_if(|old| !old.is_live_at(now, of_fields)) {
+            let has_own_expiry = expired.deadline().is_some_and(|end| end < now);
+            self.notify(if has_own_expiry {
+                Modification::Expiry(&expired)
+            } else {
+                Modification::ExpiryOfAllFields(&expired)
+            });
         }
-        if let Some(hash) = old.as_ref().filter(|_| is_gone && !has_expired) {
-            self.end_hash(hash);
-        }
-        let old = old.filter(|_| !is_gone);
-        if self.changes.are_wanted {
-            self.changes.note(event, record, old.is_some(), has_expired);
-        }
+        let former = old.as_ref().and_then(Record::key_type);
+        self.notify(Modification::Write { event, record, former });
         old
     }
 
-    fn note_write(&mut self, record: &Record, overlay: Option<Record>) {
-        self.changes.hide(overlay.as_ref(), !record.has_value());
-        self.changes.fill(record);
-        match &mut self.trial_writes {
-            Some(writes) => *writes += 1,
-            None => _ = self.store.changes.fetch_add(1, Ordering::Relaxed),
+    /// Passes a modification to the hook, and counts it.
+    #[inline]
+    pub fn notify(&mut self, modification: Modification<'_>) {
+        self.writes += u64::from(matches!(modification, Modification::Write { .. }));
+        let Some(changes) = &mut self.changes else { return };
+        // Relaxed: no other memory depends on these counters.
+        match modification {
+            Modification::Write { .. } => _ = self.store.changes.fetch_add(1, Ordering::Relaxed),
+            Modification::Expiry(_) => _ = self.store.expired.fetch_add(1, Ordering::Relaxed),
+            Modification::ExpiryOfAllFields(hash) => {
+                let fields = hash.collection().map_or(0, |hash| hash.count());
+                self.store.expired_fields.fetch_add(fields as u64, Ordering::Relaxed);
+            }
+            Modification::Flush(_) | Modification::Load | Modification::Slots { .. } => {}
         }
-        self.store.count_forgotten(usize::from(overlay.is_some()));
+        changes.notify(modification);
     }
 
-    /// Notes that an object that exists was changed in place.
-    pub fn note_change(&mut self, event: Event, record: &Record, overlay: Option<Record>) {
-        self.note_write(record, overlay);
-        if self.changes.are_wanted {
-            self.changes.note(event, record, true, false);
+    /// The buffer for the edits of the next write, if CHANGES may need them.
+    pub fn propagated(&mut self) -> Option<&mut Vec<u8>> {
+        self.changes.as_deref_mut().and_then(Changes::propagated)
+    }
+
+    /// Reports that a write to the base has removed this eventual write from the overlay.
+    #[inline]
+    pub fn supersede(&mut self, eventual: Option<Record>, is_deletion: bool) {
+        let Some(eventual) = eventual else { return };
+        self.store.count_forgotten(1);
+        if let Some(changes) = self.changes.as_mut().filter(|_| is_deletion) {
+            changes.hide(&eventual);
         }
     }
 }
@@ -499,8 +502,8 @@ pub(super) fn empty_maps() -> Vec<Map> {
     (0..SLOTS).map(|_| Map::default()).collect()
 }
 
-/// Keeps the deadline of a trial's command ahead of `now`, the time of its entry, if it was ahead
-/// in the trial. Later commands of the script have found the key.
+/// Keeps the expiry of a script's command ahead of `now`, the time of its entry, if it was ahead
+/// while the script ran. Later commands of the script have found the key.
 pub(super) fn keep_ahead(command: &mut Command<'_>, now: UnixTime) {
     if let Some(Expiry::At(UnixTime(deadline @ 1..))) = command.expiry_mut() {
         *deadline = (*deadline).max(now.0.saturating_add(1));

@@ -10,9 +10,7 @@
 //! Left out: removals in the delta. Only tombstones are ever removed, when a checkpoint makes them
 //! superfluous, and for that a shared map is copied.
 
-use super::databases::slots_of;
 use super::map::Map;
-use super::{Garbage, Store};
 use crate::types::Record;
 
 /// The records of one slot that the log has applied, copied on write.
@@ -25,6 +23,11 @@ pub(super) struct Base {
 }
 
 impl Base {
+    /// True if it has a delta, and nothing shares its map any more.
+    pub fn may_fold(&self) -> bool {
+        self.delta.is_some() && !self.is_shared()
+    }
+
     /// The record of a key.
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
         let newer = self.delta.as_ref().and_then(|delta| delta.get(key));
@@ -99,7 +102,7 @@ impl Base {
     }
 
     /// Moves the delta into the map; the records that it replaces go to `freed`.
-    fn fold(&mut self, freed: &mut Vec<Record>) {
+    pub fn fold(&mut self, freed: &mut Vec<Record>) {
         if let Some(delta) = self.delta.take() {
             delta.prefetch();
             freed.extend(delta.into_records().filter_map(|record| self.map.put(record)));
@@ -109,23 +112,6 @@ impl Base {
     #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.map.is_empty()
-    }
-}
-
-impl Store {
-    /// Folds the deltas that a snapshot has left. Otherwise a slot that is not written again would
-    /// keep its replaced records, and its readers would look in two maps. Any thread may call it:
-    /// no key changes its record.
-    pub fn fold_deltas(&self) -> Garbage {
-        let (mut garbage, mut freed) = (Garbage::default(), Vec::new());
-        for slot in self.used_databases().into_iter().flat_map(slots_of) {
-            let is_due = |base: &Base| base.delta.is_some() && !base.is_shared();
-            if is_due(&self.slots[slot].read().base) {
-                self.slots[slot].write().base.fold(&mut freed);
-                garbage.add(freed.drain(..));
-            }
-        }
-        garbage
     }
 }
 

@@ -1,12 +1,16 @@
-//! What an applied entry has changed, key by key: for CHANGES, notifications and clients that
-//! cache.
+//! The one hook that sees every modification of the base, and the lists that it makes of an entry:
+//! for CHANGES, keyspace notifications, clients that cache and blocked clients.
 //!
 //! Changes depend on the log alone, so every replica notes the same ones in the same order. They
 //! are those of the base: eventual writes are noted when the log has brought them, and only if they
-//! were the newest of their keys. A snapshot changes the state without a list of changes, so after
-//! [`Writer::restore`](super::Writer::restore) a follower has to begin anew.
+//! were the newest of their keys. A script's optimistic run and a dry run have no [`Changes`], so
+//! the hook never sees them.
 //!
-//! A change of a text has the whole new text. A change of an object has only what was done to
+//! The hook borrows the new record and gets only the type of the former one, so a large value can
+//! be changed in place. For the same reason it sees each write of a transaction at once. No
+//! transaction is rolled back, and the lists leave the writer only after the whole entry.
+//!
+//! A change of a string has the whole new string. A change of an object has only what was done to
 //! its elements, unless all of it is new: a list of a million jobs changes with each job.
 //!
 //! The writer notes nothing until somebody asks for it
@@ -16,8 +20,29 @@
 
 use super::PopAttempt;
 use crate::commands::Event;
-use crate::types::{Database, Index, Key, Publication, Record, UnixTime, Value, Version};
-use crate::values::Kind;
+use crate::types::groups::{Owner, SlotRange};
+use crate::types::{Database, Index, Key, KeyType, Publication, Record, UnixTime, Value, Version};
+use crate::values::{Kind, ObjectType};
+
+const STREAM: Option<KeyType> = Some(KeyType::Object(ObjectType::Collection(Kind::Stream)));
+
+/// The argument of the hook, [`Changes::notify`].
+#[derive(Clone, Copy)]
+pub(super) enum Modification<'a> {
+    /// A key has got this record, which is a tombstone after a deletion. `former` is the type of
+    /// its former value; `None` if the key did not exist.
+    Write { event: Event, record: &'a Record, former: Option<KeyType> },
+    /// This record has expired, and the next write replaces it. To readers it was gone before.
+    Expiry(&'a Record),
+    /// All fields of this hash have expired, and the next write replaces it.
+    ExpiryOfAllFields(&'a Record),
+    /// All keys of a database are gone, or those of all databases.
+    Flush(Option<Database>),
+    /// A snapshot has replaced all keys.
+    Load,
+    /// Slots have left with their keys or have come, as the event says.
+    Slots { event: Event, slots: SlotRange, owner: Owner },
+}
 
 /// A change of one key, or of all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,11 +103,11 @@ pub(super) struct Changes {
     /// The most bytes of changes with their values.
     pub bytes_max: usize,
     bytes: usize,
-    /// The values are missing.
+    /// The values are missing: they are too large, or a snapshot has brought them.
     pub are_bare: bool,
     pub list: Vec<Change>,
     /// The edits of the next change, see [`Change::edits`].
-    pub edits: Vec<u8>,
+    edits: Vec<u8>,
     /// See [`Writer::hidden`](super::Writer::hidden).
     pub hidden: Vec<Key>,
     /// See [`Writer::published`](super::Writer::published).
@@ -95,18 +120,64 @@ pub(super) struct Changes {
     /// See [`Writer::has_cleared`](super::Writer::has_cleared).
     pub has_cleared: bool,
     /// The entry that is being applied.
-    pub index: Index,
+    index: Index,
 }
 
 impl Changes {
-    /// Notes that `record` was written. The key may have `existed` before, or its former value may
-    /// only now turn out to have `expired`.
-    pub fn note(&mut self, event: Event, record: &Record, existed: bool, expired: bool) {
+    /// The hook.
+    #[inline]
+    pub fn notify(&mut self, modification: Modification<'_>) {
+        if self.want_filled {
+            self.note_filled(modification);
+        }
+        if self.are_wanted {
+            self.note(modification);
+        }
+    }
+
+    /// Notes the keys at which a blocked client may find an element now.
+    fn note_filled(&mut self, modification: Modification<'_>) {
+        // The consumers of a stream that has gone get an error.
+        let changed = match modification {
+            Modification::Write { record, former, .. } => {
+                (record.object().is_some() || former == STREAM).then_some(record)
+            }
+            Modification::Expiry(record) => (record.key_type() == STREAM).then_some(record),
+            Modification::Flush(_) | Modification::Load => return self.has_cleared = true,
+            Modification::ExpiryOfAllFields(_) | Modification::Slots { .. } => None,
+        };
+        // A share of the record would keep its entries.
+        self.filled.extend(changed.map(|record| Key::from(record.key())));
+    }
+
+    fn note(&mut self, modification: Modification<'_>) {
+        match modification {
+            Modification::Write { event, record, former } => {
+                self.note_write(event, record, former.is_some());
+            }
+            Modification::Expiry(record) => self.push(Event::Expired, record.key().into()),
+            Modification::ExpiryOfAllFields(hash) => {
+                self.push(Event::Collection(Kind::Hash, "hexpired"), hash.key().into());
+                self.push(Event::Delete, hash.key().into());
+            }
+            Modification::Flush(None) => self.push(Event::Clear, Key::from([])),
+            Modification::Flush(Some(database)) => {
+                self.push(Event::ClearDatabase, database.qualify(b"").into());
+            }
+            Modification::Load => {
+                self.are_bare = true;
+                self.push(Event::Load, Key::from([]));
+            }
+            Modification::Slots { event, slots, owner: Owner { group, epoch } } => {
+                let value = Some(format!("{slots} {group} {epoch}").into_bytes().into());
+                self.add(Change { value, ..Change::new(self.index, event, Key::from([])) });
+            }
+        }
+    }
+
+    fn note_write(&mut self, event: Event, record: &Record, existed: bool) {
         let (key, value, edits) = self.news(event, record);
         self.edits.clear();
-        if expired {
-            self.push(Event::Expired, key.clone());
-        }
         match event {
             _ if record.has_value() => {
                 let change = Change::new(self.index, event, key);
@@ -127,10 +198,9 @@ impl Changes {
         }
     }
 
-    /// Notes that all fields of a hash have turned out to be expired.
-    pub fn end_hash(&mut self, key: &[u8]) {
-        self.push(Event::Collection(Kind::Hash, "hexpired"), key.into());
-        self.push(Event::Delete, key.into());
+    /// The buffer for the edits of the next write, if changes are wanted.
+    pub fn propagated(&mut self) -> Option<&mut Vec<u8>> {
+        self.are_wanted.then_some(&mut self.edits)
     }
 
     /// The key of a record, with its value or with the edits that have made it.
@@ -149,33 +219,9 @@ impl Changes {
 
     /// Notes that an eventual write, which only this node may have shown, has given way to a
     /// tombstone.
-    pub fn hide(&mut self, eventual: Option<&Record>, is_deletion: bool) {
-        let shown = eventual.filter(|record| self.are_wanted && is_deletion && record.has_value());
-        self.hidden.extend(shown.map(Record::share_key));
-    }
-
-    /// Notes the key of a collection that has entries.
-    pub fn fill(&mut self, record: &Record) {
-        if self.want_filled && record.has_value() && !record.is_text() {
-            // A share of the record would keep its entries.
-            self.filled.push(Key::from(record.key()));
-        }
-    }
-
-    /// Notes that all keys of a database are gone, or those of all databases.
-    pub fn clear(&mut self, database: Option<Database>) {
-        self.has_cleared = true;
-        if self.are_wanted {
-            let event = if database.is_some() { Event::ClearDatabase } else { Event::Clear };
-            self.push(event, database.unwrap_or_default().qualify(b"").into());
-        }
-    }
-
-    /// Notes a move of slots.
-    pub fn hand_over(&mut self, event: Event, words: String) {
-        if self.are_wanted {
-            let value = Some(words.into_bytes().into());
-            self.add(Change { value, ..Change::new(self.index, event, Key::from([])) });
+    pub fn hide(&mut self, eventual: &Record) {
+        if self.are_wanted && eventual.has_value() {
+            self.hidden.push(eventual.share_key());
         }
     }
 

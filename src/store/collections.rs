@@ -6,6 +6,7 @@
 //! while a snapshot or a reader holds the object, which keeps its own version.
 
 use super::apply::Batch;
+use super::changes::Modification;
 use super::slot::slot_of;
 use crate::commands::{
     Edit, EditContext, EditProperties, Edited, Event, FieldAction, Held, Keyspace, Propagation,
@@ -63,7 +64,7 @@ impl Batch<'_> {
     ) -> Result<Edited, Failure> {
         let (now, time_of_fields) = (self.now(), self.time_of_fields());
         let wants_outcome = self.want_outcomes;
-        let propagated = self.changes.are_wanted.then_some(&mut self.changes.edits);
+        let propagated = self.propagated();
         edit.apply(collection, EditContext { key, now, time_of_fields, wants_outcome, propagated })
     }
 
@@ -73,7 +74,7 @@ impl Batch<'_> {
             let collection = object.collection_mut().expect("the caller has checked the type");
             let before = collection.as_ref().count();
             let edited = batch.apply_edit(key, collection, edit)?;
-            batch.store.count_effort(edited.work + edit.work(before, collection.as_ref().count()));
+            batch.store.count_work(edited.work + edit.work(before, collection.as_ref().count()));
             Ok((batch.announce(edit, &edited, collection.as_ref()), edited.outcome))
         })
     }
@@ -86,9 +87,7 @@ impl Batch<'_> {
         change: impl FnOnce(Held<'_, T>, &mut Propagation<'_>) -> Ran,
     ) -> Ran {
         let run = |batch: &mut Self, held: Held<'_, T>| {
-            let changes = &mut batch.changes;
-            let mut propagation =
-                Propagation::new(changes.are_wanted.then_some(&mut changes.edits));
+            let mut propagation = Propagation::new(batch.propagated());
             let outcome = change(held, &mut propagation)?;
             Ok((propagation.event().map(Event::Module), outcome))
         };
@@ -126,6 +125,7 @@ impl Batch<'_> {
         };
         // In a transaction the first change of a key leaves the base alone.
         let mut held = taken.or_else(|| self.raw(key)).expect("the caller has found it");
+        let former = held.key_type();
         self.ledger.remove(&held);
         let result = held.change_object(|object| change(self, object));
         let event = result.as_ref().ok().and_then(|(event, _)| *event);
@@ -148,7 +148,8 @@ impl Batch<'_> {
         self.ledger.garbage.add(freed);
         self.ledger.add(&changed);
         if let Some(event) = event {
-            self.note_change(event, &changed, overlay);
+            self.supersede(overlay, !changed.has_value());
+            self.notify(Modification::Write { event, record: &changed, former });
         }
         result.map(|(_, outcome)| outcome)
     }
@@ -161,8 +162,8 @@ impl Batch<'_> {
         changed: CollectionRef<'_>,
     ) -> Option<Event> {
         let event = Event::Collection(changed.kind(), edited.event?);
-        if self.changes.are_wanted {
-            edit.propagate(changed, &edited.outcome, &mut self.changes.edits);
+        if let Some(out) = self.propagated() {
+            edit.propagate(changed, &edited.outcome, out);
         }
         Some(event)
     }

@@ -3,7 +3,7 @@
 //! The slots of all databases are numbered through: those of database `n` begin at `n` times
 //! [`SLOTS`]. So one number names a lock, and one order of locks holds for all databases.
 
-use std::ops::{Index, Range};
+use std::ops::Index;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,17 +11,6 @@ use super::ledger::Ledger;
 use super::slot::SLOTS;
 use super::{Stats, Store};
 use crate::types::{Database, Version};
-
-/// The numbers of a database's slots.
-pub(super) fn slots_of(database: Database) -> Range<usize> {
-    let first = usize::from(database.0) * SLOTS;
-    first..first + SLOTS
-}
-
-/// The database of a slot.
-pub(super) fn database_of(slot: usize) -> Database {
-    Database(u8::try_from(slot / SLOTS).expect("every slot belongs to a database"))
-}
 
 /// One `T` for each slot of each database.
 pub(super) struct BySlot<T> {

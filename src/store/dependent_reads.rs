@@ -7,8 +7,8 @@
 
 use std::ops::Range;
 
-use super::read::View;
 use super::slot::slot_of;
+use super::view::View;
 use crate::commands::{Find, Ran, Records, unless_expired};
 use crate::types::{Failure, Record};
 

@@ -13,8 +13,8 @@ use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Store;
-use super::databases::{BySlot, slots_of};
-use super::slot::{Maps, SLOTS, slot_of};
+use super::databases::BySlot;
+use super::slot::{Maps, SLOTS, slot_of, slots_of};
 use crate::types::{Key, Record, UnixTime};
 
 /// No record has a deadline.

@@ -31,27 +31,13 @@ impl Batch<'_> {
         }
     }
 
-    /// Notes that a write has replaced a hash whose fields had all expired.
-    pub fn end_hash(&mut self, old: &Record) {
-        self.count_expired_fields(old.collection().map_or(0, |hash| hash.count()));
-        if self.changes.are_wanted {
-            self.changes.end_hash(old.key());
-        }
-    }
-
-    fn count_expired_fields(&self, count: usize) {
-        if self.trial_writes.is_none() {
-            self.store.expired_fields.fetch_add(count as u64, Ordering::Relaxed);
-        }
-    }
-
     /// Removes the expired fields that a change names, so that it does not find them.
     pub(super) fn sweep_before(&mut self, key: &[u8], edit: &Edit<'_>) {
         let named = edit.fields();
         // Clients may set deadlines faster than the sweeper works, so they do its work too.
         let others = if matches!(edit, Edit::FieldEdit(_)) { 2 * named.len() } else { 0 };
-        // A trial's own removals would never reach the log.
-        let others = if self.trial_writes.is_some() { 0 } else { others };
+        // A script's own removals would never reach the log.
+        let others = if self.changes.is_none() { 0 } else { others };
         self.remove_expired(key, named, others);
     }
 
@@ -72,12 +58,14 @@ impl Batch<'_> {
             let mut names: Vec<&[u8]> = names.iter().map(|name| &**name).collect();
             names.sort_unstable();
             names.dedup();
-            self.count_expired_fields(names.len());
+            if self.changes.is_some() {
+                self.store.expired_fields.fetch_add(names.len() as u64, Ordering::Relaxed);
+            }
             let sweep = FieldEdit::new(names, Expiry::Keep, FieldAction::Sweep);
-            // In a trial it is no reason to log the command: no reader sees a change.
-            let writes = self.trial_writes;
+            // In a script it is no reason to log the command: no reader sees a change.
+            let writes = self.writes;
             self.edit_found(key, held, &sweep.into()).expect("a sweep of a hash cannot fail");
-            self.trial_writes = writes;
+            self.writes = writes;
         }
     }
 }

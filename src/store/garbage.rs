@@ -5,7 +5,9 @@
 //! its pages, and that must not be the client's thread, which serves others too. So garbage keeps
 //! an object until nobody else does.
 
+use super::Store;
 use super::base::Base;
+use super::slot::slots_of;
 use crate::types::Record;
 
 /// What the writer has replaced.
@@ -39,5 +41,21 @@ impl Garbage {
         let cleared = self.slots.into_iter().flat_map(Base::into_records);
         let records = self.objects.into_iter().chain(cleared);
         held.add(records.filter(Record::is_shared));
+    }
+}
+
+impl Store {
+    /// Folds the deltas that a snapshot has left. Otherwise a slot that is not written again would
+    /// keep its replaced records, and its readers would look in two maps. Any thread may call it:
+    /// no key changes its record.
+    pub fn fold_deltas(&self) -> Garbage {
+        let (mut garbage, mut freed) = (Garbage::default(), Vec::new());
+        for slot in self.used_databases().into_iter().flat_map(slots_of) {
+            if self.slots[slot].read().base.may_fold() {
+                self.slots[slot].write().base.fold(&mut freed);
+                garbage.add(freed.drain(..));
+            }
+        }
+        garbage
     }
 }

@@ -5,10 +5,12 @@
 //! values are freed after the lock is released: freeing half a gigabyte takes a while.
 
 use super::apply::Batch;
+use super::changes::Modification;
 use super::pop_attempts::PopAttempt;
-use super::read::{View, random};
+use super::read::random;
 use super::slot::{Replaced, slot_of};
 use super::stage::Stage;
+use super::view::View;
 use super::walk::Walk;
 use crate::commands::{
     Command, Edit, Event, Find, Headroom, Held, Keyspace, Propagation, Ran, Records, unless_expired,
@@ -19,7 +21,7 @@ use crate::types::{
 use crate::values::Listed;
 
 /// The longest walk of KEYS or SCAN in a transaction: about a second, over some millions of names.
-const NAMES_STEPS_MAX: u64 = 1_000_000_000;
+const WALK_WORK_MAX: u64 = 4 << 30;
 
 impl Records for Batch<'_> {
     fn now(&self) -> UnixTime {
@@ -51,7 +53,7 @@ impl Records for Batch<'_> {
         match (command.without_database(), Walk::new(command, false, self.now())) {
             // No other entry is applied meanwhile.
             (_, Some(mut walk)) => {
-                let outcome = self.view().walk(&mut walk, NAMES_STEPS_MAX);
+                let outcome = self.view().walk(&mut walk, WALK_WORK_MAX);
                 outcome.unwrap_or(Outcome::Failed(Failure::TooManyNames))
             }
             ((database, Command::RandomKey(_)), _) => self.view().random_key(database),
@@ -171,7 +173,7 @@ impl Keyspace for Batch<'_> {
             (None, None) => _ = self.empty_slots(&self.store.used_databases(), &[]),
             (None, Some(database)) => _ = self.empty_slots(&[database], &[]),
         }
-        self.changes.clear(database);
+        self.notify(Modification::Flush(database));
     }
 
     fn swap(&mut self, one: Database, other: Database) -> Outcome {
@@ -183,7 +185,7 @@ impl Keyspace for Batch<'_> {
     }
 
     fn count_work(&self, work: u64) {
-        self.store.count_effort(work);
+        self.store.count_work(work);
     }
 
     fn count_built(&mut self, bytes: u64) {
@@ -196,10 +198,11 @@ impl Keyspace for Batch<'_> {
         attempts: impl Iterator<Item = (&'k [u8], Awaited, bool)>,
     ) {
         // In a transaction or a script no command waits.
-        if self.changes.want_filled && self.stage.is_none() {
+        let may_wait = self.stage.is_none();
+        if let Some(changes) = self.changes.as_mut().filter(|it| it.want_filled && may_wait) {
             let attempt =
                 |(key, awaited, has_given)| PopAttempt::new(key, &awaited, has_given, outcome);
-            self.changes.pop_attempts.extend(attempts.map(attempt));
+            changes.pop_attempts.extend(attempts.map(attempt));
         }
     }
 }

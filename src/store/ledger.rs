@@ -45,8 +45,8 @@ pub(super) struct Ledger {
     pub parts: Parts,
     /// The version of the current batch's writes.
     pub version: Version,
-    /// In a trial: the log's time, which is not that of the totals there.
-    pub trial_time: Option<UnixTime>,
+    /// In a script's run: the log's time, which is not that of the totals there.
+    pub log_time: Option<UnixTime>,
     /// By the number of their database.
     tombstones: Vec<BTreeSet<(Version, Key)>>,
     /// See [`Writer::take_garbage`](super::Writer::take_garbage).
@@ -139,7 +139,7 @@ impl Ledger {
 
     /// Fields whose deadlines lie before this are gone.
     pub fn time_of_fields(&self) -> UnixTime {
-        self.trial_time.unwrap_or(self.totals.time)
+        self.log_time.unwrap_or(self.totals.time)
     }
 
     /// Notes that the log holds a write or a checkpoint of this version.

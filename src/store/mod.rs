@@ -51,7 +51,8 @@
 //! # Users and scripts
 //! Who may do what ([`Users`](crate::types::Users)) is a part of the state, in snapshots and in the
 //! digest, but no key. Sessions read it from [`Store::users`]. So are the texts of scripts
-//! (`scripts.rs`) and the libraries of functions. Both run beside the writer, in a [`Trial`].
+//! (`scripts.rs`) and the libraries of functions. Both run beside the writer, in an
+//! [`OptimisticTransaction`].
 //!
 //! # Groups
 //! In a cluster of several groups a store holds only the slots that its group owns. A command for
@@ -117,6 +118,8 @@ mod groups;
 mod keyspace;
 mod ledger;
 mod map;
+mod optimistic;
+mod optimistic_fields;
 mod overlay;
 mod pop_attempts;
 mod prefetch;
@@ -132,8 +135,8 @@ mod swap;
 #[cfg(test)]
 mod tests;
 mod totals;
-mod trial;
-mod trial_fields;
+mod undrained;
+mod view;
 mod walk;
 mod writer;
 
@@ -156,12 +159,12 @@ pub use changes::Change;
 pub use digest::StateDigest;
 pub use garbage::Garbage;
 pub use groups::{SlotCopy, Verdict, put_record, serves_all, verdict};
+pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint};
 pub use pop_attempts::{Found, PopAttempt};
-pub use read::View;
 pub use requests::{Admission, AppliedRequests};
 pub use sizes::AppliedSizes;
 pub use snapshot::{Snapshot, SnapshotError, Summary};
-pub use trial::{Mark, Outdated, Trial, Tried};
+pub use view::View;
 pub use walk::{Walk, slots_of_range};
 pub use writer::{Applied, ApplyError, Writer};
 
@@ -185,8 +188,8 @@ pub struct Store {
     expired_fields: AtomicU64,
     /// Writes that were performed since the process started.
     changes: AtomicU64,
-    /// See [`Store::take_effort`].
-    effort: AtomicU64,
+    /// See [`Store::take_work`].
+    work: AtomicU64,
     /// See [`Store::let_results_take`].
     result_bytes_max: AtomicU64,
     due: Due,
@@ -251,7 +254,7 @@ impl Store {
             expired: AtomicU64::new(0),
             expired_fields: AtomicU64::new(0),
             changes: AtomicU64::new(0),
-            effort: AtomicU64::new(0),
+            work: AtomicU64::new(0),
             result_bytes_max: AtomicU64::new(u64::MAX),
             due: Due::default(),
             databases: Database::all().map(|_| Published::default()).collect(),
@@ -339,19 +342,19 @@ impl Store {
     }
 
     /// The work of writes since the last call that has nothing to do with their own length (BITOP,
-    /// ZUNIONSTORE, FLUSHALL), in the unit of `cost`. A restart that replays these writes does it
-    /// again.
-    pub fn take_effort(&self) -> u64 {
-        match self.effort.load(Ordering::Relaxed) {
+    /// ZUNIONSTORE, FLUSHALL), in the unit of [`Cost::work`](crate::commands::Cost::work). A
+    /// restart that replays these writes does it again.
+    pub fn take_work(&self) -> u64 {
+        match self.work.load(Ordering::Relaxed) {
             0 => 0,
-            _ => self.effort.swap(0, Ordering::Relaxed),
+            _ => self.work.swap(0, Ordering::Relaxed),
         }
     }
 
-    fn count_effort(&self, work: u64) {
+    fn count_work(&self, work: u64) {
         // Nearly every change of a collection has none, and should not pay for an atomic addition.
         if work > 0 {
-            self.effort.fetch_add(work, Ordering::Relaxed);
+            self.work.fetch_add(work, Ordering::Relaxed);
         }
     }
 

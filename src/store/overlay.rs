@@ -8,17 +8,11 @@
 //!
 //! Left out: bounds. The replica that stamps writes counts those that are not in the log yet.
 
-use std::collections::{BTreeMap, HashSet};
 use std::mem;
-use std::sync::atomic::Ordering;
 
 use super::base::Base;
-use super::databases::slots_of;
 use super::map::Map;
-use super::slot::slot_of;
-use super::{Slot, Store};
-use crate::commands::{Command, Exec, KeyPattern, Merge};
-use crate::types::{Database, Record, Version, Write};
+use crate::types::{Record, Version};
 
 /// The overlay of one slot. Empty most of the time, or one record for the moment between an answer
 /// and the log: neither takes memory of its own.
@@ -59,7 +53,7 @@ impl Overlay {
     }
 
     /// Puts a record in; returns the record of its key that it replaces.
-    fn put(&mut self, record: Record) -> Option<Record> {
+    pub fn put(&mut self, record: Record) -> Option<Record> {
         match mem::take(self) {
             Overlay::Empty => *self = Overlay::One(record),
             Overlay::One(old) if old.key() == record.key() => {
@@ -118,140 +112,6 @@ impl Overlay {
         {
             *self = Overlay::Empty;
         }
-    }
-}
-
-/// The most patterns of SORT with which the keys of the overlay are compared.
-const PATTERNS_MAX: usize = 64;
-
-/// Adds the patterns of a SORT, or of those in a transaction, to those of their databases.
-fn add_patterns<'a>(command: &Command<'a>, all: &mut BTreeMap<Database, Vec<KeyPattern<'a>>>) {
-    let mut add = |command: &Command<'a>| {
-        if let Command::Sort(sort) = command
-            && sort.has_patterns()
-        {
-            all.entry(Database::of(sort.key)).or_default().extend(sort.patterns());
-        }
-    };
-    match command {
-        Command::Exec(Exec { commands, .. }) => {
-            Command::decode_all(commands).flatten().for_each(|command| add(&command));
-        }
-        command => add(command),
-    }
-}
-
-impl Store {
-    /// Puts stamped writes into the overlay, one after the other, each only if it is newer than its
-    /// key's newest record: a copy of a write that the log has applied leaves nothing behind.
-    /// Returns for each write whether its key existed just before it, as eventual readers see it.
-    ///
-    /// Each write is a moment of its own, also where several came from one command.
-    pub fn put_overlay(&self, writes: &[Write]) -> Vec<bool> {
-        let mut existed = Vec::with_capacity(writes.len());
-        existed.extend(self.prefetched(writes).map(|write| self.put_overlay_one(write)));
-        existed
-    }
-
-    fn put_overlay_one(&self, write: &Write) -> bool {
-        let record = write.clone();
-        let mut slot = self.slots[slot_of(write.key())].write();
-        let floor = self.floor_of(Database::of(write.key()));
-        let newest = slot.newest(write.key(), floor);
-        let existed = newest.is_some_and(|record| record.is_live(self.time()));
-        // Last writer wins; for a key without a record the floor decides. An equal version is the
-        // same write: it came before, or the log has applied it already.
-        if record.version() <= newest.map_or(floor, Record::version) {
-            return existed;
-        }
-        let replaced = slot.overlay.put(record);
-        if replaced.is_none() {
-            // Counted before the lock is released: a reader that finds the record in its slot has
-            // acquired that lock after this, so it never finds a count below what it can see.
-            self.overlaid.fetch_add(1, Ordering::Relaxed);
-        }
-        drop(slot);
-        drop(replaced);
-        existed
-    }
-
-    /// Encoded merges to be put in front of encoded commands that go through the log, so that these
-    /// commands see what eventual reads see on this node: one merge for each key that they name, or
-    /// may name by a pattern of SORT, and whose newest write the log has not applied yet. Also the
-    /// highest version among them. Cheap while the overlay is empty.
-    pub fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
-        let (mut merges, mut newest) = (Vec::new(), Version::default());
-        // A session's own writes are counted before their answer, so a session that looks for its
-        // own writes never stops here by mistake.
-        if self.overlaid() == 0 {
-            return (merges, newest);
-        }
-        let (mut met, mut patterns) = (HashSet::new(), BTreeMap::new());
-        // A malformed command is reported where it is applied.
-        for command in Command::decode_all(commands).map_while(Result::ok) {
-            command.for_each_key(&mut |key| {
-                if met.insert(key) {
-                    newest = newest.max(self.push_undrained(key, &mut merges));
-                }
-            });
-            add_patterns(&command, &mut patterns);
-        }
-        for (database, patterns) in patterns {
-            for write in self.overlaid_by(database, &patterns) {
-                if !met.contains(write.key()) {
-                    newest = newest.max(self.push_undrained(write.key(), &mut merges));
-                }
-            }
-        }
-        (merges, newest)
-    }
-
-    /// The writes in the overlay whose keys one of these patterns of SORT may name.
-    fn overlaid_by(&self, database: Database, patterns: &[KeyPattern<'_>]) -> Vec<Record> {
-        let mut writes = Vec::new();
-        for place in slots_of(database) {
-            writes.extend(self.slots[place].read().overlay.iter().cloned());
-        }
-        // With very many patterns it takes less time to send all writes along.
-        if patterns.len() <= PATTERNS_MAX {
-            writes
-                .retain(|it| patterns.iter().any(|own| own.may_name(Database::split(it.key()).1)));
-        }
-        writes
-    }
-
-    fn push_undrained(&self, key: &[u8], merges: &mut Vec<u8>) -> Version {
-        let slot = self.slots[slot_of(key)].read();
-        let Some(record) = slot.undrained(key, self.floor_of(Database::of(key))).cloned() else {
-            return Version::default();
-        };
-        drop(slot);
-        let version = record.version();
-        Command::Merge(Merge { write: record }).encode(merges);
-        version
-    }
-
-    /// Counts `count` records that have left the overlays.
-    pub(super) fn count_forgotten(&self, count: usize) {
-        if count > 0 {
-            self.overlaid.fetch_sub(count as u64, Ordering::Relaxed);
-        }
-    }
-
-    /// The number of keys that eventual readers find in a database, minus that of strong readers:
-    /// slot by slot.
-    pub(super) fn keys_ahead(&self, database: Database) -> i64 {
-        if self.overlaid() == 0 {
-            return 0;
-        }
-        let ahead = |slot: &Slot| -> i64 {
-            // Like the count of the log's records, with keys whose deadlines have just passed.
-            let live = |record: Option<&Record>| i64::from(record.is_some_and(Record::has_value));
-            let floor = self.floor_of(database);
-            let difference = |key| live(slot.newest(key, floor)) - live(slot.base.get(key));
-            slot.overlay.iter().map(|record| difference(record.key())).sum()
-        };
-        slots_of(database).map(|slot| ahead(&self.slots[slot].read())).sum()
     }
 }
 

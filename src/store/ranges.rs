@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use super::read::View;
+use super::view::View;
 use crate::codec::{BorrowedForm, Reader};
 use crate::commands::KeyRange;
 use crate::types::{Database, Outcome, Record};

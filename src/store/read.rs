@@ -3,25 +3,11 @@
 use parking_lot::RwLock;
 
 use super::Store;
-use super::databases::slots_of;
-use super::slot::{LockOrder, SLOTS, Slot, slot_of};
-use super::stage::Stage;
+use super::slot::{LockOrder, SLOTS, Slot, slot_of, slots_of};
+use super::view::View;
 use super::walk::Walk;
 use crate::commands::{Command, Find, Headroom, Ran, Records};
 use crate::types::{Database, KeyState, Outcome, Record, UnixTime, Version};
-
-/// The records that a reader beside the writer sees.
-#[derive(Clone, Copy)]
-pub struct View<'a> {
-    pub(super) store: &'a Store,
-    /// For each key the newer of the log's record and the overlay's; else only the log's.
-    pub(super) is_newest: bool,
-    /// The node's own clock.
-    pub(super) clock: UnixTime,
-    /// For the commands of a transaction: its writes, which are in no slot yet. Only walks over
-    /// names need them here.
-    pub(super) stage: Option<&'a Stage>,
-}
 
 impl Records for View<'_> {
     fn headroom(&self) -> Headroom {
@@ -70,7 +56,7 @@ impl Records for View<'_> {
     fn scan(&self, command: &Command<'_>) -> Outcome {
         match (command.without_database(), Walk::new(command, self.is_newest, self.clock)) {
             (_, Some(mut walk)) => {
-                self.walk(&mut walk, u64::MAX).expect("no walk takes 2^64 steps")
+                self.walk(&mut walk, u64::MAX).expect("no walk has that much work")
             }
             ((database, Command::RandomKey(_)), _) => self.random_key(database),
             ((database, _), _) => Outcome::Integer(self.count(database)),
@@ -107,42 +93,7 @@ impl Records for View<'_> {
     }
 }
 
-impl View<'_> {
-    /// The record of a key that exists, in a slot whose lock is held.
-    #[inline]
-    fn live<'s>(&self, slot: &'s Slot, key: &[u8]) -> Option<&'s Record> {
-        let record = match self.is_newest && !slot.overlay.is_empty() {
-            false => slot.base.get(key),
-            true => slot.newest(key, self.store.floor_of(Database::of(key))),
-        };
-        record.filter(|record| self.is_live(record))
-    }
-
-    /// True if the key of this record exists. Under a slot's lock.
-    pub(super) fn is_live(&self, record: &Record) -> bool {
-        record.is_live(self.time_of_expiry())
-    }
-
-    /// Keys and fields whose deadlines lie before this are gone. It is the log's time alone, so
-    /// that no strong reader sees one vanish and come back. An eventual reader, who may be alone
-    /// with this node, also goes by its clock.
-    fn time_of_expiry(&self) -> UnixTime {
-        if self.is_newest { self.now() } else { self.store.time() }
-    }
-}
-
 impl Store {
-    /// The records that the log has applied, for a node whose clock shows `clock`.
-    pub fn applied_view(&self, clock: UnixTime) -> View<'_> {
-        View { store: self, is_newest: false, clock, stage: None }
-    }
-
-    /// The same for an eventual session, which sees of each key the newer of the log's record and
-    /// this node's overlay's.
-    pub fn newest_view(&self, clock: UnixTime) -> View<'_> {
-        View { store: self, is_newest: true, clock, stage: None }
-    }
-
     /// The outcome of a command that reads the records that the log has applied.
     pub fn read(&self, command: &Command<'_>) -> Outcome {
         self.applied_view(UnixTime::default()).read(command)

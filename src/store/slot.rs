@@ -2,9 +2,9 @@
 //! order in which the slots of a command with many keys are locked.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::base::Base;
-use super::databases::slots_of;
 use super::map::Map;
 use super::overlay::Overlay;
 use crate::types::groups::{self, key_slot};
@@ -13,6 +13,17 @@ use crate::values::steps;
 
 /// The number of slots that a database is cut into.
 pub const SLOTS: usize = groups::SLOTS as usize;
+
+/// The numbers of a database's slots.
+pub(super) fn slots_of(database: Database) -> Range<usize> {
+    let first = usize::from(database.0) * SLOTS;
+    first..first + SLOTS
+}
+
+/// The database of a slot.
+pub(super) fn database_of(slot: usize) -> Database {
+    Database(u8::try_from(slot / SLOTS).expect("every slot belongs to a database"))
+}
 
 /// The slot of a stored name: below [`SLOTS`] in database 0, and those of each further database
 /// follow. Within a database it is the [`key_slot`].

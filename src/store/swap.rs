@@ -14,11 +14,11 @@ const KEYS_MAX: u64 = 250_000;
 /// The most bytes of their keys and values.
 const BYTES_MAX: u64 = 256 << 20;
 
-/// The work for one key: it takes as long as to read this many bytes of a value.
-const KEY_EFFORT: u64 = 16 << 10;
+/// The work for one key.
+const KEY_WORK: u64 = 16 << 10;
 
 impl Batch<'_> {
-    /// Exchanges the keys of two databases in one moment.
+    /// Exchanges the keys of two databases atomically.
     pub fn swap_databases(&mut self, one: Database, other: Database) -> Outcome {
         if one == other {
             return Outcome::Done;
@@ -29,7 +29,7 @@ impl Batch<'_> {
         if keys > KEYS_MAX || bytes > BYTES_MAX {
             return Outcome::Failed(Failure::TooLargeToSwap);
         }
-        self.store.count_effort(keys * KEY_EFFORT + bytes);
+        self.store.count_work(keys * KEY_WORK + bytes);
         let (version, view) = (self.ledger.version, self.view());
         // By name: the order of the changes must be the same on every replica.
         let mut written = BTreeMap::new();

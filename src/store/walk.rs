@@ -5,17 +5,19 @@
 use std::mem;
 
 use super::Store;
-use super::databases::{database_of, slots_of};
 use super::map::Map;
 use super::ranges::Page;
-use super::read::View;
-use super::slot::{SLOTS, Slot, slot_number};
+use super::slot::{SLOTS, Slot, database_of, slot_number, slots_of};
+use super::view::View;
 use crate::commands::{Command, KeyRange, Keys, Scan};
 use crate::types::glob::{Glob, Place};
 use crate::types::groups::{SlotRange, SlotSet};
 use crate::types::{Database, KeyType, Outcome, Record, UnixTime, Value};
 
-/// The cost of a name beside its match, in steps of a match: mostly the way to its record.
+/// The work of one step of a glob's match.
+const STEP_WORK: u64 = 4;
+
+/// The cost of a name beside its match, in such steps: mostly the way to its record.
 const NAME_STEPS: u64 = 200;
 
 /// A walk under way.
@@ -54,6 +56,9 @@ struct SlotWalk {
 }
 
 impl Walk {
+    /// The work of one turn, after which other clients are served: about 2 ms.
+    pub const TURN_WORK: u64 = 4_000_000;
+
     /// The walk of a command that reads the names of the store; `None` for all others. It sees what
     /// [`Store::newest_view`] sees if `is_newest`, and else what [`Store::applied_view`] sees.
     pub fn new(command: &Command<'_>, is_newest: bool, clock: UnixTime) -> Option<Walk> {
@@ -154,17 +159,18 @@ pub fn slots_of_range(range: &KeyRange<'_>) -> SlotSet {
 }
 
 impl Store {
-    /// Goes on with a walk for about `steps` steps, each of a nanosecond or two. Returns the
+    /// Goes on with a walk for about this much [work](crate::commands::Cost::work). Returns the
     /// outcome of its command once it is over.
-    pub fn walk(&self, walk: &mut Walk, steps: u64) -> Option<Outcome> {
+    pub fn walk(&self, walk: &mut Walk, work: u64) -> Option<Outcome> {
         let (is_newest, clock) = (walk.is_newest, walk.clock);
-        View { store: self, is_newest, clock, stage: None }.walk(walk, steps)
+        View { store: self, is_newest, clock, stage: None }.walk(walk, work)
     }
 }
 
 impl View<'_> {
     /// See [`Store::walk`].
-    pub(super) fn walk(self, walk: &mut Walk, mut steps: u64) -> Option<Outcome> {
+    pub(super) fn walk(self, walk: &mut Walk, work: u64) -> Option<Outcome> {
+        let mut steps = work.div_ceil(STEP_WORK);
         loop {
             if let Some(slot) = &mut walk.under_way {
                 if !slot.go_on(

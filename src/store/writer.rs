@@ -11,14 +11,14 @@ use thiserror::Error;
 
 use super::Store;
 use super::apply::{Batch, Merged, empty_maps};
-use super::changes::{Change, Changes};
-use super::databases::slots_of;
+use super::changes::{Change, Changes, Modification};
 use super::digest::StateDigest;
 use super::garbage::Garbage;
 use super::ledger::Ledger;
 use super::pop_attempts::PopAttempt;
 use super::prefetch;
 use super::requests::{Admission, AppliedRequests};
+use super::slot::slots_of;
 use super::snapshot::Snapshot;
 use crate::codec::Malformed;
 use crate::commands::Command;
@@ -162,7 +162,8 @@ impl Writer {
         self.allowance = allowance;
     }
 
-    /// True if the changes of the latest entry lack their values, which would take too much memory.
+    /// True if the changes of the latest entry lack their values: these would take too much memory,
+    /// or a snapshot has brought them.
     pub fn changes_are_bare(&self) -> bool {
         self.changes.are_bare
     }
@@ -200,7 +201,8 @@ impl Writer {
         &self.changes.pop_attempts
     }
 
-    /// True if the latest entry has cleared a database. [`Writer::filled`] lacks its streams.
+    /// True if the latest entry has cleared a database, or a snapshot has replaced all. Then
+    /// [`Writer::filled`] is incomplete.
     pub fn has_cleared(&self) -> bool {
         self.changes.has_cleared
     }
@@ -282,7 +284,8 @@ impl Writer {
         // Time passes first, then the commands run. Relaxed: a reader that finds one of their
         // writes has acquired a lock that was released after this store.
         self.store.time.store(self.ledger.time().0, Ordering::Relaxed);
-        let mut batch = Batch::new(&self.store, &mut self.ledger, &mut self.changes, want_outcomes);
+        let mut batch =
+            Batch::new(&self.store, &mut self.ledger, Some(&mut self.changes), want_outcomes);
         (batch.allowance, batch.commands, batch.limit) = (self.allowance, commands, stamp.memory);
         batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
         batch.throttle = throttle;
@@ -314,7 +317,7 @@ impl Writer {
 
     fn merge(&mut self, writes: &[Write]) -> Applied {
         let (mut taken, mut late) = (0, 0);
-        let mut batch = Batch::new(&self.store, &mut self.ledger, &mut self.changes, false);
+        let mut batch = Batch::new(&self.store, &mut self.ledger, Some(&mut self.changes), false);
         for write in self.store.prefetched(writes) {
             match batch.merge(write.clone()) {
                 Merged::Taken => taken += 1,
@@ -411,6 +414,7 @@ impl Writer {
         let (slots, _) = self.store.groups.restore(groups, replace);
         (self.applied, self.founding, self.members) = (meta, founding, members);
         self.changes.begin(meta.index);
+        self.changes.notify(Modification::Load);
         (slots, ledger, mem::replace(&mut self.requests, requests), freed)
     }
 }

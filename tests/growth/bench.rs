@@ -75,7 +75,7 @@ impl Bench {
         }
         let store = self.driven.node.store.borrow().writer.store();
         let (size, changes) = (store.stats().memory(), store.changes());
-        store.take_effort();
+        store.take_work();
         self.driven.node.store.borrow_mut().stated = Some(Cost::default());
         let before = steps::counted();
         let memory = allocation_counter::measure(|| self.serve(&bytes));
@@ -85,7 +85,7 @@ impl Bench {
         Ok(Measured {
             counts: Counts { steps, allocated: memory.bytes_total, held: memory.bytes_max },
             stated,
-            effort: store.take_effort(),
+            work: store.take_work(),
             growth: store.stats().memory().cast_signed() - size.cast_signed(),
             has_written: store.changes() > changes,
             request_len: bytes.len() as u64,

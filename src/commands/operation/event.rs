@@ -55,6 +55,8 @@ pub enum Event {
     Clear,
     /// All keys of one database were deleted at once.
     ClearDatabase,
+    /// A snapshot has replaced all keys.
+    Load,
     /// Slots have gone to another group. The value names them, their owner and its epoch.
     SlotsOut,
     /// The same for slots that have come to this group.
@@ -104,15 +106,15 @@ impl Event {
             // Redis sends no notification for SWAPDB, FLUSHALL, FLUSHDB and moves of slots.
             Event::SwapFrom => (b'g', "(del)"),
             Event::SwapTo => (b'g', "(restore)"),
-            Event::Clear | Event::ClearDatabase => (b'g', "(flushall)"),
+            Event::Clear | Event::ClearDatabase | Event::Load => (b'g', "(flushall)"),
             Event::SlotsOut => (b'g', "(slots_out)"),
             Event::SlotsIn => (b'g', "(slots_in)"),
         }
     }
 
-    /// True if it has deleted all keys of a database, or of all databases.
+    /// True if it has removed all keys of a database, or of all databases.
     pub fn clears(self) -> bool {
-        matches!(self, Event::Clear | Event::ClearDatabase)
+        matches!(self, Event::Clear | Event::ClearDatabase | Event::Load)
     }
 
     /// True if it marks a move of slots, which changes no key.

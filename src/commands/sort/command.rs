@@ -108,30 +108,29 @@ impl<'a> Operation<'a> for Sort<'a> {
 
     fn read(&self, keys: &impl Records) -> Ran {
         let headroom = keys.headroom();
+        let read = |find: Find<'_>| self.sorted(headroom, find).map(|it| self.reply(it));
         if self.has_patterns() {
-            let in_one_slot = !self.reaches_all_slots();
-            return keys.see_dependent(self.key, in_one_slot, &|find| self.sorted(headroom, find));
+            return keys.see_dependent(self.key, !self.reaches_all_slots(), &read);
         }
-        self.sorted(headroom, &mut |name, field| Ok(find_live(keys, name, field)))
+        read(&mut |name, field| Ok(find_live(keys, name, field)))
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        let to = self.to.expect("only a command with a destination writes");
         let find: Find<'_> = &mut |name, field| Ok(find_live(&*keys, name, field));
-        let mut sorter = Sorter::new(self.key, keys.write_headroom(), find);
-        let mut list = Collection::new(Kind::List);
-        // A missing value becomes an empty element.
-        for (index, value) in sorter.result(self.key, &self.options)?.iter().enumerate() {
-            list.insert(index, &value.as_ref().map(Value::content).unwrap_or_default().join());
-        }
-        // The command may have visited many more elements than the result has.
-        keys.count_work(sorter.steps_taken() as u64 * (ELEMENT_WORK / 2));
-        Ok(keys.store("sortstore", to, list))
+        let sorted = self.sorted(keys.write_headroom(), find)?;
+        Ok(self.finish(sorted, keys))
     }
 
     fn destination(&self) -> Option<&'a [u8]> {
         self.to
     }
+}
+
+/// The result of [`Sort::sorted`].
+pub struct Sorted {
+    values: Vec<Option<Value>>,
+    /// The command may have visited many more elements than the result has.
+    work: u64,
 }
 
 impl<'a> Sort<'a> {
@@ -145,13 +144,30 @@ impl<'a> Sort<'a> {
         self.patterns().next().is_some()
     }
 
-    /// The outcome without STORE, with the records that `find` returns.
-    pub fn sorted(&self, headroom: Headroom, find: Find<'_>) -> Ran {
-        let values = Sorter::new(self.key, headroom, find).result(self.key, &self.options)?;
-        if self.options.gets.is_empty() {
-            return Ok(Outcome::Names(values.into_iter().flatten().collect()));
+    /// Sorts the records that `find` returns.
+    pub fn sorted(&self, headroom: Headroom, find: Find<'_>) -> Result<Sorted, Failure> {
+        let mut sorter = Sorter::new(self.key, headroom, find);
+        let values = sorter.result(self.key, &self.options)?;
+        Ok(Sorted { values, work: sorter.steps_taken() as u64 * (ELEMENT_WORK / 2) })
+    }
+
+    /// The outcome. With STORE it also writes the list.
+    pub fn finish(&self, sorted: Sorted, keys: &mut impl Keyspace) -> Outcome {
+        let Some(to) = self.to else { return self.reply(sorted) };
+        let mut list = Collection::new(Kind::List);
+        // A missing value becomes an empty element.
+        for (index, value) in sorted.values.into_iter().enumerate() {
+            list.insert(index, &value.as_ref().map(Value::content).unwrap_or_default().join());
         }
-        Ok(Outcome::Values(values))
+        keys.count_work(sorted.work);
+        keys.store("sortstore", to, list)
+    }
+
+    fn reply(&self, sorted: Sorted) -> Outcome {
+        if self.options.gets.is_empty() {
+            return Outcome::Names(sorted.values.into_iter().flatten().collect());
+        }
+        Outcome::Values(sorted.values)
     }
 
     /// True if a pattern lacks the hash tag of the sorted key.

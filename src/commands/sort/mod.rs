@@ -4,7 +4,7 @@ mod command;
 mod options;
 mod sorter;
 
-pub use command::Sort;
+pub use command::{Sort, Sorted};
 pub use options::{KeyPattern, SortOptions};
 
 pub(super) const ROWS: &[&[super::table::Row]] = &[command::ROWS];

@@ -3,6 +3,7 @@
 //! is woken once for its whole pipeline. (Eventual writes reach the store's overlay on the thread
 //! whose turn stamped or received them.)
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -22,8 +23,7 @@ use crate::service::{
     other_proposer, own_request, stale_after,
 };
 use crate::store::{Change, StateDigest, Writer};
-use crate::types::{Entry, Index, Level, Members, RequestId};
-use std::sync::atomic::Ordering;
+use crate::types::{Entry, Index, Level, Members, NodeId, RequestId};
 
 /// Applies until the node ends.
 pub fn run(
@@ -94,6 +94,15 @@ struct Applier<'a> {
     layout_news: LayoutNews,
 }
 
+/// Who wanted the changes when an entry began. For a later subscriber its changes are unknown.
+#[derive(Clone, Copy)]
+struct Subscribers {
+    notifications: bool,
+    feed: bool,
+    caches: bool,
+    blocked_clients: bool,
+}
+
 impl Applier<'_> {
     fn apply(&mut self, work: ApplyWork) {
         // Later entries must not be applied to a state that lacks an earlier one.
@@ -117,15 +126,14 @@ impl Applier<'_> {
                 }
             },
             ApplyWork::Restore(snapshot) => {
+                let subscribers = self.subscribe();
                 let replaced = Box::new(self.writer.restore(*snapshot));
                 // Freeing a large state takes long, so leave it to the snapshot thread.
                 let _ = self.snapshot_work.send(SnapshotWork::Discard(replaced));
-                self.shared.feed.write().restart(self.writer.applied().index);
+                self.publish_changes(subscribers, None);
                 core.waits.changed();
-                core.pops.all_changed();
                 let requests = self.writer.requests();
                 core.restored(self.writer.latest(), |id| requests.contains(id));
-                self.shared.core.caches.all_changed();
                 self.note_cluster();
             }
             ApplyWork::Snapshot(meta) => {
@@ -158,16 +166,49 @@ impl Applier<'_> {
         }
     }
 
-    /// Tells the clients that cache keys about the changes of the latest entry. `is_noted` is false
-    /// if the first client began to cache while the entry was applied: then its changes are
-    /// unknown.
-    fn tell_caches(&self, is_noted: bool) {
-        match stale_after(self.writer.changes(), self.writer.hidden()).filter(|_| is_noted) {
-            None => self.shared.core.caches.all_changed(),
-            Some(keys) if keys.is_empty() => {}
-            Some(keys) => {
-                let source = ChangeSource::Entry(self.writer.applied().index);
-                self.shared.core.caches.changed(&keys, source);
+    /// Lets the writer note the changes that anybody wants now.
+    fn subscribe(&mut self) -> Subscribers {
+        let Shared { core, pubsub, config, store, .. } = self.shared;
+        let wanted = Subscribers {
+            notifications: pubsub.wants_changes(),
+            feed: config.feed_bytes_max > 0,
+            caches: core.caches.are_used(),
+            blocked_clients: core.pops.are_there(),
+        };
+        self.writer.want_changes(wanted.notifications || wanted.feed || wanted.caches);
+        // Another group's watch may begin while the entry is applied.
+        self.writer.want_filled(wanted.blocked_clients || store.layout_revision() > 0);
+        wanted
+    }
+
+    /// Passes on the changes of the latest entry or snapshot. `proposer` is the other node that has
+    /// proposed the entry.
+    fn publish_changes(&self, wanted: Subscribers, proposer: Option<NodeId>) {
+        let (writer, index) = (&self.writer, self.writer.applied().index);
+        let (caches, pops) = (&self.shared.core.caches, &self.shared.core.pops);
+        if caches.are_used() {
+            match stale_after(writer.changes(), writer.hidden()).filter(|_| wanted.caches) {
+                None => caches.all_changed(),
+                Some(keys) if keys.is_empty() => {}
+                Some(keys) => caches.changed(&keys, ChangeSource::Entry(index)),
+            }
+        }
+        if pops.are_there() {
+            if wanted.blocked_clients && !writer.has_cleared() {
+                pops.changed(writer, proposer);
+            } else {
+                pops.all_changed();
+            }
+        }
+        if wanted.notifications {
+            pubsub::tell_changes(self.shared, writer.changes());
+        }
+        if wanted.feed && writer.changes_are_bare() {
+            self.shared.feed.write().restart(index);
+        } else if wanted.feed {
+            let old = self.shared.feed.write().add(index, writer.changes());
+            if old.iter().any(Change::has_object) {
+                let _ = self.snapshot_work.send(SnapshotWork::Discard(Box::new(old)));
             }
         }
     }
@@ -203,15 +244,9 @@ impl Applier<'_> {
     fn apply_entries(&mut self, entries: &[Entry]) -> Result<Duration, Fatal> {
         let begun = Instant::now();
         let Shared { id, boot, config, .. } = self.shared;
-        let (are_heard, are_kept) = (self.shared.pubsub.wants_changes(), config.feed_bytes_max > 0);
-        self.writer.let_changes_take(self.shared.config.feed_bytes_max);
+        self.writer.let_changes_take(config.feed_bytes_max);
         for entry in entries {
-            let own = own_request(entry, *id, *boot);
-            let (caches, pops) = (&self.shared.core.caches, &self.shared.core.pops);
-            let (are_cached, are_popped) = (caches.are_used(), pops.are_there());
-            self.writer.want_changes(are_heard || are_kept || are_cached);
-            // Another group's watch may begin while the entry is applied.
-            self.writer.want_filled(are_popped || self.shared.store.layout_revision() > 0);
+            let (own, subscribers) = (own_request(entry, *id, *boot), self.subscribe());
             let users = UserChange::begin(self.shared, entry);
             // Listeners may have heard the messages of older entries before this node started.
             let is_news = self.shared.core.awaited().is_none();
@@ -225,37 +260,12 @@ impl Applier<'_> {
             if let Some(garbage) = self.writer.take_garbage() {
                 let _ = self.snapshot_work.send(SnapshotWork::Free(garbage));
             }
-            if caches.are_used() {
-                self.tell_caches(are_cached);
-            }
-            match pops.are_there() {
-                true if are_popped && !self.writer.has_cleared() => {
-                    pops.changed(&self.writer, other_proposer(entry, own));
-                }
-                // The changes are unknown also if the first client has come during the entry.
-                true => pops.all_changed(),
-                false => {}
-            }
+            // Before the client that has made the changes gets its answer.
+            self.publish_changes(subscribers, other_proposer(entry, own));
             self.tell_other_groups(own.is_some());
             users.iter().for_each(|change| change.log(self.shared));
-            // Before the client that has made the changes gets its answer.
-            if are_heard {
-                pubsub::tell_changes(self.shared, self.writer.changes());
-            }
             for publication in self.writer.published().iter().filter(|_| is_news) {
                 pubsub::deliver(self.shared, publication);
-            }
-            if are_kept {
-                let mut feed = self.shared.feed.write();
-                if self.writer.changes_are_bare() {
-                    feed.restart(entry.index);
-                } else {
-                    let old = feed.add(entry.index, self.writer.changes());
-                    drop(feed);
-                    if old.iter().any(Change::has_object) {
-                        let _ = self.snapshot_work.send(SnapshotWork::Discard(Box::new(old)));
-                    }
-                }
             }
             match consequence(entry.index, own, applied) {
                 Ok(Some(Consequence::Answer(id, answer))) => self.done.push((id, answer)),

@@ -39,7 +39,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         let bytes = data + shared.store.memory_beside_data() + shared.feed.read().bytes() as u64;
         let measured = Input::StoreMeasured { bytes, data, applied };
         shared.core.step_with_clock([measured, Input::Alarm(Alarm::Heartbeat)]);
-        let worked = shared.store.take_effort();
+        let worked = shared.store.take_work();
         if worked > 0 {
             shared.core.step([Input::StoreWorked(worked)]);
         }

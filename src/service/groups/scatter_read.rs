@@ -9,9 +9,6 @@ use crate::store::{Store, Walk};
 use crate::types::groups::{Layout, SlotRange, SlotSet};
 use crate::types::{Database, Outcome, UnixTime};
 
-/// The steps of a walk in one turn: about 2 ms.
-const WALK_STEPS: u64 = 1_000_000;
-
 /// A read of all keys under way.
 #[derive(Debug)]
 pub(super) struct ScatterRead {
@@ -69,7 +66,7 @@ impl ScatterRead {
         let (mut slots, outcome) = match &mut self.stage {
             Stage::Done(outcome) => (self.slots.clone(), outcome.clone()),
             Stage::Walk(walk) => {
-                let outcome = store.walk(walk, WALK_STEPS)?;
+                let outcome = store.walk(walk, Walk::TURN_WORK)?;
                 // A slot with the same epoch has had its records here all the time.
                 let stayed = store.layout()?.owners.zip(&self.layout.owners, |a, b| a == b);
                 (self.slots.and(&stayed), outcome)

@@ -42,7 +42,7 @@ impl Contention {
     }
 
     /// Notes that a job has had this many conflicts, the latest one with these states.
-    pub fn note(&mut self, now: Now, store: &Store, watched: &[(Key, KeyState)], conflicts: u32) {
+    pub fn note(&mut self, now: Now, store: &Store, read_set: &[(Key, KeyState)], conflicts: u32) {
         if conflicts < CONFLICTS_BEFORE_CLAIM {
             return;
         }
@@ -54,7 +54,7 @@ impl Contention {
         if keys.is_empty() {
             self.until = now + LIFE;
         }
-        keys.extend(watched.iter().filter(is_wanted).map(|(key, _)| key.clone()));
+        keys.extend(read_set.iter().filter(is_wanted).map(|(key, _)| key.clone()));
         keys.sort_unstable();
         keys.dedup();
         self.keys = keys.into();
@@ -81,16 +81,16 @@ impl Losses {
 
     /// The keys of the next long claim, after a conflict with these states. No keys claim
     /// everything.
-    pub fn next_long_claim(&mut self, store: &Store, watched: &[(Key, KeyState)]) -> Vec<Key> {
+    pub fn next_long_claim(&mut self, store: &Store, read_set: &[(Key, KeyState)]) -> Vec<Key> {
         self.long_claims += 1;
         // Only a claim of everything stops the log's time.
         let has_expired = |(key, state): &(Key, KeyState)| {
             matches!(state, KeyState::Until(_)) && !store.is_unchanged(key, *state)
         };
-        if self.long_claims > 1 || watched.iter().any(has_expired) {
+        if self.long_claims > 1 || read_set.iter().any(has_expired) {
             return Vec::new();
         }
-        watched.iter().map(|(key, _)| key.clone()).collect()
+        read_set.iter().map(|(key, _)| key.clone()).collect()
     }
 }
 

@@ -1,4 +1,5 @@
-//! The world of a running script: its commands go to a trial, and its bounds are watched here.
+//! The world of a running script: its commands go to a transaction, and its bounds are watched
+//! here.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -13,11 +14,11 @@ use crate::protocol::{
 use crate::script::{Host, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::store::slot::slot_number;
-use crate::store::{Mark, Store, Trial, Verdict};
+use crate::store::{Abort, OptimisticTransaction, Savepoint, Store};
 use crate::types::{Key, KeyState, Outcome, Publication, UnixTime};
 
 /// The memory limit of a script is at least that of its keys and writes, …
-pub(super) const MEMORY_LIMIT_MIN: usize = Trial::BYTES_MAX;
+pub(super) const MEMORY_LIMIT_MIN: usize = OptimisticTransaction::BYTES_MAX;
 
 /// … and at most this: nothing interrupts the interpreter while it collects its garbage.
 const MEMORY_LIMIT_MAX: usize = 512 << 20;
@@ -91,8 +92,8 @@ pub(super) enum Interrupted {
     /// It needs a key of this slot, which this group does not serve.
     Elsewhere(u16),
     /// A key of its round has changed.
-    Outdated,
-    /// It takes too long for the company of other jobs.
+    Conflict,
+    /// It is too slow to share a round, and must run alone.
     Slow,
     /// One of its scripts has passed a bound, and gets this error.
     Failed(Reply),
@@ -121,10 +122,10 @@ impl Interrupted {
     }
 }
 
-/// The trial of a round, with the rules for the current job.
+/// The transaction of a round, with the rules for the current job.
 pub(super) struct Workspace {
     node: Rc<dyn ScriptNode>,
-    pub trial: Trial,
+    pub transaction: OptimisticTransaction,
     result_bytes: usize,
     /// The most memory of a script in the interpreter, and as much again for its keys, its writes
     /// and its result.
@@ -147,7 +148,11 @@ pub(super) struct Workspace {
 }
 
 impl Workspace {
-    pub fn new(node: Rc<dyn ScriptNode>, trial: Trial, busy: Vec<Busy>) -> Workspace {
+    pub fn new(
+        node: Rc<dyn ScriptNode>,
+        transaction: OptimisticTransaction,
+        busy: Vec<Busy>,
+    ) -> Workspace {
         let (result_bytes, slice_end, read, time, interrupted) = Default::default();
         let (time_limit, is_fresh) = (node.time_limit(), false);
         // By default `maxmemory` is half of the node's memory. A script takes at most three times
@@ -155,7 +160,7 @@ impl Workspace {
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
         Workspace {
             node,
-            trial,
+            transaction,
             result_bytes,
             memory_limit: quarter.clamp(MEMORY_LIMIT_MIN, MEMORY_LIMIT_MAX),
             busy,
@@ -181,7 +186,7 @@ impl Workspace {
 
     /// Checks that the job may touch a key now.
     pub fn check_free(&self, key: &[u8]) -> Result<(), Interrupted> {
-        if !self.trial.serves(key) {
+        if !self.transaction.serves(key) {
             return Err(Interrupted::Elsewhere(slot_number(key)));
         }
         let has_key = |(_, keys): &&Busy| keys.binary_search_by(|own| own[..].cmp(key)).is_ok();
@@ -206,15 +211,15 @@ impl Workspace {
             }
         });
         free?;
-        // This group has no slot, or a frozen one. If any group has all slots, it has the first.
-        if command.concerns_all_keys() && self.trial.verdict(&command) == Verdict::Elsewhere {
-            return Err(Interrupted::Elsewhere(0));
-        }
         if keys == 0 && !command.is_write() {
             self.check_fresh()?;
         }
         self.has_called_write |= command.is_write();
-        let outcome = self.trial.run(command).map_err(|_| Interrupted::Outdated)?;
+        let outcome = self.transaction.run(command).map_err(|abort| match abort {
+            Abort::Conflict => Interrupted::Conflict,
+            // If any group has all slots, it has the first.
+            Abort::Elsewhere => Interrupted::Elsewhere(0),
+        })?;
         self.check_size().map(|()| outcome)
     }
 
@@ -231,28 +236,28 @@ impl Workspace {
 
     /// About the memory that the round has taken.
     pub fn bytes(&self) -> usize {
-        self.trial.bytes() + self.result_bytes
+        self.transaction.bytes() + self.result_bytes
     }
 
     fn check_size(&self) -> Result<(), Interrupted> {
         // Keys and writes become one entry of the log, which every node has to take.
-        if self.trial.bytes() > Trial::BYTES_MAX {
-            return Err(Interrupted::too_large(Trial::BYTES_MAX));
+        if self.transaction.bytes() > OptimisticTransaction::BYTES_MAX {
+            return Err(Interrupted::too_large(OptimisticTransaction::BYTES_MAX));
         }
         let fits = self.bytes() <= self.memory_limit;
         fits.then_some(()).ok_or_else(|| Interrupted::too_large(self.memory_limit))
     }
 
-    /// True if anything was written since `mark`.
-    pub fn has_written_since(&self, mark: Mark) -> bool {
-        self.trial.has_written_since(mark)
+    /// True if anything was written since `savepoint`.
+    pub fn has_written_since(&self, savepoint: Savepoint) -> bool {
+        self.transaction.has_written_since(savepoint)
     }
 
     /// The keys that the job has read, with their states, if its client tracks them.
     pub fn take_read(&mut self) -> Vec<(Key, KeyState)> {
         let Some(read) = self.read.take() else { return Vec::new() };
         let was_read = |(key, _): &&(Key, KeyState)| read.contains(key);
-        self.trial.watched().iter().filter(was_read).cloned().collect()
+        self.transaction.read_set().iter().filter(was_read).cloned().collect()
     }
 
     /// Keeps the latest call of a script, which had these words, for MONITOR.
@@ -289,7 +294,11 @@ impl Target for Workspace {
             }
             // Nobody may hear of a run that is not done.
             Question::Publish(Publication { is_sharded, channel, message }) => {
-                self.trial.add(Scripted::Publish { is_sharded: *is_sharded, channel, message });
+                self.transaction.add(Scripted::Publish {
+                    is_sharded: *is_sharded,
+                    channel,
+                    message,
+                });
                 self.check_size().map_err(|interrupted| self.stop(interrupted))?;
             }
             _ => {}

@@ -6,10 +6,11 @@
 //! entry is a proposal like any other: it survives a leader, and the log applies it once. The reply
 //! needs no place in the log, because the node that has made it is the one that sends it.
 //!
-//! **A run counts if its states hold.** A job runs in a [`Trial`](crate::store::Trial), which notes
-//! the state of each key that it touches. The entry does nothing if one of them has changed by the
-//! time it is applied; then the job runs again. So a run may use a store that is behind. A run
-//! without writes needs no entry: the node compares the states after a ReadIndex.
+//! **A run counts if its states hold.** A job runs in an
+//! [`OptimisticTransaction`](crate::store::OptimisticTransaction), which notes the state of each
+//! key that it touches. The entry does nothing if one of them has changed by the time it is
+//! applied; then the job runs again. So a run may use a store that is behind. A run without writes
+//! needs no entry: the node compares the states after a ReadIndex.
 //!
 //! **Functions** run as scripts do. Their libraries count like one more key, and FUNCTION LOAD
 //! leaves a library with the names of its functions in the log.
@@ -31,7 +32,8 @@
 //! 1. `src/protocol/session/scripts.rs:take_job` makes one job of a pipeline's scripts. The node's
 //!    thread `script` (`src/node/workers/script.rs:run`) gives it to `work`.
 //! 2. In a round (`src/service/scripts/round.rs:run`), each `redis.call` passes
-//!    `src/protocol/scripting/caller.rs:call`, and `src/store/trial.rs:run` executes it on a stage.
+//!    `src/protocol/scripting/caller.rs:call`, and `src/store/optimistic.rs:run` executes it on a
+//!    stage.
 //! 3. States and writes travel like a strong SET, and `src/store/apply.rs:scripted` repeats the
 //!    writes if the states still hold. A round without writes goes to `confirm` instead.
 //! 4. `answered` releases the replies, or lets the jobs run again. After two conflicts the node
@@ -58,7 +60,7 @@ use crate::clock::Now;
 use crate::commands::Command;
 use crate::protocol::{Job, JobEnd, MonitorLine, Sight};
 use crate::script::Engine;
-use crate::store::{Store, Tried};
+use crate::store::{ReadWriteSet, Store};
 use crate::types::groups::{GroupStep, Receipt};
 use crate::types::{Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved, Version};
 
@@ -371,7 +373,7 @@ impl<L> Scripts<L> {
                 }
                 Err(Interrupted::Stale) => sorted.stale.push(pending),
                 Err(Interrupted::Elsewhere(slot)) => self.send_away(pending, slot),
-                Err(Interrupted::Outdated) => {
+                Err(Interrupted::Conflict) => {
                     let mut jobs = mem::take(&mut sorted.ran);
                     jobs.push(pending);
                     self.note_conflict(now, &node.store(), &round.touched(), &mut jobs);
@@ -417,11 +419,11 @@ impl<L> Scripts<L> {
         let is_local = jobs.first().is_some_and(|pending| pending.job.sight == Sight::Local);
         let are_fresh = jobs.iter().all(|pending| pending.is_fresh);
         let is_current = is_local && round.is_current();
-        let Tried { watched, mut written, effects, newest, libraries } = round.end();
+        let ReadWriteSet { read_set, mut write_set, effects, newest, libraries } = round.end();
         if is_local && is_current {
             self.end(jobs);
         } else if is_local {
-            self.note_loss(&node.store(), &watched, &mut jobs);
+            self.note_loss(&node.store(), &read_set, &mut jobs);
             self.run_again(jobs);
         } else if let Some(Err(rejected)) = newest.map(|version| shell.trust(version)) {
             // A version from a wrong clock would win for ever.
@@ -432,14 +434,14 @@ impl<L> Scripts<L> {
                 Some(kind) => [kind.end(), effects].concat(),
                 None => effects,
             };
-            written.sort_unstable();
-            written.dedup();
-            let request = (Request::Write(commands.into()), Purpose::Commit(watched));
-            self.ask(now, shell, request, jobs, written.into());
-        } else if are_fresh || watched.is_empty() && libraries.is_none() {
-            self.confirm(now, &node.store(), (&watched, libraries), mem::take(&mut jobs));
+            write_set.sort_unstable();
+            write_set.dedup();
+            let request = (Request::Write(commands.into()), Purpose::Commit(read_set));
+            self.ask(now, shell, request, jobs, write_set.into());
+        } else if are_fresh || read_set.is_empty() && libraries.is_none() {
+            self.confirm(now, &node.store(), (&read_set, libraries), mem::take(&mut jobs));
         } else {
-            let request = (Request::Read, Purpose::Confirm(watched, libraries));
+            let request = (Request::Read, Purpose::Confirm(read_set, libraries));
             self.ask(now, shell, request, jobs, Rc::default());
         }
         self.end_claim(now, shell);
@@ -508,12 +510,12 @@ impl<L> Scripts<L> {
             {
                 self.end(jobs);
             }
-            (Purpose::Commit(watched), _) => {
-                self.note_conflict(now, store, &watched, &mut jobs);
+            (Purpose::Commit(read_set), _) => {
+                self.note_conflict(now, store, &read_set, &mut jobs);
                 self.run_again(jobs);
             }
-            (Purpose::Confirm(watched, libraries), _) => {
-                self.confirm(now, store, (&watched, libraries), jobs)
+            (Purpose::Confirm(read_set, libraries), _) => {
+                self.confirm(now, store, (&read_set, libraries), jobs)
             }
             (Purpose::Claim, _) => {
                 self.claim = Some(if has_long_claim { ClaimKind::Long } else { ClaimKind::Plain });
@@ -542,15 +544,15 @@ impl<L> Scripts<L> {
         &mut self,
         now: Now,
         store: &Store,
-        (watched, libraries): (&[(Key, KeyState)], Option<u64>),
+        (read_set, libraries): (&[(Key, KeyState)], Option<u64>),
         mut jobs: Vec<Pending<L>>,
     ) {
-        if watched.iter().all(|(key, state)| store.is_unchanged(key, *state))
+        if read_set.iter().all(|(key, state)| store.is_unchanged(key, *state))
             && libraries.is_none_or(|found| found == store.libraries().digest())
         {
             return self.end(jobs);
         }
-        self.note_conflict(now, store, watched, &mut jobs);
+        self.note_conflict(now, store, read_set, &mut jobs);
         self.run_again(jobs);
     }
 
@@ -559,16 +561,16 @@ impl<L> Scripts<L> {
         &mut self,
         now: Now,
         store: &Store,
-        watched: &[(Key, KeyState)],
+        read_set: &[(Key, KeyState)],
         jobs: &mut [Pending<L>],
     ) {
-        self.note_loss(store, watched, jobs);
+        self.note_loss(store, read_set, jobs);
         let conflicts = jobs.iter().map(|pending| pending.losses.conflicts).max().unwrap_or(0);
-        self.contention.note(now, store, watched, conflicts);
+        self.contention.note(now, store, read_set, conflicts);
     }
 
     /// Counts the lost run of these jobs, and lets one that keeps losing ask for a long claim.
-    fn note_loss(&mut self, store: &Store, watched: &[(Key, KeyState)], jobs: &mut [Pending<L>]) {
+    fn note_loss(&mut self, store: &Store, read_set: &[(Key, KeyState)], jobs: &mut [Pending<L>]) {
         self.conflicts += jobs.len() as u64;
         for Pending { losses, took, .. } in jobs.iter_mut() {
             losses.conflicts += 1;
@@ -579,7 +581,7 @@ impl<L> Scripts<L> {
         };
         // One at a time: a long claim costs two round trips that no other job shares.
         let Some(pending) = jobs.iter_mut().find(keeps_losing) else { return };
-        pending.long_claim = Some(pending.losses.next_long_claim(store, watched));
+        pending.long_claim = Some(pending.losses.next_long_claim(store, read_set));
         pending.is_slow = true;
         if pending.losses.long_claims <= LONG_CLAIMS_IN_TIME {
             pending.deadline += pending.took;

@@ -1,5 +1,5 @@
-//! A round: jobs that run one after the other in the same [`Trial`], and so share an entry of the
-//! log. A later job sees the writes of the earlier ones.
+//! A round: jobs that run one after the other in the same [`OptimisticTransaction`], and so share
+//! an entry of the log. A later job sees the writes of the earlier ones.
 
 mod functions;
 
@@ -17,7 +17,7 @@ use crate::protocol::{
 };
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
 use crate::store::slot::slot_number;
-use crate::store::{Mark, Trial, Tried};
+use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint};
 use crate::types::{Key, KeyState, Level, Rejected};
 
 /// A round takes no further script after this time, …
@@ -36,14 +36,14 @@ const SLICE: Duration = Duration::from_millis(20);
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const WRITE_FLAG: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
-/// Jobs that share a trial.
+/// Jobs that share a transaction.
 pub(super) struct Round {
     node: Rc<dyn ScriptNode>,
     host: Rc<RefCell<ScriptHost>>,
     sight: Sight,
     begun: Now,
-    /// The trial after the latest job that has ended.
-    mark: Mark,
+    /// The transaction after the latest job that has ended.
+    savepoint: Savepoint,
     /// True once the stage holds the writes of an interrupted job.
     is_spoiled: bool,
 }
@@ -51,11 +51,19 @@ pub(super) struct Round {
 impl Round {
     /// Begins a round of jobs that have this sight.
     pub fn new(node: &Rc<dyn ScriptNode>, sight: Sight, busy: Vec<Busy>) -> Round {
-        let trial = Trial::new(node.store(), node.clock(), sight != Sight::Strong);
-        let mark = trial.mark();
-        let host = ScriptHost::new(Workspace::new(Rc::clone(node), trial, busy));
+        let transaction =
+            OptimisticTransaction::new(node.store(), node.clock(), sight != Sight::Strong);
+        let savepoint = transaction.savepoint();
+        let host = ScriptHost::new(Workspace::new(Rc::clone(node), transaction, busy));
         let host = Rc::new(RefCell::new(host));
-        Round { node: Rc::clone(node), host, sight, begun: node.now(), mark, is_spoiled: false }
+        Round {
+            node: Rc::clone(node),
+            host,
+            sight,
+            begun: node.now(),
+            savepoint,
+            is_spoiled: false,
+        }
     }
 
     /// True if this job may be its next one.
@@ -94,10 +102,10 @@ impl Round {
             Ok(end) if job.forwarded.is_some() => Ok(self.for_its_node(job, forwarded(end))),
             end => end,
         };
-        let (mark, has_written) =
-            self.with(|it| (it.trial.mark(), it.has_written_since(self.mark)));
+        let (savepoint, has_written) =
+            self.with(|it| (it.transaction.savepoint(), it.has_written_since(self.savepoint)));
         match &end {
-            Ok(_) => self.mark = mark,
+            Ok(_) => self.savepoint = savepoint,
             Err(Interrupted::Busy(_) | Interrupted::Stale | Interrupted::Elsewhere(_)) => {
                 self.is_spoiled |= has_written
             }
@@ -114,7 +122,7 @@ impl Round {
     /// Ends another node's job that has found this slot elsewhere.
     pub fn turn_away(&mut self, job: &Job, slot: u16) -> JobEnd {
         let end = self.for_its_node(job, ForwardedEnd::Elsewhere(slot));
-        self.mark = self.with(|it| it.trial.mark());
+        self.savepoint = self.with(|it| it.transaction.savepoint());
         end
     }
 
@@ -123,7 +131,7 @@ impl Round {
         // Another copy of the job may write, later and at another member. So even an end without
         // effects needs an entry, which makes it the only one. An empty claim does nothing.
         if job.forwarded.flatten().is_some() {
-            self.with(|it| it.trial.add(Scripted::Claim { keys: Vec::new() }));
+            self.with(|it| it.transaction.add(Scripted::Claim { keys: Vec::new() }));
         }
         JobEnd::Forwarded(end.to_bytes())
     }
@@ -148,11 +156,12 @@ impl Round {
             }
         }
         if let Some((key, _)) =
-            job.watched.iter().find(|(key, _)| !self.with(|it| it.trial.serves(key)))
+            job.watched.iter().find(|(key, _)| !self.with(|it| it.transaction.serves(key)))
         {
             return Err(Interrupted::Elsewhere(slot_number(key)));
         }
-        if !self.with(|it| job.watched.iter().all(|(key, state)| it.trial.watch(key, *state))) {
+        if !self.with(|it| job.watched.iter().all(|(key, state)| it.transaction.watch(key, *state)))
+        {
             return Ok(JobEnd::Discarded);
         }
         let mut replies = Vec::with_capacity(job.steps.len());
@@ -193,16 +202,19 @@ impl Round {
                 if let Err(error) = engine.compile(&sha, text) {
                     return Ok(Reply::of_script(Resp::Error(error)));
                 }
-                self.with(|it| it.trial.add(Scripted::Load { sha: &sha, text, is_kept: true }));
+                self.with(|it| {
+                    it.transaction.add(Scripted::Load { sha: &sha, text, is_kept: true })
+                });
                 Reply::bulk(&sha)
             }
             Step::Exists(names) => self.with(|it| {
                 it.check_fresh()?;
-                let exists = |sha: &Vec<u8>| Reply::Integer(it.trial.script(sha).is_some().into());
+                let exists =
+                    |sha: &Vec<u8>| Reply::Integer(it.transaction.script(sha).is_some().into());
                 Ok(Reply::Array(names.iter().map(exists).collect()))
             })?,
             Step::Flush => {
-                self.with(|it| it.trial.add(Scripted::Flush));
+                self.with(|it| it.transaction.add(Scripted::Flush));
                 Reply::OK
             }
             Step::Store(queued) => queued.reply(self.with(|it| it.run(queued.command()))?, caller),
@@ -223,7 +235,7 @@ impl Round {
             }
             false => script::sha(call.script()),
         };
-        let known = self.with(|it| it.trial.script(&sha));
+        let known = self.with(|it| it.transaction.script(&sha));
         let text = match &known {
             _ if !call.is_by_sha => call.script(),
             Some(text) => text,
@@ -243,7 +255,7 @@ impl Round {
             return Ok(Reply::Unserved(Rejected::OutOfMemory.into()));
         }
         if known.is_none() && !is_full && self.sight != Sight::Local {
-            self.with(|it| it.trial.add(Scripted::Load { sha: &sha, text, is_kept: false }));
+            self.with(|it| it.transaction.add(Scripted::Load { sha: &sha, text, is_kept: false }));
         }
         let may_write = !call.is_read_only && !flags.no_writes;
         let permits = Permits { may_write, may_grow: !is_full || flags.allow_oom };
@@ -265,7 +277,7 @@ impl Round {
         let has_hard_limit = caller.level >= Level::BOUNDS;
         // Without memory a job has its round to itself, so no other client profits.
         if has_hard_limit {
-            self.with(|it| it.trial.allow_oom());
+            self.with(|it| it.transaction.allow_oom());
         }
         has_hard_limit
     }
@@ -298,18 +310,18 @@ impl Round {
 
     /// True if the log has left all its keys as the round has found them.
     pub fn is_current(&self) -> bool {
-        self.with(|it| it.trial.is_current())
+        self.with(|it| it.transaction.is_current())
     }
 
     /// All keys that its jobs have touched, also the interrupted ones.
     pub fn touched(&self) -> Vec<(Key, KeyState)> {
-        self.with(|it| it.trial.watched().to_vec())
+        self.with(|it| it.transaction.read_set().to_vec())
     }
 
     /// Ends the round after its latest job that has ended.
-    pub fn end(self) -> Tried {
+    pub fn end(self) -> ReadWriteSet {
         let host = Rc::into_inner(self.host).expect("the engine keeps no host after a run");
-        host.into_inner().workspace.trial.cut(self.mark)
+        host.into_inner().workspace.transaction.finish_at(self.savepoint)
     }
 }
 

@@ -14,10 +14,9 @@ use bytes::{BufMut, Bytes};
 
 use crate::codec::{Malformed, Reader};
 use crate::store::Store;
-use crate::store::databases::slots_of;
 use crate::store::digest::digest_at;
 use crate::store::map::Map;
-use crate::store::slot::slot_of;
+use crate::store::slot::{slot_of, slots_of};
 use crate::types::groups::SlotRange;
 use crate::types::{Database, Record, UnixTime, Version};
 

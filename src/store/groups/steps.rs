@@ -8,6 +8,8 @@ use super::{Arrival, Verdict, verdict};
 use crate::codec::{ByteForm, Malformed, Reader};
 use crate::commands::{Command, Event, Keyspace, Scripted};
 use crate::store::apply::Batch;
+use crate::store::changes::Modification;
+use crate::store::pop_attempts::PopAttempt;
 use crate::store::slot::slot_number;
 use crate::types::groups::{
     Arriving, ForeignId, GroupStep, Layout, Leaving, Order, Owner, Receipt, SlotRange, SlotSet,
@@ -57,13 +59,17 @@ impl Batch<'_> {
             return Ok(books.outcomes.get(id));
         }
         drop(books);
-        let earlier = self.changes.pop_attempts.len();
+        let earlier = self.pop_attempts().len();
         let outcome = Outcome::All(self.outcomes_of(commands)?);
-        for attempt in &mut self.changes.pop_attempts[earlier..] {
+        for attempt in &mut self.pop_attempts()[earlier..] {
             attempt.caller = Some((id.group, id.request.node));
         }
         self.store.groups.books.lock().outcomes.keep(id, outcome.clone());
         Ok(outcome)
+    }
+
+    fn pop_attempts(&mut self) -> &mut [PopAttempt] {
+        self.changes.as_mut().map_or(&mut [], |changes| &mut changes.pop_attempts)
     }
 
     /// Runs commands whose outcomes every replica needs.
@@ -131,7 +137,8 @@ impl Batch<'_> {
     }
 
     fn step_of_source(&self, layout: &mut Layout, step: &GroupStep) -> Option<Outcome> {
-        let index = self.changes.index;
+        // This is the index of the entry that is being applied.
+        let index = self.store.applied() + 1;
         if let GroupStep::Begin(slots) = *step {
             let order = layout.order?;
             // Portions go in ascending order, or `give` would let the order skip slots.
@@ -271,8 +278,8 @@ impl Batch<'_> {
         });
         for (slots, event) in [(lost, Event::SlotsOut), (gained, Event::SlotsIn)] {
             for slots in slots.ranges() {
-                let Owner { group, epoch } = next.owners.get(slots.first);
-                self.changes.hand_over(event, format!("{slots} {group} {epoch}"));
+                let owner = next.owners.get(slots.first);
+                self.notify(Modification::Slots { event, slots, owner });
             }
         }
     }

@@ -9,10 +9,9 @@ use super::SECTION_LEN;
 use crate::codec::{Malformed, Reader, put_bytes};
 use crate::store::Stats;
 use crate::store::apply::empty_maps;
-use crate::store::databases::database_of;
 use crate::store::ledger;
 use crate::store::map::Map;
-use crate::store::slot::{Maps, SLOTS, slot_of};
+use crate::store::slot::{Maps, SLOTS, database_of, slot_of};
 use crate::store::totals::Totals;
 use crate::types::{Database, Record, UnixTime, Version};
 

@@ -42,6 +42,19 @@ fn check(writer: &mut Writer, command: Command<'_>, expected: &[(Event, &str)]) 
 }
 
 #[test]
+fn a_snapshot_is_one_bulk_change_for_every_subscriber() {
+    let mut ahead = Writer::new();
+    apply(&mut ahead, set(b"a", b"1"));
+    let mut writer = listening();
+    writer.want_filled(true);
+    writer.restore(ahead.snapshot());
+    assert_eq!(told(&writer), [(Load, " -".into())]);
+    assert!(Load.clears() && writer.changes_are_bare() && writer.has_cleared());
+    check(&mut writer, set(b"a", b"2"), &[(Set, "a 2")]);
+    assert!(!writer.changes_are_bare() && !writer.has_cleared());
+}
+
+#[test]
 fn each_command_tells_what_it_has_changed_and_nothing_else() {
     let mut writer = listening();
     let writer = &mut writer;

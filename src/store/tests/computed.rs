@@ -1,11 +1,11 @@
-//! SORT with keys that it does not name: beside the writer, in trials and in the overlay. Also
-//! pages of KEYRANGE against a sorted model.
+//! SORT with keys that it does not name: beside the writer, in transactions and in the overlay.
+//! Also pages of KEYRANGE against a sorted model.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{apply, rounds, set, value, write};
 use crate::commands::*;
-use crate::store::{Trial, Writer};
+use crate::store::{OptimisticTransaction, Writer};
 use crate::types::{Database, Failure, Outcome, Record, UnixTime, Version};
 use crate::values::{Collection, Entry, Kind};
 
@@ -46,16 +46,16 @@ fn a_short_and_a_long_sort_see_one_moment() {
 }
 
 #[test]
-fn a_trial_depends_on_the_keys_that_patterns_name() {
+fn a_transaction_depends_on_the_keys_that_patterns_name() {
     for (change, is_current) in [(b"w:a", false), (b"w:b", false), (b"w:c", true)] {
         for to in [None, Some(&b"to"[..])] {
             let mut writer = Writer::new();
             apply(&mut writer, push(b"list", vec![b"a", b"b"]));
             apply(&mut writer, set(b"w:a", b"1"));
-            let mut trial = Trial::new(writer.store(), UnixTime(0), false);
-            trial.run(get_each(b"w:*", to)).unwrap();
+            let mut transaction = OptimisticTransaction::new(writer.store(), UnixTime(0), false);
+            transaction.run(get_each(b"w:*", to)).unwrap();
             apply(&mut writer, set(change, b"2"));
-            assert_eq!(trial.is_current(), is_current);
+            assert_eq!(transaction.is_current(), is_current);
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use super::{apply, entry, value};
 use crate::commands::*;
-use crate::store::{Applied, Trial, Writer};
+use crate::store::{Applied, OptimisticTransaction, Writer};
 use crate::types::{ExpireWhen, Expiry, Failure, Level, Outcome, Payload, Shown, UnixTime};
 use crate::values::{Collection, Entry, Kind};
 
@@ -110,10 +110,10 @@ fn watch_sees_a_field_expire_whether_it_is_removed_or_not() {
     }
 }
 
-/// Applies the effects of a trial. True if they are done.
-fn commit(writer: &mut Writer, time: u64, trial: Trial) -> bool {
-    let mark = trial.mark();
-    let effects = trial.cut(mark).effects;
+/// Applies the effects of a transaction. True if they are done.
+fn commit(writer: &mut Writer, time: u64, transaction: OptimisticTransaction) -> bool {
+    let savepoint = transaction.savepoint();
+    let effects = transaction.finish_at(savepoint).effects;
     let commands: Vec<_> = Command::decode_all(&effects).map(Result::unwrap).collect();
     apply_at(writer, time, &commands) == Outcome::Done
 }
@@ -131,11 +131,15 @@ fn a_script_holds_as_long_as_the_fields_that_it_has_seen() {
         for time in [100, 101, 200, 201, 900] {
             let mut writer = three_fields();
             // The node's clock is ahead, but only the log's time ends a field.
-            let mut trial = Trial::new(writer.store(), UnixTime(500), false);
-            assert_ne!(trial.run(command.clone()), Ok(Outcome::Nil));
-            assert_eq!(trial.run(increment(b"c")), Ok(Outcome::Integer(2)));
+            let mut transaction = OptimisticTransaction::new(writer.store(), UnixTime(500), false);
+            assert_ne!(transaction.run(command.clone()), Ok(Outcome::Nil));
+            assert_eq!(transaction.run(increment(b"c")), Ok(Outcome::Integer(2)));
             sweep(&mut writer, time);
-            assert_eq!(commit(&mut writer, time, trial), time <= end, "{command:?} at {time}");
+            assert_eq!(
+                commit(&mut writer, time, transaction),
+                time <= end,
+                "{command:?} at {time}"
+            );
         }
     }
 }
@@ -143,11 +147,11 @@ fn a_script_holds_as_long_as_the_fields_that_it_has_seen() {
 #[test]
 fn a_condition_of_a_script_is_logged_as_its_result() {
     let mut writer = three_fields();
-    let mut trial = Trial::new(writer.store(), UnixTime(10), false);
+    let mut transaction = OptimisticTransaction::new(writer.store(), UnixTime(10), false);
     let earlier = FieldAction::Expire(ExpireWhen::Earlier);
-    let codes = trial.run(change(&[b"a", b"b"], Expiry::After(180), earlier));
+    let codes = transaction.run(change(&[b"a", b"b"], Expiry::After(180), earlier));
     assert_eq!(codes, Ok(Outcome::All(vec![Outcome::Integer(0), Outcome::Integer(1)])));
-    assert!(commit(&mut writer, 50, trial));
+    assert!(commit(&mut writer, 50, transaction));
     let record = writer.store().newest(b"h").unwrap();
     let deadlines = [b"a", b"b"].map(|name| record.collection().unwrap().deadline(name));
     assert_eq!(deadlines, [Some(100), Some(230)]);

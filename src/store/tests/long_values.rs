@@ -269,7 +269,7 @@ fn a_snapshot_keeps_a_long_value_as_it_was() {
 fn flushall_visits_no_slot_of_an_empty_store() {
     let mut writer = Writer::new();
     let store = writer.store();
-    let visits_slots = || store.take_effort() > 0;
+    let visits_slots = || store.take_work() > 0;
     let mut commands = Vec::new();
     Command::FlushAll(FlushAll).encode(&mut commands);
     apply(&mut writer, Command::FlushAll(FlushAll));

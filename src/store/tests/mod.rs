@@ -14,11 +14,11 @@ mod long_values;
 mod memory_limit;
 mod merge;
 mod model;
+mod optimistic;
 mod overlay;
 mod repeats;
 mod snapshot;
 mod threads;
-mod trial;
 
 use bytes::Bytes;
 

@@ -29,7 +29,7 @@ byte_form!(enum Failure {
     0 NotAnInteger, 1 WrongType, 2 NoTextsForLcs, 3 OutOfRange, 4 HashValueNotAnInteger,
     5 HashValueNotAFloat, 6 NotANumber, 7 Malformed, 8 Overflow, 9 TooLong, 10 NotAFloat,
     11 NotFinite, 12 TooLongForLcs, 13 TooManyNames, 14 TooMuchWork, 15 TooLargeToSwap,
-    16 SwapBesideEventual, 17 SwapInTrial, 18 NoSuchKey, 19 Rule(error), 20 SeveralGroups,
+    16 SwapBesideEventual, 17 SwapInScript, 18 NoSuchKey, 19 Rule(error), 20 SeveralGroups,
     21 AllGroups, 22 NoSuchGroup, 23 MoveUnderWay, 24 TooLongToForward, 25 Unserved(unserved),
     26 OwnerNotUpgraded,
     40 WeightNotANumber, 41 TooMuchToSort, 42 PatternAcrossGroups, 43 NoSuchPlace,

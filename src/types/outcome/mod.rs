@@ -168,7 +168,7 @@ pub enum Failure {
     SwapBesideEventual,
     /// SWAPDB beside a script, which would have to watch every key.
     #[error("SWAPDB is not allowed in a script, or in a transaction with one")]
-    SwapInTrial,
+    SwapInScript,
     /// The deadline of a field lies beyond Redis's latest one.
     #[error("invalid expire time: a field must expire before the year 4199")]
     DeadlineTooLate,

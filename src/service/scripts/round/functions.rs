@@ -1,7 +1,7 @@
 //! The steps of a round that concern functions: FCALL, and the commands on libraries.
 //!
-//! They use the libraries of the trial, so a run counts only if the libraries are still the same
-//! where it takes effect. Names and limits that hold here therefore hold in the log.
+//! They use the libraries of the transaction, so a run counts only if the libraries are still the
+//! same where it takes effect. Names and limits that hold here therefore hold in the log.
 
 use bytes::Bytes;
 
@@ -25,7 +25,7 @@ enum Unchanged {
     Interrupted(Interrupted),
 }
 
-/// Changes of the libraries that are not in the trial yet, and their result.
+/// Changes of the libraries that are not in the transaction yet, and their result.
 struct Draft {
     changes: Vec<LibraryChange>,
     result: Libraries,
@@ -39,7 +39,7 @@ impl Round {
         call: &ScriptCall,
         caller: &mut Caller,
     ) -> Result<Reply, Interrupted> {
-        let libraries = self.with(|it| it.trial.libraries());
+        let libraries = self.with(|it| it.transaction.libraries());
         let Some((library, function)) = libraries.function(call.script()) else {
             return Ok(Reply::error("ERR Function not found"));
         };
@@ -52,7 +52,7 @@ impl Round {
                 return Ok(Reply::Unserved(Rejected::OutOfMemory.into()));
             }
             // Without memory a job has its round to itself, so no other client profits.
-            self.with(|it| it.trial.allow_oom());
+            self.with(|it| it.transaction.allow_oom());
         }
         let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
         let sha = library.sha[..].try_into().unwrap_or_else(|_| script::sha(&library.code));
@@ -72,7 +72,7 @@ impl Round {
         step: &LibraryStep,
         caller: &mut Caller,
     ) -> Result<Reply, Interrupted> {
-        let libraries = self.with(|it| it.trial.libraries());
+        let libraries = self.with(|it| it.transaction.libraries());
         let (reply, bytes) = match step {
             LibraryStep::List { pattern, with_code } => {
                 (list(&libraries, pattern.as_deref(), *with_code), libraries.bytes())
@@ -82,7 +82,9 @@ impl Round {
                 let mut draft = Draft { changes: Vec::new(), result: Libraries::clone(&libraries) };
                 match self.draft(engine, step, caller, &mut draft) {
                     Ok(reply) => {
-                        self.with(|it| it.trial.change_libraries(draft.changes, draft.result));
+                        self.with(|it| {
+                            it.transaction.change_libraries(draft.changes, draft.result)
+                        });
                         (reply, 0)
                     }
                     Err(Unchanged::Refused(reply)) => (reply, 0),

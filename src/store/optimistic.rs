@@ -1,39 +1,40 @@
-//! A trial: commands that run beside the writer and change nothing. Scripts use the store so.
+//! An optimistic transaction: the commands of scripts run beside the writer, and change nothing.
 //!
-//! When a command first names a key, the trial notes the key's state, as WATCH does, and copies its
-//! record into a stage. The commands then run on the stage, by the writer's own code. In the end
-//! the states and the writes become one command for the log ([`Scripted::Effects`]). If all states
-//! still hold where that is applied, the same writes meet the same records, and so have the effects
-//! that the trial has seen.
+//! When a command first names a key, the transaction adds the key's state to its read set, as WATCH
+//! does, and copies its record into a stage. The commands then run on the stage, by the writer's
+//! own code. In the end the states and the writes become one command for the log
+//! ([`Scripted::Effects`]). If all states still hold where that is applied, the same writes meet
+//! the same records, and so have the effects that the transaction has seen.
 //!
-//! **One moment.** The writer goes on meanwhile. A record that is newer than the trial's *horizon*
-//! moves the horizon, if all keys so far are unchanged. Otherwise the trial is [`Outdated`]. The
-//! names of the store (KEYS, DBSIZE) are not watched: any new key would be a conflict.
+//! **Isolation.** The writer goes on meanwhile. A record that is newer than the transaction's
+//! *horizon* moves the horizon, if all keys so far are unchanged. Otherwise the transaction has a
+//! conflict. The names of the store (KEYS, DBSIZE) are not watched: any new key would be a
+//! conflict.
 //!
 //! **Libraries** of functions count as one more key, whose state is their digest.
 //!
-//! **Time.** The trial has the node's clock, its entry will have the leader's. No decision may
-//! depend on the difference:
+//! **Time.** The transaction has the node's clock, its entry will have the leader's. No decision
+//! may depend on the difference:
 //!
 //! - Whether a key has expired is decided by the log's time, as for every strong read.
-//! - A deadline that has passed in the trial is logged as 0, which has passed everywhere. Another
-//!   one stays ahead while its entry is applied (`apply::keep_ahead`).
+//! - A deadline that has passed in the transaction is logged as 0, which has passed everywhere.
+//!   Another one stays ahead while its entry is applied (`apply::keep_ahead`).
 //! - A condition on deadlines (`EXPIRE … GT`) is logged as its result.
-//! - A change of a stream is logged with the trial's time, so that it makes the same ids.
-//! - The entry holds only as long as the fields that the trial has seen (`trial_fields.rs`).
+//! - A change of a stream is logged with the transaction's time, so that it makes the same ids.
+//! - The entry holds only as long as the fields that the transaction has seen
+//!   (`optimistic_fields.rs`).
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::Store;
 use super::apply::Batch;
-use super::changes::Changes;
 use super::groups::{Verdict, verdict_on_whole};
 use super::ledger::Ledger;
+use super::optimistic_fields::TimedHashes;
 use super::slot::slot_of;
 use super::stage::Stage;
-use super::trial_fields::TimedHashes;
-use crate::commands::{Command, DbSize, Merge, Restore, Scripted, Sort, unless_expired};
+use crate::commands::{Command, DbSize, Merge, Restore, Scripted, Sort, Sorted, unless_expired};
 use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
 use crate::types::{
     Database, Expiry, Failure, Key, KeyState, Outcome, Record, UnixTime, Value, Version,
@@ -42,34 +43,38 @@ use crate::types::{
 /// About the memory of a touched key beside its name: its state and its place in the stage.
 const KEY_BYTES: usize = 200;
 
-/// The store has changed a key of the trial, or is changing it.
+/// Why a command of an [`OptimisticTransaction`] is not done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outdated;
+pub enum Abort {
+    /// The log has changed a key of the read set, or is changing it.
+    Conflict,
+    /// The command needs all keys, and this group has no slot or a frozen one.
+    Elsewhere,
+}
 
 /// Commands on a stage of their own, and what the log needs to repeat them.
-pub struct Trial {
+pub struct OptimisticTransaction {
     store: Arc<Store>,
     /// True if it sees this node's eventual writes that the log has not applied.
     is_newest: bool,
     stage: Option<Stage>,
     /// The account of the stage alone.
     ledger: Ledger,
-    changes: Changes,
     /// The bytes of the records that came from the store, …
     copied_bytes: u64,
     /// … and their number in each database.
     copied: Vec<u64>,
     /// All states have held when the log had reached this version.
     horizon: Version,
-    watched: Vec<(Key, KeyState)>,
-    watched_bytes: usize,
+    read_set: Vec<(Key, KeyState)>,
+    read_set_bytes: usize,
     timed: TimedHashes,
     /// The eventual writes that it has seen.
     merged: Vec<Record>,
     /// The encoded writes.
     commands: Vec<u8>,
     /// The keys of these writes.
-    written: Vec<Key>,
+    write_set: Vec<Key>,
     /// The scripts that it has loaded, by SHA-1.
     loaded: Vec<(Key, Value)>,
     /// True if it has forgotten the scripts of the store.
@@ -78,23 +83,23 @@ pub struct Trial {
     libraries: Option<(Arc<Libraries>, LibraryEffects)>,
 }
 
-/// A moment of a trial, see [`Trial::cut`].
+/// A moment of a transaction, at which [`OptimisticTransaction::finish_at`] can end it.
 #[derive(Clone, Copy, Debug)]
-pub struct Mark {
-    watched: usize,
+pub struct Savepoint {
+    read_set: usize,
     merged: usize,
     commands: usize,
-    written: usize,
+    write_set: usize,
     library_changes: usize,
 }
 
-/// What a trial has found and done.
+/// The result of an [`OptimisticTransaction`].
 #[derive(Debug)]
-pub struct Tried {
+pub struct ReadWriteSet {
     /// The keys that it has touched, with their states.
-    pub watched: Vec<(Key, KeyState)>,
+    pub read_set: Vec<(Key, KeyState)>,
     /// The keys that it has written.
-    pub written: Vec<Key>,
+    pub write_set: Vec<Key>,
     /// The encoded commands that do its writes in the log. Empty if it has none.
     pub effects: Vec<u8>,
     /// The highest version of the eventual writes among them.
@@ -103,61 +108,53 @@ pub struct Tried {
     pub libraries: Option<u64>,
 }
 
-impl Trial {
-    /// The most memory that a trial may take. Its caller checks that between commands, and a SORT
-    /// while it touches keys.
+impl OptimisticTransaction {
+    /// The most memory that a transaction may take. Its caller checks that between commands, and a
+    /// SORT while it touches keys.
     pub const BYTES_MAX: usize = 128 << 20;
 
-    /// Begins a trial at a node whose clock shows `clock`. With `is_newest` it sees what an
+    /// Begins a transaction at a node whose clock shows `clock`. With `is_newest` it sees what an
     /// eventual session sees.
-    pub fn new(store: Arc<Store>, clock: UnixTime, is_newest: bool) -> Trial {
+    pub fn new(store: Arc<Store>, clock: UnixTime, is_newest: bool) -> OptimisticTransaction {
         let mut ledger = Ledger::default();
         let time = store.time();
-        (ledger.totals.time, ledger.trial_time) = (clock.max(time), Some(time));
+        (ledger.totals.time, ledger.log_time) = (clock.max(time), Some(time));
         let horizon = store.latest();
         // For OBJECT IDLETIME of its own writes.
         ledger.version = Version::at(ledger.time());
-        Trial {
+        OptimisticTransaction {
             store,
             is_newest,
             stage: Some(Stage::default()),
             ledger,
-            changes: Changes::default(),
             copied_bytes: 0,
             copied: Vec::new(),
             horizon,
-            watched: Vec::new(),
-            watched_bytes: 0,
+            read_set: Vec::new(),
+            read_set_bytes: 0,
             timed: TimedHashes::default(),
             merged: Vec::new(),
             commands: Vec::new(),
-            written: Vec::new(),
+            write_set: Vec::new(),
             loaded: Vec::new(),
             has_flushed: false,
             libraries: None,
         }
     }
 
-    /// What this group does with a command. As in a transaction, groups cannot share its work.
-    pub fn verdict(&self, command: &Command<'_>) -> Verdict {
-        self.store.hold_layout().map_or(Verdict::Here, |layout| verdict_on_whole(&layout, command))
-    }
-
-    /// Performs a command of a session. It must be one that a transaction may hold.
+    /// Performs a command of a session. It must be one that MULTI may hold.
     ///
     /// # Errors
-    /// The command is not done, and the trial is of no further use.
-    pub fn run(&mut self, mut command: Command<'_>) -> Result<Outcome, Outdated> {
-        if matches!(command, Command::SwapDb(_)) {
-            return Ok(Outcome::Failed(Failure::SwapInTrial));
-        }
-        if command.concerns_all_keys() {
-            match self.verdict(&command) {
-                Verdict::Here => {}
-                Verdict::Refused(failure) => return Ok(Outcome::Failed(failure)),
-                // The slots have left since the caller has asked.
-                Verdict::Elsewhere => return Err(Outdated),
+    /// The command is not done. After a conflict the transaction is of no further use.
+    pub fn run(&mut self, mut command: Command<'_>) -> Result<Outcome, Abort> {
+        let layout = command.concerns_all_keys().then(|| self.store.layout()).flatten();
+        match layout.map_or(Verdict::Here, |layout| verdict_on_whole(&layout, &command)) {
+            Verdict::Elsewhere => return Err(Abort::Elsewhere),
+            _ if matches!(command, Command::SwapDb(_)) => {
+                return Ok(Outcome::Failed(Failure::SwapInScript));
             }
+            Verdict::Refused(failure) => return Ok(Outcome::Failed(failure)),
+            Verdict::Here => {}
         }
         let (mut touched, mut names_keys) = (Ok(()), false);
         command.for_each_key(&mut |key| {
@@ -171,30 +168,29 @@ impl Trial {
             let fields = command.fields();
             command.for_each_key(&mut |key| self.meet_fields(key, fields.as_deref()));
         }
-        if let Command::Sort(sort) = &command
-            && sort.has_patterns()
-        {
-            // Only sorting finds the keys that the patterns name. A STORE sorts them again, on the
-            // stage and by the writer's code.
-            let sorted = self.sort(sort)?;
-            if !command.is_write() || matches!(sorted, Outcome::Failed(_)) {
-                return Ok(sorted);
-            }
-        }
+        // Only sorting finds the keys that the patterns name.
+        let sorted = match &command {
+            Command::Sort(sort) if sort.has_patterns() => Some(self.sort(sort)?),
+            _ => None,
+        };
         if let Some(Expiry::At(deadline)) = command.expiry_mut()
             && *deadline <= self.ledger.time()
         {
             *deadline = UnixTime(0);
         }
         command.fix_time(self.ledger.time());
-        let mut batch = Batch::new(&self.store, &mut self.ledger, &mut self.changes, true);
-        (batch.stage, batch.trial_writes, batch.layout) = (self.stage.take(), Some(0), None);
+        let mut batch = Batch::new(&self.store, &mut self.ledger, None, true);
+        (batch.stage, batch.layout) = (self.stage.take(), None);
         batch.headroom = self.store.headroom();
-        let outcome = batch.run(&command);
+        let outcome = match (&command, sorted) {
+            (_, Some(Err(failure))) => Some(Outcome::Failed(failure)),
+            (Command::Sort(sort), Some(Ok(sorted))) => Some(sort.finish(sorted, &mut batch)),
+            _ => batch.run(&command).ok().flatten(),
+        };
         // A write that has left its keys alone needs no entry: scripts often look for work in vain.
-        let has_effect = batch.trial_writes > Some(0) || command.is_write() && !names_keys;
+        let has_effect = batch.writes > 0 || command.is_write() && !names_keys;
         self.stage = batch.stage.take();
-        let outcome = outcome.ok().flatten().expect("only the log has commands without outcomes");
+        let outcome = outcome.expect("only the log has commands without outcomes");
         if let ((database, Command::DbSize(DbSize)), Outcome::Integer(staged)) =
             (command.without_database(), &outcome)
         {
@@ -228,12 +224,12 @@ impl Trial {
         }
     }
 
-    /// The outcome of a SORT without its STORE. It touches the keys that the patterns name.
-    fn sort(&mut self, sort: &Sort<'_>) -> Result<Outcome, Outdated> {
+    /// Sorts, and touches the keys that the patterns name.
+    fn sort(&mut self, sort: &Sort<'_>) -> Result<Result<Sorted, Failure>, Abort> {
         let mut touched = Ok(());
         let sorted = sort.sorted(self.store.headroom(), &mut |name, field| {
             touched = self.touch(name);
-            if touched.is_err() || self.watched_bytes > Trial::BYTES_MAX {
+            if touched.is_err() || self.read_set_bytes > OptimisticTransaction::BYTES_MAX {
                 return Err(Failure::TooMuchToSort);
             }
             if let Some(field) = field.filter(|_| !self.timed.is_empty()) {
@@ -243,7 +239,7 @@ impl Trial {
             let staged = self.stage.as_ref().and_then(|stage| stage.get(name));
             Ok(unless_expired(staged.filter(|it| it.is_live_at(now, of_fields)), field, of_fields))
         });
-        touched.map(|()| sorted.unwrap_or_else(Outcome::Failed))
+        touched.map(|()| sorted)
     }
 
     /// The number of a database's keys that are not in the stage.
@@ -259,7 +255,7 @@ impl Trial {
 
     fn note_write(&mut self, command: Command<'_>) {
         command.encode(&mut self.commands);
-        command.for_each_key(&mut |key| self.written.push(key.into()));
+        command.for_each_key(&mut |key| self.write_set.push(key.into()));
     }
 
     /// Logs a command that concerns no key.
@@ -272,7 +268,7 @@ impl Trial {
         Command::Scripted(scripted).encode(&mut self.commands);
     }
 
-    /// See [`Store::serves_key`].
+    /// True if this group serves a key.
     pub fn serves(&self, key: &[u8]) -> bool {
         self.store.serves_key(key)
     }
@@ -286,7 +282,7 @@ impl Trial {
         }
     }
 
-    /// The libraries of functions. From now on the trial depends on them.
+    /// The libraries of functions. From now on the transaction depends on them.
     pub fn libraries(&mut self) -> Arc<Libraries> {
         Arc::clone(&self.use_libraries().0)
     }
@@ -318,9 +314,9 @@ impl Trial {
         self.libraries.as_ref().map_or(&[], |(_, effects)| &effects.changes)
     }
 
-    /// True if a key is as WATCH has found it. Then the trial depends on that.
+    /// True if a key is as WATCH has found it. Then the transaction depends on that.
     pub fn watch(&mut self, key: &Key, state: KeyState) -> bool {
-        let is_written = self.has_cleared(Database::of(key)) || self.written.contains(key);
+        let is_written = self.has_cleared(Database::of(key)) || self.write_set.contains(key);
         let holds =
             !is_written && self.store.is_unchanged(key, state) && !self.store.has_moved(key, state);
         if holds {
@@ -330,7 +326,7 @@ impl Trial {
     }
 
     /// Brings a key into the stage, unless it is there.
-    fn touch(&mut self, key: &[u8]) -> Result<(), Outdated> {
+    fn touch(&mut self, key: &[u8]) -> Result<(), Abort> {
         let database = Database::of(key);
         if self.has_cleared(database) || self.stage.iter().any(|stage| stage.get(key).is_some()) {
             return Ok(());
@@ -345,7 +341,7 @@ impl Trial {
             // Fields go by the log's latest time, unless a field that was seen would vanish.
             let time = self.store.time().min(now);
             if self.timed.end.is_none_or(|end| time <= end) {
-                self.ledger.trial_time = Some(time);
+                self.ledger.log_time = Some(time);
             }
         }
         let staged = match record {
@@ -372,19 +368,19 @@ impl Trial {
     }
 
     fn note_state(&mut self, key: &[u8], state: KeyState) {
-        self.watched_bytes += key.len() + KEY_BYTES;
+        self.read_set_bytes += key.len() + KEY_BYTES;
         // A share of the record's key would keep its value, and the writer would have to copy it.
-        self.watched.push((key.into(), state));
+        self.read_set.push((key.into(), state));
     }
 
     /// The store's record of a key, of the same moment as all earlier ones.
-    fn copy(&mut self, key: &[u8]) -> Result<Option<Record>, Outdated> {
+    fn copy(&mut self, key: &[u8]) -> Result<Option<Record>, Abort> {
         let slot = &self.store.slots[slot_of(key)];
         let floor = || self.store.floor_of(Database::of(key));
         if self.is_newest
             && let Some(write) = slot.read().undrained(key, floor())
         {
-            self.watched_bytes += write.encoded_len();
+            self.read_set_bytes += write.encoded_len();
             self.merged.push(write.clone());
             return Ok(Some(write.clone()));
         }
@@ -392,7 +388,7 @@ impl Trial {
             let slot = slot.read();
             let record = slot.base.get(key);
             let version = record.map_or_else(floor, Record::version);
-            (version <= horizon).then(|| record.cloned()).ok_or(Outdated)
+            (version <= horizon).then(|| record.cloned()).ok_or(Abort::Conflict)
         };
         if let Ok(record) = look(self.horizon) {
             return Ok(record);
@@ -401,21 +397,21 @@ impl Trial {
         // and that version lies beyond it.
         let horizon = self.store.latest();
         if !self.is_current() {
-            return Err(Outdated);
+            return Err(Abort::Conflict);
         }
         self.horizon = horizon;
         look(horizon)
     }
 
-    /// True if the log has left all keys as the trial has found them. Eventual writes are not in
-    /// the log yet, and belong to no moment.
+    /// True if the log has left all keys as the transaction has found them. Eventual writes are not
+    /// in the log yet, and belong to no moment.
     pub fn is_current(&self) -> bool {
         let merged: HashSet<&[u8]> = self.merged.iter().map(Record::key).collect();
-        let mut logged = self.watched.iter().filter(|(key, _)| !merged.contains(&key[..]));
+        let mut logged = self.read_set.iter().filter(|(key, _)| !merged.contains(&key[..]));
         logged.all(|(key, state)| self.store.is_unchanged(key, *state))
     }
 
-    /// About the memory that the trial has taken.
+    /// About the memory that the transaction has taken.
     pub fn bytes(&self) -> usize {
         let made = self.ledger.totals.stats.bytes.saturating_sub(self.copied_bytes);
         let loaded = self.library_changes().iter().map(|change| match change {
@@ -423,46 +419,61 @@ impl Trial {
             LibraryChange::Delete(_) | LibraryChange::Flush => 0,
         });
         let logged = self.commands.len() + loaded.sum::<usize>();
-        made as usize + logged + self.watched_bytes + self.written.len() * KEY_BYTES
+        made as usize + logged + self.read_set_bytes + self.write_set.len() * KEY_BYTES
     }
 
     /// The keys that it has touched, with their states.
-    pub fn watched(&self) -> &[(Key, KeyState)] {
-        &self.watched
+    pub fn read_set(&self) -> &[(Key, KeyState)] {
+        &self.read_set
     }
 
     /// The present moment.
-    pub fn mark(&self) -> Mark {
-        let (watched, merged) = (self.watched.len(), self.merged.len());
-        let (commands, written) = (self.commands.len(), self.written.len());
-        Mark { watched, merged, commands, written, library_changes: self.library_changes().len() }
+    pub fn savepoint(&self) -> Savepoint {
+        let (read_set, merged) = (self.read_set.len(), self.merged.len());
+        let (commands, write_set) = (self.commands.len(), self.write_set.len());
+        Savepoint {
+            read_set,
+            merged,
+            commands,
+            write_set,
+            library_changes: self.library_changes().len(),
+        }
     }
 
-    /// True if it has written anything since `mark`.
-    pub fn has_written_since(&self, mark: Mark) -> bool {
-        self.commands.len() > mark.commands || self.library_changes().len() > mark.library_changes
+    /// True if it has written anything since `savepoint`.
+    pub fn has_written_since(&self, savepoint: Savepoint) -> bool {
+        self.commands.len() > savepoint.commands
+            || self.library_changes().len() > savepoint.library_changes
     }
 
-    /// Ends the trial as if it had ended at `mark`.
-    pub fn cut(mut self, mark: Mark) -> Tried {
-        self.watched.truncate(mark.watched);
-        self.merged.truncate(mark.merged);
-        self.written.truncate(mark.written);
-        let (commands, mut effects) = (&self.commands[..mark.commands], Vec::new());
+    /// Ends the transaction as if it had ended at `savepoint`.
+    pub fn finish_at(mut self, savepoint: Savepoint) -> ReadWriteSet {
+        self.read_set.truncate(savepoint.read_set);
+        self.merged.truncate(savepoint.merged);
+        self.write_set.truncate(savepoint.write_set);
+        let (commands, mut effects) = (&self.commands[..savepoint.commands], Vec::new());
         let newest = self.merged.iter().map(Record::version).max();
         let mut libraries = self.libraries.map(|(_, effects)| Box::new(effects));
-        libraries.iter_mut().for_each(|effects| effects.changes.truncate(mark.library_changes));
+        libraries
+            .iter_mut()
+            .for_each(|effects| effects.changes.truncate(savepoint.library_changes));
         let found = libraries.as_ref().map(|effects| effects.found);
         // What a script has seen of eventual writes must come true, also if it has not written.
-        if !commands.is_empty() || mark.library_changes > 0 || newest.is_some() {
+        if !commands.is_empty() || savepoint.library_changes > 0 || newest.is_some() {
             self.merged
                 .into_iter()
                 .for_each(|write| Command::Merge(Merge { write }).encode(&mut effects));
-            let watched = self.watched.iter().map(|(key, state)| (&key[..], *state)).collect();
-            Command::Scripted(Scripted::Effects { watched, commands, libraries })
+            let read_set = self.read_set.iter().map(|(key, state)| (&key[..], *state)).collect();
+            Command::Scripted(Scripted::Effects { watched: read_set, commands, libraries })
                 .encode(&mut effects);
         }
-        Tried { watched: self.watched, written: self.written, effects, newest, libraries: found }
+        ReadWriteSet {
+            read_set: self.read_set,
+            write_set: self.write_set,
+            effects,
+            newest,
+            libraries: found,
+        }
     }
 }
 
@@ -471,7 +482,7 @@ impl Store {
     /// several keys, one after the other, there was a moment at which all had their states.
     pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
         let holds = state.holds(self.slots[slot_of(key)].read().base.get(key), self.time());
-        // Behind the look: a key that has gone with its slot looks absent.
+        // Check ownership after the read: a key whose slot has moved away looks absent.
         holds && self.serves_key(key)
     }
 }

@@ -1,26 +1,26 @@
-//! The fields with deadlines on which a trial relies.
+//! The fields with deadlines on which a transaction relies.
 //!
 //! A field expires without a new version of its key, so the state of the key does not say whether
-//! the log will still have the field that a script has seen. The trial therefore finds the earliest
-//! deadline among the fields that its commands have concerned, and its entry holds only up to that
-//! time ([`KeyState::Until`](crate::types::KeyState::Until)). Other fields may expire meanwhile: in
-//! a large hash some field always does.
+//! the log will still have the field that a script has seen. The transaction therefore finds the
+//! earliest deadline among the fields that its commands have concerned, and its entry holds only up
+//! to that time ([`KeyState::Until`](crate::types::KeyState::Until)). Other fields may expire
+//! meanwhile: in a large hash some field always does.
 
 use std::collections::HashMap;
 
 use crate::types::{Key, Record, UnixTime};
 
-/// The hashes with deadlines that a trial has taken from the store.
+/// The hashes with deadlines that a transaction has taken from the store.
 #[derive(Debug, Default)]
 pub(super) struct TimedHashes {
     /// As the store had them. The deadlines that a script sets stay ahead by themselves.
     found: HashMap<Key, Record>,
-    /// The earliest deadline on which the trial relies.
+    /// The earliest deadline on which the transaction relies.
     pub end: Option<UnixTime>,
 }
 
 impl TimedHashes {
-    /// True if the trial has no such hash.
+    /// True if the transaction has no such hash.
     pub fn is_empty(&self) -> bool {
         self.found.is_empty()
     }
@@ -31,7 +31,7 @@ impl TimedHashes {
     }
 
     /// Notes that a command concerns these fields of the `staged` record, or all. Returns the
-    /// trial's end if that is earlier now. Fields that expire before `time` are gone.
+    /// transaction's end if that is earlier now. Fields that expire before `time` are gone.
     pub fn meet(
         &mut self,
         fields: Option<&[&[u8]]>,
@@ -47,7 +47,8 @@ impl TimedHashes {
         self.rely_on(deadlines.filter(|deadline| *deadline >= time.0).chain(of_any).min()?)
     }
 
-    /// Notes a deadline on which the trial relies. Returns the trial's end if that is earlier now.
+    /// Notes a deadline on which the transaction relies. Returns the transaction's end if that is
+    /// earlier now.
     pub fn rely_on(&mut self, deadline: u64) -> Option<UnixTime> {
         let end = UnixTime(deadline);
         self.end.is_none_or(|known| end < known).then(|| *self.end.insert(end))

@@ -2,11 +2,11 @@
 
 use super::{apply, entry, set, snapshot_bytes, value, write};
 use crate::commands::*;
-use crate::store::{Applied, Outdated, Snapshot, Trial, Writer};
+use crate::store::{Abort, Applied, OptimisticTransaction, Snapshot, Writer};
 use crate::types::{ExpireWhen, Expiry, Outcome, Payload, UnixTime};
 
-fn trial(writer: &Writer, clock: u64) -> Trial {
-    Trial::new(writer.store(), UnixTime(clock), false)
+fn transaction(writer: &Writer, clock: u64) -> OptimisticTransaction {
+    OptimisticTransaction::new(writer.store(), UnixTime(clock), false)
 }
 
 /// Applies commands at this time of the log. Returns the last outcome.
@@ -19,10 +19,10 @@ fn apply_at(writer: &mut Writer, time: u64, commands: &[Command<'_>]) -> Option<
     outcomes.pop()
 }
 
-/// Applies the effects of a trial. True if they are done.
-fn commit(writer: &mut Writer, time: u64, trial: Trial) -> bool {
-    let mark = trial.mark();
-    let effects = trial.cut(mark).effects;
+/// Applies the effects of a transaction. True if they are done.
+fn commit(writer: &mut Writer, time: u64, transaction: OptimisticTransaction) -> bool {
+    let savepoint = transaction.savepoint();
+    let effects = transaction.finish_at(savepoint).effects;
     let commands: Vec<_> = Command::decode_all(&effects).map(Result::unwrap).collect();
     apply_at(writer, time, &commands) == Some(Outcome::Done)
 }
@@ -40,17 +40,17 @@ fn expiring(key: &[u8], expiry: Expiry) -> Command<'_> {
 }
 
 #[test]
-fn a_trial_changes_nothing_until_its_entry_is_applied() {
+fn a_transaction_changes_nothing_until_its_entry_is_applied() {
     let mut writer = Writer::new();
     apply(&mut writer, set(b"a", b"1"));
     apply(&mut writer, set(b"b", b"1"));
     let (store, before) = (writer.store(), snapshot_bytes(&writer));
-    let mut trial = trial(&writer, 0);
-    assert_eq!(trial.run(increment(b"a")), Ok(Outcome::Integer(2)));
-    assert_eq!(trial.run(increment(b"new")), Ok(Outcome::Integer(1)));
-    assert_eq!(trial.run(Command::DbSize(DbSize)), Ok(Outcome::Integer(3)));
+    let mut transaction = transaction(&writer, 0);
+    assert_eq!(transaction.run(increment(b"a")), Ok(Outcome::Integer(2)));
+    assert_eq!(transaction.run(increment(b"new")), Ok(Outcome::Integer(1)));
+    assert_eq!(transaction.run(Command::DbSize(DbSize)), Ok(Outcome::Integer(3)));
     assert_eq!((snapshot_bytes(&writer), store.changes()), (before, 2));
-    assert!(commit(&mut writer, 0, trial));
+    assert!(commit(&mut writer, 0, transaction));
     assert_eq!([get(b"a"), get(b"new")].map(|it| store.read(&it)), [value(b"2"), value(b"1")]);
 }
 
@@ -59,40 +59,45 @@ fn the_entry_does_nothing_after_a_change_of_a_key_that_was_only_read() {
     for (change, is_done) in [(b"read", false), (b"none", false), (b"else", true)] {
         let mut writer = Writer::new();
         apply(&mut writer, set(b"read", b"1"));
-        let mut trial = trial(&writer, 0);
-        [get(b"read"), get(b"none"), set(b"k", b"v")].into_iter().for_each(|it| _ = trial.run(it));
+        let mut transaction = transaction(&writer, 0);
+        [get(b"read"), get(b"none"), set(b"k", b"v")]
+            .into_iter()
+            .for_each(|it| _ = transaction.run(it));
         apply(&mut writer, set(change, b"2"));
-        assert_eq!((trial.is_current(), commit(&mut writer, 0, trial)), (is_done, is_done));
+        assert_eq!(
+            (transaction.is_current(), commit(&mut writer, 0, transaction)),
+            (is_done, is_done)
+        );
         assert_eq!(writer.store().read(&get(b"k")) != Outcome::Nil, is_done);
     }
 }
 
 #[test]
-fn a_trial_sees_one_moment_or_is_outdated() {
+fn a_transaction_sees_one_moment_or_is_outdated() {
     let mut writer = Writer::new();
-    let mut trial = trial(&writer, 0);
-    assert_eq!(trial.run(get(b"a")), Ok(Outcome::Nil));
+    let mut transaction = transaction(&writer, 0);
+    assert_eq!(transaction.run(get(b"a")), Ok(Outcome::Nil));
     apply(&mut writer, set(b"b", b"1"));
-    assert_eq!(trial.run(get(b"b")), Ok(value(b"1")), "the first key is as it was");
+    assert_eq!(transaction.run(get(b"b")), Ok(value(b"1")), "the first key is as it was");
     apply_at(&mut writer, 0, &[set(b"a", b"2"), set(b"c", b"2")]);
-    assert_eq!(trial.run(get(b"a")), Ok(Outcome::Nil));
-    assert_eq!(trial.run(get(b"c")), Err(Outdated));
+    assert_eq!(transaction.run(get(b"a")), Ok(Outcome::Nil));
+    assert_eq!(transaction.run(get(b"c")), Err(Abort::Conflict));
 }
 
 #[test]
-fn the_clock_of_the_trial_decides_nothing() {
-    // The trial's clock is behind the entry's time, then ahead of it.
+fn the_clock_of_the_transaction_decides_nothing() {
+    // The transaction's clock is behind the entry's time, then ahead of it.
     for (clock, time) in [(1_000, 1_400), (1_400, 1_000)] {
         let mut writer = Writer::new();
         apply_at(&mut writer, 900, &[expiring(b"long", Expiry::At(UnixTime(2_200)))]);
-        let mut trial = trial(&writer, clock);
-        trial.run(expiring(b"k", Expiry::At(UnixTime(1_200)))).unwrap();
-        let Ok(Outcome::Integer(sum)) = trial.run(increment(b"k")) else { panic!() };
+        let mut transaction = transaction(&writer, clock);
+        transaction.run(expiring(b"k", Expiry::At(UnixTime(1_200)))).unwrap();
+        let Ok(Outcome::Integer(sum)) = transaction.run(increment(b"k")) else { panic!() };
         assert_eq!(sum, if clock < 1_200 { 6 } else { 1 });
         let (expiry, when) = (Expiry::After(1_000), ExpireWhen::Later);
         let prolonged =
-            trial.run(Command::Expire(Expire { key: b"long", expiry, when, get: false }));
-        assert!(commit(&mut writer, time, trial));
+            transaction.run(Command::Expire(Expire { key: b"long", expiry, when, get: false }));
+        assert!(commit(&mut writer, time, transaction));
         let store = writer.store();
         assert_eq!(store.read(&get(b"k")), value(sum.to_string().as_bytes()));
         let Outcome::Lifetime(long) = store.read(&Command::Ttl(Ttl { key: b"long" })) else {
@@ -108,22 +113,22 @@ fn only_the_time_of_the_log_ends_a_key() {
     for (time, is_done) in [(1_000, true), (1_001, false)] {
         let mut writer = Writer::new();
         apply_at(&mut writer, 900, &[expiring(b"lock", Expiry::After(100))]);
-        let mut trial = trial(&writer, 5_000);
-        assert_eq!(trial.run(increment(b"lock")), Ok(Outcome::Integer(6)));
-        assert_eq!(commit(&mut writer, time, trial), is_done);
+        let mut transaction = transaction(&writer, 5_000);
+        assert_eq!(transaction.run(increment(b"lock")), Ok(Outcome::Integer(6)));
+        assert_eq!(commit(&mut writer, time, transaction), is_done);
     }
 }
 
 #[test]
-fn a_trial_of_an_eventual_session_takes_the_writes_that_it_sees_into_the_log() {
+fn a_transaction_of_an_eventual_session_takes_the_writes_that_it_sees_into_the_log() {
     let mut writer = Writer::new();
     apply(&mut writer, set(b"gone", b"1"));
     let store = writer.store();
     store.put_overlay(&[write(b"n", Some(b"7"), 1 << 20), write(b"gone", None, 1 << 20)]);
-    let mut trial = Trial::new(writer.store(), UnixTime(0), true);
-    assert_eq!(trial.run(increment(b"n")), Ok(Outcome::Integer(8)));
-    assert_eq!(trial.run(increment(b"gone")), Ok(Outcome::Integer(1)));
-    assert!(commit(&mut writer, 0, trial));
+    let mut transaction = OptimisticTransaction::new(writer.store(), UnixTime(0), true);
+    assert_eq!(transaction.run(increment(b"n")), Ok(Outcome::Integer(8)));
+    assert_eq!(transaction.run(increment(b"gone")), Ok(Outcome::Integer(1)));
+    assert!(commit(&mut writer, 0, transaction));
     assert_eq!([get(b"n"), get(b"gone")].map(|it| store.read(&it)), [value(b"8"), value(b"1")]);
     assert_eq!(store.overlaid(), 0);
 }
@@ -137,5 +142,5 @@ fn the_texts_of_scripts_are_a_part_of_the_state() {
     assert_ne!(writer.digest(), other.digest());
     let _ = other.restore(Snapshot::read(&mut &snapshot_bytes(&writer)[..]).unwrap());
     assert_eq!(writer.digest(), other.digest());
-    assert_eq!(trial(&other, 0).script(b"name").as_deref(), Some(&b"return 1"[..]));
+    assert_eq!(transaction(&other, 0).script(b"name").as_deref(), Some(&b"return 1"[..]));
 }
