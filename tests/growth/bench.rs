@@ -85,7 +85,7 @@ impl Bench {
         Ok(Measured {
             counts: Counts { steps, allocated: memory.bytes_total, held: memory.bytes_max },
             stated,
-            work: store.take_work(),
+            effort: store.take_work(),
             growth: store.stats().memory().cast_signed() - size.cast_signed(),
             has_written: store.changes() > changes,
             request_len: bytes.len() as u64,

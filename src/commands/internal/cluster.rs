@@ -142,7 +142,10 @@ encoding!(Group = 50 { step });
 
 impl<'a> Operation<'a> for Group {
     fn properties(&self) -> Properties {
-        let level = if *self.step == GroupStep::Accept { Level::BOUNDS } else { Level::GROUPS };
+        let level = match *self.step {
+            GroupStep::Accept | GroupStep::Report(_) => Level::BOUNDS,
+            _ => Level::GROUPS,
+        };
         let grows = match &*self.step {
             GroupStep::Arrive { .. } => true,
             GroupStep::Scripts { effects, .. } => Command::any_grows(effects),

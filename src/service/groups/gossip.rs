@@ -38,6 +38,8 @@ pub(super) struct Gossip {
     learning: BTreeSet<GroupId>,
     /// The revisions of layout and users that the other groups were told.
     told: (u64, u64),
+    /// The time of the next look for slots to report.
+    report_at: Now,
     entry: Entry,
 }
 
@@ -119,6 +121,10 @@ impl Gossip {
             }
         }
         self.learn(cx, &layout);
+        if self.report_at <= now {
+            self.report_at = now + INTERVAL;
+            report_restored_empty(cx, layout.own);
+        }
     }
 
     /// Proposes the testimonies that would change the layout.
@@ -207,6 +213,21 @@ impl Gossip {
     pub fn next_at(&self) -> Option<Now> {
         let idle = self.partners.values().filter(|partner| !partner.is_asked);
         idle.map(|partner| partner.ask_at).chain(self.entry.call_at).min()
+    }
+}
+
+/// A restored group may learn of its empty slots before it has a feature level. Its leader logs
+/// them once the level allows it, so that all members keep them.
+fn report_restored_empty(cx: &mut Context<'_>, own: GroupId) {
+    let slots = cx.node.store().unsaved_restored_empty();
+    if slots.is_empty() || !cx.node.is_leader() {
+        return;
+    }
+    // A log that is still being applied may hold an operator's acceptance.
+    let facts = cx.node.facts();
+    if facts.level >= Level::BOUNDS && cx.node.store().applied() >= facts.awaited {
+        let step = GroupStep::Report(slots).command();
+        cx.write(own, step, Purpose::Gossip(Talk::Learn(own)), cx.deadline());
     }
 }
 

@@ -54,10 +54,10 @@ struct Books {
     arrivals: SlotMap<Arrival>,
     arrived: Arrived,
     requests: ForeignRequests,
-    /// See [`Store::restored_empty`].
+    /// The replicated part of [`Store::restored_empty`].
     restored_empty: SlotSet,
-    /// Those of them that came below feature level 8, whose snapshots cannot name them. A member
-    /// that has restarted has forgotten them, so no later snapshot names them either.
+    /// The other part, which came below feature level 8. No snapshot of such a level can name these
+    /// slots, so a member that has restarted may have forgotten them.
     unsaved: SlotSet,
     /// Not replicated.
     outcomes: KeptOutcomes,
@@ -142,7 +142,7 @@ impl Groups {
             arrivals: books.arrivals.clone(),
             requests: books.requests.clone(),
             arrived: books.arrived.clone(),
-            restored_empty: books.restored_empty.without(&books.unsaved),
+            restored_empty: books.restored_empty.clone(),
         })
     }
 
@@ -207,7 +207,14 @@ impl Store {
     /// The slots that this group has got without their keys, because it was restored from a backup
     /// that is older than their move. They count until they leave, or an operator accepts the loss.
     pub fn restored_empty(&self) -> SlotSet {
-        self.groups.books.lock().restored_empty.clone()
+        let books = self.groups.books.lock();
+        books.restored_empty.or(&books.unsaved)
+    }
+
+    /// Those of them that only [`GroupStep::Report`](crate::types::groups::GroupStep::Report)
+    /// brings into snapshots.
+    pub fn unsaved_restored_empty(&self) -> SlotSet {
+        self.groups.books.lock().unsaved.clone()
     }
 
     /// True if this group serves a key.

@@ -109,8 +109,15 @@ impl Batch<'_> {
             GroupStep::Order(order) => Some(take_order(&mut layout, *order)),
             GroupStep::Cancel(reason) => Some(cancel(&mut layout, reason)),
             GroupStep::Accept => {
-                self.store.groups.books.lock().restored_empty = SlotSet::default();
+                let mut books = self.store.groups.books.lock();
+                (books.restored_empty, books.unsaved) = Default::default();
                 Some(covered(&layout.held()))
+            }
+            GroupStep::Report(slots) => {
+                let mut books = self.store.groups.books.lock();
+                books.restored_empty = books.restored_empty.or(&slots.and(&layout.held()));
+                books.unsaved = books.unsaved.without(slots);
+                Some(Outcome::Done)
             }
             GroupStep::Begin(_)
             | GroupStep::Freeze(_)
@@ -262,12 +269,11 @@ impl Batch<'_> {
         }
         // A move brings a copy. Only a restored group learns that it owns slots without one.
         let copied = given.map(|(arriving, _)| SlotSet::of(arriving.slots)).unwrap_or_default();
-        let empty = gained.without(&copied);
-        books.restored_empty = books.restored_empty.without(&lost).or(&empty);
+        books.restored_empty = books.restored_empty.without(&lost);
         books.unsaved = books.unsaved.without(&lost);
-        if self.level < Level::BOUNDS {
-            books.unsaved = books.unsaved.or(&empty);
-        }
+        let is_saved = self.level >= Level::BOUNDS;
+        let empty = if is_saved { &mut books.restored_empty } else { &mut books.unsaved };
+        *empty = empty.or(&gained.without(&copied));
         drop(books);
         store.groups.publish(Arc::clone(&next), || {
             lost.ranges().for_each(|slots| self.drop_slots(slots));

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Group, Order, SlotRange, Testimony};
+use super::{Group, Order, SlotRange, SlotSet, Testimony};
 use crate::codec::byte_form;
 use crate::types::{GroupId, Index, RequestId, UnixTime, Version};
 
@@ -67,6 +67,8 @@ pub enum GroupStep {
     /// → `Value`, the encoded set of this group's slots. An operator accepts the loss of the keys
     /// in slots that a restore has left empty
     Accept,
+    /// These slots came back empty below feature level 8. From now on snapshots name them
+    Report(SlotSet),
 }
 
 byte_form!(struct ForeignId { group, request, floor });
@@ -87,4 +89,5 @@ byte_form!(enum GroupStep {
     12 Clear(command),
     13 Scripts { receipts, effects },
     14 Accept,
+    15 Report(slots),
 });

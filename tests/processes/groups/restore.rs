@@ -123,9 +123,11 @@ fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() 
     expect(&mut groups.node(1).resp(), &format!("EXISTS {lost} {kept}"), ":1");
 
     // A backup makes a snapshot, so the restart does not apply the entries again.
-    let said = back_up(&groups, 2);
     let loss = "Slots 8000-8191 came back empty in an earlier restore.";
-    assert!(said.contains(loss) && said.contains("lost        slots 8000-8191 came"), "{said}");
+    let said = eventually("the group has its level, and has logged the slots", SOON, || {
+        Some(back_up(&groups, 2)).filter(|said| said.contains(loss))
+    });
+    assert!(said.contains("lost        slots 8000-8191 came"), "{said}");
     groups.second.nodes[0].stop();
     groups.start_all();
     groups.wait_until_ready();
