@@ -7,7 +7,9 @@ from dramatiq.results import Results
 from dramatiq.results.backends import RedisBackend
 
 broker = RedisBroker(url=producer.URL)
-broker.add_middleware(Results(backend=RedisBackend(url=producer.URL)))
+# redis-py ends a blocking read after 5 s, and a worker may take longer to start.
+backend = RedisBackend(url=f"{producer.URL}?socket_timeout=60")
+broker.add_middleware(Results(backend=backend))
 dramatiq.set_broker(broker)
 square = dramatiq.actor(producer.square, store_results=True)
 
