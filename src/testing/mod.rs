@@ -13,3 +13,9 @@ pub use memory_disk::MemoryDisk;
 pub fn name_of(value: impl clap::ValueEnum) -> String {
     value.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
+
+/// The rounds of a long unit test: a quarter of them, unless `NODESYNC_LONG=1` asks for all.
+#[cfg(test)]
+pub(crate) fn rounds(all: u64) -> u64 {
+    if std::env::var("NODESYNC_LONG").is_ok_and(|value| value == "1") { all } else { all / 4 }
+}

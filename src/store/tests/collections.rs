@@ -1,7 +1,7 @@
 //! Collections in the store: what one replica changes in place, another one restores from a
 //! snapshot in between, copies for readers and changes in transactions, and both must stay equal.
 
-use super::{Writer, apply, entry};
+use super::{Writer, apply, entry, rounds};
 use crate::commands::*;
 use crate::rng::Rng;
 use crate::store::{Applied, Garbage, Snapshot};
@@ -101,7 +101,7 @@ fn image(writer: &Writer) -> Vec<u8> {
 
 #[test]
 fn replicas_stay_equal_whether_they_change_share_or_restore_collections() {
-    for seed in 0..6 {
+    for seed in 0..rounds(6) {
         let mut rng = Rng::new(seed);
         let (mut one, mut other) = (Writer::new(), Writer::new());
         // Snapshots and replies that hold earlier versions.

@@ -69,31 +69,30 @@ fn check_read(store: &Store, rng: &mut Rng, seen: &mut [(u64, Version)]) {
 
 #[test]
 fn no_reader_of_hundreds_sees_a_torn_write_or_an_older_one_than_before() {
-    const ENTRIES: u64 = 1_000;
     let mut writer = Writer::new();
     let store = writer.store();
     let done = AtomicBool::new(false);
     // Digests by index, as the writer knows them, and snapshots taken on the way.
     let (mut digests, mut snapshots) = (HashMap::new(), Vec::new());
-    let reads: u64 = thread::scope(|scope| {
-        let end = End(&done);
-        let readers: Vec<_> = (0..READERS)
-            .map(|seed| {
-                let (store, done) = (&store, &done);
-                scope.spawn(move || {
-                    let mut rng = Rng::new(seed);
-                    let mut seen = [(0, Version::default()); GROUPS as usize];
-                    let mut reads = 0;
-                    while !done.load(Ordering::Acquire) {
-                        check_read(store, &mut rng, &mut seen);
-                        reads += 1;
-                        rest(&mut rng);
-                    }
-                    reads
-                })
-            })
-            .collect();
-        for at in 1..=ENTRIES {
+    let reads = AtomicU64::new(0);
+    thread::scope(|scope| {
+        let _end = End(&done);
+        for seed in 0..READERS {
+            let (store, done, reads) = (&store, &done, &reads);
+            scope.spawn(move || {
+                let mut rng = Rng::new(seed);
+                let mut seen = [(0, Version::default()); GROUPS as usize];
+                while !done.load(Ordering::Acquire) {
+                    reads.fetch_add(1, Ordering::Relaxed);
+                    check_read(store, &mut rng, &mut seen);
+                    rest(&mut rng);
+                }
+            });
+        }
+        // On a busy machine the readers may be late, so the writer goes on until they have read.
+        let goes_on =
+            |at: &u64| *at <= rounds(1_000) || reads.load(Ordering::Relaxed) < 5 * READERS;
+        for at in (1..).take_while(goes_on) {
             let (keys, text) = (keys_of(at % GROUPS), at.to_string());
             let pairs = keys.iter().map(|key| (key.as_slice(), text.as_bytes())).collect();
             let entry = stamped(
@@ -107,11 +106,7 @@ fn no_reader_of_hundreds_sees_a_torn_write_or_an_older_one_than_before() {
                 snapshots.push(writer.snapshot());
             }
         }
-        drop(end);
-        readers.into_iter().map(|reader| reader.join().unwrap()).sum()
     });
-    println!("{reads} reads");
-    assert!(reads > READERS, "the readers hardly read");
     for snapshot in snapshots {
         check_snapshot(snapshot, &digests);
     }
@@ -227,7 +222,7 @@ fn a_restore_and_each_clear_are_one_moment_to_hundreds_of_readers() {
     let mut other = Writer::new();
     let mut snapshots = Vec::new();
     let keys = keys_of(0);
-    for at in 1..=100_u64 {
+    for at in 1..=rounds(100) {
         let text = at.to_string();
         let pairs = keys.iter().map(|key| (key.as_slice(), text.as_bytes())).collect();
         apply(&mut other, Command::MSet(MSet { pairs, only_new: false }));

@@ -3,10 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use proptest::prelude::*;
-
 use super::fields::{apply_at, ask, change};
-use super::{snapshot_bytes, value};
+use super::{rounds, snapshot_bytes, value};
 use crate::commands::*;
 use crate::rng::Rng;
 use crate::store::{Snapshot, Writer};
@@ -183,15 +181,10 @@ fn run(seed: u64, fields: u64) {
     );
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
-
-    /// The sizes: a flat record, large deadlines beside small entries, and both large.
-    #[test]
-    fn a_hash_with_deadlines_is_a_map_whose_fields_vanish(
-        seed in any::<u64>(),
-        fields in prop::sample::select(vec![2_u64, 2, 6, 6, 6, 20, 250, 800]),
-    ) {
+/// The sizes: a flat record, large deadlines beside small entries, and both large.
+#[test]
+fn a_hash_with_deadlines_is_a_map_whose_fields_vanish() {
+    for (seed, fields) in (0..rounds(32)).zip([2, 2, 6, 6, 6, 20, 250, 800].into_iter().cycle()) {
         run(seed, fields);
     }
 }

@@ -24,14 +24,10 @@ use bytes::Bytes;
 
 use super::{Applied, Writer};
 use crate::commands::Command;
+use crate::testing::rounds;
 use crate::types::{
     Entry, Expiry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, UnixTime, Version, Write,
 };
-
-/// Rounds of a test beside other threads: a quarter, unless `NODESYNC_LONG=1` asks for all.
-fn rounds(all: u64) -> u64 {
-    if std::env::var("NODESYNC_LONG").is_ok_and(|value| value == "1") { all } else { all / 4 }
-}
 
 /// The entry that is next for `writer`, a fresh request with these commands.
 fn entry(writer: &Writer, commands: &[Command<'_>]) -> Entry {

@@ -100,7 +100,7 @@ fn a_node_whose_directory_was_wiped_becomes_a_full_member_again() {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
+#[ignore = "long: .ci/nightly"]
 fn a_large_snapshot_reaches_a_node_that_takes_a_while_to_verify_it() {
     let _shared = shared();
     let mut cluster = Cluster::start(3, &["--snapshot-log", "16mb", "--segment-size", "4mb"]);

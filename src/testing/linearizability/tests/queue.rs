@@ -169,7 +169,9 @@ fn history(seed: u64, kind: QueueKind, mistake: Option<Mistake>, lost: u64) -> V
 #[test]
 fn what_a_sound_queue_shows_is_possible() {
     for kind in [List, Set, SortedSet] {
-        for (seed, lost) in (0..1_500).flat_map(|seed| [(seed, 5), (seed, 50), (seed, 1 << 40)]) {
+        for (seed, lost) in (0..crate::testing::rounds(1_500))
+            .flat_map(|seed| [(seed, 5), (seed, 50), (seed, 1 << 40)])
+        {
             let history = history(seed, kind, None, lost);
             let part = explain(history.clone(), 0);
             let lines: String = part.iter().map(|operation| format!("{operation}\n")).collect();
