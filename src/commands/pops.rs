@@ -118,7 +118,7 @@ fn flat(outcome: Outcome) -> Reply {
             Outcome::Elements(elements) => {
                 for entry in elements.entries() {
                     items.push(Reply::bulk(entry.first));
-                    if elements.shown == Shown::Nested {
+                    if elements.shown == ReplyFormat::Nested {
                         items.push(Reply::Double(Score::unpack(entry.second)));
                     }
                 }
@@ -169,7 +169,7 @@ impl PopFirst<'_> {
         keys.see(key, |held| of_kind(held, self.kind).map(drop))?;
         let popped = match keys.edit(key, &self.edit()) {
             Ok(Outcome::Elements(popped)) if self.kind == Kind::SortedSet => {
-                Outcome::Elements(Elements { shown: Shown::Nested, ..popped })
+                Outcome::Elements(Elements { shown: ReplyFormat::Nested, ..popped })
             }
             popped => popped.unwrap_or_else(Outcome::Failed),
         };

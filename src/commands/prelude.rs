@@ -7,6 +7,6 @@ pub use crate::commands::table::Parser::{Help, Store};
 pub use crate::commands::table::*;
 pub use crate::commands::{Command, Edit, Query};
 pub use crate::types::{
-    Elements, Expiry, Failure, Level, Outcome, Record, Shown, UnixTime, Value, parse_integer,
+    Elements, Expiry, Failure, Level, Outcome, Record, ReplyFormat, UnixTime, Value, parse_integer,
 };
 pub use crate::values::{Aim, Collection, CollectionRef, Entry, Kind};

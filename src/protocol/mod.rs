@@ -110,7 +110,7 @@ pub use framing::output::Output;
 pub use framing::push::Push;
 pub use scripting::caller::{Caller, Permits, ScriptConn, Target};
 pub use scripting::forward::ForwardedEnd;
-pub use scripting::job::{Job, JobEnd, Sight};
+pub use scripting::job::{Job, JobEnd, ReadConsistency};
 pub use scripting::values::result_bytes;
 pub use server::access::{Access, Reason};
 pub use server::event_classes::EventClasses;

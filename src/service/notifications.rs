@@ -52,8 +52,8 @@ mod tests {
     fn an_event_is_told_on_the_channels_and_in_the_classes_that_are_wanted() {
         let both = ["__keyspace@0__:k set", "__keyevent@0__:set k"];
         assert_eq!(told("KEA", Event::Set, true), both);
-        assert_eq!(told("EA", Event::SetWithDeadline, false), [both[1], "__keyevent@0__:expire k"]);
-        assert_eq!(told("Kg", Event::SetWithDeadline, false), ["__keyspace@0__:k expire"]);
+        assert_eq!(told("EA", Event::SetWithExpiry, false), [both[1], "__keyevent@0__:expire k"]);
+        assert_eq!(told("Kg", Event::SetWithExpiry, false), ["__keyspace@0__:k expire"]);
         assert_eq!(told("En$", Event::Set, true), ["__keyevent@0__:new k", both[1]]);
         assert_eq!(told("Kx", Event::Expired, false), ["__keyspace@0__:k expired"]);
         for silent in [told("A", Event::Set, true), told("KEAn", Event::Clear, false)] {

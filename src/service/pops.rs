@@ -533,8 +533,8 @@ mod tests {
     use crate::commands::{End, FlushAll, LMove, Query, QueryCollection, Range};
     use crate::store::{Applied, Writer};
     use crate::types::{
-        Entry as LogEntry, NodeId, Payload, Proposal, RequestId, Shown, Stamp, UnixTime, Unknown,
-        Version,
+        Entry as LogEntry, NodeId, Payload, Proposal, ReplyFormat, RequestId, Stamp, UnixTime,
+        Unknown, Version,
     };
 
     /// A node with its store, and the clients that wait there.
@@ -609,7 +609,7 @@ mod tests {
         }
 
         fn list(&self, key: &str) -> String {
-            let query = Query::Range(Range { start: 0, end: -1, shown: Shown::Names });
+            let query = Query::Range(Range { start: 0, end: -1, shown: ReplyFormat::Names });
             let (key, kind) = (key.as_bytes(), Kind::List);
             texts(&self.writer.store().read(&Command::QueryCollection(QueryCollection {
                 key,

@@ -22,7 +22,7 @@ use super::node_view::WorkPermit;
 use crate::clock::Now;
 use crate::codec::Reader;
 use crate::commands::{COMMAND_WORK_MAX, Command, Del, Estimate, Exec, Sizes};
-use crate::types::{Allowance, Failure, KeyState, Outcome, Unserved, Version};
+use crate::types::{Failure, KeyState, Outcome, ReplyBudget, Unserved, Version};
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
@@ -140,7 +140,7 @@ pub(super) struct WriteChunks {
     /// True if the chunks are those of one DEL, so that their outcomes add up.
     is_del: bool,
     /// The memory that the outcomes of later chunks may take.
-    allowance: Allowance,
+    reply_budget: ReplyBudget,
     /// The permit for the chunk under way, if that is long.
     pub permit: Option<WorkPermit>,
     /// The time since which the next chunk has waited for a permit.
@@ -148,9 +148,9 @@ pub(super) struct WriteChunks {
 }
 
 impl WriteChunks {
-    fn new(chunks: Vec<Chunk>, is_del: bool, allowance: Allowance) -> WriteChunks {
+    fn new(chunks: Vec<Chunk>, is_del: bool, reply_budget: ReplyBudget) -> WriteChunks {
         let chunks = Chunked::new(chunks);
-        WriteChunks { chunks, count: 0, is_del, allowance, permit: None, waits_since: None }
+        WriteChunks { chunks, count: 0, is_del, reply_budget, permit: None, waits_since: None }
     }
 
     /// Cuts a batch by its work. One chunk is enough for little work, and for a batch that cannot
@@ -160,7 +160,7 @@ impl WriteChunks {
         commands: &Bytes,
         sizes: impl Sizes,
         has_undrained: bool,
-        allowance: Allowance,
+        reply_budget: ReplyBudget,
     ) -> WriteChunks {
         let (decoded, encoded): (Vec<_>, Vec<_>) = with_bytes(commands).unzip();
         let works = work_of_each(&decoded, sizes);
@@ -194,7 +194,7 @@ impl WriteChunks {
         if start < commands.len() {
             chunks.push(chunk(start, commands.len(), count, sum));
         }
-        WriteChunks::new(chunks, false, allowance)
+        WriteChunks::new(chunks, false, reply_budget)
     }
 
     /// Cuts a batch by its keys, if it is one DEL of very many.
@@ -213,7 +213,7 @@ impl WriteChunks {
             Chunk::Propose { commands, count: 1, is_long: false }
         };
         let chunks = keys.chunks(DEL_KEYS_MAX).map(chunk).collect();
-        Some(WriteChunks::new(chunks, true, Allowance::UNLIMITED))
+        Some(WriteChunks::new(chunks, true, ReplyBudget::UNLIMITED))
     }
 
     /// True if the next chunk may be proposed and is so long that it needs a permit.
@@ -242,7 +242,7 @@ impl WriteChunks {
         {
             return Some(vec![Outcome::Failed(Failure::Unserved(self.broken_off(*unserved)))]);
         }
-        let mut all = self.chunks.done(outcomes.into_iter().map(|it| self.allowance.take(it)));
+        let mut all = self.chunks.done(outcomes.into_iter().map(|it| self.reply_budget.take(it)));
         while let Some(&Chunk::Refuse(failure)) = self.chunks.peek() {
             self.chunks.send();
             all = self.chunks.done([Outcome::Failed(failure)]);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     fn cut(commands: &Bytes, has_undrained: bool) -> WriteChunks {
-        WriteChunks::by_work(commands, OneLong, has_undrained, Allowance::UNLIMITED)
+        WriteChunks::by_work(commands, OneLong, has_undrained, ReplyBudget::UNLIMITED)
     }
 
     fn outcomes(count: usize) -> Vec<Outcome> {

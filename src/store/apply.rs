@@ -22,8 +22,8 @@ use crate::commands::{
 };
 use crate::types::groups::Layout;
 use crate::types::{
-    Allowance, Database, Expiry, Failure, KeyState, Level, MemoryLimit, Outcome, Publication,
-    Record, RuleError, UnixTime, is_user_name,
+    Database, Expiry, Failure, KeyState, Level, MemoryLimit, Outcome, Publication, Record,
+    ReplyBudget, RuleError, UnixTime, is_user_name,
 };
 
 /// The result of a merged write.
@@ -44,8 +44,8 @@ pub(super) struct Batch<'a> {
     /// False on the replicas whose clients do not wait for the outcomes: reads are skipped there.
     pub want_outcomes: bool,
     /// The memory that its further outcomes may take.
-    pub allowance: Allowance,
-    /// The encoded commands that share this allowance.
+    pub reply_budget: ReplyBudget,
+    /// The encoded commands that share this reply budget.
     pub commands: &'a [u8],
     /// The feature level of the cluster.
     pub level: Level,
@@ -82,7 +82,7 @@ impl<'a> Batch<'a> {
             store,
             ledger,
             want_outcomes,
-            allowance: Allowance::UNLIMITED,
+            reply_budget: ReplyBudget::UNLIMITED,
             commands: &[],
             level: Level::NEWEST,
             limit: MemoryLimit::NONE,
@@ -107,7 +107,7 @@ impl<'a> Batch<'a> {
             return Ok(self.want_outcomes.then_some(refusal));
         }
         if self.stage.is_none() {
-            self.allowance.begin(|| count_with_foreign(self.commands));
+            self.reply_budget.begin(|| count_with_foreign(self.commands));
         }
         if !command.is_write() {
             // A skipped read changes nothing, so replicas that skip it stay equal to those that do
@@ -129,7 +129,7 @@ impl<'a> Batch<'a> {
             command if self.stage.is_none() && !self.admits(command) => Outcome::OUT_OF_MEMORY,
             command => {
                 let outcome = self.write(command);
-                return Ok(self.want_outcomes.then(|| self.allowance.take(outcome)));
+                return Ok(self.want_outcomes.then(|| self.reply_budget.take(outcome)));
             }
         };
         Ok(self.want_outcomes.then_some(outcome))
@@ -137,11 +137,11 @@ impl<'a> Batch<'a> {
 
     fn allowed_read(&mut self, command: &Command<'_>) -> Outcome {
         // A transaction may have a million reads. Making and dropping all would stall the log.
-        if self.allowance.is_spent() && self.stage.is_some() {
-            return Allowance::DROPPED;
+        if self.reply_budget.is_spent() && self.stage.is_some() {
+            return ReplyBudget::DROPPED;
         }
         let outcome = command.read(self);
-        self.allowance.take(outcome)
+        self.reply_budget.take(outcome)
     }
 
     /// Performs a write that holds no other commands.
@@ -287,7 +287,7 @@ impl<'a> Batch<'a> {
         let replaced = slot.put(record.clone());
         drop(slot);
         self.store.due.note(place, record.first_deadline());
-        let event = if record.deadline().is_some() { Event::SetWithDeadline } else { Event::Set };
+        let event = if record.deadline().is_some() { Event::SetWithExpiry } else { Event::Set };
         self.settle(event, &record, replaced);
         Merged::Taken
     }

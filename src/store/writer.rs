@@ -23,7 +23,7 @@ use super::snapshot::Snapshot;
 use crate::codec::Malformed;
 use crate::commands::Command;
 use crate::types::{
-    Allowance, Entry, Founding, Index, Key, Members, Outcome, Payload, Publication, SnapshotMeta,
+    Entry, Founding, Index, Key, Members, Outcome, Payload, Publication, ReplyBudget, SnapshotMeta,
     Stamp, Version, Write,
 };
 
@@ -36,7 +36,7 @@ pub struct Writer {
     members: Option<Members>,
     ledger: Ledger,
     changes: Changes,
-    allowance: Allowance,
+    reply_budget: ReplyBudget,
 }
 
 /// The result of an entry.
@@ -97,7 +97,7 @@ impl Writer {
             members: None,
             ledger: Ledger::default(),
             changes: Changes::default(),
-            allowance: Allowance::UNLIMITED,
+            reply_budget: ReplyBudget::UNLIMITED,
         }
     }
 
@@ -158,8 +158,8 @@ impl Writer {
     }
 
     /// The outcomes of one entry may take this much memory.
-    pub fn let_outcomes_take(&mut self, allowance: Allowance) {
-        self.allowance = allowance;
+    pub fn let_outcomes_take(&mut self, reply_budget: ReplyBudget) {
+        self.reply_budget = reply_budget;
     }
 
     /// True if the changes of the latest entry lack their values: these would take too much memory,
@@ -286,7 +286,8 @@ impl Writer {
         self.store.time.store(self.ledger.time().0, Ordering::Relaxed);
         let mut batch =
             Batch::new(&self.store, &mut self.ledger, Some(&mut self.changes), want_outcomes);
-        (batch.allowance, batch.commands, batch.limit) = (self.allowance, commands, stamp.memory);
+        (batch.reply_budget, batch.commands, batch.limit) =
+            (self.reply_budget, commands, stamp.memory);
         batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
         batch.throttle = throttle;
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache

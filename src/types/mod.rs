@@ -41,7 +41,7 @@ pub use key_state::KeyState;
 pub use level::Level;
 pub use members::{Member, MemberChange, Members, Unchangeable};
 pub use memory_limit::MemoryLimit;
-pub use outcome::{Allowance, Elements, Failure, Lifetime, Outcome, Shown};
+pub use outcome::{Elements, Failure, Lifetime, Outcome, ReplyBudget, ReplyFormat};
 pub use program::{COMMIT, VERSION, full_version};
 pub use record::{Key, Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes};
 pub use topic::{Publication, Relayed, TopicKind};
@@ -164,7 +164,7 @@ pub enum Unknown {
     /// The log of its group has had it, and no node that was asked still knows the result.
     #[error("the group of the key has lost the result")]
     Forgotten,
-    /// Its outcome had no room: see [`Allowance`].
+    /// Its outcome had no room: see [`ReplyBudget`].
     #[error("the replies of one batch exceed --max-client-memory")]
     Dropped,
 }

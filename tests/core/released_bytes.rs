@@ -177,7 +177,7 @@ fn recode_job(bytes: &[u8]) -> Result<Sample, Malformed> {
     let server_info = Arc::new(ServerInfo::new(NodeId(1), REDIS_VERSION));
     let job = Job::of_forwarded(bytes, None, server_info, (RELEASED, UnixTime(1), false));
     let job = job.ok_or(Malformed("job"))?;
-    let value = (&job.steps, job.is_transaction, &job.watched, job.sight);
+    let value = (&job.steps, job.is_transaction, &job.watched, job.consistency);
     Ok(Sample::new("job", job.forward(true, &|_| None).into(), &value))
 }
 

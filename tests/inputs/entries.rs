@@ -12,7 +12,7 @@ use nodesync::store::Writer;
 use nodesync::types::libraries::{Function, Library, LibraryChange, LibraryEffects};
 use nodesync::types::{
     Database, Entry, ExpireWhen, Expiry, KeyState, KeyType, MemoryLimit, NodeId, Payload, Proposal,
-    RequestId, Shown, Stamp, UnixTime, Version, Write, decode_writes, encode_writes,
+    ReplyFormat, RequestId, Stamp, UnixTime, Version, Write, decode_writes, encode_writes,
 };
 use nodesync::values::geo::{Area, Unit};
 use nodesync::values::{Kind, Score, StreamId};
@@ -179,7 +179,7 @@ pub fn collections() -> Vec<u8> {
     let score = |number| Score::new(number).unwrap();
     let edit = |key: &'static str, edit| EditCollection { key: key.as_bytes(), edit }.into();
     let query = |kind, query| QueryCollection { key: b"h", kind, query }.into();
-    let (shown, limit) = (Shown::Pairs, Limit { skip: 1, take: Some(2) });
+    let (shown, limit) = (ReplyFormat::Pairs, Limit { skip: 1, take: Some(2) });
     let names = MemberRange::Names(NameBound::Lowest, NameBound::At(b"m", true));
     let elements = vec![&b"a"[..], b"b", b"a"];
     let (when, many) = (ScoredWhen { greater: true, ..ScoredWhen::default() }, vec![b'x'; 100]);
@@ -208,7 +208,7 @@ pub fn collections() -> Vec<u8> {
         ),
         edit("z", ZRemRange { range: MemberRange::Ranks(5, -1).into() }.into()),
         edit("z", ZPop { end: End::Right, count: None }.into()),
-        query(Kind::Hash, Range { start: 0, end: -1, shown: Shown::Map }.into()),
+        query(Kind::Hash, Range { start: 0, end: -1, shown: ReplyFormat::Map }.into()),
         query(Kind::Hash, ScanElements { cursor: 0, pattern: Some(b"f*"), count: 9, shown }.into()),
         query(Kind::Hash, ContainsEach { names: vec![b"f"] }.into()),
         query(
@@ -233,7 +233,7 @@ pub fn collections() -> Vec<u8> {
 /// Commands on several of these collections, RESTORE, and SCAN of one type.
 fn on_several_collections() -> Vec<Command<'static>> {
     let score = |number| Score::new(number).unwrap();
-    let (shown, limit) = (Shown::Pairs, Limit { skip: 1, take: Some(2) });
+    let (shown, limit) = (ReplyFormat::Pairs, Limit { skip: 1, take: Some(2) });
     let range = MemberRange::Scores((score(1.0), true), (Score::MAX, false));
     let only = Some(KeyType::Object(Kind::Hash.into()));
     vec![

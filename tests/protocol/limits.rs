@@ -1,7 +1,7 @@
 //! Limits for sessions under test.
 
 use nodesync::protocol::Limits;
-use nodesync::types::Allowance;
+use nodesync::types::ReplyBudget;
 
 /// Limits so small that short inputs reach them.
 pub fn tight() -> Limits {
@@ -14,7 +14,7 @@ pub fn tight() -> Limits {
         line_bytes_max: 60,
         request_bytes_max: 70,
         reply_bytes_max: 40,
-        outcomes: Allowance::UNLIMITED,
+        outcomes: ReplyBudget::UNLIMITED,
         output_bytes_max: 50,
         push_bytes_max: 1000,
         batch_bytes_max: 100,

@@ -92,7 +92,7 @@ borrowed_form!(struct Limit { skip, take });
 borrowed_form!(enum End { 0 Left, 1 Right });
 borrowed_form!(enum Kind { 0 List, 1 Hash, 2 Set, 3 SortedSet, 4 Stream });
 // `Entries` is only for replies of streams.
-borrowed_form!(enum Shown {
+borrowed_form!(enum ReplyFormat {
     0 Names, 1 Values, 2 Set, 3 Map, 4 Pairs, 5 Nested, 6 Flat, 7 Texts,
 } but not Entries);
 
@@ -129,7 +129,7 @@ impl BorrowedForm<'_> for Score {
 pub fn listed(
     kind: Kind,
     entries: &mut dyn Iterator<Item = Entry<'_>>,
-    shown: Shown,
+    shown: ReplyFormat,
     is_reversed: bool,
 ) -> Outcome {
     let collection = Collection::listed(kind, entries);
@@ -143,8 +143,12 @@ pub fn listed(
 }
 
 /// Keeps the values of a hash out of a reply that shows only fields, so that they are not copied.
-pub fn drop_hidden_values(collection: CollectionRef<'_>, entries: &mut [Entry<'_>], shown: Shown) {
-    if (collection.kind(), shown) == (Kind::Hash, Shown::Names) {
+pub fn drop_hidden_values(
+    collection: CollectionRef<'_>,
+    entries: &mut [Entry<'_>],
+    shown: ReplyFormat,
+) {
+    if (collection.kind(), shown) == (Kind::Hash, ReplyFormat::Names) {
         entries.iter_mut().for_each(|entry| entry.second = &[]);
     }
 }

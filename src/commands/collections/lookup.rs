@@ -45,7 +45,7 @@ pub(in crate::commands) fn late<'a>(
 pub struct Range {
     pub start: i64,
     pub end: i64,
-    pub shown: Shown,
+    pub shown: ReplyFormat,
 }
 
 encoding!(Range = 1 { start, end, shown });

@@ -85,7 +85,7 @@ impl<'r> Queried<'r> {
     }
 
     /// These elements as an outcome that shares the collection.
-    pub fn share(&self, range: Range<usize>, shown: Shown, is_reversed: bool) -> Outcome {
+    pub fn share(&self, range: Range<usize>, shown: ReplyFormat, is_reversed: bool) -> Outcome {
         let Some(record) = self.record else { return Outcome::Elements(Elements::none(shown)) };
         let start = if is_reversed { range.end } else { range.start };
         let (of, count) = (record.share_object(), range.len());

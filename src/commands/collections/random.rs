@@ -21,7 +21,7 @@ const DENSE_PARTS: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Random {
     pub count: Option<i64>,
-    pub shown: Shown,
+    pub shown: ReplyFormat,
 }
 
 encoding!(Random = 2 { count, shown });
@@ -29,15 +29,15 @@ encoding!(Random = 2 { count, shown });
 /// Parses HRANDFIELD and ZRANDMEMBER: `key [count [option]]`. The option shows values or scores.
 pub(in crate::commands) fn random<'a>(kind: Kind, args: Args<'a>, option: &str) -> Parsed<'a> {
     if args.count() == 2 {
-        return query(kind, args, Random { count: None, shown: Shown::Names });
+        return query(kind, args, Random { count: None, shown: ReplyFormat::Names });
     }
     let count = signed_count(args.at(2))?;
     let shown = match args.count() {
-        3 => Shown::Names,
-        4 if args.is(3, option) => Shown::Pairs,
+        3 => ReplyFormat::Names,
+        4 if args.is(3, option) => ReplyFormat::Pairs,
         _ => return Err(syntax_error()),
     };
-    if shown == Shown::Pairs && count.abs() > i64::MAX / 2 {
+    if shown == ReplyFormat::Pairs && count.abs() > i64::MAX / 2 {
         return Err(Reply::error("ERR value is out of range"));
     }
     query(kind, args, Random { count: Some(count), shown })

@@ -18,17 +18,21 @@ pub struct ScanElements<'a> {
     pub cursor: u64,
     pub pattern: Option<&'a [u8]>,
     pub count: u64,
-    pub shown: Shown,
+    pub shown: ReplyFormat,
 }
 
 encoding!(ScanElements<'a> = 3 { cursor, pattern as list_of_one, count, shown });
 
 /// Parses `key cursor [MATCH pattern] [COUNT count]`.
-pub(in crate::commands) fn scan_elements(kind: Kind, args: Args<'_>, shown: Shown) -> Parsed<'_> {
+pub(in crate::commands) fn scan_elements(
+    kind: Kind,
+    args: Args<'_>,
+    shown: ReplyFormat,
+) -> Parsed<'_> {
     let cursor = cursor(args.at(2))?;
     match ScanOptions::read(args, 3, Some(kind)) {
         Ok(ScanOptions { pattern, count, omits_values, .. }) => {
-            let shown = if omits_values { Shown::Names } else { shown };
+            let shown = if omits_values { ReplyFormat::Names } else { shown };
             query(kind, args, ScanElements { cursor, pattern, count, shown })
         }
         Err(error) => late(kind, args.at(1), error, Keyless::EmptyPage),

@@ -45,15 +45,15 @@ fn hlen(args: Args<'_>) -> Parsed<'_> {
 }
 
 fn hgetall(args: Args<'_>) -> Parsed<'_> {
-    query(Kind::Hash, args, Range { start: 0, end: -1, shown: Shown::Map })
+    query(Kind::Hash, args, Range { start: 0, end: -1, shown: ReplyFormat::Map })
 }
 
 fn hkeys(args: Args<'_>) -> Parsed<'_> {
-    query(Kind::Hash, args, Range { start: 0, end: -1, shown: Shown::Names })
+    query(Kind::Hash, args, Range { start: 0, end: -1, shown: ReplyFormat::Names })
 }
 
 fn hvals(args: Args<'_>) -> Parsed<'_> {
-    query(Kind::Hash, args, Range { start: 0, end: -1, shown: Shown::Values })
+    query(Kind::Hash, args, Range { start: 0, end: -1, shown: ReplyFormat::Values })
 }
 
 fn hrandfield(args: Args<'_>) -> Parsed<'_> {
@@ -61,7 +61,7 @@ fn hrandfield(args: Args<'_>) -> Parsed<'_> {
 }
 
 fn hscan(args: Args<'_>) -> Parsed<'_> {
-    scan_elements(Kind::Hash, args, Shown::Texts)
+    scan_elements(Kind::Hash, args, ReplyFormat::Texts)
 }
 
 fn hstrlen(args: Args<'_>) -> Parsed<'_> {

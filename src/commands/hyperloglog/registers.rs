@@ -55,7 +55,7 @@ pub fn store(
     let Some(new) = new else { return Outcome::Integer(0) };
     let expiry = held.and_then(Record::deadline);
     let record = Record::expiring(keys.version(), key, Some(&new[..]), expiry);
-    keys.put(Event::AddDistinct, record);
+    keys.put(Event::PfAdd, record);
     Outcome::Integer(1)
 }
 

@@ -34,7 +34,7 @@ pub struct KeyRange<'a> {
     pub limit: u32,
     /// True if the page begins at the upper bound.
     pub is_reversed: bool,
-    /// True if each key is `All`: its name, and its text or `Nil`.
+    /// True if each key is `All`: its name, and its string or `Nil`.
     pub with_values: bool,
 }
 
@@ -110,7 +110,7 @@ impl<'a> KeyRange<'a> {
         let (NameBound::At(min, _), NameBound::At(max, is_left_out)) = (self.min, self.max) else {
             return self.prefix.starts_with(start);
         };
-        // `(b` is the first bound behind all keys that begin with `a`.
+        // `(b` is the first bound after all keys that begin with `a`.
         let is_next = match (start.split_last(), max.split_last()) {
             (Some((last, head)), Some((next, same))) => {
                 head == same && last.checked_add(1) == Some(*next)

@@ -23,7 +23,7 @@ fn llen(args: Args<'_>) -> Parsed<'_> {
 
 fn lrange(args: Args<'_>) -> Parsed<'_> {
     let (start, end) = (integer(args.at(2))?, integer(args.at(3))?);
-    query(Kind::List, args, Range { start, end, shown: Shown::Names })
+    query(Kind::List, args, Range { start, end, shown: ReplyFormat::Names })
 }
 
 fn lindex(args: Args<'_>) -> Parsed<'_> {

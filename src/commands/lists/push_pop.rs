@@ -128,9 +128,11 @@ impl<'a> CollectionEdit<'a> for Pop {
         let start = if is_left { 0 } else { len - count };
         let popped = match self.count {
             _ if len == 0 => return Ok(Edited::nothing(Outcome::Nil)),
-            Some(0) => return Ok(Edited::nothing(Outcome::Elements(Elements::none(Shown::Names)))),
+            Some(0) => {
+                return Ok(Edited::nothing(Outcome::Elements(Elements::none(ReplyFormat::Names))));
+            }
             Some(_) => {
-                listed(Kind::List, &mut held.from(start).take(count), Shown::Names, !is_left)
+                listed(Kind::List, &mut held.from(start).take(count), ReplyFormat::Names, !is_left)
             }
             None => held.get(start).map_or(Outcome::Nil, |entry| Outcome::string(entry.first)),
         };

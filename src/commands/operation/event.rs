@@ -7,8 +7,8 @@ use crate::values::Kind;
 pub enum Event {
     /// It got a value.
     Set,
-    /// It got a value and a deadline in one command.
-    SetWithDeadline,
+    /// It got a value and an expiry in one command.
+    SetWithExpiry,
     /// APPEND.
     Append,
     /// INCR and its relatives.
@@ -20,10 +20,10 @@ pub enum Event {
     /// SETBIT and BITFIELD.
     SetBit,
     /// PFADD and PFMERGE.
-    AddDistinct,
-    /// It got a deadline.
+    PfAdd,
+    /// It got an expiry.
     Expire,
-    /// It lost its deadline.
+    /// It lost its expiry.
     Persist,
     /// A collection was changed. Its family names the event in Redis's words: two events with a
     /// blank between them, and one that only CHANGES has in parentheses.
@@ -44,12 +44,12 @@ pub enum Event {
     SwapFrom,
     /// SWAPDB has brought it from another database.
     SwapTo,
-    /// It got the value and the deadline of another key.
+    /// It got the value and the expiry of another key.
     CopyTo,
     /// It was deleted.
     #[default]
     Delete,
-    /// Its deadline has passed. Noted when the log frees its memory; to readers it was gone before.
+    /// Its expiry has passed. Noted when the log frees its memory; to readers it was gone before.
     Expired,
     /// All keys were deleted at once.
     Clear,
@@ -68,7 +68,7 @@ impl Event {
     pub fn notifications(self) -> impl Iterator<Item = (u8, &'static str)> {
         let (class, names) = self.class_and_names();
         let own = names.split(' ').filter(|name| !name.starts_with('('));
-        let expire = (self == Event::SetWithDeadline).then_some((b'g', "expire"));
+        let expire = (self == Event::SetWithExpiry).then_some((b'g', "expire"));
         own.map(move |name| (class, name)).chain(expire)
     }
 
@@ -80,13 +80,13 @@ impl Event {
 
     fn class_and_names(self) -> (u8, &'static str) {
         match self {
-            Event::Set | Event::SetWithDeadline => (b'$', "set"),
+            Event::Set | Event::SetWithExpiry => (b'$', "set"),
             Event::Append => (b'$', "append"),
             Event::Increment => (b'$', "incrby"),
             Event::IncrementFloat => (b'$', "incrbyfloat"),
             Event::SetRange => (b'$', "setrange"),
             Event::SetBit => (b'$', "setbit"),
-            Event::AddDistinct => (b'$', "pfadd"),
+            Event::PfAdd => (b'$', "pfadd"),
             Event::Collection(Kind::List, names) => (b'l', names),
             Event::Collection(Kind::Hash, names) => (b'h', names),
             Event::Collection(Kind::Set, names) => (b's', names),

@@ -104,7 +104,7 @@ impl<'a> CollectionEdit<'a> for SPop {
         if wanted == 0 {
             return Ok(Edited::nothing(match self.count {
                 None => Outcome::Nil,
-                Some(_) => Outcome::Elements(Elements::none(Shown::Set)),
+                Some(_) => Outcome::Elements(Elements::none(ReplyFormat::Set)),
             }));
         }
         let numbers = distinct(len, wanted, &mut Rng::new(self.seed));
@@ -112,7 +112,7 @@ impl<'a> CollectionEdit<'a> for SPop {
             None => Outcome::string(names[0]),
             Some(_) => {
                 let mut entries = names.iter().map(|name| Entry::one(name));
-                listed(Kind::Set, &mut entries, Shown::Set, false)
+                listed(Kind::Set, &mut entries, ReplyFormat::Set, false)
             }
         });
         Ok(Edited::new("spop", popped))
@@ -140,7 +140,7 @@ fn smismember(args: Args<'_>) -> Parsed<'_> {
 }
 
 fn smembers(args: Args<'_>) -> Parsed<'_> {
-    query(Kind::Set, args, Range { start: 0, end: -1, shown: Shown::Set })
+    query(Kind::Set, args, Range { start: 0, end: -1, shown: ReplyFormat::Set })
 }
 
 fn srandmember(args: Args<'_>) -> Parsed<'_> {
@@ -149,9 +149,9 @@ fn srandmember(args: Args<'_>) -> Parsed<'_> {
         3 => Some(signed_count(args.at(2))?),
         _ => return Err(syntax_error()),
     };
-    query(Kind::Set, args, Random { count, shown: Shown::Names })
+    query(Kind::Set, args, Random { count, shown: ReplyFormat::Names })
 }
 
 fn sscan(args: Args<'_>) -> Parsed<'_> {
-    scan_elements(Kind::Set, args, Shown::Names)
+    scan_elements(Kind::Set, args, ReplyFormat::Names)
 }

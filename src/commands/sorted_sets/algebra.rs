@@ -65,7 +65,7 @@ fn zdiffstore(args: Args<'_>) -> Parsed<'_> {
 
 fn parse<'a>(args: Args<'a>, name: &str, how: SetOperator, to: Option<&'a [u8]>) -> Parsed<'a> {
     let (keys, first) = source_keys(args, if to.is_some() { 2 } else { 1 }, name)?;
-    let (weights, aggregate, shown) = (Vec::new(), Aggregate::Sum, Shown::Names);
+    let (weights, aggregate, shown) = (Vec::new(), Aggregate::Sum, ReplyFormat::Names);
     let mut algebra = SortedSetAlgebra { how, keys, weights, aggregate, to, shown };
     match algebra.read_options(args, first) {
         Ok(()) => plain(algebra),
@@ -114,7 +114,7 @@ pub struct SortedSetAlgebra<'a> {
     pub weights: Vec<Score>,
     pub aggregate: Aggregate,
     pub to: Option<&'a [u8]>,
-    pub shown: Shown,
+    pub shown: ReplyFormat,
 }
 
 /// How the scores of a member in several sorted sets become one.
@@ -148,7 +148,14 @@ impl<'a> BorrowedForm<'a> for SortedSetAlgebra<'a> {
             return Err(Malformed("weights"));
         }
         let (aggregate, to) = (Aggregate::decode(reader)?, list_of_one::decode(reader)?);
-        Ok(SortedSetAlgebra { how, keys, weights, aggregate, to, shown: Shown::decode(reader)? })
+        Ok(SortedSetAlgebra {
+            how,
+            keys,
+            weights,
+            aggregate,
+            to,
+            shown: ReplyFormat::decode(reader)?,
+        })
     }
 }
 
@@ -204,7 +211,7 @@ impl SortedSetAlgebra<'_> {
                     _ => return Err(SYNTAX_ERROR),
                 };
             } else if self.to.is_none() && args.is(index, "withscores") {
-                self.shown = Shown::Pairs;
+                self.shown = ReplyFormat::Pairs;
             } else {
                 return Err(SYNTAX_ERROR);
             }

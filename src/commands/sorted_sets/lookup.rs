@@ -45,7 +45,7 @@ fn zrandmember(args: Args<'_>) -> Parsed<'_> {
 }
 
 fn zscan(args: Args<'_>) -> Parsed<'_> {
-    scan_elements(Kind::SortedSet, args, Shown::Texts)
+    scan_elements(Kind::SortedSet, args, ReplyFormat::Texts)
 }
 
 fn zcount(args: Args<'_>) -> Parsed<'_> {

@@ -57,7 +57,7 @@ impl<'a> CollectionEdit<'a> for ZPop {
     fn apply(&self, set: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
         let len = set.as_ref().count();
         let wanted = count_to_pop(self.count, len);
-        let shown = if self.count.is_some() { Shown::Pairs } else { Shown::Flat };
+        let shown = if self.count.is_some() { ReplyFormat::Pairs } else { ReplyFormat::Flat };
         if wanted == 0 {
             return Ok(Edited::nothing(Outcome::Elements(Elements::none(shown))));
         }

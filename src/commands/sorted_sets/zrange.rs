@@ -70,14 +70,15 @@ fn parse_selection<'a>(
     at: usize,
     by: Option<By>,
     is_reversed: Option<bool>,
-) -> Result<(Box<MemberSelection<'a>>, Shown), Reply> {
+) -> Result<(Box<MemberSelection<'a>>, ReplyFormat), Reply> {
     // ZRANGESTORE has its destination before the source, and shows no scores.
     let stores = at > 2;
-    let (mut chosen, mut order, mut limit, mut shown) = (by, is_reversed, (0, -1), Shown::Names);
+    let (mut chosen, mut order, mut limit, mut shown) =
+        (by, is_reversed, (0, -1), ReplyFormat::Names);
     let mut index = at + 2;
     while index < args.count() {
         if !stores && args.is(index, "withscores") {
-            shown = Shown::Pairs;
+            shown = ReplyFormat::Pairs;
         } else if args.is(index, "limit") && index + 2 < args.count() {
             limit = (integer(args.at(index + 1))?, integer(args.at(index + 2))?);
             index += 2;
@@ -98,7 +99,7 @@ fn parse_selection<'a>(
             "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
         ));
     }
-    if by == By::Name && shown == Shown::Pairs {
+    if by == By::Name && shown == ReplyFormat::Pairs {
         return Err(Reply::error(
             "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
         ));
@@ -154,7 +155,7 @@ fn show(args: Args<'_>, by: Option<By>, is_reversed: Option<bool>) -> Parsed<'_>
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZRange<'a> {
     pub selection: Box<MemberSelection<'a>>,
-    pub shown: Shown,
+    pub shown: ReplyFormat,
 }
 
 encoding!(ZRange<'a> = 13 { selection, shown });

@@ -53,7 +53,7 @@ pub fn entry<'f>(id: StreamId, fields: Option<impl Iterator<Item = [&'f [u8]; 2]
 pub fn shared(record: &Record, rows: Range<usize>, count: u64, is_reversed: bool) -> Outcome {
     let start = if is_reversed { rows.end } else { rows.start };
     let (of, count) = (record.share_object(), rows.len().min(saturated(count)));
-    Outcome::Elements(Elements { of, start, count, is_reversed, shown: Shown::Entries })
+    Outcome::Elements(Elements { of, start, count, is_reversed, shown: ReplyFormat::Entries })
 }
 
 /// A list, or an error if it has more than [`LISTED_MAX`] items.

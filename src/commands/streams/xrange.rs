@@ -59,7 +59,7 @@ impl ReadsStream for XRange {
     fn answer(&self, found: Queried<'_>) -> Answer {
         let XRange { start, end, is_reversed, count } = *self;
         Ok(match stream_of(found.record)?.zip(found.record) {
-            None => Outcome::Elements(Elements::none(Shown::Entries)),
+            None => Outcome::Elements(Elements::none(ReplyFormat::Entries)),
             Some(_) if count == 0 => Outcome::Nil,
             Some((stream, record)) => {
                 shared(record, stream.entries_between(start, end), count, is_reversed)

@@ -190,7 +190,7 @@ pub(super) fn cost_to_set<'a>(
 /// The event of a string that is set with this expiry.
 pub(super) fn event_of(expiry: Expiry) -> Event {
     match expiry {
-        Expiry::At(_) | Expiry::After(_) => Event::SetWithDeadline,
+        Expiry::At(_) | Expiry::After(_) => Event::SetWithExpiry,
         Expiry::Never | Expiry::Keep => Event::Set,
     }
 }

@@ -17,7 +17,7 @@ pub struct KeySpec {
     /// Everything that a call can do with the keys.
     pub usage: Usage,
     /// The uses of single calls, if their options decide that: the first use counts of which a call
-    /// has an option at this word or behind it. A use without options is that of all other calls.
+    /// has an option at this word or after it. A use without options is that of all other calls.
     by_option: (usize, &'static [(&'static [&'static str], Usage)]),
     pub begin: Begin,
     pub find: FindKeys,
@@ -58,9 +58,9 @@ pub enum FindKeys {
     /// Every `step`th word up to `last`, which counts from the first word, or from the end if it is
     /// negative.
     Range { last: isize, step: usize },
-    /// The first word is the number of keys behind it.
+    /// The first word is the number of keys after it.
     Counted,
-    /// The same, with a value behind each key.
+    /// The same, with a value after each key.
     CountedPairs,
     /// The first half of all words from the first one on.
     Half,
@@ -81,7 +81,7 @@ pub const fn range(at: usize, last: isize, step: usize, flags: &'static str) -> 
     group(Begin::At(at), FindKeys::Range { last, step }, flags)
 }
 
-/// Word `at` is the number of keys behind it.
+/// Word `at` is the number of keys after it.
 pub const fn counted(at: usize, flags: &'static str) -> KeySpec {
     group(Begin::At(at), FindKeys::Counted, flags)
 }
@@ -91,12 +91,12 @@ pub const fn behind(option: OptionValue, flags: &'static str) -> KeySpec {
     group(Begin::Behind(option), FindKeys::Range { last: 0, step: 1 }, flags)
 }
 
-/// Word `at` is the number of keys behind it, each with its value.
+/// Word `at` is the number of keys after it, each with its value.
 pub const fn counted_pairs(at: usize, flags: &'static str) -> KeySpec {
     group(Begin::At(at), FindKeys::CountedPairs, flags)
 }
 
-/// The first half of the words behind an option.
+/// The first half of the words after an option.
 pub const fn half_behind(option: OptionValue, flags: &'static str) -> KeySpec {
     group(Begin::Behind(option), FindKeys::Half, flags)
 }

@@ -26,7 +26,7 @@ use crate::values::Score;
 /// | `Map` | `*4` … | `%2` … | `VALUES: k=v k=v` |
 /// | `Keyed` | `*2` `*2` … | `%2` … | `VALUES: [k v] [k v]` |
 /// | `ByProtocol` | the first | the second | the first |
-/// | `Elements` | as [`Shown`](crate::types::Shown) says | the same | `VALUES: a b` |
+/// | `Elements` | as [`ReplyFormat`](crate::types::ReplyFormat) says | the same | `VALUES: a b` |
 /// | `Push` | `*3` … | `>3` … | `MESSAGE: a b`, the label is the first item |
 /// | `Several` | one reply after the other | the same | one line for each |
 /// | `Verbatim` | `$1` `v` | `=5` `txt:v` | `VALUE: first line \| second line` |

@@ -55,7 +55,7 @@ use crate::rng::Rng;
 use crate::service::{Feed, Shell};
 use crate::store::Writer;
 use crate::tls::Certificates;
-use crate::types::{Allowance, Index, Members};
+use crate::types::{Index, Members, ReplyBudget};
 
 /// Starts a node on a socket that is bound and listening.
 ///
@@ -392,7 +392,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         databases: config.databases,
         key_bytes_max: config.key_bytes_max,
         value_bytes_max: config.value_bytes_max,
-        outcomes: Allowance::new(memory.clients_max()),
+        outcomes: ReplyBudget::new(memory.clients_max()),
         ..Limits::default()
     };
     // With port 0, the system has chosen the port. The limits may be shares of this process's

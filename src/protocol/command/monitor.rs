@@ -5,7 +5,7 @@ use std::fmt::Write;
 use crate::commands::table::Args;
 use crate::protocol::command::table::find;
 
-/// Shown in place of a password.
+/// ReplyFormat in place of a password.
 const REDACTED: &str = "(redacted)";
 
 /// The words of a request in quotes, separated by blanks. `None` for the commands of operators,

@@ -5,7 +5,7 @@
 use crate::protocol::framing::Protocol;
 use crate::protocol::framing::output::Output;
 use crate::protocol::framing::scalars::{put_bulk, put_double, put_header, put_quoted};
-use crate::types::{Elements, Shown};
+use crate::types::{Elements, ReplyFormat};
 use crate::values::{Entry, Fields, Kind, Score, StreamId};
 
 /// The rest of a reply with entries.
@@ -21,11 +21,16 @@ impl ElementsWriter {
     pub fn resp(elements: Elements, out: &mut Output, resp3: bool) -> ElementsWriter {
         let count = elements.count;
         let (marker, len) = match elements.shown {
-            Shown::Names | Shown::Values | Shown::Nested | Shown::Entries => (b'*', count),
-            Shown::Set => (if resp3 { b'~' } else { b'*' }, count),
-            Shown::Map if resp3 => (b'%', count),
-            Shown::Pairs if resp3 => (b'*', count),
-            Shown::Map | Shown::Pairs | Shown::Flat | Shown::Texts => (b'*', 2 * count),
+            ReplyFormat::Names
+            | ReplyFormat::Values
+            | ReplyFormat::Nested
+            | ReplyFormat::Entries => (b'*', count),
+            ReplyFormat::Set => (if resp3 { b'~' } else { b'*' }, count),
+            ReplyFormat::Map if resp3 => (b'%', count),
+            ReplyFormat::Pairs if resp3 => (b'*', count),
+            ReplyFormat::Map | ReplyFormat::Pairs | ReplyFormat::Flat | ReplyFormat::Texts => {
+                (b'*', 2 * count)
+            }
         };
         put_header(out, marker, len);
         ElementsWriter { rest: elements, is_separated: false }
@@ -93,27 +98,27 @@ fn put_of_stream(out: &mut Output, (id, fields): (StreamId, Fields<'_>), protoco
     fields.flatten().for_each(|word| put_bulk(out, word));
 }
 
-fn put_in_resp(out: &mut Output, entry: Entry<'_>, shown: Shown, kind: Kind, resp3: bool) {
+fn put_in_resp(out: &mut Output, entry: Entry<'_>, shown: ReplyFormat, kind: Kind, resp3: bool) {
     let Entry { first, second } = entry;
-    if shown == Shown::Nested || shown == Shown::Pairs && resp3 {
+    if shown == ReplyFormat::Nested || shown == ReplyFormat::Pairs && resp3 {
         put_header(out, b'*', 2);
     }
-    if shown != Shown::Values {
+    if shown != ReplyFormat::Values {
         put_bulk(out, first);
     }
     match shown {
-        Shown::Names | Shown::Set => {}
+        ReplyFormat::Names | ReplyFormat::Set => {}
         _ if kind != Kind::SortedSet => put_bulk(out, second),
-        Shown::Texts => put_double(out, Score::unpack(second), false),
+        ReplyFormat::Texts => put_double(out, Score::unpack(second), false),
         _ => put_double(out, Score::unpack(second), resp3),
     }
 }
 
-fn put_on_line(out: &mut Output, entry: Entry<'_>, shown: Shown, kind: Kind) {
+fn put_on_line(out: &mut Output, entry: Entry<'_>, shown: ReplyFormat, kind: Kind) {
     let (Entry { first, second }, out) = (entry, out.own());
     match shown {
-        Shown::Names | Shown::Set => return put_quoted(out, first),
-        Shown::Values => {}
+        ReplyFormat::Names | ReplyFormat::Set => return put_quoted(out, first),
+        ReplyFormat::Values => {}
         _ => {
             put_quoted(out, first);
             out.push(b'=');

@@ -12,7 +12,7 @@ use crate::commands::table::Reply;
 use crate::commands::table::ReplyShape;
 use crate::protocol::command::{LibraryStep, Queued, ScriptCall, Step};
 use crate::protocol::scripting::caller::Caller;
-use crate::protocol::scripting::job::{Job, JobEnd, Sight};
+use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
 use crate::protocol::server::info::ServerInfo;
 use crate::types::groups::ForeignId;
 use crate::types::{Database, Key, KeyState, Level, Outcome, UnixTime, Value, Version};
@@ -35,7 +35,7 @@ struct ForwardedJob {
     steps: Vec<ForwardedStep>,
     is_transaction: bool,
     watched: Vec<(Key, KeyState)>,
-    sight: Sight,
+    consistency: ReadConsistency,
     /// See [`Caller::identity`].
     caller: (String, (u64, u64)),
 }
@@ -52,8 +52,8 @@ enum ForwardedStep {
 }
 
 byte_form!(enum ForwardedEnd { 0 Done(replies), 1 Discarded, 2 Elsewhere(slot) });
-byte_form!(enum Sight { 0 Strong, 1 Update, 2 Local });
-byte_form!(struct ForwardedJob { steps, is_transaction, watched, sight, caller });
+byte_form!(enum ReadConsistency { 0 Strong, 1 Update, 2 Local });
+byte_form!(struct ForwardedJob { steps, is_transaction, watched, consistency, caller });
 byte_form!(enum ForwardedStep {
     0 Run { words, keys, database, is_by_sha, is_read_only },
     1 Load(text),
@@ -138,7 +138,7 @@ impl Job {
             steps: self.forwarded_steps().iter().map(step).collect(),
             is_transaction: self.is_transaction,
             watched: self.watched.clone(),
-            sight: if stays { self.sight } else { Sight::Strong },
+            consistency: if stays { self.consistency } else { ReadConsistency::Strong },
             caller: self.caller.identity(),
         };
         job.to_bytes()
@@ -152,7 +152,7 @@ impl Job {
         server_info: Arc<ServerInfo>,
         state: (Level, UnixTime, bool),
     ) -> Option<Job> {
-        let ForwardedJob { steps, is_transaction, watched, sight, caller } =
+        let ForwardedJob { steps, is_transaction, watched, consistency, caller } =
             ForwardedJob::from_bytes(bytes).ok()?;
         let step = |step| match step {
             ForwardedStep::Run { words, keys, database, is_by_sha, is_read_only } => {
@@ -183,7 +183,7 @@ impl Job {
             steps: steps.into_iter().map(step).collect::<Option<_>>()?,
             is_transaction,
             watched,
-            sight,
+            consistency,
             tracks_keys: false,
             caller: Caller::of_identity(caller, server_info, state)?,
             forwarded: Some(id),

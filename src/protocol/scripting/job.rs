@@ -21,7 +21,7 @@ pub struct Job {
     /// The keys of WATCH. If one has changed, no step is done.
     pub watched: Vec<(Key, KeyState)>,
     /// What it must see.
-    pub sight: Sight,
+    pub consistency: ReadConsistency,
     /// True if the client caches the keys that its scripts read.
     pub tracks_keys: bool,
     /// The client.
@@ -32,7 +32,7 @@ pub struct Job {
 
 /// The state that a job must see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum ReadConsistency {
     /// The latest state of the log.
     Strong,
     /// The same with this node's eventual writes, which the job takes into the log.

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::protocol::server::access::Access;
 use crate::protocol::server::parameters::Parameters;
-use crate::types::{Allowance, Consistency, Endpoints, NodeId, VALUE_LEN_MAX};
+use crate::types::{Consistency, Endpoints, NodeId, ReplyBudget, VALUE_LEN_MAX};
 
 /// The version of Redis that a node reports. Clients choose their commands by it. Errors and
 /// replies are those of Redis 7.0. But redis-py enables its cache only from 7.4 on, and the later
@@ -93,7 +93,7 @@ pub struct Limits {
     /// instead, because MGET can name one large value a million times. Default 513 MiB.
     pub reply_bytes_max: usize,
     /// The memory for the outcomes of one run with writes. Default: no bound.
-    pub outcomes: Allowance,
+    pub outcomes: ReplyBudget,
     /// From this many unwritten bytes on, including shared values,
     /// [`Work::Flush`](crate::protocol::Work::Flush) asks the driver to write the output before the
     /// session makes more. Default 1 MiB.
@@ -132,7 +132,7 @@ impl Default for Limits {
             line_bytes_max: 64 * KIB,
             request_bytes_max: 513 * MIB,
             reply_bytes_max: 513 * MIB,
-            outcomes: Allowance::UNLIMITED,
+            outcomes: ReplyBudget::UNLIMITED,
             output_bytes_max: MIB,
             push_bytes_max: 32 * MIB,
             batch_bytes_max: MIB,

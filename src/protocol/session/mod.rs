@@ -713,7 +713,7 @@ impl Session {
             Err(reply) => return self.reply_now(len, Some(spec), Err(reply)),
         };
         if let Some(steps) = self.transaction.take_steps(&commands) {
-            self.run.push_steps(steps, (ReplyShape::Exec, len), self.sight(), &self.conn);
+            self.run.push_steps(steps, (ReplyShape::Exec, len), self.consistency(), &self.conn);
             return self.joined(len, spec);
         }
         if commands.is_empty() && !self.transaction.watches() {

@@ -14,7 +14,7 @@ use crate::commands::{Command, Get, Set, Type};
 use crate::protocol::command::Step;
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::framing::input::KEEP_BYTES;
-use crate::protocol::scripting::job::Sight;
+use crate::protocol::scripting::job::ReadConsistency;
 use crate::types::{Consistency, Key, Outcome, UnixTime, Write};
 
 /// The most scripts of one run. They wait for each other, and after a conflict all run again.
@@ -33,7 +33,7 @@ pub(super) enum Route {
     /// Eventual reads: from the state of this node, at once.
     ReadLocal,
     /// Scripts: as one job of the node's interpreter.
-    Script(Sight),
+    Script(ReadConsistency),
 }
 
 impl Route {
@@ -203,14 +203,14 @@ impl Run {
         &mut self,
         steps: impl IntoIterator<Item = Step>,
         (shape, len): (ReplyShape, usize),
-        sight: Sight,
+        consistency: ReadConsistency,
         conn: &ConnState,
     ) -> bool {
         // MONITOR shows the commands of each script right after its call.
         let is_full = self.steps.len() >= if conn.is_monitored { 1 } else { STEPS_MAX }
             || self.step_bytes + len > conn.server_info.limits.batch_bytes_max;
         // A changed key of WATCH must not discard other scripts with its transaction.
-        let joins = self.route == Route::Script(sight) && self.shapes.first() == Some(&shape);
+        let joins = self.route == Route::Script(consistency) && self.shapes.first() == Some(&shape);
         if !self.is_empty() && (is_full || !joins) {
             return false;
         }
@@ -219,7 +219,7 @@ impl Run {
             self.steps.push(step);
         }
         self.tracks_keys |= conn.caching.tracks_reads();
-        (self.route, self.step_bytes) = (Route::Script(sight), self.step_bytes + len);
+        (self.route, self.step_bytes) = (Route::Script(consistency), self.step_bytes + len);
         self.shapes.push(shape);
         true
     }

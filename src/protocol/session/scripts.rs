@@ -4,7 +4,7 @@ use super::{InProgress, Session, Taken, WriteResults};
 use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::command::{CommandSpec, ScriptCall, Step};
 use crate::protocol::scripting::caller::Caller;
-use crate::protocol::scripting::job::{Job, JobEnd, Sight};
+use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
 use crate::protocol::session::run::Route;
 use crate::types::{Consistency, Outcome};
 
@@ -24,18 +24,22 @@ impl Session {
             Err(reply) => return self.reply_now(len, Some(spec), Err(reply)),
         };
         let may_be_stale = self.conn.readonly || self.conn.consistency == Consistency::Eventual;
-        let sight = if may_be_stale && step.is_read_only() { Sight::Local } else { self.sight() };
-        match self.run.push_steps([step], (ReplyShape::Script, len), sight, &self.conn) {
+        let consistency = if may_be_stale && step.is_read_only() {
+            ReadConsistency::Local
+        } else {
+            self.consistency()
+        };
+        match self.run.push_steps([step], (ReplyShape::Script, len), consistency, &self.conn) {
             true => self.joined(len, spec),
             false => Taken::NotYet,
         }
     }
 
     /// What the scripts of this session must see if they may write.
-    pub(super) fn sight(&self) -> Sight {
+    pub(super) fn consistency(&self) -> ReadConsistency {
         match self.conn.consistency {
-            Consistency::Strong => Sight::Strong,
-            Consistency::Eventual => Sight::Update,
+            Consistency::Strong => ReadConsistency::Strong,
+            Consistency::Eventual => ReadConsistency::Update,
         }
     }
 
@@ -57,7 +61,11 @@ impl Session {
             steps: self.run.take_steps(),
             is_transaction: self.run.is_exec(),
             watched: if self.run.is_exec() { self.transaction.watched() } else { Vec::new() },
-            sight: if let Route::Script(sight) = self.run.route() { sight } else { Sight::Strong },
+            consistency: if let Route::Script(consistency) = self.run.route() {
+                consistency
+            } else {
+                ReadConsistency::Strong
+            },
             tracks_keys: self.run.tracks_keys,
             caller: Caller::new(&self.conn),
             forwarded: None,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::clock::Now;
 use crate::commands::{Command, Scripted};
-use crate::protocol::Sight;
+use crate::protocol::ReadConsistency;
 use crate::store::Store;
 use crate::types::{Key, KeyState};
 
@@ -72,10 +72,11 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    /// True if a job with this sight needs a long claim.
-    pub fn need_long_claim(&self, sight: Sight) -> bool {
+    /// True if a job with this read consistency needs a long claim.
+    pub fn need_long_claim(&self, consistency: ReadConsistency) -> bool {
         // A local job runs again at once, so it has many conflicts within one entry of the log.
-        let are_many = sight != Sight::Local && self.conflicts >= CONFLICTS_BEFORE_LONG_CLAIM;
+        let are_many =
+            consistency != ReadConsistency::Local && self.conflicts >= CONFLICTS_BEFORE_LONG_CLAIM;
         are_many || self.time >= LOST_BEFORE_LONG_CLAIM
     }
 

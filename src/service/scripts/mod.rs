@@ -58,7 +58,7 @@ use super::completion::{Answer, Ticket};
 use super::shell::{Request, RequestHandle};
 use crate::clock::Now;
 use crate::commands::Command;
-use crate::protocol::{Job, JobEnd, MonitorLine, Sight};
+use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency};
 use crate::script::Engine;
 use crate::store::{ReadWriteSet, Store};
 use crate::types::groups::{GroupStep, Receipt};
@@ -185,7 +185,7 @@ impl<L> Scripts<L> {
 
     /// Takes the job that a client has made at `now`.
     pub fn submit(&mut self, now: Now, way: L, job: Job) {
-        let (deadline, is_fresh) = (now + self.timeout, job.sight == Sight::Local);
+        let (deadline, is_fresh) = (now + self.timeout, job.consistency == ReadConsistency::Local);
         let (is_slow, took, losses, long_claim, elsewhere, end, shown) = Default::default();
         self.queue.push_back(Pending {
             way,
@@ -262,8 +262,9 @@ impl<L> Scripts<L> {
             return self.claim_for(node, shell, pending);
         }
         let contended = self.contention.keys(now);
-        let sight = self.queue.front().map_or(Sight::Strong, |pending| pending.job.sight);
-        let mut round = Round::new(node, sight, self.busy(sight, &contended));
+        let consistency =
+            self.queue.front().map_or(ReadConsistency::Strong, |pending| pending.job.consistency);
+        let mut round = Round::new(node, consistency, self.busy(consistency, &contended));
         let Sorted { ran, stale, claiming } = self.run(node, &mut round);
         let (is_large, first) = (round.is_large(), self.under_way.len());
         self.settle(node, shell, round, ran);
@@ -309,9 +310,9 @@ impl<L> Scripts<L> {
         }
     }
 
-    /// The keys that jobs with this sight have to wait for.
-    fn busy(&self, sight: Sight, contended: &Rc<[Key]>) -> Vec<Busy> {
-        if sight == Sight::Local {
+    /// The keys that jobs with this read consistency have to wait for.
+    fn busy(&self, consistency: ReadConsistency, contended: &Rc<[Key]>) -> Vec<Busy> {
+        if consistency == ReadConsistency::Local {
             return Vec::new();
         }
         let keys_of = |it: &UnderWay<L>| (Blocker::Request(it.ticket), Rc::clone(&it.keys));
@@ -377,10 +378,12 @@ impl<L> Scripts<L> {
                     let mut jobs = mem::take(&mut sorted.ran);
                     jobs.push(pending);
                     self.note_conflict(now, &node.store(), &round.touched(), &mut jobs);
-                    match jobs[0].job.sight {
-                        Sight::Local => self.run_again(jobs),
+                    match jobs[0].job.consistency {
+                        ReadConsistency::Local => self.run_again(jobs),
                         // The store is within an entry. A ReadIndex ends after that.
-                        Sight::Strong | Sight::Update => sorted.stale.append(&mut jobs),
+                        ReadConsistency::Strong | ReadConsistency::Update => {
+                            sorted.stale.append(&mut jobs)
+                        }
                     }
                 }
                 Err(Interrupted::Slow) => {
@@ -416,7 +419,8 @@ impl<L> Scripts<L> {
         mut jobs: Vec<Pending<L>>,
     ) {
         let now = node.now();
-        let is_local = jobs.first().is_some_and(|pending| pending.job.sight == Sight::Local);
+        let is_local =
+            jobs.first().is_some_and(|pending| pending.job.consistency == ReadConsistency::Local);
         let are_fresh = jobs.iter().all(|pending| pending.is_fresh);
         let is_current = is_local && round.is_current();
         let ReadWriteSet { read_set, mut write_set, effects, newest, libraries } = round.end();
@@ -493,7 +497,9 @@ impl<L> Scripts<L> {
             }
             (Purpose::Commit(_), answer) if lacks_memory(&answer) => self.meet_oom(jobs),
             // A local job is served without a leader too.
-            (Purpose::Claim, Answer::Unserved(_)) if jobs[0].job.sight == Sight::Local => {
+            (Purpose::Claim, Answer::Unserved(_))
+                if jobs[0].job.consistency == ReadConsistency::Local =>
+            {
                 jobs[0].losses.time = Duration::ZERO;
                 self.run_again(jobs);
             }
@@ -577,7 +583,7 @@ impl<L> Scripts<L> {
             losses.time += *took;
         }
         let keeps_losing = |Pending { job, losses, .. }: &&mut Pending<L>| {
-            job.caller.level >= Level::BOUNDS && losses.need_long_claim(job.sight)
+            job.caller.level >= Level::BOUNDS && losses.need_long_claim(job.consistency)
         };
         // One at a time: a long claim costs two round trips that no other job shares.
         let Some(pending) = jobs.iter_mut().find(keeps_losing) else { return };

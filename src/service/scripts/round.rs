@@ -12,8 +12,8 @@ use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::Scripted;
 use crate::protocol::{
-    Caller, ForwardedEnd, Job, JobEnd, MonitorLine, Permits, Reply, ScriptCall, ScriptConn, Sight,
-    Step,
+    Caller, ForwardedEnd, Job, JobEnd, MonitorLine, Permits, ReadConsistency, Reply, ScriptCall,
+    ScriptConn, Step,
 };
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
 use crate::store::slot::slot_number;
@@ -40,7 +40,7 @@ const WRITE_FLAG: &str = "ERR Can not execute a script with write flag using *_r
 pub(super) struct Round {
     node: Rc<dyn ScriptNode>,
     host: Rc<RefCell<ScriptHost>>,
-    sight: Sight,
+    consistency: ReadConsistency,
     begun: Now,
     /// The transaction after the latest job that has ended.
     savepoint: Savepoint,
@@ -49,17 +49,20 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Begins a round of jobs that have this sight.
-    pub fn new(node: &Rc<dyn ScriptNode>, sight: Sight, busy: Vec<Busy>) -> Round {
-        let transaction =
-            OptimisticTransaction::new(node.store(), node.clock(), sight != Sight::Strong);
+    /// Begins a round of jobs that have this read consistency.
+    pub fn new(node: &Rc<dyn ScriptNode>, consistency: ReadConsistency, busy: Vec<Busy>) -> Round {
+        let transaction = OptimisticTransaction::new(
+            node.store(),
+            node.clock(),
+            consistency != ReadConsistency::Strong,
+        );
         let savepoint = transaction.savepoint();
         let host = ScriptHost::new(Workspace::new(Rc::clone(node), transaction, busy));
         let host = Rc::new(RefCell::new(host));
         Round {
             node: Rc::clone(node),
             host,
-            sight,
+            consistency,
             begun: node.now(),
             savepoint,
             is_spoiled: false,
@@ -68,7 +71,7 @@ impl Round {
 
     /// True if this job may be its next one.
     pub fn takes(&self, job: &Job, now: Now) -> bool {
-        self.has_room(now) && !self.is_spoiled && job.sight == self.sight
+        self.has_room(now) && !self.is_spoiled && job.consistency == self.consistency
     }
 
     fn has_room(&self, now: Now) -> bool {
@@ -254,7 +257,7 @@ impl Round {
         if declares_writes && is_full && !flags.allow_oom {
             return Ok(Reply::Unserved(Rejected::OutOfMemory.into()));
         }
-        if known.is_none() && !is_full && self.sight != Sight::Local {
+        if known.is_none() && !is_full && self.consistency != ReadConsistency::Local {
             self.with(|it| it.transaction.add(Scripted::Load { sha: &sha, text, is_kept: false }));
         }
         let may_write = !call.is_read_only && !flags.no_writes;

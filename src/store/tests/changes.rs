@@ -109,7 +109,7 @@ fn a_key_expires_once_whether_it_is_swept_or_written_over() {
         })
     };
     apply(&mut writer, due(b"swept"));
-    assert_eq!(told(&writer), [(SetWithDeadline, "swept 1".into())]);
+    assert_eq!(told(&writer), [(SetWithExpiry, "swept 1".into())]);
     apply(&mut writer, due(b"over"));
     let mut late = entry(
         &writer,
@@ -131,7 +131,7 @@ fn merges_tell_the_writes_that_were_the_newest() {
     let writes =
         [write(b"a", Some(b"2"), 5), write(b"a", Some(b"1"), 4), write(b"b", None, 6), timed];
     merge(&mut writer, &writes);
-    assert_eq!(told(&writer), [(Set, "a 2".into()), (SetWithDeadline, "t 1".into())]);
+    assert_eq!(told(&writer), [(Set, "a 2".into()), (SetWithExpiry, "t 1".into())]);
     merge(&mut writer, &[write(b"a", None, 8), write(b"a", Some(b"2"), 5)]);
     assert_eq!(told(&writer), [(Delete, "a -".into())]);
     checkpoint(&mut writer, 9);

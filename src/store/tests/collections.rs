@@ -5,7 +5,7 @@ use super::{Writer, apply, entry, rounds};
 use crate::commands::*;
 use crate::rng::Rng;
 use crate::store::{Applied, Garbage, Snapshot};
-use crate::types::{Expiry, Outcome, Shown};
+use crate::types::{Expiry, Outcome, ReplyFormat};
 use crate::values::{Kind, Score};
 
 const KEYS: [&[u8]; 5] = [b"a", b"b", b"c", b"{a}d", b"e"];
@@ -64,7 +64,7 @@ fn with_random<T>(rng: &mut Rng, run: impl FnOnce(Command<'_>) -> T) -> T {
                     weights: Vec::new(),
                     aggregate: Aggregate::Max,
                     to: Some(b"e"),
-                    shown: Shown::Names,
+                    shown: ReplyFormat::Names,
                 }),
                 2 => Command::ZRangeStore(ZRangeStore {
                     from: key,
@@ -125,7 +125,7 @@ fn replicas_stay_equal_whether_they_change_share_or_restore_collections() {
                 0 => held.push((other.snapshot(), other.digest())),
                 1 => held.truncate(1),
                 2 => {
-                    let (shown, key) = (Shown::Names, KEYS[rng.below(5) as usize]);
+                    let (shown, key) = (ReplyFormat::Names, KEYS[rng.below(5) as usize]);
                     let query = Query::Range(Range { start: 0, end: -1, shown });
                     let kind = Kind::ALL[rng.below(4) as usize];
                     shares.push(other.store().read(&Command::QueryCollection(QueryCollection {
@@ -231,7 +231,7 @@ fn what_a_snapshot_has_kept_is_not_freed_by_the_writer() {
 fn a_deleted_collection_stays_until_its_readers_have_gone() {
     let mut writer = Writer::new();
     let read = |writer: &Writer| {
-        let query = Query::Range(Range { start: 0, end: -1, shown: Shown::Names });
+        let query = Query::Range(Range { start: 0, end: -1, shown: ReplyFormat::Names });
         writer.store().read(&Command::QueryCollection(QueryCollection {
             key: b"long",
             kind: Kind::SortedSet,

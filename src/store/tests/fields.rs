@@ -4,7 +4,7 @@
 use super::{apply, entry, value};
 use crate::commands::*;
 use crate::store::{Applied, OptimisticTransaction, Writer};
-use crate::types::{ExpireWhen, Expiry, Failure, Level, Outcome, Payload, Shown, UnixTime};
+use crate::types::{ExpireWhen, Expiry, Failure, Level, Outcome, Payload, ReplyFormat, UnixTime};
 use crate::values::{Collection, Entry, Kind};
 
 /// Applies commands at this time of the log. Returns the last outcome.
@@ -223,8 +223,14 @@ fn random_entries_do_not_repeat_a_long_one_without_a_bound() {
             other => panic!("{other:?}"),
         }
     };
-    assert!(draw(b"h", Kind::Hash, 1_000, Shown::Names).is_ok_and(|bytes| bytes < 10_000));
-    assert_eq!(draw(b"h", Kind::Hash, 1_000, Shown::Pairs).err(), Some(Failure::TooManyRepeats));
-    assert_eq!(draw(b"s", Kind::Set, 1_000, Shown::Names).err(), Some(Failure::TooManyRepeats));
-    assert!(draw(b"s", Kind::Set, 10, Shown::Names).is_ok());
+    assert!(draw(b"h", Kind::Hash, 1_000, ReplyFormat::Names).is_ok_and(|bytes| bytes < 10_000));
+    assert_eq!(
+        draw(b"h", Kind::Hash, 1_000, ReplyFormat::Pairs).err(),
+        Some(Failure::TooManyRepeats)
+    );
+    assert_eq!(
+        draw(b"s", Kind::Set, 1_000, ReplyFormat::Names).err(),
+        Some(Failure::TooManyRepeats)
+    );
+    assert!(draw(b"s", Kind::Set, 10, ReplyFormat::Names).is_ok());
 }

@@ -9,7 +9,7 @@ use crate::commands::*;
 use crate::rng::Rng;
 use crate::store::{Snapshot, Writer};
 use crate::testing::replay::{repeat, values};
-use crate::types::{ExpireWhen, Expiry, Outcome, Shown, UnixTime};
+use crate::types::{ExpireWhen, Expiry, Outcome, ReplyFormat, UnixTime};
 use crate::values::{Collection, Kind};
 
 /// The fields that exist, each with its value and its deadline.
@@ -106,7 +106,7 @@ fn compare(writer: &Writer, model: &Model, names: &[&[u8]], rng: &mut Rng) {
         fields.sort();
         fields
     };
-    let (all, shown): (Vec<_>, _) = (model.keys().cloned().collect(), Shown::Map);
+    let (all, shown): (Vec<_>, _) = (model.keys().cloned().collect(), ReplyFormat::Map);
     assert_eq!(read(Query::Len(Len)), Outcome::Integer(all.len() as i64));
     let exists = writer.store().read(&Command::Exists(Exists { keys: vec![b"h"] }));
     assert_eq!(exists, Outcome::Integer((!all.is_empty()).into()));

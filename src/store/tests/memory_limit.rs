@@ -7,7 +7,7 @@ use crate::commands::*;
 use crate::store::slot::slot_of;
 use crate::store::{Applied, AppliedSizes, Writer};
 use crate::types::libraries::LibraryEffects;
-use crate::types::{Allowance, ExpireWhen, Expiry, MemoryLimit, Outcome, Payload, Shown};
+use crate::types::{ExpireWhen, Expiry, MemoryLimit, Outcome, Payload, ReplyBudget, ReplyFormat};
 use crate::values::geo::{Area, Unit};
 use crate::values::{Kind, Score, StreamId};
 
@@ -86,7 +86,7 @@ fn effects<'a>(writer: &Writer, commands: &'a [u8], allows_oom: bool) -> Command
 
 fn zunionstore(to: &[u8]) -> Command<'_> {
     let (keys, weights, aggregate) = (vec![&b"zset"[..]], Vec::new(), Aggregate::Sum);
-    let (how, to, shown) = (SetOperator::Union, Some(to), Shown::Names);
+    let (how, to, shown) = (SetOperator::Union, Some(to), ReplyFormat::Names);
     Command::SortedSetAlgebra(SortedSetAlgebra { how, keys, weights, aggregate, to, shown })
 }
 
@@ -271,7 +271,7 @@ fn one_clients_long_replies_leave_another_client_its_own() {
     let fields = vec![(&b"long"[..], &long[..]), (b"medium", &medium)];
     apply(&mut writer, edit(b"hash", Edit::HSet(HSet { fields, only_new: false })));
     apply(&mut writer, set(b"short", b"v"));
-    writer.let_outcomes_take(Allowance::new(64 << 20));
+    writer.let_outcomes_take(ReplyBudget::new(64 << 20));
     let hget = |name| {
         Command::QueryCollection(QueryCollection {
             key: b"hash",
@@ -286,7 +286,8 @@ fn one_clients_long_replies_leave_another_client_its_own() {
         let both = [transaction(&greedy), transaction(&other)];
         let outcomes = apply_within(&mut writer, MemoryLimit::NONE, &both);
         let [Outcome::All(greedy), Outcome::All(other)] = &outcomes[..] else { panic!() };
-        let dropped = |all: &[Outcome]| all.iter().filter(|it| **it == Allowance::DROPPED).count();
+        let dropped =
+            |all: &[Outcome]| all.iter().filter(|it| **it == ReplyBudget::DROPPED).count();
         assert_eq!((dropped(greedy), dropped(other)), (reads.saturating_sub(16), 0));
     }
 }

@@ -4,7 +4,7 @@ use super::{Writer, apply, rounds, set};
 use crate::commands::*;
 use crate::rng::Rng;
 use crate::testing::replay::{self, repeat};
-use crate::types::{ExpireWhen, Expiry, Outcome, Shown, UnixTime};
+use crate::types::{ExpireWhen, Expiry, Outcome, ReplyFormat, UnixTime};
 use crate::values::{Kind, Score};
 
 /// Three keys for each type, some of which get values of another type.
@@ -95,7 +95,7 @@ fn command<'w>(rng: &mut Rng, words: &'w [Vec<u8>]) -> Command<'w> {
         (8..12, Kind::Set) => Command::SMove(SMove { from: key, to, member: &words[0] }),
         (12, Kind::Set) => Command::SetAlgebra(SetAlgebra { how, keys, to: Some(to) }),
         (12, Kind::SortedSet) => {
-            let (weights, aggregate, shown) = (Vec::new(), Aggregate::Sum, Shown::Pairs);
+            let (weights, aggregate, shown) = (Vec::new(), Aggregate::Sum, ReplyFormat::Pairs);
             let to = Some(to);
             Command::SortedSetAlgebra(SortedSetAlgebra { how, keys, weights, aggregate, to, shown })
         }

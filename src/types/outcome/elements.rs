@@ -5,7 +5,7 @@ use crate::values::Entry;
 
 /// What a reply shows of the entries of a collection, and in which form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum ReplyFormat {
     /// A list of the elements, members or fields.
     Names,
     /// A list of the values of fields.
@@ -38,12 +38,12 @@ pub struct Elements {
     /// True if the entries come in the reverse order.
     pub is_reversed: bool,
     /// What a reply shows of them.
-    pub shown: Shown,
+    pub shown: ReplyFormat,
 }
 
 impl Elements {
     /// No entries.
-    pub fn none(shown: Shown) -> Elements {
+    pub fn none(shown: ReplyFormat) -> Elements {
         Elements { of: None, start: 0, count: 0, is_reversed: false, shown }
     }
 

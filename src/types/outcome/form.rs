@@ -1,6 +1,6 @@
 //! The byte form of outcomes, in which they return from another group. No disk holds it.
 
-use super::{Elements, Failure, Lifetime, Outcome, Shown, Value};
+use super::{Elements, Failure, Lifetime, Outcome, ReplyFormat, Value};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
 use crate::types::{Publication, Record, Rejected, RuleError, Unknown, Unserved, Version};
 use crate::values::{Collection, Entry, Kind, Object, ObjectType, Score, Shapes};
@@ -9,7 +9,7 @@ use crate::values::{Collection, Entry, Kind, Object, ObjectType, Score, Shapes};
 const DEPTH_MAX: usize = 10;
 
 byte_form!(enum Kind { 0 List, 1 Hash, 2 Set, 3 SortedSet, 4 Stream });
-byte_form!(enum Shown {
+byte_form!(enum ReplyFormat {
     0 Names, 1 Values, 2 Set, 3 Map, 4 Pairs, 5 Nested, 6 Flat, 7 Texts, 8 Entries,
 });
 byte_form!(struct Lifetime { written, deadline, now });

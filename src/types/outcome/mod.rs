@@ -1,11 +1,11 @@
 //! The results of commands.
 
-mod allowance;
 mod elements;
 mod form;
+mod reply_budget;
 
-pub use allowance::Allowance;
-pub use elements::{Elements, Shown};
+pub use elements::{Elements, ReplyFormat};
+pub use reply_budget::ReplyBudget;
 
 use super::{KeyState, Rejected, RuleError, UnixTime, Unserved, Value};
 use crate::values::Score;

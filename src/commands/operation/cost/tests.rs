@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::commands::*;
-use crate::types::{Database, Shown};
+use crate::types::{Database, ReplyFormat};
 
 /// Every key holds a large collection of a million elements of 10 bytes.
 struct Million;
@@ -32,7 +32,7 @@ fn sunionstore(keys: Vec<&'static [u8]>) -> Command<'static> {
 
 fn zunionstore(keys: Vec<&'static [u8]>) -> Command<'static> {
     let (how, weights, aggregate) = (SetOperator::Union, Vec::new(), Aggregate::Sum);
-    let (to, shown) = (Some(&b"to"[..]), Shown::Names);
+    let (to, shown) = (Some(&b"to"[..]), ReplyFormat::Names);
     Command::SortedSetAlgebra(SortedSetAlgebra { how, keys, weights, aggregate, to, shown })
 }
 

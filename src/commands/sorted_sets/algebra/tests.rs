@@ -34,7 +34,7 @@ fn scores_are_added_in_the_order_of_the_request() {
                 (Score::new(score.unwrap()).unwrap(), member)
             };
             let expected = members(&sets, how).into_iter().map(scored).collect();
-            let (keys, weights, shown) = (Vec::new(), weights.clone(), Shown::Pairs);
+            let (keys, weights, shown) = (Vec::new(), weights.clone(), ReplyFormat::Pairs);
             let algebra = SortedSetAlgebra { how, keys, weights, aggregate, to: None, shown };
             let combined = algebra.combine(&held, Headroom::UNLIMITED).unwrap();
             assert!(combined == Collection::of_scores(expected), "seed {seed}, {how:?}");

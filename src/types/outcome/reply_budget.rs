@@ -2,16 +2,16 @@
 //! many others copy theirs. A batch makes all its outcomes before the first one leaves, so a few
 //! kilobytes of commands can ask for more memory than the machine has.
 //!
-//! An entry may hold the commands of many clients. One of them may use up the whole allowance, so
-//! each command or transaction is also sure of an equal share of a second one. An entry's outcomes
-//! therefore take at most twice the allowance, and one more outcome.
+//! An entry may hold the commands of many clients. One of them may use up the whole reply budget,
+//! so each command or transaction is also sure of an equal share of a second one. An entry's
+//! outcomes therefore take at most twice the reply budget, and one more outcome.
 //!
 //! Outcomes are no replicated state: each node has its own bound.
 
 use super::{Failure, Outcome, Value};
 use crate::types::{Unknown, Unserved};
 
-/// The least allowance. A client that reads quickly may get more than it could leave unread.
+/// The least reply budget. A client that reads quickly may get more than it could leave unread.
 const BYTES_MIN: usize = 64 << 20;
 
 /// An outcome of up to this size always stays. Other clients may have commands in the same batch.
@@ -19,7 +19,7 @@ const SMALL_BYTES: usize = 256;
 
 /// The memory that further outcomes may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Allowance {
+pub struct ReplyBudget {
     /// The bytes at the beginning.
     whole: usize,
     left: usize,
@@ -29,21 +29,21 @@ pub struct Allowance {
     is_shared_out: bool,
 }
 
-impl Allowance {
+impl ReplyBudget {
     /// No bound.
-    pub const UNLIMITED: Allowance = Allowance::of(usize::MAX);
+    pub const UNLIMITED: ReplyBudget = ReplyBudget::of(usize::MAX);
 
     /// The outcome in the place of one that has no room.
     pub const DROPPED: Outcome =
         Outcome::Failed(Failure::Unserved(Unserved::Unknown(Unknown::Dropped)));
 
     /// This many bytes, and 64 MB in any case.
-    pub fn new(bytes: usize) -> Allowance {
-        Allowance::of(bytes.max(BYTES_MIN))
+    pub fn new(bytes: usize) -> ReplyBudget {
+        ReplyBudget::of(bytes.max(BYTES_MIN))
     }
 
-    const fn of(bytes: usize) -> Allowance {
-        Allowance { whole: bytes, left: bytes, share: None, is_shared_out: false }
+    const fn of(bytes: usize) -> ReplyBudget {
+        ReplyBudget { whole: bytes, left: bytes, share: None, is_shared_out: false }
     }
 
     /// Begins a command or a transaction. `count` returns their number in the entry.
@@ -64,7 +64,7 @@ impl Allowance {
         self.left == 0
     }
 
-    /// Counts an outcome, or drops it. The one that passes the whole allowance still stays.
+    /// Counts an outcome, or drops it. The one that passes the whole reply budget still stays.
     #[inline]
     pub fn take(&mut self, outcome: Outcome) -> Outcome {
         match own_bytes(&outcome) {
@@ -72,7 +72,7 @@ impl Allowance {
             bytes => {
                 let stays = if self.is_shared_out { bytes <= self.left } else { !self.is_spent() };
                 self.left = self.left.saturating_sub(bytes);
-                if stays { outcome } else { Allowance::DROPPED }
+                if stays { outcome } else { ReplyBudget::DROPPED }
             }
         }
     }
@@ -104,22 +104,22 @@ mod tests {
     }
 
     #[test]
-    fn copies_beyond_the_allowance_are_dropped_but_shares_and_small_outcomes_stay() {
-        let (mut allowance, stored) = (Allowance::of(1_500), copy(1_000));
+    fn copies_beyond_the_reply_budget_are_dropped_but_shares_and_small_outcomes_stay() {
+        let (mut reply_budget, stored) = (ReplyBudget::of(1_500), copy(1_000));
         let outcomes = [stored.clone(), copy(1_000), copy(1_000), copy(1_000), copy(100)];
         let nested = Outcome::All(vec![copy(1_000)]);
         let all = outcomes.into_iter().chain([stored.clone(), nested]);
         let are_dropped: Vec<bool> =
-            all.map(|it| allowance.take(it) == Allowance::DROPPED).collect();
+            all.map(|it| reply_budget.take(it) == ReplyBudget::DROPPED).collect();
         assert_eq!(are_dropped, [false, false, false, true, false, false, true]);
     }
 
     #[test]
     fn each_command_is_sure_of_its_share_and_of_no_more() {
-        let mut allowance = Allowance::of(4_000);
+        let mut reply_budget = ReplyBudget::of(4_000);
         let stay = [3_000, 3_000, 1_500, 500].map(|len| {
-            allowance.begin(|| 4);
-            allowance.take(copy(len)) != Allowance::DROPPED
+            reply_budget.begin(|| 4);
+            reply_budget.take(copy(len)) != ReplyBudget::DROPPED
         });
         assert_eq!(stay, [true, false, false, true]);
     }
