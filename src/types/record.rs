@@ -361,7 +361,8 @@ impl Record {
     }
 
     /// The value, unless it is a string.
-    #[inline]
+    // A change of a collection asks ten times, and the call would cost more than the answer.
+    #[inline(always)]
     pub fn object(&self) -> Option<ObjectRef<'_>> {
         match self.head() {
             Head::Flat { form, .. } => {
@@ -381,6 +382,7 @@ impl Record {
     }
 
     /// The type of its value; `None` for a tombstone.
+    #[inline]
     pub fn key_type(&self) -> Option<KeyType> {
         match self.object() {
             Some(object) => Some(KeyType::Object(object.object_type())),

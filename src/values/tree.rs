@@ -253,6 +253,7 @@ impl Node {
 }
 
 /// Removes a child without entries, and joins one with few of them to a neighbour that has room.
+#[inline]
 fn join_if_small(children: &mut Vec<Child>, at: usize) {
     if children[at].count == 0 {
         children.remove(at);
@@ -271,6 +272,7 @@ fn join_if_small(children: &mut Vec<Child>, at: usize) {
     }
 }
 
+#[inline]
 fn split_branch(children: &mut Vec<Child>, at: usize) -> Option<Child> {
     if children.len() <= CHILDREN_MAX {
         return None;
@@ -390,16 +392,21 @@ impl Tree {
             Ordering::Less => false,
             Ordering::Greater => true,
             // The mark may be that of an entry which has gone since.
-            Ordering::Equal => child
-                .node
-                .first_entry(self.width)
-                .is_some_and(|entry| (self.order.mark(entry), entry.first) > (mark, first)),
+            Ordering::Equal => self.begins_after(child, mark, first),
         };
         self.descend(|children, numbers| {
             let chosen = children[1..].partition_point(|child| !begins_behind(child));
             let counts = children[..chosen].iter().map(|child| child.count);
             (chosen, numbers.start + counts.sum::<usize>())
         })
+    }
+
+    /// True if the first entry of a child comes after this one. Out of line, so that the search
+    /// among the marks is inlined.
+    #[inline(never)]
+    fn begins_after(&self, child: &Child, mark: u64, first: &[u8]) -> bool {
+        let entry = child.node.first_entry(self.width);
+        entry.is_some_and(|entry| (self.order.mark(entry), entry.first) > (mark, first))
     }
 
     /// Goes down to a page. `choose` gets the children of each branch and the numbers of their

@@ -235,6 +235,7 @@ impl<'a> Edit<'a> {
     }
 
     /// [`CollectionEdit::properties`].
+    #[inline]
     pub fn properties(&self) -> EditProperties {
         each_edit!(self, it => it.properties())
     }
