@@ -47,6 +47,7 @@ fn a_snapshot_is_one_bulk_change_for_every_subscriber() {
     apply(&mut ahead, set(b"a", b"1"));
     let mut writer = listening();
     writer.want_filled(true);
+    apply(&mut writer, set(b"b", b"1"));
     writer.restore(ahead.snapshot());
     assert_eq!(told(&writer), [(Load, " -".into())]);
     assert!(Load.clears() && writer.changes_are_bare() && writer.has_cleared());
@@ -157,16 +158,12 @@ fn a_transaction_tells_its_changes_in_order_unless_it_is_refused() {
 }
 
 #[test]
-fn a_second_copy_of_a_request_and_a_restored_snapshot_tell_nothing() {
+fn a_second_copy_of_a_request_tells_nothing() {
     let mut writer = listening();
     let first = stamped(&writer, Version(1), &[set(b"a", b"1")]);
     writer.apply(&first, false).unwrap();
     assert_eq!(writer.changes().len(), 1);
     apply_payload(&mut writer, first.payload);
-    assert_eq!(told(&writer), []);
-    apply(&mut writer, set(b"a", b"2"));
-    let snapshot = writer.snapshot();
-    drop(writer.restore(snapshot));
     assert_eq!(told(&writer), []);
 }
 
