@@ -118,6 +118,9 @@ fn built() -> PathBuf {
     this.ancestors().nth(2).unwrap().join("nodesync")
 }
 
+/// Where Python keeps its compiled modules. Without them each program compiles its libraries anew.
+pub const PYTHON_CACHE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/python-cache");
+
 /// True if `NODESYNC_LONG=1` selects the long version of a test.
 pub fn long() -> bool {
     std::env::var("NODESYNC_LONG").is_ok_and(|value| value == "1")

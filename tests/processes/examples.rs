@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use crate::common::client::Resp;
 use crate::common::cluster::{Cluster, KillOnDrop};
-use crate::common::{SOON, binary, eventually, shared};
+use crate::common::{PYTHON_CACHE, SOON, binary, eventually, shared};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
 
@@ -65,7 +65,7 @@ fn survive(
 ) {
     let mut program = Command::new(command[0]);
     program.args(&command[1..]).arg(SECONDS).args(nodes).current_dir(EXAMPLES);
-    program.env("PYTHONDONTWRITEBYTECODE", "1");
+    program.env("PYTHONPYCACHEPREFIX", PYTHON_CACHE);
     program.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut program = KillOnDrop(program.spawn().unwrap());
     let mut said = BufReader::new(program.0.stdout.take().unwrap());

@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader, Read, Seek, Write};
 use std::process::{Command, Stdio};
 
 use crate::common::cluster::{Cluster, KillOnDrop};
-use crate::common::{SOON, busy, eventually};
+use crate::common::{PYTHON_CACHE, SOON, busy, eventually};
 use crate::examples::can_load;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/libraries");
@@ -57,7 +57,7 @@ impl Program {
     fn start(runtime: &str, name: &'static str, nodes: &[String]) -> Program {
         let log = tempfile::tempfile().unwrap();
         let mut command = Command::new(runtime);
-        command.arg(name).args(nodes).current_dir(FOLDER).env("PYTHONDONTWRITEBYTECODE", "1");
+        command.arg(name).args(nodes).current_dir(FOLDER).env("PYTHONPYCACHEPREFIX", PYTHON_CACHE);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log.try_clone().unwrap());
         Program { name, process: KillOnDrop(command.spawn().unwrap()), log }
     }
