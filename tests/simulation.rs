@@ -34,10 +34,10 @@ const SHORT_SEEDS: RangeInclusive<u64> = 0..=19;
 
 /// Seeds of the long runs. Only the high ones use streams and fields that expire, and sixteen of
 /// them in a row have every kind of load.
-const FIXED_SEEDS: [RangeInclusive<u64>; 2] = [0..=15, 1_000_000..=1_000_015];
+const FIXED_SEEDS: [RangeInclusive<u64>; 2] = [0..=3, 1_000_000..=1_000_015];
 
 /// The seeds after these, for `.ci/nightly`; `NODESYNC_SEEDS` overrides them.
-const FURTHER_SEEDS: [RangeInclusive<u64>; 2] = [16..=199, 1_000_016..=1_000_039];
+const FURTHER_SEEDS: [RangeInclusive<u64>; 2] = [4..=199, 1_000_016..=1_000_039];
 
 /// Seed of the short run of two groups.
 const SHORT_GROUP_SEED: u64 = 1;

@@ -118,8 +118,12 @@ fn built() -> PathBuf {
     this.ancestors().nth(2).unwrap().join("nodesync")
 }
 
-/// Where Python keeps its compiled modules. Without them each program compiles its libraries anew.
-pub const PYTHON_CACHE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/python-cache");
+/// Lets Python keep its compiled modules, outside of the source. Otherwise each program would take
+/// seconds to compile its libraries.
+pub fn cache_python_modules(command: &mut Command) {
+    command.env("PYTHONPYCACHEPREFIX", concat!(env!("CARGO_TARGET_TMPDIR"), "/python-cache"));
+    command.env_remove("PYTHONDONTWRITEBYTECODE");
+}
 
 /// True if `NODESYNC_LONG=1` selects the long version of a test.
 pub fn long() -> bool {

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use crate::common::client::Resp;
 use crate::common::cluster::{Cluster, KillOnDrop};
-use crate::common::{PYTHON_CACHE, SOON, binary, eventually, shared};
+use crate::common::{SOON, binary, cache_python_modules, eventually, shared};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
 
@@ -48,6 +48,7 @@ pub fn can_load(runtime: &str, library: &str, program: &str) -> bool {
 /// True if a command succeeds that needs the runtime and the library of a program.
 fn is_there(program: &str, probe: &[&str]) -> bool {
     let mut command = Command::new(probe[0]);
+    cache_python_modules(&mut command);
     command.args(&probe[1..]).current_dir(EXAMPLES).stdout(Stdio::null()).stderr(Stdio::null());
     let is_there = command.status().is_ok_and(|status| status.success());
     if !is_there {
@@ -65,7 +66,7 @@ fn survive(
 ) {
     let mut program = Command::new(command[0]);
     program.args(&command[1..]).arg(SECONDS).args(nodes).current_dir(EXAMPLES);
-    program.env("PYTHONPYCACHEPREFIX", PYTHON_CACHE);
+    cache_python_modules(&mut program);
     program.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut program = KillOnDrop(program.spawn().unwrap());
     let mut said = BufReader::new(program.0.stdout.take().unwrap());

@@ -1,6 +1,6 @@
 //! Libraries that people use with Redis, unmodified, at their main job while the leader is killed:
 //! no task may be lost or done twice, no lock may have two holders, no limit may be exceeded. The
-//! programs are in `libraries/`, and check their own results; `.ci/run` installs the libraries.
+//! programs are in `libraries/`, and check their own results; `.ci/nightly` installs the libraries.
 //! Where one is missing, the test says so and leaves it out.
 //!
 //! All programs share one cluster and one kill. Each prints `running` after its first round, goes
@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader, Read, Seek, Write};
 use std::process::{Command, Stdio};
 
 use crate::common::cluster::{Cluster, KillOnDrop};
-use crate::common::{PYTHON_CACHE, SOON, busy, eventually};
+use crate::common::{SOON, busy, cache_python_modules, eventually};
 use crate::examples::can_load;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/libraries");
@@ -57,7 +57,8 @@ impl Program {
     fn start(runtime: &str, name: &'static str, nodes: &[String]) -> Program {
         let log = tempfile::tempfile().unwrap();
         let mut command = Command::new(runtime);
-        command.arg(name).args(nodes).current_dir(FOLDER).env("PYTHONPYCACHEPREFIX", PYTHON_CACHE);
+        command.arg(name).args(nodes).current_dir(FOLDER);
+        cache_python_modules(&mut command);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log.try_clone().unwrap());
         Program { name, process: KillOnDrop(command.spawn().unwrap()), log }
     }
@@ -83,6 +84,7 @@ impl Program {
 }
 
 #[test]
+#[ignore = "long: .ci/nightly"]
 fn queues_locks_and_rate_limiters_survive_the_leader() {
     let _busy = busy();
     let present =

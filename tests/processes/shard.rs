@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use crate::common::client::Reply;
 use crate::common::cluster::{Cluster, KillOnDrop, Node};
 use crate::common::groups::Groups;
-use crate::common::{SOON, eventually, shared};
+use crate::common::{SOON, cache_python_modules, eventually, shared};
 use crate::examples::can_load;
 
 /// Runtime, a statement that needs the library, the program in `cut_off/`, and its key.
@@ -166,6 +166,7 @@ fn clients_of_a_leader_that_is_cut_off_find_the_majority() {
     let [low, middle, high] = &cluster.nodes[..] else { unreachable!() };
     let start = |[runtime, _, program, key]: [&'static str; 4]| {
         let mut command = Command::new(runtime);
+        cache_python_modules(&mut command);
         command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/cut_off"));
         command.arg(program).arg(format!("127.0.0.1:{}", high.port));
         let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
