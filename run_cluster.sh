@@ -3,7 +3,7 @@
 #
 #   ./run_cluster.sh [--nodes N] [--groups G] [--port BASE] [--dir DIR] [--clean] [--release] [-- extra node flags]
 #
-# It runs a quick build: ready in a minute or two, a little slower in use, and without the tools that
+# It runs a quick build: ready in a few minutes, a little slower in use, and without the tools that
 # measure and teach. --release builds and runs the whole program at full speed, which takes minutes.
 #
 # Nodes listen on 127.0.0.1, ports BASE to BASE+N-1; the one with the highest port leads. Ctrl-C stops
@@ -44,7 +44,7 @@ if "$binary" up --help >/dev/null 2>&1; then "$binary" "${up[@]}" --check; fi
 features=()
 if [[ $profile == quick ]]; then
     features=(--no-default-features --features console)
-    echo "Making a quick build: the first one takes a minute or two. --release builds the program for use." >&2
+    echo "Making a quick build: the first one takes a few minutes. --release builds the program for use." >&2
 else
     echo "Building the program for use: the first time takes some minutes." >&2
 fi
