@@ -66,10 +66,8 @@ impl Replica {
         self.count_full_disks();
         let (commit, lags) = (self.commit, self.disk_lags(now));
         let moved = commit != std::mem::replace(&mut self.disk_watch.commit, commit);
-        let leader = self.leader().and_then(|leader| self.peers.get(&leader));
-        let heartbeat = leader.and_then(|leader| leader.heartbeat.as_ref());
         // Without a leader's heartbeat the verdict stays: no new entry has come either.
-        let is_behind = heartbeat.map(|heartbeat| heartbeat.commit > commit);
+        let is_behind = self.leader_heartbeat().map(|heartbeat| heartbeat.commit > commit);
         let follows = !lags || moved || self.is_leader() || is_behind == Some(false);
         let watch = &mut self.disk_watch;
         if follows {

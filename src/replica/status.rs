@@ -147,8 +147,6 @@ impl Replica {
                 _ => None,
             },
         });
-        let leader_beat =
-            self.leader().and_then(|leader| self.peers.get(&leader)?.heartbeat.as_ref());
         Status {
             id: self.settings.id,
             role,
@@ -157,7 +155,7 @@ impl Replica {
             commit: self.commit,
             last: self.log.last_index(),
             durable: self.durable,
-            leader_last: leader_beat.map_or(self.log.last_index(), |heartbeat| heartbeat.last),
+            leader_last: self.leader_heartbeat().map_or(self.log.last_index(), |beat| beat.last),
             awaited: self.awaited(),
             awaits_level: self.awaits_level(),
             snapshot: self.log.snapshot().index,

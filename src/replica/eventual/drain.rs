@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{Eventual, newest, outbox};
+use super::{Eventual, LongestHeld, newest, outbox};
 use crate::clock::Now;
 use crate::replica::{Effects, Envelope, Event, Message, Replica, WalRecord};
 use crate::types::{Entry, Index, NodeId, Payload, Version, Write};
@@ -16,6 +16,9 @@ const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 /// The time, in election timeouts, after which a write that is still not in the log is spread to
 /// the leader again: the message was lost, or the leader had no room.
 const SPREAD_RESEND_TIMEOUTS: u32 = 5;
+
+/// How often a follower that lags behind its leader doubles that time.
+const SPREAD_DOUBLINGS_MAX: u32 = 7;
 
 /// The time without an answer, in election timeouts, after which a stamp request is sent again.
 const STAMP_RESEND_TIMEOUTS: u32 = 2;
@@ -189,18 +192,26 @@ impl Replica {
     /// Spreads the whole outbox to the leader again, if the write held longest should be in the log
     /// by now.
     fn spread_overdue(&mut self, now: Now) {
-        let first = self.eventual.outbox.first();
-        let (since, watched) = self.eventual.longest_held;
-        let is_late = now.since(since) > self.settings.election_timeout * SPREAD_RESEND_TIMEOUTS;
-        if first == watched && !is_late {
-            return;
+        let (cursor, watched) = (self.eventual.outbox.first(), self.eventual.longest_held);
+        let leader_commit = self.leader_heartbeat().map_or(0, |heartbeat| heartbeat.commit);
+        let mut next = LongestHeld { cursor, since: now, leader_commit, doublings: 0 };
+        if cursor == watched.cursor {
+            let mut patience = self.settings.election_timeout * SPREAD_RESEND_TIMEOUTS;
+            // The write may be in entries that this node has not received, so back off. The leader
+            // logs each copy, and at a steady rate the copies could outgrow the log that it keeps
+            // while a snapshot travels here: this node would need one snapshot after the other.
+            if self.commit < watched.leader_commit {
+                patience *= 1 << watched.doublings;
+                next.doublings = SPREAD_DOUBLINGS_MAX.min(watched.doublings + 1);
+            }
+            if now.since(watched.since) <= patience {
+                return;
+            }
+            if let Some(leader) = self.leader() {
+                self.eventual.spread.remove(&leader);
+            }
         }
-        self.eventual.longest_held = (now, first);
-        if first == watched
-            && let Some(leader) = self.leader()
-        {
-            self.eventual.spread.remove(&leader);
-        }
+        self.eventual.longest_held = next;
     }
 
     /// Writes the writes that were held for longer than the sync interval to the disk.

@@ -51,7 +51,7 @@ use std::time::Duration;
 
 use super::{Effects, Event, JobNo, Replica, Settings, WalRecord};
 use crate::clock::{HybridClock, LogClock, Now};
-use crate::types::{NodeId, Payload, Stamp, UnixTime, Version, Write};
+use crate::types::{Index, NodeId, Payload, Stamp, UnixTime, Version, Write};
 use checkpoints::Checkpoints;
 use forwarded_writes::ForwardedWrites;
 use outbox::{Cursor, Outbox};
@@ -86,9 +86,7 @@ pub(super) struct Eventual {
     spread: BTreeMap<NodeId, Cursor>,
     /// The moment at which the leader appends new writes.
     drain_at: Now,
-    /// The oldest write held, and the moment at which it became the oldest or was last spread
-    /// again.
-    longest_held: (Now, Option<Cursor>),
+    longest_held: LongestHeld,
     disk: DiskCopy,
     /// Versions up to this tick may leave this node: the disk knows of them.
     reserved: u64,
@@ -113,6 +111,18 @@ struct DiskCopy {
     jobs: VecDeque<(JobNo, usize)>,
     /// The end of the outbox at recent heartbeats, oldest first.
     ends: VecDeque<(Now, Cursor)>,
+}
+
+/// The oldest write of the outbox, whose age decides when the outbox is spread again.
+#[derive(Clone, Copy, Debug)]
+struct LongestHeld {
+    cursor: Option<Cursor>,
+    /// The moment at which it became the oldest, or was last spread again.
+    since: Now,
+    /// The leader's commit index at that moment.
+    leader_commit: Index,
+    /// The number of times in a row that it was spread again while this node lagged.
+    doublings: u32,
 }
 
 impl Eventual {
@@ -155,7 +165,7 @@ impl Eventual {
             logged: 0,
             spread: BTreeMap::new(),
             drain_at: Now(u64::MAX),
-            longest_held: (now, None),
+            longest_held: LongestHeld { cursor: None, since: now, leader_commit: 0, doublings: 0 },
             disk,
             reserved: clock.tick(),
             reserving: VecDeque::new(),

@@ -17,6 +17,11 @@ pub(super) const UNFIT_TIMEOUTS: u32 = 15;
 const RESEND_TIMEOUTS: u32 = 2;
 
 impl Replica {
+    /// The latest heartbeat of the leader that this node follows.
+    pub(in crate::replica) fn leader_heartbeat(&self) -> Option<&Heartbeat> {
+        self.peers.get(&self.leader()?)?.heartbeat.as_ref()
+    }
+
     /// The heartbeat for `to`.
     pub(in crate::replica) fn heartbeat(&self, now: Now, to: NodeId) -> Envelope {
         let (founder, admitted) = match &self.hard.standing {
