@@ -2,7 +2,7 @@
 
 use super::operation::*;
 use super::table::Reply;
-use super::{Command, Dump, Get, Query, QueryCollection, each_command};
+use super::{Command, Get, each_command};
 use crate::codec::{BorrowedForm, Malformed, Reader};
 use crate::types::{Database, Expiry, Level, Outcome, UnixTime, Write};
 
@@ -53,22 +53,10 @@ impl<'a> Command<'a> {
         level
     }
 
-    /// Takes the form that the log may hold at this feature level, if an older one means nearly the
-    /// same.
-    pub fn suit(&mut self, log: Level) {
-        match self {
-            Command::IncrByFloat(it) => it.is_long &= log >= Level::SECOND_RELEASE,
-            // No field has an expiry.
-            Command::QueryCollection(QueryCollection { key, query: Query::Dump(Dump), .. })
-                if log < Level::STREAMS =>
-            {
-                *self = Get { key }.into();
-            }
-            // There are only strings.
-            Command::Scan(scan) if log < Level::COLLECTIONS => {
-                scan.only.take_if(|only| *only == crate::types::KeyType::String);
-            }
-            _ => {}
+    /// Becomes its [older form](Operation::downgrade), if a log of this feature level needs that.
+    pub fn downgrade(&mut self, log: Level) {
+        if let Some(older) = each_command!(&*self, it => it.downgrade(log)) {
+            *self = older;
         }
     }
 

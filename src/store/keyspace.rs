@@ -21,7 +21,7 @@ use crate::types::{
 use crate::values::Listed;
 
 /// The longest walk of KEYS or SCAN in a transaction: about a second, over some millions of names.
-const WALK_WORK_MAX: u64 = 4 << 30;
+const WALK_WORK_MAX: u64 = 4_000_000_000;
 
 impl Records for Batch<'_> {
     fn now(&self) -> UnixTime {

@@ -320,12 +320,8 @@ impl Bloom {
         let Some(at) = iterator.checked_sub(1) else { return Some((1, self.layout.header())) };
         let at = usize::try_from(at).ok().filter(|at| *at < self.bits.len())?;
         let len = DUMP_CHUNK_LEN.min(self.bits.len() - at);
-        let mut chunk = Vec::with_capacity(len);
-        while chunk.len() < len {
-            let piece = self.bits.piece(at + chunk.len());
-            chunk.extend_from_slice(&piece[..piece.len().min(len - chunk.len())]);
-        }
-        steps::count_bytes(len);
+        let mut chunk = vec![0; len];
+        self.bits.read(at, &mut chunk);
         Some((iterator + len as u64, chunk))
     }
 

@@ -35,6 +35,21 @@ pub struct Chunks<const CHUNK: usize = CHUNK_LEN, const GROUP: usize = GROUP_LEN
 /// Chunks, all full but the last one of all groups.
 type Group = Vec<Arc<Vec<u8>>>;
 
+/// Fills `to` from the pieces, as far as they reach; returns the number of bytes copied.
+fn copy_pieces<'a>(pieces: impl Iterator<Item = &'a [u8]>, to: &mut [u8]) -> usize {
+    let mut read = 0;
+    for piece in pieces {
+        let len = piece.len().min(to.len() - read);
+        to[read..read + len].copy_from_slice(&piece[..len]);
+        read += len;
+        if read == to.len() {
+            break;
+        }
+    }
+    steps::count_bytes(read);
+    read
+}
+
 impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
     /// The number of bytes.
     pub fn len(&self) -> usize {
@@ -44,6 +59,11 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
     /// True if there are none.
     pub fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// Copies bytes from `at` on, as far as there are any; returns their number.
+    pub fn read(&self, at: usize, to: &mut [u8]) -> usize {
+        copy_pieces(self.pieces(at), to)
     }
 
     /// Extends the bytes by zeros to `len`, if they are fewer. Full chunks and groups share theirs.
@@ -193,17 +213,7 @@ impl<'a> Content<'a> {
 
     /// Copies bytes from `at` on, as far as there are any; returns their number.
     pub fn read(self, at: usize, to: &mut [u8]) -> usize {
-        let mut read = 0;
-        for piece in self.pieces(at) {
-            let len = piece.len().min(to.len() - read);
-            to[read..read + len].copy_from_slice(&piece[..len]);
-            read += len;
-            if read == to.len() {
-                break;
-            }
-        }
-        steps::count_bytes(read);
-        read
+        copy_pieces(self.pieces(at), to)
     }
 
     /// Appends the bytes behind their number, u32: the form of

@@ -41,10 +41,6 @@ pub const fn row(
     spec(name, arity, flags, keys, Store(parse), "bf", summary).categories("@bloom")
 }
 
-pub fn error(text: &str) -> Outcome {
-    Outcome::Error(text.as_bytes().into())
-}
-
 /// The cost flags for looking up these items.
 pub fn flags_of(items: &[&[u8]]) -> CostFlags {
     if items.len() > SHORT_COUNT_MAX { LONG } else { CHEAP }

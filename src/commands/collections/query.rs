@@ -30,6 +30,11 @@ pub trait CollectionQuery<'a>: Opcodes {
         Aim::Nothing
     }
 
+    /// [`Operation::downgrade`].
+    fn downgrade(&self, _key: &'a [u8], _log: Level) -> Option<Command<'a>> {
+        None
+    }
+
     /// [`Operation::limit`].
     fn limit(&self, _limits: LengthLimits) -> Result<(), Reply> {
         Ok(())
@@ -187,6 +192,10 @@ impl<'a> Operation<'a> for QueryCollection<'a> {
 
     fn fields(&self) -> Option<Vec<&'a [u8]>> {
         each_query!(&self.query, it => it.fields())
+    }
+
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        each_query!(&self.query, it => it.downgrade(self.key, log))
     }
 
     fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {

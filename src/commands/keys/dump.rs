@@ -45,6 +45,11 @@ impl<'a> CollectionQuery<'a> for Dump {
     fn answer(&self, found: Queried<'_>) -> Ran {
         found.without_expired(|found| Ok(any_value(found.record)))
     }
+
+    fn downgrade(&self, key: &'a [u8], log: Level) -> Option<Command<'a>> {
+        // No field has an expiry there, so the stored value is the answer.
+        (log < Level::STREAMS).then(|| crate::commands::Get { key }.into())
+    }
 }
 
 fn restore(args: Args<'_>) -> Parsed<'_> {

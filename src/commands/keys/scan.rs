@@ -172,6 +172,12 @@ impl<'a> Operation<'a> for Scan<'a> {
         cost_to_scan(estimate, self.count)
     }
 
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        // There are only strings, so that filter changes nothing.
+        let is_needless = log < Level::COLLECTIONS && self.only == Some(KeyType::String);
+        is_needless.then(|| Scan { only: None, ..self.clone() }.into())
+    }
+
     fn read(&self, keys: &impl Records) -> Ran {
         Ok(keys.scan(&self.clone().into()))
     }

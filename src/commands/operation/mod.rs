@@ -23,11 +23,17 @@ pub use keyspace::*;
 pub use modify::*;
 pub use named_keys::*;
 
+use crate::commands::Command;
 use crate::commands::table::{Reply, check_len};
 use crate::types::{Awaited, Expiry, Failure, Level, Outcome, UnixTime, Write};
 
 /// The result of an operation. Every replica agrees on the failure of a write.
 pub type Ran = Result<Outcome, Failure>;
+
+/// An error reply of a family. The text begins with its code, such as `ERR`.
+pub fn error(text: &str) -> Outcome {
+    Outcome::Error(text.as_bytes().into())
+}
 
 /// One typed command. It borrows keys and values from a client's buffer or from the log.
 ///
@@ -86,6 +92,13 @@ pub trait Operation<'a>: NamedKeys<'a> + Opcodes {
     /// What it waits for if it blocks.
     fn blocking(&self) -> Blocking<'a> {
         Blocking::default()
+    }
+
+    /// The command that means nearly the same in a log of this feature level, if its own level is
+    /// higher. Without one it is refused there.
+    #[inline]
+    fn downgrade(&self, _log: Level) -> Option<Command<'a>> {
+        None
     }
 
     /// Takes over the limits of the node that proposes it. An error is the reply.

@@ -62,11 +62,6 @@ pub fn listed(items: impl Iterator<Item = Outcome>) -> Answer {
     if items.len() > LISTED_MAX { Err(too_many()) } else { Ok(Outcome::All(items)) }
 }
 
-/// An error with this text.
-pub fn error(text: &str) -> Outcome {
-    Outcome::Error(text.as_bytes().into())
-}
-
 /// The error for a reply of more than [`LISTED_MAX`] items.
 pub fn too_many() -> Outcome {
     error(&format!("ERR the reply would have more than {LISTED_MAX} items: ask for fewer"))

@@ -4,7 +4,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::args::{ArgReader, id, name, wrong};
 use super::edit::*;
-use super::outcomes::{Answer, error, id_string};
+use super::outcomes::{Answer, id_string};
 use super::xtrim::{StreamTrim, TrimOptions};
 use crate::commands::collections::EditProperties;
 use crate::commands::prelude::*;

@@ -3,7 +3,7 @@
 use super::args::{ArgReader, any_id, id, name, wrong};
 use super::edit::*;
 use super::groups::GroupConsumer;
-use super::outcomes::{Answer, error, no_group};
+use super::outcomes::{Answer, no_group};
 use crate::commands::collections::EditProperties;
 use crate::commands::prelude::*;
 use crate::values::{Group, Step, StreamId};

@@ -2,7 +2,7 @@
 
 use super::args::{ArgReader, id, not_negative, wrong};
 use super::edit::*;
-use super::outcomes::{Answer, error};
+use super::outcomes::Answer;
 use crate::commands::collections::EditProperties;
 use crate::commands::prelude::*;
 use crate::values::{Step, StreamId};

@@ -120,6 +120,11 @@ impl<'a> Operation<'a> for IncrByFloat<'a> {
         estimate.lengthen(self.key, FLOAT_LEN_END as u64)
     }
 
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        let needs_doubles = self.is_long && log < Level::SECOND_RELEASE;
+        needs_doubles.then(|| IncrByFloat { is_long: false, ..self.clone() }.into())
+    }
+
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         edit_string(keys, Event::IncrementFloat, self.key, |old| {
             let sum = float::add(&number(old, self.is_long), self.by, self.is_long)?;
@@ -167,7 +172,7 @@ mod tests {
         for log in [Level::USERS, Level::SECOND_RELEASE] {
             let increment = |is_long| Command::from(IncrByFloat { key: b"k", by: b"1", is_long });
             let mut command = increment(true);
-            command.suit(log);
+            command.downgrade(log);
             let bytes = command.to_vec();
             assert!(Command::decode_all(&bytes).eq([Ok(increment(log == Level::SECOND_RELEASE))]));
             assert!(command.level() <= log);

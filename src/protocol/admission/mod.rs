@@ -276,7 +276,7 @@ pub fn read_within<'a>(
 }
 
 fn fit(command: &mut Command<'_>, limits: &Limits, log: Level) -> Result<(), Reply> {
-    command.suit(log);
+    command.downgrade(log);
     command.limit(LengthLimits { value: limits.value_bytes_max, pattern: limits.pattern_bytes_max })
 }
 

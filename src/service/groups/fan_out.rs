@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::hints::Hints;
-use super::levels::{is_allowed, suited};
+use super::levels::{downgraded, is_allowed};
 use crate::codec::{ByteForm, Reader};
 use crate::commands::{Command, Del, Exists, MGet, Watch};
 use crate::service::forwarded::{RoutedCommand, Target};
@@ -196,7 +196,7 @@ impl FanOut {
         if part.is_allowed(level) {
             return true;
         }
-        part.command.bytes = suited(&part.command.bytes, level).into();
+        part.command.bytes = downgraded(&part.command.bytes, level).into();
         let is_allowed = part.is_allowed(level);
         if !is_allowed {
             self.add(part, Outcome::Failed(Failure::OwnerNotUpgraded));

@@ -123,7 +123,23 @@ impl Gossip {
         self.learn(cx, &layout);
         if self.report_at <= now {
             self.report_at = now + INTERVAL;
-            report_restored_empty(cx, layout.own);
+            self.report_restored_empty(cx, layout.own);
+        }
+    }
+
+    /// A restored group may learn of its empty slots before it has a feature level. Its leader logs
+    /// them once the level allows it, so that all members keep them.
+    fn report_restored_empty(&mut self, cx: &mut Context<'_>, own: GroupId) {
+        let slots = cx.node.store().unsaved_restored_empty();
+        if slots.is_empty() || !cx.node.is_leader() {
+            return;
+        }
+        // A log that is still being applied may hold an operator's acceptance.
+        let facts = cx.node.facts();
+        let may_log = facts.level >= Level::BOUNDS && cx.node.store().applied() >= facts.awaited;
+        if may_log && self.learning.insert(own) {
+            let step = GroupStep::Report(slots).command();
+            cx.write(own, step, Purpose::Gossip(Talk::Learn(own)), cx.deadline());
         }
     }
 
@@ -201,7 +217,7 @@ impl Gossip {
         let has_users = told.layout.own == GroupId::FIRST && told.users.is_some();
         let facts = cx.node.facts();
         let id = facts.group.map_or(0, |own| own.founding.id);
-        told.users = told.users.map(|common| Store::suit_common(common, facts.level));
+        told.users = told.users.map(|common| Store::downgrade_common(common, facts.level));
         if has_users && told.layout.for_newcomer(id).is_some() {
             (self.entry.is_calling, self.entry.call_at) = (true, None);
             let call = Addressed { to: 0, call: Call::Enter { id, told: Box::new(told) } };
@@ -216,27 +232,12 @@ impl Gossip {
     }
 }
 
-/// A restored group may learn of its empty slots before it has a feature level. Its leader logs
-/// them once the level allows it, so that all members keep them.
-fn report_restored_empty(cx: &mut Context<'_>, own: GroupId) {
-    let slots = cx.node.store().unsaved_restored_empty();
-    if slots.is_empty() || !cx.node.is_leader() {
-        return;
-    }
-    // A log that is still being applied may hold an operator's acceptance.
-    let facts = cx.node.facts();
-    if facts.level >= Level::BOUNDS && cx.node.store().applied() >= facts.awaited {
-        let step = GroupStep::Report(slots).command();
-        cx.write(own, step, Purpose::Gossip(Talk::Learn(own)), cx.deadline());
-    }
-}
-
 /// The part of the first group's users and libraries that this group's log may hold, unless the
 /// store has that part already. A group that is too old for libraries still needs the users.
 fn new_part(cx: &Context<'_>, common: Bytes) -> Option<Bytes> {
     // A restored group has no level yet, and must not drop the libraries of its backup for that.
     let level = Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS)?;
-    let part = Store::suit_common(common.clone(), level);
+    let part = Store::downgrade_common(common.clone(), level);
     (part.len() == common.len() || part != cx.node.store().common().encode()).then_some(part)
 }
 

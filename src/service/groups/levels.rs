@@ -12,17 +12,17 @@ pub(super) fn is_allowed(command: &Command<'_>, level: Level) -> bool {
     level >= Level::NEWEST || command.level() <= level
 }
 
-/// The encoded commands in the forms of this level: see [`Command::suit`].
-pub(super) fn suited(commands: &[u8], level: Level) -> Vec<u8> {
+/// The encoded commands in the forms of this level: see [`Command::downgrade`].
+pub(super) fn downgraded(commands: &[u8], level: Level) -> Vec<u8> {
     let mut encoded = Vec::new();
     for command in Command::decode_all(commands).flatten() {
         match command {
             Command::Exec(Exec { watched, commands }) => {
-                let commands = &suited(commands, level);
+                let commands = &downgraded(commands, level);
                 Command::Exec(Exec { watched, commands }).encode(&mut encoded);
             }
             mut command => {
-                command.suit(level);
+                command.downgrade(level);
                 command.encode(&mut encoded);
             }
         }

@@ -160,7 +160,7 @@ enum Purpose {
 }
 
 /// The jobs of a round, by what they need next.
-struct Sorted<L> {
+struct Triage<L> {
     ran: Vec<Pending<L>>,
     stale: Vec<Pending<L>>,
     claiming: Vec<Pending<L>>,
@@ -265,7 +265,7 @@ impl<L> Scripts<L> {
         let consistency =
             self.queue.front().map_or(ReadConsistency::Strong, |pending| pending.job.consistency);
         let mut round = Round::new(node, consistency, self.busy(consistency, &contended));
-        let Sorted { ran, stale, claiming } = self.run(node, &mut round);
+        let Triage { ran, stale, claiming } = self.run(node, &mut round);
         let (is_large, first) = (round.is_large(), self.under_way.len());
         self.settle(node, shell, round, ran);
         self.under_way.iter_mut().skip(first).for_each(|request| request.is_large = is_large);
@@ -327,15 +327,15 @@ impl<L> Scripts<L> {
     }
 
     /// Runs jobs from the front of the queue for as long as the round takes them.
-    fn run(&mut self, node: &Rc<dyn ScriptNode>, round: &mut Round) -> Sorted<L> {
-        let mut sorted = Sorted { ran: Vec::new(), stale: Vec::new(), claiming: Vec::new() };
+    fn run(&mut self, node: &Rc<dyn ScriptNode>, round: &mut Round) -> Triage<L> {
+        let mut triage = Triage { ran: Vec::new(), stale: Vec::new(), claiming: Vec::new() };
         let mut is_first = true;
         while let Some(mut pending) = self.queue.pop_front() {
             let now = node.now();
             // Without memory the leader refuses a whole entry if one of its commands adds data.
             let is_single = pending.is_slow || pending.job.caller.memory_is_full;
             // The log drops a later copy of a forwarded job only if another entry has done it.
-            let is_copy = pending.has_copy_in(&sorted.ran);
+            let is_copy = pending.has_copy_in(&triage.ran);
             // The entry may get the time of the claim, which is too early for a later job.
             let has_long_claim = self.claim == Some(ClaimKind::Long);
             let must_wait =
@@ -354,35 +354,35 @@ impl<L> Scripts<L> {
             }
             if let Some(slot) = pending.elsewhere {
                 let end = Some(round.turn_away(&pending.job, slot));
-                sorted.ran.push(Pending { end, ..pending });
+                triage.ran.push(Pending { end, ..pending });
                 continue;
             }
-            let is_alone = self.under_way.is_empty() && sorted.ran.is_empty();
+            let is_alone = self.under_way.is_empty() && triage.ran.is_empty();
             let end =
                 round.run(&mut self.engine, &mut pending.job, (pending.is_fresh, is_alone), now);
             pending.took = node.now().since(now);
             match end {
-                Ok(end) => sorted.ran.push(Pending {
+                Ok(end) => triage.ran.push(Pending {
                     end: Some(end),
                     shown: round.take_shown(),
                     ..pending
                 }),
-                Err(Interrupted::Busy(Blocker::Claim)) => sorted.claiming.push(pending),
+                Err(Interrupted::Busy(Blocker::Claim)) => triage.claiming.push(pending),
                 Err(Interrupted::Busy(Blocker::Request(ticket))) => {
                     let request = self.under_way.iter_mut().find(|it| it.ticket == ticket);
                     request.expect("no answer comes during a round").behind.push(pending);
                 }
-                Err(Interrupted::Stale) => sorted.stale.push(pending),
+                Err(Interrupted::Stale) => triage.stale.push(pending),
                 Err(Interrupted::Elsewhere(slot)) => self.send_away(pending, slot),
                 Err(Interrupted::Conflict) => {
-                    let mut jobs = mem::take(&mut sorted.ran);
+                    let mut jobs = mem::take(&mut triage.ran);
                     jobs.push(pending);
                     self.note_conflict(now, &node.store(), &round.touched(), &mut jobs);
                     match jobs[0].job.consistency {
                         ReadConsistency::Local => self.run_again(jobs),
                         // The store is within an entry. A ReadIndex ends after that.
                         ReadConsistency::Strong | ReadConsistency::Update => {
-                            sorted.stale.append(&mut jobs)
+                            triage.stale.append(&mut jobs)
                         }
                     }
                 }
@@ -399,7 +399,7 @@ impl<L> Scripts<L> {
                 break;
             }
         }
-        sorted
+        triage
     }
 
     /// Ends a job that needs a slot of another group. Its own node takes it there.

@@ -49,7 +49,7 @@ impl Store {
     }
 
     /// The part of an encoded copy that a log at this feature level may hold.
-    pub fn suit_common(encoded: Bytes, level: Level) -> Bytes {
+    pub fn downgrade_common(encoded: Bytes, level: Level) -> Bytes {
         let knows_libraries = level >= Level::STREAMS;
         let Some(marked) = encoded.strip_prefix(&MARK).filter(|_| !knows_libraries) else {
             return encoded;

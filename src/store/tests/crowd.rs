@@ -33,7 +33,7 @@ fn number(value: Option<&[u8]>) -> u64 {
     value.map_or(0, |value| str::from_utf8(value).unwrap().parse().unwrap())
 }
 
-/// Tells the readers that the writer has ended, also when it fails.
+/// Tells the other threads that one has ended, also when it fails.
 struct End<'a>(&'a AtomicBool);
 
 impl Drop for End<'_> {
@@ -80,6 +80,7 @@ fn no_reader_of_hundreds_sees_a_torn_write_or_an_older_one_than_before() {
         for seed in 0..READERS {
             let (store, done, reads) = (&store, &done, &reads);
             scope.spawn(move || {
+                let _end = End(done);
                 let mut rng = Rng::new(seed);
                 let mut seen = [(0, Version::default()); GROUPS as usize];
                 while !done.load(Ordering::Acquire) {
@@ -90,8 +91,10 @@ fn no_reader_of_hundreds_sees_a_torn_write_or_an_older_one_than_before() {
             });
         }
         // On a busy machine the readers may be late, so the writer goes on until they have read.
-        let goes_on =
-            |at: &u64| *at <= rounds(1_000) || reads.load(Ordering::Relaxed) < 5 * READERS;
+        let goes_on = |at: &u64| {
+            let is_enough = *at > rounds(1_000) && reads.load(Ordering::Relaxed) >= 5 * READERS;
+            !is_enough && !done.load(Ordering::Acquire)
+        };
         for at in (1..).take_while(goes_on) {
             let (keys, text) = (keys_of(at % GROUPS), at.to_string());
             let pairs = keys.iter().map(|key| (key.as_slice(), text.as_bytes())).collect();
