@@ -13,7 +13,6 @@ use crate::testing::replay::{repeat, values};
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::events::SimEvent;
 use crate::testing::sim::feed_readers::{FeedCall, FeedReader, FeedReply, Told, parse, told};
-use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::seeding::is_sown;
 use crate::testing::sim::sessions::{RecordingView, converse, encoded, server_info};
 use crate::types::{Entry, Index, NodeId, Payload, Proposal, RequestId, Stamp, UnixTime, Version};
@@ -129,14 +128,10 @@ impl World {
         self.feed_readers.readers[at].position = goes_on.then_some((oldest, node));
     }
 
-    /// A node has applied an entry, and keeps what that has changed.
-    pub fn note_changes(&mut self, node: usize, index: Index) {
-        let Some(process) = &mut self.nodes[node].process else { return };
+    /// A node has applied an entry. Its changes must equal those of every other node.
+    pub fn compare_changes(&mut self, node: usize, index: Index) {
+        let Some(process) = &self.nodes[node].process else { return };
         let changes = process.writer.changes();
-        if self.mutant != Some(Mutant::FilledUnseen) {
-            process.pops.borrow_mut().changed(changes.iter().map(|change| &change.key));
-        }
-        drop(process.feed.add(index, changes));
         let first = self.feed_readers.changes.entry(index).or_insert_with(|| changes.to_vec());
         if first != changes {
             let how = format!("#{node}, entry {index}: {changes:?}, not {first:?}");

@@ -349,7 +349,8 @@ impl World {
         self.check_digest(node, entry.index, digest);
         self.check_memory(node, entry, size_before);
         self.note_pops(node, entry);
-        self.note_changes(node, entry.index);
+        self.publish_changes(node);
+        self.compare_changes(node, entry.index);
         self.note_filled(node);
         if let (Payload::Batch { proposal, .. }, Applied::Done(_)) = (&entry.payload, &applied) {
             self.check_executed(proposal.id, entry.index);

@@ -5,12 +5,14 @@
 use std::time::Duration;
 
 use crate::clock::Now;
+use crate::commands::Event;
 use crate::replica::detector::Liveness;
 use crate::replica::{Alarm, Envelope, Input, Unusable};
 use crate::service::{AfterStep, Answer, Answers, ApplyWork, Failure};
 use crate::store::Snapshot;
 use crate::testing::sim::cluster::World;
 use crate::testing::sim::events::{SimEvent, Timer};
+use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::process::Process;
 use crate::testing::sim::words;
 use crate::testing::{Decision, Decisions};
@@ -191,12 +193,32 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         process.writer.restore(spoilt);
         process.digest = digest;
-        process.feed.restart(meta.index);
-        process.pops.borrow_mut().all_changed();
         process.snapshot = meta.index;
         let Process { shell, writer, .. } = process;
         let requests = writer.requests();
         shell.restored(writer.latest(), |id| requests.contains(id), answers);
+        self.publish_changes(node);
+    }
+
+    /// Passes the changes of the latest entry or snapshot to blocked clients and to the feed, as
+    /// `node/workers/apply.rs` does.
+    pub fn publish_changes(&mut self, node: usize) {
+        let Some(Process { writer, pops, feed, .. }) = &mut self.nodes[node].process else {
+            return;
+        };
+        let (index, changes) = (writer.applied().index, writer.changes());
+        // A server also checks all blocked clients after a flush. Simulated clients flush only a
+        // database in which no client blocks.
+        if changes.iter().any(|change| change.event == Event::Load) {
+            pops.get_mut().all_changed();
+        } else if self.mutant != Some(Mutant::FilledUnseen) {
+            pops.get_mut().changed(changes.iter().map(|change| &change.key));
+        }
+        if writer.changes_are_bare() {
+            feed.restart(index);
+        } else {
+            drop(feed.add(index, changes));
+        }
     }
 
     /// A thread wakes up for a deadline, which may have moved in the meantime.
