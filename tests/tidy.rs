@@ -5,8 +5,8 @@
 //! A file is read as tokens (`proc_macro2`), so comments and literals are out of the way and paths
 //! inside macros are seen. Test code (`#[cfg(test)]` items, files named `tests.rs` or in a folder
 //! `tests`) may use every room; lengths and leftovers count there too. Exceptions stand in
-//! [`EXCEPTIONS`], with their reasons, and in [`KNOWN_CIRCLES`]; an exception that nothing needs
-//! any more is a failure itself.
+//! [`EXCEPTIONS`], with their reasons; an exception that nothing needs any more is a failure
+//! itself. The rule against circles has none.
 //!
 //! Left out: renamed roots (`use std as s`). The length of functions is clippy's (`clippy.toml`).
 
@@ -194,17 +194,6 @@ const EXCEPTIONS: &[Exception] = &[
         "std::fs::read_to_string",
         "the memory that the process may use is in /proc and in the control group's files",
     ),
-];
-
-/// The exceptions from the rule against circles: a folder, and exactly those of its modules that
-/// lie on a circle. No other module may join them, and one that is freed must leave the list.
-const KNOWN_CIRCLES: &[(&str, &str)] = &[
-    (
-        "src/testing/sim/",
-        "client_loop cluster directories mutant options plan process recording report scripts \
-         sweeps words workload",
-    ),
-    ("src/testing/sim/groups/", "federation followers inspectors levels links operators ownership"),
 ];
 
 /// Signs of unfinished work; in pieces, so that this file passes.
@@ -429,20 +418,12 @@ fn wrong_names(source: &Source, used: &mut BTreeSet<usize>) -> Vec<String> {
     wrong
 }
 
-/// Modules on a circle that `known` does not list, and listed modules that are on none.
-fn wrong_circles(program: &[&Source], known: &[(&str, &str)]) -> Vec<String> {
-    let mut listed = BTreeSet::new();
-    for (folder, modules) in known {
-        listed.extend(modules.split_whitespace().map(|module| format!("{folder}{module}")));
-    }
-    let mut wrong = Vec::new();
-    for Circle { folder, module, lines } in circles(program) {
-        if !listed.remove(&format!("{folder}{module}")) {
-            wrong.push(format!("{folder}{module} needs itself:\n  {}", lines.join("\n  ")));
-        }
-    }
-    wrong.extend(listed.iter().map(|module| format!("{module}: nothing needs this exception")));
-    wrong
+/// Modules that lie on a circle, each with the imports that close it.
+fn wrong_circles(program: &[&Source]) -> Vec<String> {
+    let describe = |Circle { folder, module, lines }| {
+        format!("{folder}{module} needs itself:\n  {}", lines.join("\n  "))
+    };
+    circles(program).into_iter().map(describe).collect()
 }
 
 /// Lines that are too long (by characters, as rustfmt counts), signs of unfinished work, a file
@@ -472,7 +453,7 @@ fn assert_none(what: &str, wrong: &[String]) {
 fn rooms_use_only_what_they_may() {
     let (sources, mut used) = (sources(), BTreeSet::new());
     let program: Vec<_> = sources.iter().filter(|source| source.is_program()).collect();
-    let mut wrong = wrong_circles(&program, KNOWN_CIRCLES);
+    let mut wrong = wrong_circles(&program);
     for source in &program {
         wrong.extend(wrong_uses(source, &mut used));
         wrong.extend(wrong_names(source, &mut used));
@@ -562,15 +543,14 @@ fn the_rules_find_what_breaks_them() {
 }
 
 #[test]
-fn a_circle_needs_an_exception_and_an_exception_needs_a_circle() {
+fn each_module_on_a_circle_is_named_with_the_imports_that_close_it() {
     let wal = Source::new("src/wal/mod.rs", "");
     let a = Source::new("src/wal/a.rs", "use super::b::B;");
     let b = Source::new("src/wal/b.rs", "\nuse crate::wal::a::A;");
-    assert_eq!(wrong_circles(&[&wal, &a, &b], &[("src/wal/", "a b")]), [""; 0]);
+    let (a_to_b, b_to_a) = ("src/wal/a.rs:1: super::b::B", "src/wal/b.rs:2: crate::wal::a::A");
     let expected = [
-        "src/wal/b needs itself:\n  src/wal/b.rs:2: crate::wal::a::A\n  \
-         src/wal/a.rs:1: super::b::B",
-        "src/wal/c: nothing needs this exception",
+        format!("src/wal/a needs itself:\n  {a_to_b}\n  {b_to_a}"),
+        format!("src/wal/b needs itself:\n  {b_to_a}\n  {a_to_b}"),
     ];
-    assert_eq!(wrong_circles(&[&wal, &a, &b], &[("src/wal/", "a c")]), expected);
+    assert_eq!(wrong_circles(&[&wal, &a, &b]), expected);
 }

@@ -2,8 +2,8 @@
 //!
 //! A pure room: no thread, no lock, no socket, no clock. A node runs it behind one lock and with
 //! real queues (`node/state/core.rs`, `node/frontend`). The simulator runs it under virtual time
-//! (`testing/sim/turns.rs`, `testing/sim/sessions.rs`, `testing/sim/loops.rs`), and so tests the
-//! code that serves clients. The simulator does not run the wait of `--io threads`
+//! (`turns.rs`, `sessions.rs` and `loops.rs` in `testing/sim/node`), and so tests the code that
+//! serves clients. The simulator does not run the wait of `--io threads`
 //! (`Core::ask_and_wait` and its `Waiter`), nor the last answers of a node that ends
 //! (`Shell::cancel_all`, `ParkedReads::refuse_all`). The tests of `node` cover these with real
 //! threads.

@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 
 use crate::clock::Now;
-use crate::testing::sim::cluster::World;
-use crate::testing::sim::events::SimEvent;
+use crate::testing::sim::state::SimEvent;
+use crate::testing::sim::world::World;
 
 impl World {
     /// Lets the world go on until `until`, or until an invariant is broken.

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 
 use crate::rng::Rng;
 
-/// A kind of fault. Faults of single messages are not among them: see `link::Travel`.
+/// A kind of fault. Faults of single messages are not among them: see `plan::Travel`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Fault {
     /// Two groups of nodes do not hear each other.

@@ -21,54 +21,23 @@
 //!
 //! ## Files
 //!
-//! The files form layers. Each uses only files that stand above it in this table; `mutant` alone
-//! uses the world as well. Handlers and checks are methods of `World`, in one file for each
-//! subject.
+//! The modules form layers. Each imports only modules that stand above it in this table. Handlers
+//! and checks are methods of `World`, in one file for each subject.
 //!
-//! | layer | file | content |
+//! | layer | module | content |
 //! |---|---|---|
-//! | words | `trace`, `words` | the events of a run, as a hash and as lines |
-//! | | `recording` | the same events as values, for a diagram |
-//! | | `faults`, `mutant` | the kinds of faults; deliberate bugs |
-//! | | `group_mutants` | deliberate bugs of a cluster with several groups |
-//! | | `options`, `report` | the choices of the caller, the result of a run |
-//! | | `link` | one direction between two nodes, and the messages on it |
-//! | | `plan` | the world that a seed draws: sizes, timings, limits, habits |
-//! | state | `oracle`, `promises` | the facts that checks remember: of Raft, of the eventual mode |
-//! | | `log_model`, `disk` | the model of a log; a directory that can fail |
-//! | | `storage` | the files that a process has under way |
-//! | | `client_loop`, `connection` | the server's side of its clients |
-//! | | `membership` | the state of a world that is one group of several |
-//! | | `process` | one running node |
-//! | | `workload` | clients, and the history of their requests |
-//! | | `script_calls` | the scripts that they call |
-//! | | `audience` | clients that publish and listen |
-//! | | `feed_readers` | clients that follow the changes of keys |
-//! | | `events` | everything that can happen |
-//! | world | `cluster` | `World`: all of the above, virtual time, the event queue |
+//! | choices | `faults`, `mutant` | the kinds of faults; deliberate bugs |
+//! | | `options`, `plan` | the choices of the caller; sizes, timings and limits that a seed draws |
+//! | state | `trace` | the events of a run, as a hash and as lines |
+//! | | `state/` | processes, disks, links, clients, events, and the facts that checks remember |
+//! | results | `words`, `recording` | events as phrases, and as values for a diagram |
+//! | | `report` | the result of a run |
+//! | world | `world` | `World`: all of the above, virtual time, the event queue |
 //! | handlers | `dispatch` | takes the next event and calls its handler |
-//! | | `lifecycle`, `turns` | a process starts and ends; its threads take turns at its shell |
-//! | | `sessions`, `loops` | real session drivers and the real coalescer |
-//! | | `left_out` | the jobs of a node that those drivers do without, and why |
-//! | | `disk_work` | the threads that write the log, snapshots and spare segments |
-//! | | `sweeps` | the thread of a leader that lets time pass in the log |
-//! | | `memory` | bounds on memory, and a client that keeps reaching them |
-//! | | `network` | messages travel, links break and come back |
-//! | | `clients` | clients send commands and read replies |
-//! | | `queues` | clients use queues, and other collections |
-//! | | `fields` | clients use fields that expire |
-//! | | `pops` | the thread of a node that pops for clients that wait |
-//! | | `scripts` | the thread of a node that runs scripts |
-//! | | `group_turns` | the thread of a node that works for its groups |
-//! | | `talk` | clients publish and listen; their messages travel between the nodes |
-//! | | `feeds` | clients call CHANGES at any node, and all changes are compared |
-//! | | `strikes` | faults strike and end |
-//! | | `seeding` | a state that the cluster is founded from |
-//! | | `operators` | members come and go |
-//! | | `programs` | old and new programs work together |
-//! | checks | `invariants`, `eventual` | the promises that must hold after each step |
-//! | | `ending`, `fresh` | calm and judgement; requests that must be served |
-//! | | `shares` | waiting clients of all nodes get their share of jobs |
+//! | | `node/` | the threads of a node, and the network between nodes |
+//! | | `nemesis/` | faults, changes of members, upgrades |
+//! | | `clients/` | clients of keys, queues, scripts, Pub/Sub and CHANGES |
+//! | checks | `checks/` | the invariants of each step; calm and judgement |
 //! | whole runs | `groups/` | several worlds as the groups of one cluster |
 //! | | `run`, `shrink` | one run; the smallest run that fails alike |
 //!
@@ -125,7 +94,7 @@
 //! - The sockets of the front end: readiness, partial writes, limits on connections.
 //! - The bytes of peers' frames, which `wire` fuzzes.
 //! - Commands beside reads and writes of keys: INFO, WAIT that really waits, and their like.
-//!   `left_out.rs` lists each job of a node that sessions do without, with the reason.
+//!   `node/left_out.rs` lists each job of a node that sessions do without, with the reason.
 //! - Damage to the end of a log, which looks like a torn write.
 //! - The identity file of a directory, and its lock.
 //! - Two faults of one disk at a time.
@@ -135,62 +104,24 @@
 //! Each [`Mutant`] is a deliberate bug that breaks one promise. `tests/simulation.rs` demands that
 //! a run catches each of them.
 
-mod audience;
-mod client_loop;
+mod checks;
 mod clients;
-mod cluster;
-mod connection;
-mod directories;
-mod disk;
-mod disk_work;
 mod dispatch;
-mod ending;
-mod events;
-mod eventual;
 mod faults;
-mod feed_readers;
-mod feeds;
-mod fields;
-mod fresh;
-mod group_mutants;
-mod group_turns;
 mod groups;
-mod invariants;
-mod left_out;
-mod lifecycle;
-mod link;
-mod log_model;
-mod loops;
-mod membership;
-mod memory;
 mod mutant;
-mod network;
-mod operators;
+mod nemesis;
+mod node;
 mod options;
-mod oracle;
 mod plan;
-mod pops;
-mod process;
-mod programs;
-mod promises;
-mod queues;
 mod recording;
 mod report;
 mod run;
-mod script_calls;
-mod scripts;
-mod seeding;
-mod sessions;
-mod shares;
 mod shrink;
-mod storage;
-mod strikes;
-mod sweeps;
-mod talk;
+mod state;
 mod trace;
-mod turns;
 mod words;
-mod workload;
+mod world;
 
 pub use faults::{Fault, Struck};
 pub use mutant::Mutant;

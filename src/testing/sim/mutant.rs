@@ -1,14 +1,7 @@
 //! Deliberate bugs, to prove that the simulator catches them. They are made around the replica, by
-//! the simulated processes that drive it.
+//! the simulated processes that drive it (`node/mutants.rs`, `node/group_mutants.rs`).
 
 use clap::ValueEnum;
-
-use crate::commands::{Command, Exec};
-use crate::replica::greeting::Objection;
-use crate::replica::{Recovered, Standing};
-use crate::store::Snapshot;
-use crate::testing::sim::cluster::World;
-use crate::types::{Entry, Payload, Version, Write};
 
 /// A promise that is broken on purpose. Those of several groups come last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -76,112 +69,4 @@ impl Mutant {
     pub fn needs_groups(self) -> bool {
         self >= Mutant::ServedByTimeOut
     }
-}
-
-impl World {
-    /// Makes a node's disk as bad as the mutant wants it.
-    pub fn spoil_disk(&mut self, node: usize) {
-        let files = &self.nodes[node].disk.files;
-        match self.mutant {
-            Some(Mutant::LyingDisk) => files.forget_to_sync(),
-            Some(Mutant::UnsyncedDirectory) => files.forget_to_sync_names(),
-            _ => {}
-        }
-    }
-
-    /// Removes the facts that the mutant forgets from those that a start recovers.
-    pub fn spoil_recovered(&self, node: usize, recovered: &mut Recovered) {
-        let lost = !self.nodes[node].ghosts.is_empty();
-        match self.mutant {
-            Some(Mutant::ForgottenVote) => recovered.hard.vote = None,
-            Some(Mutant::ForgottenWrites) => recovered.held.clear(),
-            Some(Mutant::VoterWithoutMemory) if lost => {
-                let founders = std::collections::BTreeMap::new();
-                recovered.hard.standing = Standing::Voter { founders };
-            }
-            _ => {}
-        }
-    }
-
-    /// The objection to a greeting, unless the mutant ignores it.
-    pub fn spoil_objection(&self, objection: Option<Objection>) -> Option<Objection> {
-        objection.filter(|objection| match objection {
-            Objection::Foreign { .. } => self.mutant != Some(Mutant::ForeignersMet),
-            Objection::RolledBack(_) => self.mutant != Some(Mutant::OlderCopiesMet),
-            _ => true,
-        })
-    }
-
-    /// Removes the requests that the mutant forgets from a snapshot.
-    pub fn spoil_snapshot(&self, snapshot: Snapshot) -> Snapshot {
-        if self.mutant != Some(Mutant::ForgottenRequests) {
-            return snapshot;
-        }
-        let mut bytes = Vec::new();
-        let written = snapshot.clone().write(&mut bytes);
-        let spoilt =
-            written.ok().and_then(|_| Snapshot::read(&mut &without_requests(&bytes)[..]).ok());
-        spoilt.unwrap_or(snapshot)
-    }
-
-    /// The wrong entry that the mutant applies instead of this one, if it does so.
-    pub fn spoil_entry(&mut self, node: usize, entry: &Entry) -> Option<Entry> {
-        let mutant = self.mutant?;
-        let process = self.nodes[node].process.as_mut()?;
-        let mut spoilt = entry.clone();
-        match (&mut spoilt.payload, mutant) {
-            // Every copy of a request gets a name of its own, so the table knows none of them.
-            (Payload::Batch { proposal, .. }, Mutant::ExecutedTwice) => {
-                proposal.id.node.0 += 10_000 + entry.index as u32;
-                proposal.floor = 0;
-            }
-            // A write at a later index gets a newer version.
-            (Payload::Merge(writes), Mutant::MergeByArrival) => {
-                let later = |write: &Write| {
-                    write.clone().stamped(Version(write.version().0 + (entry.index << 40)))
-                };
-                *writes = writes.iter().map(later).collect();
-            }
-            (Payload::Batch { stamp, .. }, Mutant::ExpiryByOwnClock) => {
-                stamp.time.0 += 200 * node as u64;
-            }
-            (Payload::Batch { proposal, .. }, Mutant::WatchIgnored) => {
-                proposal.commands = without_watched_keys(&proposal.commands).into();
-            }
-            (Payload::Batch { proposal, .. }, Mutant::AppliedAgain)
-                if entry.index <= process.found.1 =>
-            {
-                process.found.1 = 0;
-                proposal.commands = [&proposal.commands[..], &proposal.commands].concat().into();
-            }
-            _ => return None,
-        }
-        Some(spoilt)
-    }
-}
-
-fn without_watched_keys(commands: &[u8]) -> Vec<u8> {
-    let mut spoilt = Vec::new();
-    for mut command in Command::decode_all(commands).map_while(Result::ok) {
-        if let Command::Exec(Exec { watched, .. }) = &mut command {
-            watched.clear();
-        }
-        command.encode(&mut spoilt);
-    }
-    spoilt
-}
-
-/// The snapshot with an empty table of requests, as a faulty format might write it.
-fn without_requests(snapshot: &[u8]) -> Vec<u8> {
-    const HEAD: usize = 49;
-    const SECTION_HEAD: usize = 13;
-    let mut length = [0; 4];
-    length.copy_from_slice(&snapshot[HEAD + 1..HEAD + 5]);
-    let rest = HEAD + SECTION_HEAD + u32::from_le_bytes(length) as usize;
-    let content = 0_u32.to_le_bytes();
-    let mut head = vec![snapshot[HEAD]];
-    head.extend(4_u32.to_le_bytes());
-    head.extend(crc32fast::hash(&content).to_le_bytes());
-    head.extend(crc32fast::hash(&head).to_le_bytes());
-    [&snapshot[..HEAD], &head, &content, &snapshot[rest..]].concat()
 }

@@ -9,7 +9,6 @@ use crate::replica::Settings;
 use crate::replica::progress::Window;
 use crate::rng::Rng;
 use crate::testing::sim::faults::{self, Fault};
-use crate::testing::sim::link::Travel;
 use crate::testing::sim::options::Options;
 use crate::types::{Level, NodeId};
 
@@ -88,6 +87,22 @@ pub struct Plan {
     pub slow_script_every: u64,
     /// See [`has_wake_ups`].
     pub has_wake_ups: bool,
+}
+
+/// The behaviour of all links, as the seed draws it.
+#[derive(Clone, Debug)]
+pub struct Travel {
+    pub delay_min_micros: u64,
+    pub delay_spread_micros: u64,
+    /// Of 1000 messages, the number that are held up by at most `spike_micros`.
+    pub spikes: u64,
+    pub spike_micros: u64,
+    /// Of 1000 messages, the number that are lost.
+    pub lost: u64,
+    /// Of 1000 messages, the number that arrive twice.
+    pub doubled: u64,
+    /// Messages of one connection may overtake each other.
+    pub reorder: bool,
 }
 
 impl Plan {

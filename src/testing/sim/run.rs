@@ -3,13 +3,14 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::rng::Rng;
-use crate::testing::sim::cluster::World;
+use crate::testing::sim::clients::memory;
+use crate::testing::sim::groups;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::options::{Options, TraceDetail};
 use crate::testing::sim::plan::{Plan, has_second_repertoire, has_wake_ups, slow_script_every};
 use crate::testing::sim::report::{Report, Violation, failure_of};
 use crate::testing::sim::trace::Trace;
-use crate::testing::sim::{groups, memory};
+use crate::testing::sim::world::World;
 
 /// From this seed on, the odd ones call functions. Tests and documents name lower seeds, whose runs
 /// must stay as they are.

@@ -11,9 +11,7 @@ use crate::replica::{
 };
 use crate::service::groups::{Addressed, Call, Response};
 use crate::testing::linearizability::Seen;
-use crate::testing::sim::disk::Death;
-use crate::testing::sim::membership::Sent;
-use crate::testing::sim::workload::{RequestState, SimRequest};
+use crate::testing::sim::state::{Death, RequestState, Sent, SimRequest};
 use crate::types::{
     Database, Entry, Member, MemberChange, Members, NodeId, Payload, Proposal, RequestId,
     SnapshotMeta, Version, Write, Writes,

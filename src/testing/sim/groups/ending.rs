@@ -7,11 +7,11 @@ use super::federation::Federation;
 use super::ownership::words;
 use crate::testing::linearizability::queue::QueueStep;
 use crate::testing::linearizability::{Action, Operation};
-use crate::testing::sim::cluster::{SKEW_MICROS, World};
-use crate::testing::sim::ending::{RECOVERY_MAX, SERVICE_MAX};
+use crate::testing::sim::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::testing::sim::report::Report;
+use crate::testing::sim::state::RequestState;
 use crate::testing::sim::trace::mix;
-use crate::testing::sim::workload::RequestState;
+use crate::testing::sim::world::{SKEW_MICROS, World};
 use crate::types::Level;
 use crate::types::groups::{GroupStep, Layout, Order, SlotRange, SlotSet, Stage};
 

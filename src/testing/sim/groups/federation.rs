@@ -4,21 +4,20 @@ use std::cmp::Reverse;
 use std::mem;
 use std::time::Duration;
 
-use super::inspectors::Inspectors;
-use super::levels::held;
-use super::links::Links;
-use super::operators::Restores;
-use super::ownership::Ownership;
-use super::plan::ClusterPlan;
+use super::plan::{ClusterPlan, held};
+use super::state::inspectors::Inspectors;
+use super::state::links::Links;
+use super::state::ownership::Ownership;
+use super::state::restores::Restores;
 use crate::clock::Now;
 use crate::rng::Rng;
 use crate::store::Snapshot;
-use crate::testing::sim::cluster::{BEGINNING, World};
-use crate::testing::sim::membership::{Address, Membership};
 use crate::testing::sim::options::Options;
 use crate::testing::sim::plan::{Plan, has_second_repertoire, has_wake_ups, slow_script_every};
 use crate::testing::sim::report::GroupCoverage;
+use crate::testing::sim::state::{Address, Membership};
 use crate::testing::sim::trace::Trace;
+use crate::testing::sim::world::{BEGINNING, World};
 
 /// The time between two turns of operators and inspectors.
 pub const TURN: Duration = Duration::from_millis(20);

@@ -1,54 +1,12 @@
 //! What a move means to those who follow the keys of a group: readers of its changes, and a client
 //! that caches each key as soon as it is written. Both see the committed state.
 
-use std::collections::BTreeSet;
-
 use super::federation::Federation;
 use crate::commands::{Command, Event, Foreign};
-use crate::protocol::{RunKeys, Tracking};
-use crate::service::{ChangeSource, Stale, TrackedKeys, stale_after};
 use crate::store::Change;
 use crate::store::slot::slot_number;
 use crate::types::groups::{GroupStep, Layout, Owner, SlotSet};
-use crate::types::{Database, Entry, Key, Payload};
-
-/// The number of the one client in a table of tracked keys.
-const CLIENT: u64 = 1;
-
-/// A client's cache, and its node's table of tracked keys.
-#[derive(Debug)]
-pub struct Cache {
-    table: TrackedKeys<()>,
-    keys: BTreeSet<Key>,
-}
-
-impl Default for Cache {
-    fn default() -> Cache {
-        let mut table = TrackedKeys::default();
-        table.change(CLIENT, (), Some(Tracking::default()));
-        Cache { table, keys: BTreeSet::new() }
-    }
-}
-
-impl Cache {
-    /// Forgets what the node says is stale, and reads the written keys that are `held`.
-    fn follow(&mut self, changes: &[Change], held: impl Fn(&Key) -> bool) {
-        let Cache { table, keys } = self;
-        let forget = |stale: Stale, _| match stale {
-            Some(stale) => stale.iter().for_each(|key| _ = keys.remove(key)),
-            None => keys.clear(),
-        };
-        match stale_after(changes, &[]) {
-            Some(stale) => table.changed(&stale, ChangeSource::Other, forget),
-            None => table.all_changed(forget),
-        }
-        let written =
-            changes.iter().filter(|it| it.is_new && Database::of(&it.key) == Database::ZERO);
-        let read: Vec<Key> = written.map(|it| Key::from(&it.key[..])).filter(held).collect();
-        keys.extend(read.iter().cloned());
-        table.note(CLIENT, &RunKeys { read, written: Vec::new() });
-    }
-}
+use crate::types::{Entry, Key, Payload};
 
 impl Federation {
     /// A group has applied an entry, which has led from the layout `before` to the one `after`.

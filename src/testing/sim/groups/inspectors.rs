@@ -3,16 +3,16 @@
 //!
 //! Each group has one. It sends a pipeline to any node of its group, and waits for all replies.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::federation::Federation;
-use crate::clock::Now;
+use super::state::inspectors::Expected::{self, AllConstants, Any, Exactly, InOneGroup};
+use super::state::inspectors::{Purpose, Task};
 use crate::service::groups::GroupInput;
 use crate::testing::linearizability::Seen;
-use crate::testing::sim::clients::parse;
-use crate::testing::sim::membership::{CONSTANTS, TAGS, constants};
-use crate::testing::sim::sessions::encoded;
+use crate::testing::sim::clients::requests::parse;
+use crate::testing::sim::node::sessions::encoded;
+use crate::testing::sim::state::{CONSTANTS, TAGS, constants};
 use crate::types::Publication;
 
 /// The deadline of the constants, in milliseconds since 1970: years after the end of any run.
@@ -23,59 +23,6 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The first words of errors that say nothing about the keys.
 const UNSERVED: [&str; 6] = ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "UNKNOWN"];
-
-/// The inspectors of all groups, and the facts that they share.
-#[derive(Debug, Default)]
-pub struct Inspectors {
-    all: Vec<Inspector>,
-    /// True once all constants are written, until a restore.
-    has_constants: bool,
-    /// The number of tasks so far. It makes names unique.
-    tasks: u64,
-    /// The users whose creation was acknowledged.
-    pub users: Vec<String>,
-    /// The messages that each group has heard.
-    heard: BTreeSet<(usize, Vec<u8>)>,
-}
-
-#[derive(Debug, Default)]
-struct Inspector {
-    /// Its place among the clients of its world.
-    client: Option<usize>,
-    task: Option<Task>,
-    /// The number of its surveys in calm that were served.
-    calm_surveys: u64,
-}
-
-/// A pipeline under way.
-#[derive(Debug)]
-struct Task {
-    purpose: Purpose,
-    /// Each command with its right reply.
-    commands: Vec<(String, Expected)>,
-    deadline: Now,
-}
-
-#[derive(Debug)]
-enum Purpose {
-    WriteConstants,
-    Survey,
-    /// The next cursor, and the keys so far.
-    Scan(String, Vec<Seen>),
-    Sequence,
-    AddUser(String),
-}
-
-#[derive(Debug)]
-enum Expected {
-    Any,
-    Exactly(Seen),
-    /// This reply, or CROSSSLOT.
-    InOneGroup(Seen),
-    AllConstants,
-}
-
-use Expected::{AllConstants, Any, Exactly, InOneGroup};
 
 fn value(text: impl Into<String>) -> Seen {
     Seen::Value(text.into().into_bytes())
@@ -91,26 +38,6 @@ impl Expected {
             }
             (AllConstants, _) => false,
         }
-    }
-}
-
-impl Inspectors {
-    /// One for each group.
-    pub fn new(groups: usize) -> Inspectors {
-        let all = (0..groups).map(|_| Inspector::default()).collect();
-        Inspectors { all, ..Inspectors::default() }
-    }
-
-    /// A group is restored. The constants may be lost, and so may the writes of tasks under way.
-    pub fn begin_anew(&mut self, place: usize) {
-        self.has_constants = false;
-        self.all[place].client = None;
-        self.all.iter_mut().for_each(|inspector| inspector.task = None);
-    }
-
-    /// True if each has seen all constants in calm.
-    pub fn are_content(&self) -> bool {
-        self.all.iter().all(|inspector| inspector.calm_surveys > 0)
     }
 }
 

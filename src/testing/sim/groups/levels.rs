@@ -1,39 +1,13 @@
 //! Groups at different feature levels. A group's log takes nothing that its level does not know,
 //! whichever group it comes from: no command, no library and no value of a slot that arrives.
 
-use std::time::Duration;
-
 use super::federation::Federation;
-use crate::clock::Now;
 use crate::commands::{Command, Foreign, Scripted};
-use crate::rng::Rng;
 use crate::store::SlotCopy;
-use crate::testing::sim::cluster::BEGINNING;
-use crate::testing::sim::plan::has_second_repertoire;
 use crate::types::groups::{GroupStep, SlotRange};
 use crate::types::{Entry, Level, Members, Payload, UnixTime};
 
 const INVARIANT: &str = "a group gets nothing above its feature level";
-
-/// The latest time at which a group is upgraded. Most runs are calm earlier.
-const HELD_MAX: Duration = Duration::from_secs(12);
-
-/// The level at which the group at `place` is held, and until when. Every second seed whose clients
-/// use the commands of level 7 has such groups, so that all other runs stay as they are.
-pub fn held(seed: u64, place: usize) -> Option<(Level, Now)> {
-    if !has_second_repertoire(seed) || seed % 8 != 7 {
-        return None;
-    }
-    let mut rng = Rng::new(seed ^ ((place as u64 + 1) << 48));
-    let half = Duration::from_millis(rng.below(HELD_MAX.as_millis() as u64 / 2));
-    // The first group begins with all slots, and none moves down a level. So only a first group
-    // that stays behind gets the commands of newer ones.
-    if place == 0 {
-        return Some((Level::GROUPS, BEGINNING + HELD_MAX / 2 + half));
-    }
-    let levels = [Level::GROUPS, Level::STREAMS, Level::NEWEST];
-    Some((levels[rng.below(levels.len() as u64) as usize], BEGINNING + half))
-}
 
 /// The highest level of encoded commands, and of the commands that they carry.
 fn level_of(commands: &[u8]) -> Level {

@@ -1,78 +1,15 @@
 //! The connections that carry calls. They behave like TCP: messages keep their order and never come
 //! twice. A cut holds them up in silence. A break loses responses, and the caller hears of it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::federation::Federation;
+use super::state::links::{Cut, End, Link, Message};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::service::groups::{Addressed, Body, Call, GroupInput, Response};
-use crate::testing::sim::membership::{Address, Sent};
+use crate::testing::sim::state::{Address, Sent};
 use crate::types::Outcome;
-
-/// A process: its node and its life.
-type End = (Address, u64);
-
-/// All connections, and the messages on them.
-#[derive(Debug, Default)]
-pub struct Links {
-    /// By their way.
-    all: Vec<Link>,
-    /// The ways of the open ones, by caller and callee.
-    open: BTreeMap<(Address, Address), usize>,
-    /// By the time of arrival, and then in the order of sending.
-    under_way: BTreeMap<(Now, u64), Message>,
-    sent: u64,
-    pub cuts: Vec<Cut>,
-}
-
-#[derive(Debug)]
-struct Link {
-    /// Caller and callee.
-    ends: [End; 2],
-    /// The time at which the latest message reaches each end.
-    latest: [Now; 2],
-    /// The moment from which each end gets no message.
-    closed_at: [Now; 2],
-}
-
-#[derive(Debug)]
-struct Message {
-    to: End,
-    /// The way and the end of its link; `None` for the news that a connection was refused.
-    link: Option<(usize, usize)>,
-    input: GroupInput,
-}
-
-/// No message travels from these nodes to that group for a while.
-#[derive(Debug)]
-pub struct Cut {
-    pub from: usize,
-    /// One bit for each node of `from`.
-    pub nodes: u64,
-    pub to: usize,
-    pub until: Now,
-}
-
-impl Links {
-    /// The time at which the next message arrives.
-    pub fn next_at(&self) -> Option<Now> {
-        self.under_way.keys().next().map(|(at, _)| *at)
-    }
-
-    /// Lets all messages arrive later.
-    pub fn postpone(&mut self, by: Duration) {
-        let later = |((at, sent), message)| ((at + by, sent), message);
-        self.under_way = std::mem::take(&mut self.under_way).into_iter().map(later).collect();
-        self.all.iter_mut().for_each(|link| link.latest = link.latest.map(|at| at + by));
-    }
-
-    fn push(&mut self, at: Now, message: Message) {
-        self.sent += 1;
-        self.under_way.insert((at, self.sent), message);
-    }
-}
 
 impl Federation {
     /// The process that runs at an address.

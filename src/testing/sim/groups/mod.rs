@@ -1,15 +1,16 @@
 //! # Several groups in one run
 //!
-//! Each group is a [`World`](super::cluster::World), with its own plan, disks, clients and faults,
+//! Each group is a [`World`](super::world::World), with its own plan, disks, clients and faults,
 //! and with all invariants of Raft. The groups have equal node ids. The first one begins with all
 //! slots, and the others extend it while clients work. Operators move slots to and fro.
 //!
 //! | file | content |
 //! |---|---|
 //! | `plan` | the choices of a seed that concern the whole cluster |
+//! | `state/` | the data between the worlds: links, committed states, backups, inspectors |
 //! | `federation` | the worlds, stepped by their earliest event |
 //! | `links` | connections for calls: slow, cut and broken |
-//! | `ownership` | the committed state of each group, and the invariants of a move |
+//! | `ownership` | the invariants of a move |
 //! | `levels` | groups at different feature levels |
 //! | `followers` | what readers of changes and caches learn of a move |
 //! | `operators` | orders, backups and restores |
@@ -51,6 +52,7 @@ mod links;
 mod operators;
 mod ownership;
 mod plan;
+mod state;
 mod strikes;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

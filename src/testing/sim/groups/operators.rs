@@ -1,6 +1,5 @@
 //! The operators of the cluster: they order moves, cancel them, make backups and restore groups.
 
-use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
@@ -9,50 +8,14 @@ use crate::clock::Now;
 use crate::service::{ForwardedRequest, ReplyTo, Request, RoutedCommand};
 use crate::store::slot::slot_number;
 use crate::store::{Snapshot, Writer};
-use crate::testing::linearizability::Operation;
 use crate::testing::replay::values;
-use crate::testing::sim::cluster::World;
-use crate::testing::sim::disk::Death;
-use crate::testing::sim::membership::{Address, TAGS};
-use crate::testing::sim::sweeps::Nobody;
-use crate::testing::sim::workload::PAIR;
+use crate::testing::sim::node::sweeps::Nobody;
+use crate::testing::sim::state::{Address, Death, TAGS};
 use crate::types::groups::{GroupStep, Layout, Order, SlotRange, SlotSet, Title};
 use crate::types::{Founding, GroupId};
 
 /// The most restores of a run.
 const RESTORES_MAX: usize = 2;
-
-/// The backups, and the effects of restores on the history.
-#[derive(Debug)]
-pub struct Restores {
-    /// One of each group.
-    backups: Vec<Option<Snapshot>>,
-    /// For each restore: its moment in the history, and the slots that it took back in time.
-    pub forfeits: Vec<(u64, SlotSet)>,
-    /// The worlds that were replaced. Their clients' requests are still part of the history.
-    pub former: Vec<World>,
-    /// True once the first group, which holds the users, was restored.
-    pub has_lost_users: bool,
-}
-
-impl Restores {
-    /// No backup yet.
-    pub fn new(groups: usize) -> Restores {
-        let (forfeits, former, has_lost_users) = Default::default();
-        Restores { backups: vec![None; groups], forfeits, former, has_lost_users }
-    }
-
-    /// Drops the history of each key that clients had used before a restore took it back in time.
-    pub fn excuse(&self, histories: &mut BTreeMap<Vec<u8>, Vec<Operation>>) {
-        histories.retain(|key, history| {
-            let keys = if key == PAIR { vec![&b"{a}"[..], b"{b}"] } else { vec![&key[..]] };
-            !self.forfeits.iter().any(|(moment, slots)| {
-                keys.iter().any(|key| slots.get(slot_number(key)))
-                    && history.iter().any(|operation| operation.invoked <= *moment)
-            })
-        });
-    }
-}
 
 impl Federation {
     /// The operators have their turn.

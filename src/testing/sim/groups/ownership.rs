@@ -1,90 +1,15 @@
-//! The committed state of each group, and the invariants of a move. One more store for each group
-//! applies an entry as soon as any node knows that it is committed. No node's store is ahead of it.
+//! The invariants of a move. One more store for each group applies an entry as soon as any node
+//! knows that it is committed. No node's store is ahead of it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::federation::Federation;
-use super::followers::Cache;
+use super::state::ownership::Given;
 use crate::commands::{Command, Foreign};
 use crate::store::slot::slot_number;
-use crate::store::{SlotCopy, Snapshot, Writer};
-use crate::testing::sim::promises::{Versions, version};
+use crate::testing::sim::state::{Versions, version};
 use crate::types::groups::{GroupStep, Layout, Leaving, Owner, SlotRange, SlotSet, Stage, Title};
 use crate::types::{Entry, Key, Level, Payload, UnixTime, Version};
-
-/// The encoded value and the deadline of each key.
-type Records = BTreeMap<Key, (Vec<u8>, Option<UnixTime>)>;
-
-/// The committed states, and the slots between two of them.
-#[derive(Debug)]
-pub struct Ownership {
-    /// By the place of their group.
-    pub states: Vec<Writer>,
-    /// For each group: the versions that its eventual writes had reached when their slots left.
-    pub handed_on: Vec<Versions>,
-    /// For each group: a client that caches its keys.
-    pub caches: Vec<Cache>,
-    given: Vec<Given>,
-}
-
-/// A portion at its `give`.
-#[derive(Debug)]
-struct Given {
-    slots: SlotRange,
-    to: Owner,
-    /// The time of the source's log. It may have swept keys that have expired by then.
-    time: UnixTime,
-    records: Records,
-    /// Keys whose latest write is an eventual one without an answer. It may have come too late for
-    /// the copy.
-    doubtful: Vec<Key>,
-}
-
-impl Ownership {
-    /// Groups with empty logs.
-    pub fn new(groups: usize) -> Ownership {
-        let states = (0..groups).map(|_| new_state()).collect();
-        let caches = (0..groups).map(|_| Cache::default()).collect();
-        Ownership { states, handed_on: vec![Versions::new(); groups], caches, given: Vec::new() }
-    }
-
-    /// A group begins anew with a backup.
-    pub fn restore(&mut self, place: usize, backup: Snapshot) {
-        self.states[place] = new_state();
-        self.states[place].restore(backup);
-        self.handed_on[place].clear();
-        self.caches[place] = Cache::default();
-    }
-
-    /// The committed layout of a group.
-    pub fn layout(&self, place: usize) -> Option<Arc<Layout>> {
-        self.states[place].store().layout()
-    }
-
-    /// The committed layouts of the groups that have one, with their places.
-    pub fn layouts(&self) -> impl Iterator<Item = (usize, Arc<Layout>)> {
-        (0..self.states.len()).filter_map(|place| Some((place, self.layout(place)?)))
-    }
-
-    /// The keys of these slots that exist at `time`.
-    fn records(&self, place: usize, slots: SlotRange, time: UnixTime) -> Records {
-        let copy = self.states[place].store().copy_slots(slots);
-        let mut records = Records::new();
-        for record in copy.changes_since(&SlotCopy::default(), time) {
-            let mut value = vec![record.code()];
-            record.encode_value(&mut value);
-            records.insert(record.share_key(), (value, record.deadline()));
-        }
-        records
-    }
-}
-
-fn new_state() -> Writer {
-    let mut state = Writer::new();
-    state.want_changes(true);
-    state
-}
 
 /// The steps of groups in encoded commands, except for those that only carry commands of clients.
 fn steps_in(commands: &[u8]) -> Vec<GroupStep> {

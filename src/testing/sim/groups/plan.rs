@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use crate::clock::Now;
 use crate::rng::Rng;
 use crate::service::groups::GroupSettings;
 use crate::testing::sim::faults::Fault;
-use crate::testing::sim::membership::Address;
 use crate::testing::sim::options::Options;
-use crate::testing::sim::plan::Plan;
-use crate::types::NodeId;
+use crate::testing::sim::plan::{Plan, has_second_repertoire};
+use crate::testing::sim::state::Address;
+use crate::testing::sim::world::BEGINNING;
+use crate::types::{Level, NodeId};
 
 /// The choices of a seed that concern the whole cluster. The operators have a turn every 20 ms, and
 /// `x_every: n` means "in one of `n` turns"; 0 means never.
@@ -91,4 +93,24 @@ impl ClusterPlan {
             ..GroupSettings::new(NodeId(0), 0)
         }
     }
+}
+
+/// The latest time at which a group is upgraded. Most runs are calm earlier.
+const HELD_MAX: Duration = Duration::from_secs(12);
+
+/// The level at which the group at `place` is held, and until when. Every second seed whose clients
+/// use the commands of level 7 has such groups, so that all other runs stay as they are.
+pub fn held(seed: u64, place: usize) -> Option<(Level, Now)> {
+    if !has_second_repertoire(seed) || seed % 8 != 7 {
+        return None;
+    }
+    let mut rng = Rng::new(seed ^ ((place as u64 + 1) << 48));
+    let half = Duration::from_millis(rng.below(HELD_MAX.as_millis() as u64 / 2));
+    // The first group begins with all slots, and none moves down a level. So only a first group
+    // that stays behind gets the commands of newer ones.
+    if place == 0 {
+        return Some((Level::GROUPS, BEGINNING + HELD_MAX / 2 + half));
+    }
+    let levels = [Level::GROUPS, Level::STREAMS, Level::NEWEST];
+    Some((levels[rng.below(levels.len() as u64) as usize], BEGINNING + half))
 }

@@ -5,10 +5,9 @@ use std::mem;
 use std::time::Duration;
 
 use super::federation::Federation;
-use super::links::Cut;
-use crate::testing::sim::disk::Death;
-use crate::testing::sim::events::{Scheduled, SimEvent};
+use super::state::links::Cut;
 use crate::testing::sim::faults::{Fault, FaultStep};
+use crate::testing::sim::state::{Death, Scheduled, SimEvent};
 
 impl Federation {
     /// Links between groups may break or be cut in this turn.

@@ -1,0 +1,8 @@
+//! `invariants` and `eventual` check each step. `ending` leads a run through calm and judgement,
+//! and uses `fresh` and `fairness` in calm.
+
+pub mod ending;
+mod eventual;
+mod fairness;
+mod fresh;
+mod invariants;

@@ -1,0 +1,31 @@
+//! Clients use fields of a hash that have deadlines, in the seeds with the second repertoire.
+//!
+//! Each field is judged as a key with a deadline is. The fields of a hash come and go beside each
+//! other, so the hash sometimes ends with its last field, and sometimes outlives them.
+
+use crate::store::Store;
+use crate::testing::linearizability::Action;
+use crate::testing::sim::state::in_own_database;
+use crate::testing::sim::world::World;
+
+impl World {
+    /// A client uses a field with a deadline.
+    pub fn use_fields(&mut self, client: usize) {
+        let (own_time, number) = (self.now.0 / 500_000, self.rng.below(4));
+        let field = format!("f{own_time}/{number}");
+        // Every other hash has a counter, which has no deadline.
+        let action = match number == 0 && own_time.is_multiple_of(2) {
+            true => Action::Increment(1),
+            false => self.load.lease(&mut self.rng),
+        };
+        self.send_requests(client, vec![(in_own_database(client, &field), action)], false);
+    }
+
+    /// True if no node holds a field with a deadline any more.
+    pub fn all_fields_are_swept(&self) -> bool {
+        let has_timed =
+            |store: &Store| store.base_records().iter().any(|record| record.timed_hash().is_some());
+        let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        !self.plan.second_repertoire || !processes.any(|it| has_timed(&it.writer.store()))
+    }
+}

@@ -1,0 +1,9 @@
+//! Simulated clients. `requests` sends commands and reads replies; the other files add workloads.
+
+mod changes;
+mod hash_fields;
+pub mod memory;
+mod pubsub;
+mod queues;
+pub mod requests;
+mod script_calls;

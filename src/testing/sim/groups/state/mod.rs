@@ -1,0 +1,6 @@
+//! The data that lies between the worlds. The files beside this folder act on it.
+
+pub mod inspectors;
+pub mod links;
+pub mod ownership;
+pub mod restores;

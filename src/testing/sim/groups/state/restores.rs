@@ -1,0 +1,42 @@
+//! The backups of the groups, and the effects of restores on the history.
+
+use std::collections::BTreeMap;
+
+use crate::store::Snapshot;
+use crate::store::slot::slot_number;
+use crate::testing::linearizability::Operation;
+use crate::testing::sim::state::PAIR;
+use crate::testing::sim::world::World;
+use crate::types::groups::SlotSet;
+
+/// The backups, and the effects of restores on the history.
+#[derive(Debug)]
+pub struct Restores {
+    /// One of each group.
+    pub backups: Vec<Option<Snapshot>>,
+    /// For each restore: its moment in the history, and the slots that it took back in time.
+    pub forfeits: Vec<(u64, SlotSet)>,
+    /// The worlds that were replaced. Their clients' requests are still part of the history.
+    pub former: Vec<World>,
+    /// True once the first group, which holds the users, was restored.
+    pub has_lost_users: bool,
+}
+
+impl Restores {
+    /// No backup yet.
+    pub fn new(groups: usize) -> Restores {
+        let (forfeits, former, has_lost_users) = Default::default();
+        Restores { backups: vec![None; groups], forfeits, former, has_lost_users }
+    }
+
+    /// Drops the history of each key that clients had used before a restore took it back in time.
+    pub fn excuse(&self, histories: &mut BTreeMap<Vec<u8>, Vec<Operation>>) {
+        histories.retain(|key, history| {
+            let keys = if key == PAIR { vec![&b"{a}"[..], b"{b}"] } else { vec![&key[..]] };
+            !self.forfeits.iter().any(|(moment, slots)| {
+                keys.iter().any(|key| slots.get(slot_number(key)))
+                    && history.iter().any(|operation| operation.invoked <= *moment)
+            })
+        });
+    }
+}

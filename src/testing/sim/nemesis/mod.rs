@@ -1,0 +1,8 @@
+//! Everything that is done to a cluster: faults, mixed-up directories, changes of members,
+//! upgrades, and a founding from a backup.
+
+mod directories;
+mod operators;
+pub mod seeding;
+mod strikes;
+mod upgrades;

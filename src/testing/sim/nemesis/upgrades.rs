@@ -1,0 +1,76 @@
+//! Programs of two releases in one cluster. In some runs the nodes begin with programs that know
+//! only the first feature level, and each restart may bring the newer program or the older one.
+//! Once the cluster's level has been raised, only the newer one can go on.
+//!
+//! In some runs of several groups, each group is held at a level of its own, and is upgraded node
+//! by node at a time of its own.
+
+use std::time::Duration;
+
+use crate::commands::Command;
+use crate::testing::sim::state::Death;
+use crate::testing::sim::world::World;
+use crate::types::{Database, Entry, Level, Payload};
+
+/// The leader may not know yet that a peer runs an older program now. After this time it does, or
+/// it does not hear the peer.
+const NEWS_MAX: Duration = Duration::from_secs(3);
+
+impl World {
+    /// Chooses the program for the next start of a node.
+    pub fn choose_program(&mut self, node: usize) {
+        let is_raised = self.oracle.raised_at.is_some();
+        let is_old = self.plan.old_programs && !is_raised && !self.calm && self.rng.chance(2, 3);
+        let newest = self.held_level().unwrap_or(Level::NEWEST);
+        let machine = &mut self.nodes[node];
+        machine.program = if is_old { Level::FIRST } else { newest };
+        machine.started_at = self.now;
+    }
+
+    /// The level at which this group is held now, if it is.
+    fn held_level(&self) -> Option<Level> {
+        self.plan.held.filter(|(_, until)| self.now < *until && !self.calm).map(|(level, _)| level)
+    }
+
+    /// The operators replace the older programs that are left: in calm, or once their group is held
+    /// no longer.
+    pub fn upgrade(&mut self, node: usize) {
+        let is_old = self.nodes[node].program < Level::NEWEST;
+        let is_released = self.plan.held.is_some() && self.held_level().is_none();
+        let is_due = self.calm || is_released && self.rng.chance(1, 4);
+        if is_old && is_due && self.nodes[node].process.is_some() {
+            self.exit(node, "is upgraded");
+        }
+    }
+
+    /// True if the program of a node can read an entry. A program that cannot is replaced.
+    pub fn can_read(&mut self, node: usize, entry: &Entry) -> bool {
+        let known = self.nodes[node].program;
+        if known == Level::NEWEST || level(entry) <= known {
+            return true;
+        }
+        let started_at = self.nodes[node].started_at;
+        // Before the first raise no entry may need more than the first level.
+        if self.oracle.raised_at.is_none_or(|raised_at| started_at + NEWS_MAX < raised_at) {
+            let how = format!("#{node} knows level {known}, not entry {}", entry.index);
+            self.fail("an entry is written only once all members can read it", how);
+        }
+        self.note(node, [36, 0, 0], || format!("CANNOT READ entry {}", entry.index));
+        self.die(node, Death::Killed);
+        self.start_again(node, 100);
+        false
+    }
+}
+
+/// The feature level of an entry.
+fn level(entry: &Entry) -> Level {
+    let proposal = match &entry.payload {
+        Payload::Batch { proposal, .. } => proposal,
+        Payload::Merge(writes) if writes.iter().any(|write| Database::is_reserved(write.key())) => {
+            return Level::DATABASES;
+        }
+        _ => return Level::FIRST,
+    };
+    let commands = Command::decode_all(&proposal.commands).map_while(Result::ok);
+    commands.map(|command| command.level()).max().unwrap_or_default()
+}

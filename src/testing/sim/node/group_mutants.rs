@@ -1,0 +1,119 @@
+//! Deliberate bugs of a cluster with several groups. They change the calls that reach a node, and
+//! the entries that its [`Groups`](crate::service::groups::Groups) propose.
+
+use std::time::Duration;
+
+use crate::clock::Now;
+use crate::codec::{ByteForm, Reader};
+use crate::commands::{Command, Expire, Foreign};
+use crate::service::groups::{Addressed, Body, Call, GroupInput, GroupNode, Response};
+use crate::service::{Request, Ticket};
+use crate::store::Store;
+use crate::store::slot::slot_number;
+use crate::testing::sim::mutant::Mutant;
+use crate::testing::sim::state::{CONSTANTS, constants};
+use crate::types::groups::{
+    Arriving, GroupStep, Layout, Leaving, Owner, SlotRange, Stage, Testimony, Title,
+};
+use crate::types::{ExpireWhen, Expiry, GroupId, Outcome};
+
+/// The time after which an impatient source takes its slots back.
+const TIME_OUT: Duration = Duration::from_millis(200);
+
+/// The request that a mutant makes instead of this one.
+pub fn spoil_request(mutant: Option<Mutant>, store: &Store, request: Request) -> Request {
+    let (Some(mutant), Request::Write(encoded)) = (mutant, &request) else { return request };
+    let Ok(Command::Foreign(Foreign { id, commands })) = Command::decode(&mut Reader::new(encoded))
+    else {
+        return request;
+    };
+    let Ok(Command::Group(group)) = Command::decode(&mut Reader::new(commands)) else {
+        return request;
+    };
+    let Some(spoilt) = store.layout().and_then(|it| spoil_step(mutant, &it, *group.step)) else {
+        return request;
+    };
+    Request::Write(Command::Foreign(Foreign { id, commands: &spoilt }).to_vec().into())
+}
+
+/// The encoded commands that a mutant proposes instead of a step.
+fn spoil_step(mutant: Mutant, layout: &Layout, step: GroupStep) -> Option<Vec<u8>> {
+    let has_given = layout.held().len() < SlotRange::ALL.slots().len();
+    let behind = match (mutant, &step) {
+        (Mutant::OwnBeforeGive, GroupStep::Ready { .. }) => {
+            let Arriving { from, slots, epoch, .. } = layout.arriving?;
+            forged(layout, from, slots, epoch)?.command().to_vec()
+        }
+        // The `give` of an earlier attempt comes late, and counts for the present one.
+        (Mutant::OldAttempt, GroupStep::Freeze(attempt)) if has_given => {
+            GroupStep::Give(*attempt).command().to_vec()
+        }
+        (Mutant::DeadlineDropped, GroupStep::Learn(_)) => {
+            let slots = layout.arriving.filter(|arriving| arriving.ready.is_some())?.slots;
+            let keys = constants().map(|key| CONSTANTS.qualify(key.as_bytes()));
+            let (expiry, when) = (Expiry::Never, ExpireWhen::Always);
+            let persist = |key: Vec<u8>| {
+                Command::Expire(Expire { key: &key, expiry, when, get: false }).to_vec()
+            };
+            keys.filter(|key| slots.contains(slot_number(key))).flat_map(persist).collect()
+        }
+        // A restored group hears the confirmation, and not the later epochs.
+        (Mutant::RestoredOwner, GroupStep::Learn(told)) if layout.title != Title::Valid => {
+            let mut told = told.clone();
+            told.layout.owners = layout.owners.clone();
+            return Some(GroupStep::Learn(told).command().to_vec());
+        }
+        _ => return None,
+    };
+    Some([&step.command()[..], &behind].concat())
+}
+
+/// The step by which a group learns that `teller` has given it slots. The teller has not.
+fn forged(layout: &Layout, teller: GroupId, slots: SlotRange, epoch: u64) -> Option<GroupStep> {
+    let mut theirs = Layout { own: teller, ..layout.clone() };
+    theirs.owners.set(slots, Owner { group: layout.own, epoch });
+    let group = layout.groups.get(&teller)?.clone();
+    Some(GroupStep::Learn(Box::new(Testimony { layout: theirs, applied: 0, group, users: None })))
+}
+
+/// The mutant's leader takes back the slots that it gave at `since`, unless their destination has
+/// answered in time.
+pub fn take_back(mutant: Option<Mutant>, node: &mut dyn GroupNode, since: &mut Now) {
+    let is_due = node.now().since(*since) >= TIME_OUT && node.is_leader();
+    if mutant == Some(Mutant::ServedByTimeOut)
+        && is_due
+        && let Some(layout) = node.store().layout()
+        && let Some(Leaving { stage: Stage::Given, slots, to, .. }) = layout.leaving
+        && let Some(step) = forged(&layout, to.group, slots, to.epoch + 1)
+    {
+        *since = node.now();
+        node.ask(Request::Write(step.command()), Ticket::MAX, Now(u64::MAX));
+    }
+}
+
+/// Returns the input, unless it is a call that the mutant answers without its log.
+pub fn spoil_call(
+    mutant: Option<Mutant>,
+    node: &mut dyn GroupNode,
+    input: GroupInput,
+) -> Option<GroupInput> {
+    let (Some(mutant), GroupInput::Call { way, number, bytes }) = (mutant, &input) else {
+        return Some(input);
+    };
+    let store = node.store();
+    let outcomes = match (mutant, Addressed::from_bytes(bytes).map(|it| it.call)) {
+        // An earlier copy may have been done before the slot left. The caller never hears of it.
+        (Mutant::RetryAtNewOwner, Ok(Call::Write { commands, .. })) if !store.serves(&commands) => {
+            let elsewhere = |_| Outcome::Elsewhere([].into());
+            Command::decode_all(&commands).map(elsewhere).collect()
+        }
+        // The caller's map has led it here, so the keys must be here.
+        (Mutant::MapBelieved, Ok(Call::Read { commands, .. })) if !store.serves(&commands) => {
+            Command::decode_all(&commands).flatten().map(|read| store.read(&read)).collect()
+        }
+        _ => return Some(input),
+    };
+    let owners = store.layout().map(|layout| layout.owners.clone());
+    node.respond(*way, *number, Response { body: Body::Outcomes(outcomes), owners }.to_bytes());
+    None
+}

@@ -1,0 +1,254 @@
+//! The thread of a node that works for its groups, with the real
+//! [`Groups`](crate::service::groups::Groups). Its calls go into the world's outbox, and
+//! `groups/links.rs` carries them.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::group_mutants::{spoil_call, spoil_request, take_back};
+use super::sessions::server_info;
+use crate::clock::Now;
+use crate::protocol::{Job, ServerInfo};
+use crate::service::groups::{Facts, GroupInput, GroupNode, GroupSettings, Way};
+use crate::service::{
+    Answer, Contender, ReplyTo, Request, RequestHandle, Scripts, Shell, Ticket, WaitingPops,
+};
+use crate::store::Store;
+use crate::testing::sim::mutant::Mutant;
+use crate::testing::sim::state::{
+    Address, FORWARDED, GroupInbox, GroupThread, Process, Sent, SimEvent,
+};
+use crate::testing::sim::words;
+use crate::testing::sim::world::World;
+use crate::types::groups::SlotRange;
+use crate::types::{Index, NodeId, Publication, Rejected, Term, UnixTime, Version};
+
+/// The node during one turn, in which no time passes.
+struct Turn<'a> {
+    shell: &'a mut Shell,
+    scripts: &'a mut Scripts<usize>,
+    pops: &'a mut WaitingPops<usize>,
+    store: &'a Store,
+    inbox: &'a Arc<GroupInbox>,
+    server_info: &'a dyn Fn() -> Arc<ServerInfo>,
+    address_of: &'a dyn Fn(NodeId) -> String,
+    now: Now,
+    clock: UnixTime,
+    mutant: Option<Mutant>,
+    output: &'a mut Output,
+}
+
+/// All that leaves a turn, beside the decisions of the shell.
+#[derive(Default)]
+struct Output {
+    sent: Vec<Sent>,
+    lines: Vec<String>,
+    failure: Option<String>,
+}
+
+impl GroupNode for Turn<'_> {
+    fn now(&self) -> Now {
+        self.now
+    }
+
+    fn clock(&self) -> UnixTime {
+        self.clock
+    }
+
+    fn store(&self) -> &Store {
+        self.store
+    }
+
+    fn is_leader(&self) -> bool {
+        self.shell.replica().is_leader()
+    }
+
+    fn facts(&self) -> Facts {
+        let mut facts = Facts::of(self.shell.replica());
+        for (id, address) in facts.group.iter_mut().flat_map(|group| &mut group.members) {
+            *address = (self.address_of)(*id);
+        }
+        facts
+    }
+
+    fn server_info(&self) -> Arc<ServerInfo> {
+        (self.server_info)()
+    }
+
+    fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle {
+        let reply_to = ReplyTo { inbox: Arc::clone(self.inbox) as _, ticket, deadline };
+        self.shell.ask(self.now, spoil_request(self.mutant, self.store, request), reply_to)
+    }
+
+    fn cancel(&mut self, handle: RequestHandle) -> Option<Answer> {
+        self.shell.cancel(self.now, handle)
+    }
+
+    fn trust(&self, version: Version) -> Result<(), Rejected> {
+        self.shell.trust(self.now, version)
+    }
+
+    fn drain(&mut self, freeze: Index, slots: SlotRange) -> bool {
+        self.shell.drain(self.now, freeze, slots) || self.mutant == Some(Mutant::LeftInOutbox)
+    }
+
+    fn submit(&mut self, ticket: Ticket, job: Job) {
+        self.scripts.submit(self.now, FORWARDED + ticket as usize, job);
+    }
+
+    fn watch_filled(&mut self) {
+        self.pops.follow_turns();
+    }
+
+    fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
+        self.pops.rivals_ahead(queue, is_in_queue)
+    }
+
+    fn publish(&mut self, publication: &Publication) {
+        self.output.sent.push(Sent::Publication(publication.clone()));
+    }
+
+    fn call(&mut self, address: &str, number: u64, bytes: Bytes) {
+        self.output.sent.push(Sent::Call(address.to_owned(), number, bytes));
+    }
+
+    fn respond(&mut self, way: Way, number: u64, bytes: Bytes) {
+        self.output.sent.push(Sent::Response(way, number, bytes));
+    }
+
+    fn log(&mut self, line: String) {
+        self.output.lines.push(line);
+    }
+
+    fn fail(&mut self, reason: String) {
+        self.output.failure = Some(reason);
+    }
+}
+
+/// The numbers whose change wakes the thread.
+fn revisions(process: &Process) -> (u64, u64, Term) {
+    let store = process.writer.store();
+    (store.layout_revision(), store.users().revision(), process.writer.applied().term)
+}
+
+impl World {
+    /// Gives a process that has just started its thread, if the world is one group of several.
+    pub fn start_groups(&mut self, node: usize) {
+        let id = self.nodes[node].id;
+        let (Some(membership), Some(process)) = (&self.membership, &mut self.nodes[node].process)
+        else {
+            return;
+        };
+        let settings = GroupSettings { id, boot: process.life, ..membership.settings.clone() };
+        let thread = GroupThread::new(settings);
+        process.shell.set_forwarder(Arc::clone(&thread.inbox) as _);
+        process.groups = Some(Box::new(thread));
+    }
+
+    /// Gives the thread of a node an input, if a process runs there.
+    pub fn tell_groups(&self, node: usize, input: GroupInput) {
+        let thread = self.nodes[node].process.as_ref().and_then(|it| it.groups.as_ref());
+        if let Some(thread) = thread {
+            thread.inbox.push(input);
+        }
+    }
+
+    /// Lets the thread wake up when there is work for it.
+    pub fn wake_groups(&mut self, node: usize) {
+        let Some(process) = &self.nodes[node].process else { return };
+        let Some(thread) = &process.groups else { return };
+        let has_work = thread.seen != revisions(process) || !thread.inbox.0.lock().is_empty();
+        let due = || thread.due.map(|at| self.globally(node, at).max(self.now));
+        let (at, life) = (has_work.then_some(self.now).or_else(due), process.life);
+        let thread = self.nodes[node].process.as_mut().and_then(|it| it.groups.as_mut());
+        if let (Some(at), Some(thread)) = (at, thread)
+            && thread.turn_at.is_none_or(|turn_at| at < turn_at)
+        {
+            thread.turn_at = Some(at);
+            let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
+            self.schedule(at + late, SimEvent::Groups { node, life });
+        }
+    }
+
+    /// The thread wakes up.
+    pub fn work_for_groups(&mut self, node: usize) {
+        let (now, process) = (self.now, self.nodes[node].process.as_mut());
+        let Some(thread) = process.and_then(|it| it.groups.as_mut()) else { return };
+        // An earlier turn has done the work of this one.
+        if thread.turn_at.take_if(|turn_at| *turn_at <= now).is_none() {
+            return;
+        }
+        let (output, waiting) = self.turn_for_groups(node).unwrap_or_default();
+        for line in output.lines {
+            self.note(node, [50, 0, 0], || format!("-- {line}"));
+        }
+        for sent in output.sent {
+            if let Sent::Call(_, number, bytes) | Sent::Response(_, number, bytes) = &sent {
+                // Only the length: the order of the keys of a slot is that of a hash table.
+                self.note(node, [51, *number, bytes.len() as u64], || words::sent(&sent));
+            }
+            if let Some(membership) = &mut self.membership {
+                membership.outbox.push((node, sent));
+            }
+        }
+        if let Some(reason) = output.failure {
+            self.fail("a new group enters its cluster", reason);
+        }
+        waiting.into_iter().for_each(|connection| self.has_turn_soon(connection));
+        self.wake_loops(node);
+    }
+
+    /// One turn of the thread. Also returns the connections blocked on keys, if the layout has
+    /// changed: their keys may have left.
+    fn turn_for_groups(&mut self, node: usize) -> Option<(Output, Vec<usize>)> {
+        let (group, first) = (self.membership.as_ref()?.place, self.nodes[0].id);
+        let address_of = &|id: NodeId| Address { group, node: (id.0 - first.0) as usize }.text();
+        let (id, limits) = (self.nodes[node].id, self.plan.limits.clone());
+        let server_info = &|| server_info(id, &limits);
+        let (clock, mutant) = (UnixTime(self.wall(node) / 1_000), self.mutant);
+        self.turn(node, |process, now| {
+            let (seen, store) = (revisions(process), &*process.writer.store());
+            let Process { shell, scripts, pops, groups, .. } = process;
+            let GroupThread { groups, inbox, due, seen: before, seen_since, .. } =
+                groups.as_deref_mut()?;
+            let mut waiting = Vec::new();
+            if mem::replace(before, seen) != seen {
+                *seen_since = now;
+                waiting.extend(pops.get_mut().ways());
+            }
+            let (inputs, mut all) = (mem::take(&mut *inbox.0.lock()), Output::default());
+            let (scripts, output) = (scripts.get_mut(), &mut all);
+            let turn = &mut Turn {
+                shell,
+                scripts,
+                pops: pops.get_mut(),
+                store,
+                inbox,
+                server_info,
+                address_of,
+                now,
+                clock,
+                mutant,
+                output,
+            };
+            take_back(mutant, turn, seen_since);
+            let spoil = |input| spoil_call(mutant, turn, input);
+            let inputs: Vec<GroupInput> = inputs.into_iter().filter_map(spoil).collect();
+            *due = groups.work(turn, inputs);
+            Some((all, waiting))
+        })?
+    }
+
+    /// A node has applied an entry. Calls may wait for the keys that it has filled.
+    pub fn note_filled(&self, node: usize) {
+        let Some(Process { groups: Some(thread), writer, .. }) = &self.nodes[node].process else {
+            return;
+        };
+        if thread.groups.has_watchers() && !writer.filled().is_empty() {
+            thread.inbox.push(GroupInput::Filled(writer.filled().to_vec()));
+        }
+    }
+}

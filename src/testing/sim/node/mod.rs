@@ -1,0 +1,15 @@
+//! The threads of a simulated node, around the server's own code. Each wakes up by an event.
+
+mod disk_work;
+mod group_mutants;
+mod groups;
+mod left_out;
+mod lifecycle;
+mod loops;
+mod mutants;
+mod network;
+mod pops;
+mod scripts;
+pub mod sessions;
+pub mod sweeps;
+mod turns;

@@ -1,0 +1,187 @@
+//! Scripts: clients call them, and the thread of a node runs them with the real
+//! [`Scripts`](crate::service::Scripts) and the real interpreter. `node/workers/script.rs` does the
+//! same with a thread that waits.
+//!
+//! A script does what a command would do, on keys that other clients use by commands. So the
+//! history of a key judges its scripts too: none is done in part or twice, and each reply is true.
+//!
+//! In some seeds a script takes time. Its round is computed at once, and the thread then keeps the
+//! requests and replies of the round until that time is over.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::Now;
+use crate::protocol::{Question, Reply};
+use crate::replica::ReadId;
+use crate::service::groups::GroupInput;
+use crate::service::{
+    Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Shell, Task, Ticket,
+};
+use crate::store::Store;
+use crate::testing::sim::state::{FORWARDED, Process, SimEvent, SlowRound};
+use crate::testing::sim::world::World;
+use crate::types::{Rejected, UnixTime, Version};
+
+/// A slow script takes this long, or up to twice as long. A plain claim is too short for it.
+const SLOW_MICROS: u64 = 60_000;
+
+/// `script-time-limit`.
+const TIME_LIMIT: Duration = Duration::from_millis(200);
+
+/// The node during one round, in which only scripts take time.
+struct Moment {
+    store: Arc<Store>,
+    now: Cell<Now>,
+    script_time: Duration,
+    clock: UnixTime,
+}
+
+impl ScriptNode for Moment {
+    fn store(&self) -> Arc<Store> {
+        Arc::clone(&self.store)
+    }
+
+    fn now(&self) -> Now {
+        self.now.get()
+    }
+
+    fn clock(&self) -> UnixTime {
+        self.clock
+    }
+
+    fn time_limit(&self) -> Duration {
+        TIME_LIMIT
+    }
+
+    fn set_task(&self, task: Option<Task<'_>>) {
+        if task.is_some() {
+            self.now.set(self.now.get() + self.script_time);
+        }
+    }
+
+    fn answer(&self, _: &Question) -> Option<Reply> {
+        None
+    }
+}
+
+struct Turn<'a> {
+    shell: &'a mut Shell,
+    inbox: Arc<dyn Inbox>,
+    now: Now,
+    moment: &'a Moment,
+    slow: &'a mut SlowRound,
+}
+
+impl ScriptShell for Turn<'_> {
+    fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle {
+        let reply_to = ReplyTo { inbox: Arc::clone(&self.inbox), ticket, deadline };
+        if self.moment.now() == self.now {
+            return self.shell.ask(self.now, request, reply_to);
+        }
+        self.slow.requests.push((request, reply_to));
+        // The request has no handle yet. No real read has such a number.
+        RequestHandle::Read(ReadId(!ticket))
+    }
+
+    fn cancel(&mut self, handle: RequestHandle) -> Option<Answer> {
+        let late = match handle {
+            RequestHandle::Read(ReadId(number)) => self.slow.handles.get(&!number).copied(),
+            _ => None,
+        };
+        self.shell.cancel(self.now, late.unwrap_or(handle))
+    }
+
+    fn trust(&self, version: Version) -> Result<(), Rejected> {
+        self.shell.trust(self.now, version)
+    }
+}
+
+/// Gives the scripts of a process their answers, and runs a round. Returns false while the thread
+/// still computes.
+fn take_turn(
+    process: &mut Process,
+    slow: &mut SlowRound,
+    now: Now,
+    clock: UnixTime,
+    script_time: Duration,
+) -> bool {
+    let Process { shell, writer, scripts, script_inbox, .. } = process;
+    if slow.until > now {
+        return false;
+    }
+    if std::mem::take(&mut slow.until) > Now(0) {
+        for (request, reply_to) in slow.requests.drain(..) {
+            slow.handles.insert(reply_to.ticket, shell.ask(now, request, reply_to));
+        }
+        return true;
+    }
+    let (scripts, store) = (scripts.get_mut(), writer.store());
+    for (ticket, answer) in std::mem::take(&mut *script_inbox.0.lock()) {
+        slow.handles.remove(&ticket);
+        scripts.answered(now, &store, ticket, answer);
+    }
+    let moment = Rc::new(Moment { store, now: Cell::new(now), clock, script_time });
+    let (node, inbox) = (Rc::clone(&moment) as Rc<dyn ScriptNode>, Arc::clone(script_inbox) as _);
+    scripts.work(&node, &mut Turn { shell, inbox, now, moment: &moment, slow });
+    if moment.now() > now {
+        slow.until = moment.now();
+    }
+    moment.now() == now
+}
+
+impl World {
+    /// The thread of a node that runs scripts wakes up.
+    pub fn run_scripts(&mut self, node: usize) {
+        let clock = UnixTime(self.wall(node) / 1_000);
+        let every = self.plan.slow_script_every;
+        let is_slow = every > 0 && self.rng.chance(1, every);
+        let micros = if is_slow { SLOW_MICROS + self.rng.below(SLOW_MICROS) } else { 0 };
+        let Some(life) = self.life(node) else { return };
+        let mut slow = self.slow_rounds.remove(&(node, life)).unwrap_or_default();
+        let ended = self.turn(node, |process, now| {
+            process.scripts_at = None;
+            if !take_turn(process, &mut slow, now, clock, Duration::from_micros(micros)) {
+                return Vec::new();
+            }
+            let scripts = process.scripts.get_mut();
+            let (ended, forwarded): (Vec<_>, Vec<_>) =
+                scripts.take_ended().partition(|(way, _)| *way < FORWARDED);
+            for (way, end) in forwarded {
+                let thread = process.groups.as_ref().expect("only that thread forwards jobs");
+                thread.inbox.push(GroupInput::JobEnded((way - FORWARDED) as Ticket, end));
+            }
+            let connections: Vec<usize> = ended.iter().map(|(connection, _)| *connection).collect();
+            process.job_ends.get_mut().extend(ended);
+            connections
+        });
+        self.slow_rounds.insert((node, life), slow);
+        for connection in ended.unwrap_or_default() {
+            self.coverage.scripts += 1;
+            self.has_turn_soon(connection);
+        }
+        self.wake_scripts(node);
+    }
+
+    /// Lets that thread wake up when there is work for it.
+    pub fn wake_scripts(&mut self, node: usize) {
+        let Some(process) = &self.nodes[node].process else { return };
+        let scripts = process.scripts.borrow();
+        let has_work = scripts.has_round() || !process.script_inbox.0.lock().is_empty();
+        let overdue = scripts.deadline().map(|at| self.globally(node, at).max(self.now));
+        let (mut at, life) = (has_work.then_some(self.now).or(overdue), process.life);
+        if let Some(slow) = self.slow_rounds.get(&(node, life)).filter(|it| it.until > Now(0)) {
+            at = Some(self.globally(node, slow.until).max(self.now));
+        }
+        drop(scripts);
+        if let (Some(at), Some(process)) = (at, &mut self.nodes[node].process)
+            && process.scripts_at.is_none_or(|scripts_at| at < scripts_at)
+        {
+            process.scripts_at = Some(at);
+            let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
+            self.schedule(at + late, SimEvent::Script { node, life });
+        }
+    }
+}

@@ -1,0 +1,424 @@
+//! The server's end of client connections: a real session driver for each. Bytes arrive late and in
+//! pieces, and some clients take their replies slowly. `loops` gives each connection its turns.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::Now;
+use crate::commands::{Command, Get, IncrBy};
+use crate::protocol::{
+    BlockingPop, Job, JobEnd, Limits, Listening, Profile, Push, Question, Reply, ServerInfo,
+    Session,
+};
+use crate::replica::Status;
+use crate::service::{
+    BlockedId, BlockingPops, ClientAnswer, Compacted, Next, NodeCommands, NodeState, Page,
+    PopState, Request, SessionDriver, StoreReads,
+};
+use crate::store::Store;
+use crate::testing::sim::mutant::Mutant;
+use crate::testing::sim::state::audience::Talk;
+use crate::testing::sim::state::{Process, SimConnection, SimEvent, WaitsFor};
+use crate::testing::sim::world::World;
+use crate::types::{Index, Key, Level, NodeId, Outcome, Rejected, UnixTime, Version, Write};
+
+/// The interval at which a client polls the progress of its node, in a seed without wake-ups.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A driver's view of its node. It remembers local reads, which the checks look at afterwards.
+/// `left_out.rs` has the jobs of a node that it does not simulate.
+pub struct RecordingView<'a> {
+    /// The node's monotonic clock and its wall clock.
+    now: Now,
+    clock: UnixTime,
+    pub process: &'a Process,
+    store: &'a Store,
+    /// The connection, by which the node finds a client that waits for an element.
+    pub connection: usize,
+    /// The keys that were read locally, and the results.
+    local_reads: RefCell<Vec<(Key, Outcome)>>,
+    /// The key that an eventual session increments.
+    incremented: Cell<Option<Key>>,
+    /// What the client publishes and listens to.
+    pub talk: RefCell<Vec<Talk>>,
+}
+
+impl<'a> RecordingView<'a> {
+    /// A view at these moments of the node's two clocks.
+    pub fn new(
+        (now, wall): (Now, u64),
+        process: &'a Process,
+        store: &'a Store,
+    ) -> RecordingView<'a> {
+        let clock = UnixTime(wall / 1000);
+        let (connection, local_reads, incremented, talk) = Default::default();
+        RecordingView { now, clock, process, store, connection, local_reads, incremented, talk }
+    }
+}
+
+impl NodeState for RecordingView<'_> {
+    fn now(&self) -> Now {
+        self.now
+    }
+
+    fn clock(&self) -> UnixTime {
+        self.clock
+    }
+
+    /// A turn takes no virtual time.
+    fn turn(&self) -> Now {
+        self.now
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        self.process.shell.replica().leader()
+    }
+
+    fn status(&self) -> Status {
+        self.process.shell.replica().status()
+    }
+
+    fn level(&self) -> Level {
+        self.process.shell.replica().committed_members().level()
+    }
+
+    fn awaits_level(&self) -> bool {
+        self.process.shell.replica().awaits_level()
+    }
+
+    fn awaited(&self) -> Option<Index> {
+        self.process.awaited()
+    }
+
+    fn trust(&self, version: Version) -> Result<(), Rejected> {
+        self.process.shell.trust(self.now, version)
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.process.stopping
+    }
+}
+
+impl StoreReads for RecordingView<'_> {
+    fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
+        self.store.applied_view(clock).read(command)
+    }
+
+    fn read_local(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
+        let outcome = self.store.newest_view(clock).read(command);
+        if let Command::Get(Get { key }) = command {
+            self.local_reads.borrow_mut().push(((*key).into(), outcome.clone()));
+        }
+        outcome
+    }
+
+    fn store(&self) -> Option<&Store> {
+        Some(self.store)
+    }
+
+    fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
+        if let Some(Command::IncrBy(IncrBy { key, .. })) =
+            Command::decode_all(commands).find_map(Result::ok)
+        {
+            self.incremented.set(Some(key.into()));
+        }
+        self.store.undrained(commands)
+    }
+
+    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
+        Some(self.process.feed.page(since, count))
+    }
+}
+
+impl NodeCommands for RecordingView<'_> {
+    /// No client asks another question: an error would show up as an unexpected reply.
+    fn answer(&self, _: &Profile, question: &Question) -> Reply {
+        let Question::Publish(publication) = question else {
+            return Reply::Error(format!("{question:?}").into());
+        };
+        self.talk.borrow_mut().push(Talk::Publish(publication.clone()));
+        Reply::Integer(0)
+    }
+
+    fn listen(&self, listening: &Listening, _: &mut dyn FnMut(&Push)) {
+        self.talk.borrow_mut().push(Talk::Listen(listening.clone()));
+    }
+
+    fn submit(&self, job: Job) {
+        self.process.scripts.borrow_mut().submit(self.now, self.connection, job);
+    }
+
+    fn job_end(&self) -> Option<JobEnd> {
+        self.process.job_ends.borrow_mut().remove(&self.connection)
+    }
+}
+
+impl BlockingPops for RecordingView<'_> {
+    fn has_blocked_clients(&self, keys: &[Key]) -> bool {
+        self.process.pops.borrow().has_blocked_clients(keys)
+    }
+
+    fn block_on_keys(&self, pop: &Arc<BlockingPop>) -> BlockedId {
+        self.process.pops.borrow_mut().join(self.connection, Arc::clone(pop))
+    }
+
+    fn pop_state(&self, id: BlockedId, is_over: bool) -> PopState {
+        self.process.pops.borrow_mut().state(id, is_over)
+    }
+
+    fn leave_queues(&self, id: BlockedId) {
+        self.process.pops.borrow_mut().leave(id);
+    }
+}
+
+/// Lets a session go on until it has to wait, and returns its output.
+pub fn converse(driver: &mut SessionDriver, view: &RecordingView<'_>) -> Vec<u8> {
+    let mut output = Vec::new();
+    while let Next::Flush | Next::Yield = driver.next(view) {
+        output.append(&mut driver.output().take());
+    }
+    output.append(&mut driver.output().take());
+    output
+}
+
+/// A request in RESP, from its words.
+pub fn encoded(line: &str) -> Vec<u8> {
+    let words: Vec<&str> = line.split(' ').collect();
+    let head = format!("*{}\r\n", words.len());
+    let words = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
+    [head].into_iter().chain(words).collect::<String>().into_bytes()
+}
+
+/// The facts and limits that all sessions of a node share.
+pub fn server_info(node: NodeId, limits: &Limits) -> Arc<ServerInfo> {
+    Arc::new(ServerInfo { limits: limits.clone(), ..ServerInfo::new(node, "simulated") })
+}
+
+impl World {
+    /// A client connects to a node. `None` if no process runs there.
+    pub fn open_connection(&mut self, client: usize, node: usize) -> Option<usize> {
+        let life = self.life(node)?;
+        let number = self.connections.len();
+        let session =
+            Session::new(number as u64, server_info(self.nodes[node].id, &self.plan.limits));
+        let driver = SessionDriver::new(session, self.plan.request_timeout);
+        let client_loop = self.loop_for(node, number);
+        self.connections.push(SimConnection {
+            client,
+            node,
+            life,
+            client_loop,
+            driver: Some(Box::new(driver)),
+            waits_for: WaitsFor::Bytes,
+            inbox: Vec::new(),
+            latest: [self.now; 2],
+            incremented: None,
+            written: BTreeMap::new(),
+            left: Vec::new(),
+        });
+        Some(number)
+    }
+
+    /// A client sends bytes, in one or two pieces.
+    pub fn send_bytes(&mut self, connection: usize, bytes: &[u8], pieces: bool) {
+        let cut = if pieces { self.rng.below(bytes.len() as u64) as usize } else { 0 };
+        for part in [&bytes[..cut], &bytes[cut..]] {
+            if part.is_empty() {
+                continue;
+            }
+            let at = self.travel_time(connection, 0);
+            let SimConnection { node, life, .. } = self.connections[connection];
+            let bytes = part.to_vec();
+            self.schedule(at, SimEvent::ClientBytes { node, life, connection, bytes });
+        }
+    }
+
+    /// The time at which bytes sent now arrive, on the way to (0) or from (1) the node.
+    fn travel_time(&mut self, connection: usize, way: usize) -> Now {
+        let micros = 1 + self.rng.below(self.plan.client_micros);
+        let latest = &mut self.connections[connection].latest[way];
+        *latest = (self.now + Duration::from_micros(micros)).max(*latest);
+        *latest
+    }
+
+    /// Bytes have come from a client.
+    pub fn client_bytes(&mut self, connection: usize, bytes: Vec<u8>) {
+        self.connections[connection].inbox.extend(bytes);
+        // While a connection waits for an answer or for room, nothing reads its socket.
+        if self.connections[connection].waits_for == WaitsFor::Bytes {
+            self.has_turn_soon(connection);
+        }
+    }
+
+    /// A client has taken its replies.
+    pub fn replies_taken(&mut self, connection: usize) {
+        self.connections[connection].waits_for = WaitsFor::Bytes;
+        self.has_turn_soon(connection);
+    }
+
+    /// A connection goes on until it has to wait. Returns the request that it waits for, if any,
+    /// and the number of outcomes that the answer must have.
+    pub fn serve(&mut self, number: usize) -> Option<(Request, usize)> {
+        loop {
+            let node = self.connections[number].node;
+            let clocks = (self.local(node), self.wall(node));
+            let SimConnection { waits_for, driver, .. } = &mut self.connections[number];
+            let driver = driver.as_mut().filter(|_| *waits_for == WaitsFor::Bytes)?;
+            let process = self.nodes[node].process.as_ref()?;
+            let store = process.writer.store();
+            let view = RecordingView::new(clocks, process, &store);
+            let view = RecordingView { connection: number, ..view };
+            let next = driver.next(&view);
+            let commands = driver.commands_under_way();
+            let polls =
+                !self.plan.has_wake_ups && process.awaiting_progress.borrow_mut().remove(&number);
+            let incremented = view.incremented.into_inner();
+            let local_reads = view.local_reads.into_inner();
+            self.wake_scripts(node);
+            if !local_reads.is_empty() {
+                self.check_start(node);
+            }
+            for (key, outcome) in local_reads {
+                self.check_read(number, &key, &outcome);
+            }
+            match next {
+                Next::Ask(request) => {
+                    let connection = &mut self.connections[number];
+                    connection.waits_for = WaitsFor::Answer;
+                    connection.incremented = incremented;
+                    return Some((request, commands));
+                }
+                Next::Wait(_) if polls => {
+                    self.has_turn_after(number, POLL_INTERVAL);
+                    return None;
+                }
+                Next::Wait(until) | Next::WaitWhileOpen(Some(until)) => {
+                    self.has_turn_after(number, until.since(clocks.0));
+                    self.wake_pops(node);
+                    return None;
+                }
+                Next::WaitWhileOpen(None) => {
+                    self.wake_pops(node);
+                    return None;
+                }
+                Next::Delay(delay) => {
+                    self.has_turn_after(number, delay);
+                    return None;
+                }
+                Next::Yield | Next::ReadFor(_) => {
+                    self.has_turn_soon(number);
+                    return None;
+                }
+                Next::Flush => {
+                    if self.flush(number) {
+                        return None;
+                    }
+                }
+                Next::Read => {
+                    if self.flush(number) || !self.feed(number) {
+                        return None;
+                    }
+                }
+                Next::Close => {
+                    self.flush(number);
+                    self.close_connection(number);
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// Gives the session the bytes that have come. False if there are none.
+    fn feed(&mut self, number: usize) -> bool {
+        let SimConnection { driver, inbox, .. } = &mut self.connections[number];
+        let Some(driver) = driver.as_mut().filter(|_| !inbox.is_empty()) else { return false };
+        let space = driver.space();
+        let len = space.len().min(inbox.len());
+        space[..len].copy_from_slice(&inbox[..len]);
+        inbox.drain(..len);
+        driver.filled(len);
+        true
+    }
+
+    /// Sends the replies. True if the connection has to wait until the client takes them.
+    fn flush(&mut self, number: usize) -> bool {
+        let Some(driver) = &mut self.connections[number].driver else { return false };
+        let bytes = driver.output().take();
+        if bytes.is_empty() {
+            return false;
+        }
+        let at = self.travel_time(number, 1);
+        self.schedule(at, SimEvent::Replies { connection: number, bytes });
+        // A slow client: the node's send buffer is full, and the connection waits for room.
+        let slow = !self.calm && self.rng.chance(self.plan.slow_clients, 100);
+        if slow {
+            let SimConnection { node, life, waits_for, .. } = &mut self.connections[number];
+            *waits_for = WaitsFor::Room;
+            let event = SimEvent::RepliesTaken { node: *node, life: *life, connection: number };
+            let at = self.soon(500);
+            self.schedule(at, event);
+        }
+        slow
+    }
+
+    /// A connection gets its part of an answer. `writes` are its own stamped writes, if the answer
+    /// acknowledges any.
+    pub fn answered(&mut self, number: usize, answer: ClientAnswer<'_>, writes: &[Write]) {
+        if !self.connections[number].is_open() {
+            return;
+        }
+        if let ClientAnswer::Stamped { .. } = &answer {
+            self.check_stamped(number, writes);
+        }
+        // The increment of an eventual session has read the value that it has changed. So the sum
+        // tells which value that was.
+        if let (ClientAnswer::Outcomes(outcomes, _), Some(key)) =
+            (&answer, self.connections[number].incremented.take())
+            && let [Outcome::Integer(sum)] = outcomes[..]
+        {
+            let before = match sum - 1 {
+                0 => Outcome::Nil,
+                before => Outcome::Value(before.to_string().as_bytes().into()),
+            };
+            self.check_read(number, &key, &before);
+        }
+        let node = self.connections[number].node;
+        let clocks = (self.local(node), self.wall(node));
+        let SimConnection { waits_for, driver, .. } = &mut self.connections[number];
+        let (Some(process), Some(driver)) = (&self.nodes[node].process, driver) else { return };
+        let store = process.writer.store();
+        let is_stamped = matches!(answer, ClientAnswer::Stamped { .. });
+        driver.complete(&RecordingView::new(clocks, process, &store), answer);
+        // Acknowledged writes without a reply: other parts of them are still to be stamped.
+        if is_stamped && driver.output().is_empty() {
+            self.coverage.stamped_in_parts += 1;
+        }
+        *waits_for = WaitsFor::Bytes;
+    }
+
+    /// Either end has closed a connection.
+    pub fn close_connection(&mut self, number: usize) {
+        let SimConnection { node, life, ref mut driver, .. } = self.connections[number];
+        let (driver, clocks) = (driver.take(), (self.local(node), self.wall(node)));
+        if let (Some(mut driver), Some(process)) = (driver, &self.nodes[node].process)
+            && process.life == life
+        {
+            if self.mutant != Some(Mutant::PlaceKept) {
+                driver.leave(&RecordingView::new(clocks, process, &process.writer.store()));
+            }
+            self.wake_pops(node);
+        }
+        self.connection_lost(number);
+    }
+
+    /// A process has ended, and its connections with it.
+    pub fn connections_of_the_dead(&mut self, node: usize) {
+        for number in 0..self.connections.len() {
+            if self.connections[number].node == node && self.connections[number].is_open() {
+                self.close_connection(number);
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The sweep thread of a node, with the real [`Sweeper`](crate::service::Sweeper):
+//! `node/workers/sweep.rs` does the same with a thread that waits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::service::{Answer, Inbox, ReplyTo, Request, SWEEP_PATIENCE, Sweep, Ticket};
+use crate::testing::sim::state::SimEvent;
+use crate::testing::sim::world::World;
+
+/// The time between two looks at a proposal that is under way.
+const LOOK: Duration = Duration::from_millis(2);
+
+/// Drops every answer: the sweeper finds again what was not removed.
+pub struct Nobody;
+
+impl Inbox for Nobody {
+    fn put(&self, _: Ticket, _: Answer) -> bool {
+        false
+    }
+
+    fn wake(&self) {}
+}
+
+impl World {
+    /// The sweep thread of a node wakes up.
+    pub fn sweep(&mut self, node: usize) {
+        let sleep = self.turn(node, |process, now| {
+            for (handle, _) in process.changes.extract_if(.., |(_, deadline)| *deadline <= now) {
+                process.shell.cancel(now, handle);
+            }
+            if let Some((handle, deadline)) = process.sweep.take()
+                && process.shell.waits_for(handle)
+            {
+                if now < deadline {
+                    process.sweep = Some((handle, deadline));
+                } else {
+                    process.shell.cancel(now, handle);
+                }
+                return LOOK;
+            }
+            let replica = process.shell.replica();
+            let own = replica.propose_own_change(now).map(Sweep::Ask);
+            let time = replica.entry_time(now);
+            let next = || process.sweeper.next(time, &process.writer.store());
+            match own.unwrap_or_else(next) {
+                Sweep::Sleep(time) => time,
+                Sweep::Ask(commands) => {
+                    let deadline = now + SWEEP_PATIENCE;
+                    let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline };
+                    let handle = process.shell.ask(now, Request::Write(commands), reply_to);
+                    process.sweep = Some((handle, deadline));
+                    LOOK
+                }
+            }
+        });
+        self.schedule_sweep(node, sleep.unwrap_or(LOOK));
+    }
+
+    /// Lets the sweep thread sleep for this long.
+    pub fn schedule_sweep(&mut self, node: usize, sleep: Duration) {
+        if let Some(life) = self.life(node) {
+            self.schedule(self.now + sleep, SimEvent::Sweep { node, life });
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The parts of a world: processes, disks, links, clients, events, and the facts that checks
+//! remember. No file here knows the world.
+
+pub mod audience;
+mod client_loop;
+mod connection;
+mod disk;
+mod events;
+pub mod feed_readers;
+mod link;
+mod log_model;
+mod membership;
+pub mod oracle;
+mod process;
+mod promises;
+mod storage;
+mod workload;
+
+pub use client_loop::ClientLoop;
+pub use connection::{SimConnection, WaitsFor};
+pub use disk::{
+    Death, DirectoryCopy, IncomingSnapshot, OwnDirectory, SimDisk, Unfinished, Unreadable,
+};
+pub use events::{Scheduled, SimEvent, Timer};
+pub use link::{ChunkPacket, Packet, SimLink};
+pub use log_model::LogModel;
+pub use membership::{
+    Address, CONSTANTS, FORWARDED, GroupInbox, GroupThread, Membership, Sent, TAGS, constants,
+    tagged,
+};
+pub use process::{Process, SlowRound};
+pub use promises::{Promises, Versions, raise, version};
+pub use storage::Storage;
+pub use workload::{
+    KeyAction, MIXED, MONEY, PAIR, QUEUES, RequestState, SimClient, SimRequest, TYPED, Workload,
+    in_own_database,
+};

@@ -1,0 +1,205 @@
+//! One running node: the real shell, store, failure detector and client loops, with the queues and
+//! timers of its threads.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::client_loop::{ClientLoop, LoopInbox};
+use super::log_model::LogModel;
+use super::membership::GroupThread;
+use super::storage::Storage;
+use crate::clock::Now;
+use crate::protocol::JobEnd;
+use crate::replica::detector::FailureDetector;
+use crate::replica::{Recovered, Replica, Settings};
+use crate::rng::Rng;
+use crate::service::{
+    ApplyWork, Feed, Heard, ParkedReads, ReplyTo, Request, RequestHandle, Scripts, Shell,
+    Subscriptions, Sweeper, Ticket, WaitingPops,
+};
+use crate::store::Writer;
+use crate::testing::sim::plan::Plan;
+use crate::types::{Index, Level, NodeId, Term};
+
+/// A proposal under way, and the time until which somebody waits for it.
+pub type SweepRequest = (RequestHandle, Now);
+
+/// The thread of a node while a slow script computes.
+#[derive(Debug, Default)]
+pub struct SlowRound {
+    /// The end of the round, on the node's clock.
+    pub until: Now,
+    /// The requests that the thread makes then.
+    pub requests: Vec<(Request, ReplyTo)>,
+    /// The handles of such requests, by their tickets, until their answers come.
+    pub handles: BTreeMap<Ticket, RequestHandle>,
+}
+
+/// One running node.
+#[derive(Debug)]
+pub struct Process {
+    /// Names the process among all of its node; equal to its boot number.
+    pub life: u64,
+    pub shell: Shell,
+    pub writer: Writer,
+    /// The latest changes of its keys.
+    pub feed: Feed,
+    /// The index of the snapshot that its state began with: it knows no change before.
+    pub snapshot: Index,
+    pub detector: FailureDetector,
+    /// The replica's peers that the detector watches.
+    pub peers_revision: u64,
+    /// The records that the replica has decided so far, durable or not.
+    pub log_model: LogModel,
+    /// Hash of every applied entry and its results; see `Oracle::digest_at`.
+    pub digest: u64,
+    /// The last committed entry that was handed to the apply thread.
+    pub handed: Index,
+    /// The queue of the apply thread.
+    pub apply_queue: VecDeque<ApplyWork>,
+    pub apply_is_busy: bool,
+    pub parked_reads: ParkedReads,
+    /// The loops that serve its clients. If each client has a thread, one loop for each client.
+    pub loops: Vec<ClientLoop>,
+    /// The connections that wait for [`Signal::Progress`](crate::service::Signal::Progress).
+    pub awaiting_progress: RefCell<BTreeSet<usize>>,
+    /// The connections that wait for elements.
+    pub pops: RefCell<WaitingPops<usize>>,
+    /// The answers for them.
+    pub pop_inbox: Arc<LoopInbox>,
+    /// The time at which it looks whether it can pop for them.
+    pub pops_at: Option<Now>,
+    /// The jobs of its connections, …
+    pub scripts: RefCell<Scripts<usize>>,
+    /// … the answers for them, …
+    pub script_inbox: Arc<LoopInbox>,
+    /// … the time at which their thread wakes up, …
+    pub scripts_at: Option<Now>,
+    /// … and their ends, until the connections take them.
+    pub job_ends: RefCell<BTreeMap<usize, JobEnd>>,
+    /// Its thread for groups, if there are several.
+    pub groups: Option<Box<GroupThread>>,
+    pub sweeper: Sweeper,
+    /// The sweeper's proposal.
+    pub sweep: Option<SweepRequest>,
+    /// The changes of members for which an operator waits here.
+    pub changes: Vec<SweepRequest>,
+    /// The times for which an event is scheduled: heartbeat, election, drain, detector.
+    pub timers: [Option<Now>; 4],
+    /// Peers for which a pull is scheduled.
+    pub pulls: BTreeSet<usize>,
+    /// What its talkers listen to, by their place in the audience.
+    pub subscriptions: Subscriptions<usize>,
+    /// The publications of its peers.
+    pub heard: Heard,
+    /// The number of its own publications.
+    pub published: u64,
+    pub storage: Storage,
+    pub stopping: bool,
+    /// The time at which the latest news reaches the detector thread.
+    pub detector_news_at: Now,
+    pub led: bool,
+    /// The last index of its log when it began to lead.
+    pub led_from: Index,
+    /// Term and commit index after the previous step.
+    pub reached: (Term, Index),
+    /// The first and last index of the log that it found at its start.
+    pub found: (Index, Index),
+    /// The number of committed entries in the cluster when it began, …
+    pub committed_before: Index,
+    /// … true while it waits for nothing because no leader has told it of them, …
+    pub is_untold: bool,
+    /// … and true once it answers clients from its own state.
+    pub serves: bool,
+    /// The mutant that does not wait until it may.
+    pub is_hasty: bool,
+}
+
+impl Process {
+    /// A process that begins at `now` with the content of its disk. `digest` belongs to the state
+    /// of `writer`.
+    pub fn new(
+        now: Now,
+        settings: Settings,
+        recovered: Recovered,
+        mut writer: Writer,
+        digest: u64,
+        plan: &Plan,
+        rng: Rng,
+    ) -> Process {
+        let peers: Vec<_> = settings.peers().collect();
+        let detector = FailureDetector::new(now, settings.election_timeout, peers);
+        let (log_model, handed) = (LogModel::new(&recovered), recovered.snapshot.index);
+        let (life, last, term) = (settings.boot, log_model.last_index(), recovered.hard.term);
+        writer.want_changes(true);
+        writer.want_filled(true);
+        let replica = Replica::new(now, settings, recovered, rng);
+        Process {
+            life,
+            shell: Shell::new(replica, writer.store()),
+            // A process without loops gets one for each client that connects.
+            loops: (0..plan.loops).map(|_| ClientLoop::new(plan)).collect(),
+            writer,
+            feed: Feed::new(plan.feed_bytes_max, handed),
+            snapshot: handed,
+            detector,
+            peers_revision: 0,
+            log_model,
+            digest,
+            handed,
+            apply_queue: VecDeque::new(),
+            apply_is_busy: false,
+            parked_reads: ParkedReads::default(),
+            awaiting_progress: RefCell::default(),
+            pops: RefCell::default(),
+            pop_inbox: Arc::default(),
+            pops_at: None,
+            scripts: RefCell::new(Scripts::new(plan.request_timeout)),
+            script_inbox: Arc::default(),
+            scripts_at: None,
+            job_ends: RefCell::default(),
+            groups: None,
+            sweeper: Sweeper::default(),
+            sweep: None,
+            changes: Vec::new(),
+            timers: [None; 4],
+            pulls: BTreeSet::new(),
+            subscriptions: Subscriptions::default(),
+            heard: Heard::default(),
+            published: 0,
+            storage: Storage::default(),
+            stopping: false,
+            detector_news_at: Now(0),
+            led: false,
+            led_from: 0,
+            reached: (term, handed),
+            found: (handed + 1, last),
+            committed_before: 0,
+            is_untold: false,
+            serves: false,
+            is_hasty: false,
+        }
+    }
+
+    /// The state whose change in a turn wakes [`Process::awaiting_progress`], if any client waits.
+    pub fn awaited_state(&self) -> Option<(Option<NodeId>, Level, bool, Option<Index>)> {
+        let replica = self.shell.replica();
+        let level = replica.committed_members().level();
+        let state = || (replica.leader(), level, replica.awaits_level(), self.awaited());
+        (!self.awaiting_progress.borrow().is_empty()).then(state)
+    }
+
+    /// The index that its store must reach before it serves, see
+    /// [`NodeState::awaited`](crate::service::NodeState::awaited).
+    pub fn awaited(&self) -> Option<Index> {
+        // A new group serves nothing until it has the layout and the users of its cluster.
+        let extends = self.groups.as_ref().is_some_and(|thread| thread.extends);
+        if extends && self.writer.store().layout_revision() == 0 {
+            return Some(1);
+        }
+        let awaited = self.shell.replica().awaited();
+        let is_early = !self.serves && !self.is_hasty && self.writer.applied().index < awaited;
+        is_early.then_some(awaited)
+    }
+}
