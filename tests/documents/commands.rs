@@ -1,5 +1,4 @@
-//! The commands of the clients: docs/protocol.md has those that the program has, and all documents
-//! name no others.
+//! The commands of the clients: the manual lists those that the program has, and names no others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,22 +43,23 @@ fn is_command(word: &str) -> bool {
 #[test]
 fn the_manual_names_every_command_and_no_other() {
     let table = table();
-    let page = Page::read("docs/protocol.md");
-    let section = page.section("## Commands");
-    let spans = section.spans();
-    let named: BTreeSet<&str> =
-        spans.iter().filter_map(|(_, span)| span.split(' ').next()).collect();
-    let missing = table.iter().filter(|name| !name.contains('|') && !named.contains(&***name));
-    let mut wrong: Vec<String> =
-        missing.map(|name| format!("{}:1: does not name {name}", page.name)).collect();
-    // The lists have commands alone.
-    let lines: Vec<&str> = page.text.lines().collect();
-    let listed = spans.iter().filter(|(line, _)| lines[line - 1].starts_with(['-', ' ']));
-    let unknown = listed.filter(|(_, span)| {
-        let word = span.split(' ').next().unwrap_or_default();
-        is_command(word) && !table.contains(word)
-    });
-    wrong.extend(unknown.map(|(line, span)| format!("{}:{line}: there is no {span}", page.name)));
+    let (mut named, mut wrong) = (BTreeSet::new(), Vec::new());
+    let (of_redis, own) = (Page::read("docs/commands.md"), Page::read("docs/own-commands.md"));
+    let own_list = Page::new(&own.name, own.text.split("\n## ").next().unwrap());
+    for page in [of_redis.section("## Commands"), own_list] {
+        let lines: Vec<&str> = page.text.lines().collect();
+        // The lists have commands alone.
+        let is_listed = |line: usize| lines[line - 1].starts_with(['-', ' ']);
+        for (line, span) in page.spans().into_iter().filter(|(line, _)| is_listed(*line)) {
+            let word = span.split(' ').next().unwrap_or_default();
+            if is_command(word) && !table.contains(word) {
+                wrong.push(format!("{}:{line}: there is no {span}", page.name));
+            }
+            named.insert(word.to_owned());
+        }
+    }
+    let missing = table.difference(&named).filter(|name| !name.contains('|'));
+    wrong.extend(missing.map(|name| format!("docs/commands.md:1: does not name {name}")));
     assert_none("the list of commands is wrong", &wrong);
 }
 

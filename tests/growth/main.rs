@@ -32,7 +32,7 @@ const SIZES: [usize; 2] = [600, 6_000];
 const NOISE: Counts = Counts { steps: 500, allocated: 12 << 10, held: 12 << 10 };
 
 /// The section of the manual with the exceptions.
-const MANUAL: (&str, &str) = ("docs/protocol.md", "\n### How commands grow\n");
+const MANUAL: (&str, &str) = ("docs/commands.md", "\n### How commands grow\n");
 
 /// How a count grows with the size.
 #[derive(Clone, Copy, Debug)]
