@@ -3,6 +3,7 @@
 //! output is well formed. It assumes the default limits, and inputs that stay below them.
 
 use std::collections::BTreeSet;
+use std::iter::Peekable;
 
 use nodesync::types::parse_integer;
 
@@ -81,14 +82,48 @@ fn read_lines(input: &[u8], expected: &mut Expected) {
         if expected.closed {
             return;
         }
-        let words = line.split(|byte| matches!(byte, b' ' | b'\t'));
-        let words: Vec<&[u8]> = words.filter(|word| !word.is_empty()).collect();
+        // One reply also comes if the quote stands in a value that is the rest of the line.
+        let Some(words) = words_of_line(line) else {
+            expected.replies += 1;
+            continue;
+        };
         expected.replies += if words.is_empty() { 0 } else { topics.replies(&words) };
         expected.closed = first == b"quit";
         if expected.closed {
             return;
         }
     }
+}
+
+/// The words of a line of the line protocol; `None` if their quotes are not balanced.
+fn words_of_line(line: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t');
+    let (mut line, mut words) = (line.iter().copied().peekable(), Vec::new());
+    while let Some(first) = line.find(|byte| !is_blank(byte)) {
+        let mut word = Vec::new();
+        if matches!(first, b'"' | b'\'') && !words.is_empty() {
+            read_quoted(&mut line, first, &mut word)?;
+            line.peek().is_none_or(is_blank).then_some(())?;
+        } else {
+            word.push(first);
+            word.extend(line.by_ref().take_while(|byte| !is_blank(byte)));
+        }
+        words.push(word);
+    }
+    Some(words)
+}
+
+/// Reads on after an opening quote, up to and including the closing one.
+fn read_quoted(
+    line: &mut Peekable<impl Iterator<Item = u8>>,
+    quote: u8,
+    word: &mut Vec<u8>,
+) -> Option<()> {
+    while let Some(inner) = line.next_if(|inner| *inner != quote) {
+        let escapes = quote == b'"' || line.peek() == Some(&b'\'');
+        word.push(if inner == b'\\' && escapes { line.next()? } else { inner });
+    }
+    line.next().map(drop)
 }
 
 fn read_requests(mut input: &[u8], expected: &mut Expected) {
@@ -134,15 +169,7 @@ fn read_inline(input: &mut &[u8]) -> Result<Option<Vec<Vec<u8>>>, ()> {
         let (mut word, mut byte) = (Vec::new(), first);
         loop {
             if matches!(byte, b'"' | b'\'') {
-                while let Some(inner) = line.next_if(|inner| *inner != byte) {
-                    let escapes = byte == b'"' || line.peek() == Some(&b'\'');
-                    word.push(if inner == b'\\' && escapes {
-                        line.next().ok_or(())?
-                    } else {
-                        inner
-                    });
-                }
-                line.next().ok_or(())?;
+                read_quoted(&mut line, byte, &mut word).ok_or(())?;
                 if line.peek().is_some_and(|next| !is_blank(next)) {
                     return Err(());
                 }

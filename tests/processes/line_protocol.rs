@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::common::cluster::{Cluster, Node};
-use crate::common::{SOON, shared};
+use crate::common::{SOON, eventually, shared};
 use crate::redis_client::cli;
 
 fn with_each_front_end(flags: &[&str], test: impl Fn(&Node)) {
@@ -77,6 +77,45 @@ fn redis_cli_pipes_a_long_file_of_plain_commands() {
         let Some(printed) = cli(node, &["--pipe"], writes(500, 2_000).as_bytes()) else { return };
         assert!(printed.contains("errors: 0, replies: 500"), "{printed}");
         assert_eq!(node.resp().get("key499"), Some("v".repeat(2_000)));
+    });
+}
+
+#[test]
+fn the_session_of_the_manual_has_these_replies() {
+    let page = include_str!("../../docs/by-hand.md");
+    let session = page.split("```console\n").nth(1).unwrap().split("```").next().unwrap();
+    let lines: Vec<&str> = session.lines().collect();
+    assert!(lines.len() > 10, "{session}");
+    with_each_front_end(&[], |node| {
+        let mut stream = TcpStream::connect(("127.0.0.1", node.port)).unwrap();
+        stream.set_read_timeout(Some(SOON)).unwrap();
+        let mut replies = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
+        for pair in lines.chunks(2) {
+            writeln!(stream, "{}", pair[0].strip_prefix("> ").unwrap()).unwrap();
+            assert_eq!(replies.next(), Some(pair[1].replace("5002", &node.port.to_string())));
+        }
+        node.resp().call(&["PUBLISH", "news", "hello world"]).unwrap();
+        assert!(page.contains(&format!("`{}`", replies.next().unwrap())));
+    });
+}
+
+#[test]
+fn the_slow_log_shows_quoted_arguments_as_the_command_got_them() {
+    with_each_front_end(&[], |node| {
+        let mut other = node.resp();
+        assert!(other.call(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]).unwrap().is_ok());
+        // A line after RESP is an inline command. An escaped line feed must not end either line.
+        for (start, replies) in [("", 2), ("*1\r\n$4\r\nPING\r\n", 3)] {
+            assert!(other.call(&["SLOWLOG", "RESET"]).unwrap().is_ok());
+            let mut stream = TcpStream::connect(("127.0.0.1", node.port)).unwrap();
+            write!(stream, "{start}SADD s 'a b' \"c\\nflushall\"\nSCARD s\n").unwrap();
+            assert_eq!(BufReader::new(&stream).lines().take(replies).count(), replies);
+            let log = eventually("both commands are in the slow log", SOON, || {
+                let log = format!("{:?}", other.call(&["SLOWLOG", "GET", "-1"]).unwrap());
+                log.contains("SCARD").then_some(log)
+            });
+            assert!(log.contains("\"a b\"") && log.contains("\"c\\nflushall\""), "{log}");
+        }
     });
 }
 

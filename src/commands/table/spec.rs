@@ -106,7 +106,7 @@ pub struct Spec<H: 'static> {
     pub keys: &'static [KeySpec],
     /// What serves it.
     pub handler: H,
-    /// Redis's group: `string`, `generic`, `connection`, `server` or `cluster`.
+    /// Redis's group, such as `string`, `sorted-set` or `generic`.
     pub group: &'static str,
     /// Its access categories, separated by blanks, without those that its flags imply. `None` for
     /// those of its group.

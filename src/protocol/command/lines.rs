@@ -1,8 +1,10 @@
 //! What the line protocol needs from the table: where the words of a command end, and HELP.
 
+use std::collections::BTreeSet;
+
 use crate::commands::table::Reply;
 use crate::protocol::command::spec::{Handler, WITH_WORDS};
-use crate::protocol::command::table::find;
+use crate::protocol::command::table::{TABLE, find};
 use crate::protocol::framing::line::Tail;
 
 /// What the command with this name takes at the end of its line.
@@ -14,19 +16,41 @@ pub fn tail_of(name: &[u8]) -> Tail {
     }
 }
 
-/// The reply to HELP, which Redis does not have: the first steps, or the arguments of a command.
-pub fn help(name: Option<&[u8]>) -> Reply {
-    match name.map(find) {
-        None => Reply::Status(
-            "HELP: SET key value | GET key | DEL key | INCR key | KEYS * | LEADER | NODES | INFO | \
-             QUIT | HELP command"
-                .into(),
+/// The reply to HELP, which Redis does not have: the first steps and the families, the commands of
+/// a family, or the arguments of a command.
+pub fn help(topic: Option<&[u8]>) -> Reply {
+    let text = match topic {
+        None => format!(
+            "SET key value | GET key | DEL key | INCR key | KEYS * | LEADER | NODES | INFO | \
+             QUIT | HELP command | HELP @family: {}",
+            families()
         ),
-        Some(Some(spec)) => {
+        Some([b'@', family @ ..]) => {
+            // redis-cli writes `sorted-set` as `sorted_set`.
+            let family = String::from_utf8_lossy(family).to_lowercase().replace('_', "-");
+            let rows = TABLE.iter().filter(|spec| spec.group == family);
+            let names = sorted(rows.map(|spec| spec.name));
+            if names.is_empty() {
+                return Reply::error(format!("ERR no such family; there are {}", families()));
+            }
+            names.join(" ").to_ascii_uppercase()
+        }
+        Some(name) => {
+            let Some(spec) = find(name) else { return Reply::error("ERR Invalid command") };
             let name = spec.name.to_ascii_uppercase();
             let arguments = if spec.syntax.is_empty() { "" } else { " " };
-            Reply::Status(format!("HELP: {name}{arguments}{} | {}", spec.syntax, spec.summary))
+            format!("{name}{arguments}{} | {}", spec.syntax, spec.summary)
         }
-        Some(None) => Reply::error("ERR Invalid command"),
-    }
+    };
+    Reply::Status(format!("HELP: {text}"))
+}
+
+/// The names of all families, which Redis calls groups.
+fn families() -> String {
+    format!("@{}", sorted(TABLE.iter().map(|spec| spec.group)).join(" @"))
+}
+
+/// These names in order, each once.
+fn sorted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    names.collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -1,10 +1,9 @@
 //! Inline commands: a line in place of a RESP request, as Redis reads it.
 //!
-//! Blanks separate words, and quotes keep them together: `set k "a b\r
-//! "`. An escape sequence is longer than its byte, so the words can be unquoted in place, in the
-//! receive buffer.
+//! Blanks separate words, and quotes keep them together, also within a word: `set k a"b c"`.
 
 use crate::commands::table::Span;
+use crate::protocol::framing::quotes::{Original, is_quote, unquote_at};
 
 /// Reads one inline command from the front of the unread bytes.
 #[derive(Debug, Default)]
@@ -14,8 +13,7 @@ pub struct Inline {
     /// The length of the line, or its error, once its words are unquoted. That must not happen
     /// twice.
     found: Option<Result<usize, &'static str>>,
-    /// True if some word would change if the unquoted line were read again.
-    is_ambiguous: bool,
+    original: Original,
 }
 
 impl Inline {
@@ -42,31 +40,17 @@ impl Inline {
         let end = self.scanned + found;
         let line = &mut unread[..end];
         spans.clear();
-        let words = unquote(line, spans).ok_or("unbalanced quotes in request");
-        let is_plain = |word: &Span| {
-            let word = word.of(line);
-            !word.is_empty() && !word.iter().any(|byte| is_blank(*byte))
-        };
-        self.is_ambiguous = !spans.iter().all(is_plain);
-        let found = words.map(|()| end + 1);
+        self.original.keep(line);
+        let found = unquote(line, spans).map(|()| end + 1).ok_or("unbalanced quotes in request");
         self.found = Some(found);
         found.map(Some)
     }
 
-    /// Removes all but the name of a command whose words cannot be read again. MONITOR and SLOWLOG
-    /// read consumed requests, and would show a part of a password as a command.
-    pub fn hide(&self, line: &mut [u8], spans: &[Span]) {
-        if self.is_ambiguous
-            && let Some(name) = spans.first()
-        {
-            let end = line.len() - 1;
-            line[name.end()..end].fill(b' ');
-        }
-    }
-
-    /// Begins with a new line. Call it once the line is consumed.
-    pub fn reset(&mut self) {
-        *self = Inline::default();
+    /// Begins with a new line. Call it before the line at the front of `unread` is consumed.
+    #[inline]
+    pub fn reset(&mut self, unread: &mut [u8]) {
+        self.original.restore(unread);
+        (self.scanned, self.found) = (0, None);
     }
 }
 
@@ -79,28 +63,19 @@ pub fn unquote(line: &mut [u8], spans: &mut Vec<Span>) -> Option<()> {
         if from == line.len() {
             return Some(());
         }
-        // Each word stays where it begins, so that SLOWLOG can still read the bytes as a line.
         let start = from;
         let mut to = start;
         while from < line.len() && !is_blank(line[from]) {
-            let quote = line[from];
-            from += 1;
-            if !matches!(quote, b'"' | b'\'') {
-                line[to] = quote;
-                to += 1;
+            if !is_quote(line[from]) {
+                line[to] = line[from];
+                (from, to) = (from + 1, to + 1);
                 continue;
             }
-            while *line.get(from)? != quote {
-                let (byte, len) = unescape(&line[from..], quote);
-                line[to] = byte;
-                (from, to) = (from + len, to + 1);
-            }
-            from += 1;
+            (from, to) = unquote_at(line, from, to)?;
             if line.get(from).is_some_and(|&byte| !is_blank(byte)) {
                 return None;
             }
         }
-        line[to..from].fill(b' ');
         spans.push(Span::new(start, to));
     }
 }
@@ -115,29 +90,6 @@ pub fn split_words(line: &str) -> Option<Vec<Vec<u8>>> {
 
 fn is_blank(byte: u8) -> bool {
     byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b)
-}
-
-/// The first byte of `text`, which is within quotes, and the length of its notation.
-fn unescape(text: &[u8], quote: u8) -> (u8, usize) {
-    match (quote, text) {
-        (b'"', &[b'\\', b'x', high, low, ..]) if [high, low].iter().all(u8::is_ascii_hexdigit) => {
-            let digit = |byte: u8| (byte as char).to_digit(16).unwrap_or(0) as u8;
-            (digit(high) << 4 | digit(low), 4)
-        }
-        (b'"', &[b'\\', escaped, ..]) => {
-            let byte = match escaped {
-                b'n' => b'\n',
-                b'r' => b'\r',
-                b't' => b'\t',
-                b'b' => 0x08,
-                b'a' => 0x07,
-                other => other,
-            };
-            (byte, 2)
-        }
-        (b'\'', [b'\\', b'\'', ..]) => (b'\'', 2),
-        _ => (text[0], 1),
-    }
 }
 
 #[cfg(test)]
@@ -171,18 +123,13 @@ mod tests {
     }
 
     #[test]
-    fn of_words_that_cannot_be_read_again_only_the_name_stays() {
-        for (line, left) in [
-            (r#"auth me "my pass""#, "auth"),
-            (r#"set k "v\nflushall""#, "set"),
-            (r#"set k """#, "set"),
-            ("set k 'v'", "set k v"),
-        ] {
+    fn a_consumed_line_is_as_it_came() {
+        for line in [r#"auth me "my pass""#, r#"set k "v\nflushall""#, "set k 'v'", "get k"] {
             let (mut inline, mut spans) = (Inline::default(), Vec::new());
-            let mut bytes = format!("{line}\r\n").into_bytes();
-            let len = inline.poll(&mut bytes, &mut spans, 100).unwrap().unwrap();
-            inline.hide(&mut bytes[..len], &spans);
-            assert_eq!(String::from_utf8(bytes).unwrap().trim_end(), left, "{line}");
+            let mut bytes = format!("{line}\r\nnext").into_bytes();
+            inline.poll(&mut bytes, &mut spans, 100).unwrap();
+            inline.reset(&mut bytes);
+            assert_eq!(String::from_utf8(bytes).unwrap(), format!("{line}\r\nnext"));
         }
     }
 

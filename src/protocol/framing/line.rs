@@ -2,8 +2,9 @@
 //!
 //! A request ends with LF, CRLF or the end of the client's bytes, and a reply with LF. Empty lines
 //! are ignored. Blanks separate words. If the last argument is a value (the row of the command says
-//! so), it is the rest of the line, also after WITH. So SET takes no options here. All commands of
-//! the table work:
+//! so), it is the rest of the line as it stands, also after WITH. So SET takes no options here. Any
+//! other argument that begins with a quote ends at the closing quote, and has the escapes of
+//! `redis-cli`. All commands of the table work:
 //!
 //! | line | reply |
 //! |---|---|
@@ -24,11 +25,11 @@
 //! | `CONSISTENCY other`, `WITH other GET k` | `ERROR: invalid consistency mode` |
 //! | `WITH eventual SET k the rest of the line` | the reply of the command |
 //! | `NODES` | `NODES {id=5001 …} {id=5002 …}` |
-//! | `INFO`, `CLIENT LIST` | `VALUE: # Server \| version:0.1.0 \| …`, lines joined by bars |
+//! | `INFO`, `CLIENT LIST` | `VALUE: # Server \| redis_version:… \| …`, lines joined by bars |
 //! | `PUBLISH c the rest of the line` | `VALUE: 2`, the number of listeners |
 //! | `SUBSCRIBE c d` | `SUBSCRIBE: c 1` and `SUBSCRIBE: d 2`, a line for each channel |
 //! | a message, after SUBSCRIBE | `MESSAGE: c "the rest of the line"` |
-//! | `HELP`, `HELP GET` | `HELP: ` and the first steps, or the arguments of a command |
+//! | `HELP`, `HELP @hash`, `HELP GET` | `HELP: ` and families, commands or arguments |
 //! | a command that is not in the table | `ERROR: Invalid command` |
 //! | a command with wrong arguments | `ERROR: ` and RESP's text without its `ERR` |
 //! | no leader | `ERROR: Leader unavailable` |
@@ -58,6 +59,7 @@ use crate::protocol::framing::Protocol;
 use crate::protocol::framing::elements::ElementsWriter;
 use crate::protocol::framing::number::put_i64;
 use crate::protocol::framing::output::Output;
+use crate::protocol::framing::quotes::{Original, is_quote, unquote_at};
 use crate::protocol::framing::scalars::{put_escaped, put_quoted};
 use crate::types::{NodeId, Rejected, Unserved};
 
@@ -66,19 +68,24 @@ use crate::types::{NodeId, Rejected, Unserved};
 pub struct Lines {
     /// The number of bytes that were searched for the line feed.
     scanned: usize,
+    /// The result for the current line, once its words are unquoted. That must not happen twice.
+    found: Option<Result<usize, BadLine>>,
+    original: Original,
     /// True if the current line ends with a carriage return.
     pub has_return: bool,
     /// True once a line was consumed. Only the first line can be the request line of HTTP.
     has_first: bool,
 }
 
-/// A line that ends the connection.
+/// A line that is no request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadLine {
-    /// The line is longer than allowed.
+    /// The line is longer than allowed. The connection ends.
     TooLong,
-    /// The client speaks HTTP.
+    /// The client speaks HTTP. The connection ends.
     Http,
+    /// The line, of this length, has a quote that is not closed, or not followed by a blank.
+    Unbalanced(usize),
 }
 
 /// What a command takes at the end of its line. A place counts the words from the command's name.
@@ -98,11 +105,14 @@ impl Lines {
     /// the result stays the same. `tail_of` looks up a command by its name.
     pub fn poll(
         &mut self,
-        unread: &[u8],
+        unread: &mut [u8],
         spans: &mut Vec<Span>,
         bytes_max: usize,
         tail_of: fn(&[u8]) -> Tail,
     ) -> Result<Option<usize>, BadLine> {
+        if let Some(found) = self.found {
+            return found.map(Some);
+        }
         // Search at most the length of a valid line, and each byte once.
         let window = &unread[..unread.len().min(bytes_max)];
         let Some(found) = window[self.scanned..].iter().position(|&byte| byte == b'\n') else {
@@ -111,24 +121,34 @@ impl Lines {
         };
         let end = self.scanned + found;
         self.scanned = end;
-        let line = window[..end].strip_suffix(b"\r").unwrap_or(&window[..end]);
-        self.has_return = line.len() < end;
+        let line = &mut unread[..end];
+        self.has_return = line.ends_with(b"\r");
         // Cross-protocol scripting: close before any line of the body is executed.
-        if !self.has_first && is_http_request_line(line) {
+        if !self.has_first && is_http_request_line(without_return(line)) {
             return Err(BadLine::Http);
         }
+        self.original.keep(line);
         spans.clear();
-        split(line, spans, tail_of);
-        match spans.first() {
+        let is_balanced = split(line, spans, tail_of);
+        let found = match spans.first() {
             Some(first) if is_http_word(first.of(line)) => Err(BadLine::Http),
-            _ => Ok(Some(end + 1)),
-        }
+            _ if !is_balanced => Err(BadLine::Unbalanced(end + 1)),
+            _ => Ok(end + 1),
+        };
+        self.found = Some(found);
+        found.map(Some)
     }
 
-    /// Begins with a new line. Call it once the line is consumed.
-    pub fn reset(&mut self) {
+    /// Begins with a new line. Call it before the line at the front of `unread` is consumed.
+    pub fn reset(&mut self, unread: &mut [u8]) {
+        self.original.restore(unread);
         *self = Lines { has_first: true, ..Lines::default() };
     }
+}
+
+fn without_return(line: &mut [u8]) -> &mut [u8] {
+    let len = line.len() - usize::from(line.ends_with(b"\r"));
+    &mut line[..len]
 }
 
 fn is_http_request_line(line: &[u8]) -> bool {
@@ -144,28 +164,44 @@ fn is_blank(byte: u8) -> bool {
     byte == b' ' || byte == b'\t'
 }
 
-/// Finds the words of `line`. If the command takes the rest of the line, that is the last word.
-fn split(line: &[u8], spans: &mut Vec<Span>, tail_of: fn(&[u8]) -> Tail) {
+/// Finds the words of a line without its line feed, and removes their quotes. If the command takes
+/// the rest of the line, that is the last word. Returns false, and only the first word, if the
+/// quotes are not balanced.
+pub fn split(line: &mut [u8], spans: &mut Vec<Span>, tail_of: fn(&[u8]) -> Tail) -> bool {
+    let line = without_return(line);
     let (mut name_at, mut rest_at) = (0, 0);
     let mut at = 0;
     loop {
         at += line[at..].iter().take_while(|&&byte| is_blank(byte)).count();
         if at == line.len() {
-            return;
+            return true;
         }
-        let takes_rest = rest_at > 0 && spans.len() == rest_at;
-        let word = line[at..].iter().take_while(|&&byte| takes_rest || !is_blank(byte)).count();
+        let (next, end) = if rest_at > 0 && spans.len() == rest_at {
+            (line.len(), line.len())
+        } else if !spans.is_empty() && is_quote(line[at]) {
+            // A quote within a word is part of it, as in `HSET h f {"a":1}`.
+            match unquote_at(line, at, at) {
+                Some((next, end)) if line.get(next).is_none_or(|&it| is_blank(it)) => (next, end),
+                _ => {
+                    spans.truncate(1);
+                    return false;
+                }
+            }
+        } else {
+            let end = at + line[at..].iter().take_while(|&&byte| !is_blank(byte)).count();
+            (end, end)
+        };
         // The command decides where the rest of the line begins. After WITH, the name of the
         // command is a later word.
         if spans.len() == name_at {
-            match tail_of(&line[at..at + word]) {
+            match tail_of(&line[at..end]) {
                 Tail::Command(place) => name_at += place,
                 Tail::Value(place) => rest_at = name_at + place,
                 Tail::Words => {}
             }
         }
-        spans.push(Span::new(at, at + word));
-        at += word;
+        spans.push(Span::new(at, end));
+        at = next;
     }
 }
 

@@ -5,6 +5,7 @@
 //! | `input`, `output` | the buffers of a connection |
 //! | `resp`, `inline` | RESP, and Redis's inline commands |
 //! | `line` | the line protocol |
+//! | `quotes` | quoted arguments of both kinds of lines |
 //! | `number`, `scalars` | the pieces of replies |
 //! | `elements`, `parts` | long replies, written as the client reads them |
 //! | `push` | messages that no request has asked for |
@@ -17,6 +18,7 @@ mod number;
 pub mod output;
 pub mod parts;
 pub mod push;
+mod quotes;
 pub mod resp;
 mod scalars;
 

@@ -133,6 +133,8 @@ enum BadFrame {
     Last(Option<Reply>),
     /// The request has this word, which is too long. The connection continues after it.
     TooLong(TooLong),
+    /// A line of this length has unbalanced quotes. A person has mistyped, and goes on.
+    Unbalanced(usize),
 }
 
 /// The reply to bytes that cannot be understood.
@@ -324,7 +326,7 @@ impl Session {
         if ends {
             self.end_with(Some(Reply::error(format!(
                 "ERR {bytes_max} bytes of replies are not read: read while you send. This command \
-                 and all behind it are not done"
+                 and all after it are not done"
             ))));
         }
         ends
@@ -510,6 +512,10 @@ impl Session {
             // Replies keep the order of the requests. That includes the reply to a protocol error.
             Err(_) if !self.run.is_empty() => return Taken::NotYet,
             Err(BadFrame::TooLong(word)) => return self.refuse_long(word),
+            Err(BadFrame::Unbalanced(len)) => {
+                let text = "ERR unbalanced quotes: close the quote, and put a blank after it";
+                return self.refuse_request(len, Reply::error(text));
+            }
             Err(BadFrame::Last(reply)) => return self.end_with(reply),
         };
         if self.words.is_empty() {
@@ -577,10 +583,12 @@ impl Session {
         }
         if self.conn.profile.protocol == Protocol::Line {
             let bytes_max = self.conn.server_info.limits.line_bytes_max;
+            let unread = self.input.unread_mut();
             let line = self.lines.poll(unread, &mut self.words, bytes_max, command::tail_of);
             return line.map_err(|bad| match bad {
                 BadLine::TooLong => BadFrame::Last(Some(broken("too big inline request"))),
                 BadLine::Http => BadFrame::Last(None),
+                BadLine::Unbalanced(len) => BadFrame::Unbalanced(len),
             });
         }
         let is_inline = !matches!(unread, [] | [b'*' | b'\r' | b'\n', ..]);
@@ -783,18 +791,17 @@ impl Session {
 
     /// Removes the first request from the input.
     fn consume(&mut self, len: usize) {
-        self.inline.hide(&mut self.input.unread_mut()[..len], &self.words);
+        match self.conn.profile.protocol {
+            Protocol::Undecided => {}
+            Protocol::Line => self.lines.reset(self.input.unread_mut()),
+            Protocol::Resp2 | Protocol::Resp3 => {
+                self.parser.reset();
+                self.inline.reset(self.input.unread_mut());
+            }
+        }
         self.input.consume(len);
         self.conn.calls.consume(len);
         self.words.clear();
-        match self.conn.profile.protocol {
-            Protocol::Undecided => {}
-            Protocol::Line => self.lines.reset(),
-            Protocol::Resp2 | Protocol::Resp3 => {
-                self.parser.reset();
-                self.inline.reset();
-            }
-        }
     }
 
     /// Appends a reply to the output, unless CLIENT REPLY forbids it.

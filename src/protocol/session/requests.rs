@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use crate::commands::table::{Args, Span};
+use crate::commands::table::Args;
 use crate::protocol::command;
 use crate::protocol::connection::calls::{Calls, KeyUse, SlowCall};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::line::Lines;
 use crate::protocol::framing::resp::{Bounds, Parser};
+use crate::protocol::framing::{Protocol, inline, line};
 
 /// The most arguments of a slow command that are kept, as in Redis.
 const SLOW_ARGS_MAX: usize = 32;
@@ -18,6 +17,15 @@ const SLOW_ARG_BYTES_MAX: usize = 128;
 
 /// A longer key is counted under its first bytes. This bounds the memory of the node's tables.
 const NAME_BYTES_MAX: usize = 1 << 10;
+
+/// The requests have passed the limits already.
+const UNBOUNDED: Bounds = Bounds {
+    arguments_max: usize::MAX,
+    value_bytes_max: usize::MAX,
+    request_bytes_max: usize::MAX,
+    complaint: "",
+    forgives: false,
+};
 
 /// Notes the keys of the settled `requests`, which have taken this long together.
 pub(super) fn note_uses(calls: &mut Calls, requests: &[u8], protocol: Protocol, took: Duration) {
@@ -81,32 +89,30 @@ pub(super) fn for_each_request(
     protocol: Protocol,
     mut visit: impl FnMut(Args<'_>),
 ) {
-    let mut spans = Vec::new();
-    while let Some(len) = request_len(bytes, protocol, &mut spans) {
+    let (mut spans, mut copy) = (Vec::new(), Vec::new());
+    while let Some(first) = bytes.first() {
+        spans.clear();
+        let is_resp = matches!(protocol, Protocol::Resp2 | Protocol::Resp3);
+        let (request, len) = if is_resp && matches!(first, b'*' | b'\r' | b'\n') {
+            let Ok(Some(len)) = Parser::default().poll(bytes, &mut spans, &UNBOUNDED) else {
+                return;
+            };
+            (bytes, len)
+        } else {
+            let Some(end) = memchr::memchr(b'\n', bytes) else { return };
+            // Unquoting changes the line.
+            bytes[..end].clone_into(&mut copy);
+            if is_resp {
+                inline::unquote(&mut copy, &mut spans);
+            } else {
+                line::split(&mut copy, &mut spans, command::tail_of);
+            }
+            (copy.as_slice(), end + 1)
+        };
         if !spans.is_empty() {
-            visit(Args::new(bytes, &spans));
+            visit(Args::new(request, &spans));
         }
         bytes = &bytes[len..];
-    }
-}
-
-/// The length of the first request in `bytes`, which was parsed before.
-fn request_len(bytes: &[u8], protocol: Protocol, spans: &mut Vec<Span>) -> Option<usize> {
-    spans.clear();
-    let max = usize::MAX;
-    match (protocol, bytes.first()?) {
-        (Protocol::Resp2 | Protocol::Resp3, b'*' | b'\r' | b'\n') => {
-            let bounds = Bounds {
-                arguments_max: max,
-                value_bytes_max: max,
-                request_bytes_max: max,
-                complaint: "",
-                forgives: false,
-            };
-            Parser::default().poll(bytes, spans, &bounds).ok()?
-        }
-        // An inline command without its quotes reads like a line, too.
-        _ => Lines::default().poll(bytes, spans, max, command::tail_of).ok()?,
     }
 }
 
