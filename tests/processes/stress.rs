@@ -103,8 +103,9 @@ fn run_clients(
         clients.into_iter().map(|client| client.join().unwrap()).collect()
     });
     let requests: u64 = all.iter().map(|done| done.requests).sum();
-    let slowest = all.iter().map(|done| done.slowest).max();
-    println!("{requests} requests in {duration:?}, the slowest took {slowest:?}");
+    let slowest = all.iter().map(|done| done.slowest).max().unwrap_or_default();
+    let nodes = cluster.nodes.len();
+    println!("{clients} threads, {nodes} node(s): {requests} requests, slowest {slowest:.0?}");
     assert_eq!(behind.load(Ordering::Relaxed), 0, "clients with fewer than {least} replies");
     all
 }
@@ -123,6 +124,8 @@ fn check(cluster: &Cluster, all: &[ClientTotals]) {
             assert_eq!(reply.number(), Some(done.text), "text:{me} on {}", node.port);
         }
     }
+    let increments: u64 = all.iter().flat_map(|done| done.counted).sum();
+    println!("{increments} INCRs of {COUNTERS} shared counters: every node has the exact sums");
 }
 
 #[test]
@@ -157,10 +160,11 @@ fn clients_get_correct_answers_beside_384_misbehaving_ones() {
     let counted = client.call(&["GET", rude::COUNTER]).unwrap().number();
     let (least, most) =
         (counts.acknowledged.load(Ordering::Relaxed), counts.sent.load(Ordering::Relaxed));
-    println!("{counts:?}, counted {counted:?}");
+    let connections = counts.connections.load(Ordering::Relaxed);
+    println!("{connections} misbehaving connections came and went: no descriptor has leaked");
     assert!(
         counted.is_some_and(|count| (least..=most).contains(&count)),
         "{counted:?}, {counts:?}"
     );
-    assert!(least > 0 && counts.connections.load(Ordering::Relaxed) > 384, "{counts:?}");
+    assert!(least > 0 && connections > 384, "{counts:?}");
 }

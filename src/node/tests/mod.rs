@@ -127,7 +127,7 @@ impl<'a> TestClient<'a> {
 const CLIENTS: u64 = 256;
 
 #[test]
-fn hundreds_of_sessions_get_their_own_answers_and_cancel_when_their_time_is_over() {
+fn under_stress_sessions_get_their_own_answers_and_cancel_when_their_time_is_over() {
     let scratch = tempfile::tempdir().unwrap();
     let node = start(scratch.path(), &[]);
     let shared = &node.shared;
@@ -150,7 +150,7 @@ fn hundreds_of_sessions_get_their_own_answers_and_cancel_when_their_time_is_over
     };
     scope(|scope| (0..CLIENTS).for_each(|me| _ = scope.spawn(move || work(me))));
     let (served, overdue) = (served.into_inner(), overdue.into_inner());
-    println!("{served} served, {overdue} cancelled");
+    println!("{CLIENTS} threads on one node: {served} requests served, {overdue} cancelled");
     assert!(served > CLIENTS && overdue > CLIENTS, "{served} served, {overdue} cancelled");
     eventually("no request waits", || shared.core.is_idle());
     assert_eq!(shared.core.status().pending, (0, 0));

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn every_task_of_hundreds_of_threads_is_done_once_and_no_thread_is_left() {
+    fn under_stress_every_task_is_done_once_and_no_thread_is_left() {
         const THREADS: usize = 200;
         const TASKS: usize = 50;
         let pool = Pool::keeping_idle_threads_for(Duration::from_micros(50));
@@ -242,6 +242,7 @@ mod tests {
         in_time("the pool ends", move || pool.join());
         assert!(done.iter().all(|count| count.load(Ordering::Relaxed) == 1));
         assert_eq!(Arc::strong_count(&done), 1, "a thread still holds a task");
+        println!("{THREADS} threads gave the pool {} tasks: each ran once", done.len());
     }
 
     #[test]

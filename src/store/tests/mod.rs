@@ -5,7 +5,6 @@
 mod changes;
 mod collections;
 mod computed;
-mod crowd;
 mod databases;
 mod entries;
 mod fields;
@@ -18,6 +17,7 @@ mod optimistic;
 mod overlay;
 mod repeats;
 mod snapshot;
+mod stress;
 mod threads;
 
 use bytes::Bytes;

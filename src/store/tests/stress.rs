@@ -110,9 +110,13 @@ fn no_reader_of_hundreds_sees_a_torn_write_or_an_older_one_than_before() {
             }
         }
     });
+    let (writes, reads, taken) = (digests.len(), reads.into_inner(), snapshots.len());
     for snapshot in snapshots {
         check_snapshot(snapshot, &digests);
     }
+    println!(
+        "{READERS} threads, {reads} reads beside {writes} MSETs and {taken} snapshots: none torn"
+    );
 }
 
 /// A snapshot is the state at its index, whatever was written while it was taken and since.
@@ -218,10 +222,14 @@ fn eventual_writes_of_hundreds_of_threads_never_vanish_and_all_leave_the_overlay
         assert_eq!(store.read(&Command::Get(Get { key: &key })), expected);
         assert_eq!(store.read_newest(&Command::Get(Get { key: &key })), expected);
     }
+    let writes = WRITERS * WRITES;
+    println!(
+        "{WRITERS} threads, {writes} eventual writes beside {WRITERS} readers: the newest won"
+    );
 }
 
 #[test]
-fn a_restore_and_each_clear_are_one_moment_to_hundreds_of_readers() {
+fn a_restore_and_each_clear_are_atomic_to_hundreds_of_readers() {
     let mut other = Writer::new();
     let mut snapshots = Vec::new();
     let keys = keys_of(0);
@@ -261,4 +269,5 @@ fn a_restore_and_each_clear_are_one_moment_to_hundreds_of_readers() {
         }
         drop(end);
     });
+    println!("{READERS} threads read beside {} restores: none saw half of one", rounds(100));
 }
