@@ -6,7 +6,7 @@
 #   benches/publish.sh --quick      shows in ten minutes that everything runs; leaves the documents alone
 #   benches/publish.sh --write      writes the results of the last whole run again, without measuring
 #   benches/publish.sh [--quick] TABLE ...
-#                                   measures these tables alone, and writes the date below each:
+#                                   prints these tables alone, and leaves the documents as they are:
 #                                   collections memory scripts streams ranges modes groups tls fronts
 #
 # The first failure ends the run, and both documents stay as they were. The results are in target/publish.
@@ -25,7 +25,6 @@ case ${1:-} in
     --write) write=1 && shift ;;
 esac
 for name in "$@"; do
-    # The other tables feed the headline of README.md, whose figures are from one run.
     [[ -z $write && $name =~ ^(collections|memory|scripts|streams|ranges|modes|groups|tls|fronts)$ ]] || usage
 done
 if [ $# -gt 0 ]; then some=1 out+=-some tables=("$@"); fi
@@ -84,7 +83,7 @@ version() { "$1" --version | sed 's/ server v=\([^ ]*\).*/ \1/'; }
 # dated: prints date and program.
 dated() { echo "Measured on $(LC_ALL=C date -u '+%-d %B %Y') with $("$NODESYNC" --version)."; }
 
-# measured: prints date, program and machine. The first sentence stands in a line of its own.
+# measured: prints date, program and machine.
 measured() {
     fact() { sed -n "s/^  \"$1\": \"\(.*\)\",$/\1/p" "$out/failover.json"; }
     dated
@@ -134,7 +133,7 @@ if [ -z "$write" ]; then
     cargo build --release
     cargo bench -p nodesync-benches "${benches[@]}" --no-run
     NODESYNC=$(cargo metadata --format-version 1 --no-deps | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')/release/nodesync
-    export NODESYNC QUICK=$quick ROUNDS=${quick:-3}
+    export NODESYNC QUICK=$quick ROUNDS=${quick:-3} BASELINE=none
     export RIVAL_SERVERS=${RIVAL_SERVERS:-redis-server$(command -v valkey-server | sed 's/^/,/' || true)}
     started=$SECONDS
     if [ -z "$some" ]; then
@@ -143,11 +142,14 @@ if [ -z "$write" ]; then
     fi
     for name in "${tables[@]}"; do
         measure "$name"
-        if [ -n "$some" ]; then printf '\n%s\n' "$(dated)" >>"$out/$name.md"; fi
+        if [ -n "$some" ]; then cat "$out/$name.md"; fi
     done
     rm -rf "$TMPDIR"
     echo "measured for $(((SECONDS - started + 59) / 60)) minutes; results: $out" >&2
 fi
+
+# All figures of the documents are from one run.
+if [ -n "$some" ]; then exit; fi
 
 # ---- write ----
 
@@ -161,13 +163,15 @@ place() {
     mv "$out/document" "$out/documents/$1"
 }
 
-# take NAME ROW LABEL: prints a row of another table for the headline: NodeSync, Redis, etcd.
+# take NAME ROW LABEL: prints a row of another table for the headline: NodeSync, Redis with replicas,
+# Redis alone, etcd. Only the table of the rivals has all four.
 take() {
-    awk -F' *[|] *' -v row="$2" -v label="$3" '
+    awk -F' *[|] *' -v row="$2" -v label="$3" -v table="$1" '
         $2 == row {
             sub(/, at most.*/, "", $3)
             for (cell = 3; cell <= 6; cell++) sub(/ \(.*/, "", $cell)
-            line = sprintf("| %s | %s | %s | %s |", label, $3, $4, $6)
+            if (table != "rivals") { $5 = $4; $4 = "" }
+            line = sprintf("| %s | %s | %s | %s | %s |", label, $3, $4, $5, $6)
             gsub(/\|  /, "| ", line)
             print line
             found = 1
@@ -176,25 +180,21 @@ take() {
 }
 
 headline() {
-    head -1 "$out/measured.md"
-    printf '\n| | NodeSync | Redis, 2 replicas | etcd |\n|---|---:|---:|---:|\n'
-    take rivals 'strong SET, 64 clients' 'strong SETs a second, 64 clients'
-    take rivals 'strong GET, 64 clients' 'strong GETs a second, 64 clients'
-    take rivals 'eventual SET, 50 clients' 'eventual SETs a second, 50 clients'
-    take failures "pause after \`kill -9\` of the leader" "pause after \`kill -9\` of the leader"
-    take failures 'restart with a million keys' 'restart with a million keys'
-    take data 'ten million keys: memory for each' 'memory for a key of 16 bytes and its value of 64'
+    printf '| | NodeSync | Redis, 2 replicas | Redis alone | etcd |\n|---|---:|---:|---:|---:|\n'
+    take rivals 'strong SET, 64 clients' 'strong SETs a second'
+    take rivals 'strong GET, 64 clients' 'strong GETs a second'
+    take failures "pause after \`kill -9\` of the leader" "pause when the leader's process dies"
+    take failures "pause after \`SIGSTOP\` of the leader" 'pause when its machine falls silent'
+    take data 'ten million keys: memory for each' 'memory for a key'
 }
 
 [ -s "$out/${tables[-1]}.md" ] || die "there are no results in $out"
 mkdir -p "$out/documents/docs"
 cp README.md "$out/documents/"
 cp docs/performance.md "$out/documents/docs/"
-if [ -z "$some" ]; then
-    headline >"$out/headline.md"
-    place README.md headline <"$out/headline.md"
-    { tr '\n' ' ' <"$out/measured.md" && echo; } | fold -s -w 120 | sed 's/ *$//' | place docs/performance.md measured
-fi
+headline >"$out/headline.md"
+place README.md headline <"$out/headline.md"
+{ tr '\n' ' ' <"$out/measured.md" && echo; } | fold -s -w 120 | sed 's/ *$//' | place docs/performance.md measured
 for name in "${tables[@]}"; do
     place docs/performance.md "$name" <"$out/$name.md"
 done
@@ -203,5 +203,5 @@ if [ -n "$quick" ]; then
     exit
 fi
 cp -r "$out/documents/." .
-if [ -z "$some" ]; then cp "$out/rivals.svg" "$out/failover.svg" docs/charts/; fi
+cp "$out/rivals.svg" "$out/failover.svg" docs/charts/
 git diff --stat -- README.md docs

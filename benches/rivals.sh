@@ -7,7 +7,7 @@
 #
 # A round takes a minute or two. Needs redis-server or valkey-server, and etcd, and leaves out what is
 # missing (Debian and Ubuntu: apt-get install redis-server etcd-server). --servers or RIVAL_SERVERS names
-# other builds of Redis and Valkey, such as conda-forge's. BASELINE names another commit.
+# other builds of Redis and Valkey, such as conda-forge's. BASELINE names another commit, or none.
 # benches/rivals/main.rs describes the measurements.
 set -euo pipefail
 
@@ -19,7 +19,9 @@ cargo build --release --manifest-path "$manifest"
 
 # Always the same commit: beside the latest one, small losses would add up unseen.
 commit=${BASELINE:-e1fc121} baseline=()
-if commit=$(git -C "$root" rev-parse --quiet --verify --short=7 "$commit^{commit}"); then
+if [ "$commit" = none ]; then
+    :
+elif commit=$(git -C "$root" rev-parse --quiet --verify --short=7 "$commit^{commit}"); then
     baseline=(--baseline "$target/baselines/$commit")
     if [ ! -x "${baseline[1]}" ]; then
         source=$(mktemp -d)

@@ -62,7 +62,10 @@ fn micros(time: f64) -> String {
 /// The throughput of each load, with the leader's processor time for an operation.
 pub fn table(suite: Suite, results: &Results) -> String {
     let columns: &[Column] = match suite {
-        Suite::Strings => &[OWN, COPIES, ALONE, ETCD, BASELINE],
+        Suite::Strings if results.scores().any(|it| it.contestant.program.is_baseline) => {
+            &[OWN, COPIES, ALONE, ETCD, BASELINE]
+        }
+        Suite::Strings => &[OWN, COPIES, ALONE, ETCD],
         Suite::Collections => &[OWN, COPIES, ALONE],
         Suite::Scripts => &[OWN, AT_ALL, COPIES, ALONE],
     };
