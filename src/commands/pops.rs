@@ -14,35 +14,35 @@ pub(super) const ROWS: &[&[Row]] = &[POPS];
 #[rustfmt::skip]
 const POPS: &[Row] = &[
     spec("lmpop", -4, "write movablekeys", &[counted(1, "RW access delete")], Store(lmpop),
-        "list", "Takes elements from the first list that has any.")
+        "list", "Pops elements from the first list that has any.")
         .syntax("numkeys key... <LEFT|RIGHT> [COUNT count]"),
     spec("blpop", -3, "write blocking", &[range(1, -2, 1, "RW access delete")],
         Store(blpop), "list",
-        "Takes the first element of the first list that has any. Waits until one has.")
+        "Pops the first element of the first list that has any. Blocks until one has.")
         .syntax("key... timeout=double").waits_for(-1),
     spec("brpop", -3, "write blocking", &[range(1, -2, 1, "RW access delete")],
         Store(brpop), "list",
-        "Takes the last element of the first list that has any. Waits until one has.")
+        "Pops the last element of the first list that has any. Blocks until one has.")
         .syntax("key... timeout=double").waits_for(-1),
     spec("blmpop", -5, "write blocking movablekeys", &[counted(2, "RW access delete")],
         Store(blmpop), "list",
-        "Takes elements from the first list that has any. Waits until one has.")
+        "Pops elements from the first list that has any. Blocks until one has.")
         .syntax("timeout=double numkeys key... <LEFT|RIGHT> [COUNT count]").waits_for(1),
     spec("zmpop", -4, "write movablekeys", &[counted(1, "RW access delete")],
         Store(zmpop), "sorted-set",
-        "Takes members from an end of the first sorted set that has any.")
+        "Pops members from an end of the first sorted set that has any.")
         .syntax("numkeys key... <MIN|MAX> [COUNT count]"),
     spec("bzpopmin", -3, "write blocking fast", &[range(1, -2, 1, "RW access delete")],
         Store(bzpopmin), "sorted-set",
-        "Takes the lowest member of the first sorted set that has any. Waits until one has.")
+        "Pops the lowest member of the first sorted set that has any. Blocks until one has.")
         .syntax("key... timeout=double").waits_for(-1),
     spec("bzpopmax", -3, "write blocking fast", &[range(1, -2, 1, "RW access delete")],
         Store(bzpopmax), "sorted-set",
-        "Takes the highest member of the first sorted set that has any. Waits until one has.")
+        "Pops the highest member of the first sorted set that has any. Blocks until one has.")
         .syntax("key... timeout=double").waits_for(-1),
     spec("bzmpop", -5, "write blocking movablekeys", &[counted(2, "RW access delete")],
         Store(bzmpop), "sorted-set",
-        "Takes members from the first sorted set that has any. Waits until one has.")
+        "Pops members from the first sorted set that has any. Blocks until one has.")
         .syntax("timeout=double numkeys key... <MIN|MAX> [COUNT count]").waits_for(1),
 ];
 

@@ -116,7 +116,7 @@ pub enum Rejected {
     /// The node is shutting down.
     #[error("node is shutting down")]
     Stopping,
-    /// The disk has no room for another log segment.
+    /// The disk has no space for another log segment.
     #[error("disk full")]
     DiskFull,
     /// A node has no memory for more data.
@@ -147,7 +147,7 @@ pub enum Unknown {
     #[error("no result within the request timeout")]
     TimedOut,
     /// It was done; this node learned that from a snapshot, which does not carry results.
-    #[error("the result was lost behind a snapshot")]
+    #[error("the result was lost: this node caught up by a snapshot")]
     ResultLost,
     /// It was proposed, and then this node's disk let it follow the log no more.
     #[error("the node's disk keeps it from seeing the result")]

@@ -228,7 +228,8 @@ impl DataDir {
 
     fn write(&self) -> Result<(), DataDirError> {
         replace_identity(&self.dir, &self.file.text()).map_err(|error| {
-            let remedy = if is_full(&error) { "; make room and start the node again" } else { "" };
+            let remedy =
+                if is_full(&error) { "; free some space and start the node again" } else { "" };
             failed(&self.dir)(io::Error::new(error.kind(), format!("{error}{remedy}")))
         })
     }

@@ -48,7 +48,7 @@ pub enum WalError {
     },
     /// The disk has no room for another segment. Nothing is lost: the batch waits in memory, and
     /// `commit` may be called again when there is room.
-    #[error("no room on the disk for another log segment")]
+    #[error("no space on the disk for another log segment")]
     Full,
     /// The disk failed. Only a restart can tell which bytes are on it.
     #[error("write-ahead log: {0}")]

@@ -63,7 +63,7 @@ fn a_node_starts_by_a_file_that_config_has_shown() {
     assert!(lines.contains("three --heartbeat-interval"), "{lines}");
     let (code, _, lines) = check("--maxmemory 1gb --feed-memory 2gb");
     assert_eq!(code, Some(78), "{lines}");
-    assert!(lines.contains("no room within --maxmemory"), "{lines}");
+    assert!(lines.contains("no memory within --maxmemory"), "{lines}");
     std::fs::write(&file, "port = 5000\nmaxcleints = 5").unwrap();
     let (code, _, lines) = run(&format!("--config {}", file.display()));
     assert_eq!(code, Some(78), "{lines}");

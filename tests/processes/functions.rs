@@ -109,7 +109,7 @@ fn functions_keep_to_their_flags_and_limits() {
     let comment = format!("--[[{}]]", "x".repeat(1_000_000));
     let large = |number| library(&format!("l{number}"), &format!("f{number}"), "", &comment);
     (0..8).for_each(|number| assert_eq!(load(&mut own, &large(number)).error(), None));
-    assert_fails(&load(&mut own, &large(8)), "no room");
+    assert_fails(&load(&mut own, &large(8)), "limit reached");
     assert!(ask(&mut own, "FUNCTION FLUSH").is_ok());
 
     assert!(ask(&mut own, "CONFIG SET script-time-limit 600000").is_ok());

@@ -9,12 +9,12 @@ use crate::values::geo::{Point, Unit};
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     spec("geoadd", -5, "write denyoom", &[key(1, "RW update")], Store(geoadd), "geo",
-        "Adds members with their places to a sorted set.")
+        "Adds members with their coordinates to a sorted set.")
         .syntax("key [NX|XX] [CH] (longitude=double latitude=double member)..."),
     spec("geopos", -2, "readonly", &[SOURCE], Store(geopos), "geo",
         "Returns the longitudes and latitudes of members.").syntax("key [member...]"),
     spec("geohash", -2, "readonly", &[SOURCE], Store(geohash), "geo",
-        "Returns the places of members as geohashes.").syntax("key [member...]"),
+        "Returns the coordinates of members as geohashes.").syntax("key [member...]"),
     spec("geodist", -4, "readonly", &[SOURCE], Store(geodist), "geo",
         "Returns the distance between two members.").syntax("key member1 member2 [M|KM|FT|MI]"),
 ];

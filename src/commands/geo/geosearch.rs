@@ -27,11 +27,11 @@ pub(super) const ROWS: &[Row] = &[
             [ASC|DESC] [COUNT count [ANY]] [STOREDIST]"),
     spec("georadius", -6, "write denyoom movablekeys",
         &[SOURCE, stored("store", 6), stored("storedist", 6)], Store(georadius), "geo",
-        "Returns or stores the members within a distance from a place.")
+        "Returns or stores the members within a distance from a point.")
         .syntax("key longitude=double latitude=double radius=double <M|KM|FT|MI> [WITHCOORD] \
             [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC] [STORE key|STOREDIST key]"),
     spec("georadius_ro", -6, "readonly", &[SOURCE], Store(georadius_ro), "geo",
-        "Returns the members within a distance from a place.")
+        "Returns the members within a distance from a point.")
         .syntax("key longitude=double latitude=double radius=double <M|KM|FT|MI> [WITHCOORD] \
             [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC]"),
     spec("georadiusbymember", -5, "write denyoom movablekeys",

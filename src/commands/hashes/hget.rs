@@ -10,7 +10,7 @@ pub(super) const ROWS: &[Row] = &[
     spec("hmget", -3, READ, &[key(1, "RO access")], Store(hmget), "hash",
         "Returns the values of several fields.").syntax("key field..."),
     spec("hexists", 3, READ, &[key(1, "RO")], Store(hexists), "hash",
-        "Tells whether a hash has a field.").syntax("key field"),
+        "Determines whether a hash has a field.").syntax("key field"),
     spec("hlen", 2, READ, &[key(1, "RO")], Store(hlen), "hash",
         "Returns the number of fields of a hash.").syntax("key"),
     spec("hgetall", 2, "readonly", &[key(1, "RO access")], Store(hgetall), "hash",

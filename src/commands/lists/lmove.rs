@@ -17,11 +17,11 @@ pub(super) const ROWS: &[Row] = &[
         .syntax("source destination"),
     spec("blmove", 6, "write denyoom blocking", &[key(1, "RW access delete"), key(2, "RW insert")],
         Store(blmove), "list",
-        "Moves an element to another list. Waits until there is one.")
+        "Moves an element to another list. Blocks until there is one.")
         .syntax("source destination <LEFT|RIGHT> <LEFT|RIGHT> timeout=double").waits_for(-1),
     spec("brpoplpush", 4, "write denyoom blocking",
         &[key(1, "RW access delete"), key(2, "RW insert")], Store(brpoplpush), "list",
-        "Moves the last element to the head of another list. Waits until there is one.")
+        "Moves the last element to the head of another list. Blocks until there is one.")
         .syntax("source destination timeout=double").waits_for(-1),
 ];
 

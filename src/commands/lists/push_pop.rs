@@ -16,9 +16,9 @@ pub(super) const ROWS: &[Row] = &[
     spec("rpushx", -3, WRITE, &[key(1, "RW insert")], Store(rpushx), "list",
         "Adds elements to the tail of a list that exists.").syntax("key element..."),
     spec("lpop", -2, "write fast", &[key(1, "RW access delete")], Store(lpop), "list",
-        "Takes the first elements of a list.").syntax("key [count]"),
+        "Pops the first elements of a list.").syntax("key [count]"),
     spec("rpop", -2, "write fast", &[key(1, "RW access delete")], Store(rpop), "list",
-        "Takes the last elements of a list.").syntax("key [count]"),
+        "Pops the last elements of a list.").syntax("key [count]"),
 ];
 
 fn lpush(args: Args<'_>) -> Parsed<'_> {

@@ -20,7 +20,7 @@ pub(super) const ROWS: &[Row] = &[
     spec("zcount", 4, READ, &[key(1, "RO access")], Store(zcount), "sorted-set",
         "Counts the members with a score in a range.").syntax("key min=double max=double"),
     spec("zlexcount", 4, READ, &[key(1, "RO access")], Store(zlexcount), "sorted-set",
-        "Counts the members in a range of names.").syntax("key min max"),
+        "Counts the members in a lexicographical range.").syntax("key min max"),
     spec("zrank", -3, READ, &[key(1, "RO access")], Store(zrank), "sorted-set",
         "Returns the rank of a member, from the lowest score on.").syntax("key member [WITHSCORE]"),
     spec("zrevrank", -3, READ, &[key(1, "RO access")], Store(zrevrank), "sorted-set",

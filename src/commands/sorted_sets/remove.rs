@@ -11,16 +11,16 @@ pub(super) const ROWS: &[Row] = &[
         "Removes members from a sorted set, and the key with the last one.")
         .syntax("key member..."),
     spec("zpopmin", -2, "write fast", &[key(1, "RW access delete")], Store(zpopmin),
-        "sorted-set", "Takes the members with the lowest scores.").syntax("key [count]"),
+        "sorted-set", "Pops the members with the lowest scores.").syntax("key [count]"),
     spec("zpopmax", -2, "write fast", &[key(1, "RW access delete")], Store(zpopmax),
-        "sorted-set", "Takes the members with the highest scores.").syntax("key [count]"),
+        "sorted-set", "Pops the members with the highest scores.").syntax("key [count]"),
     spec("zremrangebyrank", 4, "write", &[key(1, "RW delete")], Store(zremrangebyrank),
         "sorted-set", "Removes the members in a range of ranks.").syntax("key start stop"),
     spec("zremrangebyscore", 4, "write", &[key(1, "RW delete")],
         Store(zremrangebyscore), "sorted-set",
         "Removes the members with a score in a range.").syntax("key min=double max=double"),
     spec("zremrangebylex", 4, "write", &[key(1, "RW delete")], Store(zremrangebylex),
-        "sorted-set", "Removes the members in a range of names.").syntax("key min max"),
+        "sorted-set", "Removes the members in a lexicographical range.").syntax("key min max"),
 ];
 
 fn zrem(args: Args<'_>) -> Parsed<'_> {

@@ -25,11 +25,11 @@ pub(super) const ROWS: &[Row] = &[
         "Returns the members with a score in a range, from the highest one on.")
         .syntax("key max=double min=double [WITHSCORES] [LIMIT offset count]"),
     spec("zrangebylex", -4, "readonly", &[key(1, "RO access")], Store(zrangebylex),
-        "sorted-set", "Returns the members in a range of names.")
+        "sorted-set", "Returns the members in a lexicographical range.")
         .syntax("key min max [LIMIT offset count]"),
     spec("zrevrangebylex", -4, "readonly", &[key(1, "RO access")],
         Store(zrevrangebylex), "sorted-set",
-        "Returns the members in a range of names, from the last one on.")
+        "Returns the members in a lexicographical range, in reverse order.")
         .syntax("key max min [LIMIT offset count]"),
     spec("zrangestore", -5, "write denyoom", &[key(1, "OW update"), key(2, "RO access")],
         Store(zrangestore), "sorted-set",

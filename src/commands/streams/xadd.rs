@@ -13,7 +13,7 @@ use crate::values::{Step, StreamId};
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     spec("xadd", -5, WRITE, &[key(1, "RW update")], Store(xadd), "stream",
-        "Appends an entry to a stream, and makes the key if it is missing.")
+        "Appends an entry to a stream, and creates the key if it is missing.")
         .syntax("key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [IDMPAUTO pid|IDMP pid iid] \
                  [<MAXLEN|MINID> [operator] threshold [LIMIT count]] id (field value)..."),
 ];

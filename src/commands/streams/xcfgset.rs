@@ -10,7 +10,7 @@ use crate::values::Step;
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     spec("xcfgset", -2, "write fast", &[key(1, "RW update")], Store(xcfgset), "stream",
-        "Sets how long and how many names of messages a stream remembers.")
+        "Sets how long and how many IDMP ids a stream remembers.")
         .syntax("key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]"),
 ];
 

@@ -17,9 +17,10 @@ pub(super) const ROWS: &[Row] = &[
     spec("xgroup", -2, "", NO_KEY, Help, "stream",
         "A container for the commands on consumer groups.").categories(""),
     spec("xgroup|create", -5, "write denyoom", &[key(2, "RW insert")], Store(create),
-        "stream", "Makes a consumer group.").syntax("key group id [MKSTREAM] [ENTRIESREAD count]"),
+        "stream", "Creates a consumer group.")
+        .syntax("key group id [MKSTREAM] [ENTRIESREAD count]"),
     spec("xgroup|createconsumer", 5, "write denyoom", &[key(2, "RW insert")],
-        Store(createconsumer), "stream", "Makes a consumer.").syntax("key group consumer"),
+        Store(createconsumer), "stream", "Creates a consumer.").syntax("key group consumer"),
     spec("xgroup|delconsumer", 5, "write", &[key(2, "RW delete")], Store(delconsumer),
         "stream", "Deletes a consumer. Its entries are pending no more.")
         .syntax("key group consumer"),
@@ -28,7 +29,7 @@ pub(super) const ROWS: &[Row] = &[
     spec("xgroup|help", 2, ABOUT, NO_KEY, Help, "stream",
         "Returns helpful text about the different subcommands."),
     spec("xgroup|setid", -5, "write", &[key(2, "RW update")], Store(setid), "stream",
-        "Sets the id behind which a group delivers.").syntax("key group id [ENTRIESREAD count]"),
+        "Sets the id after which a group delivers.").syntax("key group id [ENTRIESREAD count]"),
 ];
 
 fn create(args: Args<'_>) -> Parsed<'_> {

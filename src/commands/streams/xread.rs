@@ -17,10 +17,10 @@ use crate::values::StreamId;
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     spec("xread", -4, "readonly blocking movablekeys", STREAMS, Store(xread), "stream",
-        "Returns the entries behind an id of each stream. May wait until there is one.")
+        "Returns the entries after an id of each stream. May block until there is one.")
         .syntax("[COUNT count] [BLOCK milliseconds] (STREAMS key... id...)").waits_with(BLOCK),
     spec("xreadgroup", -7, "write blocking movablekeys", STREAMS, Store(xreadgroup), "stream",
-        "Delivers new entries to a consumer, or its pending ones. May wait until there is one.")
+        "Delivers new entries to a consumer, or its pending ones. May block until there is one.")
         .syntax("(GROUP group consumer) [COUNT count] [BLOCK milliseconds] [NOACK] \
                  (STREAMS key... id...)").waits_with(BLOCK),
 ];

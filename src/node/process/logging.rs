@@ -266,7 +266,7 @@ impl QueueState {
     /// Adds a line with the number of dropped lines, at the place where they are missing.
     fn tell_dropped(&mut self, style: &LogStyle) {
         if let count @ 1.. = std::mem::take(&mut self.dropped) {
-            let text = format!("{count} lines of this log were dropped: nobody has read it");
+            let text = format!("{count} lines of this log were dropped: its reader was too slow");
             self.put(style.failure(&text));
         }
     }

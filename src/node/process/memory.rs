@@ -61,7 +61,7 @@ impl MemoryLimits {
         };
         if config.feed_bytes_max >= bound(limits.data) {
             let (feed, data) = (config.feed_bytes_max, limits.data);
-            return Err(format!("--feed-memory {feed} leaves no room within --maxmemory {data}"));
+            return Err(format!("--feed-memory {feed} leaves no memory within --maxmemory {data}"));
         }
         Ok(limits)
     }
@@ -249,7 +249,7 @@ mod tests {
         assert_eq!(own.in_flight_bytes(256 << 20), 128 << 20);
         assert_eq!(none.in_flight_bytes(1 << 30), 1 << 30);
         let error = try_limits("--maxmemory 1mb --feed-memory 1mb").unwrap_err();
-        assert_eq!(error, "--feed-memory 1048576 leaves no room within --maxmemory 1048576");
+        assert_eq!(error, "--feed-memory 1048576 leaves no memory within --maxmemory 1048576");
         assert!(try_limits("--maxmemory 0 --feed-memory 1gb").is_ok());
     }
 }

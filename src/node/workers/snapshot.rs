@@ -144,7 +144,7 @@ fn write_own(shared: &Shared, snapshot: Snapshot) {
         }
         // Only the compaction of the log is delayed: the replica tries again later.
         Err(error) if is_full(&error) => {
-            log::error!(target: "FAILURE", "Disk full: no room for a snapshot");
+            log::error!(target: "FAILURE", "Disk full: no space for a snapshot");
             shared.core.step([Input::SnapshotFailed]);
         }
         // Cut short by `Unhurried`. The unfinished file is removed with its `SnapshotFile`.
@@ -201,7 +201,7 @@ fn make_spare(shared: &Shared, job: SpareJob<FileDisk>, failed_before: bool) -> 
             // Refuse writes now: the rest of the current segment is for those that are already
             // accepted.
             if !failed_before {
-                log::error!(target: "FAILURE", "Disk full: writes are refused until there is room");
+                log::error!(target: "FAILURE", "Disk full: writes are refused until space is free");
                 shared.core.step([Input::DiskFull(true)]);
             }
             false
@@ -214,7 +214,7 @@ fn make_spare(shared: &Shared, job: SpareJob<FileDisk>, failed_before: bool) -> 
 }
 
 fn report_room(shared: &Shared) {
-    log::info!(target: "RECOVERED", "The disk has room again");
+    log::info!(target: "RECOVERED", "The disk has space again");
     shared.core.step([Input::DiskFull(false)]);
 }
 

@@ -117,7 +117,7 @@ fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
             Err(WalError::Full) => {
                 if !was_full {
                     // Log and report it once. The replica refuses new writes meanwhile.
-                    log::error!(target: "FAILURE", "Disk full: no room for another log segment");
+                    log::error!(target: "FAILURE", "Disk full: no space for another log segment");
                     shared.core.step([Input::DiskFull(true)]);
                 }
                 was_full = true;
@@ -131,7 +131,7 @@ fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
         }
     }
     if was_full {
-        log::info!(target: "RECOVERED", "The disk has room again");
+        log::info!(target: "RECOVERED", "The disk has space again");
         shared.core.step([Input::DiskFull(false)]);
     }
     Ok(())

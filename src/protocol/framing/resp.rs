@@ -209,7 +209,7 @@ impl Parser {
             return Ok(None);
         };
         if [cr, lf] != *b"\r\n" {
-            return Err(String::from("expected CRLF behind a bulk string").into());
+            return Err(String::from("expected CRLF after a bulk string").into());
         }
         let span = Span::new(self.at, end);
         self.at = end + 2;

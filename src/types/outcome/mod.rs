@@ -164,7 +164,7 @@ pub enum Failure {
     #[error("not done: SWAPDB takes databases of up to 250,000 keys and 256 MB together")]
     TooLargeToSwap,
     /// SWAPDB would miss eventual writes that the log does not hold yet. It was not proposed.
-    #[error("not done: SWAPDB needs a moment without eventual writes under way")]
+    #[error("not done: SWAPDB cannot run while eventual writes are under way")]
     SwapBesideEventual,
     /// SWAPDB beside a script, which would have to watch every key.
     #[error("SWAPDB is not allowed in a script, or in a transaction with one")]
@@ -183,7 +183,7 @@ pub enum Failure {
     Rule(RuleError),
     /// A command that is one moment names keys of two groups.
     #[error(
-        "Keys in request belong to different groups, and the command must be one moment: give \
+        "Keys in request belong to different groups, and the command must be atomic: give \
          them the same hash tag, as in {{user1}}:name"
     )]
     SeveralGroups,

@@ -52,7 +52,7 @@ fn fill_until_the_log_stops(node: &Node, client: &mut Resp, value: &str) {
             number += 1;
             client.set(&format!("filling {number}"), value);
         }
-        node.log().contains("no room for another log segment").then_some(())
+        node.log().contains("no space for another log segment").then_some(())
     });
 }
 
@@ -125,7 +125,7 @@ fn on_a_full_disk_writes_are_refused_and_reads_served_until_there_is_room() {
         }
         assert_eq!(client.get("before").as_deref(), Some("kept"));
         assert_eq!(client.get("again"), Some(round.to_string()));
-        let back = node.log().matches("The disk has room again").count();
+        let back = node.log().matches("The disk has space again").count();
         assert!(back >= round, "{back} messages that the disk has room");
     }
     assert!(acknowledged > 0);

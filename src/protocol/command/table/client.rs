@@ -9,7 +9,7 @@ use Handler::{Catalog, Session};
 #[rustfmt::skip]
 pub static CLIENT: &[CommandSpec] = &[
     spec("client|caching", 3, OWN, NO_KEY, Session(tracking::caching), "connection",
-        "Tells whether the keys of the next request are tracked.").syntax("<YES|NO>"),
+        "Sets whether the keys of the next request are tracked.").syntax("<YES|NO>"),
     spec("client|getname", 2, OWN, NO_KEY, Session(client::getname), "connection",
         "Returns the name of the connection."),
     spec("client|getredir", 2, OWN, NO_KEY, Session(tracking::getredir), "connection",
@@ -54,5 +54,5 @@ pub static CLIENT: &[CommandSpec] = &[
         "Unblocks a client blocked by a blocking command from a different connection.")
         .syntax("client-id [TIMEOUT|ERROR]"),
     spec("client|unpause", 2, ADMIN, NO_KEY, Session(client::unpause), "connection",
-        "Lets connections go on that CLIENT PAUSE holds back."),
+        "Resumes the connections that CLIENT PAUSE holds back."),
 ];

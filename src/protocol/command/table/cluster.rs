@@ -40,13 +40,13 @@ pub static FAMILY: &[CommandSpec] = &[
 #[rustfmt::skip]
 pub static MEMBER: &[CommandSpec] = &[
     spec("member|add", -2, ABOUT, NO_KEY, Session(member::add), "cluster",
-        "Returns an error that says how a newcomer joins."),
+        "Returns an error that says how a new node joins."),
     spec("member|founders", 2, ABOUT, NO_KEY, Session(member::founders), "cluster",
         "Returns the cluster's name and the ids of its founders."),
     spec("member|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "cluster",
         "Returns helpful text about the different subcommands."),
     spec("member|join", 5, ADMIN, NO_KEY, Session(member::join), "cluster",
-        "Lets a newcomer in. A node that starts with --join sends it.")
+        "Adds a new node. A node that starts with --join sends it.")
         .syntax("id directory address"),
     spec("member|list", 2, ABOUT, NO_KEY, Session(member::list), "cluster",
         "Returns id, role and address of each member."),

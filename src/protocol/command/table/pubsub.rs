@@ -17,7 +17,7 @@ const SAY: &str = "pubsub loading stale fast";
 #[rustfmt::skip]
 pub static PUBSUB: &[CommandSpec] = &[
     spec("changes", -3, "readonly blocking", NO_KEY, Session(ps::changes), "pubsub",
-        "Returns the changes of keys behind an index of the log.")
+        "Returns the changes of keys after an index of the log.")
         .shows(ShownKeys::Matching(Begin::Behind(MATCH)))
         .syntax("SINCE index [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS]"),
     spec("psubscribe", -2, LISTEN, NO_KEY, Session(ps::psubscribe), "pubsub",
@@ -27,7 +27,7 @@ pub static PUBSUB: &[CommandSpec] = &[
         "Posts a message to a channel.").rest_at(2)
         .channels(Channels::First).syntax("channel message"),
     spec("pubsub", -2, "", NO_KEY, Catalog(cat::help), "pubsub",
-        "Groups the commands about channels and their listeners."),
+        "Groups the commands about channels and their subscribers."),
     spec("punsubscribe", -1, LISTEN, NO_KEY, Session(ps::punsubscribe), "pubsub",
         "Stops listening to messages published to channels that match one or more patterns.")
         .channels(Channels::Left).syntax("[pattern...]"),

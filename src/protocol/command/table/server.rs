@@ -43,7 +43,7 @@ pub static SERVER: &[CommandSpec] = &[
     spec("save", 1, "admin noscript no_multi", NO_KEY, Session(admin::save), "server",
         "Has no effect: writes go to the log on disk as they come."),
     spec("shutdown", -1, "admin noscript loading stale no_multi allow_busy", NO_KEY,
-        Session(admin::shutdown), "server", "Stops this node in order.")
+        Session(admin::shutdown), "server", "Shuts this node down cleanly.")
         .syntax("[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]"),
     spec("slowlog", -2, "", NO_KEY, Catalog(cat::help), "server",
         "Groups the commands about the log of slow commands."),

@@ -201,8 +201,8 @@ impl Draft {
         self.add(LibraryChange::Put(library));
         self.result.fit().then_some(()).ok_or_else(|| {
             refused(format!(
-                "no room: there may be {LIBRARIES_MAX} libraries with {FUNCTIONS_MAX} functions \
-                 and {} MB in all",
+                "limit reached: there may be {LIBRARIES_MAX} libraries with {FUNCTIONS_MAX} \
+                 functions and {} MB in all",
                 BYTES_MAX >> 20
             ))
         })
