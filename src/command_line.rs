@@ -18,8 +18,19 @@ use nodesync::config::{NodeArgs, complete, explained, without_empty_variables, w
 use nodesync::tools::Tool;
 
 /// The flags that `-h` shows; `--help` shows all.
-const FIRST_FLAGS: [&str; 9] =
-    ["PORT", "PEER", "config", "join", "dir", "bind", "advertise", "requirepass_file", "help"];
+const FIRST_FLAGS: [&str; 8] =
+    ["PORT", "PEER", "config", "join", "dir", "bind", "advertise", "requirepass_file"];
+
+/// The commands in the order of the help: everyday use, then data, then tests.
+const COMMAND_ORDER: [&str; 21] = [
+    "up", "cli", "status", "top", "doctor", "cluster", "config", "member", "slots", "backup",
+    "restore", "check", "recover", "export", "import", "bench", "verify", "sim", "lab",
+    "completions", "man",
+];
+
+const AFTER_HELP: &str = "\
+Each flag is also a variable, NODESYNC_<FLAG>, and a key in the file of --config.
+`nodesync --help` lists all flags, `nodesync help COMMAND` those of a command.";
 
 /// The commands that only the feature `tools` has.
 #[cfg(not(feature = "tools"))]
@@ -43,15 +54,20 @@ pub enum Command {
     #[command(flatten)]
     Tool(Tool),
 
-    /// Prints the completions for a shell: nodesync completions bash > ~/.bash_completion
+    /// Prints the completion script for a shell
     #[cfg(feature = "tools")]
+    #[command(after_help = "Examples (create the directory first):
+  nodesync completions bash > ~/.local/share/bash-completion/completions/nodesync
+  nodesync completions fish > ~/.config/fish/completions/nodesync.fish
+  nodesync completions zsh > ~/.zfunc/_nodesync    # a directory in $fpath")]
     Completions {
         /// The shell
         shell: clap_complete::Shell,
     },
 
-    /// Writes the manual pages into a directory: nodesync man ~/.local/share/man/man1
+    /// Writes the manual pages into a directory
     #[cfg(feature = "tools")]
+    #[command(after_help = "Example:\n  nodesync man ~/.local/share/man/man1")]
     Man {
         /// An existing directory
         dir: PathBuf,
@@ -64,7 +80,9 @@ pub enum Command {
 /// # Errors
 /// The file that `--config` names is no good: a sentence for the operator.
 pub fn read(mut words: Vec<OsString>) -> Result<Wish, String> {
-    let line = whole();
+    // Clap's own short help would make `--help` spread each flag over several lines.
+    let is_brief = words.len() <= 1 || words[1] == "-h";
+    let line = if is_brief { with_first_flags_only(whole()) } else { whole() };
     let (named, at) = named_by(&line, &words);
     let name = words.get(1).filter(|_| at == 1).map(|word| word.to_string_lossy());
     #[cfg(not(feature = "tools"))]
@@ -121,19 +139,34 @@ fn is_name(word: &str) -> bool {
 
 /// The flags of a node with all other commands.
 pub fn whole() -> clap::Command {
-    let is_shown_first = |arg: &Arg| FIRST_FLAGS.contains(&arg.get_id().as_str());
     let node = NodeArgs::command()
         .args_conflicts_with_subcommands(true)
         .subcommand_negates_reqs(true)
-        .arg_required_else_help(true)
-        .mut_args(|arg| if is_shown_first(&arg) { arg } else { arg.hide_short_help(true) });
-    let whole = Command::augment_subcommands(node).about(env!("CARGO_PKG_DESCRIPTION")).after_help(
-        "Each flag is also a variable, NODESYNC_<FLAG>, and a key in the file of --config.",
-    );
-    without_empty_variables(whole)
+        .arg_required_else_help(true);
+    let globals: Vec<Arg> = node.get_arguments().filter(|it| it.is_global_set()).cloned().collect();
+    let whole = Command::augment_subcommands(node).mut_subcommands(|command| {
+        let place = COMMAND_ORDER.iter().position(|name| *name == command.get_name());
+        without_unused(command, &globals).display_order(place.unwrap_or(COMMAND_ORDER.len()))
+    });
+    without_empty_variables(whole.about(env!("CARGO_PKG_DESCRIPTION")).after_help(AFTER_HELP))
 }
 
-/// The command that the words name, and the place of the first word behind its name.
+/// Hides the node's global flags, those of TLS, from the help of a command that only inherits them.
+fn without_unused(command: clap::Command, globals: &[Arg]) -> clap::Command {
+    let is_own = |arg: &Arg| command.get_arguments().any(|own| own.get_id() == arg.get_id());
+    let inherited: Vec<Arg> = globals.iter().filter(|arg| !is_own(arg)).cloned().collect();
+    command.args(inherited.into_iter().map(|arg| arg.hide(true)))
+}
+
+/// The command line whose help shows only [`FIRST_FLAGS`], under one heading.
+fn with_first_flags_only(line: clap::Command) -> clap::Command {
+    line.mut_args(|arg| {
+        let is_first = FIRST_FLAGS.contains(&arg.get_id().as_str());
+        arg.hide(!is_first).help_heading(None)
+    })
+}
+
+/// The command that the words name, and the place of the first word after its name.
 fn named_by<'a>(line: &'a clap::Command, words: &[OsString]) -> (&'a clap::Command, usize) {
     let (mut named, mut at) = (line, 1);
     while let Some(next) = words.get(at).and_then(|word| named.find_subcommand(word)) {

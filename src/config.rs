@@ -5,8 +5,10 @@
 
 mod access;
 mod address;
+mod connection;
 mod environment;
 mod file;
+mod heading;
 mod mistakes;
 mod names;
 mod place;
@@ -23,6 +25,8 @@ use crate::types::{Consistency, Database, Endpoints, Level, NodeId, full_version
 pub use access::{AccessArgs, PeerSecretArgs, read_password, read_peer_secrets, without_secrets};
 pub use address::{AdvertisedAddress, PeerAddress, PeerList, server_address};
 use address::{check_members, endpoints};
+#[doc(hidden)]
+pub use connection::{ConnectionArgs, ConnectionInfo, NodeList, remedy, with_remedy};
 pub use environment::{unknown_variables, without_empty_variables};
 pub use file::{Completed, complete, name as setting_name, settings};
 pub use mistakes::explained;
@@ -35,70 +39,80 @@ use values::{listen_address, log_level, millis, seconds};
 /// the command line wins.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "nodesync", version = full_version(), about, max_term_width = 100)]
+// One sentence of the help covers all variables, and each text names its flag's values. With a list
+// of described values, clap would spread every flag over four lines or more.
+#[command(mut_args = |arg| arg.hide_env(true).hide_possible_values(true))]
 pub struct NodeArgs {
     /// The node's port, and the other members
     #[command(flatten)]
     pub place: Place,
 
-    /// File with the node's settings in TOML, each under the name of its flag
+    /// TOML file with settings; each key is the name of a flag
     #[arg(long, env = "NODESYNC_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// Join the cluster of this node: all that a newcomer with an empty directory needs
+    /// Join the cluster of this node; needs an empty data directory
     #[arg(long, env = "NODESYNC_JOIN", value_name = "HOST:PORT")]
-    #[arg(conflicts_with_all = Place::PEERS)]
+    #[arg(conflicts_with_all = Place::PEERS, help_heading = heading::CLUSTER)]
     pub join: Option<PeerAddress>,
 
-    /// Found a further group of the cluster of this node; it owns nothing until slots move
-    #[arg(long, env = "NODESYNC_EXTEND", value_name = "HOST:PORT")]
+    /// Add a new Raft group (shard), without slots, to the cluster of this node
+    #[arg(long, env = "NODESYNC_EXTEND", value_name = "HOST:PORT", help_heading = heading::CLUSTER)]
     pub extend: Option<PeerAddress>,
 
-    /// Id of this node, if it differs from the port; the alive node with the highest id leads
-    #[arg(long, env = "NODESYNC_ID")]
+    /// Node id; the live node with the highest id leads [default: the port]
+    #[arg(long, env = "NODESYNC_ID", help_heading = heading::CLUSTER)]
     pub id: Option<u32>,
 
     /// Address to listen on
     #[arg(long, env = "NODESYNC_BIND", default_value = "127.0.0.1", value_parser = listen_address)]
+    #[arg(value_name = "IP", help_heading = heading::NETWORK)]
     pub bind: IpAddr,
 
-    /// Address at which clients reach this node, as all nodes tell them [default: as its peers dial
-    /// it]
+    /// Address announced to clients [default: the one that peers use]
     #[arg(long, env = "NODESYNC_ADVERTISE", value_name = "HOST[:PORT]")]
+    #[arg(help_heading = heading::NETWORK)]
     pub advertise: Option<AdvertisedAddress>,
 
-    /// Addresses of all nodes for clients in the same network, which are sent to another node
-    /// before this one stops (CLIENT MAINT_NOTIFICATIONS)
-    #[arg(long, env = "NODESYNC_ADVERTISE_INTERNAL", value_name = "ID=HOST:PORT,…")]
+    /// ID=HOST:PORT,… of all nodes, for redirecting clients in the same network before a node stops
+    /// (CLIENT MAINT_NOTIFICATIONS)
+    #[arg(long, env = "NODESYNC_ADVERTISE_INTERNAL", value_name = "LIST")]
+    #[arg(help_heading = heading::NETWORK)]
     pub advertise_internal: Vec<PeerList>,
 
-    /// The same for clients that come from elsewhere
-    #[arg(long, env = "NODESYNC_ADVERTISE_EXTERNAL", value_name = "ID=HOST:PORT,…")]
+    /// As --advertise-internal, for clients in other networks
+    #[arg(long, env = "NODESYNC_ADVERTISE_EXTERNAL", value_name = "LIST")]
+    #[arg(help_heading = heading::NETWORK)]
     pub advertise_external: Vec<PeerList>,
 
     /// Data directory [default: ./nodesync-data/PORT]
-    #[arg(long, env = "NODESYNC_DIR")]
+    #[arg(long, env = "NODESYNC_DIR", help_heading = heading::STORAGE)]
     pub dir: Option<PathBuf>,
 
-    /// Name of the cluster; nodes of different clusters do not talk to each other
+    /// Cluster name; all members must have the same
     #[arg(long, env = "NODESYNC_CLUSTER", default_value = "nodesync")]
+    #[arg(value_name = "NAME", help_heading = heading::CLUSTER)]
     pub cluster: String,
 
-    /// Show clients one shard of Redis Cluster, whose master is the leader; `no` for clients that
-    /// shall see each node as a Redis of its own, and a master
+    /// Appear as a Redis Cluster whose master is the leader; with `no`, each node appears as a
+    /// standalone master
     #[arg(long, env = "NODESYNC_CLUSTER_ENABLED", default_value = "yes")]
+    #[arg(value_name = "yes|no", help_heading = heading::CLIENTS)]
     pub cluster_enabled: Switch,
 
-    /// Answer READONLY with OK and let it change nothing, for clients that send it on every
-    /// connection although they expect strong reads
+    /// Accept READONLY, but keep reads strongly consistent
     #[arg(long, env = "NODESYNC_IGNORE_READONLY", default_value = "no")]
+    #[arg(value_name = "yes|no", help_heading = heading::CLIENTS)]
     pub ignore_readonly: Switch,
 
-    /// Password of clients and peers (visible to other users of the machine: prefer the file)
+    /// Password of clients and peers (other users of the machine can see it: prefer the file)
     #[arg(long, env = "NODESYNC_REQUIREPASS", hide_env_values = true)]
+    #[arg(value_name = "PASSWORD", help_heading = heading::SECURITY)]
     pub requirepass: Option<String>,
 
     /// File whose first line is the password
     #[arg(long, env = "NODESYNC_REQUIREPASS_FILE", conflicts_with = "requirepass")]
+    #[arg(value_name = "FILE", help_heading = heading::SECURITY)]
     pub requirepass_file: Option<PathBuf>,
 
     /// The secrets of the nodes
@@ -111,141 +125,159 @@ pub struct NodeArgs {
 
     /// Refuse to listen beyond loopback without a password
     #[arg(long, env = "NODESYNC_PROTECTED_MODE", default_value = "yes")]
+    #[arg(value_name = "yes|no", help_heading = heading::SECURITY)]
     pub protected_mode: Switch,
 
-    /// Most client connections at the same time; fewer if the limit on open files is too low
+    /// Maximum number of clients; lowered to fit the limit on open files
     #[arg(long, env = "NODESYNC_MAXCLIENTS", default_value_t = 10_000)]
+    #[arg(value_name = "N", help_heading = heading::LIMITS)]
     pub maxclients: usize,
 
-    /// For learning and for tests: whoever may send commands may also cut links between nodes
+    /// Let any client cut links between nodes; for tests and lessons only
     #[arg(long, env = "NODESYNC_LAB", default_value = "no")]
+    #[arg(value_name = "yes|no", help_heading = heading::SECURITY)]
     pub lab: Switch,
 
-    /// Highest feature level that the cluster may reach; an older program can take over as long as
-    /// it knows the cluster's level [default: the newest one of this program]
+    /// Highest feature level that the cluster may reach, to keep a downgrade possible [default: the
+    /// newest]
     #[arg(long, env = "NODESYNC_FEATURE_LEVEL", value_name = "LEVEL")]
+    #[arg(help_heading = heading::CLUSTER)]
     pub feature_level: Option<u8>,
 
-    /// Where to serve the live page, metrics and health checks: `on` for the port of the clients,
-    /// `off`, or an address of their own, such as 127.0.0.1:9100
+    /// Live page, metrics and health checks: on the clients' port, off, or at their own address
     #[arg(long, env = "NODESYNC_HTTP", value_name = "on|off|IP:PORT", default_value = "on")]
+    #[arg(help_heading = heading::NETWORK)]
     pub http: Http,
 
-    /// Milliseconds between heartbeats
+    /// Time between heartbeats
     #[arg(long, env = "NODESYNC_HEARTBEAT_INTERVAL", value_name = "MS", default_value_t = 50)]
-    #[arg(value_parser = millis)]
+    #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     pub heartbeat_interval: u64,
 
-    /// Milliseconds of silence before a node is suspected and a leader replaced
+    /// Silence after which a leader is replaced
     #[arg(long, env = "NODESYNC_ELECTION_TIMEOUT", value_name = "MS", default_value_t = 300)]
-    #[arg(value_parser = millis)]
+    #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     pub election_timeout: u64,
 
-    /// Milliseconds before a waiting request of a client gets an error
+    /// Wait after which a request fails
     #[arg(long, env = "NODESYNC_REQUEST_TIMEOUT", value_name = "MS", default_value_t = 10_000)]
-    #[arg(value_parser = millis)]
+    #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     pub request_timeout: u64,
 
-    /// Milliseconds before a leader steps down whose disk does not answer
+    /// Disk stall after which a leader steps down
     #[arg(long, env = "NODESYNC_DISK_TIMEOUT", value_name = "MS", default_value_t = 1_000)]
-    #[arg(value_parser = millis)]
+    #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     pub disk_timeout: u64,
 
-    /// Take a snapshot after this much log; with a large state after a quarter of the last
-    /// snapshot, but at most eight times as much log
+    /// Log size that triggers a snapshot; grows to a quarter of the last snapshot, up to eightfold
     #[arg(long, env = "NODESYNC_SNAPSHOT_LOG", value_name = "BYTES", default_value = "64mb")]
+    #[arg(help_heading = heading::STORAGE)]
     pub snapshot_log: ByteSize,
 
     /// Size of a log segment
     #[arg(long, env = "NODESYNC_SEGMENT_SIZE", value_name = "BYTES", default_value = "16mb")]
+    #[arg(help_heading = heading::STORAGE)]
     pub segment_size: ByteSize,
 
-    /// Number of databases that clients may select, 1 to 256
+    /// Number of databases, 1 to 256
     #[arg(long, env = "NODESYNC_DATABASES", value_name = "N", default_value_t = 16)]
+    #[arg(help_heading = heading::CLIENTS)]
     pub databases: usize,
 
-    /// Longest key
+    /// Maximum size of a key
     #[arg(long, env = "NODESYNC_MAX_KEY_SIZE", value_name = "BYTES", default_value = "64kb")]
+    #[arg(help_heading = heading::LIMITS)]
     pub max_key_size: ByteSize,
 
-    /// Longest value
+    /// Maximum size of a value
     #[arg(long, env = "NODESYNC_MAX_VALUE_SIZE", value_name = "BYTES", default_value = "16mb")]
+    #[arg(help_heading = heading::LIMITS)]
     pub max_value_size: ByteSize,
 
-    /// Most bytes of writes from this node's clients that wait for a quorum
+    /// Maximum size of the writes that wait for a quorum at this node
     #[arg(long, env = "NODESYNC_MAX_PENDING", value_name = "BYTES", default_value = "256mb")]
+    #[arg(help_heading = heading::LIMITS)]
     pub max_pending: ByteSize,
 
-    /// Most memory for data, in bytes; beyond it, writes that add data are refused; 0 for no bound
-    /// [default: half of the memory that the process may use]
-    #[arg(long, env = "NODESYNC_MAXMEMORY", value_name = "BYTES")]
+    /// Memory limit for data, above which writes that add data are refused; 0 for none [default:
+    /// half of the available memory]
+    #[arg(long, env = "NODESYNC_MAXMEMORY", value_name = "BYTES", help_heading = heading::LIMITS)]
     pub maxmemory: Option<ByteSize>,
 
-    /// Most memory for requests and replies of all clients, in bytes; beyond it, the clients with
-    /// the most are closed; 0 for no bound [default: an eighth of the memory that the process may
-    /// use]
+    /// Memory limit for all client buffers, above which the largest clients are disconnected; 0 for
+    /// none [default: an eighth of the available memory]
     #[arg(long, env = "NODESYNC_MAX_CLIENT_MEMORY", value_name = "BYTES")]
+    #[arg(help_heading = heading::LIMITS)]
     pub max_client_memory: Option<ByteSize>,
 
-    /// Consistency mode of new sessions
+    /// Consistency of new connections: `strong` or `eventual`
     #[arg(long, env = "NODESYNC_CONSISTENCY", value_name = "MODE", default_value = "strong")]
+    #[arg(help_heading = heading::CLIENTS)]
     pub consistency: ConsistencyArg,
 
-    /// Largest difference between two nodes' clocks, in milliseconds, before eventual writes are
-    /// refused
+    /// Clock skew between nodes above which eventual writes are refused
     #[arg(long, env = "NODESYNC_MAX_CLOCK_OFFSET", value_name = "MS", default_value_t = 500)]
-    #[arg(value_parser = millis)]
+    #[arg(value_parser = millis, help_heading = heading::EVENTUAL)]
     pub max_clock_offset: u64,
 
-    /// Longest time in seconds by which versions of eventual writes may run ahead of both the clock
-    /// and the log; other nodes do not take a write that is further ahead
+    /// How far a write's timestamp may be ahead of both the clock and the log
     #[arg(long, env = "NODESYNC_MAX_VERSION_LEAD", value_name = "S", default_value_t = 86_400)]
-    #[arg(value_parser = seconds)]
+    #[arg(value_parser = seconds, help_heading = heading::EVENTUAL)]
     pub max_version_lead: u64,
 
-    /// Most bytes of eventual writes that are not in the log yet; beyond that, sessions wait
+    /// Size of the eventual writes not yet in the log, above which clients wait
     #[arg(long, env = "NODESYNC_MAX_BACKLOG", value_name = "BYTES", default_value = "64mb")]
+    #[arg(help_heading = heading::EVENTUAL)]
     pub max_backlog: ByteSize,
 
-    /// Bytes of the latest changes to keep for the command CHANGES; 0 keeps none
+    /// Memory for the change feed of CHANGES; 0 disables it
     #[arg(long, env = "NODESYNC_FEED_MEMORY", value_name = "BYTES", default_value = "0")]
+    #[arg(help_heading = heading::CLIENTS)]
     pub feed_memory: ByteSize,
 
-    /// Longest time in seconds to remember a deletion while a member may hold older eventual writes
+    /// Longest time to keep a tombstone for a member that may hold older writes
     #[arg(long, env = "NODESYNC_TOMBSTONE_HORIZON", value_name = "S", default_value_t = 86_400)]
-    #[arg(value_parser = seconds)]
+    #[arg(value_parser = seconds, help_heading = heading::EVENTUAL)]
     pub tombstone_horizon: u64,
 
-    /// Time between two backups that this node writes by itself, such as 30m, 1h or 1d
+    /// Interval of scheduled backups, such as 30m, 1h or 1d
     #[arg(long, env = "NODESYNC_BACKUP_EVERY", value_name = "TIME", requires = "backup_dir")]
+    #[arg(help_heading = heading::STORAGE)]
     pub backup_every: Option<Span>,
 
-    /// Number of these backups to keep
+    /// Number of scheduled backups to keep
     #[arg(long, env = "NODESYNC_BACKUP_KEEP", value_name = "N", default_value_t = 24)]
+    #[arg(help_heading = heading::STORAGE)]
     pub backup_keep: usize,
 
-    /// Existing directory for these backups, best on another disk
+    /// Existing directory for them, ideally on another disk
     #[arg(long, env = "NODESYNC_BACKUP_DIR", value_name = "DIR", requires = "backup_every")]
+    #[arg(help_heading = heading::STORAGE)]
     pub backup_dir: Option<PathBuf>,
 
-    /// How to serve clients
+    /// `poll` (a few event loops) or `threads` (a thread for each client)
     #[arg(long, env = "NODESYNC_IO", value_enum, default_value = "poll")]
+    #[arg(value_name = "MODE", help_heading = heading::CLIENTS)]
     pub io: Io,
 
-    /// Number of loops of `--io poll`; 0 for one for every two cores, at most 4
+    /// Number of event loops; 0 for half of the cores, at most 4
     #[arg(long, env = "NODESYNC_IO_LOOPS", value_name = "N", default_value_t = 0)]
+    #[arg(help_heading = heading::CLIENTS)]
     pub io_loops: usize,
 
-    /// Least severe level of log messages: error, warn, info, debug or trace
+    /// error, warn, info, debug or trace
     #[arg(long, env = "NODESYNC_LOG_LEVEL", default_value = "info", value_parser = log_level)]
+    #[arg(value_name = "LEVEL", help_heading = heading::LOGGING)]
     pub log_level: log::LevelFilter,
 
-    /// Form of the log: lines with tags for people, or an object in JSON for each line
+    /// `tagged` lines, or `json`
     #[arg(long, env = "NODESYNC_LOG_FORMAT", value_enum, default_value = "tagged")]
+    #[arg(value_name = "FORMAT", help_heading = heading::LOGGING)]
     pub log_format: LogFormat,
 
-    /// Begin tagged lines with the date, and show milliseconds
+    /// Add the date and milliseconds to tagged lines
     #[arg(long, env = "NODESYNC_LOG_DATE", default_value = "no")]
+    #[arg(value_name = "yes|no", help_heading = heading::LOGGING)]
     pub log_date: Switch,
 }
 

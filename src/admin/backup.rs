@@ -20,10 +20,10 @@ use clap::{Args, Subcommand};
 
 use super::info::Info;
 use super::output::{is_stream, write_whole};
-use super::{AccessArgs, Failure};
-use crate::client::{Connection, Reply, encode};
+use super::failure::{Failure, named_nodes};
+use crate::client::{Connection, Options, Reply, encode};
 use crate::clock::wall_micros;
-use crate::config::server_address;
+use crate::config::ConnectionArgs;
 use crate::store::{Snapshot, Summary};
 use crate::types::UnixTime;
 use crate::types::groups::{Layout, SlotSet};
@@ -43,24 +43,24 @@ const PROGRESS_BYTES: u64 = 4 << 20;
 /// The command line of `nodesync backup`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(mut_arg("node", |arg| arg.alias("from")))]
+#[command(after_help = "Examples:
+  nodesync backup --node 5000 monday.backup
+  nodesync backup inspect monday.backup")]
 pub struct BackupArgs {
     #[command(subcommand)]
     inspect: Option<Inspect>,
-
-    /// A node of the cluster, as HOST:PORT; any one will do
-    #[arg(long, value_name = "HOST:PORT", required = true, value_parser = server_address)]
-    from: Option<String>,
 
     /// The file to write; `-` for standard output
     #[arg(required = true)]
     file: Option<PathBuf>,
 
-    /// Take what this node has, though the cluster may have newer writes: for a lost majority
+    /// Back up this node's state without a quorum; it may lack the latest writes
     #[arg(long)]
     stale: bool,
 
     #[command(flatten)]
-    access: AccessArgs,
+    connection: ConnectionArgs,
 }
 
 /// The subcommand of `nodesync backup`.
@@ -75,13 +75,13 @@ enum Inspect {
 
 /// Runs the command.
 pub fn run(args: BackupArgs) -> Result<(), Failure> {
-    let BackupArgs { inspect, from, file, stale, access } = args;
+    let BackupArgs { inspect, file, stale, connection } = args;
     if let Some(Inspect::Inspect { file }) = inspect {
         return describe(&file);
     }
-    // Clap ensures that both are present.
-    let (from, file) = (from.unwrap_or_default(), file.unwrap_or_default());
-    let mut stream = SnapshotStream::open(&from, &access, stale)?;
+    let file = file.expect("clap requires it without a subcommand");
+    let info = named_nodes(&connection)?;
+    let mut stream = SnapshotStream::open(info.first_reachable(), &info.options, stale)?;
     let summary = write_whole(&file, |out| {
         let mut copy = Copying { stream: &mut stream, out };
         Snapshot::verify(&mut copy).map_err(Failure::snapshot(Path::new("backup")))
@@ -194,9 +194,8 @@ pub struct SnapshotStream {
 impl SnapshotStream {
     /// Has a node prepare a snapshot. It holds everything that the cluster has acknowledged by now,
     /// unless it may be `stale`.
-    pub fn open(from: &str, access: &AccessArgs, stale: bool) -> Result<SnapshotStream, Failure> {
-        let options = access.options().map_err(Failure::config)?;
-        let mut client = Connection::connect(from, &options)
+    pub fn open(from: &str, options: &Options, stale: bool) -> Result<SnapshotStream, Failure> {
+        let mut client = Connection::connect(from, options)
             .map_err(|error| Failure::io(format!("{from}: {error}")))?;
         let is_current = !stale && catch_up(&mut client)?;
         let total = prepare(&mut client)?;
@@ -300,7 +299,6 @@ mod tests {
     use std::thread;
 
     use super::*;
-    use crate::client::Options;
 
     #[test]
     fn a_reader_may_take_longer_for_a_piece_than_the_node_for_a_reply() {

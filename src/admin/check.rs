@@ -14,7 +14,7 @@ use crate::types::Members;
 /// The command line of `nodesync check`.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// Data directories of stopped nodes; with several of one cluster, the most complete is named
+    /// Data directories of stopped nodes; of several, it names the most complete
     #[arg(required = true)]
     dirs: Vec<PathBuf>,
 }
@@ -59,7 +59,7 @@ fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
     let founding = survivor.founding.map_or("not founded yet".into(), |it| it.to_string());
     let standing = match recovered.hard.standing {
         _ if survivor.has_lost_log() => "has lost its log: it joins as if it were empty",
-        Standing::Blank if last > 0 => "founds a cluster from its state",
+        Standing::Blank if last > 0 => "starts a new cluster from its state",
         Standing::Blank => "new",
         Standing::Voter { .. } => "full member",
         Standing::CatchingUp | Standing::RolledBack => "must catch up with a leader first",
@@ -73,7 +73,7 @@ fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
     println!("  cluster     {}: {founding}", survivor.survey.cluster);
     println!("  last entry  {last} of term {term}; known to be committed: {}", recovered.commit);
     println!(
-        "  snapshot    {keys} keys at index {}, {} entries behind it",
+        "  snapshot    {keys} keys at index {}, {} entries after it",
         recovered.snapshot.index,
         recovered.entries.len()
     );

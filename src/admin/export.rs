@@ -1,7 +1,7 @@
 //! `nodesync export`: all keys and values as text, from a running cluster or from a backup.
 //!
-//! A running node sends its state as for a backup (`backup.rs`). So an export shows one moment of
-//! each group, includes every strong write that was acknowledged before the command began, and
+//! A running node sends its state as for a backup (`backup.rs`). So an export is a point-in-time
+//! copy of each group, includes every strong write that was acknowledged before the command began, and
 //! needs little memory.
 //!
 //! Slots may move between the snapshots of two groups, so that both hold a slot, or neither. Each
@@ -19,9 +19,9 @@ use super::backup::{SnapshotStream, share};
 use super::info::{Info, ListedGroup};
 use super::output::write_whole;
 use super::transfer::{self, Form};
-use super::{AccessArgs, Failure};
-use crate::client::Connection;
-use crate::config::server_address;
+use super::failure::{Failure, named_nodes};
+use crate::client::{Connection, Options};
+use crate::config::ConnectionArgs;
 use crate::store::slot::slot_number;
 use crate::store::{Snapshot, Summary};
 use crate::types::groups::{SlotRange, SlotSet, Title};
@@ -35,29 +35,25 @@ const FRUITLESS_MAX: usize = 10;
 
 /// The command line of `nodesync export`.
 #[derive(Debug, Args)]
+#[command(mut_arg("node", |arg| arg.alias("from")))]
 #[command(after_help = "Examples:
-  nodesync export --from 127.0.0.1:5000 all.jsonl
-  nodesync export --from 127.0.0.1:5000 --form resp - | redis-cli --pipe
+  nodesync export --node 5000 all.jsonl
+  nodesync export --node 5000 --form resp - | redis-cli --pipe
   nodesync export --backup monday.backup -")]
 pub struct ExportArgs {
-    /// A node of the cluster, as HOST:PORT; any one will do
-    #[arg(long, value_name = "HOST:PORT", required_unless_present = "backup")]
-    #[arg(value_parser = server_address)]
-    from: Option<String>,
-
-    /// A backup to read instead
-    #[arg(long, value_name = "FILE", conflicts_with = "from")]
+    /// Read this backup instead of a running cluster
+    #[arg(long, value_name = "FILE", conflicts_with = "node")]
     backup: Option<PathBuf>,
 
-    /// The form of the text
-    #[arg(long, value_enum, default_value = "json")]
+    /// Output format: `json` (one key on each line), or `resp` for redis-cli --pipe
+    #[arg(long, value_name = "FORMAT", default_value = "json", hide_possible_values = true)]
     form: Form,
 
     /// The file to write; `-` for standard output
     file: PathBuf,
 
     #[command(flatten)]
-    access: AccessArgs,
+    connection: ConnectionArgs,
 }
 
 /// Runs the command.
@@ -66,12 +62,13 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         let missing = SlotSet::of(SlotRange::ALL);
         let mut export =
             Export { out, form: args.form, selected: Database::ZERO, missing, keys: 0 };
-        let summary = match (&args.backup, &args.from) {
-            (Some(path), _) => {
-                export.write(&mut File::open(path).map_err(Failure::at(path))?, path)?
-            }
-            (None, from) => {
-                export.write_cluster(from.as_deref().unwrap_or_default(), &args.access)?
+        let summary = match &args.backup {
+            Some(path) => export.write(&mut File::open(path).map_err(Failure::at(path))?, path)?,
+            None => {
+                let info = named_nodes(&args.connection)?;
+                let info = info.without_database("an export holds all databases");
+                let info = info.map_err(Failure::usage)?;
+                export.write_cluster(info.first_reachable(), &info.options)?
             }
         };
         // Every group has all libraries.
@@ -104,11 +101,11 @@ struct Export<'a> {
 
 impl Export<'_> {
     /// Writes the keys of all groups. Returns the summary of the last snapshot.
-    fn write_cluster(&mut self, from: &str, access: &AccessArgs) -> Result<Summary, Failure> {
+    fn write_cluster(&mut self, from: &str, options: &Options) -> Result<Summary, Failure> {
         let (mut cluster, mut fruitless) = (None, 0);
         while fruitless < FRUITLESS_MAX {
-            let groups = groups_of(from, access)?;
-            let (address, mut stream) = self.open_next(from, &groups, access)?;
+            let groups = groups_of(from, options)?;
+            let (address, mut stream) = self.open_next(from, &groups, options)?;
             let before = self.missing.len();
             // Otherwise the group has lost its last slots meanwhile, and this member may lag.
             if stream.is_current {
@@ -145,17 +142,17 @@ impl Export<'_> {
         &self,
         from: &'a str,
         groups: &'a [ListedGroup],
-        access: &AccessArgs,
+        options: &Options,
     ) -> Result<(&'a str, SnapshotStream), Failure> {
         let owners = groups.iter().filter(|group| !group.slots.and(&self.missing).is_empty());
         // The asked node comes first: the operator has chosen it for the work.
         let Some(group) = owners.max_by_key(|group| group.is_own) else {
-            return Ok((from, SnapshotStream::open(from, access, false)?));
+            return Ok((from, SnapshotStream::open(from, options, false)?));
         };
         let members = group.addresses.iter().map(String::as_str).filter(|it| *it != from);
         let mut last = Failure::io("it has no address");
         for address in group.is_own.then_some(from).into_iter().chain(members) {
-            match SnapshotStream::open(address, access, false) {
+            match SnapshotStream::open(address, options, false) {
                 Ok(stream) => return Ok((address, stream)),
                 Err(failure) => last = failure,
             }
@@ -190,9 +187,8 @@ impl Export<'_> {
 }
 
 /// The groups that the node at this address knows now; none if its cluster has one.
-fn groups_of(address: &str, access: &AccessArgs) -> Result<Vec<ListedGroup>, Failure> {
-    let options = access.options().map_err(Failure::config)?;
-    let info = Connection::connect(address, &options).and_then(|mut node| Info::ask(&mut node));
+fn groups_of(address: &str, options: &Options) -> Result<Vec<ListedGroup>, Failure> {
+    let info = Connection::connect(address, options).and_then(|mut node| Info::ask(&mut node));
     Ok(info.map_err(Failure::at(Path::new(address)))?.unwrap_or_default().groups())
 }
 

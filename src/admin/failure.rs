@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use crate::client;
+use crate::config::{ConnectionArgs, ConnectionInfo, with_remedy};
 use crate::store::SnapshotError;
 use crate::wal::{DataDirError, WalError};
 
@@ -23,6 +24,11 @@ impl Failure {
         Failure { code: 1, text: text.into() }
     }
 
+    /// The command line is wrong.
+    pub fn usage(text: impl Into<String>) -> Failure {
+        Failure { code: 2, text: text.into() }
+    }
+
     /// Data is damaged, or in a newer format.
     pub fn data(text: impl Into<String>) -> Failure {
         Failure { code: 65, text: text.into() }
@@ -36,6 +42,12 @@ impl Failure {
     /// The settings cannot be used.
     pub fn config(text: impl Into<String>) -> Failure {
         Failure { code: 78, text: text.into() }
+    }
+
+    /// Adds the flag to pass, if a node of the cluster has denied access.
+    #[must_use]
+    pub fn with_remedy(self) -> Failure {
+        Failure { text: with_remedy(self.text), ..self }
     }
 
     /// For `map_err`: the operating system has reported an error at `path`.
@@ -58,6 +70,11 @@ impl Failure {
             error => Failure::data(format!("{}: {error}", dir.display())),
         }
     }
+}
+
+/// The nodes of a command that copies data. It needs `--node`, because it must not guess a cluster.
+pub fn named_nodes(args: &ConnectionArgs) -> Result<ConnectionInfo, Failure> {
+    args.resolve(&[]).map_err(Failure::config)?.named("").map_err(Failure::usage)
 }
 
 impl From<DataDirError> for Failure {

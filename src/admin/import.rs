@@ -24,8 +24,8 @@ use clap::Args;
 
 use super::output::is_stream;
 use super::transfer::Items;
-use super::{AccessArgs, Failure};
-use crate::config::{read_password, server_address};
+use super::failure::{Failure, named_nodes};
+use crate::config::{ConnectionArgs, read_password, server_address};
 use servers::Servers;
 use source::{Copying, Found};
 use target::Target;
@@ -38,46 +38,45 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// The command line of `nodesync import`.
 #[derive(Debug, Args)]
+#[command(mut_arg("node", |arg| arg.alias("to")))]
 #[command(after_help = "Examples:
-  nodesync import --to 127.0.0.1:5000 all.jsonl
-  nodesync import --to 127.0.0.1:5000 --from-redis 10.0.0.9:6379")]
+  nodesync import --node 5000 all.jsonl
+  nodesync import --node 5000 --from-redis 10.0.0.9:6379")]
 pub struct ImportArgs {
-    /// A node of the cluster, as HOST:PORT; any one will do
-    #[arg(long, value_name = "HOST:PORT", value_parser = server_address)]
-    to: String,
-
-    /// An export in either form; `-` for standard input
+    /// An export, as JSON or RESP; `-` for standard input
     #[arg(required_unless_present = "from_redis", conflicts_with = "from_redis")]
     file: Option<PathBuf>,
 
-    /// Copy the keys of this Redis or Valkey server instead, or of its whole cluster, while it runs
+    /// Copy from this running Redis or Valkey server, or its whole cluster, instead of a file
     #[arg(long, value_name = "HOST:PORT", value_parser = server_address)]
     from_redis: Option<String>,
 
-    /// Copy only this database of that server, into database 0 [default: each into the one with its
-    /// number]
+    /// Copy only this source database, into database 0 [default: all, keeping their numbers]
     #[arg(long, value_name = "N", requires = "from_redis")]
     from_db: Option<u32>,
 
-    /// File whose first line is that server's password
+    /// File whose first line is the source's password
     #[arg(long, value_name = "FILE", requires = "from_redis")]
     from_password_file: Option<PathBuf>,
 
-    /// Leave keys alone that exist in the cluster
+    /// Do not overwrite existing keys
     #[arg(long)]
     keep: bool,
 
     #[command(flatten)]
-    access: AccessArgs,
+    connection: ConnectionArgs,
 }
 
 /// Runs the command.
 pub fn run(args: &ImportArgs) -> Result<(), Failure> {
-    let options = args.access.options().map_err(Failure::config)?;
-    let mut target = Target::connect(&args.to, options, args.keep)?;
+    let info = named_nodes(&args.connection)?;
+    let info = info.without_database("each key is imported into the database that it comes from");
+    let info = info.map_err(Failure::usage)?;
+    let target = Target::connect(info.first_reachable(), info.options.clone(), args.keep);
+    let mut target = target.map_err(Failure::with_remedy)?;
     let mut found = Found::default();
     let doubt = match (&args.from_redis, &args.file) {
-        (Some(address), _) => copy(args, address, &mut target, &mut found)?,
+        (Some(address), _) => copy(args, address, &mut target, &mut found).map_err(source_remedy)?,
         (None, file) => {
             let path = file.as_deref().unwrap_or(Path::new("-"));
             (found.keys, found.libraries) = read(path, &mut target)?;
@@ -119,6 +118,14 @@ fn copy(
     }
     target.finish()?;
     Ok(servers.doubt())
+}
+
+/// Names the flag for the source's password. The cluster has accepted its own login before.
+fn source_remedy(mut failure: Failure) -> Failure {
+    if failure.text.contains("NOAUTH ") {
+        failure.text += " Pass the source's password with --from-password-file FILE.";
+    }
+    failure
 }
 
 /// Loads libraries of functions. Returns the complaint if the cluster has refused any.

@@ -36,23 +36,22 @@ mod transfer;
 
 use clap::Subcommand;
 
-use crate::config::AccessArgs;
 pub use failure::Failure;
 
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum AdminCommand {
-    /// Writes the state of a running cluster to a file, or inspects such a file
+    /// Backs up a running cluster to a file, or inspects a backup
     Backup(backup::BackupArgs),
-    /// Makes the data directory of a node that founds a new cluster from a backup
+    /// Restores a backup as the first node of a new cluster
     Restore(Box<restore::RestoreArgs>),
-    /// Reads the data directories of stopped nodes and verifies every checksum
+    /// Verifies the checksums in the data directories of stopped nodes
     Check(check::CheckArgs),
-    /// Founds a new cluster from the data directory of a survivor, after a lost majority
+    /// Makes a surviving node the first of a new cluster, after quorum is lost for good
     Recover(Box<recover::RecoverArgs>),
-    /// Writes all keys and values as text, as JSON or for redis-cli --pipe
+    /// Exports all keys as JSON, or as RESP for redis-cli --pipe
     Export(export::ExportArgs),
-    /// Writes such a text, or the keys of a Redis server, into a cluster
+    /// Imports keys from an export, or from a running Redis
     Import(import::ImportArgs),
     /// Checks or shows the settings with which a node would start
     Config {
@@ -66,11 +65,11 @@ impl AdminCommand {
     /// Runs the command and returns the exit code of the process.
     pub fn run(self) -> u8 {
         let done = match self {
-            AdminCommand::Backup(args) => backup::run(args),
+            AdminCommand::Backup(args) => backup::run(args).map_err(Failure::with_remedy),
             AdminCommand::Restore(args) => restore::run(*args),
             AdminCommand::Check(args) => check::run(&args),
             AdminCommand::Recover(args) => recover::run(*args),
-            AdminCommand::Export(args) => export::run(&args),
+            AdminCommand::Export(args) => export::run(&args).map_err(Failure::with_remedy),
             AdminCommand::Import(args) => import::run(&args),
             AdminCommand::Config { action } => settings::run(action),
         };

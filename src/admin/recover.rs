@@ -22,11 +22,11 @@ use crate::types::{Entry, Payload};
 /// The command line of `nodesync recover`.
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 
-    /// Of one group among several: found a separate cluster that owns all slots
+    /// Recover one group as a separate cluster that owns all slots
     #[arg(long)]
     alone: bool,
     #[command(flatten)]
@@ -107,9 +107,9 @@ fn stakes(survivor: &Survivor) -> String {
 
 fn is_confirmed() -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
-        return Err(Failure { code: 2, text: "to go on without a question, add --yes".into() });
+        return Err(Failure { code: 2, text: "to skip the confirmation, add --yes".into() });
     }
-    print!("Found a new cluster from this state? [y/N] ");
+    print!("Create a new cluster from this state? [y/N] ");
     io::stdout().flush()?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;

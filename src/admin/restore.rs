@@ -13,10 +13,10 @@ use crate::store::Snapshot;
 /// The command line of `nodesync restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// The backup
+    /// The backup file
     file: PathBuf,
 
-    /// Of one group among several: found a separate cluster that owns all slots
+    /// Restore one group's backup as a separate cluster that owns all slots
     #[arg(long)]
     alone: bool,
     #[command(flatten)]

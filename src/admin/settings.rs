@@ -24,17 +24,17 @@ use crate::wal::{DataDir, FileDisk};
 /// What to do with the settings.
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Reads all settings and says whether a node can start with them
+    /// Checks whether a node can start with these settings
     Check(Words),
-    /// Shows each setting, and where it comes from, in the form of a file for --config
+    /// Prints each setting and its origin, as a file for --config
     Show(Words),
 }
 
-/// The words behind the name of the action.
+/// The words after the name of the action.
 #[derive(Debug, clap::Args)]
 pub struct Words {
-    /// The words that start the node, such as: 5000 --config node.toml
-    #[arg(value_name = "WORD", trailing_var_arg = true, allow_hyphen_values = true)]
+    /// The arguments of the node, such as: 5000 --config node.toml
+    #[arg(value_name = "ARG", trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<OsString>,
 }
 

@@ -63,6 +63,14 @@ pub(crate) struct Url {
     pub(crate) is_tls: bool,
 }
 
+#[cfg(feature = "server")]
+impl Url {
+    /// A bare `HOST:PORT`.
+    pub(crate) fn without_login(address: String) -> Url {
+        Url { address, user: None, password: None, database: None, is_tls: false }
+    }
+}
+
 impl FromStr for Url {
     type Err = &'static str;
 
@@ -78,7 +86,7 @@ impl FromStr for Url {
         let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (place, database) = place.split_once('/').unwrap_or((place, ""));
         let database = Some(database).filter(|text| !text.is_empty()).map(str::parse).transpose();
-        let database = database.map_err(|_| "expected the number of a database behind the port")?;
+        let database = database.map_err(|_| "expected a database number after the port")?;
         if place.is_empty() {
             return Err(EXPECTED);
         }

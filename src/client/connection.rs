@@ -218,7 +218,7 @@ impl Connection {
         let mut tls = options.tls.as_ref().map(tls).transpose().map_err(Error::NotSent)?;
         let shaken = stream.set_read_timeout(Some(options.connect_timeout));
         let shaken = shaken.and_then(|()| Wire::new(&stream, &mut tls).shake());
-        shaken.map_err(Error::NotSent)?;
+        shaken.map_err(|error| Error::NotSent(handshake_error(error)))?;
         let mut client = Connection {
             stream,
             tls,
@@ -563,6 +563,15 @@ pub(crate) fn dial(address: &str, timeout: Duration) -> io::Result<TcpStream> {
 pub(super) fn after(time: Duration) -> Instant {
     const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
     Instant::now() + time.min(CENTURY)
+}
+
+/// Names the handshake in its error: a node without TLS just closes the connection.
+fn handshake_error(error: io::Error) -> io::Error {
+    match error.kind() {
+        // A node that is silent has not refused anything.
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => ErrorKind::TimedOut.into(),
+        kind => io::Error::new(kind, format!("TLS handshake failed: {error}")),
+    }
 }
 
 fn invalid(reason: &'static str) -> io::Error {

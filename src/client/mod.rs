@@ -69,7 +69,7 @@ mod transaction;
 mod value;
 
 pub use address::Addresses;
-#[cfg(feature = "console")]
+#[cfg(feature = "server")]
 pub(crate) use address::Url;
 pub use calls::Scan;
 pub use changes::{Change, Changes};

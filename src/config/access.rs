@@ -10,22 +10,25 @@ use std::path::{Path, PathBuf};
 use clap::error::{ContextKind, ContextValue};
 
 use crate::client::Options;
+use crate::config::heading;
 use crate::config::tls::TlsFileArgs;
 use crate::tls::{Certificates, Demand, as_utf8};
 
-/// The flags by which a tool is let in: a user with a password, and the files of TLS.
+/// The credentials of a tool: a user with a password, and the files for TLS.
 #[derive(Clone, Debug, clap::Args)]
 pub struct AccessArgs {
-    /// User to log in as [default: default]
-    #[arg(long, global = true, env = "NODESYNC_USER")]
+    /// ACL user to log in as [default: default]
+    #[arg(long, global = true, env = "NODESYNC_USER", help_heading = heading::CONNECTION)]
     user: Option<String>,
 
-    /// Password of the cluster (visible to other users of the machine: prefer the file)
+    /// Password (other users of the machine can see it: prefer the file)
     #[arg(long, global = true, env = "NODESYNC_REQUIREPASS", hide_env_values = true)]
+    #[arg(value_name = "PASSWORD", help_heading = heading::CONNECTION)]
     requirepass: Option<String>,
 
     /// File whose first line is the password
     #[arg(long, global = true, env = "NODESYNC_REQUIREPASS_FILE", conflicts_with = "requirepass")]
+    #[arg(value_name = "FILE", help_heading = heading::CONNECTION)]
     requirepass_file: Option<PathBuf>,
 
     #[command(flatten)]
@@ -38,19 +41,25 @@ impl AccessArgs {
     /// # Errors
     /// A sentence for the user: which file cannot be used, and why.
     pub fn options(&self) -> Result<Options, String> {
-        let password = read_password(self.requirepass.clone(), self.requirepass_file.clone())?;
+        let password = self.password()?;
         let certificates = Certificates::load(self.tls.files()?, Demand::No);
         let tls = certificates.map_err(|error| error.to_string())?.client();
         Ok(Options { user: self.user.clone(), password, tls, ..Options::default() })
+    }
+
+    /// The password of the flag or of its file.
+    pub(super) fn password(&self) -> Result<Option<String>, String> {
+        read_password(self.requirepass.clone(), self.requirepass_file.clone())
     }
 }
 
 /// The flags of a node that name the secrets of its peers.
 #[derive(Clone, Debug, clap::Args)]
 pub struct PeerSecretArgs {
-    /// File with the secret by which the nodes know each other [default: the password]; further
-    /// lines are accepted, too, while it is replaced
+    /// File with the secret that authenticates peers [default: the password]; further lines are
+    /// accepted too, for rotation
     #[arg(long, env = "NODESYNC_PEER_SECRET_FILE")]
+    #[arg(value_name = "FILE", help_heading = heading::SECURITY)]
     pub peer_secret_file: Option<PathBuf>,
 }
 
@@ -113,14 +122,14 @@ fn read_secrets(file: &Path) -> Result<String, String> {
         _ => {
             let here = std::env::current_dir().unwrap_or_default();
             format!(
-                "cannot read the file with the password: there is none of the given name in {} \
+                "cannot read the password file: no file of that name exists in {} \
                  (give the name of a file, not the password)",
                 here.display()
             )
         }
     })?;
     let text = String::from_utf8(as_utf8(bytes));
-    text.map_err(|_| format!("cannot read {}: it is no text in UTF-8", file.display()))
+    text.map_err(|_| format!("cannot read {}: it is not UTF-8 text", file.display()))
 }
 
 /// True if this is certainly a file name, and not a misplaced secret. A random password may contain
@@ -156,9 +165,13 @@ fn hidden(text: &str, words: &[OsString]) -> Option<String> {
     if text.contains("-----BEGIN") || text.contains('\n') {
         return Some("…".into());
     }
-    // USER:PASSWORD@HOST
+    // USER:PASSWORD@HOST. Some libraries take the password in a query, `?password=`.
     if let Some((_, place)) = text.rsplit_once('@') {
-        return Some(format!("…@{place}"));
+        return Some(format!("…@{}", place.split(['?', ',']).next().unwrap_or_default()));
+    }
+    // A URL that lacks its host may end with the password.
+    if let Some((scheme, _)) = text.split_once("://") {
+        return Some(format!("{scheme}://…"));
     }
     // The shell has cut a password at a blank, and this is its second half. All other words that
     // may follow the password contain a colon.

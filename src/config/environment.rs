@@ -13,9 +13,10 @@ use super::names::{foreign, nearest};
 const PREFIX: &str = "NODESYNC_";
 
 /// Variables that are not settings of a node, but may be in its environment.
-const OTHERS: [&str; 12] = [
+const OTHERS: [&str; 13] = [
     // Of tools.
     "NODESYNC_HISTORY",
+    "NODESYNC_NODE",
     "NODESYNC_USER",
     // Of builds.
     "NODESYNC_COMMIT",

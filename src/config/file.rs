@@ -68,7 +68,7 @@ pub fn complete(command: &Command, words: &[OsString]) -> Result<Completed, Stri
         }
         let arg = setting(&node, name).map_err(|text| format!("{}: {text}", file.display()))?;
         let texts = texts(value)
-            .ok_or_else(|| format!("{}: {name} takes a text or a whole number", file.display()))?;
+            .ok_or_else(|| format!("{}: {name} takes a string or an integer", file.display()))?;
         if is_overruled(command, &typed, arg) {
             continue;
         }
@@ -95,7 +95,7 @@ fn read(file: &Path) -> Result<Table, String> {
     let name = file.display();
     let bytes = std::fs::read(file).map_err(|error| format!("cannot read {name}: {error}"))?;
     let Ok(text) = String::from_utf8(as_utf8(bytes)) else {
-        return Err(format!("{name} is no text in UTF-8: save it as one"));
+        return Err(format!("{name} is not UTF-8 text: save it as UTF-8"));
     };
     text.parse().map_err(|error: toml::de::Error| {
         // The parser's own message would quote the line, which may hold a password.
@@ -127,7 +127,7 @@ fn remedy(line: &str) -> Option<String> {
     };
     let is_complete = value.parse::<i64>().is_ok() || ["true", "false"].contains(&value);
     let is_bare = !value.is_empty() && !is_complete && !value.starts_with(['"', '\'', '[', '{']);
-    (is_setting && is_bare).then(|| format!("a text needs quotes: `{name} = \"…\"`"))
+    (is_setting && is_bare).then(|| format!("a string needs quotes: `{name} = \"…\"`"))
 }
 
 /// The setting with this name.
@@ -227,15 +227,15 @@ mod tests {
             ("port = 5000\nheartbeat_interval = 5", "did you mean `heartbeat-interval`?"),
             ("port = 5000\ncolour = 5", "no setting `colour`; `nodesync --help`"),
             ("port = 5000\nconfig = \"other\"", "no setting `config`"),
-            ("port = 5000\nmaxclients = 1.5", "maxclients takes a text or a whole number"),
+            ("port = 5000\nmaxclients = 1.5", "maxclients takes a string or an integer"),
             ("port = 5000\nmaxclients = \"many\"", "--maxclients"),
             ("port = ", "line 1"),
-            ("port = 5000\nrequirepass = hunter2", "line 2: a text needs quotes: `requirepass"),
-            ("bind = 127.0.0.1", "line 1: a text needs quotes: `bind = \"…\"`"),
+            ("port = 5000\nrequirepass = hunter2", "line 2: a string needs quotes: `requirepass"),
+            ("bind = 127.0.0.1", "line 1: a string needs quotes: `bind = \"…\"`"),
             ("port = 5000\nrequirepass hunter2", "line 2: a setting has the form `requirepass ="),
             ("port: 5000", "the form `port = 5`"),
             ("hunter2!", "the form `NAME = 5`"),
-            ("hunter2==", "a text needs quotes: `NAME ="),
+            ("hunter2==", "a string needs quotes: `NAME ="),
             ("port = 5000\nport = 6000", "line 2: duplicate key"),
             ("[node]\nport = 5000", "without [node]"),
             ("port = 5000\nappendonly = true", "no setting `appendonly`: leave it out"),

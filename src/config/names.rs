@@ -5,7 +5,7 @@ const FOREIGN: [(&[&str], &str); 23] = [
     (
         &["daemonize", "supervised", "pidfile"],
         "a node runs in the foreground: leave it out, and start the node by a service manager or \
-         with `&` behind the command",
+         with `&` after the command",
     ),
     (
         &["appendonly", "appendfsync", "appendfilename", "appenddirname", "aof-use-rdb-preamble"],
@@ -27,7 +27,7 @@ const FOREIGN: [(&[&str], &str); 23] = [
     (&["name", "node-id"], "write `--id NUMBER`"),
     (&["initial-cluster", "nodes", "members", "seeds"], "write `--peers HOST:PORT,HOST:PORT`"),
     (&["loglevel", "verbose"], "write `--log-level debug`"),
-    (&["logfile"], "the log goes to standard error: write `2>>FILE` behind the command"),
+    (&["logfile"], "the log goes to standard error: write `2>>FILE` after the command"),
     (
         &["cluster-config-file", "sentinel"],
         "leave it out: every node is a member of a cluster, and elects a leader with the others",
@@ -46,7 +46,7 @@ const FOREIGN: [(&[&str], &str); 23] = [
     (&["maxmemory-policy"], "leave it out: no key is evicted, and a full node refuses writes"),
     (&["maxmemory-clients"], "write `--max-client-memory BYTES`"),
     (&["proto-max-bulk-len"], "write `--max-value-size BYTES`"),
-    (&["tls-port"], "TLS is on the same port: write `--tls-only yes` to have nothing else there"),
+    (&["tls-port"], "TLS is on the same port: write `--tls-only yes` to refuse clear text"),
     (&["tls-replication", "tls-cluster"], "write `--tls-peers yes`"),
     (&["aclfile", "user"], "users are made by the command `ACL SETUSER`, once for all nodes"),
     (&["io-threads"], "write `--io-loops NUMBER`"),

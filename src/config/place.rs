@@ -11,6 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_pars
 
 use super::address::{PeerAddress, PeerList, split};
 use super::environment::is_service_link;
+use super::heading;
 
 /// The ids of the flags, and of the words that can replace them.
 const PORT: &str = "port";
@@ -49,7 +50,7 @@ impl FromStr for FirstWord {
                 Err(format!("{text} is not in 0..=65535"))
             }
             Err(_) if is_file(text) => {
-                Err("a file with settings is named by --config, and is written in TOML".into())
+                Err("a configuration file is named by --config, and is written in TOML".into())
             }
             Err(_) if text.contains(':') => text.parse().map(FirstWord::Peer),
             Err(_) => Err("expected a whole number".into()),
@@ -65,17 +66,18 @@ fn is_file(text: &str) -> bool {
 impl Args for Place {
     fn augment_args(command: Command) -> Command {
         let port = Arg::new(PORT).long(PORT).short('p').value_name("PORT");
-        let port = port.help("The port, by name").value_parser(value_parser!(u16));
+        let port = port.help("PORT as a flag").help_heading(heading::CLUSTER);
+        let port = port.value_parser(value_parser!(u16));
         // Kubernetes sets this variable too, for a Service with the name `nodesync`.
         let variable = "NODESYNC_PORT";
         let is_none = |value: String| value.is_empty() || is_service_link(variable, &value);
         let is_ours = !std::env::var(variable).is_ok_and(is_none);
         let port = if is_ours { port.env(variable) } else { port };
         let peers = Arg::new(PEERS).long(PEERS).value_name("PEER,…").env("NODESYNC_PEERS");
-        let peers = peers.help("The other members in one word, between commas");
+        let peers = peers.help("The peers as a comma-separated list").help_heading(heading::CLUSTER);
         let peers = peers.action(ArgAction::Append).value_parser(PeerList::from_str);
         let first = Arg::new(FIRST_WORD).value_name("PORT").required_unless_present(PORT);
-        let first = first.help("Port for clients and peers; also the node's id, which is its rank");
+        let first = first.help("Port for clients and peers; also the node's id, unless --id is set");
         let others = Arg::new(OTHER_WORDS).value_name("PEER").num_args(1..);
         let others = others.help("The other members of the cluster, as HOST:PORT or ID=HOST:PORT");
         command
@@ -110,7 +112,7 @@ impl FromArgMatches for Place {
         for name in [PORT, PEERS] {
             let is_typed = matches.value_source(name) == Some(ValueSource::CommandLine);
             if is_typed && has_words(matches, name) {
-                let text = format!("--{name} stands beside words that say the same: leave one out");
+                let text = format!("--{name} repeats a positional argument: leave one out");
                 return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
             }
         }

@@ -2,23 +2,26 @@
 
 use std::path::PathBuf;
 
+use crate::config::heading;
 use crate::config::values::Switch;
 use crate::tls::{Certificates, Demand, Files, Unfit};
 
 /// The files of one end.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct TlsFileArgs {
-    /// This end's certificate, and those between it and the authority (PEM)
+    /// Certificate to present, with its intermediates (PEM)
     #[arg(long, global = true, value_name = "FILE", env = "NODESYNC_TLS_CERT_FILE")]
+    #[arg(help_heading = heading::TLS)]
     tls_cert_file: Option<PathBuf>,
 
-    /// The certificate's key (PEM)
+    /// Private key of that certificate (PEM)
     #[arg(long, global = true, value_name = "FILE", env = "NODESYNC_TLS_KEY_FILE")]
+    #[arg(help_heading = heading::TLS)]
     tls_key_file: Option<PathBuf>,
 
-    /// The authorities that may sign the other end's certificate (PEM); a tool uses TLS if it has
-    /// them
+    /// CA certificates that verify the other side (PEM); a tool that has them uses TLS
     #[arg(long, global = true, value_name = "FILE", env = "NODESYNC_TLS_CA_CERT_FILE")]
+    #[arg(help_heading = heading::TLS)]
     tls_ca_cert_file: Option<PathBuf>,
 }
 
@@ -58,17 +61,19 @@ pub struct TlsArgs {
     #[command(flatten)]
     files: TlsFileArgs,
 
-    /// Whether clients must show a certificate, too
+    /// Require a certificate of clients: yes, no or optional
     #[arg(long, env = "NODESYNC_TLS_AUTH_CLIENTS", default_value = "yes")]
+    #[arg(value_name = "MODE", help_heading = heading::TLS)]
     tls_auth_clients: Demand,
 
-    /// Serve nobody in clear text
+    /// Refuse connections without TLS
     #[arg(long, env = "NODESYNC_TLS_ONLY", default_value = "no")]
+    #[arg(value_name = "yes|no", help_heading = heading::TLS)]
     tls_only: Switch,
 
-    /// Whether this node calls its peers by TLS and demands it of them; `optional` calls so and
-    /// takes both [default: as --tls-only]
-    #[arg(long, env = "NODESYNC_TLS_PEERS")]
+    /// TLS between nodes: `yes` uses and requires it; `optional` uses it, but also accepts peers
+    /// without; `no` connects without it [default: as --tls-only]
+    #[arg(long, env = "NODESYNC_TLS_PEERS", value_name = "MODE", help_heading = heading::TLS)]
     tls_peers: Option<Demand>,
 }
 

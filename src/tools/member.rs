@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 
 use super::exit::{IO, ToolError, USAGE, VIOLATION};
 use crate::client::{Connection, Options, Reply};
-use crate::config::{AccessArgs, PeerAddress};
+use crate::config::ConnectionArgs;
 
 /// The time in which a newcomer that is being started becomes a member.
 const NEWCOMER_MAX: Duration = Duration::from_secs(10);
@@ -18,51 +18,48 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// The command line of `nodesync member`.
 #[derive(Clone, Debug, Args)]
+#[command(mut_arg("node", |arg| arg.alias("at")))]
 #[command(after_help = "Examples:
-  nodesync member list
-  nodesync 5003 --join 127.0.0.1:5001          adds a member: start it like this
-  nodesync member promote 5003                 waits until it has its vote
-  nodesync member remove 5003 --at 127.0.0.1:5001
+  nodesync member list                         asks 127.0.0.1:5000
+  nodesync 5003 --join 127.0.0.1:5001          starts a new member
+  nodesync member promote 5003                 waits until it is a voter
+  nodesync member remove 5003 --node 5001
 
-Exit codes: 0 done; 1 refused by the cluster; 2 usage; 74 no node has answered")]
+Exit codes: 0 done; 1 refused by the cluster; 2 usage; 74 no node is reachable")]
 pub struct MemberArgs {
     #[command(subcommand)]
     action: Action,
 
-    /// A node of the cluster, any one
-    #[arg(long, global = true, value_name = "HOST:PORT", default_value = "127.0.0.1:5000")]
-    at: PeerAddress,
-
     #[command(flatten)]
-    access: AccessArgs,
+    connection: ConnectionArgs,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
     /// Lists id, role and address of each member
     List,
-    /// Tells how to add a member
+    /// Explains how to add a member
     Add,
-    /// Waits until a learner has caught up and has its vote
+    /// Waits until a learner has caught up and is a voter
     Promote {
-        /// Its id
+        /// The member's id
         id: u32,
     },
-    /// Removes a member that has lost its disk, and tells how to start it anew
+    /// Removes a member that has lost its disk, and explains how to add it again
     Replace {
-        /// Its id
+        /// The member's id
         id: u32,
     },
-    /// Removes a member for good: it stops, and its directory is of no use any more
+    /// Removes a member permanently; it stops, and its data directory cannot be reused
     Remove {
-        /// Its id
+        /// The member's id
         id: u32,
     },
-    /// Gives a member another address, where the others find it from now on
+    /// Changes the address at which the other members reach a member
     Move {
-        /// Its id
+        /// The member's id
         id: u32,
-        /// HOST:PORT
+        /// Its new address, as HOST:PORT
         address: String,
     },
 }
@@ -74,37 +71,37 @@ pub fn run(args: &MemberArgs) -> Result<u8, ToolError> {
 }
 
 fn act(args: &MemberArgs) -> Result<String, ToolError> {
-    let address = args.at.address();
+    let info = args.connection.resolve(&[]).map_err(|error| (USAGE, error))?;
+    let (address, options) = (info.first_reachable(), &info.options);
     let word = |id: &u32| id.to_string();
     let (words, done) = match &args.action {
         Action::Add => {
             return Ok(format!(
-                "A newcomer joins by itself: start it with an empty directory:\n\n  \
+                "A new node joins by itself. Start it with an empty data directory:\n\n  \
                  nodesync PORT --join {address}\n"
             ));
         }
         Action::List => (vec!["LIST".into()], String::new()),
         Action::Promote { id } => {
-            (vec!["PROMOTE".into(), word(id)], format!("{id} has its vote\n"))
+            (vec!["PROMOTE".into(), word(id)], format!("{id} is a voter\n"))
         }
         Action::Replace { id } => (
             vec!["REMOVE".into(), word(id)],
             format!(
-                "{id} is no member any more. To have it back, wait until its process has ended, \
-                 move its directory away, and start it with the words that it had, but for the \
+                "{id} is no longer a member. To add it again, wait until its process has exited, \
+                 move its data directory away, and start it with --join in place of its \
                  peers:\n\n  nodesync … --join {address}\n"
             ),
         ),
         Action::Remove { id } => {
-            (vec!["REMOVE".into(), word(id)], format!("{id} is no member any more\n"))
+            (vec!["REMOVE".into(), word(id)], format!("{id} is no longer a member\n"))
         }
         Action::Move { id, address } => {
             (vec!["MOVE".into(), word(id), address.clone()], format!("{id} is at {address} now\n"))
         }
     };
-    let options = args.access.options().map_err(|error| (USAGE, error))?;
     let failed = |error| (IO, format!("{address}: {error}"));
-    let mut node = Connection::connect(&address, &options).map_err(failed)?;
+    let mut node = Connection::connect(address, options).map_err(failed)?;
     if let Action::Replace { id } | Action::Remove { id } | Action::Move { id, .. } = &args.action {
         // The cluster takes an order that it has followed already, for clients that repeat it.
         let members = node.call(&["MEMBER", "LIST"]).map_err(failed)?;
@@ -130,7 +127,7 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
                 return Err((VIOLATION, text.trim_start_matches("ERR ").to_owned()));
             }
             Reply::Array(rows) => return Ok(table(&rows)),
-            _ => return Ok(done + &unreachable(&args.action, &options)),
+            _ => return Ok(done + &unreachable(&args.action, options)),
         }
     }
 }

@@ -51,6 +51,7 @@ mod watch;
 
 use clap::Subcommand;
 
+use crate::config::with_remedy;
 #[cfg(feature = "tools")]
 pub use port::Port;
 
@@ -59,11 +60,11 @@ pub use port::Port;
 pub enum Tool {
     /// Runs a cluster on this machine until Ctrl-C, to try things out
     Up(up::UpArgs),
-    /// Sends commands: those that follow, or what you type
+    /// Sends a command, or opens a prompt, like redis-cli
     Cli(cli::CliArgs),
     /// Shows the members of a cluster and their state
     Status(status::StatusArgs),
-    /// Measures disk, clock and network, and says what needs care
+    /// Measures disk, clock and network, and reports problems
     Doctor(doctor::DoctorArgs),
     /// Shows load and latency of a cluster, every second
     Top(top::TopArgs),
@@ -76,12 +77,12 @@ pub enum Tool {
     /// Simulates whole clusters with faults in virtual time, and checks invariants
     #[cfg(feature = "tools")]
     Sim(sim::SimArgs),
-    /// Puts a cluster under load and faults, and checks what its clients saw for consistency
+    /// Checks consistency under load and injected faults, as Jepsen does
     #[cfg(feature = "tools")]
     Verify(verify::VerifyArgs),
-    /// Shows and changes the members of a cluster
+    /// Lists, removes and replaces the members of a cluster
     Member(member::MemberArgs),
-    /// Shows which group owns which slots, and moves slots
+    /// Shows which group (shard) owns which hash slots, and moves slots
     Slots(slots::SlotsArgs),
     /// Measures the throughput and latency of a cluster
     #[cfg(all(feature = "tools", target_os = "linux"))]
@@ -112,7 +113,7 @@ impl Tool {
             Tool::Bench(args) => ("bench", bench::run(&args)),
         };
         ended.unwrap_or_else(|(code, text)| {
-            eprintln!("nodesync {name}: {text}");
+            eprintln!("nodesync {name}: {}", with_remedy(text));
             code
         })
     }

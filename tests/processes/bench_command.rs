@@ -136,7 +136,7 @@ fn a_live_cluster_gets_exactly_the_requested_operations() {
     let _shared = shared();
     let cluster = Cluster::start(3, &[]);
     let (code, csv, lines) = run(&format!(
-        "--peers {} --keep --seed 1 --requests 501 --rate 1000 --warmup 0 --to follower \
+        "--node {} --keep --seed 1 --requests 501 --rate 1000 --warmup 0 --to follower \
          --protocol line --ratio 0.5 --keys 100 --preload --distribution zipfian --clients 5 \
          --pipeline 2 \
          --threads 2 --rounds 2 --csv -",
@@ -154,7 +154,7 @@ fn a_live_cluster_gets_exactly_the_requested_operations() {
     assert_eq!(client.get("bench:000100002s"), None);
 
     // One follower is enough to find the leader.
-    let follower = format!("--peers 127.0.0.1:{}", cluster.nodes[0].port);
+    let follower = format!("--node 127.0.0.1:{}", cluster.nodes[0].port);
     for to in ["leader", "follower"] {
         let line = format!("{follower} --to {to} --requests 20 --warmup 0 --csv -");
         let (code, csv, lines) = run(&line);
@@ -163,7 +163,7 @@ fn a_live_cluster_gets_exactly_the_requested_operations() {
     }
 }
 
-/// Addresses of the nodes, as `--peers` takes them.
+/// Addresses of the nodes, as `--node` takes them.
 fn addresses(cluster: &Cluster) -> String {
     let peers = cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port));
     peers.collect::<Vec<_>>().join(",")
@@ -182,7 +182,7 @@ fn a_live_cluster_keeps_its_keys_and_loses_those_of_the_run() {
         "--requests 20 --warmup 0 --preload --keys 3000 --consistency default --ratio 1",
     ];
     for load in loads {
-        let (code, page, lines) = run(&format!("--peers {} {load}", addresses(&cluster)));
+        let (code, page, lines) = run(&format!("--node {} {load}", addresses(&cluster)));
         assert_eq!(code, Some(0), "{page}\n{lines}");
         assert_eq!(client.call(&["DBSIZE"]).unwrap(), before, "{load}");
         assert_eq!(client.get("key:000000000001").as_deref(), Some("theirs"), "{load}");
@@ -193,7 +193,7 @@ fn a_live_cluster_keeps_its_keys_and_loses_those_of_the_run() {
 fn any_command_is_measured_with_keys_of_the_run() {
     let _shared = shared();
     let cluster = Cluster::start(3, &[]);
-    let line = format!("--peers {} --requests 300 --warmup 0 --csv -", addresses(&cluster));
+    let line = format!("--node {} --requests 300 --warmup 0 --csv -", addresses(&cluster));
     let run = |flags: &[&str]| result_of(output_of(command(&line).args(flags).spawn().unwrap()));
     let mut client = cluster.nodes[0].resp();
     let before = client.call(&["DBSIZE"]).unwrap();
@@ -225,7 +225,7 @@ fn keys_are_removed_after_a_signal() {
     let cluster = Cluster::start(3, &[]);
     let mut client = cluster.nodes[0].resp();
     let before = client.call(&["DBSIZE"]).unwrap();
-    let line = format!("--peers {} --seconds 600 --warmup 0", addresses(&cluster));
+    let line = format!("--node {} --seconds 600 --warmup 0", addresses(&cluster));
     let child = command(&line).spawn().unwrap();
     eventually("the load runs", SOON, || {
         let size = client.call(&["DBSIZE"]);
@@ -267,12 +267,12 @@ fn a_signal_ends_a_run_early_with_results_and_without_its_nodes() {
 fn unreachable_peers_and_mistakes_are_reported() {
     let _shared = shared();
     let free = Port::take();
-    let (code, _, lines) = run(&format!("--peers 127.0.0.1:{} --seconds 1", free.number));
+    let (code, _, lines) = run(&format!("--node 127.0.0.1:{} --seconds 1", free.number));
     assert_eq!(code, Some(74), "{lines}");
     assert!(lines.contains(&format!("cannot talk to 127.0.0.1:{}", free.number)), "{lines}");
     let (code, _, lines) = run("");
     assert_eq!(code, Some(2), "{lines}");
-    assert!(lines.contains("--peers") && lines.contains("--spawn"), "{lines}");
+    assert!(lines.contains("--node") && lines.contains("--spawn"), "{lines}");
     let (code, _, lines) = run("--spawn 3 --kill-leader-at 99");
     assert_eq!(code, Some(2), "{lines}");
     assert!(lines.contains("--kill-leader-at must lie within --seconds"), "{lines}");

@@ -150,6 +150,12 @@ fn a_person_has_hints_history_and_another_node_when_one_dies() {
     terminal.expect("(integer) 5");
     terminal.press("help strlen\r");
     terminal.expect("STRLEN key");
+    terminal.press("help @ha\t\r");
+    terminal.expect("HGETALL key");
+    terminal.press("help @sorted_set\r");
+    terminal.expect("ZADD key");
+    terminal.press("help @none\r");
+    terminal.expect("@generic @geo @hash");
 
     // Changes as they happen, until Ctrl-C.
     terminal.press("changes match user:*\r");

@@ -220,12 +220,26 @@ fn completions_and_manual_pages_are_made_of_the_flags() {
 }
 
 #[test]
+fn the_help_groups_all_flags_under_headings_and_stays_short() {
+    let _shared = shared();
+    let (_, help, _) = run("--help");
+    let (before, grouped) = help.split_once("\nCluster:\n").unwrap();
+    for flag in NodeArgs::command().get_arguments().filter_map(Arg::get_long) {
+        let part = if flag == "config" { before } else { grouped };
+        assert!(part.contains(&format!("--{flag} <")), "{flag}: {help}");
+    }
+    assert!(help.lines().count() < 150, "{help}");
+    let (_, brief, _) = run("-h");
+    assert!(brief.contains("--join") && !brief.contains("--maxmemory"), "{brief}");
+}
+
+#[test]
 fn a_tool_without_a_cluster_names_both_ways_to_one() {
     let _shared = shared();
     for tool in ["bench", "verify"] {
         let (code, _, lines) = run(tool);
         assert_eq!(code, Some(2), "{lines}");
-        assert!(lines.contains("--peers") && lines.contains("--spawn"), "{lines}");
+        assert!(lines.contains("--node") && lines.contains("--spawn"), "{lines}");
     }
 }
 

@@ -30,6 +30,7 @@ mod last_words;
 mod libraries;
 mod line_protocol;
 mod memory;
+mod node_flag;
 mod page_data;
 mod page_socket;
 mod pubsub;

@@ -34,6 +34,10 @@ use crate::common::groups::{ALL, Groups};
 use crate::common::tool::run;
 use crate::common::{Port, SOON, eventually, shared};
 
+#[path = "../../src/command_line.rs"]
+#[expect(dead_code, reason = "the binary uses all of it")]
+mod command_line;
+
 /// The files of all releases whose names end like this.
 fn released(extension: &str) -> Vec<PathBuf> {
     let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")).unwrap();
@@ -224,7 +228,9 @@ fn exported(node: &Node) -> String {
 /// What the program under test offers.
 fn interface() -> Lines {
     let mut lines = Lines::new();
-    flags(&mut Vec::new(), &mut lines);
+    let mut whole = command_line::whole();
+    whole.build();
+    flags(&whole, "nodesync", &mut lines);
     for ending in ENDINGS {
         lines.insert(format!("exit {:?} {ending}", run(ending).0.unwrap()));
     }
@@ -242,34 +248,20 @@ fn interface() -> Lines {
     lines
 }
 
-/// The flags and variables of a command and of those below it, as its help names them.
-fn flags(command: &mut Vec<String>, lines: &mut Lines) {
-    let (code, help, errors) = run(&format!("{} --help", command.join(" ")));
-    let path = [&["nodesync".to_owned()], &command[..]].concat().join(" ");
-    assert_eq!(code, Some(0), "{path}: {errors}");
-    let mut is_list_of_commands = false;
-    let mut below = Vec::new();
-    for line in help.lines() {
-        if !line.starts_with(' ') && !line.is_empty() {
-            is_list_of_commands = line == "Commands:";
-        }
-        let words = || line.split([' ', ',', '=']).filter(|word| !word.is_empty());
-        if is_list_of_commands && line.starts_with("  ") && !line.starts_with("   ") {
-            below.extend(words().next().filter(|name| *name != "help").map(str::to_owned));
-        } else if line.trim_start().starts_with('-') {
-            let flags = words().take_while(|word| word.starts_with('-'));
-            lines.extend(flags.map(|flag| format!("flag {path} {flag}")));
-        }
-        if let Some((_, variable)) = line.split_once("[env: ") {
-            let name = variable.split(['=', ']']).next().unwrap();
-            lines.insert(format!("variable {path} {name}"));
-        }
+/// The flags and variables of a command and of those below it, also those that its help hides.
+fn flags(command: &clap::Command, path: &str, lines: &mut Lines) {
+    for arg in command.get_arguments() {
+        let longs = arg.get_long().into_iter().chain(arg.get_all_aliases().unwrap_or_default());
+        lines.extend(longs.map(|long| format!("flag {path} --{long}")));
+        let shorts = arg.get_short().into_iter();
+        let shorts = shorts.chain(arg.get_all_short_aliases().unwrap_or_default());
+        lines.extend(shorts.map(|short| format!("flag {path} -{short}")));
+        lines.extend(arg.get_env().map(|name| format!("variable {path} {}", name.display())));
     }
-    for name in below {
+    for below in command.get_subcommands().filter(|below| below.get_name() != "help") {
+        let name = below.get_name();
         lines.insert(format!("tool {path} {name}"));
-        command.push(name);
-        flags(command, lines);
-        command.pop();
+        flags(below, &format!("{path} {name}"), lines);
     }
 }
 

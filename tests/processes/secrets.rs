@@ -41,10 +41,20 @@ fn no_word_about_a_wrong_command_line_is_a_secret() {
         ("5000 --peer-secret-file SECRET", "file"),
         ("5000 user:SECRET@127.0.0.1:5001", "HOST:PORT"),
         ("5000 --join user:SECRET@127.0.0.1:5001", "HOST:PORT"),
-        ("cli -u redis://user:SECRET@127.0.0.1:5001/x", "--url"),
-        ("cli -u http://user:SECRET@127.0.0.1:5001", "--url"),
+        ("cli -u redis://user:SECRET@127.0.0.1:5001/x", "--node"),
+        ("cli -u http://user:SECRET@127.0.0.1:5001", "--node"),
         ("cli --requirepass-file SECRET ping", "file"),
-        ("status redis://user:SECRET@127.0.0.1:5001", "HOST:PORT"),
+        ("status redis://user:SECRET@127.0.0.1:1", "127.0.0.1:1"),
+        ("status --node user:SECRET@127.0.0.1:1", "HOST:PORT"),
+        ("status --node redis://user:SECRET", "HOST:PORT"),
+        ("status --node redis://127.0.0.1:1?password=SECRET", "HOST:PORT"),
+        ("top --node redis://:one,SECRET@127.0.0.1:1", "127.0.0.1:1"),
+        ("member list redis://:SECRET@127.0.0.1:1", "unexpected"),
+        ("bench --node redis://:SECRET@127.0.0.1:1", "127.0.0.1:1"),
+        ("verify --node redis://:SECRET@127.0.0.1:1 --spawn 1", "--spawn"),
+        ("cli --node 1 redis://:SECRET@127.0.0.1:1 ping", "--node"),
+        ("cli --node 1 --uri=redis://:SECRET@127.0.0.1:1 ping", "--node"),
+        ("cli -h redis://:SECRET@127.0.0.1:1 ping", "--node"),
         ("bench --requirepass one SECRET", "unexpected"),
         ("backup --from redis://:SECRET@127.0.0.1:1 x", "127.0.0.1"),
         ("import --to 127.0.0.1:1 --from-redis redis://:SECRET@127.0.0.1:1", "127.0.0.1"),
@@ -53,6 +63,8 @@ fn no_word_about_a_wrong_command_line_is_a_secret() {
         let said = said(dir.path(), &line.split(' ').collect::<Vec<_>>(), &[]);
         assert!(said.contains(named), "{line}: {said}");
     }
+    let url = format!("redis://user:{SECRET}");
+    assert!(said(dir.path(), &["status"], &[("NODESYNC_NODE", &url)]).contains("NODESYNC_NODE"));
     for flag in ["--tls-key-file", "--tls-cert-file", "--tls-ca-cert-file", "--requirepass-file"] {
         let variable = format!("NODESYNC_{}", flag[2..].to_uppercase().replace('-', "_"));
         let by_variable = said(dir.path(), &["5000"], &[(&variable, &key)]);

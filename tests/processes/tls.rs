@@ -19,13 +19,13 @@ use crate::common::{SOON, eventually, shared};
 use crate::page_socket::open_over;
 
 /// An authority, with its certificate in a file.
-struct Authority {
+pub struct Authority {
     file: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    fn new(dir: &Path, name: &str) -> Authority {
+    pub fn new(dir: &Path, name: &str) -> Authority {
         let mut params = CertificateParams::new(vec![]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
@@ -38,7 +38,7 @@ impl Authority {
 
     /// Signs a certificate for this machine, and writes it and its key to `name.crt` and
     /// `name.key`.
-    fn issue(&self, dir: &Path, name: &str) -> Files {
+    pub fn issue(&self, dir: &Path, name: &str) -> Files {
         self.issue_until(dir, name, 4000)
     }
 
@@ -58,7 +58,7 @@ impl Authority {
 }
 
 /// The flags that name these files.
-fn flags(files: &Files) -> Vec<String> {
+pub fn flags(files: &Files) -> Vec<String> {
     let named = [
         ("--tls-cert-file", &files.certificate),
         ("--tls-key-file", &files.key),

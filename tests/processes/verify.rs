@@ -69,7 +69,7 @@ fn a_live_cluster_is_judged_and_left_as_it_was() {
     let before = client.call(&["DBSIZE"]).unwrap();
     let peers: Vec<_> =
         cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port)).collect();
-    let (code, verdict, lines) = run(&format!("--peers {} --seconds 2 --seed 1", peers.join(",")));
+    let (code, verdict, lines) = run(&format!("--node {} --seconds 2 --seed 1", peers.join(",")));
     assert_eq!(code, Some(0), "{verdict}\n{lines}");
     assert!(verdict.contains("\nlinearizable") && !verdict.contains("faults"), "{verdict}");
     assert_eq!(client.call(&["DBSIZE"]).unwrap(), before);
@@ -104,7 +104,7 @@ fn a_signal_ends_a_run_early_with_a_verdict_and_without_its_nodes() {
 fn peers_that_cannot_be_reached_are_named() {
     let _shared = shared();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let (code, _, lines) = run(&format!("--peers {free} --seconds 1"));
+    let (code, _, lines) = run(&format!("--node {free} --seconds 1"));
     assert_eq!(code, Some(74), "{lines}");
     assert!(lines.contains(&format!("cannot talk to {free}: ")), "{lines}");
 }
@@ -117,10 +117,10 @@ fn a_missing_password_is_reported() {
     cluster.start_all();
     cluster.wait_until_ready();
     let peer = format!("127.0.0.1:{}", cluster.nodes[0].port);
-    let (code, _, lines) = run(&format!("--peers {peer} --seconds 1"));
+    let (code, _, lines) = run(&format!("--node {peer} --seconds 1"));
     assert_eq!(code, Some(74), "{lines}");
     assert!(lines.contains("NOAUTH"), "{lines}");
-    let (code, _, lines) = run(&format!("--peers {peer} --seconds 1 --requirepass secret"));
+    let (code, _, lines) = run(&format!("--node {peer} --seconds 1 --requirepass secret"));
     assert_eq!(code, Some(0), "{lines}");
 }
 
@@ -128,11 +128,11 @@ fn a_missing_password_is_reported() {
 fn mistakes_on_the_command_line_are_named() {
     let _shared = shared();
     let cases = [
-        ("", "--peers"),
+        ("", "--node"),
         ("--spawn 0", "0"),
-        ("--spawn 3 --peers 127.0.0.1:5000", "cannot be used with"),
-        ("--peers nowhere", "HOST:PORT"),
-        ("--peers 127.0.0.1:5000 --faults kill", "cannot be used with"),
+        ("--spawn 3 --node 127.0.0.1:5000", "cannot be used with"),
+        ("--node nowhere", "HOST:PORT"),
+        ("--node 127.0.0.1:5000 --faults kill", "cannot be used with"),
         ("--spawn 3 --faults fire", "fire"),
         ("--spawn 2 --faults wipe", "wipe needs more nodes"),
         ("--spawn 3 --faults none,kill", "stands alone"),

@@ -8,6 +8,7 @@ use super::{PATIENCE, PAUSE};
 use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item, loading};
 use crate::client::{Client, Connection, Error, Options, Reply};
+use crate::config::remedy;
 use crate::types::{UnixTime, VALUE_LEN_MAX};
 
 /// The most items of one part.
@@ -70,7 +71,12 @@ impl Target {
         let failed = |error| Failure::io(format!("{address}: {error}"));
         let mut client = Connection::connect(address, &options).map_err(failed)?;
         // `--max-value-size` limits the payload of RESTORE, but not the size of a collection.
-        let limit = value_bytes_max(&mut client).map_err(failed)?;
+        let limit = match client.call(&["CONFIG", "GET", "proto-max-bulk-len"]).map_err(failed)? {
+            Reply::Error(text) if remedy(&text).is_some() => {
+                return Err(Failure::refused(format!("{address}: {text}")));
+            }
+            reply => value_bytes_max(&reply),
+        };
         Ok(Target {
             address: address.to_owned(),
             options,
@@ -261,13 +267,11 @@ impl Target {
     }
 }
 
-/// The node's `--max-value-size`; `None` for a user who may not read settings.
-fn value_bytes_max(node: &mut Connection) -> Result<Option<usize>, Error> {
-    let Reply::Array(pair) = node.call(&["CONFIG", "GET", "proto-max-bulk-len"])? else {
-        return Ok(None);
-    };
-    let Some(Reply::Bulk(number)) = pair.get(1) else { return Ok(None) };
-    Ok(str::from_utf8(number).ok().and_then(|number| number.parse().ok()))
+/// The node's `--max-value-size` in a reply to CONFIG GET; `None` if the user may not read it.
+fn value_bytes_max(reply: &Reply) -> Option<usize> {
+    let Reply::Array(pair) = reply else { return None };
+    let Reply::Bulk(number) = pair.get(1)? else { return None };
+    str::from_utf8(number).ok()?.parse().ok()
 }
 
 /// True if an error says that another attempt may succeed.

@@ -201,7 +201,7 @@ pub fn item_of(object: &Map<String, Value>) -> Result<Item, String> {
         return Err(match name.to_ascii_lowercase().as_str() {
             "ttl" | "pttl" | "ex" | "px" | "expire" | "expires" | "expires_at" | "expireat" => {
                 format!(
-                    "there is no field `{name}`: write a deadline as `expires_at_ms`, in \
+                    "there is no field `{name}`: write the expiry as `expires_at_ms`, in \
                      milliseconds since 1970"
                 )
             }
@@ -230,7 +230,7 @@ pub fn item_of(object: &Map<String, Value>) -> Result<Item, String> {
     let (value, is_base64) = field(object, "value")?;
     let mut value = match kind {
         None if value.is_array() || value.is_object() => {
-            return Err("`value` must be a text, unless a `type` says what it is".into());
+            return Err("`value` must be a string, unless a `type` says what it is".into());
         }
         None => Content::Text(bytes_of("value", value, is_base64)?),
         Some(of) => match of.kind() {
@@ -297,7 +297,7 @@ fn elements_of(kind: Kind, value: &Value, is_base64: bool) -> Result<Collection,
     let mut elements = Collection::new(kind);
     let bytes = |text: &Value| match text {
         Value::String(_) => bytes_of("value", text, is_base64),
-        other => Err(format!("all of a {} are texts: write \"{other}\"", kind.name())),
+        other => Err(format!("all of a {} are strings: write \"{other}\"", kind.name())),
     };
     match (kind, value) {
         (Kind::List | Kind::Set, Value::Array(items)) => {

@@ -19,10 +19,10 @@ pub fn bytes_of(name: &str, value: &Value, is_base64: bool) -> Result<Vec<u8>, S
             BASE64_STANDARD.decode(text).map_err(|error| format!("`{name}_base64`: {error}"))
         }
         Value::String(text) => Ok(text.clone().into_bytes()),
-        _ if is_base64 => Err(format!("`{name}_base64` must be a text")),
+        _ if is_base64 => Err(format!("`{name}_base64` must be a string")),
         Value::Number(_) | Value::Bool(_) => {
-            Err(format!("`{name}` must be a text: write \"{name}\":\"{value}\""))
+            Err(format!("`{name}` must be a string: write \"{name}\":\"{value}\""))
         }
-        _ => Err(format!("`{name}` must be a text, not a list, an object or null")),
+        _ => Err(format!("`{name}` must be a string, not a list, an object or null")),
     }
 }

@@ -173,10 +173,10 @@ impl<R: BufRead> Items<R> {
                 return Ok(());
             }
             [b'N', ..] => "this is a backup: `nodesync export --backup FILE` makes an export of it",
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "this is a text in UTF-16: save it in UTF-8",
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "this file is in UTF-16: save it in UTF-8",
             [0x1f, 0x8b, ..] => "this file is compressed: `zcat FILE | nodesync import … -`",
             [b'R', b'E', b'D', b'I', b'S', ..] => {
-                "this is a dump of Redis: start a Redis with it, and import `--from-redis` of that"
+                "this is an RDB file of Redis: start a Redis with it, and import `--from-redis` of that"
             }
             _ => return Ok(()),
         };
@@ -218,7 +218,7 @@ impl<R: BufRead> Items<R> {
                 true => io::Error::from(error),
                 false if error.is_eof() => invalid("the object has no end: is the file cut off?"),
                 false => {
-                    invalid(format!("no JSON: {text}, at line {line}, byte {}", error.column()))
+                    invalid(format!("invalid JSON: {text}, at line {line}, byte {}", error.column()))
                 }
             }
         })
@@ -372,7 +372,7 @@ impl<R: BufRead> Items<R> {
         let count = self.length(b'*', WORDS_MAX)?;
         // Allocate for the words that come, not for the announced number.
         let words: Vec<_> = (0..count).map(|_| self.word()).collect::<io::Result<_>>()?;
-        if words.is_empty() { Err(invalid("a command without words")) } else { Ok(words) }
+        if words.is_empty() { Err(invalid("an empty command")) } else { Ok(words) }
     }
 
     /// A length of RESP, at most `max`.
@@ -391,7 +391,7 @@ impl<R: BufRead> Items<R> {
         let mut word = Vec::new();
         (&mut self.input).take(length as u64 + 2).read_to_end(&mut word)?;
         if word.len() != length + 2 || !word.ends_with(b"\r\n") {
-            return Err(invalid("a word without its end"));
+            return Err(invalid("an argument without its end"));
         }
         word.truncate(length);
         Ok(word)
@@ -606,8 +606,8 @@ mod tests {
             (r#"{"key": "a"}"#, "it has no `value`"),
             (r#"{"key": "a", "value": 12}"#, r#"write "value":"12""#),
             (r#"{"key": 1.50, "value": ""}"#, r#"write "key":"1.5""#),
-            (r#"{"key": "a", "value": ["b"]}"#, "`value` must be a text"),
-            (r#"{"key": "a", "value": "b", "ttl": 60}"#, "write a deadline as `expires_at_ms`"),
+            (r#"{"key": "a", "value": ["b"]}"#, "`value` must be a string"),
+            (r#"{"key": "a", "value": "b", "ttl": 60}"#, "write the expiry as `expires_at_ms`"),
             (r#"{"key": "a", "value": "b", "id": 1}"#, "no field `id`: the fields are key, "),
             (r#"{"key": "a", "value": "b", "db": "1"}"#, "`db` is the number of a database"),
             ("*2\r\n$6\r\nSELECT\r\n$1\r\nx\r\n", "SELECT takes"),
@@ -639,7 +639,7 @@ mod tests {
         for (bytes, why) in [
             (&b"\xff\xfe{\0"[..], "UTF-16"),
             (b"\x1f\x8b\x08", "compressed"),
-            (b"REDIS0011", "dump of Redis"),
+            (b"REDIS0011", "RDB file of Redis"),
             (b"NSIMG", "export --backup"),
         ] {
             let error = items(bytes).unwrap_err();

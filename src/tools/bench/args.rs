@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgGroup, ValueEnum};
+use clap::ValueEnum;
 
-use crate::config::{PeerAddress, read_password};
+use crate::client::Options;
+use crate::config::{ConnectionArgs, ConnectionInfo};
 use crate::tools::bench::command::{CommandTemplate, Piece};
 use crate::tools::bench::keys::{Distribution, NUMBERS_MAX};
 use crate::tools::bench::scan::WireProtocol;
@@ -30,13 +31,13 @@ Only operations that start within the measured time count; throughput is their n
 time until the last of their answers. The warm-up before the measured time does not count.
 
 A command may have these placeholders:
-  {key}       a key of the run; its keys must be such
+  {key}       a key of the run; the command may name no other key
   {value}     a value of --size bytes
   {count}     the number of the request, from 0
   {random:N}  a random number below N
 
-The keys of a run are `bench:`, four characters that --seed decides, and six for the number of the
-key. A live cluster (--peers) loses them again after the load, unless --keep is given.
+The keys of a run begin with `bench:` and four characters from --seed. They are deleted afterwards,
+unless --keep is given. A temporary cluster uses the password, but no user and no TLS.
 
 Exit codes: 0 done; 1 a node that was not killed answered with an error or lost a connection, or no
 request was answered; 2 usage; 74 I/O.";
@@ -90,135 +91,134 @@ impl SessionMode {
 /// The flags of `nodesync bench`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
-#[command(group = ArgGroup::new("measured").required(true).args(["peers", "spawn"]))]
+#[command(mut_arg("node", |arg| arg.alias("peers")))]
+// The texts name the values; a list of described values would triple the length of the help.
+#[command(mut_args = |arg| arg.hide_possible_values(true))]
 pub struct BenchArgs {
-    /// Nodes of a live cluster, each as HOST:PORT; the load writes keys named `bench:...`, which
-    /// are removed afterwards
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...")]
-    peers: Vec<PeerAddress>,
-
-    /// Start a temporary cluster of this many nodes on this machine, and remove it afterwards
+    /// Measure a temporary cluster of N nodes on this machine, instead of --node
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
+    #[arg(conflicts_with = "node", help_heading = "Temporary cluster")]
     spawn: Option<u8>,
 
-    /// Leave the keys of the run in the live cluster; a run with the same --seed uses them again
-    #[arg(long, conflicts_with = "spawn")]
+    /// Do not delete the keys afterwards; a run with the same --seed reuses them
+    #[arg(long, conflicts_with = "spawn", help_heading = "Load")]
     keep: bool,
 
-    /// Flags for the nodes of the temporary cluster; repeatable
-    #[arg(long, value_name = "FLAGS", conflicts_with = "peers", allow_hyphen_values = true)]
+    /// Flags for its nodes; repeatable
+    #[arg(long, value_name = "FLAGS", conflicts_with = "node", allow_hyphen_values = true)]
+    #[arg(help_heading = "Temporary cluster")]
     node_args: Vec<String>,
 
-    /// Directory for the temporary cluster [default: the system's for temporary files]
-    #[arg(long, conflicts_with = "peers")]
+    /// Its directory [default: the system's temporary directory]
+    #[arg(long, conflicts_with = "node", help_heading = "Temporary cluster")]
     dir: Option<PathBuf>,
 
     /// Kill the leader (SIGKILL) this many seconds into the measured time of each run
-    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["peers", "requests"])]
+    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["node", "requests"])]
+    #[arg(help_heading = "Temporary cluster")]
     kill_leader_at: Option<f64>,
 
-    /// Start the killed leader again this many seconds into the measured time [default: after it]
+    /// Restart the killed leader this many seconds into the measured time [default: after it]
     #[arg(long, value_name = "SECONDS", requires = "kill_leader_at")]
+    #[arg(help_heading = "Temporary cluster")]
     return_leader_at: Option<f64>,
 
     /// Number of clients, each with one connection
-    #[arg(long, short, default_value_t = 64)]
+    #[arg(long, short, default_value_t = 64, value_name = "N", help_heading = "Load")]
     clients: usize,
 
-    /// Requests that a client has in flight
-    #[arg(long, short = 'P', default_value_t = 1)]
+    /// Pipeline depth of each client
+    #[arg(long, short = 'P', default_value_t = 1, value_name = "N", help_heading = "Load")]
     pipeline: usize,
 
-    /// Send WAIT behind the writes that a client has in flight: they count as answered once this
-    /// many replicas have them (for Redis)
+    /// Send WAIT after each batch of writes, for this many replicas (for Redis)
     #[arg(long, value_name = "REPLICAS", value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(help_heading = "Load")]
     wait: Option<u8>,
 
     /// Command to measure, such as `HSET {key} {random:10} {value}`
-    #[arg(long, default_value = "SET {key} {value}")]
+    #[arg(long, default_value = "SET {key} {value}", help_heading = "Load")]
     command: CommandTemplate,
 
     /// Share of reads, from 0 (all --command) to 1 (all GET)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, help_heading = "Load")]
     ratio: f64,
 
-    /// Bytes of a value
-    #[arg(long, default_value_t = 64)]
+    /// Size of a value
+    #[arg(long, default_value_t = 64, value_name = "BYTES", help_heading = "Load")]
     size: usize,
 
     /// Number of different keys
-    #[arg(long, default_value_t = 100_000)]
+    #[arg(long, default_value_t = 100_000, value_name = "N", help_heading = "Load")]
     keys: u64,
 
-    /// Distribution of the keys
+    /// Key distribution: `uniform` or `zipfian`
     #[arg(long, value_enum, default_value_t = Distribution::Uniform)]
+    #[arg(value_name = "NAME", help_heading = "Load")]
     distribution: Distribution,
 
-    /// Write every key once before the load, so that every read finds a value: by SET, or by this
-    /// command
+    /// Write every key once before the load, by SET or by this command
     #[arg(long, value_name = "COMMAND", num_args = 0..=1)]
-    #[arg(default_missing_value = "SET {key} {value}")]
+    #[arg(default_missing_value = "SET {key} {value}", help_heading = "Load")]
     preload: Option<CommandTemplate>,
 
     /// Measured time of each run, in seconds
-    #[arg(long, default_value_t = 10.0)]
+    #[arg(long, default_value_t = 10.0, help_heading = "Measurement")]
     seconds: f64,
 
     /// End each run after this many operations instead
-    #[arg(long, conflicts_with = "seconds")]
+    #[arg(long, conflicts_with = "seconds", value_name = "N", help_heading = "Measurement")]
     requests: Option<u64>,
 
-    /// Seconds under load before the measured time
-    #[arg(long, default_value_t = 1.0)]
+    /// Load before the measured time
+    #[arg(long, default_value_t = 1.0, value_name = "SECONDS", help_heading = "Measurement")]
     warmup: f64,
 
-    /// Open loop: operations a second of all clients together
-    #[arg(long, value_name = "PER_SECOND")]
+    /// Open loop: operations per second of all clients together
+    #[arg(long, value_name = "PER_SECOND", help_heading = "Load")]
     rate: Option<f64>,
 
-    /// Nodes that clients connect to [default: leader; all with --kill-leader-at]
-    #[arg(long, value_enum)]
+    /// Connect clients to `leader`, `follower` or `all` [default: leader; all with
+    /// --kill-leader-at]
+    #[arg(long, value_enum, value_name = "ROLE", help_heading = "Load")]
     to: Option<To>,
 
-    /// Consistency modes to measure
+    /// `strong`, `eventual`, `both` in turn, or `default`, which sets no mode (for Redis)
     #[arg(long, value_enum, default_value_t = MeasuredModes::Both)]
+    #[arg(value_name = "MODE", help_heading = "Measurement")]
     consistency: MeasuredModes,
 
     /// Runs of each mode, in turn; the results are medians
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(value_name = "N", help_heading = "Measurement")]
     rounds: u32,
 
-    /// Protocol of the clients
-    #[arg(long, value_enum, default_value_t = WireProtocol::Resp)]
+    /// `resp` or `line`
+    #[arg(long, value_enum, default_value_t = WireProtocol::Resp, help_heading = "Load")]
     protocol: WireProtocol,
 
-    /// Threads of the load generator, each of which serves many clients
-    #[arg(long, default_value_t = 1)]
+    /// Threads of the load generator
+    #[arg(long, default_value_t = 1, value_name = "N", help_heading = "Load")]
     threads: usize,
 
     /// Seed of the keys, their names, and the mix of reads and writes [default: random]
-    #[arg(long)]
+    #[arg(long, help_heading = "Load")]
     seed: Option<u64>,
 
     /// Write the results as JSON; `-` is standard output
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Output")]
     json: Option<PathBuf>,
 
     /// Write the table as CSV; `-` is standard output
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Output")]
     csv: Option<PathBuf>,
 
     /// Write RESULTS.md, latency.svg and throughput.svg into this directory
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = "Output")]
     report: Option<PathBuf>,
 
-    /// Password of the cluster (visible to other users: prefer the file)
-    #[arg(long, env = "NODESYNC_REQUIREPASS", hide_env_values = true)]
-    requirepass: Option<String>,
-
-    /// File whose first line is the password
-    #[arg(long, env = "NODESYNC_REQUIREPASS_FILE", conflicts_with = "requirepass")]
-    requirepass_file: Option<PathBuf>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
 }
 
 /// The end of a run.
@@ -289,8 +289,10 @@ pub struct BenchPlan {
     pub csv: Option<PathBuf>,
     /// The directory for the report.
     pub report: Option<PathBuf>,
-    /// The password of the cluster, if it has one.
-    pub password: Option<String>,
+    /// User, password and TLS.
+    pub options: Options,
+    /// The database of the keys.
+    pub database: u32,
 }
 
 impl BenchPlan {
@@ -300,11 +302,12 @@ impl BenchPlan {
         let seconds = duration("--seconds", args.seconds, 0.1)?;
         let kill_at = kill_at(args, seconds)?;
         let to = to(args)?;
+        let ConnectionInfo { addresses, options, database, .. } = connection_info(args)?;
         let random = getrandom::u64().map_err(|error| error.to_string())?;
         let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir);
         let words = args.node_args.iter().flat_map(|flags| flags.split_whitespace());
         Ok(BenchPlan {
-            peers: args.peers.iter().map(PeerAddress::address).collect(),
+            peers: addresses,
             keep: args.keep,
             spawn: args.spawn.map(usize::from),
             node_args: words.map(String::from).collect(),
@@ -337,7 +340,8 @@ impl BenchPlan {
             json: args.json.clone(),
             csv: args.csv.clone(),
             report: args.report.clone(),
-            password: read_password(args.requirepass.clone(), args.requirepass_file.clone())?,
+            options,
+            database,
         })
     }
 
@@ -352,6 +356,20 @@ impl BenchPlan {
     }
 }
 
+/// The nodes of a live cluster, or none for a temporary one; and the login for the clients.
+fn connection_info(args: &BenchArgs) -> Result<ConnectionInfo, String> {
+    if args.spawn.is_some() {
+        let options = Options { password: args.connection.password()?, ..Options::default() };
+        return Ok(ConnectionInfo { addresses: vec![], options, database: 0, is_default: false });
+    }
+    let info = args.connection.resolve(&[])?.named(", or start a cluster with --spawn 3")?;
+    // Clap sees no conflict with a node from the variable.
+    if !args.node_args.is_empty() || args.dir.is_some() || args.kill_leader_at.is_some() {
+        return Err("--node-args, --dir and --kill-leader-at need --spawn".into());
+    }
+    Ok(info)
+}
+
 /// Checks the ranges of single flags.
 fn check(args: &BenchArgs) -> Result<(), String> {
     within("--clients", args.clients, CLIENTS_MAX)?;
@@ -364,11 +382,11 @@ fn check(args: &BenchArgs) -> Result<(), String> {
         return Err(format!("--protocol line takes a --size up to {LINE_SIZE_MAX}"));
     }
     if args.protocol == WireProtocol::Line && args.command != CommandTemplate::set() {
-        return Err("--command goes by RESP".into());
+        return Err("--command works only by RESP".into());
     }
     let reads = args.ratio > 0.0 || !args.command.writes;
     if args.wait.is_some() && (reads || args.protocol == WireProtocol::Line) {
-        return Err("--wait goes with writes alone, by RESP".into());
+        return Err("--wait works with writes alone, by RESP".into());
     }
     let values = args.command.count(&Piece::Value).max(1);
     if args.pipeline.saturating_mul(args.size).saturating_mul(values) > BATCH_BYTES_MAX {
@@ -464,13 +482,13 @@ pub(super) mod tests {
     fn nothing_is_loaded_unasked() {
         for line in ["", "--keys 5", "--requirepass x"] {
             let error = plan(line).unwrap_err();
-            assert!(error.contains("--peers") && error.contains("--spawn"), "{line}: {error}");
+            assert!(error.contains("--node") && error.contains("--spawn"), "{line}: {error}");
         }
     }
 
     #[test]
     fn by_default_both_modes_are_measured_at_the_leader() {
-        let plan = plan("--peers a:1,b:2").unwrap();
+        let plan = plan("--node a:1,b:2").unwrap();
         assert_eq!(plan.peers, ["a:1", "b:2"]);
         assert!(!plan.keep);
         assert_eq!((plan.to, plan.until), (To::Leader, Until::Time(Duration::from_secs(10))));
@@ -529,19 +547,19 @@ pub(super) mod tests {
             ("--command 'MSET {key} {value} {key} {value}' --size 50000000 -P 3", "times --size"),
             ("--preload PING", "command with {key}"),
             ("--spawn 1 --to follower", "more than one node"),
-            ("--spawn 3 --peers a:1", "cannot be used with"),
+            ("--spawn 3 --node a:1", "cannot be used with"),
             ("--spawn 3 --keep", "cannot be used with"),
             ("--node-args x", "cannot be used with"),
             ("--dir x", "cannot be used with"),
             ("--protocol line --size 100000", "--size up to"),
             ("--pipeline 10000 --size 1000000", "times --size"),
             ("--keys 0", "--keys takes"),
-            ("--peers nowhere", "HOST:PORT"),
+            ("--node nowhere", "HOST:PORT"),
         ];
         for (line, wanted) in cases {
             // Mistakes that have nothing to do with the choice of the cluster need one.
-            let chosen = line.contains("--peers") || line.contains("--spawn");
-            let line = if chosen { line.into() } else { format!("--peers h:1 {line}") };
+            let chosen = line.contains("--node") || line.contains("--spawn");
+            let line = if chosen { line.into() } else { format!("--node h:1 {line}") };
             let error = plan(&line).expect_err(&line);
             assert!(error.contains(wanted), "{line}: {error}");
         }

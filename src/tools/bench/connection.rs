@@ -6,12 +6,24 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
+use std::sync::Arc;
 
 use rustix::event::epoll::{self, EventData, EventFlags};
+use rustls::ClientConfig;
 use socket2::{Domain, Socket, Type};
 
+use crate::tls::{Tls, Wire};
 use crate::tools::bench::request::Greeting;
 use crate::tools::bench::scan::{Scanner, WireProtocol};
+
+/// The address of a node.
+#[derive(Clone, Debug)]
+pub struct NodeAddress {
+    /// Its IP address and port.
+    pub socket: SocketAddr,
+    /// With TLS: the settings, and the host that its certificate must name.
+    pub tls: Option<(Arc<ClientConfig>, String)>,
+}
 
 /// An operation in flight.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +38,7 @@ pub struct InFlight {
 #[derive(Debug)]
 pub struct LoadConnection {
     stream: Option<TcpStream>,
+    tls: Option<Tls>,
     /// The node at its other end, by its place in the list.
     pub node: usize,
     /// Bytes to send, of which `sent` have left.
@@ -56,6 +69,7 @@ impl LoadConnection {
     pub fn new(protocol: WireProtocol, pipeline: usize) -> LoadConnection {
         LoadConnection {
             stream: None,
+            tls: None,
             node: 0,
             out: Vec::new(),
             sent: 0,
@@ -76,15 +90,18 @@ impl LoadConnection {
         &mut self,
         epoll: impl AsFd,
         token: u64,
-        (node, address): (usize, SocketAddr),
+        (node, address): (usize, &NodeAddress),
         (protocol, greeting): (WireProtocol, &Greeting),
     ) -> io::Result<()> {
         self.close();
         self.node = node;
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+        // The handshake needs no step of its own: TLS holds the greeting back until it is done.
+        let tls = address.tls.as_ref().map(|(config, host)| Tls::dial(Arc::clone(config), host));
+        self.tls = tls.transpose()?;
+        let socket = Socket::new(Domain::for_address(address.socket), Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
         socket.set_tcp_nodelay(true)?;
-        match socket.connect(&address.into()) {
+        match socket.connect(&address.socket.into()) {
             Err(error) if !is_under_way(&error) => return Err(error),
             _ => {}
         }
@@ -123,9 +140,10 @@ impl LoadConnection {
 
     /// Sends as many bytes as the socket takes, and watches for room if some are left.
     pub fn flush(&mut self, epoll: impl AsFd, token: u64) -> io::Result<()> {
-        let Some(stream) = &mut self.stream else { return Ok(()) };
+        let Some(stream) = &self.stream else { return Ok(()) };
+        let mut wire = Wire::new(stream, &mut self.tls);
         while self.sent < self.out.len() {
-            match stream.write(&self.out[self.sent..]) {
+            match wire.write(&self.out[self.sent..]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(len) => self.sent += len,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -133,10 +151,15 @@ impl LoadConnection {
                 Err(error) => return Err(error),
             }
         }
-        let full = self.sent < self.out.len();
+        // TLS may have taken all bytes, and hold records for which the socket has no room.
+        let full = match wire.flush() {
+            Ok(()) => self.sent < self.out.len(),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => true,
+            Err(error) => return Err(error),
+        };
         if full != self.watches_room {
             let room = if full { EventFlags::OUT } else { EventFlags::empty() };
-            epoll::modify(epoll, &*stream, EventData::new_u64(token), EventFlags::IN | room)?;
+            epoll::modify(epoll, stream, EventData::new_u64(token), EventFlags::IN | room)?;
             self.watches_room = full;
         }
         if !full {
@@ -153,9 +176,9 @@ impl LoadConnection {
 
     /// Reads received bytes into `buffer`. Returns their number, 0 if there are none.
     pub fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Some(stream) = &mut self.stream else { return Ok(0) };
+        let Some(stream) = &self.stream else { return Ok(0) };
         loop {
-            match stream.read(buffer) {
+            match Wire::new(stream, &mut self.tls).read(buffer) {
                 Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "closed")),
                 Ok(len) => return Ok(len),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}

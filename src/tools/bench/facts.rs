@@ -89,7 +89,7 @@ pub fn nodes(plan: &BenchPlan, count: usize) -> String {
     format!("{count} node{plural} {place}{flags}{}", plan.node_args.join(" "))
 }
 
-/// The command with the meaning of every flag, defaults included. It has neither the password nor
+/// The command with the meaning of every flag, defaults included. It has neither the login nor
 /// the files of the results.
 fn repeat(plan: &BenchPlan) -> String {
     let mut line = String::from("nodesync bench");
@@ -98,7 +98,11 @@ fn repeat(plan: &BenchPlan) -> String {
     };
     match plan.spawn {
         Some(count) => add("spawn", &count),
-        None => add("peers", &plan.peers.join(",")),
+        None if plan.database == 0 => add("node", &plan.peers.join(",")),
+        None => {
+            let url = |address| format!("redis://{address}/{}", plan.database);
+            add("node", &plan.peers.iter().map(url).collect::<Vec<_>>().join(","));
+        }
     }
     plan.node_args.iter().for_each(|flag| add("node-args", &flag));
     if let Some(at) = plan.kill_at {
@@ -167,9 +171,9 @@ mod tests {
             "--spawn 3",
             "--spawn 3 --node-args --io=threads --kill-leader-at 1.5 --return-leader-at 2 \
              --consistency strong --warmup 0 --clients 3 --threads 9",
-            "--peers a:1,b:2 --keep --preload --requests 7 --rate 99.5 --to all --protocol line \
+            "--node a:1,b:2 --keep --preload --requests 7 --rate 99.5 --to all --protocol line \
              --distribution zipfian --ratio 0.25 --keys 5 --size 6 --rounds 4 --pipeline 8",
-            "--peers a:1 --wait 2 --consistency default --seed 3",
+            "--node redis://a:1/4 --wait 2 --consistency default --seed 3",
             "--spawn 1 --command 'ZADD {key} {count} \"a b\"' --preload 'ZADD {key} 0 {value}'",
         ];
         for line in lines {

@@ -199,7 +199,7 @@ impl<'a> LoadWorker<'a> {
             let first = at * self.share.thread.1 + self.share.thread.0;
             let node = nodes[(first + connection.attempts) % nodes.len()];
             connection.attempts += 1;
-            let target = (node, self.shared.addresses[node]);
+            let target = (node, &self.shared.addresses[node]);
             let hello = (self.share.protocol, self.greeting);
             match connection.open(&self.epoll, at as u64, target, hello) {
                 Ok(()) => self.opening += 1,

@@ -1,6 +1,6 @@
 //! `nodesync bench`: measures the throughput and latency of a cluster.
 //!
-//! It measures a live cluster (`--peers`) or a temporary one (`--spawn`), in strong and eventual
+//! It measures a live cluster (`--node`) or a temporary one (`--spawn`), in strong and eventual
 //! sessions one after the other with the same load (`run`, `load`). It prints averages and a table
 //! of percentiles, and writes a report with charts on request (`results`, `report`, `facts`). With
 //! `--kill-leader-at` it measures a failover as clients see it.

@@ -1,15 +1,17 @@
 //! The measured nodes: a live or a temporary cluster, its leader, and the preload of its keys.
 
 use std::fs;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::client::{Connection, Error, Options, Reply};
+use crate::client::{Connection, Error, Options, Reply, host_of};
+use crate::config::with_remedy;
 use crate::rng::Rng;
 use crate::tools::Port;
 use crate::tools::bench::args::{BenchPlan, To};
 use crate::tools::bench::command::{CommandTemplate, Piece};
+use crate::tools::bench::connection::NodeAddress;
 use crate::tools::bench::keys::KeyNames;
 use crate::tools::bench::leftovers::Leftovers;
 use crate::tools::bench::request::{Numbers, RequestTemplate};
@@ -39,12 +41,12 @@ pub struct Nodes {
     /// Their names, `HOST:PORT`.
     pub names: Vec<String>,
     /// Their addresses.
-    pub addresses: Vec<SocketAddr>,
+    pub addresses: Vec<NodeAddress>,
     /// The number of those that the user has named; the leader may stand behind them.
     named: usize,
     /// The keys that were written so far.
     pub leftovers: Leftovers,
-    password: Option<String>,
+    login: Options,
     spawned: Option<(Vec<NodeProcess>, PathBuf)>,
 }
 
@@ -69,12 +71,12 @@ impl Nodes {
             addresses: Vec::new(),
             named: 0,
             leftovers: Leftovers::default(),
-            password: plan.password.clone(),
+            login: plan.options.clone(),
             spawned: None,
         };
         for name in &plan.peers {
             if let Err(error) = nodes.add(name) {
-                eprintln!("nodesync bench: cannot talk to {name}: {error}");
+                eprintln!("nodesync bench: cannot talk to {name}: {}", with_remedy(error));
             }
         }
         nodes.named = nodes.names.len();
@@ -88,10 +90,11 @@ impl Nodes {
     /// Adds a node that answers.
     fn add(&mut self, name: &str) -> Result<(), String> {
         let mut found = name.to_socket_addrs().map_err(|error| error.to_string())?;
-        let address = found.next().ok_or("no such host")?;
+        let socket = found.next().ok_or("no such host")?;
         self.ping(name)?;
         self.names.push(name.into());
-        self.addresses.push(address);
+        let tls = self.login.tls.clone().map(|config| (config, host_of(name).to_owned()));
+        self.addresses.push(NodeAddress { socket, tls });
         Ok(())
     }
 
@@ -120,15 +123,16 @@ impl Nodes {
         for port in ports {
             let others = numbers.iter().filter(|number| **number != port.number);
             let peers = others.map(|number| format!("127.0.0.1:{number}")).collect();
-            let password = plan.password.as_deref();
+            let password = plan.options.password.as_deref();
             members.push(NodeProcess::new(port, &dir, peers, &plan.node_args, password));
         }
+        let local = |port: &u16| NodeAddress { socket: ([127, 0, 0, 1], *port).into(), tls: None };
         let mut nodes = Nodes {
             names: numbers.iter().map(|port| format!("127.0.0.1:{port}")).collect(),
-            addresses: numbers.iter().map(|port| ([127, 0, 0, 1], *port).into()).collect(),
+            addresses: numbers.iter().map(local).collect(),
             named: numbers.len(),
             leftovers: Leftovers::default(),
-            password: plan.password.clone(),
+            login: plan.options.clone(),
             spawned: Some((members, dir)),
         };
         nodes.heal(watch)?;
@@ -136,12 +140,7 @@ impl Nodes {
     }
 
     fn options(&self, timeout: Duration) -> Options {
-        Options {
-            password: self.password.clone(),
-            connect_timeout: timeout,
-            timeout,
-            ..Options::default()
-        }
+        Options { connect_timeout: timeout, timeout, ..self.login.clone() }
     }
 
     fn ping(&self, name: &str) -> Result<(), String> {
@@ -267,6 +266,7 @@ impl Nodes {
         let trouble = |error: String| (IO, format!("preload: {error}"));
         let options = self.options(Duration::from_secs(60));
         let mut client = Connection::connect(&self.names[leader], &options)
+            .and_then(|client| client.select(plan.database))
             .map_err(|error| trouble(error.to_string()))?;
         // MSET writes the same keys faster. Large values have a request each.
         let most = (PRELOAD_BYTES / plan.size).clamp(1, PRELOAD_KEYS);
@@ -315,6 +315,7 @@ impl Nodes {
         let removed = self.wait_for_leader(watch).map_err(|(_, text)| text).and_then(|leader| {
             let options = self.options(Duration::from_secs(60));
             let client = Connection::connect(&self.names[leader], &options);
+            let client = client.and_then(|client| client.select(plan.database));
             let mut client = client.map_err(|error| error.to_string())?;
             self.leftovers.remove(plan, &mut client, watch)
         });

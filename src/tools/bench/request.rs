@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use crate::client::encode;
+use crate::client::{Options, encode};
 use crate::rng::Rng;
 use crate::tools::bench::args::{BenchPlan, SessionMode};
 use crate::tools::bench::command::{CommandTemplate, Piece};
@@ -20,9 +20,17 @@ pub struct Greeting {
 
 impl Greeting {
     /// The greeting of sessions in this mode.
-    pub fn new(protocol: WireProtocol, mode: SessionMode, password: Option<&str>) -> Greeting {
+    pub fn new(protocol: WireProtocol, mode: SessionMode, login: &Options, database: u32) -> Greeting {
         let mut requests: Vec<Vec<&str>> = Vec::new();
-        requests.extend(password.map(|password| vec!["AUTH", password]));
+        match (&login.user, &login.password) {
+            (Some(user), Some(password)) => requests.push(vec!["AUTH", user, password]),
+            (None, Some(password)) => requests.push(vec!["AUTH", password]),
+            (_, None) => {}
+        }
+        let number = database.to_string();
+        if database != 0 {
+            requests.push(vec!["SELECT", &number]);
+        }
         if mode != SessionMode::Default {
             requests.push(vec!["CONSISTENCY", mode.name()]);
         }
@@ -280,7 +288,7 @@ mod tests {
     #[test]
     fn a_request_is_a_template_with_a_key() {
         let mut out = b"before".to_vec();
-        assert!(!requests("bench --peers h:1 --seed 1 --size 3 --keys 1").put(&mut out));
+        assert!(!requests("bench --node h:1 --seed 1 --size 3 --keys 1").put(&mut out));
         let expected = b"before*3\r\n$3\r\nSET\r\n$16\r\nbench:0001000000\r\n$3\r\nabc\r\n";
         assert_eq!(out, expected);
         out.clear();
@@ -340,10 +348,11 @@ mod tests {
 
     #[test]
     fn a_greeting_authenticates_and_sets_the_mode() {
-        let greeting = Greeting::new(WireProtocol::Line, SessionMode::Eventual, Some("secret"));
+        let login = Options { password: Some("secret".into()), ..Options::default() };
+        let greeting = Greeting::new(WireProtocol::Line, SessionMode::Eventual, &login, 0);
         assert_eq!(greeting.bytes, b"AUTH secret\nCONSISTENCY eventual\nPING\n");
         assert_eq!(greeting.replies, 3);
-        let greeting = Greeting::new(WireProtocol::Resp, SessionMode::Default, None);
+        let greeting = Greeting::new(WireProtocol::Resp, SessionMode::Default, &Options::default(), 0);
         assert_eq!((&greeting.bytes[..], greeting.replies), (&b"*1\r\n$4\r\nPING\r\n"[..], 1));
     }
 }

@@ -78,7 +78,7 @@ pub fn run(
 ) -> Result<RunResult, ToolError> {
     let leader = nodes.wait_for_leader(watch)?;
     let shared = RunShared::new(nodes.addresses.clone(), nodes.targets(plan.to, leader, None));
-    let greeting = Greeting::new(plan.protocol, mode, plan.password.as_deref());
+    let greeting = Greeting::new(plan.protocol, mode, &plan.options, plan.database);
     let mut rng = Rng::new(plan.seed);
     // The numbers of requests go on from run to run.
     let sent: u64 = nodes.leftovers.sent.iter().map(|sent| sent.count).sum();

@@ -1,11 +1,12 @@
 //! The state that the load threads and the guide share: targets, times of the run, and progress.
 
-use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+
+use crate::tools::bench::connection::NodeAddress;
 
 /// The value of `killed` while no node is killed.
 const NO_NODE: usize = usize::MAX;
@@ -47,7 +48,7 @@ pub struct Targets {
 #[derive(Debug)]
 pub struct RunShared {
     /// All nodes.
-    pub addresses: Vec<SocketAddr>,
+    pub addresses: Vec<NodeAddress>,
     /// The zero of all times.
     pub started: Instant,
     /// Set once all connections are ready.
@@ -75,7 +76,7 @@ pub struct RunShared {
 
 impl RunShared {
     /// The state before the run.
-    pub fn new(addresses: Vec<SocketAddr>, nodes: Vec<usize>) -> RunShared {
+    pub fn new(addresses: Vec<NodeAddress>, nodes: Vec<usize>) -> RunShared {
         RunShared {
             addresses,
             started: Instant::now(),

@@ -7,54 +7,46 @@ use std::time::Duration;
 use clap::ArgAction;
 
 use super::print::Format;
-use crate::client::{Options, Url};
-use crate::config::AccessArgs;
+use crate::config::{ConnectionArgs, ConnectionInfo};
 
 const AFTER_HELP: &str = "\
 Examples:
-  nodesync cli                              a prompt, with completion and hints
-  nodesync cli set greeting hello           one command
+  nodesync cli                              a prompt at 127.0.0.1:5000, with completion and hints
+  nodesync cli --node 5001 set name Ann     one command
   nodesync cli --json info server
   nodesync cli -r 5 -i 1 incr visits        five times, one second apart
   nodesync cli -x set picture < cat.png     the last argument comes from standard input
   nodesync cli < commands.txt               one command a line
   nodesync cli changes match 'user:*'       shows changes of keys as they happen, until Ctrl-C
 
-Exit codes: 0 done; 1 refused by the cluster; 2 usage; 74 no node has answered";
+Exit codes: 0 done; 1 refused by the cluster; 2 usage; 74 no node is reachable";
 
 /// The flags of `nodesync cli`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP, disable_help_flag = true)]
 #[command(mut_arg("requirepass", |arg| arg.short('a')))]
+#[command(mut_arg("node", |arg| arg.aliases(["port", "url"]).short_alias('u')))]
 pub struct CliArgs {
-    /// Host of a node; at the prompt, the session goes on at another one when it dies
-    #[arg(short = 'h', long, default_value = "127.0.0.1")]
-    host: String,
+    /// The host for `-p`, as in redis-cli
+    #[arg(short = 'h', long, hide = true, value_parser = host)]
+    host: Option<String>,
 
-    /// Its port
-    #[arg(short, long, default_value_t = 5000)]
-    port: u16,
-
-    /// All in one: redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS
-    #[arg(short, long, conflicts_with_all = ["host", "port", "user", "requirepass"])]
-    url: Option<Url>,
-
-    /// Number of the database [default: that of the URL, or 0]
+    /// Database number [default: that of the URL, or 0]
     #[arg(short = 'n', long, value_name = "N")]
     database: Option<u32>,
 
     #[command(flatten)]
-    access: AccessArgs,
+    connection: ConnectionArgs,
 
     /// Print one line of JSON for each reply
     #[arg(long, conflicts_with_all = ["csv", "raw", "no_raw"])]
     json: bool,
 
-    /// Print values between commas, texts in quotes
+    /// Print replies as CSV
     #[arg(long, conflicts_with_all = ["raw", "no_raw"])]
     csv: bool,
 
-    /// Print the bytes of each value [default: if the output is no terminal]
+    /// Print raw bytes [default: if the output is not a terminal]
     #[arg(long, conflicts_with = "no_raw")]
     raw: bool,
 
@@ -62,12 +54,12 @@ pub struct CliArgs {
     #[arg(long)]
     no_raw: bool,
 
-    /// How often to send the command; 0 or -1: until Ctrl-C
+    /// Repeat the command COUNT times; 0 or -1: until Ctrl-C
     #[arg(short, long, value_name = "COUNT", default_value = "1", value_parser = times)]
     #[arg(allow_negative_numbers = true, requires = "command")]
     pub repeat: Times,
 
-    /// Seconds between two times, such as 0.5
+    /// Seconds between repetitions, such as 0.5
     #[arg(short, long, value_name = "SECONDS", default_value = "0", value_parser = seconds)]
     pub interval: Duration,
 
@@ -88,28 +80,18 @@ pub struct CliArgs {
 type Times = Option<u64>;
 
 impl CliArgs {
-    /// The address of the node, and how to be let in.
+    /// The nodes, the login, and the database in which the session begins.
     ///
     /// # Errors
     /// A sentence for the user.
-    pub fn target(&self) -> Result<(String, Options), String> {
-        let mut options = self.access.options()?;
-        options.resp3 = self.json;
-        let Some(url) = &self.url else {
-            let is_ipv6 = self.host.contains(':') && !self.host.starts_with('[');
-            let host = if is_ipv6 { format!("[{}]", self.host) } else { self.host.clone() };
-            return Ok((format!("{host}:{}", self.port), options));
+    pub fn connection_info(&self) -> Result<ConnectionInfo, String> {
+        let mut info = match &self.host {
+            Some(host) => self.connection.clone().on_host(host).resolve(&[])?,
+            None => self.connection.resolve(&[])?,
         };
-        if url.is_tls && options.tls.is_none() {
-            return Err("rediss:// needs --tls-ca-cert-file, to know the node by".into());
-        }
-        (options.user, options.password) = (url.user.clone(), url.password.clone());
-        Ok((url.address.clone(), options))
-    }
-
-    /// The database in which the session begins.
-    pub fn database(&self) -> u32 {
-        self.database.or_else(|| self.url.as_ref()?.database).unwrap_or(0)
+        info.options.resp3 = self.json;
+        info.database = self.database.unwrap_or(info.database);
+        Ok(info)
     }
 
     /// The form of the output.
@@ -126,6 +108,14 @@ impl CliArgs {
     pub fn words(&self) -> Vec<Vec<u8>> {
         self.command.iter().map(|word| word.clone().into_vec()).collect()
     }
+}
+
+/// Refuses a URL in place of a host: messages would show its password.
+fn host(text: &str) -> Result<String, &'static str> {
+    if text.contains(['@', '/']) {
+        return Err("expected a host name; --node takes a URL");
+    }
+    Ok(text.into())
 }
 
 fn times(text: &str) -> Result<Times, String> {

@@ -1,7 +1,7 @@
 //! What the node says of its commands (COMMAND DOCS): their names, arguments and purpose, for
 //! completion, hints and help.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::Reply;
 
@@ -14,6 +14,8 @@ pub struct Catalogue {
 #[derive(Debug)]
 struct Command {
     summary: String,
+    /// Its group in Redis's documentation, such as `hash`.
+    group: String,
     arguments: Vec<Argument>,
 }
 
@@ -45,21 +47,26 @@ impl Catalogue {
     fn add(&mut self, docs: &Reply) {
         for (name, doc) in fields(docs) {
             let name = name.replace('|', " ").to_ascii_uppercase();
-            let (mut summary, mut arguments) = (String::new(), Vec::new());
+            let (mut summary, mut group, mut arguments) = Default::default();
             for (field, value) in fields(doc) {
                 match field.as_str() {
                     "summary" => summary = text(value),
+                    "group" => group = text(value),
                     "arguments" => arguments = items(value).iter().map(argument).collect(),
                     "subcommands" => self.add(value),
                     _ => {}
                 }
             }
-            self.commands.insert(name, Command { summary, arguments });
+            self.commands.insert(name, Command { summary, group, arguments });
         }
     }
 
     /// The names that go on from `typed`, in the case in which it is typed.
     pub fn completions(&self, typed: &str) -> Vec<String> {
+        if let Some(begin) = typed.to_ascii_lowercase().strip_prefix("help @") {
+            let groups = self.groups().into_iter().filter(|group| group.starts_with(begin));
+            return groups.map(|group| format!("help @{group}")).collect();
+        }
         let wanted = typed.to_ascii_uppercase();
         let names = self.commands.keys().filter(|name| name.starts_with(&wanted));
         // Subcommands come once their command is there.
@@ -90,22 +97,31 @@ impl Catalogue {
         Some(texts.join(" ")).filter(|hint| !hint.is_empty())
     }
 
-    /// What HELP says of this command, or of all whose names begin so.
+    /// The help for a command and its subcommands, or for a group such as `@hash`.
     pub fn help(&self, words: &[String]) -> String {
         let name = words.join(" ").to_ascii_uppercase();
-        let is_wanted = |other: &str| {
-            other == name || other.strip_prefix(&name).is_some_and(|rest| rest.starts_with(' '))
-        };
-        let found = self.commands.iter().filter(|(other, _)| is_wanted(other));
+        // redis-cli wrote `@sorted_set` before version 7.
+        let group = name.strip_prefix('@').map(|it| it.to_ascii_lowercase().replace('_', "-"));
+        let found = self.commands.iter().filter(|(other, command)| match &group {
+            Some(group) => command.group == *group,
+            None => other.strip_prefix(&name).is_some_and(|it| it.is_empty() || it.starts_with(' ')),
+        });
         let pages = found.map(|(name, command)| {
             let arguments = command.arguments.iter().map(|argument| argument.text.as_str());
             let line: Vec<&str> = [name.as_str()].into_iter().chain(arguments).collect();
             format!("{}\n  {}\n", line.join(" "), command.summary)
         });
         match pages.collect::<String>() {
-            page if page.is_empty() => format!("There is no command {name}.\n"),
-            page => page,
+            page if !page.is_empty() => page,
+            _ if group.is_some() => {
+                format!("The groups are: @{}\n", Vec::from_iter(self.groups()).join(" @"))
+            }
+            _ => format!("There is no command {name}.\n"),
         }
+    }
+
+    fn groups(&self) -> BTreeSet<&str> {
+        self.commands.values().map(|command| command.group.as_str()).collect()
     }
 
     /// The command that these words name, and the words behind its name.

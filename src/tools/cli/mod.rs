@@ -24,6 +24,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 
 use crate::client::Reply;
+use crate::config::with_remedy;
 use crate::protocol::split_words;
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
 pub use args::CliArgs;
@@ -31,7 +32,7 @@ use print::{Format, is_page, printed};
 use session::Session;
 
 /// What is wrong with a line that has no words.
-const UNBALANCED: &str = "a quote is not closed, or no blank follows it";
+const UNBALANCED: &str = "a quote is not closed, or no space follows it";
 
 /// Runs the tool. Returns the exit code of the process.
 pub fn run(args: CliArgs) -> Result<u8, ToolError> {
@@ -39,13 +40,19 @@ pub fn run(args: CliArgs) -> Result<u8, ToolError> {
 }
 
 fn act(args: CliArgs) -> Result<(), ToolError> {
-    let (address, options) = args.target().map_err(|error| (USAGE, error))?;
+    let info = args.connection_info().map_err(|error| (USAGE, error))?;
     let format = args.format(stdout().is_terminal());
     let interrupted = Arc::new(AtomicBool::new(false));
-    let mut session = Session::new(address, options, args.database(), Arc::clone(&interrupted));
+    let mut session = Session::new(info, Arc::clone(&interrupted));
     let mut words = args.words();
+    // Sent as a command, a URL would come back in the error, with its password.
+    if words.first().is_some_and(|word| word.windows(3).any(|part| part == b"://")) {
+        return Err((USAGE, "a URL is not a command: write --node before it".into()));
+    }
     if let Some(flag) = words.first().filter(|word| word.starts_with(b"-")) {
-        let text = format!("there is no flag {} (see --help)", String::from_utf8_lossy(flag));
+        // The value of `--flag=value` may be a password.
+        let name = flag.split(|byte| *byte == b'=').next().unwrap_or_default();
+        let text = format!("there is no flag {} (see --help)", String::from_utf8_lossy(name));
         return Err((USAGE, text));
     }
     if !words.is_empty() {
@@ -84,7 +91,7 @@ fn execute_lines(session: &mut Session, format: Format) -> Result<(), ToolError>
         let words = split_words(&line).ok_or((VIOLATION, UNBALANCED.to_owned()));
         match words.and_then(|words| execute(session, &words, format)) {
             Err((VIOLATION, text)) => {
-                eprintln!("line {}: {text}", at + 1);
+                eprintln!("line {}: {}", at + 1, with_remedy(text));
                 failed += 1;
             }
             result => result?,

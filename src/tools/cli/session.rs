@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::client::{Client, Connection, Error, Options, Reply, encode};
+use crate::config::ConnectionInfo;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
 use crate::tools::status::Report;
 
@@ -46,16 +47,12 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session that begins at this node, in this database.
-    pub fn new(
-        address: String,
-        options: Options,
-        database: u32,
-        interrupted: Arc<AtomicBool>,
-    ) -> Session {
+    /// A session that begins at the first reachable one of these nodes.
+    pub fn new(info: ConnectionInfo, interrupted: Arc<AtomicBool>) -> Session {
+        let ConnectionInfo { addresses, options, database, .. } = info;
         Session {
             options,
-            nodes: vec![address],
+            nodes: addresses,
             connection: None,
             held: None,
             consistency: None,
@@ -130,7 +127,7 @@ impl Session {
         let begun = Instant::now();
         while begun.elapsed() < self.options.timeout {
             if self.is_interrupted() {
-                return Err((IO, "interrupted: the command may be done all the same".into()));
+                return Err((IO, "interrupted: the command may have been executed".into()));
             }
             match connection.wait(PAUSE) {
                 Ok(false) => continue,
@@ -142,7 +139,7 @@ impl Session {
             self.learn(words, &reply);
             return Ok(reply);
         }
-        let text = format!("{} has not answered in time: the command may be done", self.address());
+        let text = format!("{} has not answered in time: the command may have been executed", self.address());
         Err((IO, text))
     }
 
@@ -233,7 +230,7 @@ impl Session {
     }
 
     fn lost(&self, error: &Error) -> ToolError {
-        (IO, format!("{}: {error}; the command may be done", self.address()))
+        (IO, format!("{}: {error}; the command may have been executed", self.address()))
     }
 
     /// Remembers what the next connection must know.

@@ -21,17 +21,19 @@ use super::catalogue::Catalogue;
 use super::print::Format;
 use super::session::{Held, Session};
 use super::{UNBALANCED, live, shown, write};
+use crate::config::with_remedy;
 use crate::protocol::split_words;
 use crate::tools::exit::{IO, ToolError};
 
-const WELCOME: &str = "`help` lists what you can do here, Tab completes, Ctrl-D ends.";
+const WELCOME: &str = "`help` lists what you can do here, Tab completes, Ctrl-D exits.";
 
 const HELP: &str = "\
   help COMMAND     what a command does, and its arguments
+  help @GROUP      the commands of a group, such as @hash; `help @` lists the groups
   changes          shows the changes of keys as they happen; `changes match user:*` some of them
   subscribe NAME   shows the messages of a channel
   monitor          shows the commands that the node receives
-  quit             ends, as Ctrl-D does; Ctrl-C ends a command that goes on
+  quit             exits, as Ctrl-D does; Ctrl-C stops a running command
 All other lines are commands for the cluster, such as: set greeting hello ex 60
 ";
 
@@ -91,7 +93,7 @@ pub fn run(
         }
     }
     match history.map(|file| editor.save_history(&file)) {
-        Some(Err(error)) => Err((IO, format!("cannot keep the history: {error}"))),
+        Some(Err(error)) => Err((IO, format!("cannot save the history: {error}"))),
         _ => Ok(()),
     }
 }
@@ -139,7 +141,7 @@ fn prompt(session: &mut Session, assistant: Option<&mut Assistant>) -> String {
                 if assistant
                     .is_some_and(|assistant| !std::mem::replace(&mut assistant.has_warned, true))
                 {
-                    say(&text);
+                    say(&with_remedy(text));
                 }
                 " (not connected)".into()
             }
@@ -177,7 +179,7 @@ fn execute(session: &mut Session, line: &str, format: Format, catalogue: Option<
     let begun = Instant::now();
     match session.call(&words) {
         Ok(reply) => write(&shown(&words, &reply, format)),
-        Err((_, text)) => say(&text),
+        Err((_, text)) => say(&with_remedy(text)),
     }
     if begun.elapsed() > SLOW {
         say(&format!("({:.2} s)", begun.elapsed().as_secs_f64()));

@@ -55,9 +55,9 @@ pub fn space(space: &Space) -> Finding {
     let subject = "disk space";
     match space.kind {
         Some("memory") => {
-            finding(false, subject, text, "but it is memory, and empty after a restart")
+            finding(false, subject, text, "but it is in RAM, and empty after a reboot")
         }
-        Some(_) => finding(false, subject, text, "but it is a network's disk, and stops with it"),
+        Some(_) => finding(false, subject, text, "but it is a network file system, and stalls with the network"),
         None => finding(space.free >= FREE_MIN, subject, text, "a full disk stops strong writes"),
     }
 }
@@ -72,8 +72,8 @@ pub fn open_files(limit: Option<u64>) -> Finding {
 
 /// The step that the wall clock has made during the measurements.
 pub fn clock_step(step: Duration) -> Finding {
-    let text = format!("moved by {} against a steady one", milliseconds(step));
-    let remedy = "somebody sets it; let it be slewed (chrony, ntpd)";
+    let text = format!("moved by {} against the monotonic clock", milliseconds(step));
+    let remedy = "it is being stepped; let it be slewed (chrony, ntpd)";
     finding(step <= STEP_MAX, "clock", text, remedy)
 }
 
@@ -85,7 +85,7 @@ pub fn member(visit: &Visit) -> Vec<Finding> {
         Err(error) => return vec![finding(false, subject, error.clone(), "nothing was measured")],
     };
     let (offset, error) = network.clock_offset;
-    let way = format!("{} to it and back", spread(&network.round_trips));
+    let way = format!("{} round trip", spread(&network.round_trips));
     let clock = format!("its clock differs by {} (±{})", milliseconds(offset), milliseconds(error));
     let is_near = offset.saturating_sub(error) <= CLOCK_OFFSET_MAX;
     vec![

@@ -12,11 +12,10 @@ mod network;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::config::{AccessArgs, PeerAddress};
+use crate::config::{ConnectionArgs, NodeList, remedy};
 use crate::tools::disk::sync_times;
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE};
 use crate::tools::paint;
-use crate::tools::status::addresses;
 use crate::tools::table::{Column, table};
 use advice::Finding;
 
@@ -26,20 +25,20 @@ const SYNCS: usize = 300;
 /// The flags of `nodesync doctor`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Run it on each machine, best while the cluster is at its usual work.
+Run it on each machine, ideally under the usual load. The default node is 127.0.0.1:5000.
 
-Exit codes: 0 all is well; 3 something needs care; 2 usage; 74 the directory cannot be written")]
+Exit codes: 0 no problem; 3 something needs attention; 2 usage; 74 the directory is not writable")]
 pub struct DoctorArgs {
-    /// Members of the cluster; one is enough, because it names the others [default: 127.0.0.1:5000]
-    #[arg(value_name = "HOST:PORT")]
-    nodes: Vec<PeerAddress>,
+    /// An older form of --node
+    #[arg(value_name = "NODE", hide = true)]
+    nodes: Vec<NodeList>,
 
-    /// An existing directory on the disk of the node's data; a file of 16 MB comes and goes there
+    /// Existing directory on the node's data disk, for a temporary file of 16 MB
     #[arg(long, default_value = ".")]
     dir: PathBuf,
 
     #[command(flatten)]
-    access: AccessArgs,
+    connection: ConnectionArgs,
 }
 
 /// Runs the tool. Returns the exit code of the process.
@@ -50,17 +49,17 @@ pub fn run(args: &DoctorArgs) -> Result<u8, ToolError> {
 }
 
 fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, ToolError> {
-    let options = args.access.options().map_err(|error| (USAGE, error))?;
+    let info = args.connection.resolve(&args.nodes).map_err(|error| (USAGE, error))?;
     let clocks = || (Instant::now(), SystemTime::now());
     let begun = clocks();
     let failed = |error: std::io::Error| (IO, format!("{}: {error}", args.dir.display()));
     let mut syncs = sync_times(&args.dir, SYNCS).map_err(failed)?;
     syncs.sort();
     let space = machine::space(&args.dir).map_err(failed)?;
-    let mut members = network::visit(&addresses(&args.nodes), &options);
-    if args.nodes.is_empty() {
-        // There need not be one yet.
-        members.retain(|visit| visit.found.is_ok());
+    let mut members = network::visit(&info.addresses, &info.options);
+    if info.is_default {
+        // The machine may have no node yet. One that denies access is there, and is reported.
+        members.retain(|visit| visit.found.as_ref().err().is_none_or(|it| remedy(it).is_some()));
     }
     let step = clock_step(begun, clocks());
     let mut findings = vec![

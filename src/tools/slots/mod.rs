@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use super::exit::{INTERRUPTED, IO, ToolError, USAGE, VIOLATION};
 use super::status::{GroupReport, group_table, ranges};
 use super::table::terminal_width;
-use crate::config::{AccessArgs, ByteSize, PeerAddress};
+use crate::config::{ByteSize, ConnectionArgs, NodeList};
 use crate::types::groups::{SlotRange, SlotSet};
 use nodes::Nodes;
 use progress::{Move, Progress};
@@ -28,23 +28,24 @@ const CLEAR_LINE: &str = "\r\x1b[K";
 
 /// The command line of `nodesync slots`.
 #[derive(Clone, Debug, Args)]
+#[command(mut_arg("node", |arg| arg.alias("at")))]
 #[command(after_help = "Examples:
-  nodesync slots
+  nodesync slots                     asks 127.0.0.1:5000
   nodesync slots move 0-8191 --to 2 --rate 10mb
-  nodesync slots cancel --at 127.0.0.1:5001
+  nodesync slots cancel --node 5001
 
-Exit codes: 0 done; 1 refused by the cluster, or the move has ended early; 2 usage; 74 no node has
-answered; 130 interrupted, and the move goes on")]
+Exit codes: 0 done; 1 refused by the cluster, or the move has ended early; 2 usage; 74 no node is
+reachable; 130 interrupted, and the move goes on")]
 pub struct SlotsArgs {
     #[command(subcommand)]
     action: Option<Action>,
 
-    /// A node of the cluster, in any group
-    #[arg(long, global = true, value_name = "HOST:PORT", default_value = "127.0.0.1:5000")]
-    at: PeerAddress,
+    /// An older form of --node
+    #[arg(value_name = "NODE", hide = true)]
+    positional_node: Option<NodeList>,
 
     #[command(flatten)]
-    access: AccessArgs,
+    connection: ConnectionArgs,
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -56,11 +57,11 @@ enum Action {
         /// A slot or a range of slots within 0-16383
         slots: SlotRange,
 
-        /// The group that gets them
+        /// The destination group
         #[arg(long, value_name = "GROUP")]
         to: u32,
 
-        /// The most bytes that each source copies in a second [default: no limit]
+        /// Maximum bytes per second from each source group [default: no limit]
         #[arg(long, value_name = "SIZE")]
         rate: Option<ByteSize>,
 
@@ -68,9 +69,9 @@ enum Action {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Ends all moves; slots that have moved stay where they are
+    /// Cancels all moves; slots that have moved stay where they are
     Cancel,
-    /// Ends the warning about slots that came back empty when a group was restored
+    /// Clears the warning about slots that came back empty when a group was restored
     Accept,
 }
 
@@ -80,8 +81,10 @@ pub fn run(args: &SlotsArgs) -> Result<u8, ToolError> {
 }
 
 fn act(args: &SlotsArgs) -> Result<String, ToolError> {
-    let options = args.access.options().map_err(|error| (USAGE, error))?;
-    let mut nodes = Nodes::new(args.at.address(), options);
+    let info = args.connection.resolve(args.positional_node.as_slice());
+    let info = info.map_err(|error| (USAGE, error))?;
+    let address = info.first_reachable();
+    let mut nodes = Nodes::new(address.to_owned(), info.options.clone());
     // The list comes first: it names the nodes to turn to if this one dies.
     let groups = nodes.groups()?;
     match args.action.clone().unwrap_or(Action::List) {
@@ -97,7 +100,7 @@ fn act(args: &SlotsArgs) -> Result<String, ToolError> {
         Action::Move { slots, to, rate, no_wait } => {
             let [range, group] = [slots.to_string(), to.to_string()];
             let rate = rate.map_or(0, |rate| rate.0).to_string();
-            let cancel = format!("`nodesync slots cancel --at {}` ends it", args.at.address());
+            let cancel = format!("`nodesync slots cancel --node {address}` ends it");
             nodes.call(&["SLOTS", "MOVE", &range, &group, "RATE", &rate])?;
             if no_wait {
                 return Ok(format!("slots {slots} move to group {to}; {cancel}\n"));

@@ -41,7 +41,7 @@ impl Nodes {
     pub fn groups(&mut self) -> Result<Vec<GroupReport>, ToolError> {
         let mut groups = parse(&self.call(&LIST)?);
         if groups.is_empty() && !self.has_listed {
-            return Err((VIOLATION, "this node's group has not entered its cluster yet".into()));
+            return Err((VIOLATION, "this node's group has not joined its cluster yet".into()));
         }
         self.has_listed = true;
         for (_, address) in groups.iter().flat_map(|group| &group.members) {

@@ -53,7 +53,7 @@ impl Move {
         {
             let reason = match source.note.as_str() {
                 note if source.to.is_none() && !note.is_empty() => note.into(),
-                _ => format!("group {} has dropped the order", source.number),
+                _ => format!("group {} has abandoned the move", source.number),
             };
             return Progress::Ended { left, reason };
         }

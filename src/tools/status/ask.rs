@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::groups::GroupReport;
 use crate::client::{Connection, Error, Options, Reply};
+use crate::config::with_remedy;
 
 /// Longest time until all answers are there. A node that needs longer counts as silent.
 const ANSWER_MAX: Duration = Duration::from_millis(900);
@@ -195,7 +196,7 @@ fn send(
         let timeout = deadline.saturating_duration_since(Instant::now());
         let options = Options { connect_timeout: timeout, timeout, ..options };
         // Fails only if the answer comes too late.
-        let _ = sender.send((at, report(&address, &options, &question)));
+        let _ = sender.send((at, report(&address, &options, &question).map_err(with_remedy)));
     });
 }
 
@@ -208,6 +209,6 @@ fn report(address: &str, options: &Options, question: &[&str]) -> Result<Report,
     match reply? {
         Reply::Bulk(text) => Ok(Report::parse(&String::from_utf8_lossy(&text))),
         Reply::Error(text) => Err(text),
-        _ => Err("it is no NodeSync node".into()),
+        _ => Err("not a NodeSync node".into()),
     }
 }

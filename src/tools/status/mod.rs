@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use crate::config::AccessArgs;
-use crate::config::PeerAddress;
+use crate::config::{ConnectionArgs, ConnectionInfo, NodeList};
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
@@ -26,43 +25,36 @@ pub use groups::{GroupReport, group_table, ranges};
 pub use page::member_table;
 pub use view::{ClusterView, Health, Member};
 
-/// The first node that `run_cluster.sh` starts.
-const DEFAULT_NODE: &str = "127.0.0.1:5000";
-
 /// Clears a terminal, and begins at its top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
 const EXIT_CODES: &str = "\
-Columns: `lag` counts the entries of the leader's log that a member has not applied, `behind` is the
-time by which it is late, `disk` the size of its data directory. A narrow terminal has fewer.
+The default node is 127.0.0.1:5000. Columns: `lag` is the number of log entries that a member has
+not applied yet, `behind` that lag as a time, `disk` the size of its data directory.
 
-Exit codes: 0 healthy; 3 degraded: the cluster serves, but something needs care; 1 no majority:
-strong commands are refused; 74 unreachable: no node has answered; 2 usage";
+Exit codes: 0 healthy; 3 degraded: the cluster serves, but needs attention; 1 no majority: strong
+commands are refused; 74 no node is reachable, or access is denied; 2 usage";
 
 /// The flags of `nodesync status`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = EXIT_CODES)]
+#[command(after_help = EXIT_CODES, mut_arg("node", |arg| arg.alias("peers")))]
 pub struct StatusArgs {
-    /// Nodes to ask; one is enough, because it names the others [default: 127.0.0.1:5000]
-    #[arg(value_name = "HOST:PORT")]
-    nodes: Vec<PeerAddress>,
+    /// An older form of --node
+    #[arg(value_name = "NODE", hide = true)]
+    nodes: Vec<NodeList>,
 
-    /// The same as a list, as the other tools take it
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...", conflicts_with = "nodes")]
-    peers: Vec<PeerAddress>,
-
-    /// Form of the output; JSON has one line
-    #[arg(short, long, value_enum, default_value = "table")]
+    /// Output format: `table`, or `json` on one line
+    #[arg(short, long, value_name = "FORMAT", default_value = "table", hide_possible_values = true)]
     output: Output,
 
-    /// Show the state again and again, until `q` or Ctrl-C [default: every 2 seconds]
+    /// Refresh until `q` or Ctrl-C [default: every 2 seconds]
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
     #[arg(require_equals = true)] // an address may follow
     #[arg(value_parser = clap::value_parser!(u64).range(1..=86_400))]
     watch: Option<u64>,
 
     #[command(flatten)]
-    access: AccessArgs,
+    connection: ConnectionArgs,
 }
 
 /// A form of the output.
@@ -76,8 +68,8 @@ enum Output {
 
 /// Runs the command and returns its exit code.
 pub fn run(args: &StatusArgs) -> Result<u8, ToolError> {
-    let options = args.access.options().map_err(|error| (USAGE, error))?;
-    let mut addresses = addresses(args.nodes.iter().chain(&args.peers));
+    let ConnectionInfo { mut addresses, options, .. } =
+        args.connection.resolve(&args.nodes).map_err(|error| (USAGE, error))?;
     let keyboard = args.watch.map(|_| Keyboard::new());
     loop {
         let view = ClusterView::of_all_groups(&ask_all_groups(&addresses, &options, &[]));
@@ -90,12 +82,6 @@ pub fn run(args: &StatusArgs) -> Result<u8, ToolError> {
             return Ok(code(view.health));
         }
     }
-}
-
-/// The addresses of the named nodes, or that of the first one that `run_cluster.sh` starts.
-pub fn addresses<'a>(nodes: impl IntoIterator<Item = &'a PeerAddress>) -> Vec<String> {
-    let named: Vec<String> = nodes.into_iter().map(PeerAddress::address).collect();
-    if named.is_empty() { vec![DEFAULT_NODE.into()] } else { named }
 }
 
 /// Writes the state. An error means that nobody reads it any more.

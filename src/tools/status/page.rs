@@ -1,5 +1,6 @@
 //! The state of a cluster as a table for people, and as JSON for programs.
 
+use crate::config::remedy;
 use crate::tools::json::quoted;
 use crate::tools::table::{Column, fitting_table, size, span};
 use crate::types::groups::SlotSet;
@@ -31,8 +32,9 @@ const LEAST: [&str; 8] =
 /// The page: health, cluster and leader; the members; what needs care. In a terminal of `width`
 /// columns its lines do not wrap.
 pub fn page(view: &ClusterView, width: Option<usize>) -> String {
-    let health = view.health.as_str();
     if view.members.is_empty() {
+        let is_denied = view.concerns.iter().any(|error| remedy(error).is_some());
+        let health = if is_denied { "access denied" } else { view.health.as_str() };
         return format!("{health}\n{}", view.concern_lines(width));
     }
     let rows: Vec<Vec<String>> = view.members.iter().map(row).collect();

@@ -254,7 +254,7 @@ impl Member {
             let reason = reason.and_then(|(_, answer)| answer.as_ref().err());
             let reason = reason.map_or("it was not asked", String::as_str);
             concerns.push(match self.is_heard {
-                true => format!("{id} does not answer here, but other members hear it: {reason}"),
+                true => format!("{id} is unreachable from here, but other members reach it: {reason}"),
                 false => format!("{id} is silent, last heard {}: {reason}", self.contact()),
             });
             return;
@@ -276,9 +276,9 @@ impl Member {
             (is("aof_last_write_status", "err"), "has a full disk"),
             (
                 is("maxmemory_reached", "yes"),
-                "takes no more data: memory is full, here or at another member",
+                "refuses new data: memory is full, here or at another member",
             ),
-            (is("clock_trusted", "no"), "has a clock that differs from the others'"),
+            (is("clock_trusted", "no"), "has too much clock skew"),
             (lag_ms > LAG_MS_MAX && !lacks_data, "is more than a second behind the leader"),
         ];
         let found = checks.iter().filter(|(found, _)| *found);
@@ -391,7 +391,7 @@ last contact
             (
                 vec![answer(1, ""), answer(2, ""), silent(3)],
                 Health::Degraded,
-                "3 does not answer here",
+                "3 is unreachable from here",
             ),
             (
                 vec![answer(1, "aof_last_write_status:err\n"), answer(2, ""), answer(3, "")],

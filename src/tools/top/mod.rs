@@ -8,12 +8,12 @@ use std::io::{IsTerminal, Write, stdout};
 use std::thread;
 use std::time::Duration;
 
-use crate::config::{AccessArgs, PeerAddress};
+use crate::config::{ConnectionArgs, ConnectionInfo, NodeList};
 use crate::tools::exit::{IO, ToolError, USAGE};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
 use crate::tools::status::{
-    ClusterView, Health, Member, Report, addresses, ask_all_groups, member_table,
+    ClusterView, Health, Member, Report, ask_all_groups, member_table,
 };
 use crate::tools::table::{Column, size, span, table, terminal_width};
 use rates::{Pair, Rate};
@@ -34,29 +34,31 @@ const REST_OF_SCREEN: &str = "\x1b[J";
 
 /// The flags of `nodesync top`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Exit codes: 0 ended by -n or `q`; 74 no node has answered; 2 usage")]
-pub struct TopArgs {
-    /// Nodes to ask; one is enough, because it names the others [default: 127.0.0.1:5000]
-    #[arg(value_name = "HOST:PORT")]
-    nodes: Vec<PeerAddress>,
+#[command(after_help = "The default node is 127.0.0.1:5000.
 
-    /// Seconds between two views
+Exit codes: 0 ended by -n or `q`; 74 no node is reachable, or access is denied; 2 usage")]
+pub struct TopArgs {
+    /// An older form of --node
+    #[arg(value_name = "NODE", hide = true)]
+    nodes: Vec<NodeList>,
+
+    /// Seconds between refreshes
     #[arg(short, long, value_name = "SECONDS", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
     interval: u64,
 
-    /// End after this many views [default: at `q` or Ctrl-C]
+    /// Exit after this many refreshes [default: at `q` or Ctrl-C]
     #[arg(short = 'n', long, value_name = "COUNT")]
     count: Option<u64>,
 
     #[command(flatten)]
-    access: AccessArgs,
+    connection: ConnectionArgs,
 }
 
 /// Runs the tool. Returns the exit code of the process.
 pub fn run(args: &TopArgs) -> Result<u8, ToolError> {
-    let options = args.access.options().map_err(|error| (USAGE, error))?;
-    let mut addresses = addresses(&args.nodes);
+    let ConnectionInfo { mut addresses, options, .. } =
+        args.connection.resolve(&args.nodes).map_err(|error| (USAGE, error))?;
     let is_terminal = stdout().is_terminal();
     let keyboard = is_terminal.then(Keyboard::new);
     let (mut before, mut curves) = (BTreeMap::new(), Curves::default());

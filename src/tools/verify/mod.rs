@@ -1,7 +1,7 @@
 //! `nodesync verify`: clients, faults and a verdict on real processes, in the manner of Jepsen.
 //!
 //! With `--spawn N` it starts a temporary cluster of this program on this machine and injects
-//! faults (`nemesis`); with `--peers` it puts a live cluster under load without faults, and removes
+//! faults (`nemesis`); with `--node` it puts a live cluster under load without faults, and removes
 //! its keys afterwards. In both cases concurrent clients talk to all nodes (`workload`), the
 //! history records every operation with its real-time order (`history`), and `judge` decides
 //! whether the consistency that the product promises explains all results.
@@ -36,10 +36,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clap::ArgGroup;
-
 use crate::client::{Connection, Options};
-use crate::config::{PeerAddress, read_password};
+use crate::config::ConnectionArgs;
 use crate::rng::Rng;
 use crate::testing::linearizability::{Action, Seen};
 use crate::testing::name_of;
@@ -65,19 +63,20 @@ const STOP_LIMIT: Duration = Duration::from_secs(30);
 
 /// The flags of `nodesync verify`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Exit codes: 0 proven, 1 violation, 2 usage, 3 inconclusive, 74 I/O")]
-#[command(group = ArgGroup::new("verified").required(true).args(["peers", "spawn"]))]
-pub struct VerifyArgs {
-    /// Nodes of a live cluster, each as HOST:PORT; it gets load, but no faults
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...")]
-    peers: Vec<PeerAddress>,
+#[command(after_help = "\
+A running cluster (--node) gets load at the named nodes, but no faults. A temporary one (--spawn)
+uses the password, but no user and no TLS.
 
+Exit codes: 0 proven, 1 violation, 2 usage, 3 inconclusive, 74 I/O")]
+#[command(mut_arg("node", |arg| arg.alias("peers")))]
+pub struct VerifyArgs {
     /// Start a temporary cluster of this many nodes on this machine, and inject faults
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
+    #[arg(conflicts_with = "node")]
     spawn: Option<u8>,
 
     /// Number of groups, each of --spawn nodes; slots move between them
-    #[arg(long, default_value_t = 1, conflicts_with = "peers")]
+    #[arg(long, default_value_t = 1, conflicts_with = "node")]
     #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=4))]
     groups: u8,
 
@@ -90,7 +89,7 @@ pub struct VerifyArgs {
     clients: Option<usize>,
 
     /// Kinds of faults [default: all that a cluster of this size must survive]
-    #[arg(long, value_delimiter = ',', value_enum, conflicts_with = "peers")]
+    #[arg(long, value_delimiter = ',', value_enum, conflicts_with = "node")]
     faults: Vec<FaultKind>,
 
     /// Seed of the faults and of the clients' choices [default: random]
@@ -98,20 +97,15 @@ pub struct VerifyArgs {
     seed: Option<u64>,
 
     /// Directory for the temporary cluster [default: the system's for temporary files]
-    #[arg(long, conflicts_with = "peers")]
+    #[arg(long, conflicts_with = "node")]
     dir: Option<PathBuf>,
 
     /// Keep logs and data after a pass, too
-    #[arg(long, conflicts_with = "peers")]
+    #[arg(long, conflicts_with = "node")]
     keep: bool,
 
-    /// Password of the cluster (visible to other users: prefer the file)
-    #[arg(long, env = "NODESYNC_REQUIREPASS", hide_env_values = true)]
-    requirepass: Option<String>,
-
-    /// File whose first line is the password
-    #[arg(long, env = "NODESYNC_REQUIREPASS_FILE", conflicts_with = "requirepass")]
-    requirepass_file: Option<PathBuf>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
 }
 
 /// The checked meaning of the flags.
@@ -121,7 +115,10 @@ struct VerifyPlan {
     clients: usize,
     faults: Vec<FaultKind>,
     seed: u64,
-    password: Option<String>,
+    /// The nodes of a running cluster; none for a temporary one.
+    addresses: Vec<String>,
+    /// User, password and TLS.
+    options: Options,
     /// A unique name for this run, on disk and in keys.
     name: String,
     /// The command that repeats this run.
@@ -130,7 +127,8 @@ struct VerifyPlan {
 
 impl VerifyPlan {
     fn new(args: &VerifyArgs) -> Result<VerifyPlan, String> {
-        let nodes = args.spawn.map_or(args.peers.len(), usize::from);
+        let (addresses, options) = nodes_and_login(args)?;
+        let nodes = args.spawn.map_or(addresses.len(), usize::from);
         let groups = usize::from(args.groups);
         let clients = args.clients.unwrap_or(CLIENTS_PER_NODE * nodes * groups);
         if !(1..=CLIENTS_MAX).contains(&clients) {
@@ -150,10 +148,7 @@ impl VerifyPlan {
         match args.spawn {
             Some(nodes) if groups > 1 => again += &format!(" --spawn {nodes} --groups {groups}"),
             Some(nodes) => again += &format!(" --spawn {nodes}"),
-            None => {
-                let peers: Vec<_> = args.peers.iter().map(PeerAddress::address).collect();
-                again += &format!(" --peers {}", peers.join(","));
-            }
+            None => again += &format!(" --node {}", addresses.join(",")),
         }
         let random = getrandom::u64().map_err(|error| error.to_string())?;
         let seed = args.seed.unwrap_or(random >> 40);
@@ -170,22 +165,33 @@ impl VerifyPlan {
             clients,
             faults,
             seed,
-            password: read_password(args.requirepass.clone(), args.requirepass_file.clone())?,
+            addresses,
+            options,
             name: format!("nodesync-verify-{random:016x}"),
             again,
         })
     }
 
     fn board(&self, addresses: Vec<String>, timeout: Duration) -> Board {
-        let options = Options {
-            password: self.password.clone(),
-            connect_timeout: CONNECT_TIMEOUT,
-            timeout,
-            ..Options::default()
-        };
+        let options = Options { connect_timeout: CONNECT_TIMEOUT, timeout, ..self.options.clone() };
         let prefix = format!("{}:", self.name);
         Board::new(addresses, prefix, options, self.clients, self.time)
     }
+}
+
+/// The addresses of a running cluster, and the login for the clients.
+fn nodes_and_login(args: &VerifyArgs) -> Result<(Vec<String>, Options), String> {
+    if args.spawn.is_some() {
+        let password = args.connection.password()?;
+        return Ok((Vec::new(), Options { password, ..Options::default() }));
+    }
+    let info = args.connection.resolve(&[])?.named(", or start a cluster with --spawn 3")?;
+    // Clap sees no conflict with a node from the variable.
+    if args.groups > 1 || !args.faults.is_empty() || args.dir.is_some() || args.keep {
+        return Err("--groups, --faults, --dir and --keep need --spawn".into());
+    }
+    let info = info.without_database("verify uses database 0")?;
+    Ok((info.addresses, info.options))
 }
 
 fn io(subject: &str) -> impl Fn(std::io::Error) -> ToolError {
@@ -196,16 +202,17 @@ fn io(subject: &str) -> impl Fn(std::io::Error) -> ToolError {
 pub fn run(args: &VerifyArgs) -> Result<u8, ToolError> {
     let plan = VerifyPlan::new(args).map_err(|error| (USAGE, error))?;
     let watch = Watch::new().map_err(|error| (IO, format!("cannot handle signals: {error}")))?;
-    let verify = if args.spawn.is_some() { spawned } else { live };
-    let verdict = verify(args, &plan, watch)?;
+    let verdict = match args.spawn {
+        Some(_) => spawned(args, &plan, watch)?,
+        None => live(&plan, watch)?,
+    };
     print!("{}", paint::verdicts(&verdict.to_string()));
     Ok(verdict.exit_code())
 }
 
 /// Verifies a live cluster.
-fn live(args: &VerifyArgs, plan: &VerifyPlan, mut watch: Watch) -> Result<VerdictPage, ToolError> {
-    let addresses: Vec<String> = args.peers.iter().map(PeerAddress::address).collect();
-    let mut board = plan.board(addresses, LIVE_TIMEOUT);
+fn live(plan: &VerifyPlan, mut watch: Watch) -> Result<VerdictPage, ToolError> {
+    let mut board = plan.board(plan.addresses.clone(), LIVE_TIMEOUT);
     for address in &board.addresses {
         Connection::connect(address, &board.options)
             .and_then(|mut client| client.call(&["PING"]))
@@ -233,7 +240,7 @@ fn spawned(
     let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir).join(&plan.name);
     let nodes = args.spawn.map_or(0, usize::from);
     let kept = dir.display().to_string();
-    let (groups, password) = (usize::from(args.groups), plan.password.as_deref());
+    let (groups, password) = (usize::from(args.groups), plan.options.password.as_deref());
     let mut cluster = Cluster::new(nodes, groups, dir, password).map_err(io(&kept))?;
     cluster.start_all().map_err(io("cannot start a node"))?;
     let addresses = cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port)).collect();

@@ -166,7 +166,7 @@ impl Nemesis<'_> {
 
     /// Takes a backup with the program's own command, and reads it.
     fn read_backup(&self, address: &str, file: &Path) -> Result<State, EndCause> {
-        self.tool(&[Path::new("backup"), Path::new("--from"), Path::new(address), file])?;
+        self.tool(&[Path::new("backup"), Path::new("--node"), Path::new(address), file])?;
         let mut state = State::default();
         let read = Snapshot::visit(&mut File::open(file)?, &mut |record| {
             state.add(record);
