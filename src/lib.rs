@@ -26,6 +26,7 @@
 //! | room | what it holds |
 //! |---|---|
 //! | `types`, `codec`, `clock`, `rng` | words of every room: entries, slots, bytes, time, chance |
+//! | `platform` | the calls and files that only Linux has, and their fallbacks for macOS |
 //! | `values` | collections, and each `ValueType`, as data structures |
 //! | `commands` | the commands on data, one folder for each family: rows, parsers, operations |
 //! | `script` | the interpreter of Lua scripts, their sandbox and libraries; it uses no room |
@@ -50,6 +51,7 @@
 //! types codec rng values ←  commands ←  replica  store  protocol  service
 //! types codec clock rng  ←  replica  ←  store  wal  wire
 //! script                 ←  protocol  service
+//! platform               ←  wal  node  tools
 //! tls                    ←  client
 //! types tls client       ←  config
 //! replica protocol store ←  service
@@ -61,10 +63,10 @@
 //!
 //! Only `node` and `tools` name threads, channels and sockets (and [`client`] with `tls`, which are
 //! a socket). Only the disk and the data directory of `wal`, `admin` and `tools` name files; beside
-//! them, `config` reads the files of passwords, `tls` those of certificates, and two files of
-//! `node` read `/proc`. Only `clock` reads a real clock for the rooms below `node`. `replica` and
-//! `service` depend on nothing but their inputs, so that the simulator runs the very code of the
-//! server. `tests/tidy.rs` checks all of this.
+//! them, `config` reads the files of passwords, and `tls` those of certificates. Only `platform`
+//! differs between operating systems, and it may name sockets and files. Only `clock` reads a real
+//! clock for the rooms below `node`. `replica` and `service` depend on nothing but their inputs, so
+//! that the simulator runs the very code of the server. `tests/tidy.rs` checks all of this.
 //!
 //! # The features
 //!
@@ -74,6 +76,7 @@
 //! | `server` | also the node, its binary and `admin` |
 //! | `console` | also those of `tools` that look after a cluster |
 //! | `tools` (default) | also those that measure, test and teach, and `testing` |
+//! | `portable` | for tests: the fallbacks of `platform` also on Linux |
 //!
 //! `--no-default-features --features server` builds the server alone.
 //!
@@ -106,6 +109,9 @@ pub mod codec;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod commands;
+#[cfg(feature = "server")]
+#[cfg_attr(not(house), doc(hidden))]
+pub mod platform;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod protocol;

@@ -17,6 +17,7 @@ use command_line::{Command, Wish};
 use nix::sys::signal::{SigSet, Signal};
 use nodesync::config::{Config, NodeArgs, Switch, unknown_variables};
 use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit};
+use nodesync::platform::own_process::is_ignored;
 
 // mimalloc keeps blocks of one size together, so a look-up touches fewer pages, and it gives the
 // pages of a compacted log back. Beside glibc's allocator a push or a pop costs a leader a fifth to
@@ -127,15 +128,6 @@ fn keep_ignored_signals() -> nix::Result<()> {
         blocked.add(Signal::SIGINT);
     }
     blocked.thread_block()
-}
-
-/// True if this process has been started with the signal ignored. Only Linux says so in a file; on
-/// other systems no signal counts as ignored.
-fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask >> (signal as i32 - 1) & 1 == 1)
 }
 
 fn run(args: NodeArgs) -> Result<(), Fatal> {

@@ -29,6 +29,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("clock", ""),
     ("rng", ""),
     ("script", ""),
+    ("platform", ""),
     ("tls", ""),
     ("client", "tls"),
     ("values", "codec"),
@@ -38,23 +39,23 @@ const LAYERS: &[(&str, &str)] = &[
     ("protocol", "types codec values script commands"),
     ("replica", "types codec clock rng commands"),
     ("store", "types codec clock rng replica values commands"),
-    ("wal", "types codec clock rng replica"),
+    ("wal", "types codec clock rng replica platform"),
     ("wire", "types codec clock rng replica"),
     ("service", "types codec clock rng replica store protocol values script commands"),
     (
         "node",
         "types codec clock rng replica store wal wire protocol service script config client tls \
-         commands",
+         commands platform",
     ),
     ("testing", "types codec clock rng replica store wal wire protocol service values commands"),
     (
         "tools",
         "types codec clock rng replica store wal wire protocol service config testing client \
-         commands",
+         commands platform",
     ),
     ("admin", "types clock replica store values wal config client node commands"),
     ("command_line", "admin config tools"),
-    ("main", "admin config node tools command_line"),
+    ("main", "admin config node tools command_line platform"),
     ("lib", ""),
 ];
 
@@ -74,7 +75,7 @@ const RESERVED: &[Reserved] = &[
     Reserved {
         rule: "sockets",
         paths: &["std::net", "std::os::unix::net", "socket2", "mio"],
-        places: &["src/node/", "src/tools/", "src/client/", "src/tls/", "src/main.rs"],
+        places: &["src/node/", "src/tools/", "src/client/", "src/tls/", "src/platform/", "src/main.rs"],
     },
     Reserved {
         rule: "files",
@@ -86,7 +87,29 @@ const RESERVED: &[Reserved] = &[
             "src/tls/certificates.rs",
             "src/admin/",
             "src/tools/",
+            "src/platform/",
         ],
+    },
+    Reserved {
+        rule: "not on every system",
+        paths: &[
+            "std::os::linux",
+            "rustix::event::epoll",
+            "rustix::event::eventfd",
+            "rustix::fs::fadvise",
+            "rustix::fs::fallocate",
+            "rustix::fs::statfs",
+            "rustix::net::SendFlags",
+            "rustix::process::pidfd_open",
+            "rustix::thread",
+            "sysinfo",
+        ],
+        places: &[PLATFORM],
+    },
+    Reserved {
+        rule: "not durable on macOS, unlike File::sync_all",
+        paths: &["rustix::fs::fsync", "rustix::fs::fdatasync"],
+        places: &[],
     },
     Reserved {
         rule: "the real clock",
@@ -102,6 +125,13 @@ const RESERVED: &[Reserved] = &[
         ],
     },
 ];
+
+/// The only module that may differ between operating systems.
+const PLATFORM: &str = "src/platform/";
+
+/// Signs of code for one operating system that are no paths of Rust.
+const SYSTEM_SIGNS: &[&str] =
+    &["target_os", "target_vendor", "feature = \"portable\"", "\"/proc", "`/proc", "\"/sys/"];
 
 /// Rooms whose results depend on their inputs alone.
 const PURE: &[&str] = &["src/replica/", "src/service/"];
@@ -175,24 +205,6 @@ const EXCEPTIONS: &[Exception] = &[
         "src/config/file.rs",
         "std::fs::read",
         "--config is read before there is a node",
-    ),
-    except(
-        "files",
-        "src/main.rs",
-        "std::fs::read_to_string",
-        "/proc says which signals the process was started to ignore",
-    ),
-    except(
-        "files",
-        "src/node/server_commands/info.rs",
-        "std::fs::read_to_string",
-        "INFO reads the process's memory from /proc",
-    ),
-    except(
-        "files",
-        "src/node/process/memory.rs",
-        "std::fs::read_to_string",
-        "the memory that the process may use is in /proc and in the control group's files",
     ),
 ];
 
@@ -444,6 +456,18 @@ fn shapeless(source: &Source) -> Vec<String> {
     wrong
 }
 
+/// Lines of the crate that are written for one operating system, outside of [`PLATFORM`].
+fn unportable(source: &Source) -> Vec<String> {
+    let mut wrong = Vec::new();
+    if source.is_in("src/") && !source.is_in(PLATFORM) {
+        for (line, text) in (1..).zip(source.text.lines()) {
+            let signs = SYSTEM_SIGNS.iter().filter(|sign| text.contains(*sign));
+            wrong.extend(signs.map(|sign| format!("{}:{line}: {sign}", source.name)));
+        }
+    }
+    wrong
+}
+
 #[track_caller]
 fn assert_none(what: &str, wrong: &[String]) {
     assert!(wrong.is_empty(), "{what}, {} times:\n{}", wrong.len(), wrong.join("\n"));
@@ -458,6 +482,7 @@ fn rooms_use_only_what_they_may() {
         wrong.extend(wrong_uses(source, &mut used));
         wrong.extend(wrong_names(source, &mut used));
     }
+    wrong.extend(sources.iter().flat_map(unportable));
     for (index, Exception { rule, place, path, reason }) in EXCEPTIONS.iter().enumerate() {
         if !used.contains(&index) {
             wrong.push(format!("{place}: nothing needs the exception {path} ({rule}: {reason})"));
@@ -530,6 +555,12 @@ fn the_rules_find_what_breaks_them() {
     assert!(!names("src/service/shell.rs", "use std::sync::Arc;"));
     assert!(!names("src/node/state/core.rs", "use std::thread;"));
     assert!(names("src/nodes.rs", "use std::thread;"));
+    assert!(names("src/wal/disk.rs", "use rustix::fs::{access, fadvise};"));
+    assert!(names("src/platform/linux/files.rs", "use rustix::fs::fsync;"));
+    for text in ["#[cfg(target_os = \"linux\")] fn f() {}", "const P: &str = \"/proc/stat\";"] {
+        assert_eq!(unportable(&Source::new("src/tools/top.rs", text)).len(), 1, "{text}");
+        assert_eq!(unportable(&Source::new("src/platform/mod.rs", text)), [""; 0]);
+    }
     let shape = |text: &str| shapeless(&Source::new("src/x.rs", text));
     assert_eq!(shape(&format!("//!\n// {}\n", "ä".repeat(COLUMNS_MAX - 3))), [""; 0]);
     assert_eq!(

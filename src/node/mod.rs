@@ -196,6 +196,7 @@ impl Node {
     /// The first failure, if there was one.
     pub fn run_until_stopped(self) -> Result<(), Fatal> {
         self.shared.stop.wait();
+        self.shared.core.journal.note_stop();
         self.shared.supervisor.tell("STOPPING=1");
         self.finish();
         self.end()

@@ -1,10 +1,10 @@
 //! Where and with what a measurement was made: machine, disk and build.
 
 use std::fmt;
-use std::fs;
 use std::path::Path;
 
 use crate::clock::{date, wall_micros};
+use crate::platform::machine::{kernel_name, kernel_release, processor};
 use crate::tools::chart::Spread;
 use crate::tools::disk::{SYNC_BYTES, sync_times};
 use crate::types::full_version;
@@ -28,17 +28,14 @@ pub struct Machine {
 impl Machine {
     /// This machine, with the disk that holds `dir`.
     pub fn with_disk_of(dir: &Path) -> Machine {
-        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let info = read("/proc/cpuinfo");
-        let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
         let sync = sync_times(dir, SYNCS).map(|times| {
             let spread = Spread::of(times.iter().map(|time| time.as_secs_f64() * 1e3));
             format!("{:.3} ms", spread.map_or(f64::NAN, |spread| spread.median))
         });
         Machine {
             cores: std::thread::available_parallelism().map_or(0, usize::from),
-            processor: model.map_or("unknown processor", |(_, model)| model).trim().into(),
-            kernel: read("/proc/sys/kernel/osrelease").trim().into(),
+            processor: processor().unwrap_or_else(|| "unknown processor".into()),
+            kernel: kernel_release(),
             sync: sync.unwrap_or_else(|error| format!("unknown ({error})")),
         }
     }
@@ -49,8 +46,9 @@ impl fmt::Display for Machine {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Machine { cores, processor, kernel, sync } = self;
         let plural = if *cores == 1 { "" } else { "s" };
-        write!(out, "Machine: {cores} core{plural}, {processor}, Linux {kernel}, {sync} for a ")?;
-        write!(out, "synced write of {SYNC_BYTES} bytes. NodeSync {}, {}.", full_version(), now())
+        write!(out, "Machine: {cores} core{plural}, {processor}, {} {kernel}, ", kernel_name())?;
+        write!(out, "{sync} for a synced write of {SYNC_BYTES} bytes. ")?;
+        write!(out, "NodeSync {}, {}.", full_version(), now())
     }
 }
 

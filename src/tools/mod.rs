@@ -6,14 +6,12 @@
 //! clients: `process` starts nodes, `port` reserves their ports, `watch` has progress bars and
 //! signals, `paint` colours, `table`, `json` and `chart` forms of output, `exit` the exit codes.
 //! `wrap` breaks paragraphs, `keyboard` waits for `q`. `machine` says where a measurement was made,
-//! and `disk` times its syncs.
+//! and `disk` times its syncs. `running_nodes` finds the processes of a directory's nodes.
 //!
 //! The feature `console` has the tools that look after a cluster, `tools` all of them: the others
 //! are half of the program's code, and the first build goes without them (`run_cluster.sh`).
 
 pub mod cli;
-// The processes of nodes are found in /proc.
-#[cfg(target_os = "linux")]
 pub mod cluster;
 pub mod disk;
 pub mod doctor;
@@ -22,6 +20,7 @@ mod json;
 mod keyboard;
 pub mod member;
 mod paint;
+mod running_nodes;
 pub mod slots;
 pub mod status;
 mod table;
@@ -29,8 +28,7 @@ pub mod top;
 pub mod up;
 mod wrap;
 
-// The load generator waits by epoll.
-#[cfg(all(feature = "tools", target_os = "linux"))]
+#[cfg(feature = "tools")]
 pub mod bench;
 #[cfg(feature = "tools")]
 pub mod chart;
@@ -69,7 +67,6 @@ pub enum Tool {
     /// Shows load and latency of a cluster, every second
     Top(top::TopArgs),
     /// Lists, kills, stops and pauses the nodes of a cluster on this machine
-    #[cfg(target_os = "linux")]
     Cluster(cluster::ClusterArgs),
     /// Teaches Raft and the eventual mode in eight lessons, on a cluster of its own
     #[cfg(feature = "tools")]
@@ -85,7 +82,7 @@ pub enum Tool {
     /// Shows which group (shard) owns which hash slots, and moves slots
     Slots(slots::SlotsArgs),
     /// Measures the throughput and latency of a cluster
-    #[cfg(all(feature = "tools", target_os = "linux"))]
+    #[cfg(feature = "tools")]
     Bench(Box<bench::BenchArgs>),
 }
 
@@ -99,7 +96,6 @@ impl Tool {
             Tool::Status(args) => ("status", status::run(&args)),
             Tool::Doctor(args) => ("doctor", doctor::run(&args)),
             Tool::Top(args) => ("top", top::run(&args)),
-            #[cfg(target_os = "linux")]
             Tool::Cluster(args) => ("cluster", cluster::run(&args)),
             #[cfg(feature = "tools")]
             Tool::Lab(args) => ("lab", lab::run(&args)),
@@ -109,7 +105,7 @@ impl Tool {
             Tool::Verify(args) => ("verify", verify::run(&args)),
             Tool::Member(args) => ("member", member::run(&args)),
             Tool::Slots(args) => ("slots", slots::run(&args)),
-            #[cfg(all(feature = "tools", target_os = "linux"))]
+            #[cfg(feature = "tools")]
             Tool::Bench(args) => ("bench", bench::run(&args)),
         };
         ended.unwrap_or_else(|(code, text)| {

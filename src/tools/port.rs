@@ -5,13 +5,16 @@ use std::io;
 
 use socket2::{Domain, Socket, Type};
 
+use crate::platform::sockets::CAN_SHARE_BOUND_PORT;
+
 /// A reserved port of 127.0.0.1: bound, not listening. The system gives the port to no other
 /// socket, but a server that reuses addresses (SO_REUSEADDR), as ours does, can bind it and listen.
+/// Only Linux allows that. Elsewhere the port was free a moment ago, and is not held.
 #[derive(Debug)]
 pub struct Port {
     /// The number of the port.
     pub number: u16,
-    _hold: Socket,
+    hold: Option<Socket>,
 }
 
 impl Port {
@@ -22,6 +25,10 @@ impl Port {
     pub fn reserve(count: usize) -> io::Result<Vec<Port>> {
         let mut ports = (0..count).map(|_| Port::take()).collect::<io::Result<Vec<Port>>>()?;
         ports.sort_by_key(|port| port.number);
+        if !CAN_SHARE_BOUND_PORT {
+            // Only now, so that the ports differ from each other.
+            ports.iter_mut().for_each(|port| port.hold = None);
+        }
         Ok(ports)
     }
 
@@ -33,7 +40,7 @@ impl Port {
         let address = socket.local_addr()?.as_socket();
         let number = address.map(|address| address.port());
         number
-            .map(|number| Port { number, _hold: socket })
+            .map(|number| Port { number, hold: Some(socket) })
             .ok_or_else(|| io::Error::other("a socket without a port"))
     }
 }

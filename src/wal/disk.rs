@@ -7,14 +7,12 @@
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
-#[cfg(not(target_vendor = "apple"))]
-use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
-#[cfg(not(target_vendor = "apple"))]
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+
+use crate::platform::files;
 
 /// The mode of each file in a data directory: only its owner may read and write it.
 pub(super) const FILE_MODE: u32 = 0o600;
@@ -65,7 +63,8 @@ pub trait Disk: Send + Sync {
     /// that grows.
     fn write_at(&self, file: &Self::File, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Returns when everything written to the file would survive a power cut (fdatasync).
+    /// Returns when everything written to the file would survive a power cut (fdatasync; on macOS
+    /// `F_FULLFSYNC`).
     fn sync(&self, file: &Self::File) -> io::Result<()>;
 
     /// Drops these bytes from the page cache: they are synced and will not be read soon.
@@ -154,10 +153,9 @@ impl Disk for FileDisk {
         self.sync_dir()
     }
 
-    #[cfg(not(target_vendor = "apple"))]
     fn reserve(&self, name: &str, len: u64) -> io::Result<()> {
         let reserved = self.begin(name).and_then(|file| {
-            fallocate(&file, FallocateFlags::empty(), 0, len)?;
+            files::allocate(&file, len)?;
             file.sync_all()
         });
         match reserved {
@@ -211,10 +209,8 @@ impl Disk for FileDisk {
         file.sync_data()
     }
 
-    #[cfg(not(target_vendor = "apple"))]
     fn forget(&self, file: &File, offset: u64, len: u64) {
-        // A hint: a file system may ignore it.
-        let _ = fadvise(file, offset, NonZeroU64::new(len), Advice::DontNeed);
+        files::drop_from_cache(file, offset, len);
     }
 }
 

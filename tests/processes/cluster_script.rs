@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use crate::common::client::{Line, Reply, Resp};
 use crate::common::tool::{command, run, wait};
 use crate::common::{Port, SOON, binary, eventually, shared};
+use nodesync::wal::DataDir;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tempfile::TempDir;
 
@@ -216,15 +217,90 @@ fn the_program_runs_a_cluster_without_the_script() {
         client.set("k", "v");
         // A paused node stops, too.
         assert_eq!(run(&format!("cluster --dir {} pause {port}", dir.display())).0, Some(0));
+        let before = place.said().len();
         assert!(cluster.end(Signal::INT).success(), "{}", place.said());
-        assert!(place.said().contains(&format!("\n[{port}] ")), "{}", place.said());
+        assert!(!place.said()[before..].contains("No majority"), "{}", place.said());
     }
     let (code, lines, said) = run(&up("-- --no-such-flag"));
     assert_eq!((code, &*said), (Some(1), "nodesync up: a node has failed, see above\n"));
-    assert!(lines.contains("--no-such-flag"), "{lines}");
+    assert!(lines.contains("--no-such-flag") && lines.contains("\n["), "{lines}");
     for flags in ["--nodes 0", "--groups 10", "--port 65534"] {
         assert_eq!(run(&format!("up --dir {} {flags}", dir.display())).0, Some(2), "{flags}");
     }
+}
+
+#[test]
+fn start_and_stop_are_quiet_but_warnings_and_later_elections_are_shown() {
+    let _shared = shared();
+    let place = Place::new();
+    let [low, middle, high] = [0, 1, 2].map(|at| place.ports[at].number);
+    // Blanks and other letters than ASCII must survive the search for processes.
+    let dir = "Zoë's data";
+    let mut up = command(&format!("up --port {low}"));
+    up.args(["--dir", dir]).current_dir(place.scratch.path()).env("NODESYNC_MISTYPED", "1");
+    let mut up = Running(up.stdout(File::create(place.path("said")).unwrap()).spawn().unwrap());
+    eventually("it is ready", SOON, || place.said().contains("Ctrl-C stops").then_some(()));
+    let said = place.said();
+    let (before, hints) = said.split_once("Ready: ").unwrap();
+    let (warnings, others): (Vec<&str>, Vec<&str>) =
+        before.lines().partition(|line| line.contains("NODESYNC_MISTYPED"));
+    assert_eq!(warnings.len(), 3, "{said}");
+    assert_eq!(others, [format!("Starting 3 nodes in {dir}")], "{said}");
+    assert!(hints.contains(&format!("nodesync cli --node {low} set hello world\n")), "{said}");
+
+    let act = |words: &str| {
+        let output = command(words).arg("--dir").arg(place.path(dir)).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    act("cluster kill leader");
+    let is_shown = |text: String| place.said().contains(&text).then_some(());
+    eventually("an election", SOON, || is_shown(format!("New leader elected: {middle}")));
+    act("cluster start all");
+    let log = || fs::read_to_string(place.path(&format!("{dir}/{high}.log"))).unwrap();
+    let leads = format!("New leader elected: {high}");
+    eventually("it leads again", SOON, || log().contains(&leads).then_some(()));
+
+    // The followers end while the leader still tries to hand its leadership to one of them.
+    let (shown, logged) = (place.said().len(), log().len());
+    assert!(up.end(Signal::INT).success(), "{}", place.said());
+    assert!(!place.said()[shown..].contains("Stopp"), "{}", place.said());
+    let log = log();
+    let stop = log[logged..].split_once("Handing the leadership").map_or("", |(_, rest)| rest);
+    assert!(log.contains("Stopped") && !stop.contains("nodesync recover"), "{log}");
+}
+
+#[test]
+fn start_all_names_the_nodes_that_it_starts_and_skips_former_members() {
+    let _shared = shared();
+    let place = Place::new();
+    let [low, middle, high] = [0, 1, 2].map(|at| place.ports[at].number);
+    let dir = place.path("nodesync-data");
+    let act = |words: &str| run(&format!("cluster --dir {} {words}", dir.display()));
+    // The directory of an earlier cluster, such as `--clean` leaves of a node that had joined.
+    let earlier = Port::take();
+    let mut node = command(&earlier.number.to_string());
+    node.current_dir(place.scratch.path()).stderr(Stdio::null());
+    let mut node = Running(node.spawn().unwrap());
+    let data = dir.join(earlier.number.to_string());
+    eventually("it has founded a cluster", SOON, || DataDir::owner(&data)?.1);
+    assert!(node.end(Signal::TERM).success());
+
+    let (mut script, _) = place.cluster();
+    assert_eq!(act(&format!("kill {low}")).0, Some(0));
+    assert_eq!(run(&format!("member remove {low} --at 127.0.0.1:{high}")).0, Some(0));
+    assert_eq!(act(&format!("kill {middle}")).0, Some(0));
+    let (code, said, error) = act("start all");
+    assert_eq!((code, &*error, said.lines().count()), (Some(0), "", 3), "{said}");
+    for line in [
+        format!("started node {middle} (process "),
+        format!("skipped node {low}: it is not a member any more\n"),
+        format!("skipped node {}: it is not a member of a running cluster\n", earlier.number),
+    ] {
+        assert!(said.contains(&line), "{said}");
+    }
+    assert!(script.end(Signal::INT).success(), "{}", place.said());
+    let (code, _, error) = act("start all");
+    assert!(code == Some(1) && error.contains("again with `nodesync up`"), "{error}");
 }
 
 #[test]

@@ -33,6 +33,7 @@ mod memory;
 mod node_flag;
 mod page_data;
 mod page_socket;
+mod platform;
 mod pubsub;
 mod queues;
 mod redis_client;

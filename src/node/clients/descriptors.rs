@@ -19,7 +19,7 @@ pub const RESERVED: usize = 64;
 
 /// Descriptors for the files of the node itself: the directory's locks, the current segment and the
 /// next one, a spare, a snapshot that is written and one that is read, directories that are synced,
-/// `/proc`, a connection that is refused. About twenty at a time; twice that many are set aside.
+/// the system's statistics, a refused connection. About twenty at a time; twice that is set aside.
 const FILES: usize = 40;
 
 /// Descriptors for each peer: the two links, an old one of each that is not closed yet, a probe,

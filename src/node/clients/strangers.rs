@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::mailbox::{Eviction, LoopMailbox};
-use crate::node::links::output::AT_ONCE;
+use crate::platform::sockets::send_without_waiting;
 
 /// The longest time that a connection may stay a stranger.
 pub const PATIENCE: Duration = Duration::from_secs(10);
@@ -165,7 +165,7 @@ impl Strangers {
                 // Without a strong reference, its thread is already closing it.
                 let Some(stream) = stream.upgrade() else { return };
                 if tell {
-                    let _ = rustix::net::send(&stream, reason, AT_ONCE);
+                    let _ = send_without_waiting(&stream, reason);
                 }
                 let _ = stream.shutdown(Shutdown::Both);
             }

@@ -5,20 +5,12 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::net::{SendFlags, send};
-
 use crate::node::process::files::OutgoingSnapshot;
+use crate::platform::sockets::send_without_waiting;
 use crate::replica::Pull;
 use crate::tls::Tls;
 use crate::types::SnapshotMeta;
 use crate::wire::LongMessage;
-
-/// Flags for a send that neither waits nor raises a signal. Apple's systems have no such flag for
-/// signals; there the Rust runtime ignores SIGPIPE.
-#[cfg(not(target_vendor = "apple"))]
-pub const AT_ONCE: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
-#[cfg(target_vendor = "apple")]
-pub const AT_ONCE: SendFlags = SendFlags::DONTWAIT;
 
 /// After a write, a larger buffer is freed.
 const KEEP_BYTES: usize = 2 << 20;
@@ -119,9 +111,9 @@ impl LinkOutput {
         let bytes = if self.tls.is_some() { &mut self.sealed } else { &mut self.out };
         let mut at = 0;
         while at < bytes.len() {
-            match send(stream, &bytes[at..], AT_ONCE) {
+            match send_without_waiting(stream, &bytes[at..]) {
                 Ok(len) => at += len,
-                Err(error) if io::Error::from(error).kind() == ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 // The socket is full or broken. Keep the bytes: the link's thread will continue and
                 // find out. Only that thread ends a link.
                 Err(_) => {

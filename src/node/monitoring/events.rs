@@ -2,6 +2,7 @@
 //! watchers. Each [`Failure`] becomes the [`Fatal`] that ends the process.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use log::Level;
 use parking_lot::Mutex;
@@ -86,9 +87,16 @@ pub struct Journal {
     pub watchers: Watchers,
     /// The number of elections that this node has begun, by cause.
     campaigns: Mutex<BTreeMap<&'static str, u64>>,
+    is_stopping: AtomicBool,
 }
 
 impl Journal {
+    /// Notes that the node stops. From now on a lost majority is no failure in the log: it is what
+    /// the last node sees when a whole cluster is stopped.
+    pub fn note_stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
     /// Reports events of the replica, which is in this term.
     pub fn take(&self, events: &[Event], term: Term) {
         for event in events {
@@ -98,7 +106,11 @@ impl Journal {
             let (name, facts) = facts(event);
             let facts: Vec<_> = [("term", term.into())].into_iter().chain(facts).collect();
             self.tell(|| json(name, &facts));
-            log(&words(event), name, &facts);
+            let is_expected = matches!(event, Event::QuorumLost { .. })
+                && self.is_stopping.load(Ordering::Relaxed);
+            if !is_expected {
+                log(&words(event), name, &facts);
+            }
         }
     }
 

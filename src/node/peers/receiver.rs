@@ -17,6 +17,7 @@ use crate::node::process::files::IncomingSnapshot;
 use crate::node::state::pubsub;
 use crate::node::state::queues::SnapshotWork;
 use crate::node::state::shared::Shared;
+use crate::platform::own_process::set_thread_name;
 use crate::replica::{Envelope, Input};
 use crate::tls::{Demand, Tls, Wire};
 use crate::types::NodeId;
@@ -80,17 +81,6 @@ impl Drop for ThreadName {
         set_thread_name(std::thread::current().name().unwrap_or("client"));
     }
 }
-
-/// Sets the thread's name in the system's list, on systems that allow this after its start.
-#[cfg(target_os = "linux")]
-fn set_thread_name(name: &str) {
-    if let Ok(name) = std::ffi::CString::new(name) {
-        let _ = rustix::thread::set_name(&name);
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn set_thread_name(_name: &str) {}
 
 /// Logs why a connection is refused, and the id that it claims. A member with a wrong setting
 /// connects again and again, each time from another port.

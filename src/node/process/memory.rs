@@ -12,11 +12,10 @@
 //! snapshots that are written or installed, the allocator's gaps. An installed snapshot stands
 //! beside the data that it replaces, so data may take no more than half by default.
 
-use std::fs::read_to_string;
-use std::path::Path;
-
 use super::address_space;
 use crate::config::Config;
+use crate::platform::machine;
+use crate::platform::own_process::{data_bytes, resident_bytes};
 
 /// By default data may take the process's memory divided by this, …
 const DATA_SHARE: u64 = 2;
@@ -90,65 +89,14 @@ fn bound(bytes: u64) -> usize {
 /// The memory that this process may use: that of the machine, or less if a control group or a
 /// process limit says so.
 fn process_bytes() -> u64 {
-    let meminfo = read_to_string("/proc/meminfo").unwrap_or_default();
-    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = [address_space::limit(), address_space::usable_bytes()];
-    let machine = machine_bytes(&meminfo);
-    let group = group_bytes(&groups, |path| read_to_string(path).ok());
-    limits.into_iter().flatten().chain(machine).chain(group).min().unwrap_or(u64::MAX)
-}
-
-/// The resident memory of this process in bytes. 0 if the system does not report it.
-pub fn resident_bytes() -> u64 {
-    statm_bytes(1)
+    let limits = [address_space::limit(), address_space::usable_bytes(), machine::memory_bytes()];
+    limits.into_iter().flatten().min().unwrap_or(u64::MAX)
 }
 
 /// The bytes of this process that count against its limit: addresses under `ulimit -v` and `-d`,
 /// else resident memory. 0 if the system does not report them.
 pub fn process_used_bytes() -> u64 {
-    // proc_pid_statm(5): field 5 has the addresses of data and stacks.
-    if address_space::limit().is_some() { statm_bytes(5) } else { resident_bytes() }
-}
-
-fn statm_bytes(field: usize) -> u64 {
-    let statm = read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = statm.split(' ').nth(field).and_then(|pages| pages.parse::<u64>().ok());
-    pages.unwrap_or(0) * rustix::param::page_size() as u64
-}
-
-/// The machine's memory, from the text of `/proc/meminfo`.
-fn machine_bytes(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kib << 10)
-}
-
-/// The lowest memory limit of the process's control groups. `groups` is the text of
-/// `/proc/self/cgroup`: version 2 has one line, `0::/path`, version 1 has a line for each
-/// controller.
-fn group_bytes(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let mut least = None;
-    for line in groups.lines() {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else { continue };
-        let (root, file) = if controllers.is_empty() {
-            ("/sys/fs/cgroup", "memory.max")
-        } else if controllers.split(',').any(|controller| controller == "memory") {
-            ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
-        } else {
-            continue;
-        };
-        // The limits of all parent groups hold too. In a container, the path may name a group that
-        // only the host sees; then the root has the container's limit.
-        let group = Path::new(root).join(path.trim_start_matches('/'));
-        for place in group.ancestors().take_while(|place| place.starts_with(root)) {
-            let text = read(&place.join(file));
-            // The text is "max" or a number.
-            let limit = text.and_then(|text| text.trim().parse::<u64>().ok());
-            least = [least, limit].into_iter().flatten().min();
-        }
-    }
-    least
+    if address_space::limit().is_some() { data_bytes() } else { resident_bytes() }
 }
 
 /// The memory of a node by its use, in bytes.
@@ -188,28 +136,6 @@ mod tests {
     use crate::types::Rejected;
 
     const MIB: u64 = 1 << 20;
-
-    #[test]
-    fn the_machines_memory_is_read_from_meminfo() {
-        let text = "MemTotal:       24689508 kB\nMemFree:        20000000 kB\n";
-        assert_eq!(machine_bytes(text), Some(24_689_508 << 10));
-        assert_eq!(machine_bytes("MemFree: 1 kB"), None);
-    }
-
-    #[test]
-    fn the_least_limit_of_all_groups_around_the_process_holds() {
-        let files = |path: &Path| match path.to_str()? {
-            "/sys/fs/cgroup/a/b/memory.max" => Some("max\n".to_string()),
-            "/sys/fs/cgroup/a/memory.max" => Some(format!("{}\n", 300 * MIB)),
-            "/sys/fs/cgroup/memory/docker/x/memory.limit_in_bytes" => None,
-            "/sys/fs/cgroup/memory/memory.limit_in_bytes" => Some(format!("{}\n", 200 * MIB)),
-            _ => None,
-        };
-        assert_eq!(group_bytes("0::/a/b\n", files), Some(300 * MIB));
-        assert_eq!(group_bytes("0::/\n", files), None);
-        assert_eq!(group_bytes("3:cpu,memory:/docker/x\n2:pids:/y\n", files), Some(200 * MIB));
-        assert_eq!(group_bytes("", files), None);
-    }
 
     #[test]
     fn the_latest_changes_count_as_data() {

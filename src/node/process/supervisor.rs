@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Select};
 
+use crate::platform::sockets::abstract_address;
+
 /// The longest time that a thread waits for a manager that does not read.
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -74,16 +76,6 @@ impl Supervisor {
         let interval = self.watchdog.map(|patience| patience / 2);
         Watchdog { supervisor: self, interval, due: Instant::now() + interval.unwrap_or_default() }
     }
-}
-
-#[cfg(target_os = "linux")]
-fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
-    <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn abstract_address(_: &[u8]) -> io::Result<SocketAddr> {
-    Err(io::Error::other("only Linux has abstract sockets"))
 }
 
 /// Sends signs of life for one thread: while the thread waits for work, and between two pieces of

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use crate::clock::wall_micros;
 use crate::node::process::logging::dropped_lines;
-use crate::node::process::memory::resident_bytes;
+use crate::platform::own_process::{processor_seconds, resident_bytes};
 use crate::node::state::shared::Shared;
 use crate::protocol::{REDIS_VERSION, Reason, Reply};
 use crate::replica::{PeerStatus, RoleName, Status};
@@ -383,18 +383,6 @@ fn cpu(_: &Shared, _: &Status, out: &mut String) {
     line(out, "used_cpu_user", format!("{user:.6}"));
     line(out, "used_cpu_sys_children", "0.000000");
     line(out, "used_cpu_user_children", "0.000000");
-}
-
-/// The processor time of this process in user and in system mode, in seconds. 0 if the system does
-/// not report it.
-pub(super) fn processor_seconds() -> (f64, f64) {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // Skip the second field, the program's name, which may contain blanks and parentheses.
-    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-    let mut ticks = fields.skip(11).map(|field| field.parse::<f64>().unwrap_or(0.0));
-    let mut seconds =
-        || ticks.next().unwrap_or(0.0) / rustix::param::clock_ticks_per_second() as f64;
-    (seconds(), seconds())
 }
 
 fn replication(shared: &Shared, status: &Status, out: &mut String) {

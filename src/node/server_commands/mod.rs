@@ -22,11 +22,12 @@ use crate::node::clients::registry::ConnectedClient;
 use crate::node::links::link::LinkNote;
 use crate::node::state::pubsub;
 use crate::node::state::shared::Shared;
+use crate::platform::own_process::processor_seconds;
 use crate::protocol::{Question, Reply, Tracking};
 use crate::types::NodeId;
 use config_set::configure;
 use info::usage::{client_line, memory_doctor, memory_stats};
-use info::{groups, host_and_port, info, leader, nodes, processor_seconds, role, shard};
+use info::{groups, host_and_port, info, leader, nodes, role, shard};
 use users::new_password;
 
 /// Answers a question of `client`.

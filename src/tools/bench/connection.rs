@@ -4,11 +4,11 @@
 //! It sends bytes and knows the operations that wait for replies; the caller evaluates the replies.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::os::fd::AsFd;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rustix::event::epoll::{self, EventData, EventFlags};
+use mio::net::TcpStream;
+use mio::{Interest, Registry, Token};
 use rustls::ClientConfig;
 use socket2::{Domain, Socket, Type};
 
@@ -44,7 +44,7 @@ pub struct LoadConnection {
     /// Bytes to send, of which `sent` have left.
     pub out: Vec<u8>,
     sent: usize,
-    /// True while epoll watches for room to write.
+    /// True while the poll watches for room to write.
     watches_room: bool,
     /// The place in the stream of replies.
     pub scanner: Scanner,
@@ -85,11 +85,11 @@ impl LoadConnection {
         }
     }
 
-    /// Starts to connect. Its epoll events carry `token`.
+    /// Starts to connect. Its events carry `token`.
     pub fn open(
         &mut self,
-        epoll: impl AsFd,
-        token: u64,
+        registry: &Registry,
+        token: Token,
         (node, address): (usize, &NodeAddress),
         (protocol, greeting): (WireProtocol, &Greeting),
     ) -> io::Result<()> {
@@ -105,9 +105,8 @@ impl LoadConnection {
             Err(error) if !is_under_way(&error) => return Err(error),
             _ => {}
         }
-        let stream = TcpStream::from(socket);
-        let both = EventFlags::IN | EventFlags::OUT;
-        epoll::add(epoll, &stream, EventData::new_u64(token), both)?;
+        let mut stream = TcpStream::from_std(socket.into());
+        registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
         self.stream = Some(stream);
         self.scanner = Scanner::new(protocol);
         self.out.extend_from_slice(&greeting.bytes);
@@ -118,7 +117,7 @@ impl LoadConnection {
 
     /// Closes the connection and forgets the operations in flight.
     pub fn close(&mut self) {
-        // A closed socket leaves the epoll set without a call.
+        // A closed socket leaves the poll without a call.
         self.stream = None;
         self.out.clear();
         self.sent = 0;
@@ -133,15 +132,20 @@ impl LoadConnection {
         self.stream.is_some()
     }
 
+    /// True if it speaks TLS.
+    pub fn is_encrypted(&self) -> bool {
+        self.tls.is_some()
+    }
+
     /// Operations that wait for a reply.
     pub fn waiting(&self) -> &[InFlight] {
         &self.operations[self.answered..]
     }
 
     /// Sends as many bytes as the socket takes, and watches for room if some are left.
-    pub fn flush(&mut self, epoll: impl AsFd, token: u64) -> io::Result<()> {
-        let Some(stream) = &self.stream else { return Ok(()) };
-        let mut wire = Wire::new(stream, &mut self.tls);
+    pub fn flush(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
+        let Some(stream) = &mut self.stream else { return Ok(()) };
+        let mut wire = Wire::new(&*stream, &mut self.tls);
         while self.sent < self.out.len() {
             match wire.write(&self.out[self.sent..]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
@@ -158,8 +162,8 @@ impl LoadConnection {
             Err(error) => return Err(error),
         };
         if full != self.watches_room {
-            let room = if full { EventFlags::OUT } else { EventFlags::empty() };
-            epoll::modify(epoll, stream, EventData::new_u64(token), EventFlags::IN | room)?;
+            let both = Interest::READABLE | Interest::WRITABLE;
+            registry.reregister(stream, token, if full { both } else { Interest::READABLE })?;
             self.watches_room = full;
         }
         if !full {

@@ -1,5 +1,5 @@
-//! The load generator: a few threads, each of which serves many non-blocking connections with
-//! epoll.
+//! The load generator: a few threads, each of which serves many non-blocking connections by
+//! readiness (epoll or kqueue).
 //!
 //! The generator shares the machine with the nodes that it measures, so it must be cheap. Requests
 //! are copies of a template, replies are only scanned, and once all buffers have grown an operation
@@ -12,15 +12,15 @@
 //! connects again, to a node that is a target at that time.
 
 use std::collections::VecDeque;
-use std::io;
-use std::num::NonZeroU64;
-use std::os::fd::{AsFd, OwnedFd};
+use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use rustix::event::epoll::{self, CreateFlags};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::thread::set_current_timer_slack;
+use mio::event::Event;
+use mio::{Events, Poll, Token};
 
+use crate::platform::own_process::remove_timer_slack;
+use crate::platform::sockets::poll_precisely;
 use crate::tools::bench::connection::{InFlight, LoadConnection};
 use crate::tools::bench::pace::Pace;
 use crate::tools::bench::request::{Greeting, Operations, RequestGenerator};
@@ -69,7 +69,7 @@ pub struct LoadWorker<'a> {
     shared: &'a RunShared,
     greeting: &'a Greeting,
     requests: RequestGenerator,
-    epoll: OwnedFd,
+    poll: Poll,
     connections: Vec<LoadConnection>,
     /// Closed connections, each with the time of its next attempt.
     down: VecDeque<(u64, usize)>,
@@ -98,7 +98,7 @@ impl<'a> LoadWorker<'a> {
             shared,
             greeting,
             requests,
-            epoll: epoll::create(CreateFlags::CLOEXEC)?,
+            poll: Poll::new()?,
             connections: (0..share.clients).map(|_| connection()).collect(),
             down: (0..share.clients).map(|at| (0, at)).collect(),
             idle: VecDeque::with_capacity(share.clients),
@@ -114,11 +114,11 @@ impl<'a> LoadWorker<'a> {
 
     /// Generates load until the run is over. Returns the measurements, and what was sent.
     pub fn run(mut self) -> io::Result<(Tally, Operations)> {
-        // An open loop needs exact timers; the default slack of Linux is 50 µs.
+        // An open loop needs exact timers.
         if self.share.rate.is_some() {
-            let _ = set_current_timer_slack(NonZeroU64::new(1));
+            remove_timer_slack();
         }
-        let mut events = Vec::with_capacity(EVENTS);
+        let mut events = Events::with_capacity(EVENTS);
         let mut drain_until = u64::MAX;
         loop {
             let now = self.shared.now();
@@ -135,11 +135,7 @@ impl<'a> LoadWorker<'a> {
                 }
             }
             self.wait(now, &mut events)?;
-            let mut answers = 0;
-            for event in events.drain(..) {
-                let event: epoll::Event = event;
-                answers += self.serve(event.data.u64() as usize);
-            }
+            let answers: u64 = events.iter().map(|event| self.serve(event)).sum();
             if answers > 0 {
                 self.shared.answered.fetch_add(answers, Ordering::Relaxed);
             }
@@ -201,7 +197,7 @@ impl<'a> LoadWorker<'a> {
             connection.attempts += 1;
             let target = (node, &self.shared.addresses[node]);
             let hello = (self.share.protocol, self.greeting);
-            match connection.open(&self.epoll, at as u64, target, hello) {
+            match connection.open(self.poll.registry(), Token(at), target, hello) {
                 Ok(()) => self.opening += 1,
                 Err(error) => self.lose(at, &error.to_string()),
             }
@@ -253,13 +249,13 @@ impl<'a> LoadWorker<'a> {
             let own = now.saturating_sub(first.start.max(connection.idle_since));
             self.tally.late_by_generator = self.tally.late_by_generator.max(own);
         }
-        if let Err(error) = connection.flush(&self.epoll, at as u64) {
+        if let Err(error) = connection.flush(self.poll.registry(), Token(at)) {
             self.lose(at, &error.to_string());
         }
     }
 
     /// Waits for sockets, or until the next operation is due.
-    fn wait(&mut self, now: u64, events: &mut Vec<epoll::Event>) -> io::Result<()> {
+    fn wait(&mut self, now: u64, events: &mut Events) -> io::Result<()> {
         let mut wait = WAIT_NS;
         if let Some(pace) = &self.pace
             && !self.idle.is_empty()
@@ -267,44 +263,48 @@ impl<'a> LoadWorker<'a> {
         {
             wait = wait.min(next.saturating_sub(now));
         }
-        // epoll_wait rounds to milliseconds; ppoll takes nanoseconds.
-        if self.share.rate.is_some() && wait < WAIT_NS {
-            let time = Timespec { tv_sec: 0, tv_nsec: wait as i64 };
-            let mut fds = [PollFd::new(&self.epoll, PollFlags::IN)];
-            uninterrupted(poll(&mut fds, Some(&time)))?;
-            wait = 0;
+        // An interrupted wait must not leave the events of the last one.
+        events.clear();
+        let waited = if self.share.rate.is_some() && wait < WAIT_NS {
+            poll_precisely(&mut self.poll, events, Duration::from_nanos(wait))
+        } else {
+            self.poll.poll(events, Some(Duration::from_nanos(wait)))
+        };
+        match waited {
+            Err(error) if error.kind() == ErrorKind::Interrupted => Ok(()),
+            waited => waited,
         }
-        let time = Timespec { tv_sec: 0, tv_nsec: wait as i64 };
-        let room = rustix::buffer::spare_capacity(events);
-        uninterrupted(epoll::wait(self.epoll.as_fd(), room, Some(&time)))?;
-        Ok(())
     }
 
     /// Serves an event of a connection. Returns the number of answered operations.
-    fn serve(&mut self, at: usize) -> u64 {
+    fn serve(&mut self, event: &Event) -> u64 {
+        let Token(at) = event.token();
         let connection = &mut self.connections[at];
         if connection.is_blocked()
-            && let Err(error) = connection.flush(&self.epoll, at as u64)
+            && let Err(error) = connection.flush(self.poll.registry(), Token(at))
         {
             self.lose(at, &error.to_string());
             return 0;
         }
-        let len = match connection.receive(&mut self.buffer) {
-            Ok(len) => len,
-            Err(error) => {
-                self.lose(at, &error.to_string());
-                return 0;
+        let mut answers = 0;
+        loop {
+            let len = match self.connections[at].receive(&mut self.buffer) {
+                Ok(0) => return answers,
+                Ok(len) => len,
+                Err(error) => {
+                    self.lose(at, &error.to_string());
+                    return answers;
+                }
+            };
+            match self.take_replies(at, len, self.shared.now()) {
+                Ok(more) => answers += more,
+                Err(text) => self.lose(at, &text),
             }
-        };
-        if len == 0 {
-            return 0;
-        }
-        let now = self.shared.now();
-        match self.take_replies(at, len, now) {
-            Ok(answers) => answers,
-            Err(text) => {
-                self.lose(at, &text);
-                0
+            // Events are edge-triggered. A short read has emptied the socket, so the next bytes
+            // bring a new event; the end of the stream brings no second one. With TLS a read may
+            // end at a record.
+            if len < READ_BYTES && !event.is_read_closed() && !self.connections[at].is_encrypted() {
+                return answers;
             }
         }
     }
@@ -436,13 +436,5 @@ impl<'a> LoadWorker<'a> {
         if let Some(pace) = &self.pace {
             self.tally.unsent = pace.due(now);
         }
-    }
-}
-
-/// The result of a wait that a signal may interrupt: an interruption is no failure.
-fn uninterrupted(done: rustix::io::Result<usize>) -> io::Result<usize> {
-    match done {
-        Err(rustix::io::Errno::INTR) => Ok(0),
-        other => Ok(other?),
     }
 }

@@ -106,9 +106,12 @@ fn load(
 
 /// Raises the limit on open files as far as the system allows: a connection needs one.
 fn raise_open_files() {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    // macOS names no maximum, but may refuse more than its OPEN_MAX.
+    const OPEN_MAX: u64 = 10_240;
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let current = maximum.or(current.map(|current| current.max(OPEN_MAX)));
     // If this fails, a run with too many connections reports the error.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
 }
 
 /// Runs all rounds of all modes. The order alternates, so that no mode is always the first.

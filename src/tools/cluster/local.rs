@@ -9,9 +9,10 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, Signal};
 
-use crate::tools::up::processes::{self, LOCK, data_dirs_of};
+use crate::platform::processes::{self, Handle, is_paused};
+use crate::tools::running_nodes::{LOCK, data_dirs_of, nodes_in};
 use crate::wal::DataDir;
 
 /// A node whose data directory is in the cluster's directory.
@@ -55,9 +56,9 @@ impl LocalNode {
                 nodes.push(LocalNode { id, port, cluster, process: None, lock });
             }
         }
-        for id in processes::all() {
-            let locks: Vec<PathBuf> = data_dirs_of(id).iter().map(|dir| dir.join(LOCK)).collect();
-            for node in nodes.iter_mut().filter(|node| locks.contains(&node.lock)) {
+        let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();
+        for (port, id) in nodes_in(&dir, &ports) {
+            for node in nodes.iter_mut().filter(|node| node.port == port) {
                 node.process = Some(Process { id: id.cast_signed(), is_paused: is_paused(id) });
             }
         }
@@ -77,16 +78,16 @@ impl LocalNode {
     pub fn signal(&self, process: Process, signal: Signal) -> io::Result<()> {
         let gone = || io::Error::new(ErrorKind::NotFound, "its process has ended");
         let pid = Pid::from_raw(process.id).ok_or_else(gone)?;
-        // The descriptor stays with this process, also if its number is given to another one
-        // between the check and the signal.
-        let held = pidfd_open(pid, PidfdFlags::empty())?;
+        // Before the check: the system may give the id to another process between the check and
+        // the signal.
+        let handle = Handle::open(pid)?;
         if !self.is_used_by(process) {
             return Err(gone());
         }
-        pidfd_send_signal(&held, signal)?;
+        handle.signal(signal)?;
         if signal == Signal::TERM {
             // A paused process takes no notice before it goes on.
-            pidfd_send_signal(&held, Signal::CONT)?;
+            handle.signal(Signal::CONT)?;
         }
         Ok(())
     }
@@ -95,7 +96,7 @@ impl LocalNode {
 /// The directories of the clusters that `nodesync up` runs on this machine, as far as this user
 /// may see them. Clusters that do real work are left out: to kill their leader, name the directory.
 pub fn clusters_to_try() -> Vec<PathBuf> {
-    let used = processes::all().filter(|id| is_for_trying(*id)).flat_map(data_dirs_of);
+    let used = processes::all().into_iter().filter(|id| is_for_trying(*id)).flat_map(data_dirs_of);
     // A data directory stands in that of its cluster.
     let dirs: BTreeSet<PathBuf> = used.filter_map(|dir| Some(dir.parent()?.to_owned())).collect();
     dirs.into_iter().filter(|dir| LocalNode::all(dir).is_ok()).collect()
@@ -103,12 +104,5 @@ pub fn clusters_to_try() -> Vec<PathBuf> {
 
 /// True if a process has the setting that `nodesync up` gives to its nodes.
 fn is_for_trying(process: u32) -> bool {
-    let settings = fs::read(format!("/proc/{process}/environ")).unwrap_or_default();
-    settings.split(|byte| *byte == 0).any(|setting| setting == b"NODESYNC_LAB=yes")
-}
-
-fn is_paused(id: u32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
-    // The state stands behind the program's name, which may have parentheses in it.
-    stat.rsplit(')').next().unwrap_or_default().trim_start().starts_with('T')
+    processes::environment(process).iter().any(|setting| setting == "NODESYNC_LAB=yes")
 }

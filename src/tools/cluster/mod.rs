@@ -63,7 +63,7 @@ enum Action {
     Leader,
     /// Kills nodes without warning, as a crash does (SIGKILL)
     Kill(Chosen),
-    /// Starts nodes again, as the others of the cluster run
+    /// Starts nodes again with the flags of a running one; `all` starts each member that is down
     Start(Chosen),
     /// Stops nodes in order, and waits until they have ended (SIGTERM)
     Stop(Chosen),
@@ -102,7 +102,7 @@ fn act(args: &ClusterArgs) -> Result<String, ToolError> {
     let (chosen, signal, done) = match &args.action {
         Action::List => return Ok(list(&parts(&nodes, &options))),
         Action::Leader => return Ok(format!("{}\n", leader()?)),
-        Action::Start(chosen) => return start(&nodes, &chosen.nodes),
+        Action::Start(chosen) => return start(&nodes, &chosen.nodes, &options).map(|()| String::new()),
         Action::Kill(chosen) => (chosen, Signal::KILL, "killed"),
         Action::Stop(chosen) => (chosen, Signal::TERM, "stopped"),
         Action::Pause(chosen) => (chosen, Signal::STOP, "paused"),
@@ -157,30 +157,70 @@ fn nodes_of(dir: Option<&Path>) -> Result<Vec<LocalNode>, ToolError> {
     }
 }
 
-/// Starts the nodes with these names, none of which may run.
-fn start(nodes: &[LocalNode], names: &[String]) -> Result<String, ToolError> {
-    let is_down = |node: &&LocalNode| node.process.is_none();
-    let chosen: Vec<&LocalNode> = match names {
-        [all] if all == "all" => nodes.iter().filter(is_down).collect(),
-        names => names.iter().map(|name| named(nodes, name)).collect::<Result<_, _>>()?,
-    };
-    if let Some(node) = chosen.iter().find(|node| !is_down(node)) {
+/// Starts the nodes with these names, none of which may run. Each is reported at once, so that an
+/// error hides no earlier start.
+fn start(nodes: &[LocalNode], names: &[String], options: &Options) -> Result<(), ToolError> {
+    if names == ["all"] {
+        return start_all(&parts(nodes, options));
+    }
+    let chosen = names.iter().map(|name| named(nodes, name)).collect::<Result<Vec<_>, _>>()?;
+    if let Some(node) = chosen.iter().find(|node| node.process.is_some()) {
         return Err((VIOLATION, format!("node {} runs already", node.id)));
     }
-    let mut said = String::new();
     for node in chosen {
         // A node of another cluster would show the wrong members.
         let own = clusters(nodes).into_iter().find(|nodes| nodes.contains(&node));
-        let model = own.into_iter().flatten().find_map(|node| Some((node, node.process?)));
-        let (model, process) = model.ok_or_else(|| {
-            let text = "no node of its cluster runs that could show how; start one yourself";
-            (VIOLATION, text.to_owned())
-        })?;
-        let started = start::start(node, model, process);
-        let pid = started.map_err(|error| (IO, format!("node {}: {error}", node.id)))?;
-        said += &format!("started node {} (process {pid})\n", node.id);
+        start_among(node, &own.unwrap_or_default())?;
     }
-    Ok(said)
+    Ok(())
+}
+
+/// Starts each member that is down, and skips the directories of other nodes.
+fn start_all(parts: &[Part]) -> Result<(), ToolError> {
+    let is_any_running = parts.iter().any(Part::is_running);
+    let mut down = Vec::new();
+    for part in parts {
+        down.extend(part.nodes.iter().filter(|it| it.process.is_none()).map(|node| (part, *node)));
+    }
+    if down.is_empty() {
+        say("all nodes run already");
+    }
+    let mut result = Ok(());
+    for (part, node) in down {
+        let (id, members) = (node.id, &part.view.members);
+        // Without an answer the members are unknown, and the node finds out by itself.
+        let knows_members = members.iter().any(|member| member.report.is_some());
+        if knows_members && members.iter().all(|member| member.id != id) {
+            say(&format!("skipped node {id}: it is not a member any more"));
+        } else if is_any_running && !part.is_running() && part.group.is_none() {
+            say(&format!("skipped node {id}: it is not a member of a running cluster"));
+        } else {
+            // One damaged directory must not keep the other nodes down.
+            result = result.and(start_among(node, &part.nodes));
+        }
+    }
+    result
+}
+
+/// Starts a node with the flags of a running node of its cluster.
+fn start_among(node: &LocalNode, cluster: &[&LocalNode]) -> Result<(), ToolError> {
+    let id = node.id;
+    let Some((model, process)) = cluster.iter().find_map(|it| Some((*it, it.process?))) else {
+        let text = format!(
+            "cannot start node {id}: it needs the flags of a running node of its group, and none \
+             runs. Start the cluster again with `nodesync up`"
+        );
+        return Err((VIOLATION, text));
+    };
+    let started = start::start(node, model, process);
+    let pid = started.map_err(|error| (IO, format!("node {id}: {error}")))?;
+    say(&format!("started node {id} (process {pid})"));
+    Ok(())
+}
+
+/// Prints a line. A closed output does not stop the work.
+fn say(line: &str) {
+    let _ = writeln!(io::stdout(), "{line}");
 }
 
 /// The nodes with these names, all of which must run. They are looked up before anything is done: a
@@ -264,6 +304,12 @@ struct Part<'a> {
     group: Option<u32>,
 }
 
+impl Part<'_> {
+    fn is_running(&self) -> bool {
+        self.nodes.iter().any(|node| node.process.is_some())
+    }
+}
+
 /// The clusters and groups of a directory.
 fn parts<'a>(nodes: &'a [LocalNode], options: &Options) -> Vec<Part<'a>> {
     let part = |nodes: Vec<&'a LocalNode>| Part { view: view(&nodes, options), nodes, group: None };
@@ -285,8 +331,7 @@ fn parts<'a>(nodes: &'a [LocalNode], options: &Options) -> Vec<Part<'a>> {
 
 /// The node that leads a group. A cluster without further groups is its own first group.
 fn leader(parts: &[Part], group: u32) -> Result<u32, ToolError> {
-    let runs = |part: &&Part| part.nodes.iter().any(|node| node.process.is_some());
-    let running = parts.iter().filter(runs);
+    let running = parts.iter().filter(|part| part.is_running());
     let chosen: Vec<&Part> = running.clone().filter(|it| it.group.unwrap_or(1) == group).collect();
     let [Part { view, .. }] = &chosen[..] else {
         let text = match chosen.len() {

@@ -3,10 +3,10 @@
 //! the ports of the two have changed places.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use super::POLL;
 use super::local::{LocalNode, Process};
+use crate::platform::processes;
 
 /// Longest time until a listening node answers, before it is asked again.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -23,17 +24,20 @@ const START_MAX: Duration = Duration::from_secs(30);
 
 /// Starts `node` as `model` runs. Returns the number of its process, once it answers.
 pub fn start(node: &LocalNode, model: &LocalNode, process: Process) -> io::Result<u32> {
-    let place = Path::new("/proc").join(process.id.to_string());
-    let words = fs::read(place.join("cmdline"))?;
-    let words = words.split(|byte| *byte == 0).skip(1).filter(|word| !word.is_empty());
+    let id = process.id.cast_unsigned();
+    let (arguments, environment) = (processes::arguments(id), processes::environment(id));
+    let (Some((_program, words)), Some(dir)) = (arguments.split_first(), processes::working_dir(id))
+    else {
+        return Err(io::Error::other(format!("cannot read the command line of node {}", model.id)));
+    };
+    let words = words.iter().map(|word| word.as_bytes());
     if words.clone().any(|word| word.starts_with(b"--config") || word.starts_with(b"--id")) {
         let text =
             "the others run with --config or --id, which each has for itself: start it by hand";
         return Err(io::Error::new(ErrorKind::Unsupported, text));
     }
     let words = words.map(|word| exchange(word, model.port, node.port));
-    let settings = fs::read(place.join("environ"))?;
-    let settings = settings.split(|byte| *byte == 0).filter_map(|setting| {
+    let settings = environment.iter().map(|setting| setting.as_bytes()).filter_map(|setting| {
         let at = setting.iter().position(|byte| *byte == b'=')?;
         let (name, value) = (&setting[..at], &setting[at + 1..]);
         let is_ours = name.starts_with(b"NODESYNC_");
@@ -43,7 +47,7 @@ pub fn start(node: &LocalNode, model: &LocalNode, process: Process) -> io::Resul
     let log_file = File::options().create(true).append(true).open(&log)?;
     let mut command = Command::new(std::env::current_exe()?);
     command.args(words).envs(settings.map(|[name, value]| (name, value)));
-    command.current_dir(place.join("cwd")).process_group(0);
+    command.current_dir(dir).process_group(0);
     command.stdin(Stdio::null()).stdout(log_file.try_clone()?).stderr(log_file);
     let mut child = command.spawn()?;
     wait_until_it_answers(node, &mut child, &log)?;
@@ -99,8 +103,6 @@ fn exchange(word: &[u8], one: u16, other: u16) -> OsString {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::ffi::OsStrExt;
-
     use super::*;
 
     #[test]

@@ -3,14 +3,10 @@
 use std::io;
 use std::path::Path;
 
-use rustix::fs::{statfs, statvfs};
+use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit};
 
-/// File systems that lose everything at a restart, by the numbers in `statfs(2)`.
-const IN_MEMORY: [i64; 2] = [0x0102_1994, 0x8584_58f6];
-
-/// File systems of the network: NFS, SMB, CIFS, Ceph.
-const REMOTE: [i64; 4] = [0x6969, 0x517b, 0xff53_4d42, 0x00c3_6400];
+use crate::platform::files::file_system_kind;
 
 /// The place of a directory.
 #[derive(Clone, Copy, Debug)]
@@ -26,15 +22,10 @@ pub struct Space {
 /// The space at a directory.
 pub fn space(dir: &Path) -> io::Result<Space> {
     let volume = statvfs(dir)?;
-    let kind = statfs(dir)?.f_type;
     Ok(Space {
         free: volume.f_bavail * volume.f_frsize,
         total: volume.f_blocks * volume.f_frsize,
-        kind: match kind {
-            _ if IN_MEMORY.contains(&kind) => Some("memory"),
-            _ if REMOTE.contains(&kind) => Some("network"),
-            _ => None,
-        },
+        kind: file_system_kind(dir)?,
     })
 }
 

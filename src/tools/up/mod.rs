@@ -2,11 +2,11 @@
 //! and calls this command.
 //!
 //! `obstacles` names what is in the way of a start, `nodes` starts and stops the processes, and
-//! `processes` finds those that this command has not started.
+//! `output` shows their logs.
 
 mod nodes;
 mod obstacles;
-pub(super) mod processes;
+mod output;
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
@@ -21,10 +21,11 @@ use crossbeam_channel::Receiver;
 
 use crate::tools::exit::{IO, ToolError, VIOLATION};
 use nodes::Nodes;
+use output::print;
 
 /// Time between two looks at the nodes.
 const POLL: Duration = Duration::from_millis(50);
-/// Time between two searches for nodes that were started by hand: a search reads all of `/proc`.
+/// Time between two searches for nodes that were started by hand: a search asks every process.
 const SEARCH: Duration = Duration::from_millis(500);
 /// Longest time until a node answers, before it is asked again.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -147,6 +148,8 @@ fn serve(args: &UpArgs, nodes: &mut Nodes<'_>) -> Result<(), ToolError> {
     let (sender, signals) = crossbeam_channel::bounded(1);
     ctrlc::set_handler(move || _ = sender.try_send(()))
         .map_err(|error| (IO, format!("cannot handle signals: {error}")))?;
+    print(format!("Starting {} in {}\n", count_of_nodes(args.ports().len()), args.dir.display()));
+    nodes.output.hold();
     for group in 0..args.groups {
         // New groups enter one after the other, so that their numbers follow their ports. A group
         // that has run before may own the key that `is_ready` reads, so it starts at once.
@@ -159,7 +162,8 @@ fn serve(args: &UpArgs, nodes: &mut Nodes<'_>) -> Result<(), ToolError> {
     if !wait_until_ready(args, args.groups, nodes, &signals)? {
         return Ok(());
     }
-    let _ = io::stdout().write_all(welcome(args, nodes).as_bytes());
+    nodes.output.release();
+    print(welcome(args, nodes));
     loop {
         let pause = match nodes.count_running() {
             0 if nodes.by_hand().is_empty() => return Err((VIOLATION, "no node is left".into())),
@@ -185,6 +189,8 @@ fn wait_until_ready(
     while !(0..groups).all(|group| serves(args.ports_of(group))) {
         // No error: the nodes may be loading much data, or members may have been changed by hand.
         if hint_at.take_if(|at| *at <= Instant::now()).is_some() {
+            // Now the routine lines may tell what the nodes wait for.
+            print(nodes.output.release());
             args.say(&format!(
                 "not ready yet. If {} was made with another --nodes, use that number, or --clean",
                 args.dir.display()
@@ -226,13 +232,14 @@ fn ask(port: u16, line: &str) -> io::Result<String> {
 fn welcome(args: &UpArgs, nodes: &Nodes<'_>) -> String {
     let UpArgs { nodes: count, groups, port: base, .. } = args;
     let (leader, last) = (*args.ports_of(0).end(), *args.ports().end());
+    let size = count_of_nodes(usize::from(*count));
     let (summary, moves) = match groups {
         1 => {
-            (format!("{count} node(s) on 127.0.0.1:{base}-{leader}, {leader} leads"), String::new())
+            (format!("{size} on 127.0.0.1:{base}-{leader}, {leader} leads"), String::new())
         }
         _ => (
-            format!("{groups} groups of {count} node(s) on 127.0.0.1:{base}-{last}"),
-            format!("\n  nodesync slots move 0-8191 --to 2 --at 127.0.0.1:{base}"),
+            format!("{groups} groups of {size} on 127.0.0.1:{base}-{last}"),
+            format!("\n  nodesync slots move 0-8191 --to 2 --node {base}"),
         ),
     };
     let path = missing_path().map(|dir| format!("  PATH=\"{}:$PATH\"\n", dir.display()));
@@ -240,17 +247,21 @@ fn welcome(args: &UpArgs, nodes: &Nodes<'_>) -> String {
     format!(
         "Ready: {summary}. Try in another terminal:
 
-{path}  nodesync cli -p {base} set hello world{moves}
-  nodesync cli -p {leader} get hello
+{path}  nodesync cli --node {base} set hello world{moves}
+  nodesync cli --node {leader} get hello
   nodesync cluster kill leader      # process {process}; the others go on
-  nodesync cli -p {base} get hello
+  nodesync cli --node {base} get hello
 
 Watch it in a browser: http://127.0.0.1:{base}/    Any Redis client works, too: redis-cli -p {base}
 
-Ctrl-C stops all nodes of {}.
+Ctrl-C stops all nodes of {}. Their logs follow.
 ",
         args.dir.display()
     )
+}
+
+fn count_of_nodes(count: usize) -> String {
+    format!("{count} node{}", if count == 1 { "" } else { "s" })
 }
 
 /// The directory of this program, unless a shell finds this program by the name `nodesync`.

@@ -1,16 +1,20 @@
-//! The processes that `nodesync up` starts: their start, their output, and their end.
+//! The processes that `nodesync up` starts: their start and their end.
 
-use std::io::{self, BufRead, BufReader, IsTerminal, PipeReader, Write};
+use std::io::{self, IsTerminal};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{POLL, UpArgs, processes};
+use super::output::Output;
+use super::{POLL, UpArgs};
+use crate::platform::processes;
 use crate::tools::exit::VIOLATION;
+use crate::tools::running_nodes::nodes_in;
 
 /// Settings of the nodes, unless the environment has them: `nodesync cluster cut` may part these
 /// nodes, and `CHANGES` works.
@@ -25,6 +29,8 @@ const LAST_LINES_MAX: Duration = Duration::from_secs(1);
 pub struct Nodes<'a> {
     args: &'a UpArgs,
     started: Vec<Started>,
+    /// Shows their logs.
+    pub output: Arc<Output>,
 }
 
 struct Started {
@@ -48,7 +54,7 @@ impl Started {
 impl<'a> Nodes<'a> {
     /// Without any node.
     pub fn new(args: &'a UpArgs) -> Nodes<'a> {
-        Nodes { args, started: Vec::new() }
+        Nodes { args, started: Vec::new(), output: Arc::default() }
     }
 
     /// Starts the nodes of a group.
@@ -73,7 +79,8 @@ impl<'a> Nodes<'a> {
             command.process_group(0);
             let (reader, writer) = io::pipe()?;
             command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
-            let output = Some(thread::Builder::new().spawn(move || show(port, reader))?);
+            let output = Arc::clone(&self.output);
+            let output = Some(thread::Builder::new().spawn(move || output.follow(port, reader))?);
             self.started.push(Started { child: command.spawn()?, output });
         }
         Ok(())
@@ -93,7 +100,7 @@ impl<'a> Nodes<'a> {
     pub fn by_hand(&mut self) -> Vec<u32> {
         let entries = fs::read_dir(&self.args.dir).into_iter().flatten().flatten();
         let ports = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let nodes = processes::nodes_in(&self.args.dir, &ports.collect::<Vec<_>>());
+        let nodes = nodes_in(&self.args.dir, &ports.collect::<Vec<_>>());
         let own = self.running();
         nodes.into_iter().map(|(_, id)| id).filter(|id| !own.contains(id)).collect()
     }
@@ -110,6 +117,7 @@ impl<'a> Nodes<'a> {
         if self.started.is_empty() {
             return 0;
         }
+        self.output.hold();
         let others = self.by_hand();
         for id in self.running().iter().chain(&others) {
             let Some(pid) = i32::try_from(*id).ok().and_then(Pid::from_raw) else { continue };
@@ -123,7 +131,7 @@ impl<'a> Nodes<'a> {
             code = code.or(status.map_or(Some(VIOLATION), failure));
         }
         for id in others {
-            if !wait_for(STOP_MAX, || !processes::lives(id)) {
+            if !wait_for(STOP_MAX, || !processes::is_alive(id)) {
                 let dir = self.args.dir.display();
                 self.args.say(&format!("process {id}, a node of {dir}, does not stop"));
                 code = Some(VIOLATION);
@@ -139,13 +147,6 @@ fn failure(status: ExitStatus) -> Option<u8> {
     let signal = status.signal().filter(|signal| *signal != Signal::KILL.as_raw());
     let code = status.code().or(signal.map(|signal| 128 + signal))?;
     u8::try_from(code).ok().filter(|code| *code != 0)
-}
-
-/// Shows the lines of a node, each with the node's port. It reads on if nobody takes them.
-fn show(port: u16, output: PipeReader) {
-    for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-        let _ = io::stdout().write_all(&[format!("[{port}] ").as_bytes(), &line, b"\n"].concat());
-    }
 }
 
 /// Waits until a condition holds. False if it does not within this time.

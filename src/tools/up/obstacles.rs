@@ -4,8 +4,10 @@
 use std::fs;
 use std::net::TcpStream;
 
-use super::{UpArgs, processes};
+use super::UpArgs;
+use crate::platform::processes;
 use crate::tools::exit::{ToolError, USAGE, VIOLATION};
+use crate::tools::running_nodes::nodes_in;
 
 /// The most letters of another program's command line in a message.
 const COMMAND_LINE_MAX: usize = 60;
@@ -22,7 +24,7 @@ pub fn check(args: &UpArgs) -> Result<(), ToolError> {
         let text = format!("{dir} holds {had} groups: add --groups {had}, or remove the directory");
         return Err((USAGE, text));
     }
-    let nodes = processes::nodes_in(&args.dir, &args.ports().collect::<Vec<_>>());
+    let nodes = nodes_in(&args.dir, &args.ports().collect::<Vec<_>>());
     let ports = joined(nodes.iter().map(|(port, _)| port));
     let ids = joined(nodes.iter().map(|(_, id)| id));
     let is_taken = |port: &u16| TcpStream::connect(("127.0.0.1", *port)).is_ok();
@@ -39,7 +41,8 @@ fn taken(port: u16, base: u16) -> String {
     let listeners = processes::listeners_on(port);
     let who = match listeners.first() {
         Some(first) => {
-            let line = processes::command_line(*first);
+            let line = processes::arguments(*first).join(" ".as_ref());
+            let line = line.to_string_lossy().replace(char::is_control, " ");
             let line: String = line.chars().take(COMMAND_LINE_MAX).collect();
             let ids = joined(listeners.iter());
             format!("process {ids}: {line}\nStop it with: kill {ids}")

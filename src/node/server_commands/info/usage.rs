@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::{human, line};
 use crate::node::clients::registry::ConnectedClient;
-use crate::node::process::memory::resident_bytes;
+use crate::platform::own_process::resident_bytes;
 use crate::node::state::shared::Shared;
 use crate::protocol::{ClientKind, Protocol, Reply};
 use crate::replica::Status;

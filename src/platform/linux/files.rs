@@ -1,0 +1,30 @@
+//! Files and file systems.
+
+use std::fs::File;
+use std::io;
+use std::num::NonZeroU64;
+use std::path::Path;
+
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, statfs};
+
+/// Allocates the blocks of the first `len` bytes without writing them.
+pub fn allocate(file: &File, len: u64) -> io::Result<()> {
+    Ok(fallocate(file, FallocateFlags::empty(), 0, len)?)
+}
+
+/// Drops bytes of a file from the page cache. It is a hint: a file system may ignore it.
+pub fn drop_from_cache(file: &File, offset: u64, len: u64) {
+    let _ = fadvise(file, offset, NonZeroU64::new(len), Advice::DontNeed);
+}
+
+/// `memory` or `network`, if the file system of a directory is of such a kind.
+pub fn file_system_kind(dir: &Path) -> io::Result<Option<&'static str>> {
+    // The numbers are those of statfs(2).
+    Ok(match statfs(dir)?.f_type {
+        // tmpfs, ramfs
+        0x0102_1994 | 0x8584_58f6 => Some("memory"),
+        // NFS, SMB, CIFS, Ceph
+        0x6969 | 0x517b | 0xff53_4d42 | 0x00c3_6400 => Some("network"),
+        _ => None,
+    })
+}

@@ -1,0 +1,93 @@
+//! The machine: its memory, its processor and its kernel.
+
+use std::fs::read_to_string;
+use std::path::Path;
+
+/// The machine's memory in bytes, or less if a control group of this process has a limit.
+pub fn memory_bytes() -> Option<u64> {
+    let meminfo = read_to_string("/proc/meminfo").unwrap_or_default();
+    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let group = group_bytes(&groups, |path| read_to_string(path).ok());
+    [machine_bytes(&meminfo), group].into_iter().flatten().min()
+}
+
+/// The model of the processor.
+pub fn processor() -> Option<String> {
+    let info = read_to_string("/proc/cpuinfo").ok()?;
+    let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    model.map(|(_, model)| model.trim().into())
+}
+
+/// The name of the kernel.
+pub fn kernel_name() -> String {
+    "Linux".into()
+}
+
+/// The release of the kernel. Empty if it is unknown.
+pub fn kernel_release() -> String {
+    read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().into()
+}
+
+/// The machine's memory, from the text of `/proc/meminfo`.
+fn machine_bytes(meminfo: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    Some(kib << 10)
+}
+
+/// The lowest memory limit of the process's control groups. `groups` is the text of
+/// `/proc/self/cgroup`: version 2 has one line, `0::/path`, version 1 has a line for each
+/// controller.
+fn group_bytes(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let mut least = None;
+    for line in groups.lines() {
+        let mut fields = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else { continue };
+        let (root, file) = if controllers.is_empty() {
+            ("/sys/fs/cgroup", "memory.max")
+        } else if controllers.split(',').any(|controller| controller == "memory") {
+            ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+        } else {
+            continue;
+        };
+        // The limits of all parent groups hold too. In a container, the path may name a group that
+        // only the host sees; then the root has the container's limit.
+        let group = Path::new(root).join(path.trim_start_matches('/'));
+        for place in group.ancestors().take_while(|place| place.starts_with(root)) {
+            let text = read(&place.join(file));
+            // The text is "max" or a number.
+            let limit = text.and_then(|text| text.trim().parse::<u64>().ok());
+            least = [least, limit].into_iter().flatten().min();
+        }
+    }
+    least
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn the_machines_memory_is_read_from_meminfo() {
+        let text = "MemTotal:       24689508 kB\nMemFree:        20000000 kB\n";
+        assert_eq!(machine_bytes(text), Some(24_689_508 << 10));
+        assert_eq!(machine_bytes("MemFree: 1 kB"), None);
+    }
+
+    #[test]
+    fn the_least_limit_of_all_groups_around_the_process_holds() {
+        let files = |path: &Path| match path.to_str()? {
+            "/sys/fs/cgroup/a/b/memory.max" => Some("max\n".to_string()),
+            "/sys/fs/cgroup/a/memory.max" => Some(format!("{}\n", 300 * MIB)),
+            "/sys/fs/cgroup/memory/docker/x/memory.limit_in_bytes" => None,
+            "/sys/fs/cgroup/memory/memory.limit_in_bytes" => Some(format!("{}\n", 200 * MIB)),
+            _ => None,
+        };
+        assert_eq!(group_bytes("0::/a/b\n", files), Some(300 * MIB));
+        assert_eq!(group_bytes("0::/\n", files), None);
+        assert_eq!(group_bytes("3:cpu,memory:/docker/x\n2:pids:/y\n", files), Some(200 * MIB));
+        assert_eq!(group_bytes("", files), None);
+    }
+}

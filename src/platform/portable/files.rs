@@ -1,0 +1,18 @@
+//! Files and file systems.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+/// Always fails, so that the caller writes zeros instead.
+pub fn allocate(_file: &File, _len: u64) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
+}
+
+/// Leaves the page cache to the system.
+pub fn drop_from_cache(_file: &File, _offset: u64, _len: u64) {}
+
+/// Recognizes no kind: each system names its file systems in another way.
+pub fn file_system_kind(_dir: &Path) -> io::Result<Option<&'static str>> {
+    Ok(None)
+}
