@@ -9,8 +9,11 @@ pub fn live() -> Response {
     Response::text("200 OK", "ok\n")
 }
 
-/// `/readyz`: 200 if the node serves strong commands, otherwise 503. With `verbose`, one line for
-/// each check.
+/// `/readyz`: 200 if the node's own group can serve strong commands through it, otherwise 503. With
+/// `verbose`, one line for each check.
+///
+/// Full memory and other groups are left out on purpose: they affect all nodes alike, so a load
+/// balancer would drop every node, and with them the commands that still work.
 pub fn ready(shared: &Shared, is_verbose: bool) -> Response {
     let status = shared.core.status();
     let checks = [
@@ -19,7 +22,7 @@ pub fn ready(shared: &Shared, is_verbose: bool) -> Response {
         ("there is a leader", status.leader.is_some()),
         ("has caught up", shared.has_caught_up(&status) && shared.store.users().are_known()),
         ("knows its feature level", !status.awaits_level),
-        ("its disk has room", !status.disk_full),
+        ("its disk has free space", !status.disk_full),
     ];
     let is_ready = checks.iter().all(|(_, holds)| *holds);
     let mut text = String::new();

@@ -42,7 +42,7 @@ pub fn metrics(shared: &Shared) -> Response {
     }
     if let (Some(user), Some(system)) = (lines.get("used_cpu_user"), lines.get("used_cpu_sys")) {
         let seconds = number(user).unwrap_or(0.0) + number(system).unwrap_or(0.0);
-        page.head("cpu_seconds_total", COUNTER, "Processor time of the process.");
+        page.head("cpu_seconds_total", COUNTER, "CPU time of the process.");
         page.sample("cpu_seconds_total", "", seconds);
     }
     page.of_the_cluster(shared);
@@ -90,7 +90,7 @@ impl Page {
 
     fn of_the_cluster(&mut self, shared: &Shared) {
         let status = shared.core.status();
-        self.head("build_info", GAUGE, "The program.");
+        self.head("build_info", GAUGE, "Version and commit of the binary.");
         let labels = format!("version=\"{VERSION}\",commit=\"{COMMIT}\"");
         self.sample("build_info", &labels, 1);
         self.head("role", GAUGE, "1 for the role that the node has.");
@@ -101,21 +101,21 @@ impl Page {
         }
         self.head("leader_id", GAUGE, "The id of the leader; 0 if there is none.");
         self.sample("leader_id", "", status.leader.map_or(0, |leader| leader.0));
-        self.head("campaigns_total", COUNTER, "Elections that this node has begun, by cause.");
+        self.head("campaigns_total", COUNTER, "Elections that this node has started, by cause.");
         for (cause, count) in shared.core.journal.campaigns() {
             self.sample("campaigns_total", &format!("cause=\"{cause}\""), count);
         }
-        self.head("disk_full", GAUGE, "1 if the disk has no room for the log.");
+        self.head("disk_full", GAUGE, "1 if the disk has no free space for the log.");
         self.sample("disk_full", "", u8::from(status.disk_full));
-        self.head("memory_full", GAUGE, "1 if a node has no memory for more data.");
+        self.head("memory_full", GAUGE, "1 if a member has reached its memory limit.");
         self.sample("memory_full", "", u8::from(status.memory_full));
         let stats = shared.store.stats();
-        self.head("keys", GAUGE, "Keys.");
+        self.head("keys", GAUGE, "Keys in the node's group.");
         self.sample("keys", "", stats.keys);
-        self.head("keys_with_deadline", GAUGE, "Keys that expire.");
+        self.head("keys_with_deadline", GAUGE, "Keys with a TTL.");
         self.sample("keys_with_deadline", "", stats.expires);
         let peers = status.peers.iter().map(|peer| (format!("peer=\"{}\"", peer.id), peer));
-        self.head("peer_alive", GAUGE, "1 if this node hears the peer.");
+        self.head("peer_alive", GAUGE, "1 if this node considers the peer alive.");
         for (labels, peer) in peers.clone() {
             self.sample("peer_alive", &labels, u8::from(peer.alive));
         }
@@ -124,7 +124,7 @@ impl Page {
             let lag = peer.matched.map(|matched| status.leader_last.saturating_sub(matched));
             self.sample("peer_lag_entries", &labels, lag.unwrap_or(status.leader_last));
         }
-        self.head("peer_silence_seconds", GAUGE, "Time since the peer was heard.");
+        self.head("peer_silence_seconds", GAUGE, "Time since the peer's last message.");
         for (labels, peer) in peers {
             self.sample("peer_silence_seconds", &labels, shared.silence(peer.id).as_secs_f64());
         }

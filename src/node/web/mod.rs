@@ -163,7 +163,7 @@ impl Visitor<'_> {
             "/socket" => return socket::serve(self, request).map(|()| false),
             path if let Some(refusal) = self.refuse(path, request) => refusal,
             _ if !self.takes_place() => {
-                Response::text("503 Service Unavailable", "too many pages are open\n")
+                Response::text("503 Service Unavailable", "too many HTTP connections\n")
             }
             "/" | "/index.html" => page::page(),
             "/metrics" => metrics::metrics(shared),
@@ -206,7 +206,7 @@ impl Visitor<'_> {
                 self.shared.stop.wait_for(wrong_password_delay(1));
             }
         }
-        Some(Response::text("401 Unauthorized", "a user and its password, please\n"))
+        Some(Response::text("401 Unauthorized", "authentication required\n"))
     }
 
     /// Counts the connection. False if there are too many.

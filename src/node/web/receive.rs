@@ -152,10 +152,10 @@ impl Requests {
 const LATE: Refusal =
     Refusal { status: "408 Request Timeout", reason: "the request took too long to arrive\n" };
 const LONG_TARGET: Refusal =
-    Refusal { status: "414 URI Too Long", reason: "the first line is longer than 16 KB\n" };
+    Refusal { status: "414 URI Too Long", reason: "the request line is longer than 16 KB\n" };
 const LONG_HEAD: Refusal = Refusal {
     status: "431 Request Header Fields Too Large",
-    reason: "the head is longer than 16 KB\n",
+    reason: "the headers are longer than 16 KB\n",
 };
 
 #[cfg(test)]

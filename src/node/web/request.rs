@@ -67,14 +67,14 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
         Ok(httparse::Status::Partial) => return Ok(None),
         Err(error) => return Err(unreadable(error, bytes)),
     };
-    const NO_LINE: Refusal = bad("this is no HTTP request\n");
+    const NO_LINE: Refusal = bad("malformed HTTP request\n");
     let (method, target) = (head.method.ok_or(NO_LINE)?, head.path.ok_or(NO_LINE)?);
     match method {
         "GET" | "HEAD" => {}
         _ if OTHER_METHODS.contains(&method) => {
-            return Err(refusal("405 Method Not Allowed", "the pages take GET and HEAD\n"));
+            return Err(refusal("405 Method Not Allowed", "only GET and HEAD are supported\n"));
         }
-        _ => return Err(refusal("501 Not Implemented", "the pages take GET and HEAD\n")),
+        _ => return Err(refusal("501 Not Implemented", "only GET and HEAD are supported\n")),
     }
     let is_newest = head.version == Some(1);
     check_body(head.headers, is_newest)?;
@@ -113,7 +113,7 @@ fn unreadable(error: httparse::Error, bytes: &[u8]) -> Refusal {
         httparse::Error::Version if version.starts_with(b"HTTP/") => {
             refusal("505 HTTP Version Not Supported", "this node speaks HTTP/1.1\n")
         }
-        _ => bad("this is no HTTP request\n"),
+        _ => bad("malformed HTTP request\n"),
     }
 }
 
@@ -130,7 +130,7 @@ fn text(value: Option<&[u8]>) -> String {
 /// Refuses a body, which would be read as the next request, and any head that leaves its length
 /// unclear (RFC 9112 §6.3).
 fn check_body(headers: &[Header<'_>], is_newest: bool) -> Result<(), Refusal> {
-    const TOO_LARGE: Refusal = refusal("413 Content Too Large", "the pages take no content\n");
+    const TOO_LARGE: Refusal = refusal("413 Content Too Large", "a request must not have a body\n");
     const LENGTH: Refusal = bad("Content-Length must be one number\n");
     let mut length = None;
     for value in values(headers, "content-length").flat_map(|all| all.split(|byte| *byte == b',')) {
@@ -163,8 +163,8 @@ fn host<'a>(headers: &[Header<'a>], is_newest: bool) -> Result<&'a str, Refusal>
     match (hosts.next(), hosts.next()) {
         (Some(host), None) => valid_host(host),
         (None, _) if !is_newest => Ok(""),
-        (None, _) => Err(bad("HTTP/1.1 needs a Host\n")),
-        (Some(_), Some(_)) => Err(bad("there is more than one Host\n")),
+        (None, _) => Err(bad("HTTP/1.1 needs a Host header\n")),
+        (Some(_), Some(_)) => Err(bad("there is more than one Host header\n")),
     }
 }
 
@@ -172,7 +172,7 @@ fn host<'a>(headers: &[Header<'a>], is_newest: bool) -> Result<&'a str, Refusal>
 fn valid_host(host: &[u8]) -> Result<&str, Refusal> {
     let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(byte);
     let valid = std::str::from_utf8(host).ok().filter(|host| host.as_bytes().iter().all(is_part));
-    valid.ok_or(bad("this Host is none\n"))
+    valid.ok_or(bad("invalid Host header\n"))
 }
 
 /// The host and the path of the target. If the target contains a host, that replaces the header
@@ -187,7 +187,7 @@ fn place<'a>(host: &'a str, target: &'a str) -> Result<(&'a str, &'a str), Refus
     let (_, rest) = scheme.ok_or(bad("the path must begin with a slash\n"))?;
     let (host, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
     match host {
-        "" => Err(bad("this Host is none\n")),
+        "" => Err(bad("invalid Host header\n")),
         _ => Ok((valid_host(host.as_bytes())?, target)),
     }
 }

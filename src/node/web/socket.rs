@@ -62,7 +62,7 @@ fn check<'a>(shared: &Shared, request: &'a Request, has_tls: bool) -> Result<&'a
         _ => needs_password(shared, request).map_or(Ok(()), Err)?,
     }
     let Some(key) = &request.socket_key else {
-        return Err(Response::text("400 Bad Request", "this is a WebSocket of version 13\n"));
+        return Err(Response::text("400 Bad Request", "this path needs a WebSocket, version 13\n"));
     };
     // A page in clear text may have been changed on its way, so it gets no session with TLS. The
     // opposite is a proxy that ends TLS.
