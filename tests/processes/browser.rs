@@ -126,6 +126,20 @@ impl Page {
         self.until(&format!("document.querySelector({selector}).innerText.includes({text})"));
     }
 
+    /// Reloads the page, and waits for the new document.
+    #[track_caller]
+    pub fn reload(&mut self) {
+        self.run("window.isOld = true");
+        self.call("Page.reload", json!({}));
+        self.until("!window.isOld && document.readyState == 'complete'");
+    }
+
+    /// Gives the window this width in pixels.
+    pub fn resize(&mut self, width: u32) {
+        let size = json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false});
+        self.call("Emulation.setDeviceMetricsOverride", size);
+    }
+
     /// Waits for an element, gives it the focus, and presses Enter.
     #[track_caller]
     pub fn choose(&mut self, selector: &str) {
@@ -150,6 +164,7 @@ impl Page {
                 "Tab" => (9, ""),
                 "Escape" => (27, ""),
                 "End" => (35, ""),
+                "Backspace" => (8, ""),
                 "ArrowDown" => (40, ""),
                 "a" => (65, ""),
                 _ => (0, ""),

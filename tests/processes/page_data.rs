@@ -1,5 +1,6 @@
 //! The live page's views of the data, in a real browser and by keyboard alone. One browser goes
-//! through all of them, because its start costs more than any of its steps.
+//! through all of them, because its start costs more than any of its steps. The page is that of a
+//! follower.
 
 use serde_json::json;
 
@@ -7,12 +8,29 @@ use crate::browser::{Browser, Page};
 use crate::cluster::users::set_user;
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::Cluster;
+use crate::common::groups::key_in;
 use crate::common::{SOON, eventually, shared};
 
 /// A text that would run a script if it became markup.
 const MARKUP: &str = "</pre></td><img src=x onerror=window.hit=1><script>window.hit=1</script>";
 
 const CLOSED: &str = "!document.querySelector('dialog').open";
+
+/// Makes the page's clock jump with each command, as if the database were huge.
+const SLOW_REPLIES: &str = "{
+    const now = performance.now.bind(performance), { send } = WebSocket.prototype;
+    let skew = 0;
+    performance.now = () => now() + skew;
+    WebSocket.prototype.send = function (data) { skew += 2000; send.call(this, data); };
+}";
+
+/// The elements that reach beyond the window, or hide a part of their width. Only the names in the
+/// tree and the cluster's id may end in an ellipsis.
+const CUT: &str = "[...document.querySelectorAll('body, body *')]
+    .filter(it => it.checkVisibility() && !it.closest('.unseen, #tree .name, #cluster-id, svg'))
+    .filter(it => it.getBoundingClientRect().right > innerWidth
+        || (it.clientWidth > 0 && it.scrollWidth > it.clientWidth + 1 && !it.matches('input')))
+    .map(it => it.outerHTML.slice(0, 80))";
 
 /// The page, and a client beside it.
 struct Visit {
@@ -24,10 +42,10 @@ struct Visit {
 fn a_browser_shows_and_changes_the_data() {
     let _shared = shared();
     let Some(mut browser) = Browser::start() else { return };
-    let cluster = Cluster::start(1, &[]);
+    let cluster = Cluster::start(2, &[]);
     let address = format!("127.0.0.1:{}/", cluster.nodes[0].port);
     let mut page = browser.open(&format!("http://{address}"));
-    page.shows("#health", "works alone");
+    page.shows("#health", &format!("{} leads", cluster.nodes[1].port));
     page.choose("#period");
     page.shows("#charts", "1 h ago");
     assert!(!page.addresses.iter().any(|url| url.ends_with("/socket")), "nobody has looked yet");
@@ -37,16 +55,26 @@ fn a_browser_shows_and_changes_the_data() {
     visit.pages_and_edits_a_list();
     visit.makes_and_edits_each_type();
     visit.pages_a_stream();
+    visit.shows_consumer_groups();
+    visit.sets_and_removes_the_ttl_of_a_field();
     visit.shows_a_type_without_rows();
     visit.renames_and_deletes();
     visit.shows_markup_as_text();
     visit.types_commands();
     visit.watches_the_activity();
+    visit.fits_a_phone();
+    visit.counts_and_finds_among_many_keys();
+    visit.keeps_its_place_in_the_url();
+    visit.asks_before_a_flush();
     visit.has_the_rights_of_its_user();
+    visit.needs_no_right_to_scan();
     visit.logs_in_once(&address);
     let Page { errors, addresses, .. } = visit.page;
     assert!(errors.is_empty(), "{errors:?}");
-    let is_own = |url: &String| url.contains(&address) || url.starts_with("data:");
+    let leader = format!("http://127.0.0.1:{}/events", cluster.nodes[1].port);
+    let is_own = |url: &String| {
+        url.contains(&address) || url.starts_with(&leader) || url.starts_with("data:")
+    };
     assert!(addresses.iter().all(is_own), "{addresses:?}");
 }
 
@@ -58,13 +86,24 @@ impl Visit {
         reply
     }
 
+    /// Follows the link to a view.
+    fn go_to(&mut self, view: &str) {
+        self.page.choose(&format!("#views [data-view='{view}']"));
+        let current = "document.querySelector('#views [aria-current=page]')";
+        self.page.until(&format!("{current}.dataset.view == '{view}'"));
+    }
+
+    fn search(&mut self, text: &str) {
+        self.page.focus("#filter");
+        self.page.press("Ctrl-a Backspace");
+        self.page.write(text);
+        self.page.press("Enter");
+    }
+
     /// Finds the only key with this text in its name, and shows it.
     #[track_caller]
     fn open(&mut self, text: &str) {
-        self.page.focus("#filter");
-        self.page.press("Ctrl-a");
-        self.page.write(text);
-        self.page.press("Enter");
+        self.search(text);
         let (tree, text) = ("document.querySelector('#tree')", json!(text));
         self.page
             .until(&format!("{tree}.children.length == 1 && {tree}.innerText.includes({text})"));
@@ -96,7 +135,7 @@ impl Visit {
         let json = r#"{"id":12345678901234567890,"tags":["a,b",[]]}"#;
         self.call(&["SET", "user:1:profile", json, "EX", "7200"]);
         self.call(&["MSET", "user:1:name", "Ann", "user:2", "Bob"]);
-        self.page.choose("#views a[href='#/keys']");
+        self.go_to("keys");
         self.page.shows("#tree", "user:\n3 keys");
         self.page.press("/ ArrowDown ArrowRight ArrowDown ArrowRight ArrowDown ArrowDown Enter");
         let shown =
@@ -121,6 +160,10 @@ impl Visit {
             let key = [format!("bytes{at}").as_bytes(), b"\xff\0\r\n"].concat();
             self.client.call(&[b"SET", &key[..], value, b"EX", b"900"]).unwrap();
             self.open(&format!("bytes{at}"));
+            if at == 0 {
+                // The URL keeps every byte, too.
+                self.page.reload();
+            }
             self.page.shows("#value h2", r"\xff\x00\r\n");
             self.button("Edit");
             self.page.press("Ctrl-End");
@@ -204,6 +247,53 @@ impl Visit {
         self.page.shows("#value", "100 entries");
     }
 
+    fn shows_consumer_groups(&mut self) {
+        self.button("Consumer groups");
+        self.page.shows("#value", "has no consumer groups");
+        let add = |id| vec!["XADD", "orders", id, "item", "book"];
+        self.client.pipeline(&["1-1", "2-1", "3-1", "4-1", "5-1"].map(add)).unwrap();
+        self.call(&["XGROUP", "CREATE", "orders", MARKUP, "0"]);
+        self.call(&["XREADGROUP", "GROUP", MARKUP, MARKUP, "COUNT", "2", "STREAMS", "orders", ">"]);
+        self.open("orders");
+        self.button("Consumer groups");
+        self.page.shows("#value", "Consumers\tPending\tLag");
+        self.page.shows("#value", &format!("{MARKUP}\t1\t2\t3\t2-1"));
+        self.button("Consumers 0");
+        self.page.shows("dialog", &format!("{MARKUP}\t2\t"));
+        self.page.press("Escape");
+        self.button("Pending 0");
+        self.page.shows("dialog tbody tr:nth-child(2)", "2-1");
+        self.page.shows("dialog tbody tr:nth-child(2)", MARKUP);
+        self.page.press("Escape");
+        // After a deletion among the unread entries, Redis does not know the lag either.
+        self.call(&["XDEL", "orders", "4-1"]);
+        self.page.choose("#reload");
+        self.page.shows("#value", "\t2\tunknown\t2-1");
+    }
+
+    fn sets_and_removes_the_ttl_of_a_field(&mut self) {
+        self.call(&["HSET", "account", "code", "1234", "name", "Ann"]);
+        self.call(&["HEXPIRE", "account", "864000", "FIELDS", "1", "code"]);
+        self.open("account");
+        self.page.shows("#value", "code\t1234\t10 d");
+        self.page.shows("#value", "name\tAnn\tnone");
+        self.button("TTL 1");
+        self.submit("36000");
+        self.page.shows("#value", "name\tAnn\t10 h");
+        self.button("TTL 0");
+        self.page.press("Ctrl-a Backspace Enter");
+        self.page.shows("#value", "code\t1234\tnone");
+        let ttls = self.call(&["HTTL", "account", "FIELDS", "2", "code", "name"]);
+        assert_eq!(ttls.items()[0], Reply::Integer(-1));
+        assert!(ttls.items()[1].number().is_some_and(|ttl| ttl > 30_000), "{ttls:?}");
+        assert_eq!(self.call(&["TTL", "account"]), Reply::Integer(-1));
+        self.button("TTL 0");
+        self.call(&["HDEL", "account", "code"]);
+        self.submit("60");
+        self.page.shows("dialog", "does not have this field");
+        self.page.press("Escape");
+    }
+
     fn shows_a_type_without_rows(&mut self) {
         self.call(&["BF.ADD", "sieve", "item"]);
         self.open("sieve");
@@ -232,9 +322,9 @@ impl Visit {
         self.submit("queue");
         self.page.shows("dialog", "exists already");
         self.save("renamed");
-        self.button("Deadline");
+        self.button("TTL");
         self.submit("600");
-        self.page.shows("#value", "deadline: 10 min");
+        self.page.shows("#value", "TTL: 10 min");
         // Enter alone chooses Cancel.
         self.button("Delete");
         self.page.press("Enter");
@@ -272,7 +362,7 @@ impl Visit {
     }
 
     fn types_commands(&mut self) {
-        self.page.choose("#views a[href='#/console']");
+        self.go_to("console");
         self.page.focus("#line");
         self.page.write("hgeta");
         self.page.shows("#completions", "hgetall");
@@ -300,7 +390,7 @@ impl Visit {
         self.call(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
         self.call(&["SET", "slow", MARKUP]);
         self.call(&["CONFIG", "SET", "slowlog-log-slower-than", "60000000"]);
-        self.page.choose("#views a[href='#/activity']");
+        self.go_to("activity");
         for (panel, text) in [("#slow", MARKUP), ("#connected", "<b>tester"), ("#channels", "news")]
         {
             self.page.shows(panel, text);
@@ -310,17 +400,137 @@ impl Visit {
         self.call(&["GET", "slow"]);
         self.page.shows("#hot", "slow");
         // The view of the cluster needs no session.
-        self.page.choose("#views a[href='#/']");
+        self.go_to("");
         eventually("only the console's session is left", SOON, || {
             (self.call(&["CLIENT", "LIST"]).text().matches("live-page").count() == 1).then_some(())
         });
+    }
+
+    #[track_caller]
+    fn assert_nothing_is_cut(&mut self) {
+        assert_eq!(self.page.run(CUT), json!([]));
+    }
+
+    fn fits_a_phone(&mut self) {
+        self.page.resize(390);
+        self.page.until(&format!("{CUT}.length == 0"));
+        for (view, selector, text) in
+            [("activity", "#connected", "tester"), ("console", "#transcript", "news")]
+        {
+            self.go_to(view);
+            self.page.shows(selector, text);
+            self.assert_nothing_is_cut();
+        }
+        self.go_to("keys");
+        for key in ["bytes0", "queue", "ZADD<", "account", "orders"] {
+            self.open(key);
+            self.assert_nothing_is_cut();
+        }
+        self.button("Consumer groups");
+        self.button("Pending 0");
+        self.page.shows("dialog", "2-1");
+        self.assert_nothing_is_cut();
+        self.page.press("Escape");
+        self.page.resize(1280);
+    }
+
+    /// Fills database 2, and leaves the page and the client there.
+    fn counts_and_finds_among_many_keys(&mut self) {
+        let pairs = (0..7_000).flat_map(|at| [format!("many:{at}"), String::new()]);
+        // A scan reaches this key last.
+        let needle = key_in(16_300..=16_383, "needle");
+        self.call(&["SELECT", "2"]);
+        self.client.call(&["MSET".into()].into_iter().chain(pairs).collect::<Vec<_>>()).unwrap();
+        self.call(&["HSET", &needle, "field", "value"]);
+        self.page.run(SLOW_REPLIES);
+        self.page.run("location.hash = '#/keys?db=2'");
+        self.page.shows("#found", "keys so far, of 7,001");
+        self.page.shows("#tree", "+ keys");
+        // Press "Scan more" until the scan is over.
+        self.page.until(
+            "{ const button = document.querySelector('#scan-on');
+               if (!button.hidden && button.innerText == 'Scan more') button.click();
+               button.hidden }",
+        );
+        self.page.shows("#tree", "many:\n7,000 keys");
+        // Only the lookup can have found it: the scan has paused after its first reply.
+        self.search(&needle);
+        self.page.shows("#found", "1 match so far");
+        self.page.shows("#tree", &needle);
+        // A scan that finds nothing shows its progress, can be stopped, and does not pause.
+        self.call(&["CLIENT", "PAUSE", "60000"]);
+        self.search("eedl");
+        self.page.shows("#found", "0 matches so far, 0% scanned");
+        self.page.until("document.querySelector('progress').checkVisibility()");
+        self.page.choose("#scan-on");
+        self.page.shows("#scan-on", "Scan more");
+        self.call(&["CLIENT", "UNPAUSE"]);
+        self.page.choose("#scan-on");
+        self.page.shows("#tree", &needle);
+    }
+
+    fn keeps_its_place_in_the_url(&mut self) {
+        self.call(&["HSET", "many:77 & <b>", "field", "in the hash"]);
+        self.page.reload();
+        self.search("many:77");
+        self.page.shows("#found", "112 matches");
+        // The key with this very name stands above its folder.
+        self.page.shows("#tree > :first-child", "many:77");
+        self.page.focus("#type-filter");
+        self.page.press("ArrowDown ArrowDown");
+        self.page.shows("#found", "1 match");
+        self.page.shows("#tree", "many:77 & <b>");
+        self.page.choose("#tree > div");
+        let url = "#/keys?db=2&filter=many:77&type=hash&key=many:77%20%26%20%3Cb%3E";
+        self.page.until(&format!("location.hash == '{url}'"));
+        self.page.reload();
+        self.page.shows("#value", "in the hash");
+        self.page.shows("#found", "1 match");
+        let controls = "[...document.querySelectorAll('#database, #filter, #type-filter')]";
+        self.page.until(&format!("{controls}.map(it => it.value) == '2,many:77,hash'"));
+        self.page.run("history.back()");
+        self.page.shows("#value", "Choose a key");
+        self.page.run("history.go(-2)");
+        self.page.shows("#found", "112 matches");
+        self.page.until(&format!("{controls}.map(it => it.value) == '2,many:77,'"));
+    }
+
+    fn asks_before_a_flush(&mut self) {
+        self.go_to("console");
+        self.page.shows("#prompt", "[2]");
+        for (line, question) in [
+            ("flushall", "all databases?"),
+            ("WITH strong \"FlushDB\" async", "database 2?"),
+        ] {
+            self.page.focus("#line");
+            self.page.write(line);
+            self.page.press("Enter");
+            self.page.shows("dialog", question);
+            // One Enter too many chooses Cancel.
+            self.page.press("Enter");
+            self.page.until(CLOSED);
+        }
+        self.enter("dbsize", "(integer) 7002");
+        // The question follows a SELECT, also one in a transaction.
+        self.enter("select 0", "select 0\nOK");
+        self.enter("multi", "multi\nOK");
+        self.enter("select 2", "QUEUED");
+        self.enter("exec", "1) OK");
+        self.page.write("flushdb");
+        self.page.press("Enter");
+        self.page.shows("dialog", "database 2?");
+        self.page.press("Tab Enter");
+        self.page.shows("#transcript", "flushdb\nOK");
+        assert_eq!(self.call(&["DBSIZE"]).number(), Some(0));
+        self.page.run("location.hash = '#/keys'");
+        self.page.shows("#tree", "queue");
     }
 
     fn has_the_rights_of_its_user(&mut self) {
         set_user(&mut self.client, &["reader", "on", ">secret", "~app:*", "+@read", "+select"]);
         self.call(&["SELECT", "1"]);
         self.call(&["MSET", "app:shown", "open", "hidden", "closed"]);
-        self.page.choose("#views a[href='#/keys']");
+        self.page.choose("#reload");
         self.page.shows("#database", "Database 1 (2)");
         self.page.focus("#database");
         self.page.press("ArrowDown");
@@ -339,6 +549,17 @@ impl Visit {
         self.submit("changed");
         self.page.shows("dialog", "NOPERM");
         assert_eq!(self.page.run("window.hit ?? document.querySelectorAll('img, b').length"), 0);
+        self.page.press("Escape");
+    }
+
+    fn needs_no_right_to_scan(&mut self) {
+        set_user(&mut self.client, &["reader", "-scan", "-hpttl"]);
+        self.call(&["HSET", "app:hash", "field", "value"]);
+        self.search("app:hash");
+        self.page.shows("#trouble", "NOPERM");
+        self.page.choose("#tree > div");
+        self.page.shows("#value", "field\tvalue\t?");
+        set_user(&mut self.client, &["reader", "+scan"]);
     }
 
     /// The password that the browser knows for the page also logs in the session.

@@ -2,7 +2,7 @@
 
 use super::fill;
 use crate::browser::Browser;
-use crate::common::groups::{Groups, key_in};
+use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared};
 use crate::web::get;
 
@@ -10,7 +10,7 @@ use crate::web::get;
 fn page_and_metrics_name_a_dead_group_and_the_other_keys_stay_visible() {
     let _shared = shared();
     let mut groups = Groups::halved([1, 1], &[]);
-    // The dead group's slots lie before, and behind, those of the other group.
+    // The dead group's slots lie before and after those of the other group.
     groups.move_slots(0..=999, 2);
     let port = groups.node(1).port;
     fill(&mut groups.node(1).resp(), 50);
@@ -35,12 +35,21 @@ fn page_and_metrics_name_a_dead_group_and_the_other_keys_stay_visible() {
     assert_eq!(page.run("document.querySelector('#health').dataset.level"), "bad");
     page.run("location.hash = '#/keys'");
     page.shows("#tree", "visible");
-    page.shows("#found", &format!("{own_keys} keys"));
+    page.shows("#found", &format!("{own_keys} keys in the other groups"));
+    page.shows("#tree", &format!("key:\n{}+ keys", own_keys - 1));
     page.shows("#skipped", "Group 2 does not answer: its keys are not shown.");
     groups.second.start_all();
     page.shows("#health", "works alone");
     page.choose("#reload");
     page.shows("#found", "51 keys");
     assert_eq!(page.run("document.querySelector('#skipped').hidden"), true);
+    page.shows("#tree", "key:\n50 keys");
+    // The filter by type and the key of a URL reach the other group.
+    let remote = key_in(UPPER, "remote");
+    assert_eq!(groups.node(2).resp().call(&["HSET", &remote, "f", "v"]).unwrap().number(), Some(1));
+    page.run(&format!("location.hash = '#/keys?type=hash&key={remote}'"));
+    page.shows("#found", "1 match");
+    page.shows("#tree [aria-selected=true]", &remote);
+    page.shows("#value .sheet", "f\tv\tnone");
     assert!(page.errors.is_empty(), "{:?}", page.errors);
 }

@@ -38,7 +38,7 @@ async function hotKeys(content, tools) {
 async function connectedClients(content, tools) {
   const lines = (await session.call("CLIENT", "LIST")).trim().split("\n");
   add(tools, "small", {}, lines.length > ACTIVITY_ROWS ? `the newest ${ACTIVITY_ROWS} of ${number(lines.length)}` : "");
-  const body = addTable(content, ["Client", "User", "Last command", "#Db", "#Idle", "#Memory", ""]);
+  const body = addTable(content, ["Client", "User", "Last command", "#DB", "#Idle", "#Memory", ""]);
   for (const line of lines.slice(-ACTIVITY_ROWS)) {
     const facts = new Map(line.split(" ").map(field => field.split(/=(.*)/s))), of = name => facts.get(name) ?? "";
     const who = `${of("addr")} ${of("name") || of("lib-name")}`.trim();
@@ -58,15 +58,15 @@ async function activeChannels(content) {
     const counts = names.length ? await session.call("PUBSUB", `${kind}NUMSUB`, ...names) : [];
     for (const pair of counts instanceof Map ? counts : pairsOf(counts)) rows.push([...pair, listen]);
   }
-  if (rows.length === 0) return "No client of this node listens to a channel by its name.";
-  const body = addTable(content, ["Channel", "#Listeners", ""]);
+  if (rows.length === 0) return "No client of this node has subscribed to a channel by name.";
+  const body = addTable(content, ["Channel", "#Subscribers", ""]);
   for (const [name, listeners, listen] of rows) {
     const cell = add(addRow(body, [name, number(listeners)]), "td", { class: "row-tools" });
     const action = () => {
-      location.hash = "#/console";
+      location.hash = fragmentOf("console");
       return runLine(`${listen} ${quoted(name)}`);
     };
-    addButton(cell, "Listen", action, { "aria-label": `Listen to ${label(name)}`, "data-name": label(name) });
+    addButton(cell, "Subscribe", action, { "aria-label": `Subscribe to ${label(name)}`, "data-name": label(name) });
   }
 }
 

@@ -92,10 +92,12 @@ function showBytes(parent, raw, { most = Infinity, hasLines = false } = {}) {
 
 /** Shows bytes as `hexdump -C` does. The first one has this offset. */
 function showHex(parent, raw, offset) {
-  for (let at = 0; at < raw.length; at += 16) {
-    const line = raw.slice(at, at + 16);
+  // A phone has room for half a line.
+  const width = innerWidth <= 640 ? 8 : 16;
+  for (let at = 0; at < raw.length; at += width) {
+    const line = raw.slice(at, at + width);
     add(parent, "span", { class: "faint" }, `${(offset + at).toString(16).padStart(8, "0")}  `);
-    parent.append(`${[...line].map(hex).join(" ").padEnd(47)}  ${line.replace(/[^ -~]/g, ".")}\n`);
+    parent.append(`${[...line].map(hex).join(" ").padEnd(3 * width - 1)}  ${line.replace(/[^ -~]/g, ".")}\n`);
   }
 }
 

@@ -13,7 +13,7 @@ const SECRET = /^\s*(auth|hello(?=.*\sauth\s)|acl\s+setuser|config\s+set(?=.*req
 
 const terminal = new Session();
 /** What the session has told of itself, for the prompt. */
-const promptState = { database: 0, isInTransaction: false, listens: false };
+const promptState = { database: 0, queued: [], isInTransaction: false, listens: false };
 /** The lines that were typed, and the one that the arrow keys have reached. */
 const typed = { lines: [], at: 0 };
 /** The commands by name, from COMMAND DOCS: `{summary, syntax, tokens}`. A subcommand has a blank in its name. */
@@ -87,10 +87,17 @@ function drawPrompt() {
   byId("interrupt").hidden = !listens && terminal.waiting.length === 0;
 }
 
+const isSelect = ([name]) => /^select$/i.test(name);
+
 function noteReply(reply, words = []) {
   const name = words[0]?.toUpperCase(), isError = "-!".includes(reply.kind);
   print(isError ? "bad" : "reply", linesOf(reply, { lines: REPLY_LINES_MAX, bytes: REPLY_BYTES_MAX }).join("\n"));
-  if (["EXEC", "DISCARD", "RESET"].includes(name)) promptState.isInTransaction = false;
+  if (promptState.isInTransaction && reply.value === "QUEUED") promptState.queued.push(words);
+  // A SELECT in a transaction takes effect with EXEC, unless it fails there.
+  for (const [at, queued] of name === "EXEC" && reply.kind === "*" ? promptState.queued.entries() : []) {
+    if (isSelect(queued) && reply.value[at]?.value === "OK") promptState.database = Number(queued[1]);
+  }
+  if (["EXEC", "DISCARD", "RESET"].includes(name)) Object.assign(promptState, { isInTransaction: false, queued: [] });
   if (name === "RESET") Object.assign(promptState, { database: 0, listens: false });
   if (reply.value !== "OK") return;
   if (name === "MULTI") promptState.isInTransaction = true;
@@ -103,16 +110,39 @@ function resetConsole(reason) {
   const lost = promptState.isInTransaction ? " The open transaction is gone." : "";
   if (terminal.isReady) print("note", `${reason} The next command begins a new session.${lost}`);
   terminal.close();
-  Object.assign(promptState, { database, isInTransaction: false, listens: false });
+  Object.assign(promptState, { database, queued: [], isInTransaction: false, listens: false });
   drawPrompt();
 }
 
-async function runLine(line) {
+function runLine(line) {
   const words = wordsOf(line), secret = SECRET.exec(line);
   if (words?.length === 0) return;
   if (!secret && typed.lines.at(-1) !== line) typed.lines.push(line);
   typed.at = typed.lines.length;
-  print("typed", `${byId("prompt").textContent} ${secret ? `${secret[1]} …` : line}`);
+  const run = () => runWords(words, secret ? `${secret[1]} …` : line);
+  // WITH and a mode may stand before the command.
+  const name = words?.[/^with$/i.test(words[0]) ? 2 : 0]?.toUpperCase();
+  return name === "FLUSHDB" || name === "FLUSHALL" ? askFlush(name, run) : run();
+}
+
+/** Asks before FLUSHDB and FLUSHALL, and names the database that would be emptied. */
+function askFlush(name, run) {
+  const { database, queued } = promptState, { socket } = terminal;
+  // A command that has not run yet may still change the database.
+  const isKnown = terminal.waiting.length === 0 && !queued.some(isSelect);
+  const selected = isKnown ? `database ${database}` : "the selected database";
+  openDialog(`Delete all keys of ${name === "FLUSHALL" ? "all databases" : selected}?`, "Delete all keys", fields => {
+    add(fields, "p", {}, `${name} deletes them on every node of the cluster. It cannot be undone.`);
+    return () => {
+      // A new session would have another database, and no open transaction.
+      if (terminal.socket !== socket) throw new Refusal("The connection has ended. The command was not sent.");
+      return run;
+    };
+  });
+}
+
+async function runWords(words, echo) {
+  print("typed", `${byId("prompt").textContent} ${echo}`);
   if (!words) return print("bad", "Invalid argument(s)");
   if (/^clear$/i.test(words[0])) return unprinted.splice(0), byId("transcript").replaceChildren();
   if (/^help$/i.test(words[0]) && words.length > 1) return print("reply", helpFor(words.slice(1).join(" ")));

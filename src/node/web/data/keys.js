@@ -1,10 +1,12 @@
 // ---------------------------------------------------------------------------------------------------- Keys
 //
-// The tree of the keys, by ":". The page scans some thousand names, and asks for the type, the size and the deadline
+// The tree of the keys, by ":". The page scans some thousand names, and asks for the type, the size and the TTL
 // only of the keys that it shows.
 
-/** One search ends after this many keys or this time. A button goes on with it. */
+/** A scan that has found keys pauses after this many keys or this time. A button resumes it. */
 const SCAN_KEYS = 5000, SCAN_MS = 1500;
+/** A scan that takes longer shows its progress, and then the keys that it has found. */
+const PROGRESS_MS = 200;
 /** The rows of a folder that are shown at first, and that each "more" adds. */
 const FOLDER_ROWS = 100;
 /** Below this depth, a colon begins no further folder. */
@@ -12,7 +14,10 @@ const DEPTH_MAX = 12;
 
 const collator = new Intl.Collator("en", { numeric: true });
 
-/** The current search: `{pattern, cursor, names, facts, skipped}`. Replies for an earlier one are dropped. */
+/**
+ * The current search: `{text, type, cursor, isOver, names, exact, facts, skipped, total, scan, drawnKeys}`. `exact` is
+ * the key whose name is the text. `scan` is set while a scan runs; replies for any other scan are dropped.
+ */
 let search = null;
 /** The open folders by their prefixes, each with the number of rows that it shows. */
 const openFolders = new Map();
@@ -24,35 +29,53 @@ let activeRow = null;
 /** A text with `*`, `?` or `[` is a pattern. Any other text is a part of a name. */
 const patternOf = text => (/[*?[]/.test(text) ? encode(text) : `*${encode(text).replaceAll("\\", "\\\\")}*`);
 
+/** Starts the search that `route` describes. */
 async function findKeys() {
-  clearTimeout(findKeys.timer);
-  const pattern = patternOf(byId("filter").value);
-  const own = search = { pattern, cursor: "0", names: new Set(), facts: new Map(), skipped: new Map() };
+  const { filter: text, type } = route;
+  stopScan();
+  const own = search = { text, type, cursor: "0", names: new Set(), facts: new Map(), skipped: new Map() };
   try {
-    await scanOn();
+    await scanOn(text !== "");
   } catch (error) {
-    if (own === search) forgetKeys();
+    // A user without the right to SCAN can still open a key by its name.
+    if (own === search && own.names.size === 0) forgetKeys();
     throw error;
   }
 }
 
-const enterKeys = () => search ?? findKeys();
+/** Shows the search and the key that `route` names, unless they are shown already. */
+function enterKeys() {
+  const { filter, type, key } = route, isSameSearch = search?.text === filter && search.type === type;
+  const isNewKey = key !== null && key !== shown?.key;
+  if (isNewKey) openFoldersOf(key);
+  if (key === null) showNoKey();
+  if (isSameSearch) drawTree();
+  return Promise.all([isSameSearch || findKeys(), isNewKey && showKey(key)]);
+}
 
 function forgetKeys() {
+  stopScan();
   [search, treeRows] = [null, []];
   byId("tree").replaceChildren();
   write(byId("found"), "");
-  byId("skipped").hidden = true;
-  byId("scan-on").hidden = true;
+  for (const id of ["skipped", "progress", "scan-on"]) byId(id).hidden = true;
+}
+
+/** Looks the search text up as a key. That takes one command, where SCAN may have to visit millions of keys. */
+async function lookUp(own) {
+  const key = encode(own.text), type = await session.maybe("TYPE", key);
+  if (type === null || type === "none" || (own.type && type !== own.type)) return;
+  own.exact = key;
+  own.names.add(key);
+  if (own === search) drawTree();
 }
 
 /**
  * The next page of a search. The cursor of SCAN is a slot, and a page ends with the slots of its group. So the page
- * of a group that does not serve can be left out: it is empty, and ends behind that group's range.
+ * of a group that does not serve can be left out: it is empty, and ends after that group's range.
  */
 async function nextPage(own) {
-  // A page that was opened at this view has not heard yet which groups serve.
-  for (let waits = 0; !home.view && waits < 20; waits++) await new Promise(resolve => setTimeout(resolve, 50));
+  const options = ["MATCH", patternOf(own.text), ...own.type ? ["TYPE", own.type] : []];
   const skip = () => {
     const slot = Number(own.cursor);
     for (const group of stalledGroups(home.view)) {
@@ -64,26 +87,62 @@ async function nextPage(own) {
     return null;
   };
   // The node may find out that a group is down only while SCAN waits for it.
-  return skip() ?? session.call("SCAN", own.cursor, "MATCH", own.pattern, "COUNT", 1000).catch(error => {
+  return skip() ?? session.call("SCAN", own.cursor, "COUNT", 1000, ...options).catch(error => {
     return (error.message.startsWith("CLUSTERDOWN") && skip()) || Promise.reject(error);
   });
 }
 
-async function scanOn() {
-  const own = search, most = own.names.size + SCAN_KEYS, until = performance.now() + SCAN_MS;
-  let isOver;
-  do {
-    const skips = own.skipped.size, [cursor, names] = await nextPage(own);
-    if (own !== search) return;
-    own.cursor = cursor;
-    for (const name of names) own.names.add(name);
-    // The wait for a group that is down must not end the search before it has reached the others.
-    isOver = performance.now() >= until && own.skipped.size === skips;
-  } while (own.cursor !== "0" && own.names.size < most && !isOver);
-  // DBSIZE needs all groups.
-  own.total = own.cursor === "0" || stalledGroups(home.view).length > 0 ? null : await session.maybe("DBSIZE");
-  if (own === search) drawTree();
+/** Scans until the search has new keys to show, reaches the last slot, or is stopped. */
+async function scanOn(looksUpFirst = false) {
+  const own = search, scan = own.scan = {}, isStopped = () => own.scan !== scan, known = own.names.size;
+  const progress = setInterval(() => isStopped() || drawProgress(), PROGRESS_MS);
+  try {
+    // A page that was opened at this view has not heard yet which groups serve.
+    for (let waits = 0; !home.view && waits < 20; waits++) await new Promise(resolve => setTimeout(resolve, 50));
+    if (looksUpFirst && !isStopped()) await lookUp(own);
+    const until = performance.now() + SCAN_MS;
+    while (!isStopped()) {
+      const skips = own.skipped.size, [cursor, names] = await nextPage(own);
+      if (isStopped()) return;
+      Object.assign(own, { cursor, isOver: cursor === "0" });
+      for (const name of names) own.names.add(name);
+      const found = own.names.size - known;
+      // The wait for a group that is down must not end the search before it has reached the others.
+      const isTimeUp = performance.now() >= until && own.skipped.size === skips;
+      if (own.isOver || found >= SCAN_KEYS || (found > 0 && isTimeUp)) break;
+    }
+    // DBSIZE needs all groups, and does not count matches.
+    const hasTotal = !isStopped() && !own.isOver && !isFiltered(own) && stalledGroups(home.view).length === 0;
+    own.total = hasTotal ? await session.maybe("DBSIZE") : null;
+  } catch (error) {
+    // Leaving the view closes the session under a stopped scan. That is no error.
+    if (!isStopped()) throw error;
+  } finally {
+    clearInterval(progress);
+    if (!isStopped()) pauseScan();
+  }
 }
+
+/** Ends the running scan, and drops its last reply. The cursor stays, so the scan can resume. */
+function stopScan() {
+  if (search) search.scan = null;
+}
+
+function pauseScan() {
+  stopScan();
+  drawTree();
+}
+
+const isFiltered = ({ text, type }) => text !== "" || type !== "";
+
+/** A number of keys that the search has found. If it is only a lower bound, "+" says so. */
+function countedKeys(amount, isWhole) {
+  const [one, many] = isFiltered(search) ? ["match", "matches"] : ["key", "keys"];
+  return isWhole ? counted(amount, one, many) : `${number(amount)}+ ${many}`;
+}
+
+/** False while keys may be missing: SCAN goes by slots, so any folder can have keys in the slots that are left. */
+const hasAllKeys = () => search.isOver && search.skipped.size === 0;
 
 /** The rows for these keys, which all begin with `prefix`. A folder would hide a single key for nothing. */
 function rowsBelow(prefix, names, depth) {
@@ -106,17 +165,38 @@ function rowsBelow(prefix, names, depth) {
 
 function drawTree() {
   const tree = byId("tree"), hadFocus = tree.contains(document.activeElement), content = new DocumentFragment();
-  const { names, cursor, total, skipped } = search;
-  treeRows = rowsBelow("", [...names], 0);
+  const { names, exact } = search;
+  // The key with exactly the searched name comes first, where no closed folder hides it.
+  const first = names.has(exact) ? [{ id: `key ${exact}`, key: exact, depth: 0, parent: "" }] : [];
+  treeRows = [...first, ...rowsBelow("", [...names].filter(name => name !== exact), 0)];
   for (const row of treeRows) row.element = addTreeRow(content, row);
   tree.replaceChildren(content);
   const active = treeRows.find(row => row.id === activeRow) ?? treeRows[0];
   if (active) activate(active, hadFocus);
-  const found = counted(names.size, "key");
-  write(byId("found"), cursor === "0" ? found : `${found} so far${total ? `, of ${number(total)}` : ""}`);
+  search.drawnKeys = names.size;
+  drawScanState();
+}
+
+/** Redraws the rows only if there are new keys: a row that is replaced under the pointer loses its click. */
+function drawProgress() {
+  if (search.drawnKeys === search.names.size) drawScanState();
+  else drawTree();
+}
+
+/** Says how many keys were found, how far the scan is, and which groups it has left out. */
+function drawScanState() {
+  const { names, cursor, isOver, total, skipped, scan } = search, found = countedKeys(names.size, true);
+  // The cursor is a slot, and keys are spread evenly over the slots.
+  const percent = Math.floor(100 * Number(cursor) / SLOTS);
+  const partial = `${found} so far, ${total ? `of ${number(total)}` : `${percent}% scanned`}`;
+  write(byId("found"), isOver ? `${found}${skipped.size > 0 ? " in the other groups" : ""}` : partial);
+  // A screen reader waits for the result, and does not read each percentage.
+  set(byId("found"), "aria-busy", Boolean(scan));
   write(byId("skipped"), [...skipped.values()].map(stall => `${stall}: its keys are not shown.`).join(" "));
   byId("skipped").hidden = skipped.size === 0;
-  byId("scan-on").hidden = cursor === "0";
+  Object.assign(byId("progress"), { hidden: !scan, value: percent });
+  write(byId("scan-on"), scan ? "Stop" : "Scan more");
+  byId("scan-on").hidden = Boolean(isOver);
 }
 
 function addTreeRow(parent, row) {
@@ -125,13 +205,13 @@ function addTreeRow(parent, row) {
   element.onclick = () => attempt(() => choose(row));
   const name = add(element, "span", { class: "name bytes" });
   if (row.more) {
-    add(name, "span", { class: "more" }, `${number(row.more)} more…`);
+    add(name, "span", { class: "more" }, `${number(row.more)}${hasAllKeys() ? "" : "+"} more…`);
   } else if (row.prefix) {
     element.setAttribute("aria-expanded", openFolders.has(row.prefix));
     showBytes(name, row.prefix.slice(row.parent.length), { most: 120 });
-    add(element, "small", { class: "size" }, counted(row.inside.length, "key"));
+    add(element, "small", { class: "size" }, countedKeys(row.inside.length, hasAllKeys()));
   } else {
-    element.setAttribute("aria-selected", row.key === shown?.key);
+    element.setAttribute("aria-selected", row.key === route.key);
     element.title = label(row.key);
     showBytes(name, row.key.slice(row.parent.length), { most: 120 });
     showFacts(element, row.key);
@@ -139,10 +219,10 @@ function addTreeRow(parent, row) {
   return element;
 }
 
-/** The type, the size and the deadline of a key. */
+/** The type, the size and the TTL of a key. */
 async function factsOf(key) {
   const [type, left] = await Promise.all([session.call("TYPE", key), session.maybe("PTTL", key)]);
-  const deadline = left !== null && left >= 0 ? performance.now() + left : null;
+  const deadline = expiryOf(left);
   return { type, deadline, size: TYPES.has(type) ? await session.maybe(TYPES.get(type).length, key) : null };
 }
 
@@ -167,22 +247,33 @@ function activate(row, takesFocus = true) {
 function choose(row) {
   activate(row);
   if (row.more) openFolders.set(row.parent, (openFolders.get(row.parent) ?? FOLDER_ROWS) + FOLDER_ROWS);
-  else if (!row.prefix) return showKey(row.key);
+  else if (!row.prefix) return chooseKey(row.key);
   else if (!openFolders.delete(row.prefix)) openFolders.set(row.prefix, FOLDER_ROWS);
   drawTree();
 }
 
-/** Adds a key that the user has named to the tree, and opens its folders. */
-function reveal(key) {
-  search?.names.add(key);
+function openFoldersOf(key) {
   for (let depth = 0, end = 0; depth < DEPTH_MAX && (end = key.indexOf(":", end) + 1); depth++) {
     if (!openFolders.has(key.slice(0, end))) openFolders.set(key.slice(0, end), FOLDER_ROWS);
   }
+}
+
+/** Adds a key that the user has named to the tree, and shows it. */
+function reveal(key) {
+  search?.names.add(key);
+  openFoldersOf(key);
+  return chooseKey(key);
+}
+
+function chooseKey(key) {
+  setRoute({ key });
   return showKey(key);
 }
 
 /** Tells the tree what the view of a key has found out. Without facts, the key is gone. */
 function noteKey(key, facts) {
+  // The URL may name a key that the scan has not reached yet.
+  if (facts && search && !isFiltered(search)) search.names.add(key);
   if (!search?.names.has(key)) return;
   if (facts) {
     search.facts.set(key, facts);
@@ -218,20 +309,29 @@ function moveInTree(event) {
   attempt(action);
 }
 
+/** Searches for the text and the type in the controls. */
+function applyFilter(isTyping = false) {
+  clearTimeout(findKeys.timer);
+  setRoute({ filter: byId("filter").value, type: byId("type-filter").value }, isTyping);
+  return findKeys();
+}
+
 function startKeys() {
+  for (const [type, title] of TYPE_FILTERS) add(byId("type-filter"), "option", { value: type }, title);
   byId("tree").onkeydown = moveInTree;
+  byId("type-filter").onchange = () => attempt(applyFilter);
   byId("filter").oninput = () => {
     clearTimeout(findKeys.timer);
-    findKeys.timer = setTimeout(attempt, 250, findKeys);
+    findKeys.timer = setTimeout(attempt, 250, () => applyFilter(true));
   };
   byId("filter").onkeydown = event => {
-    if (event.key === "Enter") attempt(findKeys);
+    if (event.key === "Enter") attempt(() => applyFilter(true));
     if (event.key !== "ArrowDown" || treeRows.length === 0) return;
     event.preventDefault();
     activate(treeRows[0]);
   };
-  byId("scan-on").onclick = () => attempt(scanOn);
+  byId("scan-on").onclick = () => attempt(search.scan ? pauseScan : scanOn);
   byId("new-key").onclick = askNewKey;
-  byId("reload").onclick = () => attempt(() => Promise.all([findKeys(), countDatabases(), shown && loadKey()]));
+  byId("reload").onclick = () => attempt(() => Promise.all([applyFilter(), countDatabases(), shown && loadKey()]));
 }
 

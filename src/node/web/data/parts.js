@@ -37,6 +37,8 @@ function addRow(body, cells) {
     if (titles[at].className) add(row, "td", { class: "figure" }, cell);
     else if (cell instanceof Node) add(row, "td").append(cell);
     else showBytes(add(row, "td", { class: "bytes" }), cell, { most: 240 });
+    // A narrow screen has no room for columns, so each cell shows its own title there.
+    row.lastChild.dataset.title = titles[at].textContent;
   }
   return row;
 }
@@ -56,6 +58,9 @@ function timeSpan(ms) {
   const [unit, name] = [[864e5, "d"], [36e5, "h"], [6e4, "min"]].find(([unit]) => ms >= 2 * unit) ?? [1e3, "s"];
   return `${number(ms / unit)} ${name}`;
 }
+
+/** The time of `performance.now()` at which a TTL in milliseconds ends. Null for the replies that mean no TTL. */
+const expiryOf = ttl_ms => (ttl_ms !== null && ttl_ms >= 0 ? performance.now() + ttl_ms : null);
 
 /** Lets an element count down to a deadline of `performance.now()`. */
 function showDeadline(element, deadline = Number(element.dataset.deadline)) {

@@ -9,6 +9,7 @@
 //   fields          what a new element needs; `add` gets their bytes
 //   editor          the fields for a row; `edit` gets the row and their bytes
 //   remove          deletes a row
+//   hasFieldTtls    true if a row has a TTL of its own
 
 const PAGE_ROWS = 100;
 
@@ -31,16 +32,20 @@ const TYPES = new Map(Object.entries({
     add: (key, value) => mustDo(TAKEN, "SET", key, value, "NX"),
   },
   hash: {
-    length: "HLEN", unit: ["field"], titles: ["Field", "Value"], hasFilter: true,
+    length: "HLEN", unit: ["field"], titles: ["Field", "Value", "TTL"], hasFilter: true, hasFieldTtls: true,
     async byCursor(key, cursor, filter) {
       const [next, found] = await scanPage("HSCAN", key, cursor, filter);
-      return [next, byName(pairsOf(found))];
+      const rows = byName(pairsOf(found)), fields = rows.map(([field]) => field);
+      // A user who may not call HPTTL still sees the fields.
+      const ttls = fields.length > 0 ? await session.maybe("HPTTL", key, "FIELDS", fields.length, ...fields) : [];
+      return [next, rows.map((row, at) => [...row, ttls ? expiryOf(ttls[at]) : undefined])];
     },
+    cells: ([field, value, expiry]) => [field, value, ttlCell(expiry)],
     fields: [{ title: "Field" }, longField("Value")],
     add: (key, field, value) => mustDo("The hash has this field already.", "HSETNX", key, field, value),
     editor: ([field, value]) => [{ title: "Field", value: field, isFixed: true }, longField("Value", value)],
     async edit(key, [field, old], _, value) {
-      // HSET ends the deadline of a field.
+      // HSET removes the TTL of a field.
       const [deadline] = await session.maybe("HPEXPIRETIME", key, "FIELDS", 1, field) ?? [];
       const again = deadline > 0 ? [["HPEXPIREAT", key, deadline, "FIELDS", 1, field]] : [];
       await transact(key, ["HGET", key, field], old, [["HSET", key, field, value], ...again]);
@@ -71,7 +76,7 @@ const TYPES = new Map(Object.entries({
     fields: [longField("Member")],
     add: (key, member) => mustDo("The set has this member already.", "SADD", key, member),
     editor: ([member]) => [longField("Member", member)],
-    // SADD comes first: a set that is empty for a moment loses its deadline.
+    // SADD comes first: a set that is empty for a moment loses its TTL.
     edit: (key, [old], member) => member !== old
       && transact(key, ["SISMEMBER", key, old], 1, [["SADD", key, member], ["SREM", key, old]]),
     remove: (key, [member]) => session.call("SREM", key, member),
@@ -88,7 +93,7 @@ const TYPES = new Map(Object.entries({
     remove: (key, [, member]) => session.call("ZREM", key, member),
   },
   stream: {
-    length: "XLEN", unit: ["entry", "entries"], titles: ["Id, newest first", "Fields"],
+    length: "XLEN", unit: ["entry", "entries"], titles: ["ID, newest first", "Fields"],
     async byCursor(key, cursor = "+") {
       // One entry more tells where the next page begins.
       const entries = await session.call("XREVRANGE", key, cursor, "-", "COUNT", PAGE_ROWS + 1);
@@ -103,7 +108,20 @@ const TYPES = new Map(Object.entries({
   },
 }));
 
+/** The choices of the filter by type: the name in SCAN, and the title. */
+const TYPE_FILTERS = new Map([
+  ["", "All types"], ...[...TYPES.keys()].map(type => [type, type]), ["MBbloom--", "Bloom filter"],
+]);
+
 const TAKEN = "A key with this name exists already.";
+
+/** Counts down to the expiry of a field. That is null without a TTL, and undefined if it is unknown. */
+function ttlCell(expiry) {
+  const cell = new DocumentFragment(), text = add(cell, "span", { class: expiry ? "whole ttl" : "whole faint" });
+  if (expiry) showDeadline(text, expiry);
+  else write(text, expiry === null ? "none" : "?");
+  return cell;
+}
 
 /** The id of an entry, with the time that it begins with. */
 function entryId(id) {

@@ -37,6 +37,7 @@ async function loadKey(change = {}, isNew = false) {
     else {
       addKeyFacts(content, head, key, facts, memory);
       if (facts.type === "string") await addString(content, place, facts.size ?? 0);
+      else if (facts.type === "stream") await addStream(content, place, facts.size ?? 0);
       else if (TYPES.has(facts.type)) await addElements(content, place, TYPES.get(facts.type), facts.size ?? 0);
       else add(content, "p", { class: "hollow" }, "This type has no rows to show. The console takes its commands.");
     }
@@ -56,13 +57,13 @@ async function loadKey(change = {}, isNew = false) {
 function addKeyFacts(content, head, key, { type, size, deadline }, memory) {
   const tools = add(head, "div", { class: "buttons" });
   addButton(tools, "Rename", () => askRename(key));
-  addButton(tools, "Deadline", () => askDeadline(key, deadline));
+  addButton(tools, "TTL", () => askKeyTtl(key, deadline));
   addButton(tools, "Delete", () => askDelete(key));
   const line = add(content, "p", { class: "key-facts" }), unit = TYPES.get(type)?.unit ?? ["byte"];
   add(line, "small", { class: "type", "data-type": type }, type);
   if (size !== null) add(line, "span", {}, counted(size, ...unit));
   if (memory !== null) add(line, "span", {}, `${bytes(memory)} in memory`);
-  const time = add(line, "span", {}, deadline ? "deadline: " : "no deadline");
+  const time = add(line, "span", {}, deadline ? "TTL: " : "no TTL");
   if (deadline) showDeadline(add(time, "span"), deadline);
 }
 
@@ -80,15 +81,21 @@ function addSheet(content, form, raw, offset = 0) {
   else showBytes(sheet, raw, { hasLines: true });
 }
 
+/** Adds a bar with a button for each form in which the value can be shown. Returns the bar. */
+function addFormChoice(content, forms, current) {
+  const bar = add(content, "div", { class: "strip" }), choice = add(bar, "div", { class: "choice" });
+  for (const form of forms) {
+    addButton(choice, form, () => loadKey({ form, first: 0 }), { "aria-pressed": form === current });
+  }
+  return bar;
+}
+
 async function addString(content, place, size) {
   // GETRANGE also bounds the reply if the value has grown since its length was read.
   const start = await session.call("GETRANGE", place.key, 0, size > WHOLE_BYTES ? 2000 : WHOLE_BYTES);
   const isWhole = Math.max(size, start.length) <= WHOLE_BYTES, forms = formsOf(start, isWhole);
   const form = forms.includes(place.form) ? place.form : forms[0], step = PAGE_BYTES[form];
-  const bar = add(content, "div", { class: "strip" }), choice = add(bar, "div", { class: "choice" });
-  for (const name of Object.keys(PAGE_BYTES).filter(name => forms.includes(name))) {
-    addButton(choice, name, () => loadKey({ form: name, first: 0 }), { "aria-pressed": name === form });
-  }
+  const bar = addFormChoice(content, Object.keys(PAGE_BYTES).filter(name => forms.includes(name)), form);
   const edit = addButton(bar, "Edit", () => askString(place.key, start));
   if (!isWhole) Object.assign(edit, { disabled: true, title: `The page edits values of up to ${bytes(WHOLE_BYTES)}` });
   const first = addPager(bar, place.first, step, isWhole ? start.length : size, "Byte");
@@ -132,8 +139,8 @@ async function pageByCursor(bar, { key, cursors, filter }, type) {
   return rows;
 }
 
-async function addElements(content, place, type, size) {
-  const { key } = place, bar = add(content, "div", { class: "strip" }), [unit] = type.unit;
+async function addElements(content, place, type, size, bar = add(content, "div", { class: "strip" })) {
+  const { key } = place, [unit] = type.unit;
   addButton(bar, `Add ${unit}`, () => askElement(key, type));
   const first = type.byIndex && addPager(bar, place.first, PAGE_ROWS, size, unit);
   const rows = await (type.byIndex ? type.byIndex(key, first, first + PAGE_ROWS - 1) : pageByCursor(bar, place, type));
@@ -150,9 +157,66 @@ async function addElements(content, place, type, size) {
       button("View", () => showWhole(name, whole));
     }
     if (type.editor) button("Edit", () => askEdit(key, type, row, name));
+    if (type.hasFieldTtls) button("TTL", () => askFieldTtl(key, row, name));
     button("Delete", () => confirmThen(`Delete ${name}?`, "Delete", () => thenLoad(type.remove(key, row))));
   }
   if (rows.length === 0) add(sheet, "p", { class: "hollow" }, "Nothing on this page.");
+}
+
+function addStream(content, place, size) {
+  const form = place.form ?? "Entries", bar = addFormChoice(content, ["Entries", "Consumer groups"], form);
+  if (form === "Entries") return addElements(content, place, TYPES.get("stream"), size, bar);
+  return addConsumerGroups(content, place, bar);
+}
+
+async function addConsumerGroups(content, { key, first: wanted }, bar) {
+  const all = await session.call("XINFO", "GROUPS", key), first = addPager(bar, wanted, PAGE_ROWS, all.length, "group");
+  const sheet = add(content, "div", { class: "sheet" });
+  if (all.length === 0) return void add(sheet, "p", { class: "hollow" }, "This stream has no consumer groups.");
+  const body = addTable(sheet, ["Group", "#Consumers", "#Pending", "#Lag", "#Last delivered ID", ""]);
+  for (const [at, group] of all.slice(first, first + PAGE_ROWS).entries()) {
+    // The lag is null if entries were deleted from the part of the stream that the group has not read.
+    const figure = name => (group.get(name) === null ? "unknown" : number(group.get(name))), name = group.get("name");
+    const cells = [name, ...["consumers", "pending", "lag"].map(figure), group.get("last-delivered-id")];
+    const tools = add(addRow(body, cells), "td", { class: "row-tools" });
+    for (const [text, show] of [["Consumers", showConsumers], ["Pending", showPendingEntries]]) {
+      const names = { "aria-label": `${text} of ${label(name)}`, "data-name": `${text} ${at}` };
+      addButton(tools, text, () => show(key, name), names);
+    }
+  }
+}
+
+async function showConsumers(key, group) {
+  const all = await session.call("XINFO", "CONSUMERS", key, group);
+  const rows = all.sort((a, b) => b.get("pending") - a.get("pending")).slice(0, PAGE_ROWS).map(consumer => {
+    const [name, pending, idle, inactive] = ["name", "pending", "idle", "inactive"].map(part => consumer.get(part));
+    // -1: the consumer has never read or claimed an entry.
+    return [name, number(pending), timeSpan(idle), inactive < 0 ? "–" : timeSpan(inactive)];
+  });
+  const note = all.length > PAGE_ROWS && `The ${PAGE_ROWS} with the most pending entries, of ${number(all.length)}`;
+  showTable(`Consumers of ${label(group)}`, ["Consumer", "#Pending", "#Idle", "#Inactive"], rows, note);
+}
+
+async function showPendingEntries(key, group) {
+  // One entry more tells whether the list is whole.
+  const entries = await session.call("XPENDING", key, group, "-", "+", PAGE_ROWS + 1);
+  const rows = entries.slice(0, PAGE_ROWS).map(([id, consumer, idle, deliveries]) => {
+    // -1: XNACK has released the entry, and no consumer holds it.
+    return [entryId(id), consumer, idle < 0 ? "–" : timeSpan(idle), number(deliveries)];
+  });
+  const note = entries.length > PAGE_ROWS && `The oldest ${PAGE_ROWS}; XPENDING in the console lists the others`;
+  showTable(`Pending entries of ${label(group)}`, ["ID", "Consumer", "#Idle", "#Deliveries"], rows, note);
+}
+
+function showTable(title, titles, rows, note) {
+  openDialog(title, "", fields => {
+    const sheet = add(fields, "div", { class: "sheet", tabindex: 0 });
+    const body = rows.length > 0 && addTable(sheet, titles);
+    for (const row of rows) addRow(body, row);
+    if (rows.length === 0) add(sheet, "p", { class: "hollow" }, "There are none.");
+    if (note) add(fields, "small", {}, note);
+    return () => {};
+  });
 }
 
 /** Shows the parts of an element in the dialog, each in its best form. */
@@ -241,13 +305,26 @@ function askRename(key) {
   });
 }
 
-function askDeadline(key, deadline) {
-  openDialog(`Deadline of ${label(key)}`, "Save", fields => {
-    const title = add(add(fields, "div", { class: "field" }), "label", {}, "Seconds from now; empty for no deadline");
-    // EXPIRE with 0 would delete the key.
+/** Asks for a TTL. `save` gets the seconds, or null to remove the TTL. */
+function askTtl(name, expiry, save) {
+  openDialog(`TTL of ${name}`, "Save", fields => {
+    const title = add(add(fields, "div", { class: "field" }), "label", {}, "Seconds from now; empty for no TTL");
+    // A TTL of 0 would delete the key or the field.
     const input = add(title, "input", { type: "number", min: 1 });
-    if (deadline) input.value = Math.max(1, Math.ceil((deadline - performance.now()) / 1000));
-    return () => thenLoad(input.value ? session.call("EXPIRE", key, input.value) : session.call("PERSIST", key));
+    if (expiry) input.value = Math.max(1, Math.ceil((expiry - performance.now()) / 1000));
+    return () => thenLoad(save(input.value ? input.valueAsNumber : null));
+  });
+}
+
+function askKeyTtl(key, expiry) {
+  askTtl(label(key), expiry, seconds => session.call(...seconds ? ["EXPIRE", key, seconds] : ["PERSIST", key]));
+}
+
+function askFieldTtl(key, [field, , expiry], name) {
+  askTtl(name, expiry, async seconds => {
+    const command = seconds ? ["HEXPIRE", key, seconds] : ["HPERSIST", key];
+    const [outcome] = await session.call(...command, "FIELDS", 1, field);
+    if (outcome === -2) throw new Refusal("The hash does not have this field any more.");
   });
 }
 
@@ -255,7 +332,10 @@ function askDelete(key) {
   confirmThen(`Delete the key ${label(key)}?`, "Delete", async () => {
     await session.call("DEL", key);
     return () => {
-      if (shown?.key === key) showNoKey();
+      if (route.key === key) {
+        setRoute({ key: null });
+        showNoKey();
+      }
       noteKey(key, null);
       (treeRows.find(row => row.id === activeRow)?.element ?? byId("filter")).focus();
     };
