@@ -4,7 +4,8 @@
 #   docker compose --file packaging/compose.yaml up --build
 #   redis-cli -p 5001 -a secret set hello world
 #
-# Clients reach the nodes at the ports 5001 to 5003 of this machine.
+# Clients reach the nodes at the ports 5001 to 5003 of this machine. The nodes advertise these
+# addresses to cluster clients; for such clients in other containers, remove `--advertise`.
 
 name: nodesync
 
@@ -28,17 +29,17 @@ x-node: &node
 services:
   node1:
     <<: *node
-    command: ["5000", "2=node2:5000", "3=node3:5000", "--id=1"]
+    command: ["5000", "2=node2:5000", "3=node3:5000", "--id=1", "--advertise=127.0.0.1:5001"]
     ports: ["127.0.0.1:5001:5000"]
     volumes: ["node1:/data"]
   node2:
     <<: *node
-    command: ["5000", "1=node1:5000", "3=node3:5000", "--id=2"]
+    command: ["5000", "1=node1:5000", "3=node3:5000", "--id=2", "--advertise=127.0.0.1:5002"]
     ports: ["127.0.0.1:5002:5000"]
     volumes: ["node2:/data"]
   node3:
     <<: *node
-    command: ["5000", "1=node1:5000", "2=node2:5000", "--id=3"]
+    command: ["5000", "1=node1:5000", "2=node2:5000", "--id=3", "--advertise=127.0.0.1:5003"]
     ports: ["127.0.0.1:5003:5000"]
     volumes: ["node3:/data"]
 

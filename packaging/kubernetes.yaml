@@ -79,7 +79,7 @@ spec:
             matchLabels: { app: nodesync }
       containers:
         - name: nodesync
-          image: nodesync:0.1.0
+          image: nodesync:0.2.0
           command: [sh, -c]
           args:
             - |
@@ -101,7 +101,7 @@ spec:
             - { name: NODESYNC_REQUIREPASS_FILE, value: /etc/nodesync/password }
           ports: [{ name: nodesync, containerPort: 5000 }]
           # The node serves until its address is gone from the Services: that takes a moment, and
-          # begins at the same time as this pause. SIGTERM comes behind it.
+          # begins at the same time as this pause. SIGTERM comes after it.
           lifecycle:
             preStop: { sleep: { seconds: 5 } }
           # A node reads its data before it answers.
