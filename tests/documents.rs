@@ -10,16 +10,22 @@ mod command_line;
 mod command_lines;
 #[path = "documents/commands.rs"]
 mod commands;
+#[path = "common/mod.rs"]
+mod common;
 #[path = "documents/exits.rs"]
 mod exits;
 #[path = "documents/links.rs"]
 mod links;
 #[path = "documents/messages.rs"]
 mod messages;
+#[path = "documents/packaging.rs"]
+mod packaging;
 #[path = "documents/page.rs"]
 mod page;
 #[path = "documents/paths.rs"]
 mod paths;
+#[path = "documents/recipes.rs"]
+mod recipes;
 #[path = "documents/settings.rs"]
 mod settings;
 #[path = "documents/shape.rs"]

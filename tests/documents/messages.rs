@@ -1,5 +1,6 @@
-//! The messages that docs/troubleshooting.md quotes: the program has them.
+//! The messages that docs/troubleshooting.md quotes: the program has them, and no other error code.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use crate::assert_none;
@@ -67,4 +68,32 @@ fn messages_are_those_of_the_program() {
     let text = "`TRYAGAIN node is shutting down` `TRYAGAIN node is shut down` `Memory is fool`";
     let expected = ["a:1: TRYAGAIN node is shut down", "a:1: Memory is fool"];
     assert_eq!(unknown(&source, &Page::new("a", text)), expected);
+}
+
+/// The error codes of a source: first words in capitals of texts that become error replies.
+fn error_codes(source: &str) -> BTreeSet<&str> {
+    let is_code = |word: &&str| word.len() > 2 && word.chars().all(|c| c.is_ascii_uppercase());
+    let starts = ["error(\"", "error(\n\"", "error(format!(\"", "error(&format!(\"", "Borrowed(\""];
+    let texts = starts.into_iter().flat_map(|start| source.split(start).skip(1));
+    let mut codes: BTreeSet<&str> = texts.filter_map(|text| text.split(' ').next()).collect();
+    // Other texts are constants, used as `error(NAME)`.
+    for name in source.split("error(").filter_map(|rest| rest.split(')').next()).filter(is_code) {
+        let text = source.split_once(&format!("const {name}: &str = \""));
+        codes.extend(text.and_then(|(_, text)| text.split(' ').next()));
+    }
+    codes.into_iter().filter(is_code).collect()
+}
+
+#[test]
+fn every_error_code_is_explained() {
+    let source = source();
+    let mut codes = error_codes(&source);
+    // These codes are put in front of their texts later.
+    let reply = fs::read_to_string(root().join("src/commands/table/reply.rs")).unwrap();
+    let quoted = reply.split('"').skip(1).step_by(2);
+    codes.extend(quoted.filter(|it| it.len() > 2 && it.chars().all(|c| c.is_ascii_uppercase())));
+    assert!(["CROSSSLOT", "NOPERM", "NOSCRIPT"].iter().all(|it| codes.contains(it)), "{codes:?}");
+    let spans = Page::read("docs/troubleshooting.md").section("## Error replies").spans();
+    codes.retain(|code| !spans.iter().any(|(_, span)| span.split(' ').next() == Some(code)));
+    assert!(codes.is_empty(), "docs/troubleshooting.md lacks {codes:?}");
 }

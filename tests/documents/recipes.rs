@@ -1,0 +1,306 @@
+//! The recipes of the manual, run against real processes.
+//!
+//! A scenario in `recipes/` is a shell script in which `recipe PAGE 'FIRST WORDS'` stands for the
+//! shell block, or the command in backquotes, that begins so in the manual. The scenario prepares
+//! what the page assumes and checks what it promises. Scenario and recipes name the manual's
+//! addresses and ports, which are replaced by the test's own.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::assert_none;
+use crate::common::{Port, binary, cache_python_modules, shared};
+use crate::page::{Page, files_below, root};
+
+const SCENARIOS: &str = "tests/documents/recipes";
+
+/// The pages in `docs/` whose shell blocks are all run, or in [`NOT_RUN`].
+const COVERED: [&str; 10] = [
+    "configuration",
+    "consistency",
+    "install",
+    "operations",
+    "recovery",
+    "security",
+    "sharding",
+    "sizing",
+    "three-machines",
+    "troubleshooting",
+];
+
+/// The blocks that no scenario runs: page, first words and reason.
+const NOT_RUN: [(&str, &str, &str); 6] = [
+    ("install", "cargo install --path", "a release build takes minutes"),
+    ("install", "RUSTFLAGS=", "a release build takes minutes"),
+    ("install", "cargo install cargo-deb", "needs apt; packaging/test_deb.sh installs the package"),
+    ("install", "docker build", "needs a Docker engine"),
+    ("install", "export NODESYNC_PASSWORD", "needs a Docker engine"),
+    ("install", "kubectl create", "needs a Kubernetes cluster"),
+];
+
+/// The manual's nodes listen on this many ports from [`FIRST_PORT`] on.
+const NODE_PORTS: u16 = 13;
+const FIRST_PORT: u16 = 5000;
+const REDIS_PORT: u16 = 6379;
+
+/// On loopback, a machine is an address and a directory, and the test's user runs the service.
+const ON_LOOPBACK: [(&str, &str); 5] = [
+    ("10.0.0.", "127.0.0."),
+    ("/etc/nodesync", "$HOME/etc"),
+    ("/var/lib/nodesync", "$HOME/lib"),
+    ("-g nodesync", "-g $(id -g)"),
+    ("-o nodesync", "-o $(id -u)"),
+];
+
+/// The first process of these namespaces takes all others with it, and their mounts and links.
+const UNSHARE: [&str; 7] =
+    ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
+
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Commands that the manual shows.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Recipe {
+    page: String,
+    line: usize,
+    text: String,
+}
+
+fn page_named(name: &str) -> Page {
+    Page::read(&format!("docs/{name}.md"))
+}
+
+fn shell_blocks(page: &Page) -> Vec<Recipe> {
+    let blocks = page.blocks().into_iter();
+    let blocks = blocks.filter(|block| ["sh", "bash", "console"].contains(&&*block.language));
+    blocks.map(|it| Recipe { page: page.name.clone(), line: it.line, text: it.text }).collect()
+}
+
+/// Finds the recipe that is `first_words`, or else the only one that begins with them.
+fn find(page: &Page, first_words: &str) -> Recipe {
+    let spans = page.spans().into_iter();
+    let spans = spans.map(|(line, text)| Recipe { page: page.name.clone(), line, text });
+    let mut found: Vec<Recipe> = shell_blocks(page).into_iter().chain(spans).collect();
+    found.retain(|recipe| recipe.text.trim_start().starts_with(first_words));
+    if let Some(exact) = found.iter().position(|recipe| recipe.text.trim() == first_words) {
+        return found.swap_remove(exact);
+    }
+    assert_eq!(found.len(), 1, "{}: recipes that begin with {first_words:?}", page.name);
+    found.remove(0)
+}
+
+/// Replaces each `recipe PAGE 'FIRST WORDS'` of a scenario by the command that `call` returns.
+fn expand(scenario: &str, mut call: impl FnMut(Recipe) -> String) -> String {
+    let mut script = String::new();
+    for line in scenario.lines() {
+        let is_comment = line.trim_start().starts_with('#');
+        match line.split_once("recipe ").filter(|_| !is_comment) {
+            Some((before, rest)) => {
+                let (page, quoted) = rest.split_once(' ').expect("first words follow the page");
+                let (quote, rest) = quoted.split_at(1);
+                let (first_words, after) = rest.split_once(quote).expect("they are in quotes");
+                let recipe = find(&page_named(page), first_words);
+                script.extend([before, &call(recipe), after]);
+            }
+            None => script += line,
+        }
+        script.push('\n');
+    }
+    script
+}
+
+/// Replaces the manual's ports: those of nodes by the first of `ports`, Redis's by the last.
+fn with_ports(text: &str, ports: &[u16]) -> String {
+    let own_port = |digits: &str| match digits.parse().ok()? {
+        REDIS_PORT => ports.last(),
+        port => ports[..ports.len() - 1].get(usize::from(port.checked_sub(FIRST_PORT)?)),
+    };
+    let mut replaced = String::new();
+    for piece in text.split_inclusive(|c: char| !c.is_ascii_digit()) {
+        let digits = piece.trim_end_matches(|c: char| !c.is_ascii_digit());
+        replaced += &own_port(digits).map_or(digits.to_owned(), u16::to_string);
+        replaced += &piece[digits.len()..];
+    }
+    replaced
+}
+
+/// Writes a scenario and its recipes into `dir`, all changed by `adapt`.
+fn write_scenario(name: &str, dir: &Path, adapt: impl Fn(&str) -> String) {
+    for file in files_below(SCENARIOS) {
+        let source = fs::read_to_string(root().join(&file)).unwrap();
+        // Expand first: the first words of a recipe are those of the manual.
+        let script = expand(&source, |recipe| {
+            let file = format!("{}:{}", recipe.page.replace('/', "-"), recipe.line);
+            fs::write(dir.join(&file), adapt(&recipe.text)).unwrap();
+            format!("source \"$RECIPES/{file}\"")
+        });
+        fs::write(dir.join(Path::new(&file).file_name().unwrap()), adapt(&script)).unwrap();
+    }
+    assert!(dir.join(name).exists(), "there is no scenario {name}");
+}
+
+/// Runs a scenario in a scratch directory, with `wrapper` in front of the shell.
+fn run(name: &str, wrapper: &[&str], adapt: impl Fn(&str) -> String) {
+    let scratch = tempfile::tempdir().unwrap();
+    // In namespaces, the nodes run as another user.
+    fs::set_permissions(scratch.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    write_scenario(name, scratch.path(), adapt);
+
+    let (mut output, writer) = io::pipe().unwrap();
+    let words = [wrapper, &["bash", name]].concat();
+    let mut command = Command::new(words[0]);
+    command.args(&words[1..]).current_dir(scratch.path()).process_group(0);
+    command.env("RECIPES", scratch.path()).env("PROGRAM", binary()).env("PROJECT", root());
+    command.stdin(Stdio::null()).stdout(writer.try_clone().unwrap()).stderr(writer);
+    cache_python_modules(&mut command);
+    let mut shell = command.spawn().unwrap();
+    drop(command);
+
+    // The output ends when the last process of the scenario has ended.
+    let reader = thread::spawn(move || {
+        let mut bytes = Vec::new();
+        output.read_to_end(&mut bytes).map(|_| String::from_utf8_lossy(&bytes).into_owned())
+    });
+    let started = Instant::now();
+    while shell.try_wait().unwrap().is_none() && started.elapsed() < SCENARIO_TIMEOUT {
+        thread::sleep(Duration::from_millis(20));
+    }
+    // SIGTERM lets `nodesync up` stop its nodes, which have process groups of their own.
+    let _ = kill_process_group(Pid::from_child(&shell), Signal::TERM);
+    let _ = shell.kill();
+    let (status, output) = (shell.wait().unwrap(), reader.join().unwrap().unwrap());
+    assert!(status.success(), "{output}\n{name}: {status}");
+    output.lines().filter(|line| line.starts_with("SKIPPED")).for_each(|line| eprintln!("{line}"));
+}
+
+fn run_on_loopback(name: &str) {
+    let _shared = shared();
+    let reserved = Port::take_row(NODE_PORTS + 1);
+    let ports: Vec<u16> = reserved.iter().map(|port| port.number).collect();
+    run(name, &[], |text| {
+        ON_LOOPBACK.iter().fold(with_ports(text, &ports), |text, (from, to)| text.replace(from, to))
+    });
+}
+
+#[test]
+fn three_machines_on_loopback() {
+    run_on_loopback("three_machines.sh");
+}
+
+/// Nothing is replaced here: addresses, paths, the user and the firewall are the manual's.
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn three_machines_in_namespaces() {
+    let _shared = shared();
+    let mut probe = Command::new(UNSHARE[0]);
+    probe.args(&UNSHARE[1..]).args(["sh", "-c", "ip link add type bridge && nft add table t"]);
+    if !probe.status().is_ok_and(|status| status.success()) {
+        eprintln!("SKIPPED: three machines in namespaces need root, iproute2 and nftables");
+        return;
+    }
+    let wrapper = [&UNSHARE[..], &["env", "MACHINES=namespaces"]].concat();
+    run("three_machines.sh", &wrapper, str::to_owned);
+}
+
+#[test]
+fn users_and_passwords() {
+    run_on_loopback("users.sh");
+}
+
+#[test]
+fn the_tls_command() {
+    run_on_loopback("tls.sh");
+}
+
+#[test]
+fn config_set() {
+    run_on_loopback("config_set.sh");
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn backup_and_restore() {
+    run_on_loopback("backups.sh");
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn lost_directories() {
+    run_on_loopback("lost_directories.sh");
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn membership_changes() {
+    run_on_loopback("members.sh");
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn groups_and_slots() {
+    run_on_loopback("slots.sh");
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn export_and_import() {
+    run_on_loopback("transfer.sh");
+}
+
+/// The shell blocks of a page that are not among the `known` ones.
+fn unknown_blocks(page: &Page, known: &BTreeSet<Recipe>) -> Vec<String> {
+    let unknown = shell_blocks(page).into_iter().filter(|block| !known.contains(block));
+    let first_line = |block: &Recipe| block.text.lines().next().unwrap_or_default().to_owned();
+    unknown.map(|block| format!("{}:{}: {}", block.page, block.line, first_line(&block))).collect()
+}
+
+/// With `--nocapture`, this also lists the blocks of the pages that are not covered.
+#[test]
+fn every_block_is_run_or_has_a_reason() {
+    let mut known = BTreeSet::new();
+    let mut callers = fs::read_to_string(root().join("tests/documents/recipes.rs")).unwrap();
+    let files = files_below(SCENARIOS);
+    for file in &files {
+        let scenario = fs::read_to_string(root().join(file)).unwrap();
+        callers += &expand(&scenario, |recipe| {
+            known.insert(recipe);
+            String::new()
+        });
+    }
+    for name in files.iter().filter_map(|file| file.rsplit('/').next()) {
+        let is_called = [format!("(\"{name}\""), format!("source \"$RECIPES/{name}\"")];
+        assert!(is_called.iter().any(|call| callers.contains(call)), "no test runs {name}");
+    }
+    for (page, first_words, reason) in NOT_RUN {
+        let is_new = known.insert(find(&page_named(page), first_words));
+        assert!(is_new, "{page}: {first_words} is run, although: {reason}");
+    }
+    let covered = COVERED.map(page_named);
+    let missing: Vec<_> = covered.iter().flat_map(|page| unknown_blocks(page, &known)).collect();
+    assert_none("a block is in no scenario and not in NOT_RUN", &missing);
+    for page in Page::all() {
+        unknown_blocks(&page, &known).iter().for_each(|block| println!("not covered: {block}"));
+    }
+}
+
+#[test]
+fn a_new_block_is_found() {
+    let page = Page::new("a", "`old`\n```sh\nold one\n```\n```toml\nx\n```\n```sh\nnew\n```");
+    assert_eq!(find(&page, "old").line, 1);
+    assert_eq!(unknown_blocks(&page, &[find(&page, "old o")].into()), ["a:9: new"]);
+}
+
+#[test]
+fn only_the_ports_of_the_manual_are_replaced() {
+    let replaced = with_ports("h:5000 5001.old 5002 15000 6379 ä0-8191", &[7, 8, 9]);
+    assert_eq!(replaced, "h:7 8.old 5002 15000 9 ä0-8191");
+}

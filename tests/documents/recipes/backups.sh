@@ -1,0 +1,23 @@
+# shellcheck shell=bash
+# Backups in docs/recovery.md: making one, taking keys from it, restoring it.
+# shellcheck source=tests/documents/recipes/common.sh
+source "$RECIPES/common.sh"
+
+up 1
+first=$!
+put deleted old
+put overwritten old
+recipe recovery 'nodesync backup --node'
+
+nodesync cli DEL deleted
+put overwritten new
+recipe recovery 'nodesync export --backup'
+has deleted old
+has overwritten new
+
+recipe recovery 'nodesync backup inspect' >restored
+prints sound cat restored
+wait $first || true
+up 1
+healthy 3
+has overwritten old 5002

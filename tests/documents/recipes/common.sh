@@ -1,0 +1,81 @@
+# shellcheck shell=bash
+# What all scenarios share. recipes.rs sets RECIPES (the scratch directory), PROGRAM and PROJECT.
+set -Eeuo pipefail
+trap 'echo "FAILED at ${BASH_SOURCE[0]##*/}, line $LINENO: $BASH_COMMAND" >&2' ERR
+
+# The developer's own settings must not reach the nodes, nor a tool's default port another cluster.
+unset "${!NODESYNC_@}" REDISCLI_AUTH
+export NODESYNC_NODE=5000
+mkdir bin work
+ln -s "$PROGRAM" bin/nodesync
+export PATH=$RECIPES/bin:$PATH
+cd work
+
+# needs PROGRAM...: ends the scenario with a notice if one is missing.
+needs() {
+    local tool
+    for tool; do
+        command -v "$tool" >/dev/null || { echo "SKIPPED: $0 needs $tool" && exit 0; }
+    done
+}
+
+# prints PATTERN COMMAND...: succeeds if a line of the output matches, whatever the exit code.
+prints() {
+    local output
+    output=$(trap - ERR && "${@:2}" 2>&1) || true
+    grep -Eq -- "$1" <<<"$output" && return
+    echo "expected /$1/ from ${*:2}, but got: $output" >&2
+    return 1
+}
+
+# eventually COMMAND...: repeats the command until it succeeds.
+eventually() {
+    local deadline=$((SECONDS + 60))
+    until "$@" >"$RECIPES/attempt" 2>&1; do
+        ((SECONDS < deadline)) || { echo "gave up on: $*" && cat "$RECIPES/attempt" && return 1; }
+        sleep 0.2
+    done
+}
+
+# has KEY VALUE [NODE]: waits until a node serves this value.
+has() {
+    eventually prints "^$2\$" nodesync cli --node "${3:-$NODESYNC_NODE}" GET "$1"
+}
+
+# put KEY VALUE: writes once the cluster serves.
+put() {
+    eventually prints '^OK$' nodesync cli SET "$1" "$2"
+}
+
+# healthy VOTERS: waits until the cluster is healthy with this many voters.
+healthy() {
+    eventually is_healthy "$1"
+}
+
+is_healthy() {
+    local table
+    table=$(nodesync status) || { echo "$table" && return 1; }
+    echo "$table"
+    [[ $(grep -Ec ' (leader|follower) +yes ' <<<"$table") == "$1" ]]
+}
+
+# up GROUPS: does what ./run_cluster.sh does after its build, and waits until that is ready.
+up() {
+    : >up.log
+    nodesync up --port 5000 --groups "$1" >>up.log 2>&1 &
+    eventually prints '^Ready' cat up.log
+}
+
+# The test's user stands for all users.
+sudo() {
+    if [[ $1 == -u ]]; then shift 2; fi
+    "$@"
+}
+
+# A machine's home is a directory, named after the last digit of its address.
+scp() {
+    local host=${*: -1}
+    local home=$RECIPES/machine${host: -2:1}
+    mkdir -p "$home"
+    cp -p "${@:1:$#-1}" "$home"
+}
