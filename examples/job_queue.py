@@ -1,65 +1,84 @@
-"""Hands out jobs to workers as they come, each job to one worker: a queue by CHANGES and GETDEL.
+"""Hands each job to one worker: a queue on a stream with a consumer group.
 
     pip install redis
     python3 examples/job_queue.py 10 127.0.0.1:5000 127.0.0.1:5001
 
-The arguments are seconds and nodes, which run with `--feed-memory 64mb`. Kill any other node meanwhile: each job is
-done, and none twice.
+The arguments are seconds and nodes. Kill any other node meanwhile: no job is lost, and none is delivered twice. One
+worker crashes with a job in hand, and the others claim that job.
 """
 
 import sys
 import time
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import redis
 
+STREAM, GROUP = "jobs", "workers"
 
-def changes(client, since, *options):
-    """Returns the index to go on from, and the changes since the given one."""
-    return client.execute_command("CHANGES", "SINCE", since, *options)
+# A job that is pending for this long belongs to a dead worker. Choose more than the longest job takes.
+CLAIM_AFTER_MS = 2000
 
 
-def produce(node, name, end):
-    """Adds jobs until `end`. Returns them."""
-    client = redis.Redis.from_url(f"redis://{node}")
-    jobs = []
+def connect(node: str) -> redis.Redis:
+    return redis.Redis.from_url(f"redis://{node}", decode_responses=True)
+
+
+def produce(node: str, end: float) -> list[str]:
+    """Adds jobs until `end`. Returns their names."""
+    client = connect(node)
+    names: list[str] = []
     while time.monotonic() < end:
-        jobs.append(f"job:{name}:{len(jobs)}".encode())
-        client.set(jobs[-1], "work")
-        time.sleep(0.005)
-    return jobs
+        names.append(f"report-{len(names)}")
+        client.xadd(STREAM, {"name": names[-1]})
+        time.sleep(0.01)
+    return names
 
 
-def work(nodes, index, end):
-    """Does the jobs that have come since `index`, until there are none after `end`. Returns them."""
-    clients = [redis.Redis.from_url(f"redis://{node}") for node in nodes]
-    done = []
-    while True:
-        # Any node can go on from there.
-        clients.reverse()
-        is_last = time.monotonic() > end
-        index, found = changes(clients[0], index, "MATCH", "job:*", "BLOCK", 100)
-        for _, _, job, value, _ in found:
-            # All workers hear of a job. The one that takes it out of the store does it.
-            if value is not None and clients[0].getdel(job) is not None:
-                done.append(job)
-        if is_last and not found:
-            return done
+def take(client: redis.Redis, worker: str) -> Any:
+    """Returns new jobs as pairs of id and fields. They stay pending for this worker until it acknowledges them."""
+    streams: Any = client.xreadgroup(GROUP, worker, {STREAM: ">"}, count=10, block=200)
+    return streams[0][1] if streams else []
 
 
-def main(seconds, *nodes):
-    index, _ = changes(redis.Redis.from_url(f"redis://{nodes[0]}"), "$")
+def work(node: str, worker: str, end: float) -> tuple[list[str], list[str]]:
+    """Does jobs until none is left after `end`. Returns the names of those delivered, and of those claimed."""
+    client = connect(node)
+    delivered: list[str] = []
+    claimed: list[str] = []
+    while time.monotonic() < end or client.xlen(STREAM) > 0:
+        jobs, done = take(client, worker), delivered
+        if not jobs:
+            jobs, done = client.xautoclaim(STREAM, GROUP, worker, CLAIM_AFTER_MS)[1], claimed
+        for job_id, fields in jobs:
+            done.append(fields["name"])
+            # Only after the work: a crash before this line repeats the job, and does not lose it.
+            client.pipeline().xack(STREAM, GROUP, job_id).xdel(STREAM, job_id).execute()
+    return delivered, claimed
+
+
+def main(seconds: str, *nodes: str) -> None:
+    client = connect(nodes[0])
+    client.delete(STREAM)
+    client.xgroup_create(STREAM, GROUP, mkstream=True)
+    # This worker takes a job and never acknowledges it.
+    client.xadd(STREAM, {"name": "abandoned"})
+    take(client, "crashed")
     print("running", flush=True)
 
     end = time.monotonic() + float(seconds)
     with ThreadPoolExecutor() as pool:
-        workers = [pool.submit(work, nodes, index, end + 1) for _ in range(3)]
-        producers = [pool.submit(produce, node, name, end) for name, node in enumerate(nodes)]
-    jobs = sorted(job for producer in producers for job in producer.result())
-    done = Counter(job for worker in workers for job in worker.result())
-    assert sorted(done.elements()) == jobs, f"{len(jobs)} jobs, done {done.total()} times"
-    print(f"{len(jobs)} jobs, each done once")
+        workers = [pool.submit(work, node, f"worker-{number}", end) for number, node in enumerate(nodes)]
+        added = produce(nodes[0], end)
+    # The producer's last job may have arrived after the workers had left.
+    results = [worker.result() for worker in workers] + [work(nodes[0], "last", end)]
+    delivered = [name for names, _ in results for name in names]
+    claimed = [name for _, names in results for name in names]
+
+    # A worker that stalls for CLAIM_AFTER_MS loses its job to a claim, so only claims may repeat a job.
+    assert sorted(delivered) == sorted(added), f"{len(added)} jobs, {len(delivered)} deliveries"
+    assert "abandoned" in claimed, "no worker has claimed the job of the crashed one"
+    print(f"{len(added)} jobs, each delivered once; {len(claimed)} claimed")
 
 
 if __name__ == "__main__":

@@ -22,7 +22,7 @@ const SECONDS: &str = "4";
 fn run(runtime: &str, library: &str, program: &str) {
     let _shared = shared();
     if can_load(runtime, library, program) {
-        let cluster = Cluster::start(3, &["--feed-memory", "16mb"]);
+        let cluster = Cluster::start(3, &[]);
         let served = |client: &mut Resp| client.info("total_commands_processed").parse().unwrap();
         survive(&[runtime, program], &cluster.addresses()[..2], cluster, served);
     }
@@ -130,6 +130,11 @@ fn a_rate_limiter_survives_the_leader() {
 #[test]
 fn a_queue_survives_the_leader() {
     run("python3", "import redis", "job_queue.py");
+}
+
+#[test]
+fn sessions_survive_the_leader() {
+    run("python3", "import redis", "sessions.py");
 }
 
 #[test]
