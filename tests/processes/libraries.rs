@@ -17,10 +17,11 @@ use crate::examples::can_load;
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/libraries");
 
 /// Runtime, a statement that needs the library, and program.
-const PROGRAMS: [(&str, &str, &str); 17] = [
+const PROGRAMS: [(&str, &str, &str); 19] = [
     ("python3", "import arq", "arq_jobs.py"),
     ("python3", "import celery, redis", "celery_tasks.py"),
     ("python3", "import channels_redis", "channels_messages.py"),
+    ("python3", "import django, redis", "django_cache.py"),
     ("python3", "import dramatiq, redis", "dramatiq_tasks.py"),
     ("python3", "import huey, redis", "huey_tasks.py"),
     ("python3", "import kombu, redis", "kombu_messages.py"),
@@ -38,6 +39,7 @@ const PROGRAMS: [(&str, &str, &str); 17] = [
     ),
     ("node", "require('ioredis'), require('rate-limiter-flexible')", "flexible_hits.js"),
     ("node", "require('ioredis'), require('redlock')", "redlock_lock.js"),
+    ("ruby", "require 'active_support'; require 'redis'", "rails_cache.rb"),
     ("ruby", "require 'sidekiq'", "sidekiq_jobs.rb"),
 ];
 

@@ -29,6 +29,7 @@ mod lab;
 mod last_words;
 mod libraries;
 mod line_protocol;
+mod load_balancer;
 mod memory;
 mod node_flag;
 mod page_data;
