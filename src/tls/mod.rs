@@ -161,15 +161,19 @@ pub struct Wire<'a, S> {
     pub tls: Option<&'a mut Tls>,
 }
 
-impl<'a, S> Wire<'a, S>
-where
-    &'a S: Read + Write,
-{
+// No bounds: with them, inferring `S` overflows on macOS, where a library implements `Read` for
+// references to its own generic wrapper. For that reason callers of `look` and `caller` name `S`.
+impl<'a, S> Wire<'a, S> {
     /// Joins a socket to its TLS, if it has any.
     pub fn new(socket: &'a S, tls: &'a mut Option<Tls>) -> Wire<'a, S> {
         Wire { socket, tls: tls.as_mut() }
     }
+}
 
+impl<'a, S> Wire<'a, S>
+where
+    &'a S: Read + Write,
+{
     /// Reads bytes without removing them: the next read returns them again.
     ///
     /// # Errors

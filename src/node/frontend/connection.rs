@@ -115,7 +115,7 @@ pub fn serve_own_web(
     let _registered = shared.stop.register(&stream);
     let waiting = web::waiting(shared, &stream, address.ip());
     // The first byte and the TLS handshake must come in time.
-    match look(shared, &Timed::new(&stream), &mut tls, &mut [0]) {
+    match look::<Timed<'_>>(shared, &Timed::new(&stream), &mut tls, &mut [0]) {
         Ok(0) | Err(_) => {}
         Ok(_) if shared.config.tls.only && tls.is_none() => {
             let _ = (&*stream).write(CLEAR_TEXT).and_then(|_| close_gently(&stream));
@@ -213,7 +213,7 @@ where
     // pieces, or is longer than this, counts as a command. If it is HTTP after all, the session
     // closes the connection.
     let mut first = [0; 1024];
-    let len = look(shared, socket, tls, &mut first)?;
+    let len = look::<S>(shared, socket, tls, &mut first)?;
     let caller = match first[0] {
         _ if len == 0 => return Ok(None),
         handshake::MAGIC_BYTE => Caller::Peer,

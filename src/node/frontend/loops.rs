@@ -340,7 +340,7 @@ impl ServingLoop<'_> {
     /// kind to a thread of the pool.
     fn identify(&mut self, registry: &Registry, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let caller = match caller(self.shared, &conn.stream, &mut conn.tls) {
+        let caller = match caller::<TcpStream>(self.shared, &conn.stream, &mut conn.tls) {
             Ok(Some(caller)) => caller,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 conn.is_readable = false;

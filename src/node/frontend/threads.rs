@@ -108,7 +108,7 @@ fn greet<L>(
     limit: impl FnOnce() -> L,
 ) -> Option<Caller> {
     let shaken = shake_hands(shared, stream, tls, limit);
-    match shaken.and_then(|()| caller(shared, stream, tls)) {
+    match shaken.and_then(|()| caller::<TcpStream>(shared, stream, tls)) {
         Ok(Some(caller)) => return Some(caller),
         Ok(None) => {
             Wire::new(stream, tls).end();

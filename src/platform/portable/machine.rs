@@ -4,14 +4,14 @@ use sysinfo::{CpuRefreshKind, MemoryRefreshKind, System};
 
 /// The machine's memory. There are no control groups.
 pub fn memory_bytes() -> Option<u64> {
-    let mut system = System::new();
+    let mut system = System::new().ok()?;
     system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
     Some(system.total_memory()).filter(|bytes| *bytes > 0)
 }
 
 /// The model of the first core.
 pub fn processor() -> Option<String> {
-    let mut system = System::new();
+    let mut system = System::new().ok()?;
     system.refresh_cpu_list(CpuRefreshKind::nothing());
     system.cpus().first().map(|core| core.brand().trim().into())
 }

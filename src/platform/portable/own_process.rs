@@ -40,7 +40,7 @@ pub(super) fn inspect<T>(
     facts: ProcessRefreshKind,
     read: impl FnOnce(&Process) -> T,
 ) -> Option<T> {
-    let (mut system, id) = (System::new(), Pid::from_u32(id));
+    let (mut system, id) = (System::new().ok()?, Pid::from_u32(id));
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[id]), true, facts.without_tasks());
     system.process(id).map(read)
 }
