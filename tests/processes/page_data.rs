@@ -473,7 +473,7 @@ impl Visit {
         self.call(&["HSET", "many:77 & <b>", "field", "in the hash"]);
         self.page.reload();
         self.search("many:77");
-        self.page.shows("#found", "112 matches");
+        self.page.shows("#found", "12 matches");
         // The key with this very name stands above its folder.
         self.page.shows("#tree > :first-child", "many:77");
         self.page.focus("#type-filter");
@@ -491,17 +491,16 @@ impl Visit {
         self.page.run("history.back()");
         self.page.shows("#value", "Choose a key");
         self.page.run("history.go(-2)");
-        self.page.shows("#found", "112 matches");
+        self.page.shows("#found", "12 matches");
         self.page.until(&format!("{controls}.map(it => it.value) == '2,many:77,'"));
     }
 
     fn asks_before_a_flush(&mut self) {
         self.go_to("console");
         self.page.shows("#prompt", "[2]");
-        for (line, question) in [
-            ("flushall", "all databases?"),
-            ("WITH strong \"FlushDB\" async", "database 2?"),
-        ] {
+        for (line, question) in
+            [("flushall", "all databases?"), ("WITH strong \"FlushDB\" async", "database 2?")]
+        {
             self.page.focus("#line");
             self.page.write(line);
             self.page.press("Enter");

@@ -27,7 +27,7 @@ class Replies {
     while (this.buffer.length >= this.needed && (end = this.buffer.indexOf("\r\n", at)) >= 0) {
       const kind = this.buffer[at], line = this.buffer.slice(at + 1, end), length = Number(line);
       let reply = { kind, value: line }, next = end + 2;
-      if ("$*".includes(kind) && length < 0) reply = { kind: "_" };
+      if (kind === "_" || ("$*".includes(kind) && length < 0)) reply = { kind: "_" };
       else if ("$=!".includes(kind)) {
         this.needed = next + length + 2;
         if (this.buffer.length < this.needed) break;
