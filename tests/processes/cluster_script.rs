@@ -97,7 +97,7 @@ impl Place {
         let script = self.script();
         let leader = eventually("the cluster is ready", SOON, || {
             let said = self.said();
-            let (_, rest) = said.split_once("kill leader      # process ")?;
+            let (_, rest) = said.split_once("      # process ")?;
             let pid = rest.split(';').next()?.parse().ok()?;
             rest.contains("Ctrl-C stops").then(|| Pid::from_raw(pid).unwrap())
         });
@@ -252,7 +252,12 @@ fn start_and_stop_are_quiet_but_warnings_and_later_elections_are_shown() {
         let output = command(words).arg("--dir").arg(place.path(dir)).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };
-    act("cluster kill leader");
+    // The hint works as it stands, in a shell and in any directory.
+    let hint = hints.lines().find_map(|line| line.strip_prefix("  nodesync cluster kill")).unwrap();
+    assert!(hint.contains(" --dir "), "{hint}");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("\"$0\" cluster kill {hint}")]).arg(binary()).current_dir("/");
+    assert!(shell.status().unwrap().success(), "{hint}");
     let is_shown = |text: String| place.said().contains(&text).then_some(());
     eventually("an election", SOON, || is_shown(format!("New leader elected: {middle}")));
     act("cluster start all");

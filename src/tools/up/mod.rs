@@ -32,6 +32,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Time after which a cluster that is not ready gets a hint.
 const PATIENCE: Duration = Duration::from_secs(15);
 
+const DEFAULT_DIR: &str = "nodesync-data";
+
 const ABOUT: &str = "\
 Nodes listen on 127.0.0.1, and the one with the highest port leads. Ctrl-C stops every node of \
 DIR, also one that was started by hand.
@@ -59,7 +61,7 @@ pub struct UpArgs {
     port: u16,
 
     /// Directory that holds the data directory of each node
-    #[arg(long, value_name = "DIR", default_value = "nodesync-data")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
     dir: PathBuf,
 
     /// Deletes the data of these nodes first
@@ -234,9 +236,7 @@ fn welcome(args: &UpArgs, nodes: &Nodes<'_>) -> String {
     let (leader, last) = (*args.ports_of(0).end(), *args.ports().end());
     let size = count_of_nodes(usize::from(*count));
     let (summary, moves) = match groups {
-        1 => {
-            (format!("{size} on 127.0.0.1:{base}-{leader}, {leader} leads"), String::new())
-        }
+        1 => (format!("{size} on 127.0.0.1:{base}-{leader}, {leader} leads"), String::new()),
         _ => (
             format!("{groups} groups of {size} on 127.0.0.1:{base}-{last}"),
             format!("\n  nodesync slots move 0-8191 --to 2 --node {base}"),
@@ -244,12 +244,19 @@ fn welcome(args: &UpArgs, nodes: &Nodes<'_>) -> String {
     };
     let path = missing_path().map(|dir| format!("  PATH=\"{}:$PATH\"\n", dir.display()));
     let (path, process) = (path.unwrap_or_default(), nodes.process(usize::from(count - 1)));
+    // Without the flag, the hint would kill the leader of another cluster.
+    let dir_flag = if args.dir == Path::new(DEFAULT_DIR) {
+        String::new()
+    } else {
+        let dir = std::path::absolute(&args.dir).unwrap_or_else(|_| args.dir.clone());
+        format!(" --dir '{}'", dir.to_string_lossy().replace('\'', r"'\''"))
+    };
     format!(
         "Ready: {summary}. Try in another terminal:
 
 {path}  nodesync cli --node {base} set hello world{moves}
   nodesync cli --node {leader} get hello
-  nodesync cluster kill leader      # process {process}; the others go on
+  nodesync cluster kill leader{dir_flag}      # process {process}; the others go on
   nodesync cli --node {base} get hello
 
 Watch it in a browser: http://127.0.0.1:{base}/    Any Redis client works, too: redis-cli -p {base}
