@@ -53,7 +53,10 @@ def work(node: str, worker: str, end: float) -> tuple[list[str], list[str]]:
         for job_id, fields in jobs:
             done.append(fields["name"])
             # Only after the work: a crash before this line repeats the job, and does not lose it.
-            client.pipeline().xack(STREAM, GROUP, job_id).xdel(STREAM, job_id).execute()
+            transaction = client.pipeline()
+            transaction.xack(STREAM, GROUP, job_id)
+            transaction.xdel(STREAM, job_id)
+            transaction.execute()
     return delivered, claimed
 
 

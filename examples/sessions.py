@@ -21,19 +21,28 @@ def log_in(client: redis.Redis, user: str) -> str:
     """Returns the key of a new session. Its random part goes into the cookie."""
     key = f"session:{secrets.token_urlsafe()}"
     # A pipeline of redis-py is a transaction, so no session is ever without a TTL.
-    client.pipeline().hset(key, mapping={"user": user, "cart": 0}).expire(key, TTL_SECONDS).execute()
+    transaction = client.pipeline()
+    transaction.hset(key, mapping={"user": user, "cart": 0})
+    transaction.expire(key, TTL_SECONDS)
+    transaction.execute()
     return key
 
 
 def load(client: redis.Redis, key: str) -> dict[str, str]:
     """Returns the fields of a session and renews its TTL. An expired session has no fields."""
-    fields: dict[str, str] = client.pipeline().hgetall(key).expire(key, TTL_SECONDS).execute()[0]
+    transaction = client.pipeline()
+    transaction.hgetall(key)
+    transaction.expire(key, TTL_SECONDS)
+    fields: dict[str, str] = transaction.execute()[0]
     return fields
 
 
 def add_to_cart(client: redis.Redis, key: str) -> None:
     # If the session has just ended, HINCRBY creates a hash without a user. The TTL removes that one, too.
-    client.pipeline().hincrby(key, "cart", 1).expire(key, TTL_SECONDS).execute()
+    transaction = client.pipeline()
+    transaction.hincrby(key, "cart", 1)
+    transaction.expire(key, TTL_SECONDS)
+    transaction.execute()
 
 
 def main(seconds: str, *nodes: str) -> None:
