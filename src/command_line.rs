@@ -23,14 +23,32 @@ const FIRST_FLAGS: [&str; 8] =
 
 /// The commands in the order of the help: everyday use, then data, then tests.
 const COMMAND_ORDER: [&str; 21] = [
-    "up", "cli", "status", "top", "doctor", "cluster", "config", "member", "slots", "backup",
-    "restore", "check", "recover", "export", "import", "bench", "verify", "sim", "lab",
-    "completions", "man",
+    "up",
+    "cli",
+    "status",
+    "top",
+    "doctor",
+    "cluster",
+    "config",
+    "member",
+    "slots",
+    "backup",
+    "restore",
+    "check",
+    "recover",
+    "export",
+    "import",
+    "bench",
+    "verify",
+    "sim",
+    "lab",
+    "completions",
+    "man",
 ];
 
 const AFTER_HELP: &str = "\
 Each flag is also a variable, NODESYNC_<FLAG>, and a key in the file of --config.
-`nodesync --help` lists all flags, `nodesync help COMMAND` those of a command.";
+-h shows the first flags, --help all, and `nodesync help COMMAND` those of a command.";
 
 /// The commands that only the feature `tools` has.
 #[cfg(not(feature = "tools"))]

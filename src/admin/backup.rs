@@ -18,9 +18,9 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 
+use super::failure::{Failure, named_nodes};
 use super::info::Info;
 use super::output::{is_stream, write_whole};
-use super::failure::{Failure, named_nodes};
 use crate::client::{Connection, Options, Reply, encode};
 use crate::clock::wall_micros;
 use crate::config::ConnectionArgs;

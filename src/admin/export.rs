@@ -1,8 +1,8 @@
 //! `nodesync export`: all keys and values as text, from a running cluster or from a backup.
 //!
 //! A running node sends its state as for a backup (`backup.rs`). So an export is a point-in-time
-//! copy of each group, includes every strong write that was acknowledged before the command began, and
-//! needs little memory.
+//! copy of each group, includes every strong write that was acknowledged before the command began,
+//! and needs little memory.
 //!
 //! Slots may move between the snapshots of two groups, so that both hold a slot, or neither. Each
 //! snapshot ends with the slots that it holds. The export takes a slot from the first snapshot that
@@ -16,10 +16,10 @@ use std::time::Duration;
 use clap::Args;
 
 use super::backup::{SnapshotStream, share};
+use super::failure::{Failure, named_nodes};
 use super::info::{Info, ListedGroup};
 use super::output::write_whole;
 use super::transfer::{self, Form};
-use super::failure::{Failure, named_nodes};
 use crate::client::{Connection, Options};
 use crate::config::ConnectionArgs;
 use crate::store::slot::slot_number;

@@ -22,9 +22,9 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::failure::{Failure, named_nodes};
 use super::output::is_stream;
 use super::transfer::Items;
-use super::failure::{Failure, named_nodes};
 use crate::config::{ConnectionArgs, read_password, server_address};
 use servers::Servers;
 use source::{Copying, Found};
@@ -76,7 +76,9 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let mut target = target.map_err(Failure::with_remedy)?;
     let mut found = Found::default();
     let doubt = match (&args.from_redis, &args.file) {
-        (Some(address), _) => copy(args, address, &mut target, &mut found).map_err(source_remedy)?,
+        (Some(address), _) => {
+            copy(args, address, &mut target, &mut found).map_err(source_remedy)?
+        }
         (None, file) => {
             let path = file.as_deref().unwrap_or(Path::new("-"));
             (found.keys, found.libraries) = read(path, &mut target)?;

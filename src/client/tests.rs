@@ -389,7 +389,7 @@ fn one_address_is_enough_and_a_url_has_the_login() {
     let builder = Client::builder;
     assert!(error(builder(), &["rediss://hidden@h"]).contains("Builder::tls"));
     assert!(error(builder().tls("ca.pem"), &["redis://hidden@h"]).contains("rediss://"));
-    assert!(error(builder(), &["redis://hidden@h/x"]).contains("number of a database"));
+    assert!(error(builder(), &["redis://hidden@h/x"]).contains("database number"));
     assert!(error(builder(), &["redis://hidden@h/7", "redis://h/0"]).contains("one database"));
     assert!(error(builder(), &["redis://a:hidden@h", "redis://b:hidden@h"]).contains("one login"));
     assert!(error(builder().password("x"), &["redis://hidden@h"]).contains("one login"));

@@ -114,7 +114,8 @@ impl ConnectionInfo {
     /// The address for a tool that needs one node: the first that accepts a connection, or else the
     /// last, whose error the tool then reports.
     pub fn first_reachable(&self) -> &str {
-        let (last, others) = self.addresses.split_last().expect("`resolve` gives at least one node");
+        let (last, others) =
+            self.addresses.split_last().expect("`resolve` gives at least one node");
         let options = Options {
             connect_timeout: PROBE_TIMEOUT,
             timeout: PROBE_TIMEOUT,
@@ -208,8 +209,10 @@ fn local(port: u16) -> Url {
 }
 
 /// Parts of the errors by which a node turns a tool away, and what the user must change.
-const REMEDIES: [(&str, &str); 6] = [
+const REMEDIES: [(&str, &str); 7] = [
     ("NOAUTH ", "The node needs a password: pass --requirepass-file FILE."),
+    // Before AUTH a node reads only short commands, as Redis does.
+    ("error: unauthenticated ", "The node needs a password: pass --requirepass-file FILE."),
     ("WRONGPASS ", "Check --user and --requirepass-file, or the login in the URL."),
     ("without any password configured", "The node has no password: omit --requirepass-file."),
     ("serves TLS connections only", "The node needs TLS: pass --tls-ca-cert-file FILE."),

@@ -74,10 +74,12 @@ impl Args for Place {
         let is_ours = !std::env::var(variable).is_ok_and(is_none);
         let port = if is_ours { port.env(variable) } else { port };
         let peers = Arg::new(PEERS).long(PEERS).value_name("PEER,…").env("NODESYNC_PEERS");
-        let peers = peers.help("The peers as a comma-separated list").help_heading(heading::CLUSTER);
+        let peers =
+            peers.help("The peers as a comma-separated list").help_heading(heading::CLUSTER);
         let peers = peers.action(ArgAction::Append).value_parser(PeerList::from_str);
         let first = Arg::new(FIRST_WORD).value_name("PORT").required_unless_present(PORT);
-        let first = first.help("Port for clients and peers; also the node's id, unless --id is set");
+        let first =
+            first.help("Port for clients and peers; also the node's id, unless --id is set");
         let others = Arg::new(OTHER_WORDS).value_name("PEER").num_args(1..);
         let others = others.help("The other members of the cluster, as HOST:PORT or ID=HOST:PORT");
         command

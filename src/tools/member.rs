@@ -82,9 +82,7 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
             ));
         }
         Action::List => (vec!["LIST".into()], String::new()),
-        Action::Promote { id } => {
-            (vec!["PROMOTE".into(), word(id)], format!("{id} is a voter\n"))
-        }
+        Action::Promote { id } => (vec!["PROMOTE".into(), word(id)], format!("{id} is a voter\n")),
         Action::Replace { id } => (
             vec!["REMOVE".into(), word(id)],
             format!(

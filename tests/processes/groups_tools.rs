@@ -83,7 +83,7 @@ fn a_move_shows_everywhere_and_outlives_its_tool() {
     let watcher = Watcher::start(first.port, "move 0-99 --to 2 --rate 1");
     watcher.wait_for("0 of 100 slots moved");
     kill_process(Pid::from_child(&watcher.process.0), Signal::INT).unwrap();
-    watcher.ends_with(130, "the move goes on; `nodesync slots cancel --at ");
+    watcher.ends_with(130, "the move goes on; `nodesync slots cancel --node ");
 
     let port = first.port;
     let row = format!("\n1 serving 0-16383 2 {port} 127.0.0.1:{port} 0-99 to group 2\n");

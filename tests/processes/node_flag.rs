@@ -12,7 +12,7 @@ type Tool = (&'static str, &'static [&'static str], &'static str);
 
 /// `NODE` is the place of the flag, `DIR` a directory.
 const TOOLS: [Tool; 11] = [
-    ("verify NODE --seconds 1 --clients 1", &["--peers"], "--node 127.0.0.1:"),
+    ("verify NODE --seconds 1 --clients 1", &["--peers"], "keys checked"),
     BENCH,
     ("cli NODE ping", &["--url"], "PONG"),
     ("status NODE", &["", "--peers"], "healthy: "),
@@ -51,6 +51,10 @@ fn said(tool: Tool, dir: &Path, flags: &str, variable: &str) -> (Option<i32>, St
 
 /// Runs the tool with each pair of flags and variable, side by side: most of its time is waiting.
 fn assert_works(tool: Tool, forms: &[(String, String)]) {
+    // A node serves only four backups at a time.
+    if forms.len() > 1 && tool.1.contains(&"--from") {
+        return forms.chunks(1).for_each(|form| assert_works(tool, form));
+    }
     std::thread::scope(|scope| {
         for (flags, variable) in forms {
             scope.spawn(move || {

@@ -176,7 +176,7 @@ impl<R: BufRead> Items<R> {
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "this file is in UTF-16: save it in UTF-8",
             [0x1f, 0x8b, ..] => "this file is compressed: `zcat FILE | nodesync import … -`",
             [b'R', b'E', b'D', b'I', b'S', ..] => {
-                "this is an RDB file of Redis: start a Redis with it, and import `--from-redis` of that"
+                "this is an RDB file: start a Redis with it, and use `import --from-redis`"
             }
             _ => return Ok(()),
         };
@@ -217,9 +217,10 @@ impl<R: BufRead> Items<R> {
             match error.is_io() {
                 true => io::Error::from(error),
                 false if error.is_eof() => invalid("the object has no end: is the file cut off?"),
-                false => {
-                    invalid(format!("invalid JSON: {text}, at line {line}, byte {}", error.column()))
-                }
+                false => invalid(format!(
+                    "invalid JSON: {text}, at line {line}, byte {}",
+                    error.column()
+                )),
             }
         })
     }
@@ -639,7 +640,7 @@ mod tests {
         for (bytes, why) in [
             (&b"\xff\xfe{\0"[..], "UTF-16"),
             (b"\x1f\x8b\x08", "compressed"),
-            (b"REDIS0011", "RDB file of Redis"),
+            (b"REDIS0011", "RDB file"),
             (b"NSIMG", "export --backup"),
         ] {
             let error = items(bytes).unwrap_err();

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 
 use crate::clock::wall_micros;
 use crate::node::process::logging::dropped_lines;
-use crate::platform::own_process::{processor_seconds, resident_bytes};
 use crate::node::state::shared::Shared;
+use crate::platform::own_process::{processor_seconds, resident_bytes};
 use crate::protocol::{REDIS_VERSION, Reason, Reply};
 use crate::replica::{PeerStatus, RoleName, Status};
 use crate::types::{COMMIT, Database, Index, Level, NodeId, VERSION};

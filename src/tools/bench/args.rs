@@ -558,7 +558,7 @@ pub(super) mod tests {
         ];
         for (line, wanted) in cases {
             // Mistakes that have nothing to do with the choice of the cluster need one.
-            let chosen = line.contains("--node") || line.contains("--spawn");
+            let chosen = line.contains("--node ") || line.contains("--spawn");
             let line = if chosen { line.into() } else { format!("--node h:1 {line}") };
             let error = plan(&line).expect_err(&line);
             assert!(error.contains(wanted), "{line}: {error}");

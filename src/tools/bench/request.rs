@@ -20,7 +20,12 @@ pub struct Greeting {
 
 impl Greeting {
     /// The greeting of sessions in this mode.
-    pub fn new(protocol: WireProtocol, mode: SessionMode, login: &Options, database: u32) -> Greeting {
+    pub fn new(
+        protocol: WireProtocol,
+        mode: SessionMode,
+        login: &Options,
+        database: u32,
+    ) -> Greeting {
         let mut requests: Vec<Vec<&str>> = Vec::new();
         match (&login.user, &login.password) {
             (Some(user), Some(password)) => requests.push(vec!["AUTH", user, password]),
@@ -352,7 +357,8 @@ mod tests {
         let greeting = Greeting::new(WireProtocol::Line, SessionMode::Eventual, &login, 0);
         assert_eq!(greeting.bytes, b"AUTH secret\nCONSISTENCY eventual\nPING\n");
         assert_eq!(greeting.replies, 3);
-        let greeting = Greeting::new(WireProtocol::Resp, SessionMode::Default, &Options::default(), 0);
+        let greeting =
+            Greeting::new(WireProtocol::Resp, SessionMode::Default, &Options::default(), 0);
         assert_eq!((&greeting.bytes[..], greeting.replies), (&b"*1\r\n$4\r\nPING\r\n"[..], 1));
     }
 }

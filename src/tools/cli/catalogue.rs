@@ -104,7 +104,9 @@ impl Catalogue {
         let group = name.strip_prefix('@').map(|it| it.to_ascii_lowercase().replace('_', "-"));
         let found = self.commands.iter().filter(|(other, command)| match &group {
             Some(group) => command.group == *group,
-            None => other.strip_prefix(&name).is_some_and(|it| it.is_empty() || it.starts_with(' ')),
+            None => {
+                other.strip_prefix(&name).is_some_and(|it| it.is_empty() || it.starts_with(' '))
+            }
         });
         let pages = found.map(|(name, command)| {
             let arguments = command.arguments.iter().map(|argument| argument.text.as_str());

@@ -139,7 +139,10 @@ impl Session {
             self.learn(words, &reply);
             return Ok(reply);
         }
-        let text = format!("{} has not answered in time: the command may have been executed", self.address());
+        let text = format!(
+            "{} has not answered in time: the command may have been executed",
+            self.address()
+        );
         Err((IO, text))
     }
 

@@ -102,7 +102,9 @@ fn act(args: &ClusterArgs) -> Result<String, ToolError> {
     let (chosen, signal, done) = match &args.action {
         Action::List => return Ok(list(&parts(&nodes, &options))),
         Action::Leader => return Ok(format!("{}\n", leader()?)),
-        Action::Start(chosen) => return start(&nodes, &chosen.nodes, &options).map(|()| String::new()),
+        Action::Start(chosen) => {
+            return start(&nodes, &chosen.nodes, &options).map(|()| String::new());
+        }
         Action::Kill(chosen) => (chosen, Signal::KILL, "killed"),
         Action::Stop(chosen) => (chosen, Signal::TERM, "stopped"),
         Action::Pause(chosen) => (chosen, Signal::STOP, "paused"),

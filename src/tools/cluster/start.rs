@@ -26,7 +26,8 @@ const START_MAX: Duration = Duration::from_secs(30);
 pub fn start(node: &LocalNode, model: &LocalNode, process: Process) -> io::Result<u32> {
     let id = process.id.cast_unsigned();
     let (arguments, environment) = (processes::arguments(id), processes::environment(id));
-    let (Some((_program, words)), Some(dir)) = (arguments.split_first(), processes::working_dir(id))
+    let (Some((_program, words)), Some(dir)) =
+        (arguments.split_first(), processes::working_dir(id))
     else {
         return Err(io::Error::other(format!("cannot read the command line of node {}", model.id)));
     };

@@ -57,7 +57,12 @@ pub fn space(space: &Space) -> Finding {
         Some("memory") => {
             finding(false, subject, text, "but it is in RAM, and empty after a reboot")
         }
-        Some(_) => finding(false, subject, text, "but it is a network file system, and stalls with the network"),
+        Some(_) => finding(
+            false,
+            subject,
+            text,
+            "but it is a network file system, and stalls with the network",
+        ),
         None => finding(space.free >= FREE_MIN, subject, text, "a full disk stops strong writes"),
     }
 }

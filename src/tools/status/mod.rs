@@ -44,7 +44,13 @@ pub struct StatusArgs {
     nodes: Vec<NodeList>,
 
     /// Output format: `table`, or `json` on one line
-    #[arg(short, long, value_name = "FORMAT", default_value = "table", hide_possible_values = true)]
+    #[arg(
+        short,
+        long,
+        value_name = "FORMAT",
+        default_value = "table",
+        hide_possible_values = true
+    )]
     output: Output,
 
     /// Refresh until `q` or Ctrl-C [default: every 2 seconds]

@@ -254,7 +254,9 @@ impl Member {
             let reason = reason.and_then(|(_, answer)| answer.as_ref().err());
             let reason = reason.map_or("it was not asked", String::as_str);
             concerns.push(match self.is_heard {
-                true => format!("{id} is unreachable from here, but other members reach it: {reason}"),
+                true => {
+                    format!("{id} is unreachable from here, but other members reach it: {reason}")
+                }
                 false => format!("{id} is silent, last heard {}: {reason}", self.contact()),
             });
             return;

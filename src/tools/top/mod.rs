@@ -12,9 +12,7 @@ use crate::config::{ConnectionArgs, ConnectionInfo, NodeList};
 use crate::tools::exit::{IO, ToolError, USAGE};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
-use crate::tools::status::{
-    ClusterView, Health, Member, Report, ask_all_groups, member_table,
-};
+use crate::tools::status::{ClusterView, Health, Member, Report, ask_all_groups, member_table};
 use crate::tools::table::{Column, size, span, table, terminal_width};
 use rates::{Pair, Rate};
 

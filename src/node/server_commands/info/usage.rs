@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use super::{human, line};
 use crate::node::clients::registry::ConnectedClient;
-use crate::platform::own_process::resident_bytes;
 use crate::node::state::shared::Shared;
+use crate::platform::own_process::resident_bytes;
 use crate::protocol::{ClientKind, Protocol, Reply};
 use crate::replica::Status;
 
