@@ -51,7 +51,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "tools",
         "types codec clock rng replica store wal wire protocol service config testing client \
-         commands platform",
+         tls commands platform",
     ),
     ("admin", "types clock replica store values wal config client node commands"),
     ("command_line", "admin config tools"),
@@ -75,7 +75,14 @@ const RESERVED: &[Reserved] = &[
     Reserved {
         rule: "sockets",
         paths: &["std::net", "std::os::unix::net", "socket2", "mio"],
-        places: &["src/node/", "src/tools/", "src/client/", "src/tls/", "src/platform/", "src/main.rs"],
+        places: &[
+            "src/node/",
+            "src/tools/",
+            "src/client/",
+            "src/tls/",
+            "src/platform/",
+            "src/main.rs",
+        ],
     },
     Reserved {
         rule: "files",
@@ -91,7 +98,7 @@ const RESERVED: &[Reserved] = &[
         ],
     },
     Reserved {
-        rule: "not on every system",
+        rule: "system-specific calls",
         paths: &[
             "std::os::linux",
             "rustix::event::epoll",
@@ -107,7 +114,8 @@ const RESERVED: &[Reserved] = &[
         places: &[PLATFORM],
     },
     Reserved {
-        rule: "not durable on macOS, unlike File::sync_all",
+        // Unlike `File::sync_all`, these do not reach the disk on macOS.
+        rule: "raw syncs",
         paths: &["rustix::fs::fsync", "rustix::fs::fdatasync"],
         places: &[],
     },

@@ -49,7 +49,7 @@ fn the_manual_names_every_command_and_no_other() {
     for page in [of_redis.section("## Commands"), own_list] {
         let lines: Vec<&str> = page.text.lines().collect();
         // The lists have commands alone.
-        let is_listed = |line: usize| lines[line - 1].starts_with(['-', ' ']);
+        let is_listed = |line: usize| lines[line - page.first].starts_with(['-', ' ']);
         for (line, span) in page.spans().into_iter().filter(|(line, _)| is_listed(*line)) {
             let word = span.split(' ').next().unwrap_or_default();
             if is_command(word) && !table.contains(word) {

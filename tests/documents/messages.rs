@@ -77,7 +77,8 @@ fn error_codes(source: &str) -> BTreeSet<&str> {
     let texts = starts.into_iter().flat_map(|start| source.split(start).skip(1));
     let mut codes: BTreeSet<&str> = texts.filter_map(|text| text.split(' ').next()).collect();
     // Other texts are constants, used as `error(NAME)`.
-    for name in source.split("error(").filter_map(|rest| rest.split(')').next()).filter(is_code) {
+    let is_name = |word: &&str| word.chars().all(|c| c.is_ascii_uppercase() || c == '_');
+    for name in source.split("error(").filter_map(|rest| rest.split(')').next()).filter(is_name) {
         let text = source.split_once(&format!("const {name}: &str = \""));
         codes.extend(text.and_then(|(_, text)| text.split(' ').next()));
     }
@@ -86,7 +87,8 @@ fn error_codes(source: &str) -> BTreeSet<&str> {
 
 #[test]
 fn every_error_code_is_explained() {
-    let source = source();
+    // The texts of `#[error(…)]` get their code later.
+    let source = source().replace("#[error(", "#[(");
     let mut codes = error_codes(&source);
     // These codes are put in front of their texts later.
     let reply = fs::read_to_string(root().join("src/commands/table/reply.rs")).unwrap();

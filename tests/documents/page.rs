@@ -8,7 +8,7 @@ pub struct Page {
     /// From the project's root, such as `docs/commands.md`.
     pub name: String,
     /// The line of the document on which `text` begins.
-    first: usize,
+    pub first: usize,
     pub text: String,
 }
 

@@ -135,11 +135,14 @@ fn with_ports(text: &str, ports: &[u16]) -> String {
 
 /// Writes a scenario and its recipes into `dir`, all changed by `adapt`.
 fn write_scenario(name: &str, dir: &Path, adapt: impl Fn(&str) -> String) {
+    let mut count = 0;
     for file in files_below(SCENARIOS) {
         let source = fs::read_to_string(root().join(&file)).unwrap();
         // Expand first: the first words of a recipe are those of the manual.
         let script = expand(&source, |recipe| {
-            let file = format!("{}:{}", recipe.page.replace('/', "-"), recipe.line);
+            // One line may have several commands in backquotes.
+            count += 1;
+            let file = format!("{}:{}-{count}", recipe.page.replace('/', "-"), recipe.line);
             fs::write(dir.join(&file), adapt(&recipe.text)).unwrap();
             format!("source \"$RECIPES/{file}\"")
         });
