@@ -3,8 +3,8 @@
 #
 #   ./run_cluster.sh [--nodes N] [--groups G] [--port BASE] [--dir DIR] [--clean] [--release] [-- extra node flags]
 #
-# It runs a quick build: ready in a few minutes, a little slower in use, and without the tools that
-# measure and teach. --release builds and runs the whole program at full speed, which takes minutes.
+# It runs a quick build: ready in two or three minutes, but unoptimized, and without the tools that
+# measure and teach. --release builds and runs the whole program at full speed: about ten minutes.
 #
 # Nodes listen on 127.0.0.1, ports BASE to BASE+N-1; the one with the highest port leads. Ctrl-C stops
 # every node of DIR, also one that was started by hand. --groups starts further groups of N nodes on the
@@ -44,9 +44,9 @@ if "$binary" up --help >/dev/null 2>&1; then "$binary" "${up[@]}" --check; fi
 features=()
 if [[ $profile == quick ]]; then
     features=(--no-default-features --features console)
-    echo "Making a quick build: the first one takes a few minutes. --release builds the program for use." >&2
+    echo "Making a quick, unoptimized build: two or three minutes at first. To measure or deploy, use --release." >&2
 else
-    echo "Building the program for use: the first time takes some minutes." >&2
+    echo "Building the program for use: the first time takes about ten minutes." >&2
 fi
 cargo build --profile "$profile" ${features[@]+"${features[@]}"} --bin nodesync \
     --manifest-path "$root/Cargo.toml" --config "$root/.cargo/config.toml"
