@@ -7,6 +7,7 @@
 //! signals, `paint` colours, `table`, `json` and `chart` forms of output, `exit` the exit codes.
 //! `wrap` breaks paragraphs, `keyboard` waits for `q`. `machine` says where a measurement was made,
 //! and `disk` times its syncs. `running_nodes` finds the processes of a directory's nodes.
+//! `shell_word` quotes a word for a shell.
 //!
 //! The feature `console` has the tools that look after a cluster, `tools` all of them: the others
 //! are half of the program's code, and the first build goes without them (`run_cluster.sh`).
@@ -21,6 +22,7 @@ mod keyboard;
 pub mod member;
 mod paint;
 mod running_nodes;
+mod shell_word;
 pub mod slots;
 pub mod status;
 mod table;

@@ -9,6 +9,7 @@ use crate::tools::bench::command::CommandTemplate;
 use crate::tools::bench::run::RunResult;
 use crate::tools::chart::grouped;
 use crate::tools::machine::{self, Machine};
+use crate::tools::shell_word::in_quotes;
 use crate::types::full_version;
 
 /// Facts about a measurement, each with a name.
@@ -145,11 +146,6 @@ fn repeat(plan: &BenchPlan) -> String {
         add("preload", &in_quotes(&command.text));
     }
     line + if plan.keep { " --keep" } else { "" }
-}
-
-/// The text as one word of a shell's command line.
-fn in_quotes(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

@@ -23,12 +23,11 @@ use crate::config::AccessArgs;
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
 use crate::tools::status::{ClusterView, GroupReport, ask};
 use crate::tools::table::{Column, table};
+use crate::tools::up::DEFAULT_DIR;
 use local::{LocalNode, Process, clusters_to_try};
 
 /// Longest time for an orderly stop.
 const STOP_MAX: Duration = Duration::from_secs(30);
-/// The directory that `nodesync up` makes.
-const USUAL_DIR: &str = "nodesync-data";
 /// Time between two looks at a node that stops.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -139,7 +138,7 @@ fn act(args: &ClusterArgs) -> Result<String, ToolError> {
 
 /// The nodes of the cluster in `dir`, or of the one that is meant when no directory is named.
 fn nodes_of(dir: Option<&Path>) -> Result<Vec<LocalNode>, ToolError> {
-    let place = dir.unwrap_or(Path::new(USUAL_DIR));
+    let place = dir.unwrap_or(Path::new(DEFAULT_DIR));
     let error = match LocalNode::all(place) {
         Ok(nodes) => return Ok(nodes),
         Err(error) => (USAGE, nothing_in(place, &error)),

@@ -20,6 +20,7 @@ use clap::value_parser;
 use crossbeam_channel::Receiver;
 
 use crate::tools::exit::{IO, ToolError, VIOLATION};
+use crate::tools::shell_word::in_quotes;
 use nodes::Nodes;
 use output::print;
 
@@ -32,7 +33,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Time after which a cluster that is not ready gets a hint.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-const DEFAULT_DIR: &str = "nodesync-data";
+/// The directory of the cluster without `--dir`. `nodesync cluster` looks there first.
+pub(super) const DEFAULT_DIR: &str = "nodesync-data";
 
 const ABOUT: &str = "\
 Nodes listen on 127.0.0.1, and the one with the highest port leads. Ctrl-C stops every node of \
@@ -249,7 +251,7 @@ fn welcome(args: &UpArgs, nodes: &Nodes<'_>) -> String {
         String::new()
     } else {
         let dir = std::path::absolute(&args.dir).unwrap_or_else(|_| args.dir.clone());
-        format!(" --dir '{}'", dir.to_string_lossy().replace('\'', r"'\''"))
+        format!(" --dir {}", in_quotes(&dir.to_string_lossy()))
     };
     format!(
         "Ready: {summary}. Try in another terminal:
