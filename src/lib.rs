@@ -28,6 +28,7 @@
 //! | `types`, `codec`, `clock`, `rng` | words of every room: entries, slots, bytes, time, chance |
 //! | `platform` | the calls and files that only Linux has, and their fallbacks for macOS |
 //! | `values` | collections, and each `ValueType`, as data structures |
+//! | `rdb` | the files and DUMP payloads of Redis and Valkey, to and from values |
 //! | `commands` | the commands on data, one folder for each family: rows, parsers, operations |
 //! | `script` | the interpreter of Lua scripts, their sandbox and libraries; it uses no room |
 //! | `replica` | Raft and the eventual mode as one pure state machine: inputs in, effects out |
@@ -48,6 +49,7 @@
 //!
 //! ```text
 //! codec                  ←  values   ←  types
+//! types values           ←  rdb      ←  commands  protocol  service  admin
 //! types codec rng values ←  commands ←  replica  store  protocol  service
 //! types codec clock rng  ←  replica  ←  store  wal  wire
 //! script                 ←  protocol  service
@@ -115,6 +117,9 @@ pub mod platform;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod protocol;
+#[cfg(feature = "server")]
+#[cfg_attr(not(house), doc(hidden))]
+pub mod rdb;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod replica;

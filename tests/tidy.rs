@@ -35,13 +35,14 @@ const LAYERS: &[(&str, &str)] = &[
     ("values", "codec"),
     ("types", "codec clock rng values"),
     ("config", "types client tls"),
-    ("commands", "types codec rng values"),
-    ("protocol", "types codec values script commands"),
+    ("rdb", "types values"),
+    ("commands", "types codec rng values rdb"),
+    ("protocol", "types codec values script commands rdb"),
     ("replica", "types codec clock rng commands"),
     ("store", "types codec clock rng replica values commands"),
     ("wal", "types codec clock rng replica platform"),
     ("wire", "types codec clock rng replica"),
-    ("service", "types codec clock rng replica store protocol values script commands"),
+    ("service", "types codec clock rng replica store protocol values script commands rdb"),
     (
         "node",
         "types codec clock rng replica store wal wire protocol service script config client tls \

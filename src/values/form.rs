@@ -138,7 +138,11 @@ impl Collection {
         hash?.with_deadlines(set)
     }
 
-    fn decode_entries(kind: Kind, bytes: &[u8], is_large: bool) -> Result<Collection, Malformed> {
+    pub(super) fn decode_entries(
+        kind: Kind,
+        bytes: &[u8],
+        is_large: bool,
+    ) -> Result<Collection, Malformed> {
         let width = kind.width();
         let page = PageRef { bytes, count: Entries::check(bytes, width)? };
         let malformed = || Malformed("order of a collection");

@@ -14,7 +14,7 @@
 //! | `deadlines` | the deadlines of the fields of a hash |
 //! | `stream` | streams |
 //! | `touch`, `prefetch` | bytes into the cache; the pages of several collections |
-//! | `form` | the byte form |
+//! | `form`, `builder` | the byte form; a collection from entries in any order |
 //! | `geo`, `hyperloglog` | places as scores; counts of distinct elements as texts |
 //! | `arguments` | the commands that make a collection |
 //! | `steps` | the count of work, for tests |
@@ -40,6 +40,7 @@
 //! alone. It does not depend on how entries are laid out in memory.
 
 mod arguments;
+mod builder;
 mod chunks;
 mod deadlines;
 mod form;
@@ -63,6 +64,7 @@ mod value_type;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+pub use builder::CollectionBuilder;
 pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use deadlines::DEADLINE_MAX;
 pub use object::Listed;

@@ -20,7 +20,15 @@ fn named(producer: &[u8], message: &[u8]) -> Row {
     Row::key(ONCE_BY_NAME).name(producer).rest(message)
 }
 
-impl StreamRef<'_> {
+impl<'a> StreamRef<'a> {
+    /// The id, the producer and the name of each message that is not forgotten yet, by their ids.
+    pub fn remembered(self) -> impl Iterator<Item = (StreamId, [&'a [u8]; 2])> + use<'a> {
+        self.rows(self.beginning(&[ONCE])).map(|row| {
+            let mut value = RowReader(row.second);
+            (RowReader::of_key(row, 1).id(), [value.name(), value.0])
+        })
+    }
+
     /// The id of a message that is remembered at `now`.
     pub fn known(self, producer: &[u8], message: &[u8], now: u64) -> Option<StreamId> {
         self.id_of(producer, message).filter(|id| *id >= oldest(&self.head(), now))

@@ -1,0 +1,85 @@
+//! Writes a file, record by record.
+
+use std::io::{self, Write};
+
+use super::format::{Format, opcodes};
+use super::item::{LeftOut, Reason};
+use super::output::Output;
+use super::write_value::Writable;
+use crate::types::{Database, Record, UnixTime};
+
+/// Writes an RDB file. It buffers its writes, and keeps no value.
+///
+/// The version stands first in a file, so the caller chooses it. [`Format::Redis70`] holds nearly
+/// all data, and every server loads it.
+pub struct Encoder<W: Write> {
+    output: Output<W>,
+    format: Format,
+    now: UnixTime,
+    /// The database of the latest key.
+    selected: Option<Database>,
+    keys: u64,
+}
+
+impl<W: Write> Encoder<W> {
+    /// Begins a file. Keys and fields that have expired at `now` are not written.
+    pub fn new(out: W, format: Format, now: UnixTime) -> io::Result<Encoder<W>> {
+        let mut output = Output::new(out);
+        let header = match format {
+            Format::Valkey9 => format!("VALKEY{:03}", format.version()),
+            _ => format!("REDIS{:04}", format.version()),
+        };
+        output.bytes(header.as_bytes())?;
+        Ok(Encoder { output, format, now, selected: None, keys: 0 })
+    }
+
+    /// Writes a record with its stored name, unless it is a tombstone. Records may come in any
+    /// order, but each key only once. Returns what the format cannot hold of it.
+    pub fn record(&mut self, record: &Record) -> io::Result<Option<LeftOut>> {
+        if !record.is_live(self.now) {
+            return Ok(None);
+        }
+        let (database, key) = Database::split(record.key());
+        let left_out = |reason| LeftOut { key: Some((database.0.into(), key.to_vec())), reason };
+        let value = match (record.object(), record.content()) {
+            (Some(object), _) => match object.collection() {
+                Some(collection) => {
+                    Writable::Collection { collection, format: self.format, now: self.now }
+                }
+                None => return Ok(Some(left_out(Reason::OwnType(object.object_type().name())))),
+            },
+            (None, Some(string)) => Writable::String(string),
+            (None, None) => return Ok(None),
+        };
+        if self.selected.replace(database) != Some(database) {
+            self.output.byte(opcodes::SELECTDB)?;
+            self.output.length(database.0.into())?;
+        }
+        if let Some(expiry) = record.deadline() {
+            self.output.byte(opcodes::EXPIRETIME_MS)?;
+            self.output.time(expiry.0)?;
+        }
+        self.output.byte(value.type_number())?;
+        self.output.string(key)?;
+        value.write(&mut self.output)?;
+        self.keys += 1;
+        Ok(value.loss().map(left_out))
+    }
+
+    /// Writes the code of a library of functions, before or after any record.
+    pub fn library(&mut self, code: &[u8]) -> io::Result<()> {
+        self.output.byte(opcodes::FUNCTION2)?;
+        self.output.string(code)
+    }
+
+    /// The number of keys that have been written.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// Ends the file with its checksum, and returns the writer, which it does not flush.
+    pub fn finish(mut self) -> io::Result<W> {
+        self.output.byte(opcodes::EOF)?;
+        self.output.finish()
+    }
+}

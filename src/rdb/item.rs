@@ -1,0 +1,128 @@
+//! What a file holds, and what is left out on the way from or into one.
+
+use std::fmt;
+
+use crate::types::{Database, UnixTime};
+use crate::values::{Collection, STREAM_NAME_LEN_MAX};
+
+/// One thing in a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Item {
+    /// A key with its value, or with a part of it.
+    Key(Key),
+    /// The code of a library of functions.
+    Library(Vec<u8>),
+    /// A fact about the file, such as `redis-ver`, `repl-id` or `repl-stream-db`.
+    Aux {
+        /// Its name.
+        name: Vec<u8>,
+        /// Its value; a number is in decimal.
+        value: Vec<u8>,
+    },
+    /// Data that NodeSync cannot hold. It never stands between the parts of a value.
+    LeftOut(LeftOut),
+}
+
+/// A key with its value, or with a part of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Key {
+    /// Its database.
+    pub database: Database,
+    /// The key as clients know it.
+    pub name: Vec<u8>,
+    /// Its expiry, which may have passed. Each part has it.
+    pub expiry: Option<UnixTime>,
+    /// The value, or the next elements of it.
+    pub value: Content,
+    /// True if the next item is a further part of this value.
+    pub has_more: bool,
+}
+
+/// A value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Content {
+    /// A string, which never comes in parts.
+    String(Vec<u8>),
+    /// A collection, which is never empty. Expired fields of a hash are still in it.
+    ///
+    /// Each part of a stream in several parts has entries, and the last one has the groups. So the
+    /// [steps](crate::values::StreamRef::steps) of all parts in turn build the stream.
+    Collection(Collection),
+}
+
+/// Data that a decoder or an encoder has left out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeftOut {
+    /// The number of the database and the key; `None` for data that belongs to no key.
+    pub key: Option<(u64, Vec<u8>)>,
+    /// What is missing, and why.
+    pub reason: Reason,
+}
+
+/// Why data is left out.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Reason {
+    /// The value has the type of a module, such as `ReJSON-RL`.
+    #[error("its type {0} belongs to a module")]
+    ModuleValue(String),
+    /// A module has saved data of its own, such as the definitions of indexes.
+    #[error("data of the module type {0}")]
+    ModuleData(String),
+    /// A module has attached data to the key. The key itself is there.
+    #[error("the metadata that a module has attached to it")]
+    KeyMetadata,
+    /// The value is an array of Redis 8.8.
+    #[error("NodeSync has no arrays")]
+    Array,
+    /// The string is longer than any node allows.
+    #[error("its value is longer than 512 MiB")]
+    LongString,
+    /// The number of the database is too high.
+    #[error("NodeSync has at most {} databases", Database::COUNT_MAX)]
+    Database,
+    /// The key begins with the bytes that mark a database in stored names.
+    #[error("its name begins with bytes that NodeSync reserves")]
+    ReservedKey,
+    /// A group, a consumer or a producer of a stream is missing. The stream itself is there.
+    #[error("a group, consumer or producer whose name exceeds {STREAM_NAME_LEN_MAX} bytes")]
+    LongName,
+    /// A library has the format of Redis 7.0's release candidates.
+    #[error("a library of functions from a release candidate of Redis 7.0")]
+    OldLibrary,
+    /// The value has a type that RDB lacks, with this name.
+    #[error("RDB has no form for NodeSync's {0}")]
+    OwnType(&'static str),
+    /// The hash is written, but its fields no longer expire.
+    #[error("the expiries of its fields, which need Redis 7.4 or Valkey 9")]
+    FieldExpiries,
+    /// The stream is written without its IDMP state, and XNACK's entries get a consumer.
+    #[error("the state of IDMP or XNACK, which needs Redis 8.8")]
+    StreamState,
+}
+
+impl Reason {
+    /// True if the whole key is missing, and not only something of it.
+    pub fn is_whole_key(&self) -> bool {
+        matches!(
+            self,
+            Reason::ModuleValue(_)
+                | Reason::Array
+                | Reason::LongString
+                | Reason::Database
+                | Reason::ReservedKey
+                | Reason::OwnType(_)
+        )
+    }
+}
+
+/// Such as `cart:7 (database 2): NodeSync has no arrays`.
+impl fmt::Display for LeftOut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.key {
+            None => {}
+            Some((0, key)) => write!(f, "{}: ", key.escape_ascii())?,
+            Some((database, key)) => write!(f, "{} (database {database}): ", key.escape_ascii())?,
+        }
+        self.reason.fmt(f)
+    }
+}

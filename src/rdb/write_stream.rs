@@ -1,0 +1,183 @@
+//! Writes a stream. `read_stream` lists the versions of the encoding.
+//!
+//! RESTORE can bring rows that contradict each other. So each count here is that of the items that
+//! follow it, and the entries of a consumer are derived from those of its group.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::ops::Range;
+
+use super::format::{Format, entry_flags};
+use super::listpack::ListpackWriter;
+use super::output::Output;
+use crate::values::{Consumer, Group, Head, Pending, StreamId, StreamRef};
+
+/// The most entries of a node, and the bytes from which on it is full: the defaults of
+/// `stream-node-max-entries` and `stream-node-max-bytes`.
+const NODE_ENTRIES_MAX: usize = 100;
+const NODE_BYTES: usize = 4 << 10;
+
+/// True if the stream has used IDMP, or has an entry that XNACK has released.
+pub fn needs_redis_88(stream: StreamRef<'_>) -> bool {
+    let head = stream.head();
+    let Head { last, deleted, added, .. } = head;
+    head != Head { last, deleted, added, ..Head::default() }
+        || stream.groups().any(|(name, _)| pending(stream, name).any(|(_, it)| it.owner.is_none()))
+}
+
+pub fn write_stream(
+    stream: StreamRef<'_>,
+    format: Format,
+    out: &mut Output<impl Write>,
+) -> io::Result<()> {
+    out.count(nodes(stream).count())?;
+    nodes(stream).try_for_each(|rows| write_node(stream, rows, out))?;
+    let head = stream.head();
+    out.count(stream.entries().len())?;
+    write_id(head.last, out)?;
+    write_id(stream.ends().map_or(StreamId::MIN, |(first, _)| first), out)?;
+    write_id(head.deleted, out)?;
+    out.length(head.added)?;
+    out.count(stream.group_count())?;
+    for (name, Group { last, read }) in stream.groups() {
+        out.string(name)?;
+        write_id(last, out)?;
+        // An unknown count is written as -1.
+        out.length(read.unwrap_or(u64::MAX))?;
+        write_members(stream, name, format, out)?;
+    }
+    if format == Format::Redis88 { write_producers(stream, out) } else { Ok(()) }
+}
+
+/// The numbers of the rows in each node.
+fn nodes(stream: StreamRef<'_>) -> impl Iterator<Item = Range<usize>> {
+    let mut end = stream.entries().start;
+    let mut rows = stream.rows(stream.entries());
+    std::iter::from_fn(move || {
+        let (start, mut bytes) = (end, 0);
+        while end - start < NODE_ENTRIES_MAX
+            && bytes < NODE_BYTES
+            && let Some(row) = rows.next()
+        {
+            (end, bytes) = (end + 1, bytes + row.second.len());
+        }
+        (end > start).then_some(start..end)
+    })
+}
+
+/// Writes entries as a listpack. The first one gives the node its id and its field names.
+fn write_node(
+    stream: StreamRef<'_>,
+    rows: Range<usize>,
+    out: &mut Output<impl Write>,
+) -> io::Result<()> {
+    let shapes = stream.shapes();
+    let entries = stream.rows(rows.clone()).map(|row| shapes.read(row));
+    let (base, first) = entries.clone().next().expect("a node has an entry");
+    let names: Vec<&[u8]> = first.map(|[name, _]| name).collect();
+    let mut node = ListpackWriter::new();
+    // The numbers of live and of deleted entries, then the names and a zero.
+    node.integer(rows.len() as i64);
+    node.integer(0);
+    node.integer(names.len() as i64);
+    names.iter().for_each(|name| node.string(name));
+    node.integer(0);
+    for (id, fields) in entries {
+        let shares_names = fields.clone().map(|[name, _]| name).eq(names.iter().copied());
+        let count = fields.clone().count() as i64;
+        node.integer(if shares_names { entry_flags::SAME_FIELDS } else { 0 });
+        node.integer(id.ms.wrapping_sub(base.ms).cast_signed());
+        node.integer(id.seq.wrapping_sub(base.seq).cast_signed());
+        // Each entry ends with the number of its other elements.
+        if shares_names {
+            fields.for_each(|[_, value]| node.string(value));
+            node.integer(3 + count);
+        } else {
+            node.integer(count);
+            fields.flatten().for_each(|word| node.string(word));
+            node.integer(4 + 2 * count);
+        }
+    }
+    out.string(&raw_id(base))?;
+    out.string(&node.finish())
+}
+
+fn pending<'a>(
+    stream: StreamRef<'a>,
+    group: &[u8],
+) -> impl Iterator<Item = (StreamId, Pending<'a>)> {
+    stream.pending_within(group, None, StreamId::MIN..=StreamId::MAX)
+}
+
+/// Writes the pending entries and the consumers of a group.
+fn write_members(
+    stream: StreamRef<'_>,
+    group: &[u8],
+    format: Format,
+    out: &mut Output<impl Write>,
+) -> io::Result<()> {
+    let mut owned: BTreeMap<&[u8], Vec<StreamId>> =
+        stream.consumers(group).map(|(name, _)| (name, Vec::new())).collect();
+    let mut released = Vec::new();
+    out.count(stream.pending_count(group, None))?;
+    for (id, Pending { owner, time, count }) in pending(stream, group) {
+        out.bytes(&raw_id(id))?;
+        out.time(time)?;
+        out.length(count)?;
+        match owner {
+            None if format == Format::Redis88 => released.push(id),
+            // Older servers need a consumer for each entry. Without a name it keeps the entry for
+            // XAUTOCLAIM.
+            owner => owned.entry(owner.unwrap_or_default()).or_default().push(id),
+        }
+    }
+    out.count(owned.len())?;
+    for (name, ids) in owned {
+        let Consumer { seen, active } =
+            stream.consumer(group, name).unwrap_or(Consumer { seen: 0, active: None });
+        out.string(name)?;
+        out.time(seen)?;
+        if format != Format::Redis70 {
+            out.optional_time(active)?;
+        }
+        write_raw_ids(&ids, out)?;
+    }
+    if format == Format::Redis88 { write_raw_ids(&released, out) } else { Ok(()) }
+}
+
+/// Writes the state of IDMP.
+fn write_producers(stream: StreamRef<'_>, out: &mut Output<impl Write>) -> io::Result<()> {
+    let head = stream.head();
+    let mut producers: BTreeMap<&[u8], Vec<(&[u8], StreamId)>> = BTreeMap::new();
+    for (id, [producer, message]) in stream.remembered() {
+        producers.entry(producer).or_default().push((message, id));
+    }
+    out.length(head.once_seconds)?;
+    out.length(head.once_count)?;
+    out.count(producers.len())?;
+    for (producer, messages) in producers {
+        out.string(producer)?;
+        out.count(messages.len())?;
+        for (message, id) in messages {
+            out.string(message)?;
+            write_id(id, out)?;
+        }
+    }
+    out.length(head.once_added)?;
+    out.length(head.duplicates)
+}
+
+fn write_id(id: StreamId, out: &mut Output<impl Write>) -> io::Result<()> {
+    out.length(id.ms)?;
+    out.length(id.seq)
+}
+
+fn write_raw_ids(ids: &[StreamId], out: &mut Output<impl Write>) -> io::Result<()> {
+    out.count(ids.len())?;
+    ids.iter().try_for_each(|id| out.bytes(&raw_id(*id)))
+}
+
+/// The id in the form in which Redis's radix trees have it as a key.
+fn raw_id(id: StreamId) -> [u8; 16] {
+    (u128::from(id.ms) << 64 | u128::from(id.seq)).to_be_bytes()
+}

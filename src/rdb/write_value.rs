@@ -1,0 +1,110 @@
+//! Writes the value of one key.
+//!
+//! Lists, hashes, sets and sorted sets get their plain types, which every version reads. The server
+//! that loads them chooses the encoding by its own settings.
+
+use std::io::{self, Write};
+
+use super::format::{Format, types};
+use super::item::Reason;
+use super::output::Output;
+use super::write_stream::{needs_redis_88, write_stream};
+use crate::types::UnixTime;
+use crate::values::{CollectionRef, Content, Kind, Score};
+
+/// A value on its way into a file or a payload.
+#[derive(Clone, Copy)]
+pub enum Writable<'a> {
+    String(Content<'a>),
+    /// A collection in this format, without the fields that have expired at `now`.
+    Collection {
+        collection: CollectionRef<'a>,
+        format: Format,
+        now: UnixTime,
+    },
+}
+
+impl Writable<'_> {
+    pub fn type_number(self) -> u8 {
+        let Writable::Collection { collection, format, now } = self else { return types::STRING };
+        let has_expiries = collection.next_deadline(now.0).is_some();
+        match (collection.kind(), format) {
+            (Kind::List, _) => types::LIST,
+            (Kind::Set, _) => types::SET,
+            (Kind::SortedSet, _) => types::ZSET_2,
+            (Kind::Hash, Format::Redis74 | Format::Redis88) if has_expiries => types::HASH_METADATA,
+            (Kind::Hash, Format::Valkey9) if has_expiries => types::HASH_2,
+            (Kind::Hash, _) => types::HASH,
+            (Kind::Stream, Format::Redis70) => types::STREAM_LISTPACKS_2,
+            (Kind::Stream, Format::Redis74 | Format::Valkey9) => types::STREAM_LISTPACKS_3,
+            (Kind::Stream, Format::Redis88) => types::STREAM_LISTPACKS_5,
+        }
+    }
+
+    /// What its format cannot hold of it.
+    pub fn loss(self) -> Option<Reason> {
+        let Writable::Collection { collection, format, now } = self else { return None };
+        if format == Format::Redis70 && collection.next_deadline(now.0).is_some() {
+            return Some(Reason::FieldExpiries);
+        }
+        let lacks_state =
+            format != Format::Redis88 && collection.stream().is_some_and(needs_redis_88);
+        lacks_state.then_some(Reason::StreamState)
+    }
+
+    /// Writes what follows the type and the key.
+    pub fn write(self, out: &mut Output<impl Write>) -> io::Result<()> {
+        let (collection, format, now) = match self {
+            Writable::String(string) => {
+                out.count(string.len())?;
+                return string.pieces(0).try_for_each(|piece| out.bytes(piece));
+            }
+            Writable::Collection { collection, format, now } => (collection, format, now),
+        };
+        if let Some(stream) = collection.stream() {
+            return write_stream(stream, format, out);
+        }
+        if collection.kind() == Kind::Hash {
+            return write_hash(collection, self.type_number(), now, out);
+        }
+        out.count(collection.count())?;
+        if collection.kind() != Kind::SortedSet {
+            return collection.from(0).try_for_each(|entry| out.string(entry.first));
+        }
+        // The highest score first: Redis then inserts each member at the head of its skip list.
+        for entry in collection.back_from(collection.count()) {
+            out.string(entry.first)?;
+            out.bytes(&Score::unpack(entry.second).get().to_le_bytes())?;
+        }
+        Ok(())
+    }
+}
+
+fn write_hash(
+    hash: CollectionRef<'_>,
+    type_number: u8,
+    now: UnixTime,
+    out: &mut Output<impl Write>,
+) -> io::Result<()> {
+    let base = hash.next_deadline(now.0).unwrap_or_default();
+    if type_number == types::HASH_METADATA {
+        out.time(base)?;
+    }
+    out.count(hash.count() - hash.expired(now.0))?;
+    for entry in hash.from(0) {
+        let expiry = hash.deadline(entry.first);
+        if expiry.is_some_and(|expiry| expiry < now.0) {
+            continue;
+        }
+        if type_number == types::HASH_METADATA {
+            // 0 is no expiry, so a distance from the base is written one higher.
+            out.length(expiry.map_or(0, |expiry| expiry - base + 1))?;
+        }
+        out.string(entry.first)?;
+        out.string(entry.second)?;
+        if type_number == types::HASH_2 {
+            out.optional_time(expiry)?;
+        }
+    }
+    Ok(())
+}
