@@ -37,6 +37,7 @@ mod page_socket;
 mod platform;
 mod pubsub;
 mod queues;
+mod real_redis;
 mod redis_client;
 mod redis_twin;
 mod released;

@@ -22,11 +22,11 @@ pub mod twins;
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
-use std::process::{Command, Stdio};
 use std::time::SystemTime;
 
 use crate::common::cluster::{Cluster, KillOnDrop};
-use crate::common::{Port, SOON, eventually, long, shared};
+use crate::common::{Port, long, shared};
+use crate::real_redis::{Program, REDIS};
 use connection::{Connection, Manner};
 use language::{GROUPS, Language, Speaker};
 use recorder::{Recorder, without_result};
@@ -47,41 +47,12 @@ const RECORDED_VERSION: &str = "8.8";
 /// The rounds of a recorded conversation. In every third one, scripts call the commands.
 const RECORDED_ROUNDS: usize = 6;
 
-/// The Redis on the path.
-const REDIS: &str = "redis-server";
-
 /// Redis looks this often for clients whose wait is over.
 const QUICK_TIMEOUTS: [&str; 2] = ["--hz", "500"];
 
-/// The version of a `redis-server`, or the reason why it is not used.
-fn redis_version(program: &str) -> Result<String, String> {
-    let said = Command::new(program).arg("--version").output();
-    let said = said.map_err(|error| format!("{program}: {error}"))?;
-    let said = String::from_utf8_lossy(&said.stdout).trim().to_owned();
-    let version = said.split("v=").nth(1).and_then(|rest| rest.split(' ').next());
-    let is_known = |version: &&str| !version.starts_with(|digit| digit < '7');
-    version
-        .filter(is_known)
-        .map(str::to_owned)
-        .ok_or_else(|| format!("it takes a redis-server 7.0 or newer, and here is: {said}"))
-}
-
 /// A Redis of its own, or the reason why there is none.
 pub fn start_redis(options: &[&str]) -> Result<(KillOnDrop, Port), String> {
-    start(REDIS, options)
-}
-
-fn start(program: &str, options: &[&str]) -> Result<(KillOnDrop, Port), String> {
-    redis_version(program)?;
-    let port = Port::take();
-    let mut command = Command::new(program);
-    command.args(["--port", &port.number.to_string(), "--bind", "127.0.0.1"]);
-    command.args(["--save", "", "--appendonly", "no"]).args(options).stdout(Stdio::null());
-    // SORT … ALPHA follows the locale there.
-    command.env("LC_ALL", "C");
-    let redis = KillOnDrop(command.spawn().unwrap());
-    eventually("redis-server answers", SOON, || Connection::to(port.number).ok());
-    Ok((redis, port))
+    Ok(Program::at(REDIS)?.spawn(options))
 }
 
 /// Seconds since 1970.
@@ -119,8 +90,8 @@ fn recordings() -> impl Iterator<Item = (&'static str, u64)> {
 
 /// Replaces the recordings by conversations with this `redis-server`.
 fn record(program: &str) {
-    let version = redis_version(program).unwrap();
-    let (_redis, port) = start(program, &QUICK_TIMEOUTS).unwrap();
+    let program = Program::at(program).unwrap();
+    let ((_redis, port), version) = (program.spawn(&QUICK_TIMEOUTS), program.version);
     let language = Language::new(&version);
     for (seed, (group, resp)) in (SEEDS_LONG..).zip(recordings()) {
         let mut speaker = Speaker::new(&language, seed);
@@ -142,7 +113,7 @@ fn record(program: &str) {
 #[test]
 fn random_commands_have_the_replies_of_redis() {
     let _shared = shared();
-    if let Err(reason) = redis_version(REDIS) {
+    if let Err(reason) = Program::at(REDIS) {
         // Past the capture of the test's output.
         writeln!(io::stderr(), "SKIPPED: no comparison with a running Redis: {reason}").unwrap();
         return;
@@ -162,7 +133,7 @@ fn compare(seeds: impl Iterator<Item = u64>) -> String {
     let (_redis, port) = start_redis(&QUICK_TIMEOUTS).unwrap();
     let cluster = Cluster::start(1, &[]);
     let ports = [cluster.nodes[0].port, port.number];
-    let language = Language::new(&redis_version(REDIS).unwrap());
+    let language = Language::new(&Program::at(REDIS).unwrap().version);
     let mut differences = String::new();
     for seed in seeds {
         if let Err(difference) = converse(seed, &language, ports) {

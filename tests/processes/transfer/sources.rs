@@ -1,56 +1,12 @@
 //! `import --from-redis` of servers that hold only a part of the keys, or that do not say all about
 //! them. The import copies everything, or it fails.
 
-use std::io::{self, Write as _};
-
-use tempfile::TempDir;
-
-use crate::common::client::{Reply, Resp, ask};
-use crate::common::cluster::{Cluster, KillOnDrop, Node};
+use crate::common::client::{Reply, ask};
+use crate::common::cluster::{Cluster, Node};
 use crate::common::tool::run;
-use crate::common::{Port, SOON, eventually, shared};
-use crate::redis_twin::start_redis;
+use crate::common::{Port, shared};
+use crate::real_redis::Redis;
 use nodesync::store::slot::slot_number;
-
-/// A real Redis with a directory of its own.
-struct Redis {
-    _process: KillOnDrop,
-    port: Port,
-    /// The port of its cluster bus, if it has one.
-    bus: Port,
-    _dir: TempDir,
-}
-
-impl Redis {
-    /// Starts it. If there is no `redis-server`, says so and returns `None`.
-    fn start(options: &[&str]) -> Option<Redis> {
-        let (dir, bus) = (tempfile::tempdir().unwrap(), Port::take());
-        let bus_port = bus.number.to_string();
-        let own = ["--dir", dir.path().to_str().unwrap(), "--cluster-port", &bus_port];
-        let Ok((process, port)) = start_redis(&[&own, options].concat()) else {
-            // Past the capture of the test's output.
-            io::stderr().write_all(b"SKIPPED: no redis-server 7.0 to import from\n").unwrap();
-            return None;
-        };
-        Some(Redis { _process: process, port, bus, _dir: dir })
-    }
-
-    fn resp(&self) -> Resp {
-        Resp::connect(self.port.number).unwrap()
-    }
-
-    #[track_caller]
-    fn call(&self, line: &str) -> Reply {
-        let reply = ask(&mut self.resp(), line);
-        assert!(reply.error().is_none(), "{line}: {reply:?}");
-        reply
-    }
-
-    #[track_caller]
-    fn wait_for(&self, line: &str, text: &str) {
-        eventually(text, SOON, || self.call(line).text().contains(text).then_some(()));
-    }
-}
 
 /// An empty cluster of one node.
 fn empty_cluster(flags: &[&str]) -> Cluster {
@@ -138,7 +94,7 @@ fn a_replica_counts_as_whole_only_while_it_follows_its_master() {
     replica.call(&format!("REPLICAOF 127.0.0.1 {}", master.port.number));
     replica.wait_for("INFO replication", "master_link_status:up");
     assert_import(&replica, node, 0, "imported 2 of 2 keys");
-    let Redis { _process: process, port: _reserved, .. } = master;
+    let Redis { process, port: _reserved, .. } = master;
     drop(process);
     replica.wait_for("INFO replication", "master_link_status:down");
     assert_import(&replica, node, 1, "imported 2 of 2 keys\nnodesync: keys may be missing");
