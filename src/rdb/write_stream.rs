@@ -119,7 +119,7 @@ fn write_members(
     let mut owned: BTreeMap<&[u8], Vec<StreamId>> =
         stream.consumers(group).map(|(name, _)| (name, Vec::new())).collect();
     let mut released = Vec::new();
-    out.count(stream.pending_count(group, None))?;
+    out.count(pending(stream, group).count())?;
     for (id, Pending { owner, time, count }) in pending(stream, group) {
         out.bytes(&raw_id(id))?;
         out.time(time)?;
