@@ -220,7 +220,7 @@ impl Progress {
             // follower's log.
             ProgressState::Probe { .. } => self.next,
             ProgressState::Replicate { .. } => self.matched.max(self.received) + 1,
-            // An append behind the snapshot will tell whether the follower has installed it.
+            // An append after the snapshot will tell whether the follower has installed it.
             ProgressState::Snapshot { index, sent: true } => index + 1,
             ProgressState::Snapshot { sent: false, .. } => self.next,
         };

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::platform::processes;
-
-/// The file of a data directory that a running node has locked.
-pub const LOCK: &str = "lock";
+use crate::wal::LOCK;
 
 /// The nodes that use the data directories of these ports in `dir`: the port and the process of
 /// each.

@@ -33,7 +33,8 @@ use super::segment::FileKind;
 use super::snapshots::{UNFINISHED, is_full};
 
 const IDENTITY: &str = "identity";
-const LOCK: &str = "lock";
+/// The file of a data directory that a running node has locked.
+pub const LOCK: &str = "lock";
 
 /// The mode of the directory.
 const DIR_MODE: u32 = 0o700;

@@ -25,7 +25,7 @@ pub fn run(shared: &Shared, mut detector: FailureDetector, signs: &Receiver<Sign
                 // Every attempt to connect is refused again. Only the first refusal is news.
                 if detector.refused(peer) {
                     shared.contacts.suspect(peer, true);
-                    let text = format!("Node {peer} is gone: connection refused");
+                    let text = format!("Node {peer} is down: connection refused");
                     shared.core.journal.peer(Level::Warn, "peer_gone", peer, &text);
                 }
                 // The detector sends this, not the thread that was refused. So all news about a

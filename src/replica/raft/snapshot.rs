@@ -200,7 +200,7 @@ impl Replica {
         }
     }
 
-    /// Sends an empty append behind a snapshot, to learn whether the follower has installed it. A
+    /// Sends an empty append after a snapshot, to learn whether the follower has installed it. A
     /// follower that did not know its leader when the snapshot arrived has acknowledged it to no
     /// one.
     pub(super) fn probe_behind_snapshot(

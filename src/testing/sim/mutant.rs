@@ -52,7 +52,7 @@ pub enum Mutant {
     OwnBeforeGive,
     /// A group says "not here" without its log, so a retry goes to the new owner.
     RetryAtNewOwner,
-    /// Moved keys lose their deadlines.
+    /// Moved keys lose their TTLs.
     DeadlineDropped,
     /// A group serves a read because the caller's map says so.
     MapBelieved,

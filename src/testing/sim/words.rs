@@ -22,13 +22,13 @@ pub fn envelope(other: NodeId, envelope: &Envelope) -> String {
     format!("{other}: term {} {}", envelope.term, message(&envelope.message))
 }
 
-/// `append behind 3@1, commit 3: [4@1 noop]`
+/// `append after 3@1, commit 3: [4@1 noop]`
 pub fn message(message: &Message) -> String {
     match message {
         Message::Heartbeat(heartbeat) => self::heartbeat(heartbeat),
         Message::Append(Append { prev_index, prev_term, commit, entries }) => {
             let entries = list(entries.iter().map(entry));
-            format!("append behind {prev_index}@{prev_term}, commit {commit}: {entries}")
+            format!("append after {prev_index}@{prev_term}, commit {commit}: {entries}")
         }
         Message::AppendAck(AppendAck::Matched(index)) => format!("matches up to {index}"),
         Message::AppendAck(AppendAck::Received(index)) => format!("has in memory up to {index}"),

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use rustix::process::{Pid, Signal};
 
 use crate::platform::processes::{self, Handle, is_paused};
-use crate::tools::running_nodes::{LOCK, data_dirs_of, nodes_in};
+use crate::tools::running_nodes::{data_dirs_of, nodes_in};
+use crate::wal::LOCK;
 use crate::wal::DataDir;
 
 /// A node whose data directory is in the cluster's directory.

@@ -22,7 +22,7 @@ const ROUTINE: &[&str] = &[
     "ELECTION",
     "No majority of the members",
     " is alive",
-    " is gone: ",
+    " is down: ",
     " is suspected: ",
     "No link to ",
     "Stopping (",

@@ -367,7 +367,7 @@ impl VerifyRun<'_> {
     }
 
     /// A backup as reads of all keys, made while it was taken: what it holds must fit into the
-    /// history. Keys with deadlines and collections are left out.
+    /// history. Keys with a TTL and collections are left out.
     fn reads_of(&self, backup: &Backup, history: &History) -> Vec<StrongRecord> {
         let keys: BTreeSet<&str> =
             history.records.iter().map(|record| record.key.as_str()).collect();

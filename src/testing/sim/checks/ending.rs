@@ -44,11 +44,11 @@ impl World {
         self.wait("all nodes follow the highest again", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest()
         });
-        self.wait("keys go when their deadlines have passed", SERVICE_MAX, |world| {
+        self.wait("expired keys are deleted", SERVICE_MAX, |world| {
             let stores = world.nodes.iter().filter_map(|node| node.process.as_ref());
             stores.map(|process| process.writer.store().stats()).all(|stats| stats.expires == 0)
         });
-        self.wait("fields go after their deadlines", SERVICE_MAX, World::all_fields_are_swept);
+        self.wait("expired fields are deleted", SERVICE_MAX, World::all_fields_are_swept);
         self.wait("all nodes agree", SERVICE_MAX, |world| world.all_drained() && world.all_agree());
         self.wait("clients learn of all changes", SERVICE_MAX, |world| {
             // The states are compared at a moment at which all nodes have applied the same.

@@ -413,7 +413,7 @@ impl World {
             self.oracle.boots.insert(id.node, (id.boot, index));
         } else if id.boot < boot && index > since {
             let how = format!("{id:?} at {index}, after one of boot {boot} at {since}");
-            self.fail("nothing of an earlier life is executed after a later one's", how);
+            self.fail("no request of an earlier boot runs after a later one", how);
         }
         let first = *self.oracle.executed.entry(id).or_insert(index);
         if first != index {

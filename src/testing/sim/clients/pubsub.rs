@@ -98,7 +98,7 @@ impl World {
         let talk = view.talk.into_inner();
         if output.split(|&byte| byte == b'\n').any(|line| line.starts_with(b"-")) {
             let how = format!("{lines:?}: {}", output.escape_ascii());
-            return self.fail("talkers get the replies that they expect", how);
+            return self.fail("publishers and subscribers get the replies that they expect", how);
         }
         for talk in talk {
             match talk {

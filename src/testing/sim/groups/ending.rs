@@ -59,7 +59,7 @@ impl Federation {
 
     /// All groups see all constants and have the same users, and the nodes of each group agree.
     fn agree(&mut self) {
-        self.wait("inspectors are served", RECOVERY_MAX, |it| it.inspectors.are_content());
+        self.wait("multi-key reads are served", RECOVERY_MAX, |it| it.inspectors.are_content());
         self.wait("all groups have the same users", SERVICE_MAX, Federation::have_same_users);
         self.wait("clients learn of all changes", SERVICE_MAX, |cluster| {
             cluster.worlds.iter().all(World::all_changes_are_told)
@@ -129,7 +129,7 @@ impl Federation {
             self.run_until(Duration::from_secs(1), has_all);
             self.settle();
         }
-        self.wait("an order completes", SERVICE_MAX, has_all);
+        self.wait("a slot migration completes", SERVICE_MAX, has_all);
     }
 
     /// True if the time of a log is ahead of all sound clocks. Its group rightly refuses moves.

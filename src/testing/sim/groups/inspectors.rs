@@ -196,7 +196,7 @@ impl Federation {
                 Err(error) if is_unserved(&error) => return,
                 reply => {
                     let how = format!("group {place}, {command}: {reply:?}, not {expected:?}");
-                    return self.fail("an inspector gets the right reply", how);
+                    return self.fail("a multi-key read gets the right reply", how);
                 }
             }
         }

@@ -185,7 +185,7 @@ impl Federation {
             Some(key) => {
                 let how =
                     format!("{key:?}: {:?}, given {:?}", found.get(key), given.records.get(key));
-                self.fail("values and deadlines arrive as they were given", how);
+                self.fail("values and expiries arrive as they were given", how);
             }
         }
     }

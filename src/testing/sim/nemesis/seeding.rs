@@ -84,7 +84,7 @@ impl World {
             written
         });
         if !matches!(written, Some(Ok(_))) {
-            return self.fail("a state can be sown", format!("{written:?}"));
+            return self.fail("a cluster can be seeded", format!("{written:?}"));
         }
         self.sown = last;
         self.coverage.sown += 1;
