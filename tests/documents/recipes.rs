@@ -1,7 +1,7 @@
 //! The recipes of the manual, run against real processes.
 //!
 //! A scenario in `recipes/` is a shell script in which `recipe PAGE 'FIRST WORDS'` stands for the
-//! shell block, or the command in backquotes, that begins so in the manual. The scenario prepares
+//! block, or the command in backquotes, that begins so in the manual. The scenario prepares
 //! what the page assumes and checks what it promises. Scenario and recipes name the manual's
 //! addresses and ports, which are replaced by the test's own.
 
@@ -23,22 +23,13 @@ use crate::page::{Page, files_below, root};
 
 const SCENARIOS: &str = "tests/documents/recipes";
 
-/// The pages in `docs/` whose shell blocks are all run, or in [`NOT_RUN`].
-const COVERED: [&str; 10] = [
-    "configuration",
-    "consistency",
-    "install",
-    "operations",
-    "recovery",
-    "security",
-    "sharding",
-    "sizing",
-    "three-machines",
-    "troubleshooting",
-];
-
 /// The blocks that no scenario runs: page, first words and reason.
-const NOT_RUN: [(&str, &str, &str); 6] = [
+const NOT_RUN: &[(&str, &str, &str)] = &[
+    ("README", "./run_cluster.sh  ", "tests/processes/cluster_script.rs runs the script"),
+    ("by-hand", "> SET", "tests/processes/line_protocol.rs runs it"),
+    ("command-line", "nodesync status --node", "tests/processes/node_flag.rs runs these forms"),
+    ("internals/testing", "nodesync sim --seeds", "takes hours; .ci/nightly runs fewer seeds"),
+    ("internals/testing", "nodesync verify --spawn 3 --s", ".ci/nightly runs a longer soak"),
     ("install", "cargo install --path", "a release build takes minutes"),
     ("install", "RUSTFLAGS=", "a release build takes minutes"),
     ("install", "cargo install cargo-deb", "needs apt; packaging/test_deb.sh installs the package"),
@@ -47,9 +38,14 @@ const NOT_RUN: [(&str, &str, &str); 6] = [
     ("install", "kubectl create", "needs a Kubernetes cluster"),
 ];
 
+/// `tests/processes/sim_command.rs` runs the blocks of this page, and compares their diagrams.
+const LESSONS: &str = "docs/internals/lessons.md";
+
 /// The manual's nodes listen on this many ports from [`FIRST_PORT`] on.
 const NODE_PORTS: u16 = 13;
 const FIRST_PORT: u16 = 5000;
+/// The first port of a second cluster, which no scenario runs beside the first.
+const OTHER_FIRST_PORT: u16 = 6000;
 const REDIS_PORT: u16 = 6379;
 
 /// On loopback, a machine is an address and a directory, and the test's user runs the service.
@@ -76,12 +72,14 @@ struct Recipe {
 }
 
 fn page_named(name: &str) -> Page {
-    Page::read(&format!("docs/{name}.md"))
+    let folder = if name == "README" { "" } else { "docs/" };
+    Page::read(&format!("{folder}{name}.md"))
 }
 
-fn shell_blocks(page: &Page) -> Vec<Recipe> {
+fn command_blocks(page: &Page) -> Vec<Recipe> {
     let blocks = page.blocks().into_iter();
-    let blocks = blocks.filter(|block| ["sh", "bash", "console"].contains(&&*block.language));
+    let blocks =
+        blocks.filter(|block| ["sh", "bash", "console", "python"].contains(&&*block.language));
     blocks.map(|it| Recipe { page: page.name.clone(), line: it.line, text: it.text }).collect()
 }
 
@@ -89,7 +87,7 @@ fn shell_blocks(page: &Page) -> Vec<Recipe> {
 fn find(page: &Page, first_words: &str) -> Recipe {
     let spans = page.spans().into_iter();
     let spans = spans.map(|(line, text)| Recipe { page: page.name.clone(), line, text });
-    let mut found: Vec<Recipe> = shell_blocks(page).into_iter().chain(spans).collect();
+    let mut found: Vec<Recipe> = command_blocks(page).into_iter().chain(spans).collect();
     found.retain(|recipe| recipe.text.trim_start().starts_with(first_words));
     if let Some(exact) = found.iter().position(|recipe| recipe.text.trim() == first_words) {
         return found.swap_remove(exact);
@@ -122,6 +120,7 @@ fn expand(scenario: &str, mut call: impl FnMut(Recipe) -> String) -> String {
 fn with_ports(text: &str, ports: &[u16]) -> String {
     let own_port = |digits: &str| match digits.parse().ok()? {
         REDIS_PORT => ports.last(),
+        OTHER_FIRST_PORT => ports.first(),
         port => ports[..ports.len() - 1].get(usize::from(port.checked_sub(FIRST_PORT)?)),
     };
     let mut replaced = String::new();
@@ -195,6 +194,17 @@ fn run_on_loopback(name: &str) {
 }
 
 #[test]
+fn a_first_failover() {
+    run_on_loopback("first_failover.sh");
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn the_tools() {
+    run_on_loopback("tools.sh");
+}
+
+#[test]
 fn three_machines_on_loopback() {
     run_on_loopback("three_machines.sh");
 }
@@ -259,14 +269,13 @@ fn export_and_import() {
     run_on_loopback("transfer.sh");
 }
 
-/// The shell blocks of a page that are not among the `known` ones.
+/// The blocks of commands of a page that are not among the `known` ones.
 fn unknown_blocks(page: &Page, known: &BTreeSet<Recipe>) -> Vec<String> {
-    let unknown = shell_blocks(page).into_iter().filter(|block| !known.contains(block));
+    let unknown = command_blocks(page).into_iter().filter(|block| !known.contains(block));
     let first_line = |block: &Recipe| block.text.lines().next().unwrap_or_default().to_owned();
     unknown.map(|block| format!("{}:{}: {}", block.page, block.line, first_line(&block))).collect()
 }
 
-/// With `--nocapture`, this also lists the blocks of the pages that are not covered.
 #[test]
 fn every_block_is_run_or_has_a_reason() {
     let mut known = BTreeSet::new();
@@ -287,12 +296,11 @@ fn every_block_is_run_or_has_a_reason() {
         let is_new = known.insert(find(&page_named(page), first_words));
         assert!(is_new, "{page}: {first_words} is run, although: {reason}");
     }
-    let covered = COVERED.map(page_named);
+    let mut covered = Page::all();
+    covered
+        .retain(|it| it.name == "README.md" || it.name.starts_with("docs/") && it.name != LESSONS);
     let missing: Vec<_> = covered.iter().flat_map(|page| unknown_blocks(page, &known)).collect();
     assert_none("a block is in no scenario and not in NOT_RUN", &missing);
-    for page in Page::all() {
-        unknown_blocks(&page, &known).iter().for_each(|block| println!("not covered: {block}"));
-    }
 }
 
 #[test]
