@@ -196,7 +196,8 @@ headline >"$out/headline.md"
 place README.md headline <"$out/headline.md"
 { tr '\n' ' ' <"$out/measured.md" && echo; } | fold -s -w 120 | sed 's/ *$//' | place docs/performance.md measured
 for name in "${tables[@]}"; do
-    place docs/performance.md "$name" <"$out/$name.md"
+    # Not every script separates thousands.
+    sed -E ':again; s/( [0-9]+)([0-9]{3}[ ,])/\1,\2/; t again' "$out/$name.md" | place docs/performance.md "$name"
 done
 if [ -n "$quick" ]; then
     echo "the documents would be those in $out/documents" >&2
