@@ -35,6 +35,7 @@
 //! | `store` | the replicated state: base, overlay, snapshots, the table of applied requests |
 //! | `wal` | the write-ahead log, snapshots on disk, the data directory, recovery |
 //! | `wire` | frames between peers, and their handshake |
+//! | `psync` | a replica's side of Redis's replication; the commands in an AOF file |
 //! | `protocol` | client bytes to commands and replies to bytes; the commands without data |
 //! | `service` | pure: which client waits for which answer; calls to other groups, moves of slots |
 //! | `node` | threads, channels, sockets: the only room that waits |
@@ -117,6 +118,9 @@ pub mod platform;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod protocol;
+#[cfg(feature = "server")]
+#[cfg_attr(not(house), doc(hidden))]
+pub mod psync;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod rdb;

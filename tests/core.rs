@@ -8,6 +8,8 @@ mod directories;
 #[path = "core/long_messages.rs"]
 mod long_messages;
 mod protocol;
+#[path = "core/psync.rs"]
+mod psync;
 #[path = "core/released_bytes.rs"]
 mod released_bytes;
 #[path = "core/restart.rs"]

@@ -29,6 +29,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("clock", ""),
     ("rng", ""),
     ("script", ""),
+    ("psync", ""),
     ("platform", ""),
     ("tls", ""),
     ("client", "tls"),

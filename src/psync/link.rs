@@ -1,0 +1,256 @@
+//! The connection to a source: the handshake, the full copy, and acknowledgements.
+
+use std::io::{self, BufRead, ErrorKind, Read, Write};
+
+use super::Error;
+use super::stream::{Malformed, READ_BYTES, number};
+
+/// The length of a replication id, and of the mark that ends a diskless copy.
+const ID_LEN: usize = 40;
+
+/// The longest reply of the handshake.
+const LINE_BYTES_MAX: usize = 4096;
+
+/// Valkey sends a diskless copy in the format of its replica's version, and by default in one that
+/// cannot hold the TTLs of fields. `rdb` reads the format of this version.
+const VALKEY_VERSION: &str = "9.1.0";
+
+/// How a replica introduces itself. It has no `Debug`, because of the password.
+#[derive(Clone, Default)]
+pub struct Login {
+    /// Redis's `masteruser`; `None` for the user `default`.
+    pub user: Option<String>,
+    /// Redis's `masterauth`.
+    pub password: Option<String>,
+    /// The port that the source shows for this replica in `INFO replication`.
+    pub port: u16,
+}
+
+/// A place in the history of a source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Position {
+    /// The replication id, which names the history: 40 hexadecimal digits.
+    pub id: String,
+    /// The number of bytes of the stream up to here, as in `master_repl_offset`.
+    pub offset: u64,
+}
+
+/// The answer to PSYNC.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Resync {
+    /// A [full copy](Link::full_copy) follows, and then the stream from this position on.
+    Full(Position),
+    /// The stream goes on from the offset that was asked for. The id is a new one if the source
+    /// was promoted or restarted meanwhile.
+    Partial(Position),
+}
+
+/// A connection to a source.
+///
+/// A time-out of the socket is an error, except in [`Link::receive`]. A live source is silent for
+/// at most `repl-ping-replica-period`, 10 s by default.
+pub struct Link<S> {
+    socket: S,
+    /// The bytes `start..end` are received and not yet taken.
+    buffer: Box<[u8]>,
+    start: usize,
+    end: usize,
+}
+
+impl<S: Read + Write> Link<S> {
+    /// A link over a new connection.
+    pub fn new(socket: S) -> Link<S> {
+        Link { socket, buffer: vec![0; READ_BYTES].into(), start: 0, end: 0 }
+    }
+
+    /// The connection, to change its time-outs.
+    pub fn socket_mut(&mut self) -> &mut S {
+        &mut self.socket
+    }
+
+    /// Logs in, and asks for the stream after `from`, or for a full copy.
+    pub fn handshake(&mut self, login: &Login, from: Option<&Position>) -> Result<Resync, Error> {
+        match (&login.user, &login.password) {
+            (Some(user), Some(password)) => _ = self.call("AUTH", &[user, password])?,
+            (None, Some(password)) => _ = self.call("AUTH", &[password])?,
+            (_, None) => {}
+        }
+        self.call("REPLCONF", &["listening-port", &login.port.to_string()])?;
+        self.call("REPLCONF", &["capa", "eof", "capa", "psync2"])?;
+        match self.call("REPLCONF", &["version", VALKEY_VERSION]) {
+            // Redis does not know this option.
+            Ok(_) | Err(Error::Refused { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        // PSYNC names the first byte that the replica lacks, and counts from 1.
+        let reply = match from {
+            Some(from) => self.call("PSYNC", &[&from.id, &(from.offset + 1).to_string()])?,
+            None => self.call("PSYNC", &["?", "-1"])?,
+        };
+        let words: Vec<&str> = reply.split(' ').collect();
+        let resync = match (&words[..], from) {
+            (["FULLRESYNC", id, offset], _) => position(id, offset.parse().ok()).map(Resync::Full),
+            (["CONTINUE", id], Some(from)) => position(id, Some(from.offset)).map(Resync::Partial),
+            (["CONTINUE"], Some(from)) => Some(Resync::Partial(from.clone())),
+            _ => None,
+        };
+        Ok(resync.ok_or(Malformed("an unknown reply to PSYNC"))?)
+    }
+
+    /// The RDB file that follows [`Resync::Full`]. Read it to its end, then
+    /// [acknowledge](Link::acknowledge): after a diskless copy the stream waits for that.
+    pub fn full_copy(&mut self) -> Result<FullCopy<'_, S>, Error> {
+        let line = self.reply("PSYNC")?;
+        let end = match (line.strip_prefix(b"$EOF:"), line.strip_prefix(b"$")) {
+            (Some(mark), _) => mark.try_into().ok().map(End::Mark),
+            (None, len) => len.and_then(number).map(End::After),
+        };
+        let end = end.ok_or(Malformed("a full copy without a length or a mark"))?;
+        Ok(FullCopy { link: self, end, ready: 0 })
+    }
+
+    /// The next bytes of the stream; none if the socket's time-out has passed.
+    pub fn receive(&mut self) -> io::Result<&[u8]> {
+        if self.start == self.end
+            && let Err(error) = self.fill()
+            && !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
+        {
+            return Err(error);
+        }
+        let start = std::mem::replace(&mut self.start, self.end);
+        Ok(&self.buffer[start..self.end])
+    }
+
+    /// Tells the source that the stream is applied up to `offset`. Its WAIT counts this, and it
+    /// drops a replica that is silent for `repl-timeout`: call it about once a second.
+    pub fn acknowledge(&mut self, offset: u64) -> io::Result<()> {
+        self.send("REPLCONF", &["ACK", &offset.to_string()])
+    }
+
+    fn send(&mut self, name: &str, arguments: &[&str]) -> io::Result<()> {
+        let mut request = format!("*{}\r\n", 1 + arguments.len()).into_bytes();
+        for word in [name].iter().chain(arguments) {
+            write!(request, "${}\r\n{word}\r\n", word.len())?;
+        }
+        self.socket.write_all(&request)?;
+        self.socket.flush()
+    }
+
+    /// Sends a command of the handshake, and returns its simple string.
+    fn call(&mut self, name: &'static str, arguments: &[&str]) -> Result<String, Error> {
+        self.send(name, arguments)?;
+        let line = self.reply(name)?;
+        let text = line.strip_prefix(b"+").ok_or(Malformed("a reply that Redis does not give"))?;
+        Ok(String::from_utf8_lossy(text).into_owned())
+    }
+
+    /// The next line that is not empty: a source sends line feeds while it prepares a copy.
+    fn reply(&mut self, command: &'static str) -> Result<Vec<u8>, Error> {
+        loop {
+            let unread = &self.buffer[self.start..self.end];
+            let Some(len) = unread.iter().position(|byte| *byte == b'\n') else {
+                if unread.len() > LINE_BYTES_MAX {
+                    return Err(Malformed("a reply without an end").into());
+                }
+                self.fill()?;
+                continue;
+            };
+            self.start += len + 1;
+            match unread[..len].trim_ascii_end() {
+                [] => {}
+                [b'-', text @ ..] => {
+                    // An unknown command is repeated with its arguments, here a password.
+                    let text = String::from_utf8_lossy(text);
+                    let reply = text.split(", with args").next().unwrap_or_default().to_owned();
+                    return Err(Error::Refused { command, reply });
+                }
+                line => return Ok(line.to_vec()),
+            }
+        }
+    }
+
+    /// Reads once. The buffer must hold only a few bytes.
+    fn fill(&mut self) -> io::Result<()> {
+        self.buffer.copy_within(self.start..self.end, 0);
+        (self.start, self.end) = (0, self.end - self.start);
+        loop {
+            match self.socket.read(&mut self.buffer[self.end..]) {
+                Ok(0) => {
+                    let text = "the source has closed the connection";
+                    return Err(io::Error::new(ErrorKind::ConnectionAborted, text));
+                }
+                Ok(len) => {
+                    self.end += len;
+                    return Ok(());
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+fn position(id: &str, offset: Option<u64>) -> Option<Position> {
+    let is_id = id.len() == ID_LEN && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    // Redis counts in a signed number.
+    let offset = offset.filter(|offset| is_id && i64::try_from(*offset).is_ok())?;
+    Some(Position { id: id.to_owned(), offset })
+}
+
+/// Where a full copy ends.
+enum End {
+    /// After this many further bytes.
+    After(u64),
+    /// Before these random bytes: a diskless copy does not know its length.
+    Mark([u8; ID_LEN]),
+}
+
+/// The bytes of an RDB file in a [`Link`]. They end where the file ends; a connection that closes
+/// earlier is an error.
+pub struct FullCopy<'a, S> {
+    link: &'a mut Link<S>,
+    end: End,
+    /// The number of bytes at the front of the link's buffer that are known to be the file's.
+    ready: usize,
+}
+
+impl<S: Read + Write> BufRead for FullCopy<'_, S> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        while self.ready == 0 && !matches!(self.end, End::After(0)) {
+            let unread = &self.link.buffer[self.link.start..self.link.end];
+            match &mut self.end {
+                End::After(left) => {
+                    self.ready = (unread.len() as u64).min(*left) as usize;
+                    *left -= self.ready as u64;
+                }
+                End::Mark(mark) => match memchr::memmem::find(unread, mark) {
+                    Some(0) => {
+                        self.link.start += ID_LEN;
+                        self.end = End::After(0);
+                        break;
+                    }
+                    Some(len) => self.ready = len,
+                    // The last bytes may be the beginning of the mark.
+                    None => self.ready = unread.len().saturating_sub(ID_LEN - 1),
+                },
+            }
+            if self.ready == 0 {
+                self.link.fill()?;
+            }
+        }
+        Ok(&self.link.buffer[self.link.start..][..self.ready])
+    }
+
+    fn consume(&mut self, len: usize) {
+        self.link.start += len;
+        self.ready -= len;
+    }
+}
+
+impl<S: Read + Write> Read for FullCopy<'_, S> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let len = self.fill_buf()?.read(out)?;
+        self.consume(len);
+        Ok(len)
+    }
+}

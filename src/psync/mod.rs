@@ -1,0 +1,60 @@
+//! A replica's side of Redis's replication, over any `Read + Write`.
+//!
+//! ```text
+//! replica                                   source (Redis or Valkey)
+//!   AUTH, REPLCONF …, PSYNC id offset+1  ─▶
+//!                                        ◀─ +FULLRESYNC id offset, then an RDB file
+//!                                           or +CONTINUE id, if its backlog has that offset
+//!                                        ◀─ the commands that it has executed, for ever
+//!   REPLCONF ACK offset                  ─▶
+//! ```
+//!
+//! | file | idea |
+//! |---|---|
+//! | `link` | the handshake, the full copy, and acknowledgements |
+//! | `stream` | bytes to commands with their databases and offsets; an AOF file has the same form |
+//!
+//! ```no_run
+//! # fn follow(socket: std::net::TcpStream) -> Result<(), nodesync::psync::Error> {
+//! use nodesync::psync::{Link, Login, Resync, CommandStream};
+//!
+//! let mut link = Link::new(socket);
+//! let Resync::Full(start) = link.handshake(&Login::default(), None)? else { unreachable!() };
+//! std::io::copy(&mut link.full_copy()?, &mut std::io::sink())?;
+//! link.acknowledge(start.offset)?;
+//! let mut stream = CommandStream::new(start.offset, 0);
+//! loop {
+//!     // Empty if the socket's time-out has passed.
+//!     stream.push(link.receive()?);
+//!     while let Some(unit) = stream.next_unit()? {
+//!         println!("{:?}", unit.commands);
+//!     }
+//!     link.acknowledge(stream.offset())?;
+//! }
+//! # }
+//! ```
+
+mod link;
+mod stream;
+
+pub use link::{FullCopy, Link, Login, Position, Resync};
+pub use stream::{Command, CommandStream, Malformed, Unit};
+
+/// Why a link has ended.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The connection has failed or is closed.
+    #[error("{0}")]
+    Io(#[from] std::io::Error),
+    /// The source has answered a command of the handshake with this error.
+    #[error("{command} is refused: {reply}")]
+    Refused {
+        /// The name of the command.
+        command: &'static str,
+        /// The error, which begins with its code, such as `WRONGPASS`.
+        reply: String,
+    },
+    /// The source does not speak Redis's replication.
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+}
