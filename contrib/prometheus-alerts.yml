@@ -99,6 +99,7 @@ groups:
           summary: "Writes that add data are refused: memory is full"
       - alert: NodeSyncMemoryNearlyFull
         expr: nodesync_memory_max_bytes > 0 and nodesync_memory_used_bytes / nodesync_memory_max_bytes > 0.85
+          unless nodesync_keys_evictable > 0
         for: 5m
         labels: {severity: warning}
         annotations:

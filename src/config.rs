@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use crate::types::{Consistency, Database, Endpoints, Level, NodeId, full_version};
+use crate::types::{Consistency, Database, Endpoints, Level, NodeId, PolicyChange, full_version};
 pub use access::{AccessArgs, PeerSecretArgs, read_password, read_peer_secrets, without_secrets};
 pub use address::{AdvertisedAddress, PeerAddress, PeerList, server_address};
 use address::{check_members, endpoints};
@@ -204,6 +204,12 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_MAXMEMORY", value_name = "BYTES", help_heading = heading::LIMITS)]
     pub maxmemory: Option<ByteSize>,
 
+    /// Eviction policy of a cluster that has none yet, such as allkeys-lru; 5:allkeys-lru for
+    /// database 5 [default: noeviction]
+    #[arg(long, env = "NODESYNC_MAXMEMORY_POLICY", value_name = "LIST")]
+    #[arg(help_heading = heading::LIMITS)]
+    pub maxmemory_policy: Option<PolicyChange>,
+
     /// Memory limit for all client buffers, above which the largest clients are disconnected; 0 for
     /// none [default: an eighth of the available memory]
     #[arg(long, env = "NODESYNC_MAX_CLIENT_MEMORY", value_name = "BYTES")]
@@ -348,6 +354,8 @@ pub struct Config {
     pub pending_bytes_max: usize,
     /// Most bytes of memory for data, 0 for no bound; `None` for a share of the process's memory.
     pub memory_max: Option<usize>,
+    /// The eviction policies for a cluster that has none yet.
+    pub eviction_policy: Option<PolicyChange>,
     /// Most bytes of memory for all clients, 0 for no bound; `None` for a share of the process's
     /// memory.
     pub client_memory_max: Option<usize>,
@@ -433,6 +441,7 @@ impl Config {
             value_bytes_max: args.max_value_size.0,
             pending_bytes_max: args.max_pending.0,
             memory_max: args.maxmemory.map(|bytes| bytes.0),
+            eviction_policy: args.maxmemory_policy,
             client_memory_max: args.max_client_memory.map(|bytes| bytes.0),
             consistency: args.consistency.into(),
             clock_offset_max: Duration::from_millis(args.max_clock_offset),
@@ -504,6 +513,7 @@ impl Config {
             ("maxclients", self.maxclients.to_string()),
             ("maxmemory", bound(self.memory_max)),
             ("maxmemory-clients", bound(self.client_memory_max)),
+            // CONFIG GET puts in the policy of its client's database.
             ("maxmemory-policy", "noeviction".into()),
             ("port", self.port.to_string()),
             ("proto-max-bulk-len", self.value_bytes_max.to_string()),
@@ -538,6 +548,11 @@ fn check_numbers(args: &NodeArgs) -> Result<(), String> {
     }
     if !(1..=Database::COUNT_MAX).contains(&args.databases) {
         return Err(format!("--databases must lie between 1 and {}", Database::COUNT_MAX));
+    }
+    if let Some(policy) = &args.maxmemory_policy {
+        policy
+            .check_databases(args.databases)
+            .map_err(|why| format!("--maxmemory-policy: {why}"))?;
     }
     if args.segment_size.0 < 64 << 10 || args.segment_size.0 > 1 << 30 {
         return Err("--segment-size must lie between 64kb and 1gb".into());
@@ -616,6 +631,8 @@ mod tests {
             ("5000 --http 0.0.0.0:9100", "without a password"),
             ("5000 --feature-level 99", "knows levels 1 to"),
             ("5000 --consistency weak", "weak"),
+            ("5000 --maxmemory-policy lru", "allkeys-lru"),
+            ("5000 --maxmemory-policy 16:allkeys-lru", "no database 16"),
             ("5000 --max-backlog 2gb", "at most 1gb"),
             ("5000 --max-clock-offset 0", "must not be 0"),
             ("5000 --requirepass-file /nowhere/at/all", "/nowhere/at/all"),

@@ -189,6 +189,17 @@ fn the_promises_hold_while_memory_is_short() {
     assert!((1_000_014..1_000_100).step_by(16).any(is_full), "no run has reached its limit");
 }
 
+#[test]
+fn the_promises_hold_while_caches_evict() {
+    let _alone = PROCESSORS.lock();
+    let options = short(Duration::from_secs(2));
+    let has_evicted = |seed| {
+        let reports = run_seeds(seed, &options, |it| it == seed);
+        reports.iter().any(|it| it.coverage.evicted > 0 && it.coverage.cache_fills > 0)
+    };
+    assert!((1_000_010..1_000_100).step_by(16).any(has_evicted), "no run has filled a cache");
+}
+
 fn run_ranges(ranges: &[RangeInclusive<u64>]) {
     let _alone = PROCESSORS.lock();
     for seeds in ranges {

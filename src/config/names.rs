@@ -1,7 +1,7 @@
 //! Names of settings in Redis and other systems, and what to write instead.
 
 /// Names that do not exist here, with an explanation that says what to write.
-const FOREIGN: [(&[&str], &str); 23] = [
+const FOREIGN: [(&[&str], &str); 22] = [
     (
         &["daemonize", "supervised", "pidfile"],
         "a node runs in the foreground: leave it out, and start the node by a service manager or \
@@ -43,7 +43,6 @@ const FOREIGN: [(&[&str], &str); 23] = [
         ],
         "write `--advertise HOST:PORT`",
     ),
-    (&["maxmemory-policy"], "leave it out: no key is evicted, and a full node refuses writes"),
     (&["maxmemory-clients"], "write `--max-client-memory BYTES`"),
     (&["proto-max-bulk-len"], "write `--max-value-size BYTES`"),
     (&["tls-port"], "TLS is on the same port: write `--tls-only yes` to refuse clear text"),

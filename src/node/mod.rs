@@ -41,7 +41,7 @@
 //! | `apply` | committed entries | writes the store's base, answers clients | `workers/apply.rs` |
 //! | `snapshot` | jobs | snapshots, spare log segments, digests | `workers/snapshot.rs` |
 //! | `backup` | `--backup-every` | copies snapshots elsewhere | `workers/backups.rs` |
-//! | `sweep` | the next deadline of a key | lets time pass in the log | `workers/sweep.rs` |
+//! | `sweep` | the next deadline of a key | removes expired keys, evicts | `workers/sweep.rs` |
 //! | `pop` | elements of keys | pops for the clients that wait for them | `workers/pop.rs` |
 //! | `script` | jobs, answers | runs the scripts of this node's clients | `workers/script.rs` |
 //! | `groups` | requests, calls | talks with other groups, moves slots | `groups/mod.rs` |

@@ -164,6 +164,9 @@ pub enum Input {
     /// Since the last such report, writes have done this much work beyond their own length: see
     /// `commands::Cost`. Reported at each heartbeat if there was any.
     StoreWorked(u64),
+    /// Whether eviction can free memory in the store. Reported when it changes, after a
+    /// measurement.
+    Evictable(crate::types::Evictable),
     /// Data may take this many bytes of memory from now on; 0 for no bound.
     MemoryBound(u64),
     /// The disk has no room for further log segments, or has room again.

@@ -1,5 +1,6 @@
 //! The bound on a node's memory (`--maxmemory`). Above it, writes that add data are refused as
-//! `-OOM`; reads, deletions and expiry go on.
+//! `-OOM`; reads, deletions and expiry go on. While eviction can free memory, such writes wait
+//! instead (`eviction.rs`).
 //!
 //! All members hold the same data, and the one with the least memory would be the first to die. So
 //! each heartbeat says whether its sender is full, and how much data it has memory for. A write is
@@ -18,14 +19,14 @@ use super::detector::Liveness;
 use super::{Effects, Event, Heartbeat, Replica};
 use crate::clock::Now;
 use crate::commands::Command;
-use crate::types::{Entry, Index, Level, MemoryLimit, Rejected};
+use crate::types::{Entry, Evictable, Index, Level, MemoryLimit, Rejected};
 
 /// Memory counts as full when less than the bound divided by this is left. So a session refuses
 /// small writes one by one before the replica has to refuse a batch of them as a whole.
 const MARGIN_PART: u64 = 64;
 
 /// A write takes this many times its length: once in the log, once in the store.
-const COPIES: u64 = 2;
+pub(super) const COPIES: u64 = 2;
 
 /// The hard limit lies above the bound by the bound divided by this. With the default bounds, data
 /// and clients then leave a quarter of the process's memory.
@@ -34,6 +35,10 @@ const RESERVE_PART: u64 = 4;
 /// A snapshot is taken at the latest after a log of the bound divided by this. The log in memory
 /// reaches eight times as much (`raft/snapshot.rs`).
 const LOG_PART: u64 = 32;
+
+/// Eviction makes way for a log of at most the bound divided by this. Beyond that, writes wait for
+/// the next snapshot: a slow one must not empty the cache.
+const EVICTING_LOG_PART: u64 = 4;
 
 /// No bound makes a node take snapshots more often than after this much log.
 const LOG_BYTES_MIN: u64 = 16 << 10;
@@ -111,8 +116,17 @@ impl Replica {
 
     /// The bytes that count against the bound.
     pub fn memory_used(&self) -> u64 {
-        let unmeasured = self.log.bytes_taken() - self.memory.applied_bytes;
-        self.memory.data + unmeasured + self.memory_beside_data()
+        self.memory.data + self.unmeasured() + self.memory_beside_data()
+    }
+
+    /// The size of the data at the latest measurement.
+    pub(super) fn measured_data(&self) -> u64 {
+        self.memory.data
+    }
+
+    /// The bytes of the entries that the store had not applied then.
+    pub(super) fn unmeasured(&self) -> u64 {
+        self.log.bytes_taken() - self.memory.applied_bytes
     }
 
     fn memory_beside_data(&self) -> u64 {
@@ -131,7 +145,13 @@ impl Replica {
             return MemoryLimit::NONE;
         }
         let (hard, beside) = (self.hard_limit(), self.memory_beside_data());
-        MemoryLimit { soft: max.saturating_sub(beside), hard: hard.saturating_sub(beside) }
+        let mut soft = max;
+        if self.eviction.evictable != Evictable::Off {
+            // Eviction goes by this limit, so the node must not count as full below it.
+            let log_max = (max / EVICTING_LOG_PART).max(self.log_bytes_within_bound() as u64);
+            soft = max - max / MARGIN_PART + self.log_bytes().saturating_sub(log_max);
+        }
+        MemoryLimit { soft: soft.saturating_sub(beside), hard: hard.saturating_sub(beside) }
     }
 
     /// The bytes that no command may make this node use.
@@ -163,7 +183,7 @@ impl Replica {
     /// The bytes that data may still take; 0 while any live member is full.
     pub fn memory_left(&self) -> u64 {
         match self.settings.memory_max {
-            _ if self.memory_is_full() => 0,
+            _ if self.is_any_member_full() => 0,
             0 => u64::MAX,
             max => max.saturating_sub(self.memory_used()),
         }
@@ -179,26 +199,36 @@ impl Replica {
         max > 0 && used > max - max / MARGIN_PART
     }
 
-    /// True if this node, or another live one, has no memory for more data.
+    /// True if writes that add data are refused: a live member is full, and eviction cannot help.
     pub fn memory_is_full(&self) -> bool {
+        self.is_any_member_full() && !self.can_evict_for(0)
+    }
+
+    /// True if this node, or another live one, has no memory for more data.
+    pub(super) fn is_any_member_full(&self) -> bool {
         self.live_heartbeats().any(|heartbeat| heartbeat.memory_full) || self.own_memory_is_full()
     }
 
     /// The latest heartbeat of each live peer.
-    fn live_heartbeats(&self) -> impl Iterator<Item = &Heartbeat> {
+    pub(super) fn live_heartbeats(&self) -> impl Iterator<Item = &Heartbeat> {
         let live = self.peers.values().filter(|peer| peer.liveness == Liveness::Alive);
         live.filter_map(|peer| peer.heartbeat.as_ref())
     }
 
     /// The refusal of a proposal that there is no memory for.
     pub(super) fn memory_refusal(&self, commands: &[u8]) -> Option<Rejected> {
-        let no_room = self.memory_is_full() || !self.has_memory_for(commands.len());
         // The commands are decoded only now: with memory left they need no look.
-        (no_room && Command::any_grows(commands)).then_some(Rejected::OutOfMemory)
+        let is_refused = self.lacks_memory_for(commands.len()) && Command::any_grows(commands);
+        is_refused.then_some(Rejected::OutOfMemory)
+    }
+
+    /// True if there is no memory for a write of this length, and eviction will free none.
+    pub(super) fn lacks_memory_for(&self, len: usize) -> bool {
+        (self.is_any_member_full() || !self.has_memory_for(len)) && !self.can_evict_for(len)
     }
 
     /// True if there is memory for a write of this length.
-    pub(super) fn has_memory_for(&self, len: usize) -> bool {
+    fn has_memory_for(&self, len: usize) -> bool {
         let max = self.settings.memory_max;
         max == 0 || self.memory_used() + COPIES * len as u64 <= max
     }

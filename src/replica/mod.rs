@@ -14,6 +14,7 @@
 //! | [`pending`] | the proposals of this node's own clients, until they are committed |
 //! | [`eventual`] | writes that are answered first and enter the log later |
 //! | `memory` | the bound on memory, and the writes that it refuses |
+//! | `eviction` | the writes that wait for eviction instead |
 //! | [`log`], [`progress`], [`quorum`] | the parts that Raft is made of |
 //! | [`detector`] | the failure detector; owned by its own thread, not by the replica |
 //! | `durability` | disk jobs: which part of the log is durable here |
@@ -32,6 +33,7 @@ pub mod detector;
 mod disk_watch;
 mod durability;
 pub mod eventual;
+mod eviction;
 pub mod greeting;
 pub mod joining;
 pub mod log;
@@ -51,6 +53,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::rng::Rng;
 use crate::types::{Index, NodeId, Rejected, RequestId, SnapshotMeta, Stamp, Term, Unknown};
 pub use contract::*;
@@ -58,6 +61,8 @@ use detector::Liveness;
 use disk_watch::DiskWatch;
 use durability::DiskJob;
 use eventual::Eventual;
+use eviction::Eviction;
+pub use eviction::MemoryPressure;
 use joining::Joining;
 use log::Log;
 use memory::MemoryMeter;
@@ -148,6 +153,7 @@ pub struct Replica {
     snapshot_under_way: bool,
     disk_full: bool,
     memory: MemoryMeter,
+    eviction: Eviction,
     disk_watch: DiskWatch,
     stopping: bool,
     /// This node declines the leadership until this moment.
@@ -211,6 +217,7 @@ impl Replica {
             snapshot_under_way: false,
             disk_full: false,
             memory,
+            eviction: Eviction::default(),
             disk_watch: DiskWatch::default(),
             stopping: false,
             unfit_until: now,
@@ -289,6 +296,7 @@ impl Replica {
                 self.store_measured(bytes, data, applied, effects);
             }
             Input::StoreWorked(bytes) => self.store_worked(bytes, effects),
+            Input::Evictable(evictable) => self.eviction.evictable = evictable,
             Input::MemoryBound(bytes) => self.bound_memory(now, bytes, effects),
             Input::Alarm(Alarm::Drain) => {
                 self.release_claims(now, effects);
@@ -302,6 +310,7 @@ impl Replica {
         if self.membership.take_news() {
             self.meet_members(now);
         }
+        self.release_for_eviction(now, effects);
         self.serve_eventual(now, effects);
         // The disk syncs anyway, so a drained claim and the commit index can ride along at no cost.
         if effects.persist.len() != before.0 {
@@ -432,6 +441,8 @@ impl Replica {
         } else if !self.pending.is_empty()
             // A single request always fits, however large it is.
             && self.pending.bytes() + commands.len() > self.settings.pending_bytes_max
+            // The pending writes may be waiting for this very eviction.
+            && !Command::is_eviction(&commands)
         {
             Some(Rejected::Busy)
         } else {

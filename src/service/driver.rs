@@ -45,7 +45,7 @@ use super::write_chunks::{CHUNK_WORK_MAX, WriteChunks, work_done};
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::protocol::{
-    Listening, MoveNotice, Output, Profile, Push, Question, Reply, Session, Work,
+    Changes, Listening, MoveNotice, Output, Profile, Push, Question, Reply, Session, Work,
 };
 use crate::store::{AppliedSizes, Store, Verdict, Walk, serves_all};
 use crate::types::glob::Glob;
@@ -115,6 +115,8 @@ enum Activity {
     Walk(Box<Walk>, u64),
     /// This many changes of users, or of an order to move slots, are on their way through logs.
     Administer(usize),
+    /// The eviction policy of a CONFIG SET is on its way through the log. These changes follow.
+    ChangePolicy(Changes),
     /// BLPOP and its relatives.
     Pop(Box<Popping>),
     /// The node has the client's scripts.
@@ -257,7 +259,7 @@ impl SessionDriver {
             _ if self.own_changes.is_some() => WHOLE_ENTRY,
             Activity::Administer(changes) => *changes,
             Activity::WriteLong(chunks) => chunks.commands_under_way(),
-            Activity::Pop(_) => 1,
+            Activity::Pop(_) | Activity::ChangePolicy(_) => 1,
             _ => self.session.commands_under_way(),
         }
     }
@@ -336,6 +338,7 @@ impl SessionDriver {
             | Activity::Read
             | Activity::ForwardedJob
             | Activity::AwaitLevel
+            | Activity::ChangePolicy(_)
             | Activity::Administer(_)) => {
                 self.activity = under_way;
                 None
@@ -507,6 +510,9 @@ impl SessionDriver {
                 let changes = Command::decode_all(&commands).count();
                 return self.ask(Activity::Administer(changes), Request::Write(commands));
             }
+            Question::ChangePolicy { command, others } => {
+                return self.ask(Activity::ChangePolicy(others), Request::Write(command));
+            }
             Question::MoveSlots(_) if layout_revision(view) == 0 => {
                 self.session.finish_ask(Reply::error(ONE_GROUP));
             }
@@ -627,6 +633,13 @@ impl SessionDriver {
             (Activity::Administer(_), ClientAnswer::Outcomes(outcomes, _)) => {
                 self.session.finish_ask(administered(outcomes));
             }
+            (Activity::ChangePolicy(others), ClientAnswer::Outcomes(outcomes, _)) => {
+                let mut reply = administered(outcomes);
+                if reply == Reply::OK {
+                    reply = view.answer(self.session.profile(), &Question::Configure(others));
+                }
+                self.session.finish_ask(reply);
+            }
             (Activity::Read, ClientAnswer::Outcomes(outcomes, _)) => self.finish_reads(outcomes),
             (_, ClientAnswer::Job(end)) => return self.end_job(view, *end),
             (activity, ClientAnswer::Outcomes(outcomes, entry)) => {
@@ -704,7 +717,12 @@ impl SessionDriver {
         self.track(view);
         view.prefetch(self.session.reads_under_way());
         let (clock, mut work) = (view.clock(), 0);
+        let touches = |store: &&Store| store.tracks_access() && !self.session.profile().no_touch;
+        let touched = view.store().filter(touches);
         self.session.finish_read(Ok(&mut |command, needs_rest| {
+            if let Some(store) = touched {
+                store.note_access(command, clock);
+            }
             let outcome = match is_local {
                 true => view.read_local(command, clock),
                 false => view.read(command, clock),
@@ -792,7 +810,9 @@ impl SessionDriver {
         match activity {
             Activity::Read => self.session.finish_read(Err(unserved)),
             Activity::Stamp(_) => self.session.finish_stamp(Err(unserved), None),
-            Activity::Administer(_) => self.session.finish_ask(Reply::Unserved(unserved)),
+            Activity::Administer(_) | Activity::ChangePolicy(_) => {
+                self.session.finish_ask(Reply::Unserved(unserved));
+            }
             _ => self.session.finish_write(Err(unserved), view.leader()),
         }
     }
@@ -815,7 +835,9 @@ fn is_too_early(view: &impl NodeView, work: &Work) -> bool {
         }),
         // A new group waits for its first layout. That brings the users of the first group, which
         // would replace any that it had logged itself.
-        Work::Ask(Question::ChangeUsers(_)) => view.awaited() == Some(1),
+        Work::Ask(Question::ChangeUsers(_) | Question::ChangePolicy { .. }) => {
+            view.awaited() == Some(1)
+        }
         _ => false,
     }
 }

@@ -79,7 +79,7 @@ pub(super) enum Target {
     },
     /// The owners of these slots, one after the other. The outcome is that of no slots.
     Slots(SlotSet, Outcome),
-    /// The first group, which keeps the users.
+    /// The first group, which keeps the users and the eviction policies.
     FirstGroup,
     /// This group: an undrained eventual write, which later commands must see. It has no outcome.
     Merge,
@@ -120,7 +120,7 @@ impl Target {
         let all_slots = |outcome| Target::Slots(SlotSet::of(SlotRange::ALL), outcome);
         match command.without_database().1 {
             Command::Merge(_) => Target::Merge,
-            Command::ChangeUser(_) => Target::FirstGroup,
+            Command::ChangeUser(_) | Command::SetEvictionPolicy(_) => Target::FirstGroup,
             Command::DbSize(_) => all_slots(Outcome::Integer(0)),
             Command::Keys(_) => all_slots(Outcome::Names(Vec::new())),
             Command::RandomKey(_) => all_slots(Outcome::Nil),

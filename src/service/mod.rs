@@ -39,6 +39,7 @@
 //! | `outside` | the trait by which a node or a simulator carries out the shell's decisions |
 //! | `subscriptions` | the listeners of each channel; messages come at most once and in order |
 //! | `sweeper` | expiry on the leader: brings time into the log, and removes expired keys |
+//! | `evictor` | eviction on the leader: chooses the keys that make way for new data |
 //! | `tracking` | which client caches which key, and which clients to tell of a change |
 //! | `wait` | the command WAIT |
 
@@ -46,6 +47,7 @@ mod chunks;
 mod coalescer;
 mod completion;
 mod driver;
+mod evictor;
 mod feed;
 mod forwarded;
 mod gathering;
@@ -71,6 +73,7 @@ pub use completion::{
     own_request,
 };
 pub use driver::{Next, SessionDriver, wrong_password_delay};
+pub use evictor::Evictor;
 pub use feed::{Compacted, Feed, Followed, Following, Page};
 pub use forwarded::{ForwardedRequest, Forwarder, RoutedCommand};
 pub use gathering::Gathering;

@@ -24,7 +24,9 @@ use super::completion::{Answer, Answers, ReplyTo};
 use super::forwarded::{ForwardedRequest, Forwarder};
 use super::outside::{ApplyWork, Outside};
 use crate::clock::Now;
-use crate::replica::{Alarm, Apply, Effects, Event, Input, Pull, ReadId, Replica, Unusable};
+use crate::replica::{
+    Alarm, Apply, Effects, Event, Input, MemoryPressure, Pull, ReadId, Replica, Unusable,
+};
 use crate::store::slot::slot_number;
 use crate::store::{Snapshot, Store};
 use crate::types::groups::SlotRange;
@@ -190,6 +192,11 @@ impl Shell {
     /// The replica, for reading.
     pub fn replica(&self) -> &Replica {
         &self.replica
+    }
+
+    /// See [`Replica::memory_pressure`].
+    pub fn memory_pressure(&mut self) -> Option<MemoryPressure> {
+        self.replica.memory_pressure()
     }
 
     /// Steps the replica.

@@ -43,13 +43,24 @@ pub struct Sweeper {
     was_small: bool,
 }
 
-/// The sweeper's next step.
+/// The next step of the sweeper, or of the evictor.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Sweep {
     /// Propose these commands, wait for the answer, and call again.
     Ask(Bytes),
     /// Call again after this time, or as soon as a key gets an earlier deadline than all others.
     Sleep(Duration),
+}
+
+impl Sweep {
+    /// This step if it is a proposal. Otherwise the other one's proposal, or the shorter sleep.
+    pub fn or_else(self, other: impl FnOnce() -> Sweep) -> Sweep {
+        let Sweep::Sleep(own) = self else { return self };
+        match other() {
+            Sweep::Sleep(time) => Sweep::Sleep(time.min(own)),
+            proposal => proposal,
+        }
+    }
 }
 
 impl Sweeper {

@@ -153,6 +153,7 @@ impl Batch<'_> {
                 }
                 // A dry run must change nothing beside its stage.
                 Command::Scripted(_) | Command::ChangeUser(_) | Command::Merge(_) => {}
+                Command::SetEvictionPolicy(_) => {}
                 // The real run reports these as malformed.
                 Command::Exec(_) | Command::Foreign(_) | Command::Group(_) => {}
                 command if !command.is_write() => {}

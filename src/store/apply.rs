@@ -109,6 +109,10 @@ impl<'a> Batch<'a> {
         if self.stage.is_none() {
             self.reply_budget.begin(|| count_with_foreign(self.commands));
         }
+        // Before the command: a record that it replaces passes its frequency on.
+        if self.store.tracks_access() && self.want_outcomes {
+            self.store.note_access(command, self.now());
+        }
         if !command.is_write() {
             // A skipped read changes nothing, so replicas that skip it stay equal to those that do
             // not.
@@ -151,6 +155,8 @@ impl<'a> Batch<'a> {
         }
         match command {
             Command::DeleteExpired(sweep) => self.sweep(&sweep.keys),
+            Command::Evict(evict) => self.evict(evict),
+            Command::SetEvictionPolicy(set) => self.set_policy(set),
             // A list of members counts only in a batch of its own: see `Writer::apply`.
             Command::ChangeMembers(_) => Outcome::Nil,
             Command::ChangeUser(ChangeUser { name, rules, .. }) => {
@@ -376,6 +382,9 @@ impl<'a> Batch<'a> {
                 Modification::ExpiryOfAllFields(&expired)
             });
         }
+        if let Some(old) = old.as_ref().filter(|_| self.store.tracks_access()) {
+            record.set_frequency(old.frequency(now));
+        }
         let former = old.as_ref().and_then(Record::key_type);
         self.notify(Modification::Write { event, record, former });
         old
@@ -480,11 +489,16 @@ impl Store {
         // sees the new floor.
         self.publish_floors(ledger);
         while let Some(key) = ledger.oldest_superfluous() {
-            let mut freed = Vec::new();
-            let removed = self.slots[slot_of(&key)].write().base.remove(&key, &mut freed);
-            ledger.remove(&removed.expect("every tombstone of the ledger is in its slot"));
-            ledger.garbage.add(freed);
+            self.forget_tombstone(&key, ledger);
         }
+    }
+
+    /// Removes a tombstone. The published floor must have reached its version.
+    pub(super) fn forget_tombstone(&self, key: &[u8], ledger: &mut Ledger) {
+        let mut freed = Vec::new();
+        let removed = self.slots[slot_of(key)].write().base.remove(key, &mut freed);
+        ledger.remove(&removed.expect("every tombstone of the ledger is in its slot"));
+        ledger.garbage.add(freed);
     }
 }
 

@@ -189,6 +189,7 @@ impl Changes {
             Event::RenameTo => self.push(Event::RenameFrom, key),
             Event::MoveTo => self.push(Event::MoveFrom, key),
             Event::SwapTo => self.push(Event::SwapFrom, key),
+            Event::Evicted => self.push(event, key),
             // Its last entry has gone.
             Event::Collection(..) => {
                 self.push(event, key.clone());

@@ -126,11 +126,15 @@ impl Batch<'_> {
         // In a transaction the first change of a key leaves the base alone.
         let mut held = taken.or_else(|| self.raw(key)).expect("the caller has found it");
         let former = held.key_type();
+        let frequency = store.tracks_access().then(|| held.frequency(self.now()));
         self.ledger.remove(&held);
         let result = held.change_object(|object| change(self, object));
         let event = result.as_ref().ok().and_then(|(event, _)| *event);
         let version = if keeps_version { held.version() } else { self.version() };
         let changed = if event.is_some() { held.changed(version) } else { held };
+        if let Some(frequency) = frequency.filter(|_| event.is_some()) {
+            changed.set_frequency(frequency);
+        }
         let overlay = if let Some(stage) = &mut self.stage {
             stage.put(changed.clone());
             None

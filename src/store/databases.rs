@@ -65,6 +65,7 @@ pub(super) struct Published {
     keys: AtomicU64,
     expires: AtomicU64,
     deadlines: AtomicU64,
+    tombstones: AtomicU64,
 }
 
 impl Store {
@@ -77,13 +78,13 @@ impl Store {
         Version(self.published(database).floor.load(Ordering::Relaxed))
     }
 
-    /// The keys and deadlines of a database as of the last applied entry. Bytes and tombstones are
-    /// published only for the whole store, and are 0 here.
+    /// The size of a database as of the last applied entry. Bytes are published only for the whole
+    /// store, and are 0 here.
     pub fn stats_of(&self, database: Database) -> Stats {
-        let Published { keys, expires, deadlines, .. } = self.published(database);
-        let [keys, expires, deadlines] =
-            [keys, expires, deadlines].map(|number| number.load(Ordering::Relaxed));
-        Stats { keys, expires, deadlines, ..Stats::default() }
+        let Published { keys, expires, deadlines, tombstones, .. } = self.published(database);
+        let [keys, expires, deadlines, tombstones] =
+            [keys, expires, deadlines, tombstones].map(|number| number.load(Ordering::Relaxed));
+        Stats { keys, expires, deadlines, tombstones, bytes: 0 }
     }
 
     /// Supersedes all writes up to the ledger's floors. An older eventual write that arrives
@@ -102,6 +103,7 @@ impl Store {
             published.keys.store(stats.keys, Ordering::Relaxed);
             published.expires.store(stats.expires, Ordering::Relaxed);
             published.deadlines.store(stats.deadlines, Ordering::Relaxed);
+            published.tombstones.store(stats.tombstones, Ordering::Relaxed);
         }
     }
 }

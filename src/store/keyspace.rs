@@ -16,7 +16,7 @@ use crate::commands::{
     Command, Edit, Event, Find, Headroom, Held, Keyspace, Propagation, Ran, Records, unless_expired,
 };
 use crate::types::{
-    Awaited, CHUNKED_LEN_MIN, Database, Failure, Outcome, Record, UnixTime, Version,
+    Awaited, CHUNKED_LEN_MIN, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Version,
 };
 use crate::values::Listed;
 
@@ -65,6 +65,10 @@ impl Records for Batch<'_> {
 
     fn states(&self, keys: &[&[u8]]) -> Outcome {
         self.view().states(keys)
+    }
+
+    fn eviction_policy(&self, database: Database) -> EvictionPolicy {
+        self.store.policies.of(database)
     }
 
     fn random(&self) -> u64 {

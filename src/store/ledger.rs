@@ -16,7 +16,7 @@ use crate::types::{Database, Key, Record, Stamp, UnixTime, Version};
 pub(super) struct Parts {
     /// The totals of the records in each database but 0.
     pub totals: BTreeMap<Database, Totals>,
-    /// The floors that FLUSHDB has raised above that of the whole state.
+    /// The floors that FLUSHDB or eviction has raised above that of the whole state.
     pub floors: BTreeMap<Database, Version>,
 }
 
@@ -120,6 +120,13 @@ impl Ledger {
     pub fn raise_floor(&mut self, floor: Version) {
         self.totals.floor = self.totals.floor.max(floor);
         self.change_floors(|floors| floors.retain(|_, own| *own > floor));
+    }
+
+    /// Raises the floor of one database.
+    pub fn raise_floor_of(&mut self, database: Database, floor: Version) {
+        if floor > self.floor_of(database) {
+            self.change_floors(|floors| _ = floors.insert(database, floor));
+        }
     }
 
     /// Begins a batch. Its writes are later than everything that the log has held, and time does
@@ -229,6 +236,12 @@ impl Ledger {
     /// The records whose digests the totals lack.
     pub fn unread(&self) -> Vec<Record> {
         self.unread.values().cloned().collect()
+    }
+
+    /// The key of this database's oldest tombstone, unless that is newer than `floor`.
+    pub fn oldest_tombstone(&self, database: Database, floor: Version) -> Option<Key> {
+        let (version, key) = self.tombstones.get(usize::from(database.0))?.first()?;
+        (*version <= floor).then(|| key.clone())
     }
 
     /// The key of a database's oldest tombstone, if the floor makes that tombstone superfluous.

@@ -16,7 +16,7 @@
 //!
 //! # Databases
 //! A key's stored name says its [`Database`]. Each database has slots of its own, made at its first
-//! use (`databases.rs`), its own totals, and its own floor, which FLUSHDB raises.
+//! use (`databases.rs`), its own totals, and its own floor, which FLUSHDB and eviction raise.
 //!
 //! # Time
 //! The log brings time with it, in the stamps of batches ([`Stamp`](crate::types::Stamp)). A key
@@ -64,6 +64,10 @@
 //! (`apply.rs`). An entry brings a memory limit, and writes that would pass it are refused on all
 //! replicas alike (`admission.rs`).
 //!
+//! # Eviction
+//! The policy of each database is a part of the state, too. The leader names victims in the log
+//! (`eviction.rs`). The time and the frequency of reads are no part of it (`access.rs`).
+//!
 //! # Locks
 //! A thread that holds several locks takes them in ascending order of slots and each one once, so
 //! no cycle of waiting can form. Work that can be done before or after a lock is not done under it:
@@ -103,6 +107,7 @@
 //! Left out: an index over key names (KEYS and KEYRANGE visit every key; so
 //! does SCAN within one slot, which matters where one hash tag holds very many).
 
+mod access;
 mod admission;
 mod apply;
 mod base;
@@ -112,6 +117,7 @@ mod databases;
 mod dependent_reads;
 mod digest;
 mod due;
+mod eviction;
 mod fields;
 mod garbage;
 mod groups;
@@ -147,7 +153,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::RwLock;
 
 use crate::types::libraries::Libraries;
-use crate::types::{Database, Index, Record, SharedUsers, UnixTime, Value, Version};
+use crate::types::{
+    Database, Index, Record, SharedPolicies, SharedUsers, UnixTime, Value, Version,
+};
+use access::Hints;
 use databases::{BySlot, Published};
 use due::Due;
 use groups::Groups;
@@ -157,6 +166,7 @@ use slot::{SLOTS, Slot};
 
 pub use changes::Change;
 pub use digest::StateDigest;
+pub use eviction::{EvictingDatabase, PURGED_MAX};
 pub use garbage::Garbage;
 pub use groups::{SlotCopy, Verdict, put_record, serves_all, verdict};
 pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint};
@@ -205,6 +215,10 @@ pub struct Store {
     /// The writer holds this lock for all of an entry that changes them. Readers hold no other.
     libraries: RwLock<Arc<Libraries>>,
     groups: Groups,
+    policies: SharedPolicies,
+    /// Keys evicted since the process started.
+    evicted: AtomicU64,
+    hints: Hints,
 }
 
 /// The size of a store.
@@ -264,6 +278,9 @@ impl Store {
             scripts: RwLock::default(),
             libraries: RwLock::default(),
             groups: Groups::default(),
+            policies: SharedPolicies::default(),
+            evicted: AtomicU64::new(0),
+            hints: Hints::default(),
         }
     }
 

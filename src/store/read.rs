@@ -7,7 +7,7 @@ use super::slot::{LockOrder, SLOTS, Slot, slot_of, slots_of};
 use super::view::View;
 use super::walk::Walk;
 use crate::commands::{Command, Find, Headroom, Ran, Records};
-use crate::types::{Database, KeyState, Outcome, Record, UnixTime, Version};
+use crate::types::{Database, EvictionPolicy, KeyState, Outcome, Record, UnixTime, Version};
 
 impl Records for View<'_> {
     fn headroom(&self) -> Headroom {
@@ -86,6 +86,10 @@ impl Records for View<'_> {
             });
         });
         Outcome::States(states)
+    }
+
+    fn eviction_policy(&self, database: Database) -> EvictionPolicy {
+        self.store.policies.of(database)
     }
 
     fn random(&self) -> u64 {

@@ -137,7 +137,7 @@ impl Writer {
         let users = &self.store.users;
         let users = (!users.get().are_none()).then(|| users.digest());
         let scripts = self.store.scripts.read().digest() ^ self.store.groups.digest();
-        let scripts = scripts ^ self.store.libraries().digest();
+        let scripts = scripts ^ self.store.libraries().digest() ^ self.store.policies.digest();
         StateDigest { users, scripts, ..self.ledger.totals.digest(self.ledger.unread()) }
     }
 
@@ -360,6 +360,7 @@ impl Writer {
             users,
             scripts,
             libraries: self.store.libraries(),
+            policies: self.store.policies.get(),
             groups: self.store.groups.snapshot(),
             requests,
             slots,
@@ -386,6 +387,7 @@ impl Writer {
             users,
             scripts,
             libraries,
+            policies,
             groups,
             requests,
             mut slots,
@@ -406,6 +408,7 @@ impl Writer {
         let publish = || {
             *self.store.scripts.write() = scripts;
             *self.store.libraries.write() = libraries;
+            self.store.policies.set(policies);
             self.store.users.set(users);
             self.store.users.applied(meta.index);
             self.store.publish(&self.ledger, meta.index);

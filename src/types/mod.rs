@@ -7,6 +7,7 @@ mod database;
 pub mod dump;
 mod endpoints;
 mod entry;
+mod eviction;
 mod expiry;
 pub mod float;
 mod founding;
@@ -33,6 +34,9 @@ pub use awaited::Awaited;
 pub use database::Database;
 pub use endpoints::{Endpoint, EndpointKind, Endpoints};
 pub use entry::{Entry, Payload, Proposal, SnapshotMeta};
+pub use eviction::{
+    Evictable, EvictionOrder, EvictionPolicies, EvictionPolicy, PolicyChange, SharedPolicies,
+};
 pub use expiry::{ExpireWhen, Expiry};
 pub use float::FLOAT_LEN_END;
 pub use founding::{Founding, conflict};

@@ -10,6 +10,7 @@
 //! [`Object`] but a small collection. All else in the crate sees the bytes of a text, and the same
 //! bytes are equal in either form.
 
+mod access;
 mod codec;
 mod shared;
 
@@ -19,6 +20,7 @@ pub use shared::SharedBytes;
 use std::fmt;
 use std::iter;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU8, AtomicU16};
 
 use triomphe::{Arc, ThinArc};
 
@@ -34,7 +36,8 @@ pub type Key = SharedBytes;
 pub type Value = SharedBytes;
 
 /// A key with its value, or a tombstone if it was deleted, and its version. A value may have a
-/// deadline, after which it counts as deleted. Cheap to clone; immutable.
+/// deadline, after which it counts as deleted. Cheap to clone. Only the notes on its use
+/// ever change (`access.rs`).
 #[derive(Clone)]
 pub struct Record(ThinArc<Head, u8>);
 
@@ -49,7 +52,13 @@ pub type Writes = std::sync::Arc<[Write]>;
 /// The fields before the key and the value.
 enum Head {
     /// Key and value stand behind the head.
-    Flat { version: Version, key_len: u32, form: Form },
+    Flat {
+        version: Version,
+        key_len: u32,
+        form: Form,
+        accessed_after: AtomicU16,
+        frequency: AtomicU8,
+    },
     /// The key alone stands behind the head.
     Apart(Box<Apart>),
 }
@@ -60,7 +69,7 @@ enum Head {
 ///
 /// Each value has a second form with a deadline behind it, in eight bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[repr(u32)]
+#[repr(u8)]
 enum Form {
     /// Nothing: a tombstone.
     Tombstone,
@@ -121,6 +130,8 @@ struct Apart {
     version: Version,
     deadline: Option<UnixTime>,
     value: ApartValue,
+    accessed_after: AtomicU16,
+    frequency: AtomicU8,
 }
 
 enum ApartValue {
@@ -225,7 +236,8 @@ impl Record {
         fill: impl FnOnce(&mut [u8]),
     ) -> Record {
         let key_len = u32::try_from(key.len()).expect("limits keep keys far below 4 GiB");
-        let head = Head::Flat { version, key_len, form };
+        let (accessed_after, frequency) = (0.into(), access::FREQUENCY_OF_NEW.into());
+        let head = Head::Flat { version, key_len, form, accessed_after, frequency };
         let behind = if deadline.is_some() { DEADLINE_LEN } else { 0 };
         let len = key.len() + value_len + behind;
         // Zeros first: that costs no more than joining the parts in a buffer, and saves a second
@@ -265,7 +277,8 @@ impl Record {
         value: ApartValue,
         deadline: Option<UnixTime>,
     ) -> Record {
-        let apart = Box::new(Apart { version, deadline, value });
+        let (accessed_after, frequency) = (0.into(), access::FREQUENCY_OF_NEW.into());
+        let apart = Box::new(Apart { version, deadline, value, accessed_after, frequency });
         Record(ThinArc::from_header_and_slice(Head::Apart(apart), key))
     }
 
@@ -301,9 +314,11 @@ impl Record {
         let is_unshared = self.0.with_arc_mut(|arc| match Arc::get_mut(arc) {
             Some(record) => {
                 match record.header_mut() {
-                    Head::Flat { version: old, .. } => *old = version,
+                    Head::Flat { version: old, accessed_after, .. } => {
+                        (*old, *accessed_after) = (version, 0.into());
+                    }
                     Head::Apart(apart) => {
-                        apart.version = version;
+                        (apart.version, apart.accessed_after) = (version, 0.into());
                         if let ApartValue::Text(text) = &mut apart.value {
                             text.digest.take();
                         }

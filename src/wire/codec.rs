@@ -34,6 +34,7 @@ pub(super) mod kind {
     pub const RELAYED: u8 = 17;
     /// A part of a long message, see `long.rs`.
     pub const PIECE: u8 = 18;
+    pub const ACCESS_HINTS: u8 = 19;
 }
 
 /// The content of a frame. The ends of the link are known from its handshake.
@@ -45,6 +46,9 @@ pub enum Frame {
     Chunk(Chunk),
     /// A client's message to the clients of all nodes.
     Relayed(Relayed),
+    /// A batch of the keys that the sender's clients have used, from feature level 8 on. The store
+    /// knows its layout.
+    AccessHints(Bytes),
 }
 
 byte_form!(struct VoteRequest { pre, transfer, last_index, last_term });
@@ -157,6 +161,14 @@ pub fn encode_relayed(relayed: &Relayed, out: &mut Vec<u8>) {
     });
 }
 
+/// Appends the frame of a batch of access hints. It has no term either.
+pub fn encode_hints(batch: &[u8], out: &mut Vec<u8>) {
+    frame(out, |out| {
+        head(out, kind::ACCESS_HINTS, 0);
+        put_bytes(out, batch);
+    });
+}
+
 /// Appends the bytes that `body` appends, behind their length and checksum.
 pub(super) fn frame(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
@@ -234,6 +246,9 @@ pub fn decode(body: &Bytes) -> Result<Frame, Malformed> {
     let frame = match kind {
         kind::CHUNK => Frame::Chunk(take_chunk(&mut reader, term, body)?),
         kind::RELAYED if term == 0 => Frame::Relayed(Relayed::take(&mut reader)?),
+        kind::ACCESS_HINTS if term == 0 => {
+            Frame::AccessHints(body.slice_ref(reader.bytes("hints")?))
+        }
         _ => Frame::Message(term, take_message(&mut reader, kind, body)?),
     };
     reader.finish("frame")?;

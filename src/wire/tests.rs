@@ -181,7 +181,8 @@ fn frame() -> impl Strategy<Value = Frame> {
             publication: Publication { is_sharded, channel, message },
         })
     });
-    prop_oneof![9 => message, 1 => chunk, 1 => relayed]
+    let hints = any::<Vec<u8>>().prop_map(|batch| Frame::AccessHints(batch.into()));
+    prop_oneof![9 => message, 1 => chunk, 1 => relayed, 1 => hints]
 }
 
 fn encoded(frames: &[Frame]) -> Vec<u8> {
@@ -194,6 +195,7 @@ fn encoded(frames: &[Frame]) -> Vec<u8> {
             }
             Frame::Chunk(chunk) => encode_chunk(&chunk, &mut out),
             Frame::Relayed(relayed) => encode_relayed(&relayed, &mut out),
+            Frame::AccessHints(batch) => encode_hints(&batch, &mut out),
         }
     }
     out

@@ -37,6 +37,8 @@ const UNRELEASED: &[&str] = &[
     "OwnerNotUpgraded",
     // `service/groups/router.rs` sends it only to a group of level 8.
     "WatchInQueue",
+    // `node/state/core.rs` sends them only at level 8.
+    "AccessHints",
 ];
 
 /// Bytes of a frame's length and checksum.
@@ -165,6 +167,7 @@ fn recode_frame(bytes: &[u8]) -> Result<Sample, Malformed> {
         }
         Frame::Chunk(chunk) => wire::encode_chunk(chunk, &mut again),
         Frame::Relayed(relayed) => wire::encode_relayed(relayed, &mut again),
+        Frame::AccessHints(batch) => wire::encode_hints(batch, &mut again),
     }
     Ok(Sample::new("frame", again.split_off(FRAME_HEAD_LEN), &frame))
 }

@@ -578,9 +578,11 @@ fn outcome(command: &Command<'_>) -> Outcome {
         Command::ChangeUser(ChangeUser { rules: Some(_), .. }) | Command::Restore(_) => {
             Outcome::Done
         }
+        Command::SetEvictionPolicy(_) => Outcome::Done,
         Command::ChangeUser(_) | Command::EditCollection(_) => Outcome::Integer(1),
         Command::Merge(_)
         | Command::DeleteExpired(_)
+        | Command::Evict(_)
         | Command::ChangeMembers(_)
         | Command::Type(_)
         | Command::Foreign(_)
@@ -625,7 +627,7 @@ fn answer(question: &Question) -> Reply {
             pair("alive", Reply::Boolean(true)),
         ])]),
         Question::Role => Reply::Array(vec![Reply::text("master"), Reply::Array(Vec::new())]),
-        Question::Info { sections } => {
+        Question::Info { sections, .. } => {
             Reply::Verbatim(format!("# {}\r\na:b\r\n", sections.join(",")))
         }
         Question::Listen(..) => panic!("the driver answers this itself"),

@@ -116,3 +116,20 @@ fn queues_locks_and_rate_limiters_survive_the_leader() {
     programs.iter_mut().for_each(|program| drop(program.process.0.stdin.take()));
     programs.iter_mut().for_each(Program::await_success);
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_rails_cache_evicts_beside_the_jobs_of_sidekiq() {
+    let _busy = busy();
+    let name = "rails_cache_beside_sidekiq.rb";
+    if !can_load("ruby", "require 'active_support'; require 'sidekiq'", name) {
+        return;
+    }
+    let mut cluster = Cluster::start(3, &["--maxmemory=4mb", "--maxmemory-policy=5:allkeys-lru"]);
+    let mut program = Program::start("ruby", name, &cluster.addresses()[..2]);
+    program.await_first_round();
+    cluster.nodes[2].kill();
+    program.await_success();
+    let evicted: u64 = cluster.nodes[0].resp().info("evicted_keys").parse().unwrap();
+    assert!(evicted > 2_000, "{evicted}");
+}

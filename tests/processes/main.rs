@@ -19,6 +19,7 @@ mod command_line;
 #[path = "../common/mod.rs"]
 mod common;
 mod databases;
+mod eviction;
 mod examples;
 mod fields;
 mod figures;

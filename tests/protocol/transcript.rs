@@ -195,7 +195,7 @@ fn question(question: &Question) -> String {
         Question::Time => "TIME".into(),
         Question::Stop => "SHUTDOWN".into(),
         Question::Shard(_) => "CLUSTER".into(),
-        Question::Info { sections } => format!("INFO {}", words(sections)),
+        Question::Info { sections, .. } => format!("INFO {}", words(sections)),
         Question::NewPassword { digits } => format!("ACL GENPASS, {digits} digits"),
         Question::ResetStatistics => "CONFIG RESETSTAT".into(),
         Question::Configure(changes) => {

@@ -2,11 +2,14 @@
 //! the leader make them, and the store runs those that write (`store/apply.rs`).
 
 mod cluster;
+mod eviction;
 mod replication;
 mod scripted;
 mod transaction;
 
 pub use cluster::{ChangeMembers, ChangeUser, Foreign, Group};
+pub(super) use eviction::EVICTION;
+pub use eviction::{Evict, SetEvictionPolicy};
 pub use replication::{DeleteExpired, Merge};
 pub use scripted::Scripted;
 pub use transaction::{Exec, Watch};

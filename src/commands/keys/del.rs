@@ -55,7 +55,7 @@ impl<'a> Operation<'a> for Del<'a> {
     }
 }
 
-/// Also TOUCH, because reads change no access time here.
+/// Also TOUCH: both count as an access to their keys.
 fn exists(args: Args<'_>) -> Parsed<'_> {
     plain(Exists { keys: args.rest(1).collect() })
 }

@@ -242,7 +242,7 @@ impl<'a> Operation<'a> for Ttl<'a> {
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
-        let times = keys.see(self.key, |held| held.map(|it| (it.version().time(), it.deadline())));
+        let times = keys.see(self.key, |held| held.map(|it| (it.last_access(), it.deadline())));
         Ok(times.map_or(Outcome::Nil, |(written, deadline)| {
             Outcome::Lifetime(Lifetime { written, deadline, now: keys.now() })
         }))

@@ -1,9 +1,10 @@
 //! TYPE, OBJECT and MEMORY USAGE, which describe a value. Most of them read it as GET does.
 
 use super::expire::Ttl;
+use crate::commands::internal::EVICTION;
 use crate::commands::prelude::*;
 use crate::commands::strings::Get;
-use crate::types::KeyType;
+use crate::types::{Database, EvictionOrder, KeyType};
 
 const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not \
                             tracked. Please note that when switching between policies at runtime \
@@ -93,7 +94,7 @@ fn encoding(value: &Value) -> &'static str {
     }
 }
 
-/// The seconds since the latest write, because reads change no access time here.
+/// The seconds since the latest access. Only the policies LRU and LFU note reads.
 fn object_idletime(args: Args<'_>) -> Parsed<'_> {
     formatted(Ttl { key: args.at(2) }, |outcome| match outcome {
         Outcome::Lifetime(times) => Reply::Integer(millis_until(times.now, times.written) / 1000),
@@ -106,12 +107,48 @@ fn object_refcount(args: Args<'_>) -> Parsed<'_> {
     plain(Ttl { key: args.at(2) })
 }
 
-/// For a key that exists, the error of a Redis that evicts nothing.
 fn object_freq(args: Args<'_>) -> Parsed<'_> {
-    formatted(Ttl { key: args.at(2) }, |outcome| match outcome {
+    formatted(ObjectFreq { key: args.at(2) }, |outcome| match outcome {
         Outcome::Lifetime(_) => Reply::error(NO_FREQUENCY),
         outcome => Reply::of(outcome),
     })
+}
+
+/// OBJECT FREQ → `Integer`, or `Nil` if the key does not exist. Without an LFU policy it is a
+/// [`Ttl`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObjectFreq<'a> {
+    pub key: &'a [u8],
+}
+
+keys!(ObjectFreq<'a> { key });
+encoding!(ObjectFreq<'a> = EVICTION {} 2 { key });
+
+impl<'a> Operation<'a> for ObjectFreq<'a> {
+    fn properties(&self) -> Properties {
+        Properties::read(Level::BOUNDS, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+
+    fn read(&self, keys: &impl Records) -> Ran {
+        if keys.eviction_policy(Database::of(self.key)).order() != Some(EvictionOrder::Lfu) {
+            return Ttl { key: self.key }.read(keys);
+        }
+        let frequency = keys.see(self.key, |held| held.map(|it| it.frequency(keys.now())));
+        Ok(frequency.map_or(Outcome::Nil, |frequency| Outcome::Integer(frequency.into())))
+    }
+
+    fn fields(&self) -> Option<Vec<&'a [u8]>> {
+        Some(Vec::new())
+    }
+
+    /// A cluster below its level has no policy.
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        (log < Level::BOUNDS).then(|| Ttl { key: self.key }.into())
+    }
 }
 
 /// The memory of the key and its value. It needs no samples.

@@ -51,6 +51,8 @@ pub enum Event {
     Delete,
     /// Its expiry has passed. Noted when the log frees its memory; to readers it was gone before.
     Expired,
+    /// It was evicted to free memory.
+    Evicted,
     /// All keys were deleted at once.
     Clear,
     /// All keys of one database were deleted at once.
@@ -103,6 +105,7 @@ impl Event {
             Event::MoveTo => (b'g', "move_to"),
             Event::Delete => (b'g', "del"),
             Event::Expired => (b'x', "expired"),
+            Event::Evicted => (b'e', "evicted"),
             // Redis sends no notification for SWAPDB, FLUSHALL, FLUSHDB and moves of slots.
             Event::SwapFrom => (b'g', "(del)"),
             Event::SwapTo => (b'g', "(restore)"),

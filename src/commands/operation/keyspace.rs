@@ -5,7 +5,9 @@ use super::cost::{ELEMENT_WORK, Headroom};
 use super::event::Event;
 use super::modify::{Held, Propagation, typed};
 use crate::commands::{Command, Edit};
-use crate::types::{Awaited, Database, Failure, Outcome, Record, UnixTime, Version};
+use crate::types::{
+    Awaited, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Version,
+};
 use crate::values::{Collection, Listed};
 
 /// Finds the record of a key that exists, unless the given field of it has expired. An error ends
@@ -48,6 +50,9 @@ pub trait Records {
 
     /// The memory that the result of a read may take.
     fn headroom(&self) -> Headroom;
+
+    /// The eviction policy of a database.
+    fn eviction_policy(&self, database: Database) -> EvictionPolicy;
 
     /// The record of a key that exists.
     fn find(&self, key: &[u8]) -> Option<Record> {

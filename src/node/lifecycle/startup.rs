@@ -413,7 +413,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         password: config.password.as_ref().map(|password| Password::new(password.as_bytes())),
         limits,
         consistency: config.consistency,
-        config: Parameters::new(described),
+        config: Parameters::new(described).with_policies(writer.store().policies()),
         awaited: Awaited::default(),
         access: Access::new(writer.store().users().clone()),
         endpoints: config.endpoints.clone(),

@@ -137,6 +137,15 @@ impl PeerLink {
         is_taken
     }
 
+    /// Leaves a batch of access hints to the link's thread. It may be dropped.
+    pub fn hint(&self, batch: &bytes::Bytes) {
+        if self.relays.add_hints(batch) {
+            // As in `post`.
+            self.wanted.store(true, Ordering::Release);
+            self.wake_thread();
+        }
+    }
+
     /// Marks that the core has messages to pull. Call [`PeerLink::flush`] or
     /// [`PeerLink::wake_thread`] afterwards.
     pub fn want_pull(&self) {

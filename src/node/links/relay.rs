@@ -1,23 +1,27 @@
-//! The publications that wait for one peer. They have a bounded queue of their own, and are sent
-//! after all messages of the replica. A publication may get lost; a late heartbeat costs an
+//! The publications and access hints that wait for one peer. They have bounded queues of their own,
+//! and are sent after all messages of the replica. They may get lost; a late heartbeat costs an
 //! election.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::types::Relayed;
-use crate::wire::encode_relayed;
+use crate::wire::{encode_hints, encode_relayed};
 
 /// The most bytes that may wait. A single longer publication may wait alone.
 const WAITING_BYTES_MAX: usize = 16 << 20;
+
+/// The most batches of hints that may wait.
+const HINTS_MAX: usize = 64;
 
 /// The bytes that are added to the output together. The next heartbeat waits for no more than
 /// these.
 const PART_BYTES: usize = 64 << 10;
 
-/// The publications that wait for one peer.
+/// The publications and access hints that wait for one peer.
 #[derive(Default)]
 pub struct RelayQueue(Mutex<Waiting>);
 
@@ -28,6 +32,7 @@ struct Waiting {
     is_up: bool,
     queue: VecDeque<Arc<Relayed>>,
     bytes: usize,
+    hints: VecDeque<Bytes>,
 }
 
 fn len(relayed: &Relayed) -> usize {
@@ -49,6 +54,14 @@ impl RelayQueue {
         is_taken
     }
 
+    /// Adds a batch of access hints. False if it is dropped, for the same reasons.
+    pub fn add_hints(&self, batch: &Bytes) -> bool {
+        let mut waiting = self.0.lock();
+        let is_taken = waiting.is_up && waiting.hints.len() < HINTS_MAX;
+        waiting.hints.extend(is_taken.then(|| batch.clone()));
+        is_taken
+    }
+
     /// Moves the next part into `out`. True if there is more.
     pub fn put_part(&self, out: &mut Vec<u8>) -> bool {
         let mut waiting = self.0.lock();
@@ -60,7 +73,10 @@ impl RelayQueue {
             part += len(&relayed);
             encode_relayed(&relayed, out);
         }
-        !waiting.queue.is_empty()
+        if let Some(batch) = waiting.hints.pop_front() {
+            encode_hints(&batch, out);
+        }
+        !waiting.queue.is_empty() || !waiting.hints.is_empty()
     }
 
     /// Empties the queue, because the link has got a stream or has lost it.

@@ -179,6 +179,7 @@ fn read_frames(shared: &Shared, wire: &mut Wire<'_, TcpStream>, peer: NodeId) ->
                     inputs.push(Input::Message(envelope));
                 }
                 Frame::Relayed(relayed) => pubsub::relayed(shared, peer, &relayed),
+                Frame::AccessHints(batch) => shared.store.receive_hints(&batch, shared.core.time()),
                 Frame::Chunk(chunk) => {
                     let taken =
                         IncomingSnapshot::take(&mut incoming, &shared.snapshots, peer, &chunk);

@@ -7,6 +7,7 @@ pub(super) mod usage;
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
+use super::eviction::ignored_flag;
 use crate::clock::wall_micros;
 use crate::node::process::logging::dropped_lines;
 use crate::node::state::shared::Shared;
@@ -138,8 +139,8 @@ type Section = fn(&Shared, &Status, &mut String);
 /// The sections that INFO shows only by name, or for `all` and `everything`.
 const ON_REQUEST: [&str; 3] = ["Commandstats", "Latencystats", "Stages"];
 
-/// INFO (Redis): the requested sections, or the default ones.
-pub fn info(shared: &Shared, wanted: &[String]) -> String {
+/// INFO (Redis): the requested sections, or the default ones, for a client of this database.
+pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
     let sections: [(&str, Section); 17] = [
         ("Server", server),
         ("Clients", clients),
@@ -180,6 +181,9 @@ pub fn info(shared: &Shared, wanted: &[String]) -> String {
             }
             out.push_str(&format!("# {name}\r\n"));
             section(shared, &status, &mut out);
+            if name == "Memory" {
+                eviction(shared, database, &mut out);
+            }
         }
     }
     out
@@ -273,7 +277,6 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     let bound = shared.server_info.config.get("maxmemory").parse().unwrap_or(0);
     line(out, "maxmemory", bound);
     line(out, "maxmemory_human", human(bound));
-    line(out, "maxmemory_policy", "noeviction");
     line(out, "maxmemory_reached", if status.memory_full { "yes" } else { "no" });
     let bound = clients.max();
     line(out, "maxmemory_clients", if bound == usize::MAX { 0 } else { bound });
@@ -282,6 +285,16 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "mem_fragmentation_bytes", resident as i64 - used as i64);
     line(out, "mem_allocator", "mimalloc");
     line(out, "lazyfree_pending_objects", 0);
+}
+
+/// The end of the section Memory, which differs from database to database.
+fn eviction(shared: &Shared, database: Database, out: &mut String) {
+    let policies = shared.store.policies();
+    line(out, "maxmemory_policy", policies.of(database).name());
+    line(out, "maxmemory_policies", policies.get().unwrap_or_default());
+    let is_ignored = ignored_flag(shared).is_some();
+    line(out, "maxmemory_policy_flag_ignored", if is_ignored { "yes" } else { "no" });
+    line(out, "evictable_keys", shared.store.evicting_databases().map(|it| it.keys).sum::<u64>());
 }
 
 fn percent(part: u64, whole: u64) -> String {
@@ -342,7 +355,7 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     let (hits, misses) = shared.statistics.lookups();
     line(out, "keyspace_hits", hits);
     line(out, "keyspace_misses", misses);
-    line(out, "evicted_keys", 0);
+    line(out, "evicted_keys", shared.store.evicted());
     line(out, "total_error_replies", errors);
     let wrong_passwords = clients.wrong_passwords.load(Ordering::Relaxed);
     line(out, "acl_access_denied_auth", wrong_passwords);

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `info` | INFO, ROLE, NODES, LEADER, MEMORY, the lines of CLIENT LIST, the view of CLUSTER |
 //! | `config_set` | CONFIG SET |
+//! | `eviction` | the eviction policies in the log of this node |
 //! | `members` | MEMBER |
 //! | `backup` | BACKUP |
 //! | `users` | ACL GENPASS, and what follows on this node when users change |
 
 pub mod backup;
 pub mod config_set;
+pub mod eviction;
 pub mod info;
 pub mod members;
 pub mod users;
@@ -126,7 +128,7 @@ fn concerns_counted_commands(question: &Question) -> bool {
 /// for all others.
 pub fn describe(shared: &Shared, question: &Question) -> Option<Reply> {
     Some(match question {
-        Question::Info { sections } => Reply::Verbatim(info(shared, sections)),
+        Question::Info { sections, database } => Reply::Verbatim(info(shared, sections, *database)),
         Question::Leader => Reply::leader(leader(shared)),
         Question::Nodes => nodes(shared),
         Question::Shard(question) => shard::answer(shared, *question),

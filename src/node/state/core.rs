@@ -32,7 +32,9 @@ use crate::node::monitoring::timeline::Timeline;
 use crate::node::threading::stop::Stop;
 use crate::node::threading::waiter::Waiter;
 use crate::replica::greeting::Objection;
-use crate::replica::{Alarm, Envelope, Greeting, Input, JobNo, Pull, Status, WalRecord};
+use crate::replica::{
+    Alarm, Envelope, Greeting, Input, JobNo, MemoryPressure, Pull, Status, WalRecord,
+};
 use crate::service::groups::Facts;
 use crate::service::{
     AfterStep, Answer, Answers, ApplyWork, ChangeSource, Outside, ReplyTo, Request, RequestHandle,
@@ -417,6 +419,14 @@ impl Core {
         self.shell.lock().replica().entry_time(self.clock.now())
     }
 
+    /// Steps the replica with a measurement of the store, and returns the input of the evictor.
+    pub fn memory_pressure(&self, measured: Input) -> Option<MemoryPressure> {
+        self.turn(|shell, now| {
+            shell.step(now, measured);
+            shell.memory_pressure()
+        })
+    }
+
     /// The leader that this node follows, or this node itself if it leads.
     pub fn leader(&self) -> Option<NodeId> {
         u32::try_from(self.leader.load(Ordering::Relaxed)).ok().map(NodeId)
@@ -498,6 +508,14 @@ impl Core {
     /// Queues a publication for all peers. Returns the number of peers that will not get it.
     pub fn relay(&self, relayed: &Arc<Relayed>) -> usize {
         self.queues.all_links().iter().filter(|link| !link.relay(relayed)).count()
+    }
+
+    /// Sends the store's access hints to all peers.
+    pub fn send_hints(&self) {
+        // A restored cluster has its policies before it has their feature level.
+        for batch in self.store.take_hints().iter().filter(|_| self.level() >= Level::BOUNDS) {
+            self.queues.all_links().iter().for_each(|link| link.hint(batch));
+        }
     }
 
     /// Writes waiting messages to a peer, as much as its socket takes at once.

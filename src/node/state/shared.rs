@@ -36,7 +36,7 @@ use crate::node::process::supervisor::Supervisor;
 use crate::node::threading::pool::Pool;
 use crate::node::threading::stop::{Fatal, Stop};
 use crate::protocol::ServerInfo;
-use crate::replica::Status;
+use crate::replica::{Input, Status};
 use crate::script::STACK_BYTES_MIN;
 use crate::service::Feed;
 use crate::store::Store;
@@ -264,6 +264,16 @@ impl Shared {
     pub fn note_wrong_password(&self, address: IpAddr) {
         self.clients.wrong_passwords.fetch_add(1, Ordering::Relaxed);
         self.log_limiter.warn(&format!("Wrong password from a client at {address}"));
+    }
+
+    /// Measures the memory of the store for the replica.
+    pub fn measure_store(&self) -> Input {
+        // Read `applied` first: an entry that is applied in between then counts twice, and never
+        // zero times.
+        let applied = self.store.applied();
+        let data = self.store.stats().memory();
+        let bytes = data + self.store.memory_beside_data() + self.feed.read().bytes() as u64;
+        Input::StoreMeasured { bytes, data, applied }
     }
 
     /// The present use of memory. `status` is the replica's.

@@ -27,7 +27,7 @@ const POWERS: [u32; 11] = [4, 6, 8, 10, 12, 14, 16, 18, 20, 22, 24];
 
 /// The response to `/metrics`.
 pub fn metrics(shared: &Shared) -> Response {
-    let info = info::info(shared, &["default".into()]);
+    let info = info::info(shared, &["default".into()], crate::types::Database::ZERO);
     let lines: BTreeMap<&str, &str> =
         info.lines().filter_map(|line| line.split_once(':')).collect();
     let mut page = Page(String::with_capacity(32 << 10));

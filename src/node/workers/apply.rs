@@ -23,7 +23,7 @@ use crate::service::{
     other_proposer, own_request, stale_after,
 };
 use crate::store::{Change, StateDigest, Writer};
-use crate::types::{Entry, Index, Level, Members, NodeId, RequestId};
+use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, RequestId};
 
 /// Applies until the node ends.
 pub fn run(
@@ -45,7 +45,9 @@ pub fn run(
         digest: Weak::new(),
         snapshot: None,
         layout_news: LayoutNews::default(),
+        evictable: Evictable::Off,
     };
+    applier.note_evictable();
     let mut watchdog = shared.supervisor.watchdog();
     // Also check the core's lock: if a thread held it for ever, no work would come, and this thread
     // would look idle.
@@ -92,6 +94,8 @@ struct Applier<'a> {
     /// The snapshot that is being written.
     snapshot: Option<RunningSnapshot>,
     layout_news: LayoutNews,
+    /// The latest state that the replica was told.
+    evictable: Evictable,
 }
 
 /// Who wanted the changes when an entry began. For a later subscriber its changes are unknown.
@@ -115,6 +119,8 @@ impl Applier<'_> {
             ApplyWork::Entries(entries) => match self.apply_entries(&entries) {
                 Ok(took) => {
                     core.stages.apply.note(took);
+                    // Before the answers: a client's write after CONFIG SET must not get OOM.
+                    self.note_evictable();
                     core.applied(&mut self.done);
                     self.shared.sweep.applied(&self.shared.store);
                     core.waits.changed();
@@ -131,6 +137,7 @@ impl Applier<'_> {
                 // Freeing a large state takes long, so leave it to the snapshot thread.
                 let _ = self.snapshot_work.send(SnapshotWork::Discard(replaced));
                 self.publish_changes(subscribers, None);
+                self.note_evictable();
                 core.waits.changed();
                 let requests = self.writer.requests();
                 core.restored(self.writer.latest(), |id| requests.contains(id));
@@ -146,6 +153,14 @@ impl Applier<'_> {
             ApplyWork::Read(..) | ApplyWork::RefuseReads(_) => {
                 debug_assert!(false, "reads are parked, not applied");
             }
+        }
+    }
+
+    /// Tells the replica if eviction has become possible, or impossible.
+    fn note_evictable(&mut self) {
+        let evictable = self.shared.store.evictable();
+        if std::mem::replace(&mut self.evictable, evictable) != evictable {
+            self.shared.core.step([self.shared.measure_store(), Input::Evictable(evictable)]);
         }
     }
 

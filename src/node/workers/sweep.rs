@@ -1,6 +1,6 @@
 //! The sweep thread: makes all proposals that no client waits for in its own thread. These are the
-//! removals by the [`Sweeper`] while this node leads, changes of members that a leader makes by
-//! itself, and those that clients have requested.
+//! removals by the [`Sweeper`] and the [`Evictor`] while this node leads, changes of members that a
+//! leader makes by itself, and those that clients have requested.
 
 use std::sync::Arc;
 
@@ -8,18 +8,22 @@ use crossbeam_channel::Receiver;
 
 use crate::node::state::shared::Shared;
 use crate::node::threading::waiter::Waiter;
-use crate::service::{Request, SWEEP_PATIENCE, Sweep, Sweeper};
+use crate::rng::Rng;
+use crate::service::{Evictor, Request, SWEEP_PATIENCE, Sweep, Sweeper};
 
 /// Sweeps until the node ends.
 pub fn run(shared: &Shared, sooner: &Receiver<()>) {
     let (mut sweeper, waiter) = (Sweeper::default(), Arc::<Waiter>::default());
+    // A group that extends a cluster takes the policies of that cluster.
+    let configured = shared.config.eviction_policy.clone().filter(|_| !shared.is_outside());
+    let mut evictor = Evictor::new(configured, Rng::new(shared.boot));
     while !shared.stop.is_set() {
         // Changes of the members come first, because they are rare and a client waits for them.
         let requested = shared.member_changes.take();
         let requested = requested.and_then(|change| shared.plan_change(&change).ok().flatten());
         let own = requested.or_else(|| shared.core.own_change()).map(Sweep::Ask);
         let next = || sweeper.next(shared.core.entry_time(), &shared.store);
-        match own.unwrap_or_else(next) {
+        match own.unwrap_or_else(next).or_else(|| evict(shared, &mut evictor)) {
             Sweep::Sleep(time) => {
                 shared.sweep.rests(&shared.store);
                 let _ = sooner.recv_timeout(time);
@@ -31,4 +35,13 @@ pub fn run(shared: &Shared, sooner: &Receiver<()>) {
             }
         }
     }
+}
+
+/// The evictor's next step.
+fn evict(shared: &Shared, evictor: &mut Evictor) -> Sweep {
+    let Shared { core, store, .. } = shared;
+    let may_evict = store.policies().any_evicts() && core.leader() == Some(shared.id);
+    // Measure now: writes that have waited for the latest eviction need not wait for a heartbeat.
+    let pressure = may_evict.then(|| core.memory_pressure(shared.measure_store())).flatten();
+    evictor.next(core.level(), pressure, store)
 }

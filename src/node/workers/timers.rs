@@ -9,6 +9,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use crate::node::clients::strangers::PATIENCE;
 use crate::node::peers::roster::{self, Roster};
 use crate::node::process::supervisor::StatusLine;
+use crate::node::server_commands::eviction::PolicyWatch;
 use crate::node::server_commands::users::UserWatch;
 use crate::node::state::shared::Shared;
 use crate::replica::{Alarm, Input};
@@ -21,24 +22,20 @@ const WAITS_AFTER: Duration = Duration::from_secs(1);
 const IDLE_STEP: Duration = Duration::from_secs(1);
 
 /// Raises the heartbeat alarm until the node ends. This thread also does regular work: it passes
-/// the wall clock and the store's memory to the replica, updates the links when the members change,
-/// closes clients that are idle or whose users have changed, and logs missing members and repeated
-/// warnings.
+/// the wall clock and the store's memory to the replica, sends access hints, updates the links when
+/// the members change, closes clients that are idle or whose users have changed, and logs missing
+/// members, eviction policies and repeated warnings.
 pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receiver<()>) {
     let started = Instant::now();
     let (mut is_founding, mut told, mut looked_at) = (true, None, started);
     let (mut users, mut status_line) = (UserWatch::default(), StatusLine::default());
+    let mut policies = PolicyWatch::default();
     while !shared.stop.is_set() {
         // A note ends the node; otherwise the deadline has passed. Both need no check here, because
         // an early heartbeat does no harm.
         let _ = stopped.recv_deadline(shared.core.watch(Alarm::Heartbeat));
-        // Read `applied` first: an entry that is applied in between then counts twice, and never
-        // zero times.
-        let applied = shared.store.applied();
-        let data = shared.store.stats().memory();
-        let bytes = data + shared.store.memory_beside_data() + shared.feed.read().bytes() as u64;
-        let measured = Input::StoreMeasured { bytes, data, applied };
-        shared.core.step_with_clock([measured, Input::Alarm(Alarm::Heartbeat)]);
+        shared.core.step_with_clock([shared.measure_store(), Input::Alarm(Alarm::Heartbeat)]);
+        shared.core.send_hints();
         let worked = shared.store.take_work();
         if worked > 0 {
             shared.core.step([Input::StoreWorked(worked)]);
@@ -59,6 +56,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
             close_idle(shared);
         }
         users.look(shared);
+        policies.look(shared);
         shared.log_limiter.report();
         status_line.refresh(&shared.supervisor, || described(shared));
         if is_founding {

@@ -19,6 +19,7 @@ use crate::protocol::connection::state::{ConnState, Standing};
 use crate::protocol::framing::Protocol;
 use crate::protocol::framing::resp::TooLong;
 use crate::protocol::server::info::Limits;
+use crate::protocol::server::parameters::POLICY;
 use crate::types::{Consistency, Database, Failure, Level, Rejected};
 
 /// A command that the client may call.
@@ -192,6 +193,9 @@ pub fn depends_on_level(call: &Call<'_>, database: Database, conn: &ConnState) -
         }
         // A script may call any command.
         Handler::Script(_) => true,
+        _ if call.spec.name == "config|set" => {
+            (2..call.args.count()).step_by(2).any(|index| call.args.is(index, POLICY))
+        }
         _ => matches!(call.spec.name, "acl|setuser" | "acl|deluser"),
     }
 }

@@ -3,16 +3,18 @@
 
 use std::time::Duration;
 
-use crate::commands::table::{Args, Reply, integer, misused, syntax_error};
+use crate::commands::table::{Args, Reply, integer, level_is_unknown, misused, syntax_error};
+use crate::commands::{Command, SetEvictionPolicy};
 use crate::protocol::command::acl;
 use crate::protocol::command::catalog::matches;
 use crate::protocol::command::connection::{ask, now};
 use crate::protocol::command::member::parse_id;
 use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::state::{ConnState, Replies};
+use crate::protocol::connection::state::{ConnState, Replies, Standing};
 use crate::protocol::connection::topics::Listening;
-use crate::types::{TopicKind, Value, parse_integer};
+use crate::protocol::server::parameters::{Changes, POLICY};
+use crate::types::{PolicyChange, TopicKind, Value, parse_integer};
 
 fn lower(word: &[u8]) -> String {
     String::from_utf8_lossy(word).to_ascii_lowercase()
@@ -79,8 +81,12 @@ pub fn shutdown(args: Args<'_>, conn: &mut ConnState) -> Handled {
 /// `CONFIG GET pattern …`: a setting that matches several patterns is returned once.
 pub fn config_get(args: Args<'_>, conn: &mut ConnState) -> Handled {
     let is_wanted = |name: &str| args.rest(2).any(|pattern| matches(pattern, name.as_bytes()));
-    let settings = conn.server_info.config.list(is_wanted).into_iter();
-    now(Reply::fields(settings.map(|(name, value)| (name, Reply::text(value)))))
+    let config = &conn.server_info.config;
+    now(Reply::fields(config.list(is_wanted).into_iter().map(|(name, value)| match name {
+        // Sidekiq and BullMQ ask whether their own keys are safe.
+        POLICY => (name, Reply::text(config.policy(conn.profile.database).name())),
+        _ => (name, Reply::text(value)),
+    })))
 }
 
 /// `CONFIG SET name value …`: all of them or none.
@@ -98,8 +104,14 @@ pub fn config_set(args: Args<'_>, conn: &mut ConnState) -> Handled {
             )),
         };
     }
-    let mut changes = Vec::new();
+    let (mut changes, mut policy) = (Vec::new(), None);
     for index in (2..args.count()).step_by(2) {
+        if args.is(index, POLICY) {
+            if policy.replace(args.at(index + 1)).is_some() {
+                return Err(policy_error("duplicate parameter"));
+            }
+            continue;
+        }
         let change = conn.server_info.config.parse(args.at(index), args.at(index + 1));
         let change = change.map_err(|text| Reply::error(format!("ERR {text}")))?;
         if changes.iter().any(|(name, _)| *name == change.0) {
@@ -110,7 +122,37 @@ pub fn config_set(args: Args<'_>, conn: &mut ConnState) -> Handled {
         }
         changes.push(change);
     }
-    ask(Question::Configure(changes))
+    match policy {
+        Some(value) => set_policy(value, changes, conn),
+        None => ask(Question::Configure(changes)),
+    }
+}
+
+fn policy_error(reason: impl std::fmt::Display) -> Reply {
+    Reply::error(format!(
+        "ERR CONFIG SET failed (possibly related to argument '{POLICY}') - {reason}"
+    ))
+}
+
+/// Lets the node put the eviction policy into the log, and then make the `others` changes.
+fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> Handled {
+    let change: PolicyChange = String::from_utf8_lossy(value).parse().map_err(policy_error)?;
+    change.check_databases(conn.server_info.limits.databases).map_err(policy_error)?;
+    let evicts = change.evicts();
+    let command = Command::from(SetEvictionPolicy { change, is_initial: false });
+    match conn.standing(&command) {
+        // The node may still refuse that setting, and the policy could not be taken back.
+        Standing::Known if evicts && others.iter().any(|(name, _)| *name == "maxclients") => {
+            Err(policy_error("it holds for the whole cluster: set it apart from maxclients"))
+        }
+        Standing::Known => ask(Question::ChangePolicy { command: command.to_vec().into(), others }),
+        Standing::Awaited => Err(level_is_unknown()),
+        Standing::Refused if evicts => {
+            Err(policy_error("no eviction until all nodes are upgraded: see feature_level in INFO"))
+        }
+        // Nothing is evicted at this level anyway.
+        Standing::Refused => ask(Question::Configure(others)),
+    }
 }
 
 /// `CONFIG REWRITE`: refused, because a node never writes its settings. The first words are

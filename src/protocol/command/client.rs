@@ -50,9 +50,10 @@ fn parse_switch(args: Args<'_>) -> Result<bool, Reply> {
     }
 }
 
-/// `CLIENT NO-TOUCH ON|OFF` (Redis 7.2): no effect, because reads change no access time here.
-pub fn no_touch(args: Args<'_>, _: &mut ConnState) -> Handled {
-    parse_switch(args).and_then(|_| now(Reply::OK))
+/// `CLIENT NO-TOUCH ON|OFF` (Redis 7.2)
+pub fn no_touch(args: Args<'_>, conn: &mut ConnState) -> Handled {
+    conn.profile.no_touch = parse_switch(args)?;
+    now(Reply::OK)
 }
 
 /// `CLIENT NO-EVICT ON|OFF`

@@ -99,6 +99,7 @@ pub fn reset(_: Args<'_>, conn: &mut ConnState) -> Handled {
     (conn.has_lost_database, conn.replies) = (false, Replies::On);
     conn.select(Database::ZERO);
     conn.profile.name.clear();
+    conn.profile.no_touch = false;
     conn.profile.move_notice = MoveNotice::None;
     if conn.profile.protocol == Protocol::Resp3 {
         conn.profile.protocol = Protocol::Resp2;
@@ -268,9 +269,10 @@ fn is_printable(byte: u8) -> bool {
 }
 
 /// `INFO [section …]`
-pub fn info(args: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn info(args: Args<'_>, conn: &mut ConnState) -> Handled {
     let section = |word| String::from_utf8_lossy(word).to_ascii_lowercase();
-    ask(Question::Info { sections: args.rest(1).map(section).collect() })
+    let sections = args.rest(1).map(section).collect();
+    ask(Question::Info { sections, database: conn.profile.database })
 }
 
 /// `LEADER`

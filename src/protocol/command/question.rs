@@ -88,6 +88,8 @@ pub enum Question {
     Info {
         /// The wanted sections in lower case. An empty list means the default ones.
         sections: Vec<String>,
+        /// The selected database, whose eviction policy it shows.
+        database: Database,
     },
     /// LEADER. The answer is [`Reply::leader`].
     Leader,
@@ -220,6 +222,13 @@ pub enum Question {
     Stop,
     /// CONFIG SET.
     Configure(Changes),
+    /// CONFIG SET with `maxmemory-policy`. The answer is `OK` or an error.
+    ChangePolicy {
+        /// The encoded [`SetEvictionPolicy`](crate::commands::SetEvictionPolicy) for the log.
+        command: Bytes,
+        /// The other changes, which the node makes once the log has the policy.
+        others: Changes,
+    },
     /// CONFIG RESETSTAT.
     ResetStatistics,
     /// BACKUP. The answer is null until there is a snapshot of everything that this node had

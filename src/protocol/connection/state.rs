@@ -48,6 +48,8 @@ pub struct Profile {
     pub database: Database,
     /// CLIENT NO-EVICT: the node does not close the connection to free memory.
     pub is_kept: bool,
+    /// CLIENT NO-TOUCH: the reads that this node serves beside the log count as no access.
+    pub no_touch: bool,
     /// The latest command, in lower case, such as `client|list`; empty at first.
     pub last_command: &'static str,
     /// The length of the latest request that was answered at once.

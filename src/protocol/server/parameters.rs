@@ -5,8 +5,8 @@
 //! encodings of lists. Tools set them routinely, so they can be set and have no effect.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,7 +14,10 @@ use parking_lot::Mutex;
 use crate::commands::StreamTrim;
 use crate::commands::table::parse_u64;
 use crate::protocol::server::event_classes::EventClasses;
-use crate::types::parse_integer;
+use crate::types::{Database, EvictionPolicy, SharedPolicies, parse_integer};
+
+/// The name of the eviction policy. CONFIG SET changes it through the log.
+pub(in crate::protocol) const POLICY: &str = "maxmemory-policy";
 
 /// The values that a setting takes.
 enum Kind {
@@ -128,6 +131,8 @@ struct Shared {
     sparse_len_max: AtomicU32,
     /// `stream-node-max-entries`, cached because many an XADD reads it.
     trim_step: AtomicU64,
+    /// `maxmemory-policy`, which belongs to the cluster.
+    policies: OnceLock<SharedPolicies>,
 }
 
 impl Default for Shared {
@@ -138,6 +143,7 @@ impl Default for Shared {
             slow,
             sparse_len_max: AtomicU32::new(3000),
             trim_step: StreamTrim::DEFAULT_STEP.into(),
+            policies: OnceLock::new(),
         }
     }
 }
@@ -154,6 +160,17 @@ impl Parameters {
         parameters.change(CHANGEABLE.iter().map(|(name, _, value)| (*name, String::from(*value))));
         parameters.change(started);
         parameters
+    }
+
+    /// The same settings, with the eviction policies of a store.
+    pub fn with_policies(self, policies: &SharedPolicies) -> Parameters {
+        self.0.policies.get_or_init(|| policies.clone());
+        self
+    }
+
+    /// The `maxmemory-policy` of a database.
+    pub(in crate::protocol) fn policy(&self, database: Database) -> EvictionPolicy {
+        self.0.policies.get().map(|policies| policies.of(database)).unwrap_or_default()
     }
 
     /// Replaces values.

@@ -127,6 +127,16 @@ impl Replica {
         drained.max(Version::new(late.saturating_mul(HybridClock::TICKS), 0))
     }
 
+    /// The versions up to which no live member holds an undrained write, and up to which this node
+    /// holds none: see [`MemoryPressure`](crate::replica::MemoryPressure).
+    pub(in crate::replica) fn drained_versions(&mut self) -> (Version, Version) {
+        let stamped = Version::new(self.eventual.clock.last(), Version::LOG);
+        let before_oldest = self.eventual.outbox.oldest().map(|it| Version(it.0.saturating_sub(1)));
+        let here = before_oldest.map_or(stamped, |before| before.min(stamped));
+        let claims = self.live_heartbeats().map(|heartbeat| heartbeat.drained);
+        (claims.fold(here.min(self.eventual.drained_claim), Version::min), here)
+    }
+
     /// At each heartbeat: compares this node's digest with those of its peers.
     pub(in crate::replica) fn compare_checkpoints(&mut self, now: Now, effects: &mut Effects) {
         let Some((index, digest)) = self.eventual.checkpoints.own else { return };

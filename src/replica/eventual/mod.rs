@@ -341,7 +341,7 @@ impl Replica {
         let trusted = !self.eventual.skew.is_doubted();
         let version = Version::new(self.eventual.clock.next(now, trusted), Version::LOG);
         let time = UnixTime(self.eventual.log_clock.latest());
-        Stamp { version, time, memory: self.memory_limit() }
+        Stamp { version, time, memory: self.entry_memory_limit() }
     }
 
     /// The time that an entry would get now, if this node leads.

@@ -115,8 +115,9 @@ impl Replica {
 
     /// True if a request can be answered now: stamped, because there is room, or refused, because
     /// the node is stopping.
-    fn can_answer(&self, bytes: usize) -> bool {
-        self.stopping || self.eventual.has_room(bytes, self.settings.backlog_bytes_max)
+    fn can_answer(&mut self, bytes: usize) -> bool {
+        let has_room = self.eventual.has_room(bytes, self.settings.backlog_bytes_max);
+        self.stopping || has_room && !self.awaits_eviction(bytes)
     }
 
     /// Stamps the requests of this node's clients, as far as there is room.
@@ -199,7 +200,7 @@ impl Replica {
 
     /// The refusal of eventual writes that there is no memory for.
     fn stamp_memory_refusal(&self, writes: &[Write]) -> Option<Rejected> {
-        let no_room = self.memory_is_full() || !self.has_memory_for(outbox::size_of(writes));
+        let no_room = self.lacks_memory_for(outbox::size_of(writes));
         (no_room && writes.iter().any(|write| write.value().is_some()))
             .then_some(Rejected::OutOfMemory)
     }

@@ -30,7 +30,21 @@ impl Replica {
         if !leader.uncommitted.insert(proposal.id) {
             return;
         }
-        // A proposal that waits for a claim counts as uncommitted: no copy of it may be refused.
+        // A proposal that waits for eviction or for a claim counts as uncommitted: no copy of it
+        // may be refused.
+        if let Some(proposal) = self.hold_for_eviction(now, proposal) {
+            self.append_admitted(now, proposal, effects);
+        }
+    }
+
+    /// Appends a proposal that there is memory for, unless it has to wait for a claim.
+    pub(in crate::replica) fn append_admitted(
+        &mut self,
+        now: Now,
+        proposal: Proposal,
+        effects: &mut Effects,
+    ) {
+        let Role::Leader(leader) = &self.role else { return };
         if leader.claims.concern(&proposal) {
             return self.offer_to_claims(now, proposal, effects);
         }
@@ -141,6 +155,19 @@ impl Replica {
             }
             self.advance_commit(now, effects);
         }
+    }
+
+    /// Refuses a proposal that this leader has held back.
+    pub(in crate::replica) fn refuse_held(
+        &mut self,
+        id: RequestId,
+        reason: Rejected,
+        effects: &mut Effects,
+    ) {
+        if let Some(leader) = self.leader_state() {
+            leader.uncommitted.remove(&id);
+        }
+        self.refuse_proposal(id, reason, effects);
     }
 
     /// Tells the node whose client made the request that it is not done.

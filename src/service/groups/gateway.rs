@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::calls::Context;
 use super::gossip::{Gossip, describe};
 use super::levels::is_allowed;
-use super::message::{Addressed, Body, Call, Response};
+use super::message::{Addressed, Body, Call, Description, Response};
 use super::node::Origin;
 use super::scatter_read::ScatterRead;
 use super::watchers::{Watcher, Watchers};
@@ -77,9 +77,8 @@ impl Gateway {
         let is_own = matches!(origin, Origin::Own(_));
         let body = match call {
             Call::Describe(theirs) => {
-                let users_digest = theirs.as_ref().map(|theirs| theirs.users_digest);
-                theirs.into_iter().for_each(|theirs| gossip.hear(cx, *theirs));
-                Some(description(cx, users_digest))
+                theirs.iter().for_each(|theirs| gossip.hear(cx, Description::clone(theirs)));
+                Some(description(cx, theirs.as_deref()))
             }
             Call::Admit(newcomer) => self.admit(cx, origin, newcomer),
             Call::Enter { id, told } if is_own => {
@@ -328,8 +327,8 @@ impl Gateway {
     }
 }
 
-fn description(cx: &Context<'_>, users_digest: Option<u64>) -> Body {
-    let own = describe(cx, users_digest).map(Box::new);
+fn description(cx: &Context<'_>, theirs: Option<&Description>) -> Body {
+    let own = describe(cx, theirs).map(Box::new);
     own.map_or(Body::Unserved(Rejected::Loading.into()), Body::Description)
 }
 
@@ -343,7 +342,12 @@ fn read(cx: &Context<'_>, commands: &[u8], is_eventual: bool) -> Body {
     for command in Command::decode_all(commands).map_while(Result::ok) {
         let outcome = match verdict(&layout, &command) {
             _ if command.is_write() => return Body::Refused("a write is no read".into()),
-            Verdict::Here => view.read(&command),
+            Verdict::Here => {
+                if store.tracks_access() {
+                    store.note_access(&command, clock);
+                }
+                view.read(&command)
+            }
             Verdict::Elsewhere => Outcome::Elsewhere([].into()),
             Verdict::Refused(failure) => Outcome::Failed(failure),
         };

@@ -36,8 +36,9 @@ pub(super) struct Gossip {
     unread: BTreeSet<GroupId>,
     /// The groups whose testimony is on its way through the log.
     learning: BTreeSet<GroupId>,
-    /// The revisions of layout and users that the other groups were told.
-    told: (u64, u64),
+    /// The revisions of layout and users, and the digest of the eviction policies, that the other
+    /// groups were told.
+    told: (u64, u64, u64),
     /// The time of the next look for slots to report.
     report_at: Now,
     entry: Entry,
@@ -59,13 +60,16 @@ struct Entry {
     first: Vec<String>,
 }
 
-/// This node's description of its group; `None` without a layout. The first group adds its users
-/// and libraries unless they have this digest.
-pub(super) fn describe(cx: &Context<'_>, users_digest: Option<u64>) -> Option<Description> {
+/// This node's description of its group for a group that has described itself as `theirs`; `None`
+/// without a layout. The first group adds its users, libraries and policies unless the other group
+/// has them.
+pub(super) fn describe(cx: &Context<'_>, theirs: Option<&Description>) -> Option<Description> {
+    let users_digest = theirs.map(|theirs| theirs.users_digest);
+    let level = theirs.map_or(Level::FIRST, |theirs| theirs.level);
     let (store, facts) = (cx.node.store(), cx.node.facts());
     // The index first: the layout must be at least as new.
     let (applied, layout) = (store.applied(), Layout::clone(&*store.layout()?));
-    let (common, own_digest) = (store.common(), store.common_digest());
+    let (common, own_digest) = (store.common(level), store.common_digest(level));
     let is_wanted = layout.own == GroupId::FIRST && users_digest != Some(own_digest);
     // Users of a later index would let an older copy replace a newer one.
     let users = (is_wanted && store.applied() == applied).then(|| common.encode());
@@ -102,7 +106,8 @@ impl Gossip {
         let Some(layout) = cx.hints.layout().cloned() else { return self.enter(cx) };
         self.entry = Entry::default();
         let (now, store) = (cx.node.now(), cx.node.store());
-        let revisions = (store.layout_revision(), store.users().revision());
+        let revisions =
+            (store.layout_revision(), store.users().revision(), store.policies().digest());
         let has_news = std::mem::replace(&mut self.told, revisions) != revisions;
         for group in layout.groups.keys().copied().filter(|group| *group != layout.own) {
             let partner = self.partners.entry(group).or_default();
@@ -112,8 +117,7 @@ impl Gossip {
             if !partner.is_asked && partner.ask_at <= now {
                 let is_urgent = cx.node.is_leader() && waits_for(&layout, group);
                 partner.ask_at = now + if is_urgent { URGENT_INTERVAL } else { INTERVAL };
-                let digest = cx.hints.heard(group).map(|(_, heard)| heard.users_digest);
-                if let Some(own) = describe(cx, digest) {
+                if let Some(own) = describe(cx, cx.hints.heard(group).map(|(_, heard)| heard)) {
                     partner.is_asked = true;
                     let (call, purpose) = (Call::Describe(Some(Box::new(own))), Talk::Ask(group));
                     cx.call(group, call, Purpose::Gossip(purpose), cx.deadline());
@@ -149,11 +153,11 @@ impl Gossip {
         for group in self.unread.extract_if(.., is_free).collect::<Vec<_>>() {
             let Some((_, heard)) = cx.hints.heard(group) else { continue };
             let mut told = heard.told.clone();
-            if heard.users_digest == cx.node.store().common_digest() {
+            if heard.users_digest == cx.node.store().common_digest(Level::NEWEST) {
                 told.users = None;
             }
             told.users = told.users.and_then(|common| new_part(cx, common));
-            if layout.after(&told) != *layout {
+            if layout.after(&told) != *layout || Store::completes_common(layout, &told) {
                 self.learning.insert(group);
                 let step = GroupStep::Learn(Box::new(told)).command();
                 cx.write(layout.own, step, Purpose::Gossip(Talk::Learn(group)), cx.deadline());
@@ -238,7 +242,7 @@ fn new_part(cx: &Context<'_>, common: Bytes) -> Option<Bytes> {
     // A restored group has no level yet, and must not drop the libraries of its backup for that.
     let level = Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS)?;
     let part = Store::downgrade_common(common.clone(), level);
-    (part.len() == common.len() || part != cx.node.store().common().encode()).then_some(part)
+    (part.len() == common.len() || part != cx.node.store().common(level).encode()).then_some(part)
 }
 
 /// True if slots are without a group that serves them until this group and `other` have talked.

@@ -1,8 +1,9 @@
-//! What all groups have in common: users and libraries of functions. They change in the first
-//! group's log, and the other groups take a copy of both.
+//! What all groups have in common: users, libraries of functions and eviction policies. They
+//! change in the first group's log, and the other groups take a copy.
 //!
 //! Without libraries the byte form is that of the users, or no bytes if none was ever changed.
-//! Otherwise [`MARK`] and the libraries come before that.
+//! Otherwise [`MARK`] and the libraries come before that. If there are policies, [`POLICIES_MARK`]
+//! and the policies come first.
 
 use std::sync::Arc;
 
@@ -10,22 +11,38 @@ use bytes::Bytes;
 
 use crate::codec::{ByteForm, Malformed, Reader};
 use crate::store::Store;
+use crate::types::groups::{Layout, Testimony};
 use crate::types::libraries::Libraries;
-use crate::types::{Level, Users};
+use crate::types::{EvictionPolicies, GroupId, Level, Users};
 
 /// The byte form of users begins with a count that never gets this high.
 const MARK: [u8; 8] = [u8::MAX; 8];
 
-/// The users and the libraries of a store.
+/// Another such count.
+const POLICIES_MARK: [u8; 8] = [u8::MAX - 1; 8];
+
+/// The policies of an encoded copy, and its other bytes.
+fn split_policies(encoded: &[u8]) -> Result<(Option<EvictionPolicies>, &[u8]), Malformed> {
+    let Some(marked) = encoded.strip_prefix(&POLICIES_MARK) else { return Ok((None, encoded)) };
+    let mut reader = Reader::new(marked);
+    Ok((Some(EvictionPolicies::take(&mut reader)?), reader.rest()))
+}
+
+/// The users, the libraries and the eviction policies of a store.
 pub struct Common {
     users: Arc<Users>,
     libraries: Arc<Libraries>,
+    policies: Option<EvictionPolicies>,
 }
 
 impl Common {
     /// The byte form.
     pub fn encode(&self) -> Bytes {
         let mut encoded = Vec::new();
+        if let Some(policies) = &self.policies {
+            encoded.extend(POLICIES_MARK);
+            policies.put(&mut encoded);
+        }
         if !self.libraries.is_empty() {
             encoded.extend(MARK);
             self.libraries.put(&mut encoded);
@@ -38,18 +55,33 @@ impl Common {
 }
 
 impl Store {
-    /// The users and the libraries as of the last applied entry, or a later one.
-    pub fn common(&self) -> Common {
-        Common { users: self.users.get(), libraries: self.libraries() }
+    /// What groups have in common as of the last applied entry, or a later one, for a group at this
+    /// feature level. A released program would log the policies without being able to read them.
+    pub fn common(&self, level: Level) -> Common {
+        let policies = self.policies.get().filter(|_| level >= Level::BOUNDS);
+        Common { users: self.users.get(), libraries: self.libraries(), policies }
     }
 
-    /// Their digest. Without libraries it is that of the users.
-    pub fn common_digest(&self) -> u64 {
-        self.users.digest() ^ self.libraries().digest()
+    /// The digest of [`Store::common`]. Without libraries and policies it is that of the users.
+    pub fn common_digest(&self, level: Level) -> u64 {
+        let policies = if level >= Level::BOUNDS { self.policies.digest() } else { 0 };
+        self.users.digest() ^ self.libraries().digest() ^ policies
+    }
+
+    /// True if a testimony has policies, and is as old as the copy that this layout has. That copy
+    /// may have come without them, before this group reached their level.
+    pub fn completes_common(layout: &Layout, told: &Testimony) -> bool {
+        told.layout.own == GroupId::FIRST
+            && (told.group.founding.at_ms, told.applied) == layout.users_from
+            && told.users.as_ref().is_some_and(|copy| copy.starts_with(&POLICIES_MARK))
     }
 
     /// The part of an encoded copy that a log at this feature level may hold.
     pub fn downgrade_common(encoded: Bytes, level: Level) -> Bytes {
+        let encoded = match split_policies(&encoded) {
+            Ok((Some(_), rest)) if level < Level::BOUNDS => encoded.slice_ref(rest),
+            _ => encoded,
+        };
         let knows_libraries = level >= Level::STREAMS;
         let Some(marked) = encoded.strip_prefix(&MARK).filter(|_| !knows_libraries) else {
             return encoded;
@@ -63,11 +95,13 @@ impl Store {
 
     /// Replaces them by an encoded copy.
     pub(super) fn take_common(&self, encoded: &[u8]) -> Result<(), Malformed> {
+        let (policies, encoded) = split_policies(encoded)?;
         let marked = encoded.strip_prefix(&MARK);
         let reader = &mut Reader::new(marked.unwrap_or(encoded));
         let libraries = marked.map(|_| Libraries::take(reader)).transpose()?;
         let users = if reader.is_empty() { Users::default() } else { Users::decode(reader)? };
         *self.libraries.write() = Arc::new(libraries.unwrap_or_default());
+        self.policies.set(policies);
         self.users.set(Arc::new(users));
         Ok(())
     }

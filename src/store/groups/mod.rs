@@ -7,7 +7,7 @@
 //! | `verdict` | whether a command is done here |
 //! | `steps` | applies the steps of groups, and moves records when the layout changes |
 //! | `copy` | the records of a portion: at the source, as bytes, and at the destination |
-//! | `common` | the copy of the first group's users and libraries |
+//! | `common` | the copy of the first group's users, libraries and eviction policies |
 //! | `foreign` | the requests of other groups, each done once |
 //!
 //! Records enter and leave the keyspace under the write lock of the layout. So a reader that holds

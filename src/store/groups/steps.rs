@@ -7,6 +7,7 @@ use super::copy::Arrived;
 use super::{Arrival, Verdict, verdict};
 use crate::codec::{ByteForm, Malformed, Reader};
 use crate::commands::{Command, Event, Keyspace, Scripted};
+use crate::store::Store;
 use crate::store::apply::Batch;
 use crate::store::changes::Modification;
 use crate::store::pop_attempts::PopAttempt;
@@ -137,7 +138,8 @@ impl Batch<'_> {
 
     fn learn(&mut self, layout: &Layout, told: &Testimony) -> Result<Layout, Malformed> {
         let next = layout.after(told);
-        if let Some(users) = told.users.as_ref().filter(|_| next.users_from > layout.users_from) {
+        let is_news = next.users_from > layout.users_from || Store::completes_common(layout, told);
+        if let Some(users) = told.users.as_ref().filter(|_| is_news) {
             self.store.take_common(users)?;
         }
         Ok(next)

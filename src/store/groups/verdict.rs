@@ -29,7 +29,9 @@ pub fn verdict_on_whole(layout: &Layout, command: &Command<'_>) -> Verdict {
 
 fn judge(layout: &Layout, command: &Command<'_>, may_be_divided: bool) -> Verdict {
     match command {
-        Command::ChangeUser(_) if layout.own != GroupId::FIRST => return Verdict::Elsewhere,
+        Command::ChangeUser(_) | Command::SetEvictionPolicy(_) if layout.own != GroupId::FIRST => {
+            return Verdict::Elsewhere;
+        }
         // Each of its commands has a verdict of its own.
         Command::Foreign(_) => return Verdict::Here,
         // They change no key that a client sees.

@@ -13,7 +13,7 @@
 //!
 //! | section | |
 //! |---|---|
-//! | kind u8 | 1 requests, 2 records, 3 end, 4 members, 5 users, 6 script, 7 databases, 8, 9, 50 |
+//! | kind u8 | 1 requests, 2 records, 3 end, 4 members, 5 users, 6 script, 7 databases, and more |
 //! | length u32 | of the content, in bytes |
 //! | content checksum u32 | |
 //! | checksum u32 | of the three fields before it, so that no length is believed unproved |
@@ -22,9 +22,10 @@
 //! The sections: one of *requests* (layout: `requests.rs`); one of *members* ([`Members::encode`]),
 //! if they have changed since the founding; one of *users* ([`Users::encode`]), if any has ever
 //! been changed; one for each *script* (layout: `scripts.rs`); one of *libraries* (50, layout:
-//! `types/libraries.rs`), if there are any; as many of *records* as it takes,
+//! `types/libraries.rs`), if there are any; one of *eviction policies* (10, a byte for each
+//! database), if any were ever set; as many of *records* as it takes,
 //! each at most 256 KiB long unless a single text or element is longer; one of *databases*, if any
-//! but 0 has records or FLUSHDB has raised a floor: number u8 and floor u64 of each with such a
+//! but 0 has records or any has a floor of its own: number u8 and floor u64 of each with such a
 //! floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a *copy*
 //! (9) that is on its way in (layouts: `groups/`); the *end*. Nothing may follow.
 //!
@@ -78,7 +79,9 @@ use super::totals::Totals;
 use crate::codec::{ByteForm, Malformed, Reader};
 use crate::types::groups::{Layout, SlotSet};
 use crate::types::libraries::Libraries;
-use crate::types::{Founding, Index, Level, Members, Record, SnapshotMeta, UnixTime, Users};
+use crate::types::{
+    EvictionPolicies, Founding, Index, Level, Members, Record, SnapshotMeta, UnixTime, Users,
+};
 
 use records::SlotsBuilder;
 use section::{SectionReader, SectionWriter, decode_whole};
@@ -96,6 +99,7 @@ const SCRIPT: u8 = 6;
 const DATABASES: u8 = 7;
 const GROUPS: u8 = 8;
 const COPY: u8 = 9;
+const POLICIES: u8 = 10;
 const LIBRARIES: u8 = 50;
 
 /// A section of records is closed before it would become longer than this.
@@ -112,6 +116,7 @@ pub struct Snapshot {
     pub(super) users: Arc<Users>,
     pub(super) scripts: Arc<Scripts>,
     pub(super) libraries: Arc<Libraries>,
+    pub(super) policies: Option<EvictionPolicies>,
     pub(super) groups: Option<GroupsSnapshot>,
     pub(super) requests: AppliedRequests,
     pub(super) slots: Maps,
@@ -261,6 +266,10 @@ impl Snapshot {
             self.libraries.put(&mut content);
             sink.section(LIBRARIES, &mut content)?;
         }
+        if let Some(policies) = self.policies {
+            policies.put(&mut content);
+            sink.section(POLICIES, &mut content)?;
+        }
         // Each slot's map is released as soon as it is written: from then on the store changes it
         // in place again.
         for slot in slots.into_values().flatten() {
@@ -330,6 +339,7 @@ impl Snapshot {
             section = source.section()?;
         }
         let libraries = source.optional(&mut section, LIBRARIES, Libraries::take)?;
+        let policies = source.optional(&mut section, POLICIES, EvictionPolicies::take)?;
         while section == RECORDS {
             source.sound(decode_whole(&source.content, |reader| builder.push_all(reader)))?;
             section = source.section()?;
@@ -364,6 +374,7 @@ impl Snapshot {
             users,
             scripts: Arc::new(scripts),
             libraries: Arc::new(libraries.unwrap_or_default()),
+            policies,
             groups,
             requests,
             slots,

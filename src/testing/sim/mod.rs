@@ -60,6 +60,9 @@
 //!
 //! A script is done whole, once, or not at all: money that scripts move between two keys adds up.
 //!
+//! A key is evicted only if its policy allows it and it was not written since the leader chose it.
+//! No older write brings it back. In calm, a full cache takes writes.
+//!
 //! All nodes note the same changes of keys. A client of CHANGES learns of each once and in order,
 //! though it goes on at other nodes; a node forgets changes only for want of memory.
 //!

@@ -46,6 +46,8 @@ pub enum Mutant {
     FilledUnseen,
     /// A client that leaves keeps its place among those that wait for elements.
     PlaceKept,
+    /// A victim is evicted although it was written after the leader had chosen it.
+    RewrittenKeyEvicted,
     /// A source that hears nothing of its destination serves the given slots again.
     ServedByTimeOut,
     /// A destination serves as soon as its copy is complete.

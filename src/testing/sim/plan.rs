@@ -87,6 +87,10 @@ pub struct Plan {
     pub slow_script_every: u64,
     /// See [`has_wake_ups`].
     pub has_wake_ups: bool,
+    /// True if two databases are caches (`clients/cache.rs`). The number of the seed decides it.
+    pub evicts: bool,
+    /// The lowest bound on the memory of a node in calm; 0 for none.
+    pub calm_memory_max: u64,
 }
 
 /// The behaviour of all links, as the seed draws it.
@@ -186,6 +190,8 @@ impl Plan {
             second_repertoire: false,
             slow_script_every: 0,
             has_wake_ups: false,
+            evicts: false,
+            calm_memory_max: 0,
             held: None,
         }
     }

@@ -101,6 +101,10 @@ pub struct Coverage {
     pub claims: u64,
     /// Entries that have left the data at their memory limit, once for each node that applies one.
     pub at_memory_limit: u64,
+    /// Evicted keys, once for each node that evicts one.
+    pub evicted: u64,
+    /// Writes that have filled a cache in calm.
+    pub cache_fills: u64,
     /// Directories that came back as older copies.
     pub rolled_back: u64,
     /// Directories of another cluster.

@@ -43,7 +43,7 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
     let mut rng = Rng::new(seed);
     let second_repertoire = has_second_repertoire(seed);
     let mut plan = Plan { second_repertoire, ..Plan::draw(&mut rng, options) };
-    memory::limit(seed, &mut plan.settings);
+    memory::limit(seed, options.mutant, &mut plan);
     plan.slow_script_every = slow_script_every(seed);
     plan.has_wake_ups = has_wake_ups(seed);
     let mut world = World::new(rng, plan, trace, options, None);

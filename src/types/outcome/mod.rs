@@ -71,7 +71,7 @@ impl Outcome {
 /// The times of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lifetime {
-    /// The time of its latest write.
+    /// The time of its latest write, or of a later access that LRU or LFU has noted.
     pub written: UnixTime,
     /// Its deadline, if it has one.
     pub deadline: Option<UnixTime>,

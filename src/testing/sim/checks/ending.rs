@@ -38,6 +38,7 @@ impl World {
             self.serve_waiting_clients();
             self.share_jobs();
             self.look_at_queues();
+            self.fill_cache();
         }
         self.serve_with_one_full_disk();
         // A snapshot that found no room is sent again when the leader doubts it.

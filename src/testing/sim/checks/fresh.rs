@@ -152,13 +152,14 @@ impl World {
     }
 
     /// A new client whose replies are kept as bytes.
-    fn add_reader(&mut self, node: usize) -> usize {
+    pub fn add_reader(&mut self, node: usize) -> usize {
         let client = self.add_client(node);
         self.load.clients[client].is_inspector = true;
         client
     }
 
-    fn send_line(&mut self, client: usize, line: &str) {
+    /// Sends the words of a line as a command.
+    pub fn send_line(&mut self, client: usize, line: &str) {
         if let Some(connection) = self.connect_client(client) {
             self.send_bytes(connection, &encoded(line), false);
         }

@@ -275,7 +275,9 @@ impl World {
         let disk_max = snapshots + segments + log + hard_states + waiting + uncommitted;
         // A single request is taken, however long it is.
         let (requests, bytes) = status.pending;
-        let broken = if requests > 1 && bytes > settings.pending_bytes_max {
+        // So is an eviction, beside any others.
+        let pending_max = settings.pending_bytes_max + if self.plan.evicts { ONE } else { 0 };
+        let broken = if requests > 1 && bytes > pending_max {
             Some(format!("{bytes} bytes pending in {requests} requests"))
         } else if status.unwritten > settings.unwritten_bytes_max + self.plan.append_bytes_max + ONE
         {
@@ -324,6 +326,7 @@ impl World {
             return;
         }
         self.check_merge(node, entry);
+        let victims = self.allowed_victims(node, entry);
         let spoilt = self.spoil_entry(node, entry);
         let id = self.nodes[node].id;
         let Some(process) = &mut self.nodes[node].process else { return };
@@ -348,6 +351,7 @@ impl World {
         }
         self.check_digest(node, entry.index, digest);
         self.check_memory(node, entry, size_before);
+        self.check_evictions(node, entry, &victims);
         self.note_pops(node, entry);
         self.publish_changes(node);
         self.compare_changes(node, entry.index);

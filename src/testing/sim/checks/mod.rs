@@ -3,6 +3,7 @@
 
 pub mod ending;
 mod eventual;
+mod eviction;
 mod fairness;
 mod fresh;
 mod invariants;

@@ -5,10 +5,12 @@
 use std::sync::Arc;
 
 use crate::commands::{Command, Del, Exec, Get, Move, Scripted, SetRange};
-use crate::replica::{Input, Settings};
+use crate::replica::Input;
 use crate::service::{ReplyTo, Request, SWEEP_PATIENCE};
 use crate::store::Store;
+use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::node::sweeps::Nobody;
+use crate::testing::sim::plan::Plan;
 use crate::testing::sim::world::World;
 use crate::types::libraries::LibraryEffects;
 use crate::types::{Entry, Level, Outcome, Payload};
@@ -30,16 +32,19 @@ const PLAIN_GROWTH: u64 = 16;
 
 /// Bounds the memory, if this seed is one for it. Tests and documents name lower seeds, whose runs
 /// must stay as they are.
-pub fn limit(seed: u64, settings: &mut Settings) {
-    if seed >= 1_000_000 && seed % 16 == 14 {
-        (settings.memory_max, settings.memory_reserve_min) = (MEMORY_MAX, 0);
+pub fn limit(seed: u64, mutant: Option<Mutant>, plan: &mut Plan) {
+    let has_caches = seed >= 1_000_000 && seed % 16 == 10;
+    plan.evicts = has_caches || mutant == Some(Mutant::RewrittenKeyEvicted);
+    if plan.evicts || seed >= 1_000_000 && seed % 16 == 14 {
+        (plan.settings.memory_max, plan.settings.memory_reserve_min) = (MEMORY_MAX, 0);
     }
 }
 
 impl World {
     /// The bound of a node. In calm the operators have lifted it.
     pub fn memory_max(&self, node: usize) -> u64 {
-        let lowest = if self.calm { 0 } else { self.plan.settings.memory_max };
+        let lowest =
+            if self.calm { self.plan.calm_memory_max } else { self.plan.settings.memory_max };
         lowest + lowest / 10 * node as u64
     }
 
@@ -48,18 +53,24 @@ impl World {
         let Some(process) = &self.nodes[node].process else { return };
         let store = process.writer.store();
         let knows_limits = process.shell.replica().committed_members().level() >= Level::BOUNDS;
-        let (bytes, data, applied) = (store.memory(), store.stats().memory(), store.applied());
-        let mut inputs = vec![Input::StoreMeasured { bytes, data, applied }];
-        inputs.extend(self.calm.then_some(Input::MemoryBound(0)));
+        let mut inputs = vec![process.measure_store()];
+        inputs.extend(self.plan.evicts.then(|| Input::Evictable(store.evictable())));
+        inputs.extend(self.calm.then(|| Input::MemoryBound(self.memory_max(node))));
         self.step(node, inputs);
-        if self.calm || !knows_limits || !self.rng.chance(1, 3) {
-            return;
-        }
-        let commands = self.greedy_commands(&store).into();
+        self.send_hints(node);
+        let request = match self.plan.evicts {
+            _ if self.calm || !knows_limits => None,
+            true => self.cache_request(node),
+            false if self.rng.chance(1, 3) => {
+                Some(Request::Write(self.greedy_commands(&store).into()))
+            }
+            false => None,
+        };
+        let Some(request) = request else { return };
         self.turn(node, |process, now| {
             let deadline = now + SWEEP_PATIENCE;
             let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline };
-            let handle = process.shell.ask(now, Request::Write(commands), reply_to);
+            let handle = process.shell.ask(now, request, reply_to);
             process.changes.push((handle, deadline));
         });
     }

@@ -1,5 +1,6 @@
 //! Simulated clients. `requests` sends commands and reads replies; the other files add workloads.
 
+pub mod cache;
 mod changes;
 mod hash_fields;
 pub mod memory;

@@ -78,6 +78,16 @@ impl World {
             (Payload::Batch { proposal, .. }, Mutant::WatchIgnored) => {
                 proposal.commands = without_watched_keys(&proposal.commands).into();
             }
+            (Payload::Batch { proposal, .. }, Mutant::RewrittenKeyEvicted) => {
+                let Command::Evict(mut evict) =
+                    Command::decode_all(&proposal.commands).next()?.ok()?
+                else {
+                    return None;
+                };
+                let store = process.writer.store();
+                evict.victims.iter_mut().for_each(|(key, version)| *version = store.version(key));
+                proposal.commands = Command::Evict(evict).to_vec().into();
+            }
             (Payload::Batch { proposal, .. }, Mutant::AppliedAgain)
                 if entry.index <= process.found.1 =>
             {

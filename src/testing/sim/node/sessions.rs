@@ -135,8 +135,11 @@ impl StoreReads for RecordingView<'_> {
 impl NodeCommands for RecordingView<'_> {
     /// No client asks another question: an error would show up as an unexpected reply.
     fn answer(&self, _: &Profile, question: &Question) -> Reply {
-        let Question::Publish(publication) = question else {
-            return Reply::Error(format!("{question:?}").into());
+        let publication = match question {
+            Question::Publish(publication) => publication,
+            // The session itself writes a change of the eviction policies to the log.
+            Question::Configure(_) => return Reply::OK,
+            _ => return Reply::Error(format!("{question:?}").into()),
         };
         self.talk.borrow_mut().push(Talk::Publish(publication.clone()));
         Reply::Integer(0)

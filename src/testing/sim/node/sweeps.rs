@@ -1,5 +1,6 @@
-//! The sweep thread of a node, with the real [`Sweeper`](crate::service::Sweeper):
-//! `node/workers/sweep.rs` does the same with a thread that waits.
+//! The sweep thread of a node, with the real [`Sweeper`](crate::service::Sweeper) and
+//! [`Evictor`](crate::service::Evictor): `node/workers/sweep.rs` does the same with a thread that
+//! waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,15 @@ impl World {
             let own = replica.propose_own_change(now).map(Sweep::Ask);
             let time = replica.entry_time(now);
             let next = || process.sweeper.next(time, &process.writer.store());
-            match own.unwrap_or_else(next) {
+            let step = own.unwrap_or_else(next).or_else(|| {
+                let store = process.writer.store();
+                if store.policies().any_evicts() {
+                    process.shell.step(now, process.measure_store());
+                }
+                let level = process.shell.replica().committed_members().level();
+                process.evictor.next(level, process.shell.memory_pressure(), &store)
+            });
+            match step {
                 Sweep::Sleep(time) => time,
                 Sweep::Ask(commands) => {
                     let deadline = now + SWEEP_PATIENCE;

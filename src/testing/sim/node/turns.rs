@@ -177,6 +177,9 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         process.parked_reads.wake(process.writer.applied().index, &mut answers);
         let busy = process.apply_is_busy;
+        if self.plan.evicts {
+            self.note_evictable(node);
+        }
         answers.deliver();
         self.wake_loops(node);
         if busy {

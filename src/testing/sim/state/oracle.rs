@@ -52,6 +52,8 @@ pub struct Oracle {
     pub restored: u64,
     /// The length of the longest snapshot.
     pub snapshot_bytes: u64,
+    /// For each key of a cache: the version of each write, by its index.
+    pub cached: BTreeMap<Key, BTreeMap<Index, Version>>,
 }
 
 impl Oracle {
@@ -71,6 +73,7 @@ impl Oracle {
             snapshots: BTreeMap::new(),
             restored: 0,
             snapshot_bytes: 0,
+            cached: BTreeMap::new(),
         }
     }
 

@@ -12,10 +12,10 @@ use super::storage::Storage;
 use crate::clock::Now;
 use crate::protocol::JobEnd;
 use crate::replica::detector::FailureDetector;
-use crate::replica::{Recovered, Replica, Settings};
+use crate::replica::{Input, Recovered, Replica, Settings};
 use crate::rng::Rng;
 use crate::service::{
-    ApplyWork, Feed, Heard, ParkedReads, ReplyTo, Request, RequestHandle, Scripts, Shell,
+    ApplyWork, Evictor, Feed, Heard, ParkedReads, ReplyTo, Request, RequestHandle, Scripts, Shell,
     Subscriptions, Sweeper, Ticket, WaitingPops,
 };
 use crate::store::Writer;
@@ -81,7 +81,8 @@ pub struct Process {
     /// Its thread for groups, if there are several.
     pub groups: Option<Box<GroupThread>>,
     pub sweeper: Sweeper,
-    /// The sweeper's proposal.
+    pub evictor: Evictor,
+    /// The proposal of the sweeper or of the evictor.
     pub sweep: Option<SweepRequest>,
     /// The changes of members for which an operator waits here.
     pub changes: Vec<SweepRequest>,
@@ -161,6 +162,7 @@ impl Process {
             job_ends: RefCell::default(),
             groups: None,
             sweeper: Sweeper::default(),
+            evictor: Evictor::new(None, Rng::new(life)),
             sweep: None,
             changes: Vec::new(),
             timers: [None; 4],
@@ -180,6 +182,13 @@ impl Process {
             serves: false,
             is_hasty: false,
         }
+    }
+
+    /// Measures the memory of its store for the replica.
+    pub fn measure_store(&self) -> Input {
+        let store = self.writer.store();
+        let (bytes, data, applied) = (store.memory(), store.stats().memory(), store.applied());
+        Input::StoreMeasured { bytes, data, applied }
     }
 
     /// The state whose change in a turn wakes [`Process::awaiting_progress`], if any client waits.

@@ -1,0 +1,66 @@
+//! The operations of eviction: the change of policies, and the removal of victims.
+
+use crate::commands::prelude::*;
+use crate::types::{PolicyChange, Version};
+
+/// The tag of the operations of eviction.
+pub(in crate::commands) const EVICTION: u8 = FAMILY_TAG_MIN + 1;
+
+const SET_POLICY: u8 = 0;
+const EVICT: u8 = 1;
+
+owned_form!(Version);
+
+/// CONFIG SET `maxmemory-policy` → `Done`, or `Nil` if it is initial and comes too late.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetEvictionPolicy {
+    pub change: PolicyChange,
+    /// True for the flag of a node. It counts only if the cluster has no policies yet: a restart
+    /// must not undo CONFIG SET.
+    pub is_initial: bool,
+}
+
+keys!(SetEvictionPolicy {});
+encoding!(SetEvictionPolicy = EVICTION {} SET_POLICY { change, is_initial });
+
+impl<'a> Operation<'a> for SetEvictionPolicy {
+    fn properties(&self) -> Properties {
+        Properties::write(Level::BOUNDS, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+}
+
+/// Deletes each key that still has its version and that its policy still allows → `Integer`, their
+/// number. The leader proposes it, in an entry of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evict<'a> {
+    pub victims: Vec<(&'a [u8], Version)>,
+    /// The databases that evict forget their tombstones up to this version, and refuse older
+    /// eventual writes to missing keys instead.
+    pub floor: Version,
+}
+
+// It names no keys. So it waits for no script's claim, and is never forwarded: the store skips the
+// victims whose slots have left.
+keys!(Evict<'a> {});
+encoding!(Evict<'a> = EVICTION {} EVICT { victims, floor });
+
+impl<'a> Operation<'a> for Evict<'a> {
+    fn properties(&self) -> Properties {
+        Properties::write(Level::BOUNDS, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+}
+
+impl Command<'_> {
+    /// True if these encoded commands are an [`Evict`].
+    pub fn is_eviction(commands: &[u8]) -> bool {
+        commands.starts_with(&[EVICTION, EVICT])
+    }
+}

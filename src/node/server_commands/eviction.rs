@@ -1,0 +1,54 @@
+//! The cluster's eviction policies in the node's log, and a warning if its flag names others.
+
+use std::time::{Duration, Instant};
+
+use crate::node::state::shared::Shared;
+use crate::types::{EvictionPolicies, Level};
+
+/// A flag may differ for this long without a warning: a new cluster or group is about to take it.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The policies of this node's `--maxmemory-policy`, if the cluster has others.
+pub fn ignored_flag(shared: &Shared) -> Option<EvictionPolicies> {
+    let flag = EvictionPolicies::default().after(shared.config.eviction_policy.as_ref()?);
+    (flag != shared.store.policies().get().unwrap_or_default()).then_some(flag)
+}
+
+/// Logs each change of the policies.
+#[derive(Default)]
+pub struct PolicyWatch {
+    logged: Option<EvictionPolicies>,
+    /// The time since which the flag differs from these policies.
+    differs_since: Option<Instant>,
+    has_warned: bool,
+}
+
+impl PolicyWatch {
+    /// Looks for news. The heartbeat thread calls it.
+    pub fn look(&mut self, shared: &Shared) {
+        // A node that replays its log passes through old policies.
+        if shared.core.awaited().is_some() || shared.is_outside() {
+            return;
+        }
+        let policies = shared.store.policies().get();
+        if policies != self.logged {
+            *self = PolicyWatch { logged: policies.clone(), ..PolicyWatch::default() };
+            let policies = policies.clone().unwrap_or_default();
+            log::info!(target: "NodeSync", "The cluster's maxmemory-policy is {policies}");
+        }
+        let Some(flag) = ignored_flag(shared).filter(|_| !self.has_warned) else { return };
+        if self.differs_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
+            self.has_warned = true;
+            let remedy = if shared.core.level() < Level::BOUNDS {
+                "eviction needs feature level 8"
+            } else {
+                "change that by CONFIG SET, or change the flag"
+            };
+            log::warn!(
+                target: "NodeSync",
+                "This node's --maxmemory-policy {flag} is ignored: the cluster has {}; {remedy}",
+                policies.unwrap_or_default()
+            );
+        }
+    }
+}

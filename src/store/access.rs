@@ -1,0 +1,109 @@
+//! Notes the use of keys for the policies LRU and LFU, and collects hints for the other nodes.
+//!
+//! Any node serves reads, and any node may be the next leader. So a node tells all its peers of an
+//! access that has changed the time or the frequency of a record. That makes at most ten hints a
+//! second for a hot key, plus the rare steps of its frequency. A hint is the stored name and the
+//! frequency u8; its receiver takes the time of arrival and the higher frequency. So a hint may be
+//! lost or repeated.
+
+use std::mem;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::Store;
+use super::slot::slot_of;
+use crate::codec::{BorrowedForm, Reader};
+use crate::commands::Command;
+use crate::rng::Rng;
+use crate::types::{Database, EvictionOrder, Record, UnixTime};
+
+/// A batch of hints is closed at this length. A heartbeat on the same link may wait for one batch.
+const BATCH_BYTES: usize = 64 << 10;
+
+/// The most batches between two heartbeats. Further hints are dropped.
+const BATCHES_MAX: usize = 32;
+
+/// The hints that are not sent yet.
+#[derive(Default)]
+pub(super) struct Hints {
+    batches: Mutex<Vec<Vec<u8>>>,
+    /// Seeds the chance that a frequency rises, so that a simulated run can be repeated.
+    draws: AtomicU64,
+}
+
+impl Hints {
+    fn add(&self, key: &[u8], frequency: u8) {
+        let mut batches = self.batches.lock();
+        if batches.last().is_none_or(|batch| batch.len() >= BATCH_BYTES) {
+            if batches.len() == BATCHES_MAX {
+                return;
+            }
+            batches.push(Vec::new());
+        }
+        (key, frequency).encode(batches.last_mut().expect("there is an open batch"));
+    }
+}
+
+/// True if a command counts as a use of the keys that it names.
+fn is_access(command: &Command<'_>) -> bool {
+    use Command::*;
+    // OBJECT IDLETIME is a `Ttl`. The commands within others are noted one by one.
+    let only_asks = matches!(command, Ttl(_) | ObjectFreq(_) | Type(_) | Watch(_));
+    let holds_others = matches!(command, Exec(_) | Scripted(_) | Foreign(_));
+    !(only_asks || holds_others || matches!(command, Del(_) | DeleteExpired(_)))
+}
+
+impl Store {
+    /// True if callers must report commands to [`Store::note_access`].
+    #[inline]
+    pub fn tracks_access(&self) -> bool {
+        self.policies.any_tracks_access()
+    }
+
+    /// Notes that a client of this node uses the keys of a command. No slot may be locked.
+    pub fn note_access(&self, command: &Command<'_>, clock: UnixTime) {
+        if is_access(command) {
+            let now = clock.max(self.time());
+            command.for_each_key(&mut |key| self.note_key(key, now));
+        }
+    }
+
+    fn note_key(&self, key: &[u8], now: UnixTime) {
+        let policy = self.policies.of(Database::of(key));
+        if !policy.tracks_access() {
+            return;
+        }
+        let random = || Rng::new(self.hints.draws.fetch_add(1, Ordering::Relaxed)).bits();
+        let news = self.with_value(key, |record| {
+            let counts = policy.order() == Some(EvictionOrder::Lfu);
+            let frequency = if counts { record.next_frequency(now, random()) } else { 0 };
+            record.note_access(now, frequency).then_some(frequency)
+        });
+        if let Some(frequency) = news.flatten() {
+            self.hints.add(key, frequency);
+        }
+    }
+
+    fn with_value<T>(&self, key: &[u8], see: impl FnOnce(&Record) -> T) -> Option<T> {
+        let slot = self.slots[slot_of(key)].read();
+        slot.base.get(key).filter(|record| record.has_value()).map(see)
+    }
+
+    /// Takes the batches of hints for the other nodes.
+    pub fn take_hints(&self) -> Vec<Bytes> {
+        let batches = mem::take(&mut *self.hints.batches.lock());
+        batches.into_iter().map(Bytes::from).collect()
+    }
+
+    /// Notes a batch of another node's hints, up to the first malformed one.
+    pub fn receive_hints(&self, batch: &[u8], clock: UnixTime) {
+        let (mut reader, now) = (Reader::new(batch), clock.max(self.time()));
+        while let Ok((key, frequency)) = <(&[u8], u8)>::decode(&mut reader) {
+            if self.policies.of(Database::of(key)).tracks_access() {
+                self.with_value(key, |record| record.note_access(now, frequency));
+            }
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Eviction in the store: the records from which the leader chooses (`service/evictor.rs`), and the
+//! removal of its victims on every replica.
+//!
+//! An evicted key leaves a tombstone with its version, as an expired key does, so that no older
+//! eventual write brings it back. But a tombstone takes as much memory as a small key, and a
+//! checkpoint keeps it for a day while a member is down. So each eviction also raises the floor of
+//! the databases that evict, and forgets their tombstones up to it. The floor refuses all that
+//! these tombstones would. It also refuses an old eventual write to any other missing key of such a
+//! database, as if the key had been evicted at once.
+
+use std::sync::atomic::Ordering;
+
+use super::apply::Batch;
+use super::slot::{slot_number, slots_of};
+use super::{Stats, Store};
+use crate::commands::{Event, Evict, Keyspace, Records, SetEvictionPolicy};
+use crate::types::{Database, Evictable, EvictionPolicy, Outcome, Record, SharedPolicies, Version};
+
+/// The most tombstones that one eviction forgets. Frozen for feature level 8.
+pub const PURGED_MAX: u64 = 16 << 10;
+
+/// The most records that a sample takes from one slot. One hash tag may hold all keys.
+const SAMPLED_MAX: usize = 32 << 10;
+
+/// A database that evicts.
+#[derive(Clone, Copy, Debug)]
+pub struct EvictingDatabase {
+    /// Its number.
+    pub database: Database,
+    /// Its policy.
+    pub policy: EvictionPolicy,
+    /// The number of keys that the policy allows to evict.
+    pub keys: u64,
+    /// The number of its tombstones.
+    pub tombstones: u64,
+}
+
+impl Store {
+    /// The eviction policies as of the last applied entry; whoever holds this sees later ones too.
+    pub fn policies(&self) -> &SharedPolicies {
+        &self.policies
+    }
+
+    /// The number of keys evicted since the process started.
+    pub fn evicted(&self) -> u64 {
+        self.evicted.load(Ordering::Relaxed)
+    }
+
+    /// The databases in which eviction can free memory.
+    pub fn evicting_databases(&self) -> impl Iterator<Item = EvictingDatabase> {
+        self.slots.used().filter_map(|(database, _)| {
+            let policy = Some(self.policies.of(database)).filter(|policy| policy.evicts())?;
+            let Stats { keys, expires, tombstones, .. } = self.stats_of(database);
+            let keys = if policy.allows(false) { keys } else { expires };
+            (keys + tombstones > 0).then_some(EvictingDatabase {
+                database,
+                policy,
+                keys,
+                tombstones,
+            })
+        })
+    }
+
+    /// Whether eviction can free memory.
+    #[inline]
+    pub fn evictable(&self) -> Evictable {
+        if !self.policies.any_evicts() {
+            Evictable::Off
+        } else if self.evicting_databases().next().is_none() {
+            Evictable::NoKeys
+        } else {
+            Evictable::Keys
+        }
+    }
+
+    /// Calls `visit` with the records of one slot, in any order. Of a very large slot it takes a
+    /// part, which `random` chooses. The writer waits meanwhile.
+    pub fn sample(&self, database: Database, slot: u16, random: u64, visit: impl FnMut(&Record)) {
+        let slot = self.slots[slots_of(database).start + usize::from(slot)].read();
+        let left_out = slot.base.maps().0.len().saturating_sub(SAMPLED_MAX);
+        let first = random as usize % (left_out + 1);
+        slot.base.iter().skip(first).take(SAMPLED_MAX).for_each(visit);
+    }
+}
+
+impl Batch<'_> {
+    /// Changes the policies.
+    pub(super) fn set_policy(&self, set: &SetEvictionPolicy) -> Outcome {
+        let before = self.store.policies.get();
+        if set.is_initial && before.is_some() {
+            return Outcome::Nil;
+        }
+        self.store.policies.set(Some(before.unwrap_or_default().after(&set.change)));
+        Outcome::Done
+    }
+
+    /// Evicts the victims that are still as the leader has found them, and forgets tombstones.
+    pub(super) fn evict(&mut self, evict: &Evict<'_>) -> Outcome {
+        // No leader puts it into a transaction, whose tombstones are in no slot yet.
+        if self.stage.is_some() {
+            return Outcome::Nil;
+        }
+        let mut evicted = 0;
+        for &(key, version) in &evict.victims {
+            // The destination of a frozen slot may have its records already.
+            let is_served = self.layout.as_ref().is_none_or(|it| it.serves(slot_number(key)));
+            // The key may have been written, or its policy changed, since the leader chose it.
+            let policy = self.store.policies.of(Database::of(key));
+            let is_victim =
+                |it: Record| it.version() == version && policy.allows(it.deadline().is_some());
+            if is_served && self.find(key).is_some_and(is_victim) {
+                self.put(Event::Evicted, Record::new(version, key, None));
+                evicted += 1;
+            }
+        }
+        // Relaxed: no other memory depends on this counter.
+        self.store.evicted.fetch_add(evicted, Ordering::Relaxed);
+        // Later strong writes must stay above the floor.
+        self.purge_evicting(evict.floor.min(self.ledger.version));
+        Outcome::Integer(evicted.cast_signed())
+    }
+
+    /// Raises the floor of each database that evicts, and forgets its oldest tombstones.
+    fn purge_evicting(&mut self, floor: Version) {
+        let evicts = |database: &Database| self.store.policies.of(*database).evicts();
+        let databases: Vec<Database> = self.ledger.databases().filter(evicts).collect();
+        let mut left = PURGED_MAX;
+        for database in databases {
+            // A database without such tombstones keeps its floor, and so takes all late writes.
+            if self.ledger.oldest_tombstone(database, floor).is_none() {
+                continue;
+            }
+            self.ledger.raise_floor_of(database, floor);
+            // The floor rises before the first tombstone goes, as in `Store::purge`.
+            self.store.publish_floors(self.ledger);
+            while left > 0
+                && let Some(key) = self.ledger.oldest_tombstone(database, floor)
+            {
+                self.store.forget_tombstone(&key, self.ledger);
+                left -= 1;
+            }
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The promises of eviction: it takes only the keys that it may, they stay away, and a full cache
+//! takes writes.
+
+use super::ending::SERVICE_MAX;
+use crate::commands::{Command, Event, Ttl};
+use crate::testing::sim::clients::cache::CACHES;
+use crate::testing::sim::clients::requests::parse;
+use crate::testing::sim::world::World;
+use crate::types::{Database, Entry, Key, Lifetime, Outcome, Payload};
+
+/// The memory that the cache gets beside all other data in the end, in bytes.
+const CACHE_BYTES: u64 = 60_000;
+
+/// The length of the values that fill it.
+const VALUE_LEN: u64 = 3_000;
+
+impl World {
+    /// The keys that an entry may evict at a node: those that it names, that were not written
+    /// since, and that their policies allow.
+    pub fn allowed_victims(&self, node: usize, entry: &Entry) -> Vec<Key> {
+        let (Payload::Batch { proposal, .. }, Some(process)) =
+            (&entry.payload, &self.nodes[node].process)
+        else {
+            return Vec::new();
+        };
+        let Some(Ok(Command::Evict(evict))) = Command::decode_all(&proposal.commands).next() else {
+            return Vec::new();
+        };
+        let store = process.writer.store();
+        let is_allowed = |key: &[u8]| {
+            let (database, times) = (Database::of(key), store.read(&Command::Ttl(Ttl { key })));
+            let has_expiry = matches!(times, Outcome::Lifetime(Lifetime { deadline: Some(_), .. }));
+            let policy = store.policies().of(database).name();
+            CACHES.contains(&database)
+                && (policy.starts_with("allkeys-") || policy.starts_with("volatile-") && has_expiry)
+        };
+        let unchanged =
+            evict.victims.iter().filter(|(key, version)| store.version(key) == *version);
+        unchanged.filter(|(key, _)| is_allowed(key)).map(|(key, _)| Key::from(*key)).collect()
+    }
+
+    /// Checks the changes of the entry that a node has applied.
+    pub fn check_evictions(&mut self, node: usize, entry: &Entry, allowed: &[Key]) {
+        let Some(process) = &self.nodes[node].process else { return };
+        let (store, index) = (process.writer.store(), entry.index);
+        let mut broken = None;
+        for change in process.writer.changes() {
+            let (key, how) = (&change.key, || format!("#{node}: {:?} at {index}", change.key));
+            if change.event == Event::Evicted {
+                self.coverage.evicted += 1;
+                if !allowed.contains(key) {
+                    broken = Some(("only an unchanged key of a cache is evicted", how()));
+                }
+            } else if change.value.is_some() && CACHES.contains(&Database::of(key)) {
+                // Versions of a key that has a value only rise, also across its evictions.
+                let (writes, version) =
+                    (self.oracle.cached.entry(key.clone()).or_default(), store.version(key));
+                if writes.range(..index).next_back().is_some_and(|(_, last)| *last > version) {
+                    broken = Some(("no older write brings an evicted key back", how()));
+                }
+                writes.insert(index, version);
+            }
+        }
+        if let Some((invariant, how)) = broken {
+            self.fail(invariant, how);
+        }
+    }
+
+    /// In calm, a client writes more into a cache than its cluster has memory for, without OOM.
+    pub fn fill_cache(&mut self) {
+        let Some(process) = self.nodes[0].process.as_ref().filter(|_| self.plan.evicts) else {
+            return;
+        };
+        let bound = process.writer.store().memory() + CACHE_BYTES;
+        let node = self.rng.below(self.nodes.len() as u64) as usize;
+        let (client, cache) = (self.add_reader(node), CACHES[0]);
+        let call = |world: &mut World, line: &str| {
+            world.load.clients[client].replies.clear();
+            world.send_line(client, line);
+            let reply = |world: &World| parse(&world.load.clients[client].replies).map(|it| it.0);
+            world.wait("a full cache answers", SERVICE_MAX, |world| reply(world).is_some());
+            reply(world)
+        };
+        let policy = format!("CONFIG SET maxmemory-policy {cache}:allkeys-lru");
+        // The cluster may be below the feature level, or the result may be lost.
+        if !matches!(call(self, &policy), Some(Ok(_))) {
+            return;
+        }
+        call(self, &format!("SELECT {cache}"));
+        self.plan.calm_memory_max = bound;
+        for number in 0..bound * 3 / 2 / VALUE_LEN {
+            match call(self, &format!("SETRANGE filling-{number} {VALUE_LEN} x")) {
+                Some(Err(text)) if text.starts_with("OOM") => {
+                    self.fail("a full cache takes writes", format!("#{node}: write {number}"));
+                }
+                reply => self.coverage.cache_fills += u64::from(matches!(reply, Some(Ok(_)))),
+            }
+        }
+        self.plan.calm_memory_max = 0;
+    }
+}

@@ -1,0 +1,368 @@
+//! Eviction: the policy of each database, caches under load, and their hit rate beside Redis's.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::process::Command;
+
+use nodesync::rng::Rng;
+
+use crate::common::client::{Reply, Resp, ask};
+use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::Groups;
+use crate::common::{SOON, busy, eventually, shared};
+use crate::redis_twin::start_redis;
+
+fn number(client: &mut Resp, field: &str) -> u64 {
+    client.info(field).parse().unwrap()
+}
+
+fn in_database(node: &Node, database: u8) -> Resp {
+    let mut client = node.resp();
+    assert!(ask(&mut client, &format!("SELECT {database}")).is_ok());
+    client
+}
+
+#[track_caller]
+fn configure(client: &mut Resp, settings: &str) {
+    let reply = ask(client, &format!("CONFIG SET {settings}"));
+    assert!(reply.is_ok(), "{settings}: {reply:?}");
+}
+
+#[track_caller]
+fn await_policies(node: &Node, policies: &str) {
+    let has_them = || (node.resp().info("maxmemory_policies") == policies).then_some(());
+    eventually(&format!("{} has {policies}", node.port), SOON, has_them);
+}
+
+/// Sets `count` keys in pipelines. Each must succeed.
+#[track_caller]
+fn fill(client: &mut Resp, prefix: &str, count: usize, len: impl Fn(usize) -> usize) {
+    let set = |at| vec!["SET".to_owned(), format!("{prefix}{at}"), "v".repeat(len(at))];
+    for first in (0..count).step_by(100) {
+        let sets: Vec<_> = (first..count.min(first + 100)).map(set).collect();
+        let replies = client.pipeline(&sets).unwrap();
+        assert_eq!(replies.iter().find(|reply| !reply.is_ok()), None, "{prefix}{first}");
+    }
+}
+
+#[test]
+fn a_cluster_has_one_policy_for_each_database_and_a_flag_that_differs_is_loud() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.nodes[0].flags.push("--maxmemory-policy=5:allkeys-lru".into());
+    cluster.start_all();
+    cluster.wait_until_ready();
+    for node in &cluster.nodes {
+        await_policies(node, "noeviction,5:allkeys-lru");
+        for (database, policy) in [(5, "allkeys-lru"), (3, "noeviction")] {
+            let mut client = in_database(node, database);
+            assert_eq!(client.info("maxmemory_policy"), policy);
+            assert_eq!(ask(&mut client, "CONFIG GET maxmemory-policy").items()[1], *policy);
+            assert_eq!(client.info("maxmemory_policy_flag_ignored"), "no");
+        }
+    }
+    let mut client = cluster.nodes[1].resp();
+    for (settings, reason) in [
+        ("maxmemory-policy lru", "must be one of the following"),
+        ("maxmemory-policy 16:allkeys-lru", "no database 16"),
+        ("maxmemory-policy allkeys-lru maxmemory-policy noeviction", "duplicate"),
+        ("maxmemory-policy allkeys-lru hz 0", "between"),
+    ] {
+        let reply = ask(&mut client, &format!("CONFIG SET {settings}"));
+        assert!(reply.error().is_some_and(|text| text.contains(reason)), "{reply:?}");
+    }
+    let transaction = ["MULTI", "CONFIG SET maxmemory-policy 6:volatile-ttl hz 20", "EXEC"];
+    let [.., exec] = transaction.map(|line| ask(&mut client, line));
+    assert!(exec.items()[0].is_ok() && client.info("hz") == "20", "{exec:?}");
+
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let policies = "noeviction,5:allkeys-lru,6:volatile-ttl";
+    cluster.nodes.iter().for_each(|node| await_policies(node, policies));
+    assert_eq!(cluster.nodes[0].resp().info("maxmemory_policy_flag_ignored"), "yes");
+    let warning = format!("is ignored: the cluster has {policies}");
+    eventually("a warning", SOON, || cluster.nodes[0].log().contains(&warning).then_some(()));
+}
+
+#[test]
+fn below_its_feature_level_only_noeviction_is_accepted() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--feature-level", "7"]);
+    let mut client = cluster.nodes[0].resp();
+    configure(&mut client, "maxmemory-policy noeviction");
+    let reply = ask(&mut client, "CONFIG SET maxmemory-policy allkeys-lru");
+    assert!(reply.error().is_some_and(|text| text.contains("upgraded")), "{reply:?}");
+    let reply = ask(&mut client, "OBJECT FREQ ready");
+    assert!(reply.error().is_some_and(|text| text.contains("LFU")), "{reply:?}");
+}
+
+#[test]
+fn a_cache_under_full_load_sees_no_oom_also_after_a_failover() {
+    let _busy = busy();
+    let mut cluster = Cluster::start(3, &["--maxmemory", "24mb"]);
+    // A follower is fuller than the leader.
+    configure(&mut cluster.nodes[0].resp(), "maxmemory 8mb maxmemory-policy 5:allkeys-lru");
+    fill(&mut in_database(&cluster.nodes[0], 3), "job-", 500, |_| 1_000);
+    let load = |cluster: &Cluster, round: &str| {
+        std::thread::scope(|scope| {
+            for (node, mode) in [(0, "strong"), (1, "strong"), (0, "eventual"), (1, "eventual")] {
+                let mut client = in_database(&cluster.nodes[node], 5);
+                assert!(ask(&mut client, &format!("CONSISTENCY {mode}")).is_ok());
+                let prefix = format!("{round}-{node}-{mode}-");
+                let len = |at| [10, 300, 9_000][at % 3] + usize::from(at % 500 == 0) * 500_000;
+                scope.spawn(move || fill(&mut client, &prefix, 1_500, len));
+            }
+        });
+    };
+    load(&cluster, "before");
+    cluster.nodes[2].kill();
+    load(&cluster, "after");
+    // Far more than the evictor keeps free.
+    in_database(&cluster.nodes[1], 5).set("large", &"v".repeat(2 << 20));
+    for node in &cluster.nodes[..2] {
+        let mut client = in_database(node, 3);
+        assert_eq!(ask(&mut client, "DBSIZE").number(), Some(500));
+        assert!(number(&mut client, "evicted_keys") > 6_000);
+        assert!(number(&mut client, "used_memory_dataset") < 8 << 20);
+        assert!(!node.log().contains("Memory is full"));
+    }
+    cluster.nodes[2].start();
+    cluster.wait_until_ready();
+    eventually("all nodes have the same keys", SOON, || {
+        let keys = |node| ask(&mut in_database(node, 5), "KEYS *");
+        let keys: Vec<Reply> = cluster.nodes.iter().map(keys).collect();
+        keys.iter().all(|own| *own == keys[0]).then_some(())
+    });
+}
+
+#[test]
+fn tombstones_do_not_fill_a_cache_of_small_values_while_a_node_is_dead() {
+    let _busy = busy();
+    let mut cluster = Cluster::start(3, &["--maxmemory=1mb", "--maxmemory-policy=allkeys-random"]);
+    await_policies(&cluster.nodes[1], "allkeys-random");
+    cluster.nodes[0].kill();
+    let mut client = cluster.nodes[1].resp();
+    // The memory holds 13,000 keys, or 15,000 tombstones.
+    fill(&mut client, "", 40_000, |_| 1);
+    let (keys, tombstones) = (ask(&mut client, "DBSIZE"), number(&mut client, "tombstones"));
+    assert!(keys.number() > Some(6_000) && tombstones < 3_000, "{keys:?} and {tombstones}");
+}
+
+#[test]
+fn a_full_node_refuses_writes_once_nothing_is_left_to_evict() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--maxmemory=2mb", "--maxmemory-policy=volatile-lru"]);
+    await_policies(&cluster.nodes[0], "volatile-lru");
+    let (mut client, value) = (cluster.nodes[0].resp(), "v".repeat(50_000));
+    for at in 0..10 {
+        assert!(ask(&mut client, &format!("SET volatile-{at} {value} EX 1000")).is_ok());
+    }
+    let mut set = |at: &usize| ask(&mut client, &format!("SET kept-{at} {value}"));
+    let kept = (0..60).take_while(|at| set(at).is_ok()).count();
+    assert!(kept < 60 && set(&kept).error().unwrap().starts_with("OOM"), "{kept}");
+    assert_eq!(ask(&mut client, "KEYS kept-*").items().len(), kept);
+    assert_eq!(number(&mut client, "evicted_keys"), 10);
+    // A value that can never fit evicts nothing.
+    configure(&mut client, "maxmemory 4mb maxmemory-policy allkeys-lru");
+    let reply = client.call(&["SET", "huge", &"v".repeat(3 << 20)]).unwrap();
+    assert!(reply.error().is_some_and(|text| text.starts_with("OOM")), "{reply:?}");
+    assert_eq!(number(&mut client, "evicted_keys"), 10);
+}
+
+#[test]
+fn an_eviction_reaches_listeners_caches_changes_and_metrics() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--feed-memory", "64kb"]);
+    let node = &cluster.nodes[0];
+    let (mut client, mut listener) = (in_database(node, 2), node.resp());
+    configure(&mut client, "notify-keyspace-events Ee maxmemory-policy 2:allkeys-lrm");
+    client.set("victim", &"v".repeat(40_000));
+    let id = ask(&mut listener, "CLIENT ID").number().unwrap();
+    ask(&mut listener, "SUBSCRIBE __keyevent@2__:evicted");
+    ask(&mut listener, "SUBSCRIBE __redis__:invalidate");
+    assert!(ask(&mut client, &format!("CLIENT TRACKING ON REDIRECT {id}")).is_ok());
+    assert!(client.get("victim").is_some());
+    let since = ask(&mut client, "CHANGES SINCE $").items()[0].number().unwrap();
+    configure(&mut client, "maxmemory 30kb");
+    let heard = [(); 2].map(|()| format!("{:?}", listener.receive().unwrap()));
+    let expected = [
+        r#"["message", "__redis__:invalidate", ["victim"]]"#,
+        r#"["message", "__keyevent@2__:evicted", "victim"]"#,
+    ];
+    assert_eq!(heard, expected);
+    let changes = ask(&mut client, &format!("CHANGES SINCE {since} BLOCK 9000 COMMANDS"));
+    let change = format!("{:?}", &changes.items()[1].items()[0].items()[1..]);
+    assert_eq!(change, r#"["evicted", "victim", [["DEL", "victim"]]]"#);
+    let mut scraper = Resp::connect(node.port).unwrap();
+    scraper.send_bytes(b"GET /metrics HTTP/1.1\r\nHost: n\r\nConnection: close\r\n\r\n").unwrap();
+    let metrics = io::read_to_string(scraper.stream()).unwrap();
+    assert!(metrics.contains("\nnodesync_keys_evicted_total 1\n"), "{metrics}");
+}
+
+#[test]
+fn every_node_knows_the_reads_at_all_nodes() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    let [mut reader, mut other, mut leader] = [0, 1, 2].map(|at| cluster.nodes[at].resp());
+    configure(&mut reader, "maxmemory-policy allkeys-lfu");
+    ["hot", "cold", "touched", "scripted"].into_iter().for_each(|key| reader.set(key, "v"));
+    let frequency = |client: &mut Resp, key| ask(client, &format!("OBJECT FREQ {key}")).number();
+    let idle = |client: &mut Resp, key| ask(client, &format!("OBJECT IDLETIME {key}")).number();
+    eventually("a key is idle", SOON, || (idle(&mut leader, "touched") > Some(0)).then_some(()));
+    assert!(ask(&mut other, "CLIENT NO-TOUCH ON").is_ok() && other.get("cold").is_some());
+    reader.pipeline(&vec![vec!["GET", "hot"]; 1_000]).unwrap();
+    reader.call(&["EVAL", "return redis.call('GET', KEYS[1])", "1", "scripted"]).unwrap();
+    assert_eq!(ask(&mut reader, "TOUCH touched missing").number(), Some(1));
+    for client in [&mut other, &mut leader] {
+        // A frequency decays at each full minute, so compare with a key of the same age.
+        eventually("the hints arrive", SOON, || {
+            let cold = frequency(client, "cold");
+            let is_known = ["touched", "scripted"].iter().all(|key| frequency(client, key) > cold);
+            (is_known && idle(client, "touched") < idle(client, "cold")).then_some(())
+        });
+        assert!(frequency(client, "hot") > Some(12) && frequency(client, "cold") <= Some(5));
+    }
+    let port = cluster.nodes[2].port.to_string();
+    let Ok(output) = Command::new("redis-cli").args(["-p", &port, "--hotkeys"]).output() else {
+        return writeln!(io::stderr(), "SKIPPED: no redis-cli to find hot keys").unwrap();
+    };
+    let text = String::from_utf8_lossy(&output.stdout);
+    let hottest = text.lines().find(|line| line.starts_with("hot key found"));
+    assert!(hottest.is_some_and(|line| line.contains("hot\"")), "{text}");
+}
+
+#[test]
+fn all_groups_have_the_policy_and_each_evicts_for_itself() {
+    let _shared = shared();
+    let mut groups = Groups::new([1, 1], &["--maxmemory", "2mb"]);
+    groups.first.nodes[0].flags.push("--maxmemory-policy=1:allkeys-lru".into());
+    groups.second.nodes[0].flags.push("--feature-level=7".into());
+    groups.start_all();
+    groups.wait_until_ready();
+    await_policies(groups.node(1), "noeviction,1:allkeys-lru");
+    assert_eq!(groups.node(2).resp().info("maxmemory_policies"), "noeviction");
+    // The second group gets the policy once it is upgraded.
+    let upgraded = &mut groups.second.nodes[0];
+    upgraded.stop();
+    upgraded.flags.pop();
+    upgraded.start();
+    groups.wait_until_ready();
+    await_policies(groups.node(2), "noeviction,1:allkeys-lru");
+    configure(&mut groups.node(2).resp(), "maxmemory-policy allkeys-lfu");
+    groups.nodes().for_each(|node| await_policies(node, "allkeys-lfu"));
+    groups.move_slots(crate::common::groups::UPPER, 2);
+    let mut client = groups.node(1).resp();
+    let hot = groups.key_of(2, "hot");
+    client.set(&hot, "v");
+    client.pipeline(&vec![vec!["GET", &hot]; 100]).unwrap();
+    fill(&mut client, "key-", 5_000, |_| 1_500);
+    assert!(groups.nodes().all(|node| number(&mut node.resp(), "evicted_keys") > 1_000));
+    assert!(ask(&mut client, &format!("OBJECT FREQ {hot}")).number() > Some(5));
+}
+
+/// The keys of the Zipf load, and its requests. The first third only warms the cache.
+const ZIPF_KEYS: usize = 20_000;
+const ZIPF_REQUESTS: usize = 90_000;
+const ZIPF_PIPELINE: usize = 100;
+const ZIPF_VALUE_LEN: usize = 200;
+
+/// Requests for keys whose chances are 1/1, 1/2, 1/3 and so on.
+fn zipf_load() -> Vec<usize> {
+    let add = |sum: &mut f64, rank| {
+        *sum += 1.0 / rank as f64;
+        Some(*sum)
+    };
+    let (sums, mut rng): (Vec<f64>, _) = ((1..=ZIPF_KEYS).scan(0.0, add).collect(), Rng::new(41));
+    let mut chance = || rng.below(1 << 32) as f64 / (1_u64 << 32) as f64 * sums[ZIPF_KEYS - 1];
+    (0..ZIPF_REQUESTS).map(|_| chance()).map(|it| sums.partition_point(|sum| *sum < it)).collect()
+}
+
+/// The hit rate in percent. `misses` reads a pipeline of keys, and stores and returns the missing.
+fn hit_rate(load: &[usize], mut misses: impl FnMut(&[usize]) -> usize) -> f64 {
+    let missed: Vec<usize> = load.chunks(ZIPF_PIPELINE).map(&mut misses).collect();
+    let warm = &missed[missed.len() / 3..];
+    100.0 - 100.0 * warm.iter().sum::<usize>() as f64 / (warm.len() * ZIPF_PIPELINE) as f64
+}
+
+/// The hit rate of a server whose clients take turns, and its mean number of keys once it is warm.
+fn measure(load: &[usize], clients: &mut [Resp]) -> (f64, u64) {
+    let (value, mut sizes) = ("v".repeat(ZIPF_VALUE_LEN), Vec::new());
+    let rate = hit_rate(load, |keys| {
+        let client = &mut clients[sizes.len() % clients.len()];
+        let names: Vec<String> = keys.iter().map(|key| format!("key-{key:05}")).collect();
+        let mut reads: Vec<_> = names.iter().map(|name| vec!["GET", name]).collect();
+        reads.push(vec!["DBSIZE"]);
+        let replies = client.pipeline(&reads).unwrap();
+        sizes.push(replies[keys.len()].number().unwrap());
+        let missing = names.iter().zip(replies).filter(|(_, reply)| *reply == Reply::Nil);
+        let sets: Vec<_> = missing.map(|(name, _)| vec!["SET", name, &value]).collect();
+        assert!(client.pipeline(&sets).unwrap().iter().all(Reply::is_ok));
+        sets.len()
+    });
+    let warm = &sizes[sizes.len() / 3..];
+    (rate, warm.iter().sum::<u64>() / warm.len() as u64)
+}
+
+/// The hit rate of an exact LRU cache. Redis's own clock counts seconds, and in so short a test it
+/// stays below this.
+fn exact_lru(load: &[usize], keys_max: u64) -> f64 {
+    let (mut used_at, mut by_time, mut time) = (BTreeMap::new(), BTreeMap::new(), 0);
+    hit_rate(load, |keys| {
+        let misses = keys.iter().filter(|key| !used_at.contains_key(*key)).count();
+        for key in keys {
+            time += 1;
+            used_at.insert(*key, time).map(|before| by_time.remove(&before));
+            by_time.insert(time, *key);
+        }
+        while by_time.len() as u64 > keys_max {
+            used_at.remove(&by_time.pop_first().unwrap().1);
+        }
+        misses
+    })
+}
+
+/// The hit rate of a Redis that has memory for about so many keys, and their real number.
+fn measure_redis(load: &[usize], policy: &str, keys: u64) -> Option<(f64, u64)> {
+    let (_redis, port) = start_redis(&["--maxmemory-policy", policy]).ok()?;
+    let mut client = Resp::connect(port.number).unwrap();
+    // Its buffers and tables count too, so the limit is corrected until the keys agree.
+    let (mut bound, mut result) = (number(&mut client, "used_memory") + keys * 330, None);
+    for _ in 0..8 {
+        configure(&mut client, &format!("maxmemory {bound}"));
+        ask(&mut client, "FLUSHALL");
+        let (_, own) = *result.insert(measure(load, std::slice::from_mut(&mut client)));
+        if own.abs_diff(keys) < keys / 50 {
+            break;
+        }
+        bound = bound + keys * 300 - own * 300;
+    }
+    result
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn the_hit_rate_is_that_of_redis_also_if_only_followers_are_read() {
+    let _busy = busy();
+    let (load, cluster) = (zipf_load(), Cluster::start(3, &["--maxmemory", "1mb"]));
+    for policy in ["allkeys-lru", "allkeys-lfu"] {
+        for (place, nodes) in [("leader", &cluster.nodes[2..]), ("followers", &cluster.nodes[..2])]
+        {
+            let mut clients: Vec<Resp> = nodes.iter().map(Node::resp).collect();
+            configure(&mut clients[0], &format!("maxmemory-policy {policy}"));
+            assert!(ask(&mut clients[0], "FLUSHALL").is_ok());
+            let (own, keys) = measure(&load, &mut clients);
+            let exact = exact_lru(&load, keys);
+            let Some((redis, redis_keys)) = measure_redis(&load, policy, keys) else {
+                return writeln!(io::stderr(), "SKIPPED: no redis-server to compare with").unwrap();
+            };
+            let figures = format!(
+                "{policy} at the {place}: {own:.1} % with {keys} keys; Redis {redis:.1} % with \
+                 {redis_keys}; exact LRU {exact:.1} %"
+            );
+            println!("{figures}");
+            assert!(redis_keys.abs_diff(keys) < keys / 20, "{figures}");
+            assert!(own > redis.max(exact) - 2.0, "{figures}");
+        }
+    }
+}
