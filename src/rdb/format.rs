@@ -40,6 +40,11 @@ impl Format {
             Format::Valkey9 => VALKEY_VERSION_MIN,
         }
     }
+
+    /// True if its oldest server has the older of the two forms that `listpack` describes.
+    pub(super) fn pads_listpacks(self) -> bool {
+        matches!(self, Format::Redis70 | Format::Redis74)
+    }
 }
 
 /// The types of values.

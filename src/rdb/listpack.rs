@@ -2,15 +2,22 @@
 //!
 //! A listpack is its length u32, the number of its elements u16, the elements and [`END`]. An
 //! element is its encoding, its bytes, and its own length for reading backwards.
+//!
+//! The servers disagree on that last part for three lengths, such as 16,383. Redis 7.0 writes a
+//! needless zero before it; Redis 8.8 and Valkey 9.1 do not, and none reads the other's form.
 
 use std::borrow::Cow;
 
 use super::error::Error;
+use super::format::Format;
 
 /// The last byte of a listpack, a ziplist and a zipmap.
 pub const END: u8 = 0xff;
 
 const HEADER_LEN: usize = 4 + 2;
+
+/// The lengths of elements on which the servers disagree.
+const DISPUTED_LENS: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
 
 /// An element of a listpack, or of an older encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,32 +81,34 @@ pub fn take<'a>(body: &mut &'a [u8]) -> Option<Element<'a>> {
         0xf4 => Element::of_le_bytes(next(8)?),
         _ => return None,
     };
-    let back_len = back_len(before - body.len());
-    body.split_off(..back_len)?;
+    let len = before - body.len();
+    let is_padded = DISPUTED_LENS.contains(&len) && body.first() == Some(&0);
+    body.split_off(..back_len(len) + usize::from(is_padded))?;
     Some(element)
 }
 
-/// The number of bytes that state an element's length after it. As in Redis, all bounds but the
-/// first are one lower than seven bits a byte would allow.
+/// The number of bytes that state an element's length after it, at seven bits a byte.
 fn back_len(len: usize) -> usize {
-    match len {
-        ..=127 => 1,
-        128..16_383 => 2,
-        16_383..2_097_151 => 3,
-        2_097_151..268_435_455 => 4,
-        _ => 5,
-    }
+    (len.ilog2() / 7 + 1) as usize
+}
+
+/// True if the servers disagree on the element with this string.
+pub fn is_disputed(string: &[u8]) -> bool {
+    // A string of 4 KiB or more has an encoding of five bytes.
+    DISPUTED_LENS.contains(&(string.len() + 5))
 }
 
 /// A listpack that is being written.
 pub struct ListpackWriter {
     bytes: Vec<u8>,
     count: usize,
+    /// True for the form of Redis 7.0.
+    pads: bool,
 }
 
 impl ListpackWriter {
-    pub fn new() -> ListpackWriter {
-        ListpackWriter { bytes: vec![0; HEADER_LEN], count: 0 }
+    pub fn new(format: Format) -> ListpackWriter {
+        ListpackWriter { bytes: vec![0; HEADER_LEN], count: 0, pads: format.pads_listpacks() }
     }
 
     pub fn integer(&mut self, number: i64) {
@@ -125,7 +134,7 @@ impl ListpackWriter {
         self.bytes.extend_from_slice(encoding);
         self.bytes.extend_from_slice(bytes);
         let len = encoding.len() + bytes.len();
-        let back_len = back_len(len);
+        let back_len = back_len(len) + usize::from(self.pads && DISPUTED_LENS.contains(&len));
         for place in (0..back_len).rev() {
             // Read from the end, the highest bit says that another byte comes.
             let goes_on = if place + 1 < back_len { 0x80 } else { 0 };

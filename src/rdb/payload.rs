@@ -36,8 +36,8 @@ const ACTIVE_TIME: u8 = b'A';
 
 /// The payload of a string or an object, in the oldest version that holds all of it.
 ///
-/// Redis 7.0 restores it, unless it is a hash with expiring fields, which gets the form of
-/// `family`, or a stream that needs Redis 8.8. A type that RDB lacks has NodeSync's own payload.
+/// Redis 7.0 restores it, unless [`Format::Redis70`] cannot hold it: then it has a later version of
+/// `family`, or that of Redis 8.8. A type that RDB lacks has NodeSync's own payload.
 pub fn dump(value: &Value, family: Family) -> Value {
     let Some(object) = value.object() else {
         let string = Writable::String(value.content());
@@ -48,7 +48,9 @@ pub fn dump(value: &Value, family: Family) -> Value {
     let format = match (writable(Format::Redis70).loss(), family) {
         (None, _) => Format::Redis70,
         (Some(Reason::FieldExpiries), Family::Redis) => Format::Redis74,
-        (Some(Reason::FieldExpiries), Family::Valkey) => Format::Valkey9,
+        // Of the two forms of a disputed length only the newer one has a version that makes the
+        // other servers refuse it. They would store the older one unchecked, and misread it later.
+        (Some(Reason::FieldExpiries | Reason::DisputedLength), Family::Valkey) => Format::Valkey9,
         (Some(_), _) => Format::Redis88,
     };
     pack(format, collection.len(), |out| {

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 
 use super::format::{Format, entry_flags};
-use super::listpack::ListpackWriter;
+use super::listpack::{ListpackWriter, is_disputed};
 use super::output::Output;
 use crate::values::{Consumer, Group, Head, Pending, StreamId, StreamRef};
 
@@ -25,13 +25,21 @@ pub fn needs_redis_88(stream: StreamRef<'_>) -> bool {
         || stream.groups().any(|(name, _)| pending(stream, name).any(|(_, it)| it.owner.is_none()))
 }
 
+/// True if an entry has a string whose element in a listpack the servers read differently.
+pub fn has_disputed_string(stream: StreamRef<'_>) -> bool {
+    let shapes = stream.shapes();
+    // Nearly all rows are too short for one.
+    let mut rows = stream.rows(stream.entries()).filter(|row| row.second.len() > NODE_BYTES);
+    rows.any(|row| shapes.read(row).1.flatten().any(is_disputed))
+}
+
 pub fn write_stream(
     stream: StreamRef<'_>,
     format: Format,
     out: &mut Output<impl Write>,
 ) -> io::Result<()> {
     out.count(nodes(stream).count())?;
-    nodes(stream).try_for_each(|rows| write_node(stream, rows, out))?;
+    nodes(stream).try_for_each(|rows| write_node(stream, rows, format, out))?;
     let head = stream.head();
     out.count(stream.entries().len())?;
     write_id(head.last, out)?;
@@ -69,13 +77,14 @@ fn nodes(stream: StreamRef<'_>) -> impl Iterator<Item = Range<usize>> {
 fn write_node(
     stream: StreamRef<'_>,
     rows: Range<usize>,
+    format: Format,
     out: &mut Output<impl Write>,
 ) -> io::Result<()> {
     let shapes = stream.shapes();
     let entries = stream.rows(rows.clone()).map(|row| shapes.read(row));
     let (base, first) = entries.clone().next().expect("a node has an entry");
     let names: Vec<&[u8]> = first.map(|[name, _]| name).collect();
-    let mut node = ListpackWriter::new();
+    let mut node = ListpackWriter::new(format);
     // The numbers of live and of deleted entries, then the names and a zero.
     node.integer(rows.len() as i64);
     node.integer(0);

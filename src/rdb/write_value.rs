@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use super::format::{Format, types};
 use super::item::Reason;
 use super::output::Output;
-use super::write_stream::{needs_redis_88, write_stream};
+use super::write_stream::{has_disputed_string, needs_redis_88, write_stream};
 use crate::types::UnixTime;
 use crate::values::{CollectionRef, Content, Kind, Score};
 
@@ -47,9 +47,11 @@ impl Writable<'_> {
         if format == Format::Redis70 && collection.next_deadline(now.0).is_some() {
             return Some(Reason::FieldExpiries);
         }
-        let lacks_state =
-            format != Format::Redis88 && collection.stream().is_some_and(needs_redis_88);
-        lacks_state.then_some(Reason::StreamState)
+        let stream = collection.stream()?;
+        if format != Format::Redis88 && needs_redis_88(stream) {
+            return Some(Reason::StreamState);
+        }
+        (format.pads_listpacks() && has_disputed_string(stream)).then_some(Reason::DisputedLength)
     }
 
     /// Writes what follows the type and the key.
