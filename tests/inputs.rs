@@ -1,8 +1,8 @@
 //! Fuzzing of everything that reads bytes from outside: client sessions of both protocols, frames
-//! and handshakes of peers, entries and commands, the write-ahead log, snapshots, and the identity
-//! file. The module of each target states the properties that hold for *any* bytes; the target
-//! returns whether it accepted them. No input may cause a panic, a hang, or an allocation by an
-//! unverified length.
+//! and handshakes of peers, entries and commands, the write-ahead log, snapshots, the identity
+//! file, and the files and payloads of Redis. The module of each target states the properties that
+//! hold for *any* bytes; the target returns whether it accepted them. No input may cause a panic, a
+//! hang, or an allocation by an unverified length.
 //!
 //! - `tests/inputs/corpus/<target>/` holds the inputs with which all runs begin. Most of them are
 //!   sound, and made by the targets' `seeds`: `UPDATE_CORPUS=1 cargo test --test inputs` rewrites
@@ -17,10 +17,9 @@
 //!   to the corpus. A case is its bytes alone: a target derives its other choices, such as the
 //!   sizes of pieces, from their checksum.
 //!
-//! Memory: the crate denies `unsafe`, so there is no counting allocator here. Targets check the
-//! buffers that they can see. The run also checks at intervals that the address space of the
-//! process has not jumped (on Linux): a length that is trusted costs gigabytes, because the
-//! mutations set lengths to the largest possible values.
+//! Memory: targets check the buffers that they can see. The run also checks at intervals that the
+//! address space of the process has not jumped (on Linux): a length that is trusted costs
+//! gigabytes, because the mutations set lengths to the largest possible values.
 //!
 //! Left out: coverage guidance, which chooses inputs by the code that they reach, as libFuzzer
 //! does.
@@ -35,6 +34,8 @@ mod identity;
 mod limits;
 #[path = "inputs/mutate.rs"]
 mod mutate;
+#[path = "inputs/rdb.rs"]
+mod rdb;
 #[path = "inputs/reference.rs"]
 mod reference;
 #[path = "inputs/runner.rs"]
@@ -76,11 +77,12 @@ struct Case<'a> {
     origin: Option<&'a [u8]>,
 }
 
-const TARGETS: [Target; 7] = [
+const TARGETS: [Target; 8] = [
     Target { name: "session", seeds: session::seeds, repair: None, run: session::run },
     Target { name: "wire", seeds: wire::seeds, repair: Some(wire::repair), run: wire::run },
     Target { name: "handshake", seeds: handshake::seeds, repair: None, run: handshake::run },
     Target { name: "entries", seeds: entries::seeds, repair: None, run: entries::run },
+    Target { name: "rdb", seeds: rdb::seeds, repair: Some(rdb::repair), run: rdb::run },
     Target { name: "wal", seeds: wal::seeds, repair: Some(wal::repair), run: wal::run },
     Target {
         name: "snapshot",

@@ -47,7 +47,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "node",
         "types codec clock rng replica store wal wire protocol service script config client tls \
-         commands platform",
+         commands platform rdb",
     ),
     ("testing", "types codec clock rng replica store wal wire protocol service values commands"),
     (

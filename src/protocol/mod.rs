@@ -96,6 +96,7 @@ mod session;
 
 pub use crate::commands::table::Reply;
 pub use admission::http::Visit;
+pub use command::Migration;
 pub use command::{
     BlockingPop, ClientKind, HotKeysOptions, HotKeysQuestion, LibraryStep, Position, Question,
     Queued, Reach, ScriptCall, Step, Unblocked, Victims,

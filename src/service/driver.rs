@@ -26,6 +26,7 @@ mod scripting;
 mod waiting;
 
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -45,7 +46,8 @@ use super::write_chunks::{CHUNK_WORK_MAX, WriteChunks, work_done};
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::protocol::{
-    Changes, Listening, MoveNotice, Output, Profile, Push, Question, Reply, Session, Work,
+    Changes, Listening, Migration, MoveNotice, Output, Profile, Push, Question, Reply, Session,
+    Work,
 };
 use crate::store::{AppliedSizes, Store, Verdict, Walk, serves_all};
 use crate::types::glob::Glob;
@@ -131,6 +133,8 @@ enum Activity {
     Follow(Box<Following>),
     /// MEMBER, until this time at the latest.
     ChangeMembers(MemberChange, Now),
+    /// MIGRATE.
+    Migrate(Arc<Migration>),
 }
 
 /// What the client needs next.
@@ -328,6 +332,7 @@ impl SessionDriver {
             Activity::ChangeMembers(change, deadline) => {
                 self.change_members(view, change, deadline)
             }
+            Activity::Migrate(migration) => self.migrate(view, migration),
             Activity::Stamp(mut chunks) => {
                 let chunk = chunks.send();
                 self.activity = Activity::Stamp(chunks);
@@ -524,6 +529,7 @@ impl SessionDriver {
                 let deadline = view.now() + self.request_timeout;
                 self.activity = Activity::ChangeMembers(change, deadline);
             }
+            Question::Migrate(migration) => self.activity = Activity::Migrate(migration),
             Question::Listen(listening, reply) => {
                 // A client that has stopped listening would take a late message for a reply.
                 view.listen(&listening, &mut |push| _ = self.session.push(push));

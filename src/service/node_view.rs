@@ -13,8 +13,8 @@ use super::wait::Wait;
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::protocol::{
-    Answered, BlockingPop, Job, JobEnd, Listening, Profile, Push, Question, Reply, RunKeys,
-    Unblocked, Work,
+    Answered, BlockingPop, Job, JobEnd, Listening, Migration, Profile, Push, Question, Reply,
+    RunKeys, Unblocked, Work,
 };
 use crate::replica::Status;
 use crate::store::Store;
@@ -209,11 +209,15 @@ pub trait Throttling {
     fn memory_is_full(&self) -> bool;
 }
 
-/// MEMBER, CLIENT PAUSE and CLIENT KILL.
+/// MEMBER, MIGRATE, CLIENT PAUSE and CLIENT KILL.
 pub trait Administration {
     /// Works on a change of the members. Returns the reply once the change is made or has failed;
     /// until then, ask again after each [`Signal::Progress`].
     fn change_members(&self, change: &MemberChange) -> Option<Reply>;
+
+    /// Begins MIGRATE at the first call, and returns its reply once it has ended. The node wakes
+    /// the client then.
+    fn migrate(&self, migration: &Arc<Migration>) -> Option<Reply>;
 
     /// The time until which CLIENT PAUSE holds back this work, if it does. The node wakes the
     /// client if the pause ends earlier.

@@ -1,5 +1,5 @@
-//! The format of DUMP and RESTORE: a version, the value, and a checksum. It is NodeSync's own. A
-//! payload of Redis is refused with the error that Redis has for a newer version.
+//! NodeSync's own payloads: a version, the value, and a checksum. RESTORE takes them without a
+//! conversion. DUMP returns them below feature level 8, and for types that Redis's format lacks.
 //!
 //! | part | |
 //! |---|---|

@@ -16,7 +16,7 @@
 //! | 6 | databases other than 0, also in eventual writes; effects and texts of scripts; groups |
 //! | 7 | streams; deadlines of fields; functions; sorting, places and counts; ranges of keys |
 //! | 8 | memory limit in the log; slots left empty by a restore; long claims; watches in line; |
-//! | | the values that are a `ValueType`, such as Bloom filters; eviction |
+//! | | the values that are a `ValueType`, such as Bloom filters; eviction; DUMP as in Redis |
 //!
 //! A new operation, field or kind of message needs a row here. Its properties, or the code that
 //! writes it, name that level, and [`Level::NEWEST`] rises to it.
@@ -57,6 +57,9 @@ impl Level {
 
     /// Bounds on the work and the memory of entries.
     pub const BOUNDS: Level = Level(8);
+
+    /// DUMP and FUNCTION DUMP return the payloads of Redis, which every node can restore.
+    pub const RDB: Level = Level(8);
 
     /// The newest level that this program knows.
     pub const NEWEST: Level = Level::BOUNDS;

@@ -189,13 +189,13 @@ impl Libraries {
         }
     }
 
-    /// The payload of FUNCTION DUMP. It has only the texts: FUNCTION RESTORE loads them anew.
+    /// NodeSync's own payload of FUNCTION DUMP. It has only the texts, which are loaded anew.
     pub fn dump(&self) -> Value {
         let codes: Vec<Bytes> = self.iter().map(|library| library.code.clone()).collect();
         pack_libraries(&codes.to_bytes())
     }
 
-    /// The texts in a payload of FUNCTION DUMP. `None` if it is damaged.
+    /// The texts in such a payload. `None` for any other bytes.
     pub fn codes_in(payload: &[u8]) -> Option<Vec<Bytes>> {
         // Empty texts would take several times their bytes as a list.
         let codes = unpack_libraries(payload).filter(|codes| codes.len() <= BYTES_MAX)?;

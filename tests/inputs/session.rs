@@ -25,8 +25,8 @@ use nodesync::commands::{
     Ttl, Watch, When,
 };
 use nodesync::protocol::{
-    Access, Answered, Awaited, BlockingPop, Job, JobEnd, Limits, Listening, Parameters, Password,
-    Profile, Push, Question, Reply, RunKeys, ServerInfo, Session, Unblocked, Work,
+    Access, Answered, Awaited, BlockingPop, Job, JobEnd, Limits, Listening, Migration, Parameters,
+    Password, Profile, Push, Question, Reply, RunKeys, ServerInfo, Session, Unblocked, Work,
 };
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
@@ -213,6 +213,10 @@ impl Throttling for FakeNode<'_> {
 impl Administration for FakeNode<'_> {
     fn change_members(&self, _: &MemberChange) -> Option<Reply> {
         Some(Reply::error("ERR the members of this node do not change"))
+    }
+
+    fn migrate(&self, _: &Arc<Migration>) -> Option<Reply> {
+        Some(Reply::Simple("NOKEY"))
     }
 
     fn paused_until(&self, _: &Work) -> Option<Now> {

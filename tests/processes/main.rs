@@ -38,6 +38,7 @@ mod page_socket;
 mod platform;
 mod pubsub;
 mod queues;
+mod rdb;
 mod real_redis;
 mod redis_client;
 mod redis_twin;

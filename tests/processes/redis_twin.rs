@@ -27,7 +27,7 @@ use std::time::SystemTime;
 use crate::common::cluster::{Cluster, KillOnDrop};
 use crate::common::{Port, long, shared};
 use crate::real_redis::{Program, REDIS};
-use connection::{Connection, Manner};
+use connection::Manner;
 use language::{GROUPS, Language, Speaker};
 use recorder::{Recorder, without_result};
 use recording::Recording;

@@ -26,6 +26,10 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use nodesync::rdb::{Family, payload};
+use nodesync::types::dump::{Dumped, unpack as unpack_payload};
+use nodesync::types::libraries::Libraries;
+use nodesync::types::{Record, Version};
 use serde_json::{Value, json};
 
 use crate::common::client::{Reply, Resp};
@@ -174,10 +178,33 @@ fn assert_replies(node: &Node, data: &Path) {
     let mut client = node.resp();
     for line in fs::read_to_string(path).unwrap().lines() {
         let (words, expected): (Vec<String>, Value) = serde_json::from_str(line).unwrap();
-        let bytes = |word: &String| word.chars().map(|c| u8::try_from(c).unwrap()).collect();
-        let reply = client.call(&words.iter().map(bytes).collect::<Vec<Vec<u8>>>()).unwrap();
+        let bytes = |word: &str| word.chars().map(|c| u8::try_from(c).unwrap()).collect::<Vec<_>>();
+        let reply = client.call(&words.iter().map(|word| bytes(word)).collect::<Vec<_>>()).unwrap();
+        let expected = match expected.as_str() {
+            Some(released) if words.iter().take(2).any(|word| word == "DUMP") => {
+                as_json(&Reply::Bulk(as_in_redis(&bytes(released))))
+            }
+            _ => expected,
+        };
         assert_eq!(as_json(&reply), expected, "{words:?}");
     }
+}
+
+/// Today's payload for the value or the libraries in a released one: from feature level 8 on, DUMP
+/// has the format of Redis.
+fn as_in_redis(released: &[u8]) -> Vec<u8> {
+    let value = match unpack_payload(released) {
+        Some(Dumped::Text(string)) => string.into(),
+        Some(Dumped::Object(of, encoded)) => {
+            let object = of.decode(encoded).unwrap();
+            Record::of_object(Version::default(), &[], object, None).share_object().unwrap()
+        }
+        None => {
+            let codes = Libraries::codes_in(released).unwrap();
+            return payload::dump_libraries(codes.iter().map(|code| &code[..])).to_vec();
+        }
+    };
+    payload::dump(&value, Family::Redis).to_vec()
 }
 
 fn as_json(reply: &Reply) -> Value {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use nodesync::clock::Now;
 use nodesync::commands::{Command, Cost, Del, Estimate, Event, Set, When};
 use nodesync::protocol::{
-    Access, Answered, Awaited, BlockingPop, Condition, Job, JobEnd, Limits, Listening, Parameters,
-    Password, Profile, Protocol, Push, Question, Reply, RunKeys, ServerInfo, Session, Shard,
-    ShardNode, Topology, Tracking, Unblocked, Work,
+    Access, Answered, Awaited, BlockingPop, Condition, Job, JobEnd, Limits, Listening, Migration,
+    Parameters, Password, Profile, Protocol, Push, Question, Reply, RunKeys, ServerInfo, Session,
+    Shard, ShardNode, Topology, Tracking, Unblocked, Work,
 };
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
@@ -400,6 +400,10 @@ impl Throttling for FakeNode {
 impl Administration for FakeNode {
     fn change_members(&self, _: &MemberChange) -> Option<Reply> {
         Some(Reply::error("ERR the members of this node do not change"))
+    }
+
+    fn migrate(&self, _: &Arc<Migration>) -> Option<Reply> {
+        Some(Reply::Simple("NOKEY"))
     }
 
     fn paused_until(&self, _: &Work) -> Option<Now> {

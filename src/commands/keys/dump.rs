@@ -1,9 +1,10 @@
-//! DUMP and RESTORE. `types/dump.rs` has the format of the payload.
+//! DUMP and RESTORE. `rdb/payload.rs` has the payloads of Redis, `types/dump.rs` NodeSync's own.
 
 use super::del::Exists;
 use crate::commands::collections::*;
 use crate::commands::prelude::*;
 use crate::commands::strings::{Set, When, any_value};
+use crate::rdb::{Family, payload};
 use crate::types::KeyType;
 use crate::types::dump::{Dumped, pack, unpack};
 use crate::values::ObjectType;
@@ -16,13 +17,21 @@ pub(super) const ROWS: &[Row] = &[
     spec("restore", -4, "write denyoom", &[key(1, "OW update")], Store(restore), "generic",
         "Creates a key from the serialized representation of a value.")
         .categories("@keyspace @dangerous")
-        .syntax("key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] \
-            [FREQ frequency]"),
+        .syntax(RESTORE_SYNTAX),
+    spec("restore-asking", -4, "write denyoom asking", &[key(1, "OW update")], Store(restore),
+        "server", "Is RESTORE, as MIGRATE sends it from a node of a Redis Cluster.")
+        .categories("@keyspace @dangerous")
+        .syntax(RESTORE_SYNTAX),
 ];
 
+const RESTORE_SYNTAX: &str =
+    "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]";
+
 fn dump(args: Args<'_>) -> Parsed<'_> {
-    formatted(Query::from(Dump).at(args.at(1), Kind::Hash), |outcome| match outcome {
-        Outcome::Value(value) | Outcome::Object(value) => Reply::Bulk(pack(&value)),
+    formatted(Dump::of(args.at(1)), |outcome| match outcome {
+        Outcome::Value(value) | Outcome::Object(value) => {
+            Reply::Bulk(payload::dump(&value, Family::Redis))
+        }
         outcome => Reply::of(outcome),
     })
 }
@@ -32,6 +41,19 @@ fn dump(args: Args<'_>) -> Parsed<'_> {
 pub struct Dump;
 
 encoding!(Dump = 61 {});
+
+impl Dump {
+    /// The command that reads the value of a key.
+    pub fn of(key: &[u8]) -> Command<'_> {
+        Query::from(Dump).at(key, Kind::Hash)
+    }
+
+    /// The reply in a cluster with a node that cannot restore the payloads of Redis.
+    pub const OWN_PAYLOAD: ReplyShape = ReplyShape::Format(|outcome| match outcome {
+        Outcome::Value(value) | Outcome::Object(value) => Reply::Bulk(pack(&value)),
+        outcome => Reply::of(outcome),
+    });
+}
 
 impl<'a> CollectionQuery<'a> for Dump {
     fn properties(&self) -> QueryProperties {
@@ -90,22 +112,29 @@ fn restore(args: Args<'_>) -> Parsed<'_> {
             );
         }
     };
-    let when = if replace { When::Always } else { When::Absent };
-    match value {
-        Dumped::Text(value) => formatted(Set { key, value, when, get: false, expiry }, unless_busy),
-        Dumped::Object(kind, value) => {
-            formatted(Restore { key, kind, value, replace, expiry }, unless_busy)
-        }
-    }
+    let undecoded = Restore { key, kind: Kind::List.into(), value: &[], replace, expiry };
+    let command = match value {
+        Some(Dumped::Text(value)) => undecoded.with_value(key, None, value),
+        Some(Dumped::Object(kind, value)) => undecoded.with_value(key, Some(kind), value),
+        None => undecoded.into(),
+    };
+    formatted(command, unless_busy)
 }
 
-/// The value and the expiry that RESTORE names, or the text of an error.
-fn restored(args: Args<'_>, is_absolute: bool) -> Result<(Dumped<'_>, Expiry), &'static str> {
+/// The value and the expiry that RESTORE names, or the text of an error. A payload of Redis has no
+/// value yet.
+fn restored(
+    args: Args<'_>,
+    is_absolute: bool,
+) -> Result<(Option<Dumped<'_>>, Expiry), &'static str> {
     let ttl = parse_integer(args.at(2)).ok_or(NOT_AN_INTEGER)?;
     if ttl < 0 {
         return Err("ERR Invalid TTL value, must be >= 0");
     }
-    let value = unpack(args.at(3)).ok_or("ERR DUMP payload version or checksum are wrong")?;
+    let value = unpack(args.at(3));
+    if value.is_none() && !payload::is_payload(args.at(3)) {
+        return Err("ERR DUMP payload version or checksum are wrong");
+    }
     let expiry = match ttl {
         0 => Expiry::Never,
         ttl => moment(ttl, !is_absolute, "restore")
@@ -124,10 +153,28 @@ fn unless_busy(outcome: Outcome) -> Reply {
 pub struct Restore<'a> {
     pub key: &'a [u8],
     pub kind: ObjectType,
-    /// The encoded object.
+    /// The encoded object. The parser leaves it empty for a payload of Redis, because it has no
+    /// memory for the decoded value: the session puts that in.
     pub value: &'a [u8],
     pub replace: bool,
     pub expiry: Expiry,
+}
+
+impl Restore<'_> {
+    /// The command with its options for an encoded object, or for a string if `kind` is `None`.
+    pub fn with_value<'b>(
+        &self,
+        key: &'b [u8],
+        kind: Option<ObjectType>,
+        value: &'b [u8],
+    ) -> Command<'b> {
+        let Restore { replace, expiry, .. } = *self;
+        let when = if replace { When::Always } else { When::Absent };
+        match kind {
+            Some(kind) => Restore { key, kind, value, replace, expiry }.into(),
+            None => Set { key, value, when, get: false, expiry }.into(),
+        }
+    }
 }
 
 const RESTORE: u8 = 40;

@@ -19,6 +19,8 @@ pub struct KeySpec {
     /// The uses of single calls, if their options decide that: the first use counts of which a call
     /// has an option at this word or after it. A use without options is that of all other calls.
     by_option: (usize, &'static [(&'static [&'static str], Usage)]),
+    /// A request with this option has none of these keys.
+    unless: Option<&'static OptionValue>,
     pub begin: Begin,
     pub find: FindKeys,
 }
@@ -91,6 +93,11 @@ pub const fn behind(option: OptionValue, flags: &'static str) -> KeySpec {
     group(Begin::Behind(option), FindKeys::Range { last: 0, step: 1 }, flags)
 }
 
+/// All words after an option.
+pub const fn all_behind(option: OptionValue, flags: &'static str) -> KeySpec {
+    group(Begin::Behind(option), FindKeys::Range { last: -1, step: 1 }, flags)
+}
+
 /// Word `at` is the number of keys after it, each with its value.
 pub const fn counted_pairs(at: usize, flags: &'static str) -> KeySpec {
     group(Begin::At(at), FindKeys::CountedPairs, flags)
@@ -102,7 +109,7 @@ pub const fn half_behind(option: OptionValue, flags: &'static str) -> KeySpec {
 }
 
 const fn group(begin: Begin, find: FindKeys, flags: &'static str) -> KeySpec {
-    KeySpec { usage: usage(flags), by_option: (0, &[]), begin, find }
+    KeySpec { usage: usage(flags), by_option: (0, &[]), unless: None, begin, find }
 }
 
 /// The use that Redis describes with `flags`.
@@ -168,6 +175,12 @@ impl KeySpec {
         self
     }
 
+    /// Lets an option replace these keys, as KEYS does in MIGRATE.
+    pub const fn unless(mut self, option: &'static OptionValue) -> KeySpec {
+        self.unless = Some(option);
+        self
+    }
+
     /// See [`Usage::comparing`].
     pub const fn comparing(mut self) -> KeySpec {
         self.usage = self.usage.comparing();
@@ -188,7 +201,10 @@ impl KeySpec {
     /// The positions of the keys in a request of `count` words, which begins with `args`. `None` if
     /// the request is wrong, because it has fewer words than it says.
     pub fn words(&self, args: Args<'_>, count: usize) -> Option<StepBy<Range<usize>>> {
-        let Some(first) = self.begin.word(args) else { return Some((0..0).step_by(1)) };
+        let is_replaced = self.unless.is_some_and(|it| Begin::Behind(*it).word(args).is_some());
+        let Some(first) = self.begin.word(args).filter(|_| !is_replaced) else {
+            return Some((0..0).step_by(1));
+        };
         // The sources of PFMERGE may be missing.
         if first == count && matches!(self.find, FindKeys::Range { last: -1, .. }) {
             return Some((0..0).step_by(1));

@@ -53,6 +53,7 @@ impl Pause {
             Work::Stamp { .. } | Work::Ask(Question::Publish(_) | Question::Pop { .. }) => {
                 (true, true)
             }
+            Work::Ask(Question::Migrate(_)) => (true, true),
             Work::Ask(Question::Unpause) => (false, false),
             Work::Read | Work::ReadLocal | Work::Ask(_) => (false, true),
             Work::Wait

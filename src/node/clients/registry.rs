@@ -17,7 +17,7 @@ use super::pause::Pause;
 use super::pushes::{Added, Pushes, Said};
 use super::traffic::{NetBytes, Traffic};
 use crate::node::process::files::OutgoingSnapshot;
-use crate::protocol::{Answered, JobEnd, Profile, Unblocked};
+use crate::protocol::{Answered, JobEnd, Profile, Reply, Unblocked};
 use crate::service::Inbox;
 use crate::types::Index;
 
@@ -31,6 +31,8 @@ pub struct Clients {
     busy: Arc<AtomicUsize>,
     /// The number of clients that take a backup.
     backups: Arc<AtomicUsize>,
+    /// The number of clients that run MIGRATE.
+    migrations: Arc<AtomicUsize>,
     /// The number of threads that serve HTTP.
     web_threads: Arc<AtomicUsize>,
     next_id: AtomicU64,
@@ -109,6 +111,18 @@ pub enum BackupState {
     Open(OutgoingSnapshot, Counted),
 }
 
+/// The state of a client's MIGRATE.
+#[derive(Default)]
+pub enum MigrationState {
+    /// The client runs none.
+    #[default]
+    None,
+    /// Its thread works.
+    Running,
+    /// Its driver has yet to take this reply.
+    Ended(Reply),
+}
+
 /// Whether a command of a client waits for an event, so that CLIENT UNBLOCK can end it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Blocked {
@@ -154,6 +168,8 @@ pub struct ConnectedClient {
     pub rests: AtomicBool,
     /// Its backup, if it takes one.
     pub backup: Mutex<BackupState>,
+    /// Its MIGRATE, if it runs one.
+    pub migration: Mutex<MigrationState>,
     /// True once its connection has ended.
     pub has_left: AtomicBool,
     /// True if the client that should get its messages about changed keys has left.
@@ -305,6 +321,7 @@ impl Clients {
             connections: Arc::default(),
             busy: Arc::default(),
             backups: Arc::default(),
+            migrations: Arc::default(),
             web_threads: Arc::default(),
             next_id: AtomicU64::new(0),
             table: Mutex::default(),
@@ -338,6 +355,11 @@ impl Clients {
     /// Counts a client that takes a backup. `None` if `max` clients do so already.
     pub fn back_up(&self, max: usize) -> Option<Counted> {
         Counted::up_to(max, &self.backups)
+    }
+
+    /// Counts a client that runs MIGRATE. `None` if `max` clients do so already.
+    pub fn migration(&self, max: usize) -> Option<Counted> {
+        Counted::up_to(max, &self.migrations)
     }
 
     /// Counts a thread that serves HTTP. `None` if `max` threads do so already.
@@ -425,6 +447,7 @@ impl Clients {
             blocked: Mutex::default(),
             rests: AtomicBool::new(false),
             backup: Mutex::default(),
+            migration: Mutex::default(),
             has_left: AtomicBool::new(false),
             has_lost_redirect: AtomicBool::new(false),
             local: OnceLock::new(),

@@ -7,13 +7,13 @@ use std::time::Duration;
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::node::clients::registry::{Blocked, ConnectedClient};
-use crate::node::server_commands::{self, members};
+use crate::node::server_commands::{self, members, migrate};
 use crate::node::state::pubsub;
 use crate::node::state::script_thread::JobOwner;
 use crate::node::state::shared::Shared;
 use crate::protocol::{
-    Answered, BlockingPop, Job, JobEnd, Listening, Profile, Push, Question, Reply, RunKeys,
-    Unblocked, Work,
+    Answered, BlockingPop, Job, JobEnd, Listening, Migration, Profile, Push, Question, Reply,
+    RunKeys, Unblocked, Work,
 };
 use crate::replica::Status;
 use crate::service::{
@@ -206,6 +206,10 @@ impl Throttling for ClientView<'_> {
 impl Administration for ClientView<'_> {
     fn change_members(&self, change: &MemberChange) -> Option<Reply> {
         members::change_members(self.shared, change)
+    }
+
+    fn migrate(&self, migration: &Arc<Migration>) -> Option<Reply> {
+        migrate::migrate(self.shared, self.client, migration)
     }
 
     fn paused_until(&self, work: &Work) -> Option<Now> {

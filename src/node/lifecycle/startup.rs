@@ -77,7 +77,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let server_info = server_info(&config, port, &memory, &writer);
     let clients = Clients::new(memory.clients_max());
     let caches = caches(&clients, &server_info);
-    let shared = Arc::new(Shared {
+    let shared = Arc::new_cyclic(|itself| Shared {
         id: config.id,
         certificates,
         peer_secrets: Mutex::new(std::mem::take(&mut config.peer_secrets)),
@@ -113,6 +113,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         samples: Samples::new(started),
         server_info: Arc::new(server_info),
         pool: Pool::default(),
+        itself: itself.clone(),
         log_limiter: LogLimiter::new(),
         loops,
         stop,

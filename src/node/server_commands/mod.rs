@@ -6,6 +6,7 @@
 //! | `config_set` | CONFIG SET |
 //! | `eviction` | the eviction policies in the log of this node |
 //! | `members` | MEMBER |
+//! | `migrate` | MIGRATE |
 //! | `backup` | BACKUP |
 //! | `users` | ACL GENPASS, and what follows on this node when users change |
 
@@ -14,6 +15,7 @@ pub mod config_set;
 pub mod eviction;
 pub mod info;
 pub mod members;
+pub mod migrate;
 pub mod users;
 
 use std::sync::Arc;

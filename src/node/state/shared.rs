@@ -3,8 +3,8 @@
 use std::io;
 use std::net::IpAddr;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -110,6 +110,8 @@ pub(crate) struct Shared {
     pub visitors: Strangers,
     pub server_info: Arc<ServerInfo>,
     pub pool: Pool,
+    /// Lets a thread that has only borrowed the node start another one.
+    pub itself: Weak<Shared>,
     /// Warnings that strangers or wrong settings may repeat.
     pub log_limiter: LogLimiter,
     /// The loops that serve clients. With `--io threads`, only those that listen to channels.

@@ -3,6 +3,7 @@
 
 use crate::commands::table::{Args, Reply};
 use crate::commands::{Command, FlushAll, FlushDb, Get, Move, Set, SwapDb};
+use crate::protocol::admission::restore;
 use crate::protocol::command::{self, CommandSpec};
 use crate::protocol::server::info::Limits;
 use crate::types::{Database, Level};
@@ -18,7 +19,7 @@ pub struct Scope<'a> {
 }
 
 /// Directs a command that was read from `args` to its database. `names` is an empty buffer for the
-/// stored names; in database 0 it stays empty. An error is the reply.
+/// stored names, and for a value that RESTORE decodes. An error is the reply.
 #[inline]
 pub fn direct<'a>(
     command: &mut Command<'a>,
@@ -73,6 +74,12 @@ fn direct_any<'a>(
     });
     if is_reserved {
         return Err(Reply::error(RESERVED));
+    }
+    if let Command::Restore(undecoded) = command
+        && undecoded.value.is_empty()
+    {
+        *command = restore::decoded(undecoded, args, database, limits, names)?;
+        return Ok(());
     }
     if (database, target) == (Database::ZERO, Database::ZERO) {
         return Ok(());

@@ -7,12 +7,13 @@
 
 pub mod databases;
 pub mod http;
+mod restore;
 
 use crate::commands::table::{
     Args, ParsedCommand, Reply, check_len, excerpt, level_is_unknown, longer_than,
     no_such_database, not_allowed_yet, unknown_command, users_are_unknown,
 };
-use crate::commands::{Command, LengthLimits, NodeSettings};
+use crate::commands::{Command, Dump, LengthLimits, NodeSettings, Query};
 use crate::protocol::admission::databases::{Scope, direct};
 use crate::protocol::command::{self, BlockingPop, CommandSpec, Denied, Handler};
 use crate::protocol::connection::state::{ConnState, Standing};
@@ -271,7 +272,7 @@ pub fn read_within<'a>(
     // A command is large. It is changed in place and not moved from one result to the next, which
     // would cost each request some dozen instructions.
     let mut parsed = parse(args);
-    if let Ok(ParsedCommand { command, .. }) = &mut parsed
+    if let Ok(command) = &mut parsed
         && let Err(reply) = fit(command, limits, log)
     {
         parsed = Err(reply);
@@ -279,8 +280,16 @@ pub fn read_within<'a>(
     parsed
 }
 
-fn fit(command: &mut Command<'_>, limits: &Limits, log: Level) -> Result<(), Reply> {
-    command.downgrade(log);
+fn fit(parsed: &mut ParsedCommand<'_>, limits: &Limits, log: Level) -> Result<(), Reply> {
+    let ParsedCommand { command, shape } = parsed;
+    if log < Level::NEWEST {
+        let is_dump =
+            matches!(command, Command::QueryCollection(it) if matches!(it.query, Query::Dump(_)));
+        if is_dump && log < Level::RDB {
+            *shape = Dump::OWN_PAYLOAD;
+        }
+        command.downgrade(log);
+    }
     command.limit(LengthLimits { value: limits.value_bytes_max, pattern: limits.pattern_bytes_max })
 }
 

@@ -9,6 +9,7 @@ use crate::protocol::command::scripting::{check_flush, keys};
 use crate::protocol::command::spec::Handled;
 use crate::protocol::command::step::{LibraryStep, ScriptCall, Step};
 use crate::protocol::connection::state::ConnState;
+use crate::rdb::{Error, payload};
 use crate::types::libraries::Libraries;
 use crate::types::parse_integer;
 
@@ -54,8 +55,13 @@ pub fn restore(args: Args<'_>) -> Result<Step, Reply> {
         }
         _ => return Err(misused(args)),
     };
-    let codes = Libraries::codes_in(args.at(2));
-    let codes = codes.ok_or(Reply::error("ERR DUMP payload version or checksum are wrong"))?;
+    let codes = match Libraries::codes_in(args.at(2)) {
+        Some(codes) => codes,
+        None => payload::restore_libraries(args.at(2)).map_err(|error| match error {
+            Error::NotRdb => Reply::error("ERR DUMP payload version or checksum are wrong"),
+            error => Reply::error(format!("ERR {error}")),
+        })?,
+    };
     Ok(Step::Library(LibraryStep::Restore { codes, replaces, flushes }))
 }
 

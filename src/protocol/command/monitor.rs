@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use crate::commands::table::Args;
+use crate::protocol::command::migrate::secrets_from;
 use crate::protocol::command::table::find;
 
 /// ReplyFormat in place of a password.
@@ -18,9 +19,10 @@ pub fn shown(args: Args<'_>) -> Option<String> {
     let mut text = String::new();
     // A password with blanks but without quotes is several words.
     let mut is_secret = false;
+    let secrets_from = secrets_from(args);
     for (index, word) in args.rest(0).enumerate() {
         text.push_str(if index > 0 { " \"" } else { "\"" });
-        if is_secret {
+        if is_secret || secrets_from.is_some_and(|first| index >= first) {
             text.push_str(REDACTED);
         } else {
             put_escaped(&mut text, word);
@@ -68,6 +70,10 @@ mod tests {
             (
                 &[&b"Set"[..], b"k", b"a \"b\"\\\r\n\x00\xff"][..],
                 r#""Set" "k" "a \"b\"\\\r\n\x00\xff""#,
+            ),
+            (
+                &[b"MIGRATE", b"h", b"1", b"k", b"0", b"9", b"AUTH2", b"u", b"secret"],
+                r#""MIGRATE" "h" "1" "k" "0" "9" "AUTH2" "(redacted)" "(redacted)""#,
             ),
             (&[b"AUTH", b"secret"], r#""AUTH" "(redacted)""#),
             (&[b"auth", b"default", b"secret"], r#""auth" "(redacted)" "(redacted)""#),

@@ -72,6 +72,27 @@ pub struct Victims {
     pub skip_self: bool,
 }
 
+/// The arguments of MIGRATE.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Migration {
+    /// The name or the address of the target.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+    /// The number of the database there.
+    pub database: i64,
+    /// The longest wait for the target without any progress.
+    pub timeout: Duration,
+    /// True if the keys stay here.
+    pub copies: bool,
+    /// True if they replace keys of the target.
+    pub replaces: bool,
+    /// The arguments of AUTH; none if there is no password.
+    pub login: Vec<Vec<u8>>,
+    /// The stored names of the keys, which all differ.
+    pub keys: Vec<Vec<u8>>,
+}
+
 /// How the wait of a client ends before its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unblocked {
@@ -209,6 +230,8 @@ pub enum Question {
         /// True if the client must not miss an element that was there before.
         is_strong: bool,
     },
+    /// MIGRATE. The answer is `OK`, `NOKEY` or an error.
+    Migrate(Arc<Migration>),
     /// CLIENT UNBLOCK. The answer is the `Integer` 1 if the client with this number has waited.
     Unblock(u64, Unblocked),
     /// SCRIPT KILL and FUNCTION KILL. The answer is `OK`, or [`Reply::NOT_BUSY`].

@@ -118,7 +118,9 @@ pub(super) fn for_each_request(
 
 /// The words of a slow command as Redis keeps them. `None` for a command with a password.
 fn excerpt(args: Args<'_>) -> Option<Vec<Vec<u8>>> {
-    if ["auth", "hello", "acl", "config"].iter().any(|name| args.is(0, name)) {
+    if ["auth", "hello", "acl", "config"].iter().any(|name| args.is(0, name))
+        || command::secrets_from(args).is_some()
+    {
         return None;
     }
     let shown = if args.count() > SLOW_ARGS_MAX { SLOW_ARGS_MAX - 1 } else { args.count() };

@@ -1,9 +1,11 @@
 //! The part of a driver that waits: for its client, or for events of the node (WAIT, CHANGES,
-//! MEMBER, the first feature level of a cluster).
+//! MEMBER, MIGRATE, the first feature level of a cluster).
+
+use std::sync::Arc;
 
 use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
-use crate::protocol::{Reply, Unblocked, Work};
+use crate::protocol::{Migration, Reply, Unblocked, Work};
 use crate::service::completion::ClientAnswer;
 use crate::service::feed::{Followed, Following};
 use crate::service::node_view::{NodeView, Signal};
@@ -104,6 +106,22 @@ impl SessionDriver {
         } else {
             self.session.finish_level_wait(true);
         }
+    }
+
+    /// Continues MIGRATE. Returns the client's next need until it has ended.
+    pub(super) fn migrate(
+        &mut self,
+        view: &impl NodeView,
+        migration: Arc<Migration>,
+    ) -> Option<Next> {
+        let Some(reply) = view.migrate(&migration) else {
+            // The transfer has time-outs of its own, so this time only has to be far.
+            let until = view.now() + self.request_timeout;
+            return self.sleep(Activity::Migrate(migration), Next::Wait(until));
+        };
+        self.session.finish_ask(reply);
+        self.note_time(view);
+        None
     }
 
     /// Continues MEMBER. Returns the client's next need until the change is made.

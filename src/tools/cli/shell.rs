@@ -111,7 +111,7 @@ fn history_file() -> Option<PathBuf> {
 fn has_secret(line: &str) -> bool {
     let line = line.trim_start().to_ascii_lowercase();
     let first = line.split_whitespace().next().unwrap_or_default().trim_matches(['"', '\'']);
-    matches!(first, "auth" | "acl" | "hello") || line.contains("requirepass")
+    matches!(first, "auth" | "acl" | "hello" | "migrate") || line.contains("requirepass")
 }
 
 /// The prompt: where the session is, the node's role, and an open transaction. Connects if need be.

@@ -1,7 +1,11 @@
 //! Groups at different feature levels, as in a rolling upgrade.
 
+use nodesync::rdb::{Family, payload};
+use nodesync::types::Value;
+use nodesync::types::dump::pack;
+
 use super::{ask, assert_error, expect, slot_of};
-use crate::common::client::Resp;
+use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Node, contents};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared};
@@ -59,8 +63,11 @@ fn a_group_gets_no_command_and_no_library_above_its_level_from_another_group() {
     let lines = [&count, &add, &count].map(|line| line.split(' ').collect::<Vec<_>>());
     let replies = client.pipeline(&lines).unwrap();
     assert_eq!(replies.iter().map(|it| it.number()).collect::<Vec<_>>(), [Some(1), None, Some(2)]);
-    let dump = format!("DUMP {key}");
-    assert_eq!(ask(client, &dump), ask(&mut groups.node(2).resp(), &dump));
+    // The level of the asked node chooses the format of the payload.
+    let dumped = [1, 2].map(|group| ask(&mut groups.node(group).resp(), &format!("DUMP {key}")));
+    let two = Value::from(*b"2");
+    let payloads = [payload::dump(&two, Family::Redis), pack(&two)];
+    assert_eq!(dumped, payloads.map(|payload| Reply::Bulk(payload.to_vec())));
     expect(client, &format!("DEL {key}"), ":1");
 
     upgrade(&mut groups.second.nodes[0]);

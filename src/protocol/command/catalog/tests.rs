@@ -110,7 +110,7 @@ fn the_flags_write_and_readonly_follow_the_command() {
     };
     let names: Vec<_> = all(TABLE).filter(differs).map(|spec| spec.name).collect();
     // RESTORE gets no value that it takes.
-    assert_eq!(names, ["restore"]);
+    assert_eq!(names, ["restore", "restore-asking"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::{ADMIN, LOCAL, NO_KEY};
 use crate::commands::table::{ShownKeys, spec};
 use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{admin, catalog as cat, connection as con};
+use crate::protocol::command::{admin, catalog as cat, connection as con, migrate};
 use Handler::{Catalog, Session, With};
 
 #[rustfmt::skip]
@@ -51,6 +51,11 @@ pub static SERVER: &[CommandSpec] = &[
         "Returns the node's time."),
     spec("pfselftest", 1, "admin", NO_KEY, Session(admin::pfselftest), "hyperloglog",
         "Checks that both encodings of HyperLogLogs count correctly."),
+    spec("migrate", -6, "write noscript no_multi movablekeys", migrate::MIGRATED_KEYS,
+        Session(migrate::migrate), "generic", "Transfers keys to another server.")
+        .categories("@keyspace @dangerous")
+        .syntax("host port key destination-db timeout [COPY] [REPLACE] \
+            [AUTH password|AUTH2 username password] [KEYS key...]"),
     spec("wait", 3, "noscript", NO_KEY, Session(con::wait), "generic",
         "Returns the number of other nodes that hold everything committed when it arrived.")
         .categories("@connection @blocking").syntax("numreplicas timeout"),

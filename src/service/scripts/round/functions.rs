@@ -7,13 +7,14 @@ use bytes::Bytes;
 
 use super::{Round, WRITE_FLAG};
 use crate::protocol::{Caller, LibraryStep, Permits, Reply, ScriptCall};
+use crate::rdb::payload;
 use crate::script::{self, Call, Declared, Engine, Resp};
 use crate::service::scripts::host::{Interrupted, Task};
 use crate::types::glob::Glob;
 use crate::types::libraries::{
     BYTES_MAX, FUNCTIONS_MAX, Function, LIBRARIES_MAX, Libraries, Library, LibraryChange,
 };
-use crate::types::{Database, Rejected};
+use crate::types::{Database, Level, Rejected};
 
 /// The longest name of a library or a function.
 const NAME_BYTES_MAX: usize = 256;
@@ -77,7 +78,14 @@ impl Round {
             LibraryStep::List { pattern, with_code } => {
                 (list(&libraries, pattern.as_deref(), *with_code), libraries.bytes())
             }
-            LibraryStep::Dump => (Reply::Bulk(libraries.dump()), libraries.bytes()),
+            // An older node could not restore the payload of Redis.
+            LibraryStep::Dump if caller.level < Level::RDB => {
+                (Reply::Bulk(libraries.dump()), libraries.bytes())
+            }
+            LibraryStep::Dump => {
+                let codes = libraries.iter().map(|library| &library.code[..]);
+                (Reply::Bulk(payload::dump_libraries(codes)), libraries.bytes())
+            }
             step => {
                 let mut draft = Draft { changes: Vec::new(), result: Libraries::clone(&libraries) };
                 match self.draft(engine, step, caller, &mut draft) {

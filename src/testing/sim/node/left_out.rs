@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::sessions::RecordingView;
 use crate::clock::Now;
-use crate::protocol::{Answered, Profile, Reply, RunKeys, Unblocked, Work};
+use crate::protocol::{Answered, Migration, Profile, Reply, RunKeys, Unblocked, Work};
 use crate::service::{
     Administration, AwaitedEntry, ChangeSource, KeyTracking, Kind, Monitoring, Prefetching, Signal,
     Throttling, WakeUps, WorkPermit,
@@ -48,11 +48,15 @@ impl Throttling for RecordingView<'_> {
     }
 }
 
-/// No client calls MEMBER, CLIENT PAUSE or CLIENT KILL. The `operators` propose changes of the
-/// members directly at a shell.
+/// No client calls MEMBER, MIGRATE, CLIENT PAUSE or CLIENT KILL. The `operators` propose changes of
+/// the members directly at a shell. MIGRATE logs nothing but transactions with a watched key.
 impl Administration for RecordingView<'_> {
     fn change_members(&self, _: &MemberChange) -> Option<Reply> {
         Some(Reply::error("ERR the members of this node do not change"))
+    }
+
+    fn migrate(&self, _: &Arc<Migration>) -> Option<Reply> {
+        Some(Reply::error("ERR there is no other server"))
     }
 
     fn paused_until(&self, _: &Work) -> Option<Now> {

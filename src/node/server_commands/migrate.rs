@@ -1,0 +1,291 @@
+//! MIGRATE: a thread of the pool sends keys to another server, and then deletes them here.
+//!
+//! Redis stands still meanwhile, so no key can change. Here other clients go on. The thread
+//! therefore reads each key as WATCH does, and logs its deletion as a transaction that watches it.
+//! A key that has changed stays, and the reply says so.
+
+mod target;
+
+use std::io;
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use crate::commands::table::{excerpt, millis_until};
+use crate::commands::{Command, Del, Dump, Exec, Ttl, Watch};
+use crate::node::clients::registry::{ConnectedClient, MigrationState};
+use crate::node::state::shared::{PanicWatch, Shared};
+use crate::node::threading::waiter::Waiter;
+use crate::protocol::{Migration, Reply};
+use crate::rdb::{Family, payload};
+use crate::service::{Answer, ForwardedRequest, Request, RoutedCommand};
+use crate::types::{Database, Failure, KeyState, Outcome, Rejected, Unknown, Unserved, Value};
+use target::Target;
+
+/// The clients that may migrate keys at the same time. Each has a thread and a socket.
+const MIGRATIONS_MAX: usize = 16;
+
+/// The most keys that are read, sent and deleted together.
+const BATCH_KEYS_MAX: usize = 256;
+
+/// The number of commands that [`put_reads`] writes for a key.
+const READS_PER_KEY: usize = 4;
+
+/// Begins a client's MIGRATE at the first call. Returns its reply once it has ended: the client is
+/// woken then.
+pub fn migrate(
+    shared: &Shared,
+    client: &Arc<ConnectedClient>,
+    migration: &Arc<Migration>,
+) -> Option<Reply> {
+    let mut state = client.migration.lock();
+    match mem::replace(&mut *state, MigrationState::Running) {
+        MigrationState::Running => None,
+        MigrationState::Ended(reply) => {
+            *state = MigrationState::None;
+            Some(reply)
+        }
+        MigrationState::None => {
+            drop(state);
+            let refusal = begin(shared, client, migration).err()?;
+            *client.migration.lock() = MigrationState::None;
+            Some(Reply::error(format!("TRYAGAIN {refusal}: the command was not done")))
+        }
+    }
+}
+
+/// Starts the thread. The error says why there is none.
+fn begin(
+    shared: &Shared,
+    client: &Arc<ConnectedClient>,
+    migration: &Arc<Migration>,
+) -> Result<(), String> {
+    let too_many = || format!("{MIGRATIONS_MAX} clients of this node run MIGRATE already");
+    let counted = shared.clients.migration(MIGRATIONS_MAX).ok_or_else(too_many)?;
+    let owned = shared.itself.upgrade().expect("the caller has borrowed it from its owner");
+    let (client, migration) = (Arc::clone(client), Arc::clone(migration));
+    let task = move || {
+        let watch = PanicWatch(&owned);
+        let reply = Transfer::new(watch.0, &client, &migration).run();
+        drop(counted);
+        *client.migration.lock() = MigrationState::Ended(reply);
+        client.wake();
+    };
+    shared.pool.run_within(shared.room.threads, Box::new(task)).map_err(|error| error.to_string())
+}
+
+/// A key as it is sent.
+struct Found<'a> {
+    /// Its stored name.
+    name: &'a [u8],
+    state: KeyState,
+    value: Value,
+    /// 0 if it does not expire.
+    ttl_ms: i64,
+}
+
+/// One MIGRATE on its thread.
+struct Transfer<'a> {
+    shared: &'a Shared,
+    client: &'a ConnectedClient,
+    migration: &'a Migration,
+    waiter: Arc<Waiter>,
+    /// The connection, from the first key that exists on.
+    target: Option<Target<'a>>,
+    /// True once the target has taken a key.
+    has_sent: bool,
+    /// The first error that concerns only one key.
+    error: Option<Reply>,
+}
+
+impl<'a> Transfer<'a> {
+    fn new(shared: &'a Shared, client: &'a ConnectedClient, migration: &'a Migration) -> Self {
+        let (waiter, target, error) = (Arc::default(), None, None);
+        Transfer { shared, client, migration, waiter, target, has_sent: false, error }
+    }
+
+    fn run(mut self) -> Reply {
+        match self.move_all() {
+            Err(reply) => reply,
+            Ok(()) if self.target.is_none() => Reply::Simple("NOKEY"),
+            Ok(()) => self.error.unwrap_or(Reply::OK),
+        }
+    }
+
+    fn move_all(&mut self) -> Result<(), Reply> {
+        let mut rest = &self.migration.keys[..];
+        while !rest.is_empty() {
+            if self.shared.stop.is_set() || self.client.has_left.load(Ordering::Relaxed) {
+                return Err(self.failed(Reply::Unserved(Rejected::Stopping.into())));
+            }
+            let batch = &rest[..rest.len().min(BATCH_KEYS_MAX)];
+            let (count, found) = self.find(batch).map_err(|reply| self.failed(reply))?;
+            rest = &rest[count..];
+            let mut taken = Vec::new();
+            let sent = self.send(&found, &mut taken);
+            self.has_sent |= !taken.is_empty();
+            // As in Redis, the keys that the target has confirmed go even if the connection breaks.
+            if !self.migration.copies && !taken.is_empty() {
+                self.delete(&taken).map_err(|reply| self.failed(reply))?;
+            }
+            sent?;
+        }
+        Ok(())
+    }
+
+    /// The reply if this cluster has refused a step. Once the target has a key, the command has had
+    /// an effect, which an error such as CLUSTERDOWN would deny.
+    fn failed(&self, reply: Reply) -> Reply {
+        if self.has_sent { Reply::Unserved(Unknown::Partly.into()) } else { reply }
+    }
+
+    /// Reads the first of these keys. Returns their number, and those that exist.
+    fn find(&self, names: &'a [Vec<u8>]) -> Result<(usize, Vec<Found<'a>>), Reply> {
+        let mut reads = Vec::new();
+        names.iter().for_each(|name| put_reads(name, &mut reads));
+        let outcomes = self.read(reads.into()).map_err(Reply::Unserved)?;
+        let (mut count, mut found) = (0, Vec::new());
+        for (name, outcomes) in names.iter().zip(outcomes.chunks_exact(READS_PER_KEY)) {
+            match outcomes {
+                [
+                    Outcome::States(states),
+                    Outcome::Lifetime(before),
+                    Outcome::Value(value) | Outcome::Object(value),
+                    Outcome::Lifetime(after),
+                ] if let [state] = states[..] => {
+                    // The reads are not atomic. The next batch reads this key again.
+                    if before.deadline != after.deadline {
+                        break;
+                    }
+                    let ttl_ms = after.deadline.map_or(0, |at| millis_until(at, after.now).max(1));
+                    found.push(Found { name, state, value: value.clone(), ttl_ms });
+                }
+                _ if let Some(failure) = outcomes.iter().find_map(failure_in) => {
+                    return Err(Reply::of_failure(failure));
+                }
+                // The key was missing at one of the reads.
+                _ => {}
+            }
+            count += 1;
+        }
+        Ok((count, found))
+    }
+
+    /// Runs strong reads. Returns the outcomes of the first ones, at least of those for one key.
+    fn read(&self, reads: Bytes) -> Result<Vec<Outcome>, Unserved> {
+        let Shared { core, store, .. } = self.shared;
+        // Otherwise the deletion would beat an acknowledged eventual write that was never sent.
+        let (undrained, newest) = store.undrained(&reads);
+        if !undrained.is_empty() {
+            core.trust(newest)?;
+            self.ask(Request::Write(undrained.into()))?;
+        }
+        if store.layout_revision() == 0 {
+            self.ask(Request::Read)?;
+            let clock = core.time();
+            let commands = Command::decode_all(&reads).flatten();
+            let outcomes = commands.map(|command| store.applied_view(clock).read(&command));
+            let outcomes = outcomes.collect();
+            // If a second group has come meanwhile, a key whose slot has moved looks absent.
+            if store.layout_revision() == 0 {
+                return Ok(outcomes);
+            }
+        }
+        let mut outcomes = Vec::new();
+        while outcomes.len() < READS_PER_KEY {
+            let commands = RoutedCommand::decode_all(&reads).split_off(outcomes.len());
+            let request = ForwardedRequest::Read { commands, is_eventual: false };
+            outcomes.extend(self.ask(Request::Forwarded(request))?);
+        }
+        Ok(outcomes)
+    }
+
+    fn ask(&self, request: Request) -> Result<Vec<Outcome>, Unserved> {
+        let deadline = self.shared.clock.now() + self.shared.config.request_timeout;
+        match self.shared.core.ask_and_wait(request, &self.waiter, deadline) {
+            Answer::Outcomes(outcomes, _) => Ok(outcomes),
+            Answer::Unserved(unserved) => Err(unserved),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Restores keys at the target, and adds those that it has confirmed to `taken`.
+    fn send<'f>(
+        &mut self,
+        found: &'f [Found<'a>],
+        taken: &mut Vec<&'f Found<'a>>,
+    ) -> Result<(), Reply> {
+        if found.is_empty() {
+            return Ok(());
+        }
+        let target = match &mut self.target {
+            Some(target) => target,
+            none => none.insert(Target::connect(self.shared, self.client, self.migration)?),
+        };
+        let mut unsent: Vec<&Found<'a>> = found.iter().collect();
+        // Valkey refuses the later versions of Redis, and has its own for the expiries of fields.
+        for family in [Family::Redis, Family::Valkey] {
+            let keys = mem::take(&mut unsent);
+            let sent: io::Result<()> = keys.iter().try_for_each(|key| {
+                let payload = payload::dump(&key.value, family);
+                let (name, ttl) = (Database::split(key.name).1, key.ttl_ms.to_string());
+                let mut words = vec![&b"RESTORE"[..], name, ttl.as_bytes(), &payload];
+                words.extend(self.migration.replaces.then_some(&b"REPLACE"[..]));
+                target.send(&words)
+            });
+            sent.and_then(|()| target.flush()).map_err(|_| target::io_error("writing"))?;
+            for key in keys {
+                match target.receive().map_err(|_| target::io_error("reading"))? {
+                    Ok(()) => taken.push(key),
+                    Err(text) if family == Family::Redis && text.contains("version") => {
+                        unsent.push(key);
+                    }
+                    Err(text) => _ = self.error.get_or_insert(target::refusal(&text)),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes each key that is still as it was sent.
+    fn delete(&mut self, keys: &[&Found<'a>]) -> Result<(), Reply> {
+        let mut batch = Vec::new();
+        for key in keys {
+            let commands = &Command::Del(Del { keys: vec![key.name] }).to_vec();
+            Command::Exec(Exec { watched: vec![(key.name, key.state)], commands })
+                .encode(&mut batch);
+        }
+        let request = match self.shared.store.layout_revision() {
+            0 => Request::Write(batch.into()),
+            _ => Request::Forwarded(ForwardedRequest::Write(RoutedCommand::decode_all(
+                &batch.into(),
+            ))),
+        };
+        for (key, outcome) in keys.iter().zip(self.ask(request).map_err(Reply::Unserved)?) {
+            if let Some(failure) = failure_in(&outcome) {
+                return Err(Reply::of_failure(failure));
+            }
+            if !matches!(outcome, Outcome::All(_)) {
+                let name = excerpt(Database::split(key.name).1).replace(['\r', '\n'], " ");
+                self.error.get_or_insert(Reply::error(format!(
+                    "ERR '{name}' has changed since it was sent, and was not deleted: the target \
+                     has its former value"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Appends the reads of a key: its state before all else, and its expiry around its value.
+fn put_reads(key: &[u8], out: &mut Vec<u8>) {
+    let reads: [Command<'_>; READS_PER_KEY] =
+        [Watch { keys: vec![key] }.into(), Ttl { key }.into(), Dump::of(key), Ttl { key }.into()];
+    reads.iter().for_each(|read| read.encode(out));
+}
+
+fn failure_in(outcome: &Outcome) -> Option<Failure> {
+    if let Outcome::Failed(failure) = outcome { Some(*failure) } else { None }
+}

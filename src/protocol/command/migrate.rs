@@ -1,0 +1,84 @@
+//! MIGRATE: from arguments to a question for the node, which talks with the target.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::commands::table::{
+    Args, KeySpec, OptionValue, Reply, all_behind, integer, key, not_an_integer, syntax_error,
+};
+use crate::protocol::command::connection::ask;
+use crate::protocol::command::question::{Migration, Question};
+use crate::protocol::command::spec::Handled;
+use crate::protocol::connection::state::ConnState;
+use crate::types::Database;
+
+/// The position of the first option.
+const OPTIONS_AT: usize = 6;
+
+/// No option follows KEYS, so a key may have the name of one.
+const KEYS_OPTION: OptionValue = OptionValue {
+    name: "keys",
+    from: OPTIONS_AT,
+    values: &[("auth", 1), ("auth2", 2), ("keys", u32::MAX as usize / 2)],
+};
+
+/// The single key, or all words after KEYS.
+pub const MIGRATED_KEYS: &[KeySpec] =
+    &[key(3, "RW access delete").unless(&KEYS_OPTION), all_behind(KEYS_OPTION, "RW access delete")];
+
+/// Redis's time-out for a client that names none above 0.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
+
+/// `MIGRATE host port key|"" db timeout [COPY] [REPLACE] [AUTH password|AUTH2 user password]
+/// [KEYS key …]`
+pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> Handled {
+    let (mut copies, mut replaces, mut login) = (false, false, Vec::new());
+    let (mut keys, mut index) = (vec![args.at(3)], OPTIONS_AT);
+    while index < args.count() {
+        let left = args.count() - index - 1;
+        if args.is(index, "copy") {
+            copies = true;
+        } else if args.is(index, "replace") {
+            replaces = true;
+        } else if args.is(index, "auth") && left >= 1 || args.is(index, "auth2") && left >= 2 {
+            let count = if args.is(index, "auth") { 1 } else { 2 };
+            login = args.rest(index + 1).take(count).map(Vec::from).collect();
+            index += count;
+        } else if args.is(index, "keys") {
+            if !args.at(3).is_empty() {
+                return Err(Reply::error(
+                    "ERR When using MIGRATE KEYS option, the key argument must be set to the \
+                     empty string",
+                ));
+            }
+            keys = args.rest(index + 1).collect();
+            break;
+        } else {
+            return Err(syntax_error());
+        }
+        index += 1;
+    }
+    let timeout = match integer(args.at(5))? {
+        ..=0 => TIMEOUT_DEFAULT,
+        millis => Duration::from_millis(millis.cast_unsigned()),
+    };
+    let database = integer(args.at(4))?;
+    let port = integer(args.at(2))?.try_into().map_err(|_| not_an_integer())?;
+    let host = String::from_utf8_lossy(args.at(1)).into_owned();
+    // No key has a reserved name. The deletion of a repeated key would look like a change of it.
+    let mut seen = BTreeSet::new();
+    keys.retain(|key| !Database::is_reserved(key) && seen.insert(*key));
+    let keys = keys.into_iter().map(|key| conn.profile.database.qualify(key)).collect();
+    let migration = Migration { host, port, database, timeout, copies, replaces, login, keys };
+    ask(Question::Migrate(Arc::new(migration)))
+}
+
+/// The position of the first word that may be a password, if the request is MIGRATE with one.
+pub fn secrets_from(args: Args<'_>) -> Option<usize> {
+    if !args.is(0, "migrate") {
+        return None;
+    }
+    let is_login = |index: &usize| args.is(*index, "auth") || args.is(*index, "auth2");
+    (OPTIONS_AT..args.count()).find(is_login).map(|index| index + 1)
+}
