@@ -13,7 +13,7 @@ use super::names::{foreign, nearest};
 const PREFIX: &str = "NODESYNC_";
 
 /// Variables that are not settings of a node, but may be in its environment.
-const OTHERS: [&str; 13] = [
+const OTHERS: [&str; 14] = [
     // Of tools.
     "NODESYNC_HISTORY",
     "NODESYNC_NODE",
