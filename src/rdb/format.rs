@@ -41,7 +41,7 @@ impl Format {
         }
     }
 
-    /// True if its oldest server has the older of the two forms that `listpack` describes.
+    /// True if it gets the older of the two forms that `listpack` describes.
     pub(super) fn pads_listpacks(self) -> bool {
         matches!(self, Format::Redis70 | Format::Redis74)
     }

@@ -98,7 +98,7 @@ pub enum Reason {
     /// The stream is written without its IDMP state, and XNACK's entries get a consumer.
     #[error("the state of IDMP or XNACK, which needs Redis 8.8")]
     StreamState,
-    /// The stream is written whole, but only for the oldest server of the format.
+    /// The stream is written whole, in a form that newer servers misread.
     #[error(
         "an entry has a string of a length, such as 16,378 bytes, that Redis 7 reads from this \
          format, but Redis 8.8 and Valkey 9.1 only from their own"

@@ -5,6 +5,7 @@
 //!
 //! The servers disagree on that last part for three lengths, such as 16,383. Redis 7.0 writes a
 //! needless zero before it; Redis 8.8 and Valkey 9.1 do not, and none reads the other's form.
+//! Both changed in May 2026, without a new version of RDB.
 
 use std::borrow::Cow;
 

@@ -129,6 +129,28 @@ fn clients_and_peers_use_tls_beside_clear_text_with_both_front_ends() {
 }
 
 #[test]
+fn migrate_uses_tls_if_the_peers_do() {
+    let _shared = shared();
+    let scratch = tempfile::tempdir().unwrap();
+    let files = Authority::new(scratch.path(), "ca").issue(scratch.path(), "node");
+    let mut source = cluster(1, &files, &["--io", "threads", "--tls-peers", "yes"]);
+    let mut target = cluster(1, &files, &["--tls-only", "yes"]);
+    source.start_all();
+    target.start_all();
+    source.wait_until_ready();
+    let port = target.nodes[0].port;
+    let mut copy = eventually("the target takes writes", SOON, || {
+        let mut client = Connection::connect(&address(port), &options(&files)).ok()?;
+        client.call(&["SET", "ready", "yes"]).ok()?.is_ok().then_some(client)
+    });
+    let (mut client, long) = (source.nodes[0].resp(), "x".repeat(1 << 20));
+    client.set("long", &long);
+    let reply = client.call(&["MIGRATE", "127.0.0.1", &port.to_string(), "long", "0", "60000"]);
+    assert_eq!(reply.unwrap(), *"OK");
+    assert_eq!(copy.call(&["GET", "long"]).unwrap(), Reply::Bulk(long.into()));
+}
+
+#[test]
 fn groups_call_each_other_by_tls_and_refuse_another_authority() {
     let _shared = shared();
     let scratch = tempfile::tempdir().unwrap();

@@ -170,14 +170,16 @@ fn many_keys_of_two_groups_migrate_through_one_node() {
     run(node, &["FLUSHALL"]);
     let names: Vec<String> = (0..300).map(|number| format!("key{number}")).collect();
     run(node, &names.iter().map(|name| format!("RPUSH {name} {name}")).collect::<Vec<_>>());
-    let expected = values(node, Features::default());
+    let ranges: Vec<_> =
+        names.iter().map(|name| vec!["LRANGE", name.as_str(), "0", "-1"]).collect();
+    let expected = node.pipeline(&ranges).unwrap();
     let rest = format!(" 0 60000 KEYS missing {}", names.join(" "));
     assert_eq!(migrate(node, redis.port.number, &rest), *"OK");
-    assert_same(&values(&mut redis.resp(), Features::default()), &expected, "the target");
+    assert_eq!(redis.resp().pipeline(&ranges).unwrap(), expected);
     assert!(keys(node).is_empty());
 
     assert_eq!(migrate(&mut redis.resp(), groups.node(2).port, &rest), *"OK");
-    assert_same(&values(node, Features::default()), &expected, "the groups");
+    assert_eq!(node.pipeline(&ranges).unwrap(), expected);
 }
 
 /// Accepts a connection, and returns it once this many RESTOREs have begun.
