@@ -25,8 +25,9 @@ pub struct StreamReader {
     version: u8,
     unread_nodes: u64,
     node: Node,
-    /// The number of entries so far, and the id of the latest.
+    /// The number of entries so far, and the ids of the first and the latest.
     count: u64,
+    first: StreamId,
     last: StreamId,
     part: Collection,
     /// True if a group, a consumer or a producer is left out.
@@ -109,6 +110,7 @@ impl StreamReader {
             unread_nodes: input.length()?,
             node: Node::default(),
             count: 0,
+            first: StreamId::MAX,
             last: StreamId::MIN,
             part: Collection::new(Kind::Stream),
             has_long_name: false,
@@ -148,7 +150,7 @@ impl StreamReader {
             }
             let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
             self.part.stream_mut().add(id, &words);
-            (self.count, self.last) = (self.count + 1, id);
+            (self.count, self.first, self.last) = (self.count + 1, self.first.min(id), id);
             // Entries that share a long name take far more memory here than in the node.
             input.check_value_len(self.part.as_ref().len())?;
             if let Some(full) = full {
@@ -170,7 +172,7 @@ impl StreamReader {
             head.added = input.length()?.max(self.count);
         }
         for _ in 0..input.length()? {
-            self.read_group(input)?;
+            self.read_group(input, &head)?;
         }
         if self.version >= 4 {
             (head.once_seconds, head.once_count) = (input.length()?, input.length()?);
@@ -190,11 +192,15 @@ impl StreamReader {
         Ok(name)
     }
 
-    fn read_group(&mut self, input: &mut Input<impl Read>) -> Result<(), Error> {
+    fn read_group(&mut self, input: &mut Input<impl Read>, head: &Head) -> Result<(), Error> {
         let (name, last) = (self.read_name(input)?, read_id(input)?);
-        // An unknown count is written as -1.
-        let read = if self.version >= 2 { input.length()? } else { u64::MAX };
-        let read = Some(read).filter(|read| read.cast_signed() >= 0);
+        let read = match self.version {
+            // An unknown count is written as -1.
+            2.. => Some(input.length()?).filter(|read| read.cast_signed() >= 0),
+            // The first version has no count. Redis derives it at both ends of the stream.
+            _ if last == head.last || self.count == 0 => Some(self.count),
+            _ => (last <= self.first).then_some(u64::from(last == self.first)),
+        };
         if let Some(name) = &name {
             self.part.stream_mut().set_group(name, Group { last, read });
         }

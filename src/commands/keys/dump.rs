@@ -85,7 +85,7 @@ fn restore(args: Args<'_>) -> Parsed<'_> {
         } else if args.is(index, "absttl") {
             is_absolute = true;
         } else if has_next && !has_frequency && args.is(index, "idletime") {
-            // There is no access time to restore.
+            // Both options are only checked: the log has no access times and no frequencies.
             (has_idle_time, index) = (true, index + 1);
             if parse_integer(args.at(index)).ok_or_else(not_an_integer)? < 0 {
                 return Err(Reply::error("ERR Invalid IDLETIME value, must be >= 0"));

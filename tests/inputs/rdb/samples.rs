@@ -268,7 +268,7 @@ fn the_encodings_of_old_versions_are_read() {
             "without filter: its type MBbloom-- belongs to a module",
             "0 stream: XADD k 5-1 f a; XADD k 7-0 g 9; \
              XSETID k 7-0 ENTRIESADDED 2 MAXDELETEDID 0-0; \
-             XGROUP CREATE k g 5-1 ENTRIESREAD -1 MKSTREAM; XGROUP CREATECONSUMER k g c; \
+             XGROUP CREATE k g 5-1 ENTRIESREAD 1 MKSTREAM; XGROUP CREATECONSUMER k g c; \
              XCLAIM k g c 0 5-1 TIME 77 RETRYCOUNT 3 FORCE JUSTID",
         ],
     );
