@@ -22,7 +22,7 @@ const FIRST_FLAGS: [&str; 8] =
     ["PORT", "PEER", "config", "join", "dir", "bind", "advertise", "requirepass_file"];
 
 /// The commands in the order of the help: everyday use, then data, then tests.
-const COMMAND_ORDER: [&str; 21] = [
+const COMMAND_ORDER: [&str; 22] = [
     "up",
     "cli",
     "status",
@@ -38,6 +38,7 @@ const COMMAND_ORDER: [&str; 21] = [
     "recover",
     "export",
     "import",
+    "compare",
     "bench",
     "verify",
     "sim",

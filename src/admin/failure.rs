@@ -50,6 +50,15 @@ impl Failure {
         Failure { text: with_remedy(self.text), ..self }
     }
 
+    /// Adds the flag to pass, if a server that is not the cluster of `--node` needs a password.
+    #[must_use]
+    pub fn with_password_flag(mut self, flag: &str) -> Failure {
+        if self.text.contains("NOAUTH ") {
+            self.text += &format!(" Pass its password with {flag} FILE.");
+        }
+        self
+    }
+
     /// For `map_err`: the operating system has reported an error at `path`.
     pub fn at<E: Display>(path: &Path) -> impl FnOnce(E) -> Failure {
         move |error| Failure::io(format!("{}: {error}", path.display()))

@@ -4,14 +4,12 @@
 //! |---|---|
 //! | `target` | the cluster, which gets the items in parts |
 //! | `long` | a value that has parts of its own |
-//! | `servers` | finds the servers that hold the keys of `--from-redis` |
-//! | `source` | copies the keys of one of them |
+//! | `source` | copies the keys of one running server |
 //!
 //! Every item is one command that replaces a whole value. If a part fails for a reason that passes,
 //! such as an election, the command sends the part again: a second SET or RESTORE does no harm.
 
 mod long;
-mod servers;
 mod source;
 mod target;
 
@@ -24,9 +22,9 @@ use clap::Args;
 
 use super::failure::{Failure, named_nodes};
 use super::output::is_stream;
+use super::servers::{Servers, login};
 use super::transfer::Items;
-use crate::config::{ConnectionArgs, read_password, server_address};
-use servers::Servers;
+use crate::config::{ConnectionArgs, server_address};
 use source::{Copying, Found};
 use target::Target;
 
@@ -77,7 +75,8 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let mut found = Found::default();
     let doubt = match (&args.from_redis, &args.file) {
         (Some(address), _) => {
-            copy(args, address, &mut target, &mut found).map_err(source_remedy)?
+            let copied = copy(args, address, &mut target, &mut found);
+            copied.map_err(|failure| failure.with_password_flag("--from-password-file"))?
         }
         (None, file) => {
             let path = file.as_deref().unwrap_or(Path::new("-"));
@@ -108,9 +107,12 @@ fn copy(
     target: &mut Target,
     found: &mut Found,
 ) -> Result<Option<String>, Failure> {
-    let password = read_password(None, args.from_password_file.clone()).map_err(Failure::config)?;
-    let servers = Servers::find(address, password)?;
-    for address in servers.addresses() {
+    let servers = Servers::find(address, login(&None, &args.from_password_file, &None)?)?;
+    let shards = servers.shards();
+    if servers.is_cluster() {
+        eprintln!("{address} is in a Redis Cluster: copying its {} masters", shards.len());
+    }
+    for (address, _) in &shards {
         let mut copying = Copying::new(address, servers.connect(address)?, target, found);
         match args.from_db {
             Some(database) => copying.run(database)?,
@@ -120,14 +122,6 @@ fn copy(
     }
     target.finish()?;
     Ok(servers.doubt())
-}
-
-/// Names the flag for the source's password. The cluster has accepted its own login before.
-fn source_remedy(mut failure: Failure) -> Failure {
-    if failure.text.contains("NOAUTH ") {
-        failure.text += " Pass the source's password with --from-password-file FILE.";
-    }
-    failure
 }
 
 /// Loads libraries of functions. Returns the complaint if the cluster has refused any.

@@ -1,6 +1,6 @@
 //! The commands with which an operator looks after the data of a cluster: `nodesync backup`,
-//! `restore`, `check`, `recover`, `export`, `import` and `config`. Every build of the server has
-//! them.
+//! `restore`, `check`, `recover`, `export`, `import`, `compare` and `config`. Every build of the
+//! server has them.
 //!
 //! | file | content |
 //! |---|---|
@@ -10,6 +10,9 @@
 //! | `recover` | a directory that founds a new cluster from a survivor's |
 //! | `export`, `import` | all keys as text, out of a cluster and into one |
 //! | `transfer` | the forms of that text |
+//! | `compare` | whether two running servers hold equal data |
+//! | `servers`, `contents` | the masters of a running server; its databases and libraries |
+//! | `reply` | the parts of a server's reply |
 //! | `info` | what a node or a Redis server reports in INFO |
 //! | `output` | writes a file completely or not at all |
 //! | `settings` | what a node would start with, and where each setting comes from |
@@ -17,19 +20,23 @@
 //! | `survivor` | the content of a stopped node's directory |
 //! | `failure` | the errors, with their exit codes |
 //!
-//! A backup file is a snapshot of the store (`store/snapshot`). Only `backup`, `export` and
-//! `import` talk to a node. The other commands work on directories that no node uses.
+//! A backup file is a snapshot of the store (`store/snapshot`). Only `backup`, `export`, `import`
+//! and `compare` talk to a node. The other commands work on directories that no node uses.
 
 mod backup;
 mod check;
+mod compare;
+mod contents;
 mod export;
 mod failure;
 mod import;
 mod info;
 mod output;
 mod recover;
+mod reply;
 mod restore;
 mod seed;
+mod servers;
 mod settings;
 mod survivor;
 mod transfer;
@@ -53,6 +60,8 @@ pub enum AdminCommand {
     Export(export::ExportArgs),
     /// Imports keys from an export, or from a running Redis
     Import(import::ImportArgs),
+    /// Says whether two running servers hold equal data
+    Compare(compare::CompareArgs),
     /// Checks or shows the settings with which a node would start
     Config {
         /// What to do.
@@ -71,6 +80,7 @@ impl AdminCommand {
             AdminCommand::Recover(args) => recover::run(*args),
             AdminCommand::Export(args) => export::run(&args).map_err(Failure::with_remedy),
             AdminCommand::Import(args) => import::run(&args),
+            AdminCommand::Compare(args) => compare::run(&args),
             AdminCommand::Config { action } => settings::run(action),
         };
         match done {

@@ -70,20 +70,14 @@ impl ConnectionArgs {
         if is_default {
             urls.push(local(DEFAULT_PORT));
         }
-        let mut options = self.access.options()?;
-        if urls.iter().any(|url| url.is_tls) && options.tls.is_none() {
-            return Err("rediss:// needs --tls-ca-cert-file to verify the node".into());
-        }
-        let user = common("users", urls.iter().map(|url| url.user.clone()))?;
-        let password = common("passwords", urls.iter().map(|url| url.password.clone()))?;
+        let (flags, urls) = (self.access.options()?, NodeList(urls));
+        let mut info = urls.resolve(flags.clone(), "--tls-ca-cert-file")?;
         // A flag overrides a variable, so the login in the variable yields to `--requirepass`.
-        if is_typed || password.is_none() || options.password.is_none() {
-            options.user = user.or(options.user);
-            options.password = password.or(options.password);
+        let has_password = urls.0.iter().any(|url| url.password.is_some());
+        if !is_typed && has_password && flags.password.is_some() {
+            info.options = flags;
         }
-        let database = common("databases", urls.iter().map(|url| url.database))?.unwrap_or(0);
-        let addresses = urls.into_iter().map(|url| url.address).collect();
-        Ok(ConnectionInfo { addresses, options, database, is_default })
+        Ok(ConnectionInfo { is_default, ..info })
     }
 
     /// The password of the flags alone, for a cluster that the tool starts itself.
@@ -166,6 +160,26 @@ fn common<T: PartialEq>(
 /// One value of `--node`: nodes, separated by commas.
 #[derive(Clone, Debug)]
 pub struct NodeList(Vec<Url>);
+
+impl NodeList {
+    /// These nodes alone, for a flag beside `--node`. The login of a URL overrides that of
+    /// `options`. `tls_flag` is the flag that gives them their TLS.
+    ///
+    /// # Errors
+    /// A sentence for the user.
+    pub fn resolve(&self, mut options: Options, tls_flag: &str) -> Result<ConnectionInfo, String> {
+        let urls = || self.0.iter();
+        if urls().any(|url| url.is_tls) && options.tls.is_none() {
+            return Err(format!("rediss:// needs {tls_flag} to verify the node"));
+        }
+        options.user = common("users", urls().map(|url| url.user.clone()))?.or(options.user);
+        let password = common("passwords", urls().map(|url| url.password.clone()))?;
+        options.password = password.or(options.password);
+        let database = common("databases", urls().map(|url| url.database))?.unwrap_or(0);
+        let addresses = urls().map(|url| url.address.clone()).collect();
+        Ok(ConnectionInfo { addresses, options, database, is_default: false })
+    }
+}
 
 impl FromStr for NodeList {
     type Err = &'static str;

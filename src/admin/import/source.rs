@@ -5,13 +5,12 @@
 
 mod streams;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use super::target::Target;
-use crate::admin::Failure;
-use crate::admin::info::Info;
 use crate::admin::transfer::{Content, Item, PART_BYTES, add, expire};
+use crate::admin::{Failure, contents};
 use crate::client::{Connection, Reply};
 use crate::clock::wall_micros;
 use crate::types::dump::{Dumped, unpack};
@@ -26,9 +25,6 @@ const BATCH_BYTES_MAX: i64 = 64 << 20;
 
 /// A server needs at most this many bytes of memory for each byte of a long RESTORE payload.
 const MEMORY_PER_PAYLOAD_BYTE: usize = 4;
-
-/// A proxy may accept SELECT with any number. No NodeSync cluster has more databases than this.
-const DATABASES_TRIED_MAX: u32 = 256;
 
 /// The elements in the first part of a long one, whose size tells how many the next may have.
 const FIRST_PART_COUNT: usize = 16;
@@ -117,38 +113,11 @@ impl<'a> Copying<'a> {
 
     /// Copies each database into the one with its number.
     pub fn run_all(&mut self) -> Result<(), Failure> {
-        for database in self.databases()? {
+        for database in contents::databases(self.address, &mut self.source)? {
             self.target.select(database)?;
             self.run(database)?;
         }
         Ok(())
-    }
-
-    /// Database 0, and the others that have keys.
-    fn databases(&mut self) -> Result<BTreeSet<u32>, Failure> {
-        let mut databases = BTreeSet::from([0]);
-        let info = Info::ask(&mut self.source).map_err(|error| self.failed(&error))?;
-        if let Some(info) = info.as_ref().filter(|info| info.groups().is_empty()) {
-            databases.extend(info.numbered("db").map(|(number, _)| number));
-            return Ok(databases);
-        }
-        // Try each database: INFO is refused, or counts the keys of only one NodeSync group.
-        for database in 1..DATABASES_TRIED_MAX {
-            let selected = self.source.call(&["SELECT", &database.to_string()]);
-            match selected.map_err(|error| self.failed(&error))? {
-                Reply::Error(text) if text.contains("out of range") => break,
-                // A proxy, a Redis Cluster, or a user who can reach no other database.
-                Reply::Error(text) if info.is_none() && database == 1 => {
-                    eprintln!("{}: only database 0 is copied: {text}", self.address);
-                    return Ok(databases);
-                }
-                Reply::Error(text) => return Err(self.refused(&text)),
-                _ if self.ask(&["DBSIZE"])? == Reply::Integer(0) => {}
-                _ => _ = databases.insert(database),
-            }
-        }
-        self.ask(&["SELECT", "0"])?;
-        Ok(databases)
     }
 
     /// Copies all keys of a database. Database 0 must come first.
@@ -173,27 +142,11 @@ impl<'a> Copying<'a> {
 
     /// Reads the server's libraries of functions.
     pub fn read_libraries(&mut self) -> Result<(), Failure> {
-        let list = self.source.call(&["FUNCTION", "LIST", "WITHCODE"]);
-        let libraries = match list.map_err(|error| self.failed(&error))? {
-            Reply::Array(libraries) => libraries,
-            // Before Redis 7 there are no functions.
-            Reply::Error(text) if text.starts_with("ERR unknown command") => Vec::new(),
-            _ => {
-                eprintln!("{} does not list its functions: they are left out", self.address);
-                Vec::new()
-            }
+        let Some(libraries) = contents::libraries(self.address, &mut self.source)? else {
+            eprintln!("{} does not list its functions: they are left out", self.address);
+            return Ok(());
         };
-        let code = |library| {
-            let Reply::Array(fields) = library else { return None };
-            fields.chunks(2).find_map(|field| match field {
-                [Reply::Bulk(name), Reply::Bulk(code)] if name == b"library_code" => {
-                    Some(code.clone())
-                }
-                _ => None,
-            })
-        };
-        for library in libraries {
-            let code = code(library).ok_or_else(|| self.strange())?;
+        for code in libraries.into_values() {
             // Each master of a cluster has its own copy.
             if !self.found.libraries.contains(&code) {
                 self.found.libraries.push(code);
@@ -515,11 +468,7 @@ impl<'a> Copying<'a> {
 
     /// Asks the server; an error reply is a failure.
     fn ask<W: AsRef<[u8]>>(&mut self, words: &[W]) -> Result<Reply, Failure> {
-        match self.source.call(words) {
-            Ok(Reply::Error(text)) => Err(self.refused(&text)),
-            Ok(reply) => Ok(reply),
-            Err(error) => Err(self.failed(&error)),
-        }
+        contents::ask(self.address, &mut self.source, words)
     }
 
     fn ask_all(&mut self, requests: &[Vec<Vec<u8>>]) -> Result<Vec<Reply>, Failure> {
@@ -531,7 +480,7 @@ impl<'a> Copying<'a> {
     }
 
     fn refused(&self, text: &str) -> Failure {
-        Failure::refused(format!("{} refuses: {text}", self.address))
+        contents::refuses(self.address, text)
     }
 
     fn strange(&self) -> Failure {

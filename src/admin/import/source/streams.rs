@@ -7,6 +7,7 @@ use std::mem;
 
 use super::{Attempt, Copying, Expiry, Key};
 use crate::admin::Failure;
+use crate::admin::reply::{bytes, field, id, items, number};
 use crate::admin::transfer::{Content, Item, Steps};
 use crate::client::Reply;
 use crate::clock::wall_micros;
@@ -123,25 +124,4 @@ impl Copying<'_> {
         stream.1.push(step);
         Ok(())
     }
-}
-
-fn items(reply: &Reply) -> &[Reply] {
-    if let Reply::Array(items) = reply { items } else { &[] }
-}
-
-/// The value of a name in a map.
-fn field<'r>(map: &'r Reply, name: &str) -> Option<&'r Reply> {
-    items(map).chunks(2).find(|pair| bytes(pair.first()) == Some(name.as_bytes()))?.get(1)
-}
-
-fn bytes(reply: Option<&Reply>) -> Option<&[u8]> {
-    if let Reply::Bulk(bytes) = reply? { Some(bytes) } else { None }
-}
-
-fn number(reply: Option<&Reply>) -> Option<u64> {
-    if let Reply::Integer(number) = reply? { (*number).try_into().ok() } else { None }
-}
-
-fn id(reply: Option<&Reply>) -> Option<StreamId> {
-    StreamId::parse(bytes(reply)?, 0)
 }

@@ -1,10 +1,13 @@
-//! The servers that hold the keys of `--from-redis`: the named one, or all masters of its Redis
-//! Cluster. A server answers SCAN for its own keys, however few of them it has. So the source is
-//! examined before the copy, and again after it.
+//! The servers that hold the keys of `import --from-redis` or `compare`: the named one, or all
+//! masters of its Redis Cluster. A server answers SCAN for its own keys, however few of them it
+//! has. So the source is examined before its keys are read, and again after that.
 
-use crate::admin::Failure;
-use crate::admin::info::Info;
+use std::path::PathBuf;
+
+use super::Failure;
+use super::info::Info;
 use crate::client::{Connection, Options, Reply};
+use crate::config::read_password;
 use crate::types::groups::{SlotRange, SlotSet};
 
 /// The servers of a source.
@@ -41,24 +44,48 @@ struct Master {
     open_slot: Option<String>,
 }
 
+/// The options for a server that is not the cluster of `--node`, from its flags.
+pub fn login(
+    user: &Option<String>,
+    password_file: &Option<PathBuf>,
+    tls_authorities: &Option<PathBuf>,
+) -> Result<Options, Failure> {
+    let password = read_password(None, password_file.clone()).map_err(Failure::config)?;
+    let options = Options { user: user.clone(), password, ..Options::default() };
+    match tls_authorities {
+        Some(file) => options.with_tls(file).map_err(|error| Failure::config(error.to_string())),
+        None => Ok(options),
+    }
+}
+
 impl Servers {
     /// Examines the server at `address`. Fails if a copy would certainly lack keys.
-    pub fn find(address: &str, password: Option<String>) -> Result<Servers, Failure> {
-        let options = Options { password, ..Options::default() };
+    pub fn find(address: &str, options: Options) -> Result<Servers, Failure> {
         let mut servers = Servers { named: address.to_owned(), options, state: State::Single };
         servers.state = servers.examine()?;
-        if let State::Cluster(masters) = &servers.state {
-            eprintln!("{address} is in a Redis Cluster: copying its {} masters", masters.len());
-        }
         Ok(servers)
     }
 
-    /// The addresses of the servers to copy.
-    pub fn addresses(&self) -> Vec<&str> {
+    /// True for a Redis Cluster.
+    pub fn is_cluster(&self) -> bool {
+        matches!(self.state, State::Cluster(_))
+    }
+
+    /// The address of each server, with its slots.
+    pub fn shards(&self) -> Vec<(String, SlotSet)> {
         match &self.state {
-            State::Single | State::CutOff | State::UncheckedReplica => vec![&self.named],
-            State::Cluster(masters) => masters.iter().map(|it| it.address.as_str()).collect(),
+            State::Single | State::CutOff | State::UncheckedReplica => {
+                vec![(self.named.clone(), SlotSet::of(SlotRange::ALL))]
+            }
+            State::Cluster(masters) => {
+                masters.iter().map(|it| (it.address.clone(), it.slots.clone())).collect()
+            }
         }
+    }
+
+    /// True if the source is not in the state in which it was found.
+    pub fn has_changed(&self) -> Result<bool, Failure> {
+        Ok(self.examine()? != self.state)
     }
 
     /// Connects to one of them.

@@ -1,0 +1,191 @@
+//! `nodesync compare`: says whether two running servers hold equal data. Each is a NodeSync
+//! cluster, a Redis or Valkey server, or a Redis Cluster.
+//!
+//! | file | content |
+//! |---|---|
+//! | `side` | one of the two servers, with a connection to each of its masters |
+//! | `keys` | compares types and expiries, and the first page of each value |
+//! | `values` | the further pages of a long value |
+//! | `streams` | the head and the groups of a stream |
+//!
+//! Encodings differ between servers and versions, so it compares what clients can read. It holds
+//! one page of keys and one page of a value at a time.
+
+mod keys;
+mod side;
+mod streams;
+mod values;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use super::failure::{Failure, named_nodes};
+use super::servers::login;
+use crate::client::Reply;
+use crate::config::{ConnectionArgs, NodeList};
+use side::{Key, Pair, Request, Side};
+
+/// The comparison stops once it has named this many differences.
+const DIFFERENCES_MAX: usize = 20;
+
+/// A key counts as different if it differs this often. It may have expired between the two reads,
+/// or a replica may lag by a moment.
+const ATTEMPTS: usize = 3;
+
+/// The time between two of these attempts.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The exit code if it cannot tell. A script must not take that for a difference.
+const NO_VERDICT: u8 = 3;
+
+/// The command line of `nodesync compare`.
+#[derive(Debug, Args)]
+#[command(after_help = "Exit code: 0 if the data is equal, 1 if it differs, others on failure.
+
+Example:
+  nodesync compare --node 5000 --with 10.0.0.9:6379")]
+pub struct CompareArgs {
+    /// The other server: a NodeSync, Redis or Valkey, or any node of a Redis Cluster
+    #[arg(long, value_name = "NODE")]
+    with: NodeList,
+
+    /// ACL user at the other server
+    #[arg(long, value_name = "USER")]
+    with_user: Option<String>,
+
+    /// File whose first line is the other server's password
+    #[arg(long, value_name = "FILE")]
+    with_password_file: Option<PathBuf>,
+
+    /// Connect to the other server by TLS, and trust these certificate authorities
+    #[arg(long, value_name = "FILE")]
+    with_tls_ca_cert_file: Option<PathBuf>,
+
+    /// Expiries that differ by up to this many milliseconds count as equal
+    #[arg(long, value_name = "MS", default_value_t = 1000)]
+    ttl_tolerance: u64,
+
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+/// Runs the command.
+pub fn run(args: &CompareArgs) -> Result<(), Failure> {
+    let mut comparison = connect(args).map_err(without_verdict)?;
+    let compared = comparison.compare_all();
+    let Comparison { keys, libraries, differences, .. } = comparison;
+    match (differences.len(), compared) {
+        (0, Ok(())) => {
+            println!("equal: {keys} keys and {libraries} libraries of functions");
+            Ok(())
+        }
+        (_, Err(failure)) => Err(without_verdict(failure)),
+        (DIFFERENCES_MAX.., _) => {
+            Err(Failure::refused(format!("different: stopped after {DIFFERENCES_MAX} differences")))
+        }
+        (count, _) => Err(Failure::refused(format!("different: {count} keys or libraries"))),
+    }
+}
+
+fn connect(args: &CompareArgs) -> Result<Comparison, Failure> {
+    const WHY: &str = "all databases are compared";
+    let node = named_nodes(&args.connection)?.without_database(WHY).map_err(Failure::usage)?;
+    let options = login(&args.with_user, &args.with_password_file, &args.with_tls_ca_cert_file)?;
+    let other = args.with.resolve(options, "--with-tls-ca-cert-file");
+    let other = other.and_then(|other| other.without_database(WHY)).map_err(Failure::usage)?;
+    let node = Side::connect(&node).map_err(Failure::with_remedy)?;
+    let other =
+        Side::connect(&other).map_err(|it| it.with_password_flag("--with-password-file"))?;
+    let pair = Pair { sides: [node, other], tolerance_ms: args.ttl_tolerance };
+    Ok(Comparison { pair, keys: 0, libraries: 0, differences: BTreeSet::new() })
+}
+
+fn without_verdict(failure: Failure) -> Failure {
+    if failure.code == 1 { Failure { code: NO_VERDICT, ..failure } } else { failure }
+}
+
+/// A comparison under way.
+struct Comparison {
+    pair: Pair,
+    /// The numbers of keys and libraries at the first side.
+    keys: u64,
+    libraries: usize,
+    /// The keys and libraries that have been named. SCAN may return a key twice.
+    differences: BTreeSet<String>,
+}
+
+impl Comparison {
+    fn compare_all(&mut self) -> Result<(), Failure> {
+        self.compare_libraries()?;
+        let [first, second] = &mut self.pair.sides;
+        for database in &first.databases()? | &second.databases()? {
+            self.pair.sides.iter_mut().try_for_each(|side| side.select(database))?;
+            for side in 0..2 {
+                self.compare_keys_of(side, database)?;
+            }
+        }
+        self.pair.sides.iter().try_for_each(Side::check_slots)
+    }
+
+    fn compare_libraries(&mut self) -> Result<(), Failure> {
+        let [first, second] = &mut self.pair.sides;
+        let libraries = [first.libraries()?, second.libraries()?];
+        self.libraries = libraries[0].len();
+        for name in libraries.iter().flat_map(|it| it.keys()).collect::<BTreeSet<_>>() {
+            let how = match libraries.each_ref().map(|it| it.get(name)) {
+                [first, second] if first == second => continue,
+                [Some(_), Some(_)] => "the code differs".to_owned(),
+                [first, _] => self.pair.only_at(usize::from(first.is_none())),
+            };
+            self.report(format!("library {}", name.escape_ascii()), &how);
+        }
+        Ok(())
+    }
+
+    /// Goes through the keys of one side in the selected database.
+    fn compare_keys_of(&mut self, side: usize, database: u32) -> Result<(), Failure> {
+        let mut scan = self.pair.sides[side].scan();
+        while self.differences.len() < DIFFERENCES_MAX
+            && let Some(mut keys) = self.pair.sides[side].next_page(&mut scan)?
+        {
+            if side == 0 {
+                self.keys += keys.len() as u64;
+            } else {
+                // The keys that both sides have are compared already.
+                let requests: Vec<_> = keys.iter().map(|key| Request::new("EXISTS", key)).collect();
+                let mut counts = self.pair.sides[0].ask_all(&requests)?.into_iter();
+                keys.retain(|_| counts.next() != Some(Reply::Integer(1)));
+            }
+            for (key, how) in self.lasting_differences(keys)? {
+                let place =
+                    if database > 0 { format!(" (database {database})") } else { "".into() };
+                self.report(format!("{}{place}", key.escape_ascii()), &how);
+            }
+        }
+        Ok(())
+    }
+
+    /// The keys that differ in each of several attempts, and how they differ.
+    fn lasting_differences(&mut self, keys: Vec<Key>) -> Result<Vec<(Key, String)>, Failure> {
+        let mut differences = keys::differences(&mut self.pair, &keys)?;
+        for _ in 1..ATTEMPTS {
+            if differences.is_empty() {
+                break;
+            }
+            std::thread::sleep(PAUSE);
+            let keys: Vec<Key> = differences.into_iter().map(|(key, _)| key).collect();
+            differences = keys::differences(&mut self.pair, &keys)?;
+        }
+        Ok(differences)
+    }
+
+    fn report(&mut self, what: String, how: &str) {
+        if self.differences.len() < DIFFERENCES_MAX && !self.differences.contains(&what) {
+            println!("{what}: {how}");
+            self.differences.insert(what);
+        }
+    }
+}

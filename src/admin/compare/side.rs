@@ -1,0 +1,227 @@
+//! The two servers of a comparison. Each request goes to the master that owns its key.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::admin::Failure;
+use crate::admin::contents::{self, Libraries, ask, refuses};
+use crate::admin::reply::{page, strings};
+use crate::admin::servers::Servers;
+use crate::client::{Connection, Options, Reply, encode};
+use crate::config::ConnectionInfo;
+use crate::types::groups::{SlotSet, key_slot};
+
+/// The longest wait for the replies to one pipeline, which may hold a page of each of many values.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The errors of a key that has been deleted or replaced since its type was read.
+const CHANGED: [&str; 3] = ["WRONGTYPE", "NOGROUP", "ERR no such key"];
+
+pub type Key = Vec<u8>;
+
+/// A command on one key.
+pub struct Request {
+    slot: u16,
+    words: Vec<Vec<u8>>,
+}
+
+impl Request {
+    /// A command, or a command with its subcommand, and its key.
+    pub fn new(name: &str, key: &[u8]) -> Request {
+        let words = name.split(' ').map(Vec::from).chain([key.to_vec()]).collect();
+        Request { slot: key_slot(key), words }
+    }
+
+    /// Appends arguments.
+    pub fn with(mut self, arguments: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Request {
+        self.words.extend(arguments.into_iter().map(|argument| argument.as_ref().to_vec()));
+        self
+    }
+}
+
+/// A server that holds some slots of a side, or all.
+struct Master {
+    address: String,
+    slots: SlotSet,
+    connection: Connection,
+}
+
+/// One of the two servers.
+pub struct Side {
+    /// The address that the operator has named.
+    pub name: String,
+    /// False before Redis 7.0, which lacks PEXPIRETIME.
+    pub has_expire_time: bool,
+    /// False before Redis 7.4 and Valkey 9.
+    pub has_field_expiries: bool,
+    servers: Servers,
+    masters: Vec<Master>,
+    /// False if it lacks the selected database. Then every reply is null.
+    has_database: bool,
+}
+
+/// The place of a scan through all masters: the number of a master, and its cursor.
+pub struct Scan(usize, Vec<u8>);
+
+impl Side {
+    /// Connects to all masters.
+    pub fn connect(info: &ConnectionInfo) -> Result<Side, Failure> {
+        let name = info.first_reachable().to_owned();
+        let servers = Servers::find(&name, Options { timeout: TIMEOUT, ..info.options.clone() })?;
+        let mut masters = Vec::new();
+        for (address, slots) in servers.shards() {
+            let mut connection = servers.connect(&address)?;
+            // A node's sessions may be eventual. Redis does not know the command.
+            connection.call(&["CONSISTENCY", "STRONG"]).map_err(Failure::at(address.as_ref()))?;
+            // After a strong read, a node's INFO lists all databases that have keys.
+            ask(&address, &mut connection, &["DBSIZE"])?;
+            masters.push(Master { address, slots, connection });
+        }
+        // With a key, a node of a Redis Cluster would redirect. Any arity error proves the command.
+        let mut knows = |command: &str| {
+            let reply =
+                masters[0].connection.call(&[command]).map_err(Failure::at(name.as_ref()))?;
+            Ok::<_, Failure>(reply.error().is_none_or(|text| !text.contains("unknown command")))
+        };
+        let (has_expire_time, has_field_expiries) = (knows("PEXPIRETIME")?, knows("HPEXPIRETIME")?);
+        Ok(Side { name, has_expire_time, has_field_expiries, servers, masters, has_database: true })
+    }
+
+    /// Database 0, and the others that have keys.
+    pub fn databases(&mut self) -> Result<BTreeSet<u32>, Failure> {
+        let mut databases = BTreeSet::new();
+        for Master { address, connection, .. } in &mut self.masters {
+            databases.extend(contents::databases(address, connection)?);
+        }
+        Ok(databases)
+    }
+
+    /// The libraries of all masters.
+    pub fn libraries(&mut self) -> Result<Libraries, Failure> {
+        let mut all = Libraries::new();
+        for Master { address, connection, .. } in &mut self.masters {
+            let libraries = contents::libraries(address, connection)?;
+            all.extend(libraries.ok_or_else(|| refuses(address, "FUNCTION LIST"))?);
+        }
+        Ok(all)
+    }
+
+    /// Selects a database. Database 0 must come first: a Redis Cluster may refuse SELECT.
+    pub fn select(&mut self, database: u32) -> Result<(), Failure> {
+        for Master { address, connection, .. } in self.masters.iter_mut().filter(|_| database > 0) {
+            let reply = connection.call(&["SELECT", &database.to_string()]);
+            self.has_database = match reply.map_err(Failure::at(address.as_ref()))?.error() {
+                None => true,
+                Some(text) if text.contains("out of range") || text.contains("cluster mode") => {
+                    false
+                }
+                Some(text) => return Err(refuses(address, text)),
+            };
+        }
+        Ok(())
+    }
+
+    /// The beginning of a scan of the selected database.
+    pub fn scan(&self) -> Scan {
+        Scan(if self.has_database { 0 } else { self.masters.len() }, b"0".to_vec())
+    }
+
+    /// The next keys; `None` after the last ones.
+    pub fn next_page(&mut self, scan: &mut Scan) -> Result<Option<Vec<Key>>, Failure> {
+        let Some(Master { address, connection, .. }) = self.masters.get_mut(scan.0) else {
+            return Ok(None);
+        };
+        let reply = ask(address, connection, &[&b"SCAN"[..], &scan.1, b"COUNT", b"512"])?;
+        let (cursor, keys) = page(&reply);
+        *scan = Scan(scan.0 + usize::from(cursor.is_none()), cursor.unwrap_or(b"0").to_vec());
+        Ok(Some(strings(keys).map(Vec::from).collect()))
+    }
+
+    /// Fails if slots have moved since the beginning: the scans may have missed their keys.
+    pub fn check_slots(&self) -> Result<(), Failure> {
+        match self.servers.is_cluster().then(|| self.servers.has_changed()).transpose()? {
+            Some(true) => Err(Failure::refused(format!("slots of {} have moved", self.name))),
+            _ => Ok(()),
+        }
+    }
+
+    /// The reply to one request.
+    pub fn ask(&mut self, request: Request) -> Result<Reply, Failure> {
+        self.send(std::slice::from_ref(&request))?;
+        self.receive(&request)
+    }
+
+    /// The replies to a pipeline.
+    pub fn ask_all(&mut self, requests: &[Request]) -> Result<Vec<Reply>, Failure> {
+        self.send(requests)?;
+        requests.iter().map(|request| self.receive(request)).collect()
+    }
+
+    fn send(&mut self, requests: &[Request]) -> Result<(), Failure> {
+        for Master { address, slots, connection } in &mut self.masters {
+            let mut bytes = Vec::new();
+            let own = requests.iter().filter(|request| slots.get(request.slot));
+            own.for_each(|request| encode(&request.words, &mut bytes));
+            if self.has_database && !bytes.is_empty() {
+                connection.send(&bytes).map_err(Failure::at(address.as_ref()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The reply to the oldest unanswered request. Null if its key has changed meanwhile.
+    fn receive(&mut self, request: &Request) -> Result<Reply, Failure> {
+        if !self.has_database {
+            return Ok(Reply::Nil);
+        }
+        let owner = self.masters.iter_mut().find(|master| master.slots.get(request.slot));
+        let Master { address, connection, .. } = owner.expect("the masters own all slots");
+        match connection.receive().map_err(Failure::at(address.as_ref()))? {
+            Reply::Error(text) if CHANGED.iter().any(|it| text.starts_with(it)) => Ok(Reply::Nil),
+            // A cluster that is not upgraded yet has no TTLs of fields, as its null says.
+            Reply::Error(text) if text.contains("upgraded") => Ok(Reply::Nil),
+            Reply::Error(text) => Err(refuses(address, &text)),
+            reply => Ok(reply),
+        }
+    }
+}
+
+/// Both servers.
+pub struct Pair {
+    pub sides: [Side; 2],
+    /// Expiries that differ by up to this time count as equal.
+    pub tolerance_ms: u64,
+}
+
+impl Pair {
+    /// Sends a pipeline to both sides. [`Pair::receive`] returns the replies one by one, so that
+    /// they need not fit into memory together.
+    pub fn send(&mut self, requests: &[Request]) -> Result<(), Failure> {
+        self.sides.iter_mut().try_for_each(|side| side.send(requests))
+    }
+
+    /// Both replies to the oldest unanswered request.
+    pub fn receive(&mut self, request: &Request) -> Result<[Reply; 2], Failure> {
+        let [first, second] = &mut self.sides;
+        Ok([first.receive(request)?, second.receive(request)?])
+    }
+
+    /// Both replies to one request.
+    pub fn ask(&mut self, request: Request) -> Result<[Reply; 2], Failure> {
+        self.send(std::slice::from_ref(&request))?;
+        self.receive(&request)
+    }
+
+    /// The difference in words, if only this side has something.
+    pub fn only_at(&self, side: usize) -> String {
+        format!("only at {}", self.sides[side].name)
+    }
+
+    /// True if two expiries count as equal.
+    pub fn are_close(&self, expiries: [Option<u64>; 2]) -> bool {
+        match expiries {
+            [Some(first), Some(second)] => first.abs_diff(second) <= self.tolerance_ms,
+            [first, second] => first == second,
+        }
+    }
+}

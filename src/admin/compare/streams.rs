@@ -1,0 +1,75 @@
+//! Compares two streams: entries, head, groups, consumers, and the owner of each pending entry.
+//!
+//! Not compared: times, counts of deliveries, and `entries-read`. They differ even between a Redis
+//! and its replicas.
+
+use super::side::{Pair, Request};
+use super::values::{FIRST_COUNT, Paging, next_count};
+use crate::admin::Failure;
+use crate::admin::reply::{bytes, field, id, items};
+use crate::client::Reply;
+use crate::values::StreamId;
+
+/// The fields of XINFO STREAM that are data. Redis 6 has only the first.
+const HEAD: [&str; 3] = ["last-generated-id", "entries-added", "max-deleted-entry-id"];
+
+/// The first difference of two streams in words, if they have one.
+pub fn difference(pair: &mut Pair, key: &[u8]) -> Result<Option<String>, Failure> {
+    let entries =
+        |start: &str, count: &str| Request::new("XRANGE", key).with([start, "+", "COUNT", count]);
+    if !have_equal_pages(pair, &entries)? {
+        return Ok(Some(Paging::Stream.difference()));
+    }
+    let [first, second] = pair.ask(Request::new("XINFO STREAM", key))?;
+    let differs = |name: &&str| {
+        field(&first, name).zip(field(&second, name)).is_some_and(|(first, second)| first != second)
+    };
+    if let Some(name) = HEAD.into_iter().find(differs) {
+        return Ok(Some(format!("{name} differs")));
+    }
+    let groups = pair.ask(Request::new("XINFO GROUPS", key))?;
+    let [first, second] = groups.each_ref().map(|groups| named(groups, "last-delivered-id"));
+    if first != second {
+        return Ok(Some("the groups or their last delivered ids differ".into()));
+    }
+    for (group, _) in first {
+        let name = group.escape_ascii();
+        let consumers = pair.ask(Request::new("XINFO CONSUMERS", key).with([group]))?;
+        if named(&consumers[0], "name") != named(&consumers[1], "name") {
+            return Ok(Some(format!("the consumers of the group {name} differ")));
+        }
+        let pending = |start: &str, count: &str| {
+            Request::new("XPENDING", key).with([group]).with([start, "+", count])
+        };
+        if !have_equal_pages(pair, &pending)? {
+            return Ok(Some(format!("the pending entries of the group {name} differ")));
+        }
+    }
+    Ok(None)
+}
+
+/// The names in a list of maps, in order, each with the value of one more field.
+fn named<'r>(list: &'r Reply, other: &str) -> Vec<(&'r [u8], Option<&'r [u8]>)> {
+    let read = |map| Some((bytes(field(map, "name"))?, bytes(field(map, other))));
+    let mut named: Vec<_> = items(list).iter().filter_map(read).collect();
+    named.sort_unstable();
+    named
+}
+
+/// Pages through XRANGE or XPENDING, which `ask` makes of a first id and a count. Compares the id
+/// of each item, and what follows it: the fields of an entry, or the consumer.
+fn have_equal_pages(pair: &mut Pair, ask: &dyn Fn(&str, &str) -> Request) -> Result<bool, Failure> {
+    let (mut start, mut count) = (Some(StreamId::MIN), FIRST_COUNT);
+    while let Some(first_id) = start {
+        let pages = pair.ask(ask(&first_id.to_string(), &count.to_string()))?;
+        let [first, second] =
+            pages.each_ref().map(|page| items(page).iter().map(|item| items(item).get(..2)));
+        if !first.eq(second) {
+            return Ok(false);
+        }
+        let last = items(&pages[0]).get(count - 1);
+        start = last.and_then(|item| id(items(item).first())).and_then(StreamId::next);
+        count = next_count(count, &pages[0]);
+    }
+    Ok(true)
+}

@@ -1,0 +1,41 @@
+//! Reads the parts of a server's reply in RESP2. A part of another type counts as missing.
+
+use crate::client::Reply;
+use crate::values::StreamId;
+
+/// The items of an array.
+pub fn items(reply: &Reply) -> &[Reply] {
+    if let Reply::Array(items) = reply { items } else { &[] }
+}
+
+/// The value of a name in a map.
+pub fn field<'r>(map: &'r Reply, name: &str) -> Option<&'r Reply> {
+    items(map).chunks(2).find(|pair| bytes(pair.first()) == Some(name.as_bytes()))?.get(1)
+}
+
+/// The bytes of a bulk string.
+pub fn bytes(reply: Option<&Reply>) -> Option<&[u8]> {
+    if let Reply::Bulk(bytes) = reply? { Some(bytes) } else { None }
+}
+
+/// An integer that is not negative.
+pub fn number(reply: Option<&Reply>) -> Option<u64> {
+    if let Reply::Integer(number) = reply? { (*number).try_into().ok() } else { None }
+}
+
+/// The id of an entry of a stream.
+pub fn id(reply: Option<&Reply>) -> Option<StreamId> {
+    StreamId::parse(bytes(reply)?, 0)
+}
+
+/// The next cursor and the items in a reply to SCAN or one of its relatives. The last page has no
+/// next cursor.
+pub fn page(reply: &Reply) -> (Option<&[u8]>, &[Reply]) {
+    let cursor = bytes(items(reply).first()).filter(|cursor| *cursor != b"0");
+    (cursor, items(reply).get(1).map(items).unwrap_or_default())
+}
+
+/// The bytes of the bulk strings among these items.
+pub fn strings(items: &[Reply]) -> impl Iterator<Item = &[u8]> {
+    items.iter().filter_map(|item| bytes(Some(item)))
+}
