@@ -32,6 +32,7 @@
 //! | `client-i` | its client, its answer | serves one (`--io threads`) | `frontend/threads.rs` |
 //! | `client-i` | a browser, a scraper | speaks HTTP, or relays a session | `web/mod.rs` |
 //! | `client-i` | another server | runs one MIGRATE | `server_commands/migrate.rs` |
+//! | `client-i` | the client of SYNC | converts a snapshot to RDB | `server_commands/sync.rs` |
 //! | `reader-p` | frames of peer p | decodes them, steps the core | `peers/receiver.rs` |
 //! | `replicate-p` | notes of its link | owns the stream to peer p | `peers/sender.rs` |
 //! | `detector` | signs, silence | says which peers are alive | `peers/detector.rs` |

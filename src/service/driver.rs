@@ -21,6 +21,7 @@
 //! ```
 
 mod popping;
+mod rdb;
 mod routing;
 mod scripting;
 mod waiting;
@@ -32,6 +33,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use self::popping::Popping;
+use self::rdb::RdbTransfer;
 use self::waiting::{is_level_awaited, must_await_progress, waiting_time};
 use super::chunks::StampChunks;
 use super::coalescer::WHOLE_ENTRY;
@@ -129,6 +131,10 @@ enum Activity {
     AwaitLevel,
     /// WAIT.
     Wait(Wait),
+    /// SYNC waits for its ReadIndex.
+    AwaitRdb(RdbTransfer),
+    /// SYNC.
+    Rdb(RdbTransfer),
     /// CHANGES.
     Follow(Box<Following>),
     /// MEMBER, until this time at the latest.
@@ -328,6 +334,7 @@ impl SessionDriver {
             Activity::Pop(popping) => self.pop(view, popping),
             Activity::Script => self.await_job(view),
             Activity::Wait(wait) => self.wait(view, wait),
+            Activity::Rdb(transfer) => self.send_rdb(view, transfer),
             Activity::Follow(following) => self.follow(view, following),
             Activity::ChangeMembers(change, deadline) => {
                 self.change_members(view, change, deadline)
@@ -344,6 +351,7 @@ impl SessionDriver {
             | Activity::ForwardedJob
             | Activity::AwaitLevel
             | Activity::ChangePolicy(_)
+            | Activity::AwaitRdb(_)
             | Activity::Administer(_)) => {
                 self.activity = under_way;
                 None
@@ -507,6 +515,10 @@ impl SessionDriver {
                     Following { database, since, count, pattern, in_commands, deadline };
                 self.activity = Activity::Follow(Box::new(following));
             }
+            Question::Rdb { only_functions } => {
+                let transfer = RdbTransfer { only_functions, has_begun: false };
+                return self.ask(Activity::AwaitRdb(transfer), Request::Read);
+            }
             Question::Pop { pop, patience, is_strong } => {
                 let popping = Popping::new(pop, view.now(), patience, is_strong);
                 self.activity = Activity::Pop(Box::new(popping));
@@ -635,6 +647,7 @@ impl SessionDriver {
         match (mem::take(&mut self.activity), answer) {
             (Activity::Pop(popping), answer) => self.take_pop(view, popping, answer),
             (Activity::AwaitLevel, answer) => return self.take_read_index(view, &answer),
+            (Activity::AwaitRdb(transfer), answer) => self.begin_rdb(transfer, &answer),
             (activity, ClientAnswer::Unserved(unserved)) => self.unserved(view, activity, unserved),
             (Activity::Administer(_), ClientAnswer::Outcomes(outcomes, _)) => {
                 self.session.finish_ask(administered(outcomes));

@@ -234,6 +234,12 @@ impl<D: Disk> OutgoingSnapshot<D> {
         self.total
     }
 
+    /// Its bytes from the beginning.
+    pub fn rewind(&mut self) -> &mut SnapshotReader<D> {
+        self.snapshot.offset = 0;
+        &mut self.snapshot
+    }
+
     /// The next chunk; `None` after the last.
     ///
     /// # Errors

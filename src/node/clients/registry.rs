@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, Thread};
 use std::time::Instant;
 
+use crossbeam_channel::Receiver;
 use parking_lot::Mutex;
 
 use super::counted::Counted;
@@ -109,6 +110,8 @@ pub enum BackupState {
     Wanted(Index, Counted),
     /// It reads this snapshot.
     Open(OutgoingSnapshot, Counted),
+    /// It gets the pieces of an RDB file from a thread, which holds the snapshot and is counted.
+    Converting(Receiver<Reply>),
 }
 
 /// The state of a client's MIGRATE.

@@ -104,6 +104,7 @@ impl Recovery {
         snapshots.remove_unfinished().map_err(|e| Fatal::Io(e.to_string()))?;
         let incarnation = incarnation(&data_dir, &mut log).map_err(|e| wal_error(config, &e))?;
         if !data_dir.has_begun() {
+            point_to_import(config);
             data_dir.begin().map_err(|e| data_dir_error(&e))?;
         }
         // A log without entries after its snapshot ends with the snapshot.
@@ -173,6 +174,19 @@ fn data_dir_error(error: &DataDirError) -> Fatal {
         | DataDirError::Mixed { .. }
         | DataDirError::NewerFormat { .. } => Fatal::Data(error.to_string()),
         _ => Fatal::Config(error.to_string()),
+    }
+}
+
+/// Says what to do with the files of a Redis in a new directory. A node must not load them by
+/// itself: the other members would not have their keys.
+fn point_to_import(config: &Config) {
+    if let Some(path) = DataDir::redis_data(&config.dir) {
+        let (path, port) = (path.display(), config.port);
+        log::warn!(
+            target: "NodeSync",
+            "{path} is data of Redis, which a node does not load: once the cluster is up, run \
+             `nodesync import --node {port} {path}`"
+        );
     }
 }
 

@@ -30,7 +30,8 @@ pub fn prepare(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply {
     let (index, counted) = match mem::take(&mut *backup) {
         BackupState::Wanted(index, counted) => (index, counted),
         BackupState::Open(_, counted) => (shared.store.applied(), counted),
-        BackupState::None => match shared.clients.back_up(BACKUPS_MAX) {
+        BackupState::None | BackupState::Converting(_) => match shared.clients.back_up(BACKUPS_MAX)
+        {
             Some(counted) => (shared.store.applied(), counted),
             None => {
                 return Reply::error(format!(

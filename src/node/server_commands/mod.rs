@@ -8,6 +8,7 @@
 //! | `members` | MEMBER |
 //! | `migrate` | MIGRATE |
 //! | `backup` | BACKUP |
+//! | `sync` | SYNC, for `redis-cli --rdb` |
 //! | `users` | ACL GENPASS, and what follows on this node when users change |
 
 pub mod backup;
@@ -16,6 +17,7 @@ pub mod eviction;
 pub mod info;
 pub mod members;
 pub mod migrate;
+mod sync;
 pub mod users;
 
 use std::sync::Arc;
@@ -81,6 +83,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
         }
         Question::Backup => backup::prepare(shared, client),
         Question::BackupRead => backup::read(client),
+        Question::Rdb { only_functions } => sync::next_piece(shared, client, *only_functions),
         Question::Configure(changes) => configure(shared, changes),
         Question::ResetStatistics => {
             statistics.reset();

@@ -32,6 +32,7 @@ mod scripting;
 mod slots;
 mod spec;
 mod step;
+mod sync;
 mod syntax;
 mod table;
 mod tracking;

@@ -260,6 +260,12 @@ pub enum Question {
     Backup,
     /// BACKUP READ. The answer is the next piece of that snapshot; null behind the last one.
     BackupRead,
+    /// SYNC. The driver asks again and again. The answer is the next piece of an RDB file with the
+    /// line of its length, null while none is ready, and `OK` after the last one.
+    Rdb {
+        /// True for a file with the libraries of functions, and without keys.
+        only_functions: bool,
+    },
     /// SLOWLOG GET or STAGES. The answer is an `Array`, the latest command first.
     SlowLog {
         /// The most entries.

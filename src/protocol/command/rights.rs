@@ -1,8 +1,9 @@
 //! Whether a user may call a command with its arguments (Redis: `ACLCheckAllUserCommandPerm`).
 //!
 //! The table says which words are keys and channels, and how a command uses them. A command that
-//! shows keys without naming them (CHANGES, BACKUP, MONITOR) needs the right to read all keys. But
-//! KEYS, SCAN, RANDOMKEY and FLUSHALL need only the right to the command, as in Redis.
+//! shows keys without naming them (CHANGES, BACKUP, SYNC, MONITOR) needs the right to read all
+//! keys. But KEYS, SCAN, RANDOMKEY and FLUSHALL need only the right to the command, as in
+//! Redis.
 
 use std::ops::Range;
 

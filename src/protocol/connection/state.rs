@@ -164,6 +164,10 @@ pub struct ConnState {
     pub consistency: Consistency,
     /// True from READONLY to READWRITE.
     pub readonly: bool,
+    /// True after `REPLCONF rdb-only 1`: the client expects no commands after the file of SYNC.
+    pub wants_rdb_only: bool,
+    /// True after `REPLCONF rdb-filter-only functions`.
+    pub wants_functions_only: bool,
     /// The channels and patterns that the client listens to.
     pub topics: Topics,
     /// The keys that the client caches.
@@ -214,6 +218,8 @@ impl ConnState {
             pause: None,
             consistency: server_info.consistency,
             readonly: false,
+            wants_rdb_only: false,
+            wants_functions_only: false,
             topics: Topics::default(),
             caching: Caching::default(),
             is_monitored: false,

@@ -79,6 +79,11 @@ impl Session {
         }
     }
 
+    /// Writes bytes that are no reply, during a [`Work::Ask`](crate::protocol::Work::Ask).
+    pub fn put_raw(&mut self, bytes: &[u8]) {
+        self.output.extend_from_slice(bytes);
+    }
+
     /// Finishes a [`Work::AwaitLevel`](crate::protocol::Work::AwaitLevel). If the wait
     /// `is_overdue`, the command is judged by the level that the node knows so far.
     pub fn finish_level_wait(&mut self, is_overdue: bool) {

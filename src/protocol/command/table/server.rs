@@ -4,6 +4,7 @@ use super::{ADMIN, LOCAL, NO_KEY};
 use crate::commands::table::{ShownKeys, spec};
 use crate::protocol::command::spec::{CommandSpec, Handler};
 use crate::protocol::command::{admin, catalog as cat, connection as con, migrate};
+use crate::protocol::command::sync;
 use Handler::{Catalog, Session, With};
 
 #[rustfmt::skip]
@@ -47,6 +48,10 @@ pub static SERVER: &[CommandSpec] = &[
         .syntax("[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]"),
     spec("slowlog", -2, "", NO_KEY, Catalog(cat::help), "server",
         "Groups the commands about the log of slow commands."),
+    spec("sync", 1, "admin noscript no_multi", NO_KEY, Session(sync::sync), "server",
+        "Returns all data as an RDB file, for redis-cli --rdb.").shows(ShownKeys::All),
+    spec("replconf", -1, "admin noscript loading stale", NO_KEY, Session(sync::replconf), "server",
+        "Chooses what SYNC returns.").syntax("[option value...]"),
     spec("time", 1, LOCAL, NO_KEY, Session(con::time), "server",
         "Returns the node's time."),
     spec("pfselftest", 1, "admin", NO_KEY, Session(admin::pfselftest), "hyperloglog",
