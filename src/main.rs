@@ -88,16 +88,14 @@ fn restart_if_addresses_are_limited() {
 
 /// Runs another command than a node; its exit code.
 fn run_command(command: Command) -> u8 {
+    // Under `nohup`, `import --follow` and the cluster of `nodesync up` outlive their terminal.
+    if is_ignored(Signal::SIGHUP) {
+        let _ = SigSet::from(Signal::SIGHUP).thread_block();
+    }
     match command {
         Command::Admin(command) => command.run(),
         #[cfg(feature = "console")]
-        Command::Tool(tool) => {
-            // Under `nohup`, the cluster of `nodesync up` outlives its terminal.
-            if is_ignored(Signal::SIGHUP) {
-                let _ = SigSet::from(Signal::SIGHUP).thread_block();
-            }
-            tool.run()
-        }
+        Command::Tool(tool) => tool.run(),
         #[cfg(feature = "tools")]
         Command::Completions { shell } => {
             command_line::print_completions(shell);

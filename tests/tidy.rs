@@ -55,7 +55,10 @@ const LAYERS: &[(&str, &str)] = &[
         "types codec clock rng replica store wal wire protocol service config testing client \
          tls commands platform",
     ),
-    ("admin", "types clock replica store values wal config client node commands"),
+    (
+        "admin",
+        "types clock replica store values wal config client node commands protocol psync rdb",
+    ),
     ("command_line", "admin config tools"),
     ("main", "admin config node tools command_line platform"),
     ("lib", ""),

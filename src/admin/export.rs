@@ -1,4 +1,4 @@
-//! `nodesync export`: all keys and values as text, from a running cluster or from a backup.
+//! `nodesync export`: all keys and values as text or RDB, from a running cluster or from a backup.
 //!
 //! A running node sends its state as for a backup (`backup.rs`). So an export is a point-in-time
 //! copy of each group, includes every strong write that was acknowledged before the command began,
@@ -8,8 +8,10 @@
 //! snapshot ends with the slots that it holds. The export takes a slot from the first snapshot that
 //! has it, and asks the owners of the missing slots until none is left.
 
+mod writer;
+
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,13 +21,13 @@ use super::backup::{SnapshotStream, share};
 use super::failure::{Failure, named_nodes};
 use super::info::{Info, ListedGroup};
 use super::output::write_whole;
-use super::transfer::{self, Form};
 use crate::client::{Connection, Options};
 use crate::config::ConnectionArgs;
 use crate::store::slot::slot_number;
 use crate::store::{Snapshot, Summary};
+use crate::types::Record;
 use crate::types::groups::{SlotRange, SlotSet, Title};
-use crate::types::{Database, Record};
+use writer::{Losses, OutputForm, RdbReader, Writer};
 
 /// The time that slots get to reach their next owner, before it is asked again.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -39,15 +41,21 @@ const FRUITLESS_MAX: usize = 10;
 #[command(after_help = "Examples:
   nodesync export --node 5000 all.jsonl
   nodesync export --node 5000 --form resp - | redis-cli --pipe
+  nodesync export --node 5000 --form rdb dump.rdb
   nodesync export --backup monday.backup -")]
 pub struct ExportArgs {
     /// Read this backup instead of a running cluster
     #[arg(long, value_name = "FILE", conflicts_with = "node")]
     backup: Option<PathBuf>,
 
-    /// Output format: `json` (one key on each line), or `resp` for redis-cli --pipe
+    /// Output format: `json` (one key on each line), `resp` for redis-cli --pipe, or `rdb`
     #[arg(long, value_name = "FORMAT", default_value = "json", hide_possible_values = true)]
-    form: Form,
+    form: OutputForm,
+
+    /// The oldest server that must load the RDB file. Later formats keep the TTLs of hash fields,
+    /// but only one family loads them [default: redis-7.0, which Valkey loads too]
+    #[arg(long, value_name = "SERVER")]
+    rdb_for: Option<RdbReader>,
 
     /// The file to write; `-` for standard output
     file: PathBuf,
@@ -58,10 +66,13 @@ pub struct ExportArgs {
 
 /// Runs the command.
 pub fn run(args: &ExportArgs) -> Result<(), Failure> {
-    let (keys, summary) = write_whole(&args.file, |out| {
-        let missing = SlotSet::of(SlotRange::ALL);
-        let mut export =
-            Export { out, form: args.form, selected: Database::ZERO, missing, keys: 0 };
+    if args.rdb_for.is_some() && args.form != OutputForm::Rdb {
+        return Err(Failure::usage("--rdb-for needs --form rdb"));
+    }
+    let (keys, losses, summary) = write_whole(&args.file, |out| {
+        let (out, missing) =
+            (Writer::new(args.form, args.rdb_for, out)?, SlotSet::of(SlotRange::ALL));
+        let mut export = Export { out, missing, losses: Losses::default() };
         let summary = match &args.backup {
             Some(path) => export.write(&mut File::open(path).map_err(Failure::at(path))?, path)?,
             None => {
@@ -72,10 +83,8 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
             }
         };
         // Every group has all libraries.
-        for library in summary.libraries.iter() {
-            transfer::write_library(&library.code, args.form, export.out)?;
-        }
-        Ok((export.keys, summary))
+        let keys = export.out.finish(summary.libraries.iter().map(|library| &library.code[..]))?;
+        Ok((keys, export.losses, summary))
     })?;
     eprintln!("exported {keys} keys");
     if !summary.libraries.is_empty() {
@@ -84,19 +93,17 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     if let Some((path, layout)) = args.backup.as_ref().zip(summary.layout) {
         eprintln!("{}: {}", path.display(), share(&layout, &summary.restored_empty));
     }
-    Ok(())
+    let Losses { count: count @ 1.., has_later_format } = losses else { return Ok(()) };
+    let remedy = if has_later_format { ": see --rdb-for" } else { "" };
+    Err(Failure::refused(format!("the file lacks all or a part of {count} keys{remedy}")))
 }
 
 /// An export under way.
 struct Export<'a> {
-    out: &'a mut dyn Write,
-    form: Form,
-    /// The database of the latest key.
-    selected: Database,
+    out: Writer<'a>,
     /// The slots that no snapshot has held so far.
     missing: SlotSet,
-    /// The number of written keys.
-    keys: u64,
+    losses: Losses,
 }
 
 impl Export<'_> {
@@ -166,11 +173,7 @@ impl Export<'_> {
         let mut failed = None;
         let mut see = |record: &Record| {
             if self.missing.get(slot_number(record.key())) {
-                match transfer::write(record, self.form, &mut self.selected, self.out) {
-                    // A tombstone is a deleted key.
-                    Ok(has_value) => self.keys += u64::from(has_value),
-                    Err(error) => failed = Some(error),
-                }
+                failed = self.out.record(record, &mut self.losses).err();
             }
             failed.is_none()
         };

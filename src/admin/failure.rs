@@ -44,6 +44,11 @@ impl Failure {
         Failure { code: 78, text: text.into() }
     }
 
+    /// True for [`Failure::data`].
+    pub fn is_of_data(&self) -> bool {
+        self.code == 65
+    }
+
     /// Adds the flag to pass, if a node of the cluster has denied access.
     #[must_use]
     pub fn with_remedy(self) -> Failure {

@@ -1,48 +1,62 @@
-//! `nodesync import`: writes an export, or the keys of a running Redis or Valkey, into a cluster.
+//! `nodesync import`: writes an export, the files of a Redis or Valkey, or the keys of a running
+//! one into a cluster.
 //!
 //! | file | content |
 //! |---|---|
-//! | `target` | the cluster, which gets the items in parts |
-//! | `long` | a value that has parts of its own |
+//! | `file`, `input` | imports a file or a directory; recognises its kind |
+//! | `rdb_keys`, `aof` | the keys of RDB data; the state that an AOF makes |
 //! | `source` | copies the keys of one running server |
+//! | `follow` | copies running servers as their replica, and repeats their writes |
+//! | `expiries` | holds expiries back while commands are repeated |
+//! | `found`, `progress` | what the source has held; how far the import is |
+//! | `target`, `lane` | the cluster, which gets the items in batches; one connection to it |
+//! | `long` | a value that goes in parts |
+//! | `destination` | connects to the cluster, and outlasts its elections |
 //!
-//! Every item is one command that replaces a whole value. If a part fails for a reason that passes,
-//! such as an election, the command sends the part again: a second SET or RESTORE does no harm.
+//! Every item is one command that replaces a whole value. If a batch fails for a reason that
+//! passes, such as an election, it is sent again: a second SET or RESTORE does no harm.
 
+mod aof;
+mod destination;
+mod expiries;
+mod file;
+mod follow;
+mod found;
+mod input;
+mod lane;
 mod long;
+mod progress;
+mod rdb_keys;
 mod source;
 mod target;
 
-use std::fs::File;
-use std::io::{self, BufReader, Read};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
 
 use clap::Args;
 
 use super::failure::{Failure, named_nodes};
-use super::output::is_stream;
 use super::servers::{Servers, login};
-use super::transfer::Items;
+use crate::client::Options;
 use crate::config::{ConnectionArgs, server_address};
-use source::{Copying, Found};
+use destination::Destination;
+use expiries::Held;
+use found::Found;
+use progress::Progress;
+use source::Copying;
 use target::Target;
-
-/// A part fails if the cluster has not accepted it after this time.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// The time between two attempts.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// The command line of `nodesync import`.
 #[derive(Debug, Args)]
 #[command(mut_arg("node", |arg| arg.alias("to")))]
 #[command(after_help = "Examples:
   nodesync import --node 5000 all.jsonl
-  nodesync import --node 5000 --from-redis 10.0.0.9:6379")]
+  nodesync import --node 5000 /var/lib/redis/dump.rdb
+  nodesync import --node 5000 /var/lib/redis/appendonlydir
+  nodesync import --node 5000 --from-redis 10.0.0.9:6379 --follow")]
 pub struct ImportArgs {
-    /// An export, as JSON or RESP; `-` for standard input
-    #[arg(required_unless_present = "from_redis", conflicts_with = "from_redis")]
+    /// An export, an RDB file, or an AOF file or directory; `-` for standard input
+    #[arg(required_unless_present_any = ["from_redis", "release_ttls"])]
+    #[arg(conflicts_with = "from_redis")]
     file: Option<PathBuf>,
 
     /// Copy from this running Redis or Valkey server, or its whole cluster, instead of a file
@@ -53,9 +67,25 @@ pub struct ImportArgs {
     #[arg(long, value_name = "N", requires = "from_redis")]
     from_db: Option<u32>,
 
+    /// ACL user at the source
+    #[arg(long, value_name = "USER", requires = "from_password_file")]
+    from_user: Option<String>,
+
     /// File whose first line is the source's password
     #[arg(long, value_name = "FILE", requires = "from_redis")]
     from_password_file: Option<PathBuf>,
+
+    /// Connect to the source by TLS, and trust these certificate authorities
+    #[arg(long, value_name = "FILE", requires = "from_redis")]
+    from_tls_ca_cert_file: Option<PathBuf>,
+
+    /// After the copy, repeat the source's writes until Ctrl-C or SIGTERM
+    #[arg(long, requires = "from_redis", conflicts_with_all = ["from_db", "keep", "file"])]
+    follow: bool,
+
+    /// Import nothing, but let keys expire again after --follow was killed
+    #[arg(long, conflicts_with_all = ["from_redis", "keep", "file"])]
+    release_ttls: bool,
 
     /// Do not overwrite existing keys
     #[arg(long)]
@@ -69,52 +99,45 @@ pub struct ImportArgs {
 pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let info = named_nodes(&args.connection)?;
     let info = info.without_database("each key is imported into the database that it comes from");
-    let info = info.map_err(Failure::usage)?;
-    let target = Target::connect(info.first_reachable(), info.options.clone(), args.keep);
-    let mut target = target.map_err(Failure::with_remedy)?;
-    let mut found = Found::default();
-    let doubt = match (&args.from_redis, &args.file) {
+    let destination = Destination::new(info.map_err(Failure::usage)?);
+    let mut target =
+        Target::connect(destination.clone(), args.keep).map_err(Failure::with_remedy)?;
+    let (mut found, mut doubt) = (Found::new(), None);
+    match (&args.from_redis, &args.file) {
         (Some(address), _) => {
-            let copied = copy(args, address, &mut target, &mut found);
-            copied.map_err(|failure| failure.with_password_flag("--from-password-file"))?
+            let login =
+                login(&args.from_user, &args.from_password_file, &args.from_tls_ca_cert_file)?;
+            let with_remedy = |failure: Failure| failure.with_password_flag("--from-password-file");
+            if args.follow {
+                return follow::run(address, &login, &destination).map_err(with_remedy);
+            }
+            target.progress = Progress::new();
+            doubt =
+                copy(address, login, args.from_db, &mut target, &mut found).map_err(with_remedy)?;
         }
-        (None, file) => {
-            let path = file.as_deref().unwrap_or(Path::new("-"));
-            (found.keys, found.libraries) = read(path, &mut target)?;
-            None
-        }
-    };
-    let Found { keys: found, skipped, libraries } = found;
-    target.finish()?;
-    let kept = found - target.written - target.refused;
-    eprintln!("imported {} of {found} keys", target.written);
-    if kept > 0 {
-        eprintln!("{kept} keys existed already, and were left alone");
+        (None, Some(path)) => file::import(path, &mut target, &mut found)?,
+        (None, None) => return follow::release::run(&destination, Held::Fields),
     }
-    let refused = target.refused;
-    let refused = (refused > 0).then(|| format!("{refused} keys were refused: not imported"));
-    let skipped = (!skipped.is_empty()).then(|| skipped.to_string());
-    let unloaded = load(&libraries, &mut target)?;
-    let reasons: Vec<String> = [refused, skipped, unloaded, doubt].into_iter().flatten().collect();
-    if reasons.is_empty() { Ok(()) } else { Err(Failure::refused(reasons.join("; "))) }
+    finish(target, &found, doubt)
 }
 
 /// Copies the server at `address`, or all masters of its cluster. Returns the reason why keys may
 /// be missing, if there is one.
 fn copy(
-    args: &ImportArgs,
     address: &str,
+    login: Options,
+    database: Option<u32>,
     target: &mut Target,
     found: &mut Found,
 ) -> Result<Option<String>, Failure> {
-    let servers = Servers::find(address, login(&None, &args.from_password_file, &None)?)?;
+    let servers = Servers::find(address, login)?;
     let shards = servers.shards();
     if servers.is_cluster() {
         eprintln!("{address} is in a Redis Cluster: copying its {} masters", shards.len());
     }
     for (address, _) in &shards {
         let mut copying = Copying::new(address, servers.connect(address)?, target, found);
-        match args.from_db {
+        match database {
             Some(database) => copying.run(database)?,
             None => copying.run_all()?,
         }
@@ -124,42 +147,29 @@ fn copy(
     Ok(servers.doubt())
 }
 
-/// Loads libraries of functions. Returns the complaint if the cluster has refused any.
-fn load(libraries: &[Vec<u8>], target: &mut Target) -> Result<Option<String>, Failure> {
-    if libraries.is_empty() {
-        return Ok(None);
+/// Writes the last keys and the libraries, and reports. Fails if anything is missing.
+fn finish(mut target: Target, found: &Found, doubt: Option<String>) -> Result<(), Failure> {
+    target.finish()?;
+    target.progress = None;
+    eprintln!("imported {} of {} keys", target.written, found.keys);
+    if let kept @ 1.. = found.keys - target.written - target.refused {
+        eprintln!("{kept} keys existed already, and were left alone");
     }
-    (target.written, target.refused) = (0, 0);
-    libraries.iter().try_for_each(|code| target.add_library(code))?;
-    eprintln!("imported {} of {} libraries of functions", target.written, libraries.len());
-    let refused = target.refused;
-    Ok((refused > 0).then(|| format!("{refused} libraries were refused: not imported")))
-}
-
-/// Imports the keys of a file. Returns their number, and the code of its libraries.
-fn read(path: &Path, target: &mut Target) -> Result<(u64, Vec<Vec<u8>>), Failure> {
-    let input: Box<dyn Read> = match is_stream(path) {
-        true => Box::new(io::stdin().lock()),
-        false => Box::new(File::open(path).map_err(Failure::at(path))?),
-    };
-    let (mut items, mut found) = (Items::new(BufReader::with_capacity(1 << 20, input)), 0);
-    loop {
-        match items.next() {
-            Ok(Some(item)) => {
-                target.select(items.database())?;
-                target.add(&item)?;
-                found += u64::from(!item.has_more);
-            }
-            Ok(None) => return Ok((found, items.libraries)),
-            Err(error) => {
-                // The items before the mistake are valid. Write them, so that the user can continue
-                // after them.
-                target.abandon_parts()?;
-                target.finish()?;
-                let text =
-                    format!("{}: {error}; the {found} keys before are imported", path.display());
-                return Err(Failure::data(text));
-            }
-        }
+    if found.expired > 0 {
+        eprintln!("{} more keys had expired", found.expired);
     }
+    let (loaded, unloaded) = target.load_libraries(&found.libraries)?;
+    if !found.libraries.is_empty() {
+        eprintln!("imported {loaded} of {} libraries of functions", found.libraries.len());
+    }
+    let counted = |count: u64, what: &str| (count > 0).then(|| format!("{count} {what}"));
+    let reasons = [
+        counted(target.refused, "keys were refused: not imported"),
+        counted(found.left_out, "parts of the source were left out"),
+        (!found.skipped.is_empty()).then(|| found.skipped.to_string()),
+        counted(unloaded, "libraries were refused: not imported"),
+        doubt,
+    ];
+    let reasons: Vec<String> = reasons.into_iter().flatten().collect();
+    if reasons.is_empty() { Ok(()) } else { Err(Failure::refused(reasons.join("; "))) }
 }

@@ -24,10 +24,15 @@ pub struct ListedGroup {
 impl Info {
     /// Asks for the default sections. `None` from a proxy, or for a user without the right.
     pub fn ask(server: &mut Connection) -> Result<Option<Info>, Error> {
-        let Reply::Bulk(text) = server.call(&["INFO"])? else { return Ok(None) };
-        let text = String::from_utf8_lossy(&text);
+        server.call(&["INFO"]).map(|reply| Info::of(&reply))
+    }
+
+    /// The fields in a reply to INFO; `None` for an error.
+    pub fn of(reply: &Reply) -> Option<Info> {
+        let Reply::Bulk(text) = reply else { return None };
+        let text = String::from_utf8_lossy(text);
         let fields = text.lines().filter_map(|line| line.split_once(':'));
-        Ok(Some(Info(fields.map(|(name, value)| (name.into(), value.into())).collect())))
+        Some(Info(fields.map(|(name, value)| (name.into(), value.into())).collect()))
     }
 
     /// The value of a field.

@@ -8,8 +8,8 @@
 //! | `restore` | a directory that founds a new cluster from a backup |
 //! | `check` | reads a stopped node's directory |
 //! | `recover` | a directory that founds a new cluster from a survivor's |
-//! | `export`, `import` | all keys as text, out of a cluster and into one |
-//! | `transfer` | the forms of that text |
+//! | `export`, `import` | all keys out of a cluster and into one, as text or in Redis's files |
+//! | `transfer` | the forms of the text |
 //! | `compare` | whether two running servers hold equal data |
 //! | `servers`, `contents` | the masters of a running server; its databases and libraries |
 //! | `reply` | the parts of a server's reply |
@@ -56,9 +56,9 @@ pub enum AdminCommand {
     Check(check::CheckArgs),
     /// Makes a surviving node the first of a new cluster, after quorum is lost for good
     Recover(Box<recover::RecoverArgs>),
-    /// Exports all keys as JSON, or as RESP for redis-cli --pipe
+    /// Exports all keys as JSON, as RESP for redis-cli --pipe, or as an RDB file
     Export(export::ExportArgs),
-    /// Imports keys from an export, or from a running Redis
+    /// Imports keys from an export, from Redis's RDB or AOF files, or from a running Redis
     Import(import::ImportArgs),
     /// Says whether two running servers hold equal data
     Compare(compare::CompareArgs),

@@ -29,11 +29,9 @@ mod streams;
 use std::io::{self, Write};
 use std::mem;
 
-use clap::ValueEnum;
-
 use crate::client::encode;
 use crate::types::dump::pack;
-use crate::types::{Database, Record, UnixTime, Version};
+use crate::types::{Database, Record, UnixTime, Value, Version};
 use crate::values::{Collection, CollectionRef, Entry, Kind, Object, ObjectRef, ObjectType, Score};
 
 pub use fields::expire;
@@ -44,12 +42,12 @@ pub use streams::Steps;
 /// A line or a command holds about this many bytes of a collection.
 pub const PART_BYTES: usize = 256 << 10;
 
-/// The form of an export.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+/// The form of an export as text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// An object on each line
+    /// An object on each line.
     Json,
-    /// Commands for `redis-cli --pipe`
+    /// Commands for `redis-cli --pipe`.
     Resp,
 }
 
@@ -58,7 +56,7 @@ pub enum Form {
 pub struct Item {
     pub key: Vec<u8>,
     pub value: Content,
-    /// Of a value in parts only the last one has the deadline.
+    /// Of a value in parts, the deadline of the last one counts.
     pub deadline: Option<UnixTime>,
     /// True if the next item has more elements of this value.
     pub has_more: bool,
@@ -82,29 +80,72 @@ impl Item {
         Item { key, value: Content::Text(value), deadline, has_more: false }
     }
 
+    /// The key in a record, with its database. `None` for a tombstone.
+    pub fn of_record(record: &Record) -> Option<(Database, Item)> {
+        let (database, key) = Database::split(record.key());
+        let value = match record.object().map(ObjectRef::to_object) {
+            None => Content::Text(record.content()?.join().into_owned()),
+            Some(Object::Collection(elements)) => Content::Elements(elements),
+            Some(object) => Content::Object(object),
+        };
+        let (key, deadline) = (key.to_vec(), record.deadline());
+        Some((database, Item { key, value, deadline, has_more: false }))
+    }
+
     /// The command that writes a whole item into a cluster. With `keeps`, an existing key keeps its
     /// value.
     pub fn request(&self, keeps: bool) -> Vec<u8> {
+        let mut request = Vec::new();
+        self.write_request(keeps, &mut request);
+        request
+    }
+
+    /// Appends [`Item::request`] to `out`.
+    pub fn write_request(&self, keeps: bool, out: &mut Vec<u8>) {
         let deadline = self.deadline.map(|deadline| deadline.0.to_string());
         let object = match &self.value {
             Content::Text(value) => {
                 let mut words = vec![&b"SET"[..], &self.key, value];
                 words.extend(deadline.iter().flat_map(|at| [&b"PXAT"[..], at.as_bytes()]));
                 words.extend(keeps.then_some(&b"NX"[..]));
-                return encoded(&words);
+                return encode(&words, out);
             }
             Content::Elements(elements) => Object::Collection(elements.clone()),
             Content::Stream(steps) => Object::Collection(steps.build()),
             Content::Object(object) => object.clone(),
             Content::Piece(..) => unreachable!("the reader joins pieces"),
         };
-        let record = Record::of_object(Version::default(), &[], object, None);
-        let payload = pack(&record.share_object().expect("the record was made of one"));
-        let at = deadline.as_deref().unwrap_or("0");
+        let (payload, at) = (payload(object), deadline.as_deref().unwrap_or("0"));
         let mut words = vec![&b"RESTORE"[..], &self.key, at.as_bytes(), &payload, b"ABSTTL"];
         words.extend((!keeps).then_some(&b"REPLACE"[..]));
-        encoded(&words)
+        encode(&words, out);
     }
+}
+
+impl Content {
+    /// Calls `put` with the commands that add it to a key, a part at a time, up to the first error.
+    /// A string has none.
+    pub fn rewrite<E>(
+        &self,
+        key: &[u8],
+        mut put: impl FnMut(Vec<Vec<Vec<u8>>>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        match self {
+            Content::Text(_) | Content::Piece(..) => unreachable!("neither comes in parts"),
+            Content::Object(object) => rewrite(key, object.as_ref(), |command| put(vec![command])),
+            Content::Stream(steps) => steps.parts().try_for_each(|part| put(part.commands(key))),
+            Content::Elements(elements) => match elements.as_ref().stream() {
+                Some(stream) => Steps::of(stream).try_for_each(|part| put(part.commands(key))),
+                None => adding(key, elements.as_ref()).try_for_each(put),
+            },
+        }
+    }
+}
+
+/// The payload from which RESTORE makes this object.
+pub fn payload(object: Object) -> Value {
+    let record = Record::of_object(Version::default(), &[], object, None);
+    pack(&record.share_object().expect("the record was made of one"))
 }
 
 fn encoded<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
@@ -115,7 +156,7 @@ fn encoded<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
 
 /// The commands that add the elements of a collection to a key, in parts of about [`PART_BYTES`].
 /// A stream has [`Steps`] instead.
-pub fn adding(key: &[u8], elements: CollectionRef<'_>) -> impl Iterator<Item = Vec<Vec<Vec<u8>>>> {
+fn adding(key: &[u8], elements: CollectionRef<'_>) -> impl Iterator<Item = Vec<Vec<Vec<u8>>>> {
     let (name, mut next) = (elements.kind().adding_command().as_bytes(), 0);
     std::iter::from_fn(move || {
         if next == elements.count() {
@@ -131,7 +172,7 @@ pub fn adding(key: &[u8], elements: CollectionRef<'_>) -> impl Iterator<Item = V
 }
 
 /// Calls `put` with each command that builds an object at a missing key, up to the first error.
-pub fn rewrite<E>(
+fn rewrite<E>(
     key: &[u8],
     object: ObjectRef<'_>,
     mut put: impl FnMut(Vec<Vec<u8>>) -> Result<(), E>,
@@ -184,7 +225,8 @@ pub fn write(
 ) -> io::Result<bool> {
     let ((database, key), deadline) = (Database::split(record.key()), record.deadline());
     if form == Form::Resp && record.has_value() && mem::replace(selected, database) != database {
-        out.write_all(&encoded(&["SELECT", &database.to_string()]))?;
+        // In lower case, so that an import does not take the file for an AOF of Redis.
+        out.write_all(&encoded(&["select", &database.to_string()]))?;
     }
     if let Some(object) = record.object() {
         match (form, object.collection()) {

@@ -384,6 +384,16 @@ impl Connection {
         }
     }
 
+    /// Moves bytes that [`Connection::wait`] has received to `out`, for a protocol that is not
+    /// RESP. Returns their number.
+    #[cfg(feature = "server")]
+    pub(crate) fn take_received(&mut self, out: &mut [u8]) -> usize {
+        let len = out.len().min(self.buffer.len() - self.start);
+        out[..len].copy_from_slice(&self.buffer[self.start..][..len]);
+        self.start += len;
+        len
+    }
+
     /// True if the connection is open and no byte is left to read.
     ///
     /// Ask before you use a connection again after a pause: a request on a connection that the node
@@ -530,9 +540,10 @@ impl Drop for Connection {
 /// assert_eq!(out, b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n");
 /// ```
 pub fn encode<W: AsRef<[u8]>>(words: &[W], out: &mut Vec<u8>) {
-    out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
+    // A vector takes all bytes.
+    let _ = write!(out, "*{}\r\n", words.len());
     for word in words.iter().map(AsRef::as_ref) {
-        out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+        let _ = write!(out, "${}\r\n", word.len());
         out.extend_from_slice(word);
         out.extend_from_slice(b"\r\n");
     }

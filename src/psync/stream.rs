@@ -31,14 +31,16 @@ pub struct Command {
     /// The producer and the message that XADD has named by IDMP, or the producer of IDMPAUTO. They
     /// are not among the words: only a source may combine them with an explicit id.
     pub idmp: Option<(Vec<u8>, Option<Vec<u8>>)>,
+    /// True for a RESTORE by which another master of a Redis Cluster has handed a key over.
+    pub is_migration: bool,
 }
 
 impl Command {
     /// A command as a client may send it. Redis accepts a few further forms from its master.
     pub fn new(database: u32, words: Vec<Vec<u8>>) -> Command {
-        let mut command = Command { database, words, idmp: None };
+        let mut command = Command { database, words, idmp: None, is_migration: false };
         if command.is(0, "restore-asking") {
-            command.words[0] = b"RESTORE".to_vec();
+            (command.words[0], command.is_migration) = (b"RESTORE".to_vec(), true);
         } else if command.is(0, "xadd") || command.is(0, "xtrim") {
             command.remove_stream_options();
         }

@@ -112,6 +112,14 @@ macro_rules! value_types {
         }
 
         impl ObjectRef<'_> {
+            /// The object as a value of its own.
+            pub fn to_object(self) -> Object {
+                match self {
+                    ObjectRef::Collection(it) => Object::Collection(it.to_owned()),
+                    $(ObjectRef::$name(it) => Object::$name(it.clone()),)*
+                }
+            }
+
             /// Its type.
             pub fn object_type(self) -> ObjectType {
                 match self {

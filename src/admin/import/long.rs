@@ -7,9 +7,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::{PATIENCE, PAUSE};
+use super::destination::{PATIENCE, PAUSE};
 use crate::admin::Failure;
-use crate::admin::transfer::{Content, adding, rewrite};
+use crate::admin::transfer::Content;
 use crate::client::{Client, ClientError, Command, Transaction};
 use crate::clock::wall_micros;
 use crate::store::slot::slot_number;
@@ -64,20 +64,10 @@ impl LongValue {
 
     /// Adds elements, however many they are.
     pub fn add(&mut self, content: &Content) -> Result<(), Failure> {
-        let built = self.built.clone();
-        match content {
-            Content::Text(_) | Content::Piece(..) => unreachable!("neither comes in parts"),
-            Content::Object(object) => {
-                rewrite(&built, object.as_ref(), |command| self.add_part(vec![command]))
-            }
-            Content::Stream(steps) => {
-                steps.parts().try_for_each(|part| self.add_part(part.commands(&built)))
-            }
-            Content::Elements(elements) => {
-                self.has_deadlines |= elements.as_ref().has_deadlines();
-                adding(&built, elements.as_ref()).try_for_each(|part| self.add_part(part))
-            }
+        if let Content::Elements(elements) = content {
+            self.has_deadlines |= elements.as_ref().has_deadlines();
         }
+        content.rewrite(&self.built.clone(), |commands| self.add_part(commands))
     }
 
     fn add_part(&mut self, commands: Vec<Vec<Vec<u8>>>) -> Result<(), Failure> {

@@ -5,9 +5,9 @@
 
 mod streams;
 
-use std::collections::BTreeMap;
 use std::fmt;
 
+use super::found::Found;
 use super::target::Target;
 use crate::admin::transfer::{Content, Item, PART_BYTES, add, expire};
 use crate::admin::{Failure, contents};
@@ -37,33 +37,6 @@ const ATTEMPTS_MAX: usize = 5;
 
 type Key = Vec<u8>;
 
-/// Keys that were left out: for each reason, their number and the first one.
-#[derive(Debug, Default)]
-pub struct Skipped(BTreeMap<String, (u64, Key)>);
-
-impl Skipped {
-    /// True if there is none.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    fn add(&mut self, reason: String, key: &[u8]) {
-        self.0.entry(reason).or_insert_with(|| (0, key.to_vec())).0 += 1;
-    }
-}
-
-impl fmt::Display for Skipped {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("not imported: ")?;
-        for (at, (reason, (count, first))) in self.0.iter().enumerate() {
-            let comma = if at > 0 { ", " } else { "" };
-            let first = first.escape_ascii();
-            write!(f, "{comma}{count} {reason} (the first is {first})")?;
-        }
-        Ok(())
-    }
-}
-
 /// A copy that is under way.
 pub struct Copying<'a> {
     address: &'a str,
@@ -72,16 +45,6 @@ pub struct Copying<'a> {
     /// False once the server has turned out not to know deadlines of fields.
     knows_field_deadlines: bool,
     found: &'a mut Found,
-}
-
-/// What the servers of a source have held.
-#[derive(Debug, Default)]
-pub struct Found {
-    /// The number of keys that were copied.
-    pub keys: u64,
-    pub skipped: Skipped,
-    /// The code of the libraries of functions.
-    pub libraries: Vec<Vec<u8>>,
 }
 
 /// What PTTL says of a key.

@@ -1,75 +1,48 @@
 //! The cluster that an import writes to.
 
-use std::io::{self, IsTerminal};
-use std::time::{Duration, Instant};
-
+use super::destination::Destination;
+use super::lane::{Lane, TOO_LONG, Taken};
 use super::long::{Ending, LongValue};
-use super::{PATIENCE, PAUSE};
+use super::progress::Progress;
 use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item, loading};
-use crate::client::{Client, Connection, Error, Options, Reply};
+use crate::client::{Client, Connection, Reply};
 use crate::config::remedy;
 use crate::types::{UnixTime, VALUE_LEN_MAX};
 
-/// The most items of one part.
-const PART_ITEMS: usize = 512;
+/// The number of connections. While the node syncs the batch of one, it reads those of the others.
+const LANES: usize = 4;
 
-/// The size from which on a part is sent, in bytes.
-const PART_BYTES: usize = 1 << 20;
+/// A RESTORE above this length is a batch of its own.
+const SHORT_BYTES_MAX: usize = 1 << 20;
 
-/// These words are in a node's error for an argument above its limit.
-const TOO_LONG: &str = "--max-value-size allows";
-
-/// The most refused items that are listed with their reason.
-const REFUSALS_SHOWN: u64 = 10;
-
-/// The time between two reports of progress on a terminal.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The cluster that receives the items, in parts.
+/// The cluster that receives the items, in batches.
 pub struct Target {
-    address: String,
-    options: Options,
-    client: Option<Connection>,
+    destination: Destination,
+    lanes: [Lane; LANES],
     /// The database of the next items.
     database: u32,
     keeps: bool,
     /// The node's `--max-value-size`, or its highest setting if the user may not read it.
     pub value_bytes_max: usize,
-    /// The requests of the next part, and their number.
-    part: (Vec<u8>, usize),
     /// The value that comes in parts of its own.
     long: Option<LongValue>,
     /// The number of items that the cluster has written.
     pub written: u64,
     /// The number of items that the cluster refuses for good, such as a value above its limit.
     pub refused: u64,
-    reported_at: Instant,
-}
-
-/// The result of a part.
-#[derive(Default)]
-struct Taken {
-    /// The number of written keys.
-    written: u64,
-    /// The error for each item that the cluster refuses for good.
-    refused: Vec<String>,
-}
-
-/// Why the cluster has not accepted a part.
-enum Refusal {
-    /// Another attempt may succeed.
-    ForNow(String),
-    /// No other attempt can succeed.
-    ForGood(String),
+    /// Shows the number of written keys, if it is set.
+    pub progress: Option<Progress>,
 }
 
 impl Target {
     /// Connects to a node. With `keeps`, keys that exist stay as they are.
-    pub fn connect(address: &str, options: Options, keeps: bool) -> Result<Target, Failure> {
+    pub fn connect(destination: Destination, keeps: bool) -> Result<Target, Failure> {
         // Connect first: a wrong address or password is reported before anything is read.
+        let address = &destination.address;
         let failed = |error| Failure::io(format!("{address}: {error}"));
-        let mut client = Connection::connect(address, &options).map_err(failed)?;
+        let mut client =
+            Connection::connect(address, &destination.nodes.options).map_err(failed)?;
         // `--max-value-size` limits the payload of RESTORE, but not the size of a collection.
         let limit = match client.call(&["CONFIG", "GET", "proto-max-bulk-len"]).map_err(failed)? {
             Reply::Error(text) if remedy(&text).is_some() => {
@@ -78,17 +51,15 @@ impl Target {
             reply => value_bytes_max(&reply),
         };
         Ok(Target {
-            address: address.to_owned(),
-            options,
-            client: Some(client),
+            destination,
+            lanes: Default::default(),
             database: 0,
             keeps,
             value_bytes_max: limit.unwrap_or(VALUE_LEN_MAX),
-            part: (Vec::new(), 0),
             long: None,
             written: 0,
             refused: 0,
-            reported_at: Instant::now(),
+            progress: None,
         })
     }
 
@@ -96,8 +67,8 @@ impl Target {
     pub fn select(&mut self, database: u32) -> Result<(), Failure> {
         if database != self.database {
             self.finish()?;
-            // The next part connects anew, as after a lost connection.
-            (self.database, self.client) = (database, None);
+            // The next batches connect anew, as after a lost connection.
+            (self.database, self.lanes) = (database, Default::default());
         }
         Ok(())
     }
@@ -106,12 +77,18 @@ impl Target {
     pub fn add(&mut self, item: &Item) -> Result<(), Failure> {
         let is_whole = !item.has_more && self.long.is_none();
         if is_whole {
-            let request = item.request(self.keeps);
-            let is_short = request.len() <= self.value_bytes_max.min(PART_BYTES);
+            // A key always takes the same lane, so a file may have it twice: the later value wins.
+            let lane = crc32fast::hash(&item.key) as usize % LANES;
+            let batch = &mut self.lanes[lane].next;
+            let start = batch.bytes.len();
+            item.write_request(self.keeps, &mut batch.bytes);
+            let is_short = batch.bytes.len() - start <= self.value_bytes_max.min(SHORT_BYTES_MAX);
             if is_short || matches!(item.value, Content::Text(_)) {
-                return self.add_request(request);
+                batch.starts.push(start);
+                return if batch.is_full() { self.advance(lane) } else { Ok(()) };
             }
             // RESTORE comes first: parts need the rights to more commands and to temporary keys.
+            let request = batch.bytes.split_off(start);
             if self.try_restore(request)? {
                 return Ok(());
             }
@@ -120,23 +97,13 @@ impl Target {
         if item.has_more { Ok(()) } else { self.end_parts(item.deadline) }
     }
 
-    /// Adds a request to the current part, and sends the part if it is full.
-    fn add_request(&mut self, request: Vec<u8>) -> Result<(), Failure> {
-        self.part.0.extend(request);
-        self.part.1 += 1;
-        let is_full = self.part.0.len() >= PART_BYTES || self.part.1 >= PART_ITEMS;
-        if is_full { self.finish() } else { Ok(()) }
-    }
-
-    /// Sends a long RESTORE as a part of its own. False if its payload is above the node's limit.
+    /// Sends a long RESTORE alone. False if its payload is above the node's limit.
     fn try_restore(&mut self, request: Vec<u8>) -> Result<bool, Failure> {
         // At this length a node closes the connection instead of answering.
         if request.len() > VALUE_LEN_MAX {
             return Ok(false);
         }
-        self.finish()?;
-        self.part = (request, 1);
-        let taken = self.send_patiently()?;
+        let taken = self.send_alone(request)?;
         let is_too_long = taken.refused.iter().any(|error| error.contains(TOO_LONG));
         if !is_too_long {
             self.count(&taken);
@@ -144,10 +111,18 @@ impl Target {
         Ok(!is_too_long)
     }
 
-    /// Loads a library of functions. The current part must be finished.
-    pub fn add_library(&mut self, code: &[u8]) -> Result<(), Failure> {
-        self.part = (loading(code, self.keeps), 1);
-        self.finish()
+    /// Loads libraries of functions. Returns the numbers of written and of refused ones.
+    pub fn load_libraries(&mut self, libraries: &[Vec<u8>]) -> Result<(u64, u64), Failure> {
+        let (mut written, mut refused) = (0, 0);
+        for code in libraries {
+            let taken = self.send_alone(loading(code, self.keeps))?;
+            let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            for error in &taken.refused {
+                eprintln!("not imported: the library {}: {error}", first_line.escape_ascii());
+            }
+            (written, refused) = (written + taken.written, refused + taken.refused.len() as u64);
+        }
+        Ok((written, refused))
     }
 
     /// Adds a part of a value that may have more of them.
@@ -157,11 +132,12 @@ impl Target {
             None => {
                 // An earlier value of the same key must come first.
                 self.finish()?;
+                let Destination { nodes, address } = &self.destination;
                 let client =
-                    Client::builder().options(self.options.clone()).database(self.database);
+                    Client::builder().options(nodes.options.clone()).database(self.database);
                 let client = client
-                    .connect(&*self.address)
-                    .map_err(|error| Failure::refused(format!("{}: {error}", self.address)))?;
+                    .connect(nodes.addresses.clone())
+                    .map_err(|error| Failure::refused(format!("{address}: {error}")))?;
                 LongValue::begin(client, key, self.keeps)?
             }
         };
@@ -188,9 +164,7 @@ impl Target {
     }
 
     fn count_refused(&mut self, error: &str) {
-        if self.refused < REFUSALS_SHOWN {
-            eprintln!("not imported: {error}");
-        }
+        eprintln!("not imported: {error}");
         self.refused += 1;
     }
 
@@ -199,70 +173,31 @@ impl Target {
         self.long.take().map_or(Ok(()), LongValue::abandon)
     }
 
-    /// Sends the current part, and counts its items.
+    /// Sends all items, and waits until they are counted.
     pub fn finish(&mut self) -> Result<(), Failure> {
-        self.send_patiently().map(|taken| self.count(&taken))
+        // The first round sends the last batches, and the second one takes their results.
+        (0..2 * LANES).try_for_each(|turn| self.advance(turn % LANES))
     }
 
-    /// Sends the current part until the cluster accepts it.
-    fn send_patiently(&mut self) -> Result<Taken, Failure> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            match self.send() {
-                Ok(taken) => {
-                    self.part = (Vec::new(), 0);
-                    return Ok(taken);
-                }
-                Err(Refusal::ForNow(_)) if Instant::now() < deadline => std::thread::sleep(PAUSE),
-                Err(Refusal::ForNow(text) | Refusal::ForGood(text)) => {
-                    return Err(Failure::refused(format!("{}: {text}", self.address)));
-                }
-            }
-        }
+    /// Counts the batch that a lane has under way, and sends its next one.
+    fn advance(&mut self, lane: usize) -> Result<(), Failure> {
+        let taken = self.lanes[lane].advance(&self.destination, self.database)?;
+        self.count(&taken);
+        Ok(())
     }
 
-    /// Sends the part once.
-    fn send(&mut self) -> Result<Taken, Refusal> {
-        let passing = |error: Error| Refusal::ForNow(error.to_string());
-        let mut client = match self.client.take() {
-            Some(client) => client,
-            None => {
-                let client = Connection::connect(&self.address, &self.options).map_err(passing)?;
-                client.select(self.database).map_err(|error| match error {
-                    Error::Refused(text) if !is_passing(&text) => {
-                        let database = self.database;
-                        Refusal::ForGood(format!("database {database}: {text}: see --databases"))
-                    }
-                    error => passing(error),
-                })?
-            }
-        };
-        client.send(&self.part.0).map_err(passing)?;
-        let (mut taken, mut refusal) = (Taken::default(), None);
-        for _ in 0..self.part.1 {
-            match client.receive().map_err(passing)? {
-                // The key or the library exists already, and is kept.
-                Reply::Nil => {}
-                Reply::Error(text) if text.starts_with("BUSYKEY ") => {}
-                Reply::Error(text) if text.starts_with("ERR Library '") => {}
-                Reply::Error(text) if is_passing(&text) => refusal = Some(Refusal::ForNow(text)),
-                // Only this item is wrong; the others are written.
-                Reply::Error(text) if text.starts_with("ERR ") => {
-                    taken.refused.push(text["ERR ".len()..].to_owned());
-                }
-                Reply::Error(text) => refusal = Some(Refusal::ForGood(text)),
-                _ => taken.written += 1,
-            }
-        }
-        self.client = Some(client);
-        refusal.map_or(Ok(taken), Err)
+    /// Sends one request after all earlier items, and waits for its result.
+    fn send_alone(&mut self, request: Vec<u8>) -> Result<Taken, Failure> {
+        self.finish()?;
+        let lane = &mut self.lanes[0];
+        (lane.next.bytes, lane.next.starts) = (request, vec![0]);
+        lane.advance(&self.destination, self.database)?;
+        lane.advance(&self.destination, self.database)
     }
 
     fn report(&mut self) {
-        if io::stderr().is_terminal() && self.reported_at.elapsed() >= PROGRESS_INTERVAL {
-            // `\r` returns to the beginning of the line, so that the next text overwrites this one.
-            eprint!("{} keys\r", self.written);
-            self.reported_at = Instant::now();
+        if let Some(progress) = &mut self.progress {
+            progress.show(|| format!("{} keys", self.written));
         }
     }
 }
@@ -272,11 +207,4 @@ fn value_bytes_max(reply: &Reply) -> Option<usize> {
     let Reply::Array(pair) = reply else { return None };
     let Reply::Bulk(number) = pair.get(1)? else { return None };
     str::from_utf8(number).ok()?.parse().ok()
-}
-
-/// True if an error says that another attempt may succeed.
-fn is_passing(text: &str) -> bool {
-    ["TRYAGAIN", "CLUSTERDOWN", "LOADING", "UNKNOWN", "MISCONF"]
-        .iter()
-        .any(|kind| text.starts_with(kind))
 }

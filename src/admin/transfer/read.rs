@@ -175,9 +175,6 @@ impl<R: BufRead> Items<R> {
             [b'N', ..] => "this is a backup: `nodesync export --backup FILE` makes an export of it",
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "this file is in UTF-16: save it in UTF-8",
             [0x1f, 0x8b, ..] => "this file is compressed: `zcat FILE | nodesync import … -`",
-            [b'R', b'E', b'D', b'I', b'S', ..] => {
-                "this is an RDB file: start a Redis with it, and use `import --from-redis`"
-            }
             _ => return Ok(()),
         };
         Err(invalid(text))
@@ -640,7 +637,6 @@ mod tests {
         for (bytes, why) in [
             (&b"\xff\xfe{\0"[..], "UTF-16"),
             (b"\x1f\x8b\x08", "compressed"),
-            (b"REDIS0011", "RDB file"),
             (b"NSIMG", "export --backup"),
         ] {
             let error = items(bytes).unwrap_err();

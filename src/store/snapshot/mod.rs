@@ -237,6 +237,11 @@ impl Snapshot {
         &self.requests
     }
 
+    /// All records, tombstones too, one database after the other.
+    pub fn records(&self) -> impl Iterator<Item = &Record> {
+        self.slots.values().flatten().flat_map(|slot| slot.iter())
+    }
+
     /// The size of the state.
     pub fn stats(&self) -> Stats {
         self.totals.stats

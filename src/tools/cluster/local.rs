@@ -13,8 +13,8 @@ use rustix::process::{Pid, Signal};
 
 use crate::platform::processes::{self, Handle, is_paused};
 use crate::tools::running_nodes::{data_dirs_of, nodes_in};
-use crate::wal::LOCK;
 use crate::wal::DataDir;
+use crate::wal::LOCK;
 
 /// A node whose data directory is in the cluster's directory.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,0 +1,108 @@
+//! Writes the keys and libraries of an export in the form that the user has chosen.
+
+use std::io::{self, Write};
+
+use clap::ValueEnum;
+
+use crate::admin::transfer::{self, Form};
+use crate::clock::wall_micros;
+use crate::rdb::{Encoder, Format, Reason};
+use crate::types::{Database, Record, UnixTime};
+
+/// The values of `--form`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum OutputForm {
+    Json,
+    Resp,
+    Rdb,
+}
+
+/// The values of `--rdb-for`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum RdbReader {
+    #[value(name = "redis-7.0")]
+    Redis70,
+    #[value(name = "redis-7.4")]
+    Redis74,
+    #[value(name = "redis-8.8")]
+    Redis88,
+    #[value(name = "valkey-9")]
+    Valkey9,
+}
+
+/// The keys of which an RDB file lacks something.
+#[derive(Default)]
+pub struct Losses {
+    pub count: u64,
+    /// True if a later format would hold more.
+    pub has_later_format: bool,
+}
+
+/// Writes the file in its form.
+pub enum Writer<'a> {
+    /// With the database of the latest key, and the number of written keys.
+    Text {
+        out: &'a mut dyn Write,
+        form: Form,
+        selected: Database,
+        keys: u64,
+    },
+    Rdb(Box<Encoder<&'a mut dyn Write>>),
+}
+
+impl<'a> Writer<'a> {
+    pub fn new(
+        form: OutputForm,
+        rdb_for: Option<RdbReader>,
+        out: &'a mut dyn Write,
+    ) -> io::Result<Writer<'a>> {
+        let format = match rdb_for {
+            None | Some(RdbReader::Redis70) => Format::Redis70,
+            Some(RdbReader::Redis74) => Format::Redis74,
+            Some(RdbReader::Redis88) => Format::Redis88,
+            Some(RdbReader::Valkey9) => Format::Valkey9,
+        };
+        let form = match form {
+            OutputForm::Json => Form::Json,
+            OutputForm::Resp => Form::Resp,
+            OutputForm::Rdb => {
+                let encoder = Encoder::new(out, format, UnixTime(wall_micros() / 1000))?;
+                return Ok(Writer::Rdb(Box::new(encoder)));
+            }
+        };
+        Ok(Writer::Text { out, form, selected: Database::ZERO, keys: 0 })
+    }
+
+    /// Writes a record, and names what the form cannot hold of it.
+    pub fn record(&mut self, record: &Record, losses: &mut Losses) -> io::Result<()> {
+        match self {
+            // A tombstone has no value: it is a deleted key.
+            Writer::Text { out, form, selected, keys } => {
+                *keys += u64::from(transfer::write(record, *form, selected, *out)?);
+            }
+            Writer::Rdb(encoder) => {
+                if let Some(left_out) = encoder.record(record)? {
+                    eprintln!("not exported: {left_out}");
+                    losses.count += 1;
+                    losses.has_later_format |= !matches!(left_out.reason, Reason::OwnType(_));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the file with the code of the libraries. Returns the number of its keys.
+    pub fn finish<'c>(self, mut libraries: impl Iterator<Item = &'c [u8]>) -> io::Result<u64> {
+        match self {
+            Writer::Text { out, form, keys, .. } => {
+                libraries.try_for_each(|code| transfer::write_library(code, form, out))?;
+                Ok(keys)
+            }
+            Writer::Rdb(mut encoder) => {
+                libraries.try_for_each(|code| encoder.library(code))?;
+                let keys = encoder.keys();
+                encoder.finish().map(|_| keys)
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The connections to the cluster that an import writes to, and which failures it outlasts.
+
+use std::time::{Duration, Instant};
+
+use crate::admin::Failure;
+use crate::client::{Connection, Error, Reply};
+use crate::config::ConnectionInfo;
+
+/// A request fails if the cluster has not accepted it after this time.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The time between two attempts.
+pub const PAUSE: Duration = Duration::from_millis(200);
+
+/// Why the cluster has not accepted a request.
+pub enum Refusal {
+    /// Another attempt may succeed.
+    ForNow(String),
+    /// No other attempt can succeed.
+    ForGood(String),
+}
+
+impl Refusal {
+    /// The refusal in an error reply, for a request that does no harm if it is done twice.
+    pub fn of_reply(text: String) -> Refusal {
+        let is_passing = is_not_done_yet(&text) || text.starts_with("UNKNOWN");
+        if is_passing { Refusal::ForNow(text) } else { Refusal::ForGood(text) }
+    }
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Refusal {
+        Refusal::ForNow(error.to_string())
+    }
+}
+
+/// True if an error says that the command is certainly not done, and may succeed later.
+pub fn is_not_done_yet(text: &str) -> bool {
+    ["TRYAGAIN", "CLUSTERDOWN", "LOADING", "MISCONF"].iter().any(|kind| text.starts_with(kind))
+}
+
+/// The nodes of `--node`.
+#[derive(Clone)]
+pub struct Destination {
+    pub nodes: ConnectionInfo,
+    /// The node that was reachable at first, for messages.
+    pub address: String,
+}
+
+impl Destination {
+    pub fn new(nodes: ConnectionInfo) -> Destination {
+        Destination { address: nodes.first_reachable().to_owned(), nodes }
+    }
+
+    /// A connection to the first reachable node, in this database.
+    pub fn connect(&self, database: u32) -> Result<Connection, Refusal> {
+        let connection = Connection::connect(self.nodes.first_reachable(), &self.nodes.options)?;
+        connection.select(database).map_err(|error| match error {
+            Error::Refused(text) if !is_not_done_yet(&text) => {
+                Refusal::ForGood(format!("database {database}: {text}: see --databases"))
+            }
+            error => error.into(),
+        })
+    }
+
+    /// Repeats an attempt while it is refused for now.
+    pub fn patiently<T>(
+        &self,
+        mut attempt: impl FnMut() -> Result<T, Refusal>,
+    ) -> Result<T, Failure> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            match attempt() {
+                Ok(done) => return Ok(done),
+                Err(Refusal::ForNow(_)) if Instant::now() < deadline => std::thread::sleep(PAUSE),
+                Err(Refusal::ForNow(text) | Refusal::ForGood(text)) => {
+                    return Err(Failure::refused(format!("{}: {text}", self.address)));
+                }
+            }
+        }
+    }
+
+    /// Sends commands that may be done twice, until all have replies. It connects if it must.
+    pub fn ask_all(
+        &self,
+        connection: &mut Option<Connection>,
+        database: u32,
+        requests: &[Vec<Vec<u8>>],
+    ) -> Result<Vec<Reply>, Failure> {
+        self.patiently(|| {
+            let mut open = connection.take().map_or_else(|| self.connect(database), Ok)?;
+            let replies = open.pipeline(requests)?;
+            *connection = Some(open);
+            // WRONGTYPE: a client has replaced the key since it was found.
+            let mut errors = replies.iter().filter_map(Reply::error);
+            match errors.find(|text| !text.starts_with("WRONGTYPE")) {
+                Some(text) => Err(Refusal::of_reply(text.to_owned())),
+                None => Ok(replies),
+            }
+        })
+    }
+}

@@ -1,0 +1,119 @@
+//! One connection of an import, with a batch under way and the next one being filled.
+//!
+//! A node reads no further request of a connection while it syncs the earlier ones. So an import
+//! has several lanes, and reads the replies to a batch only when the next batch is full.
+
+use std::mem;
+use std::time::Duration;
+
+use super::destination::{Destination, Refusal};
+use crate::admin::Failure;
+use crate::client::{Connection, Reply};
+
+/// These words are in a node's error for an argument above its limit. That error names the key.
+pub const TOO_LONG: &str = "--max-value-size allows";
+
+/// The most requests of one batch.
+const BATCH_REQUESTS: usize = 2048;
+
+/// The size from which on a batch is sent. The socket takes that much without waiting for the node.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Requests that each replace a whole value or library, so that a repetition does no harm.
+#[derive(Default)]
+pub struct Batch {
+    pub bytes: Vec<u8>,
+    /// The offset of each request.
+    pub starts: Vec<usize>,
+}
+
+impl Batch {
+    /// True if it should be sent.
+    pub fn is_full(&self) -> bool {
+        self.bytes.len() >= BATCH_BYTES || self.starts.len() >= BATCH_REQUESTS
+    }
+
+    /// The key of the SET or RESTORE at this offset.
+    fn key_at(&self, start: usize) -> Option<&[u8]> {
+        // The lines are `*count`, `$length`, the command and `$length`.
+        let lines: Vec<&[u8]> = self.bytes[start..].splitn(5, |byte| *byte == b'\n').collect();
+        let [_, _, b"SET\r" | b"RESTORE\r", [b'$', len @ .., b'\r'], rest] = lines[..] else {
+            return None;
+        };
+        rest.get(..str::from_utf8(len).ok()?.parse().ok()?)
+    }
+}
+
+/// The result of a batch.
+#[derive(Default)]
+pub struct Taken {
+    /// The number of written keys.
+    pub written: u64,
+    /// The error for each item that the cluster refuses for good.
+    pub refused: Vec<String>,
+}
+
+/// A connection with its batches.
+#[derive(Default)]
+pub struct Lane {
+    pub next: Batch,
+    /// The batch whose replies are not read yet.
+    sent: Batch,
+    /// While there is such a batch, `None` means that it must be sent again.
+    connection: Option<Connection>,
+}
+
+impl Lane {
+    /// Returns the result of the batch under way, and sends the next one.
+    pub fn advance(&mut self, to: &Destination, database: u32) -> Result<Taken, Failure> {
+        let mut taken = Taken::default();
+        if !self.sent.starts.is_empty() {
+            taken = to.patiently(|| {
+                let connection = self.connection.take();
+                self.receive(connection.map_or_else(|| self.send(None, to, database), Ok)?)
+            })?;
+        }
+        self.sent = mem::take(&mut self.next);
+        if !self.sent.starts.is_empty() {
+            // A failure shows again when the replies are wanted.
+            let connection = self.connection.take();
+            self.connection = self.send(connection, to, database).ok();
+        }
+        Ok(taken)
+    }
+
+    fn send(
+        &self,
+        connection: Option<Connection>,
+        to: &Destination,
+        database: u32,
+    ) -> Result<Connection, Refusal> {
+        let mut connection = connection.map_or_else(|| to.connect(database), Ok)?;
+        connection.send(&self.sent.bytes)?;
+        Ok(connection)
+    }
+
+    fn receive(&mut self, mut connection: Connection) -> Result<Taken, Refusal> {
+        // The time-out began with the request, and the input may have been slow since then.
+        connection.wait(Duration::ZERO)?;
+        let mut taken = Taken::default();
+        for start in &self.sent.starts {
+            match connection.receive()? {
+                // The key or the library exists already, and is kept.
+                Reply::Nil => {}
+                Reply::Error(text) if text.starts_with("BUSYKEY ") => {}
+                Reply::Error(text) if text.starts_with("ERR Library '") => {}
+                // Only this item is wrong; the others are written.
+                Reply::Error(ref text) if let Some(text) = text.strip_prefix("ERR ") => {
+                    let key = self.sent.key_at(*start).filter(|_| !text.contains(TOO_LONG));
+                    let key = key.map(|key| format!("{}: ", key.escape_ascii()));
+                    taken.refused.push(key.unwrap_or_default() + text);
+                }
+                Reply::Error(text) => return Err(Refusal::of_reply(text)),
+                _ => taken.written += 1,
+            }
+        }
+        self.connection = Some(connection);
+        Ok(taken)
+    }
+}
