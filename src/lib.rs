@@ -40,7 +40,7 @@
 //! | `service` | pure: which client waits for which answer; calls to other groups, moves of slots |
 //! | `node` | threads, channels, sockets: the only room that waits |
 //! | `testing` | the simulator, the linearizability checker, a disk in memory |
-//! | `admin` | `nodesync backup`, `restore`, `check`, `recover` |
+//! | `admin` | `nodesync backup`, `restore`, `check`, `recover`, `export`, `import`, `compare` |
 //! | `tools` | `nodesync up`, `status`, `member`, `slots`, `bench`, `verify`, `sim`, `lab`, … |
 //! | `config` | command line and environment to the settings of a node |
 //! | `client` | a blocking client of a whole cluster, and a connection to one node |
@@ -60,7 +60,7 @@
 //! replica protocol store ←  service
 //! all of these           ←  node
 //! all but node, config   ←  testing
-//! store wal config client ←  admin
+//! store wal config client protocol psync ←  admin
 //! what node may, testing  ←  tools
 //! ```
 //!

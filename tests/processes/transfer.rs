@@ -2,7 +2,12 @@
 //! back into a Redis. Another Redis repeats the changes of a cluster. Redis's own digests say
 //! whether the values are still the same.
 
+mod compare;
+mod files;
+mod following;
+mod sample;
 mod sources;
+mod way_back;
 
 use std::fs;
 use std::io::{self, Write as _};
