@@ -205,9 +205,13 @@ fn a_redis_cluster_is_followed_into_two_groups_through_its_failover_but_not_a_re
         let following = Following::start(lower.port.number, port, "");
         let slot = lower.call(&format!("CLUSTER KEYSLOT {low}")).number().unwrap();
         let [from, to] = [&lower, &replica].map(|redis| redis.call("CLUSTER MYID").text());
-        replica.call(&format!("CLUSTER SETSLOT {slot} IMPORTING {from}"));
-        lower.call(&format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
-        lower.call(&format!("MIGRATE 127.0.0.1 {} {low} 0 60000", replica.port.number));
+        // Valkey answers with an error, because its replica ends instead of confirming.
+        let importing =
+            ask(&mut replica.resp(), &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"));
+        if importing.is_ok() {
+            lower.call(&format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
+            lower.call(&format!("MIGRATE 127.0.0.1 {} {low} 0 60000", replica.port.number));
+        }
         following.assert_ends(1, "slots are moving");
     }
 }

@@ -184,7 +184,8 @@ impl Shard {
                 excerpt(command)
             )))
         };
-        if command.is_migration {
+        // Valkey also sends CLUSTER SETSLOT to its replicas, before the first key moves.
+        if command.is_migration || command.is(0, "cluster") {
             return refused("slots are moving");
         }
         let is_on_all_keys = ["flushall", "flushdb", "swapdb"].iter().any(|it| command.is(0, it));
