@@ -12,6 +12,7 @@ mod heading;
 mod mistakes;
 mod names;
 mod place;
+mod source;
 mod tls;
 mod values;
 
@@ -31,6 +32,7 @@ pub use environment::{unknown_variables, without_empty_variables};
 pub use file::{Completed, complete, name as setting_name, settings};
 pub use mistakes::explained;
 pub use place::{Place, is_list, values as setting_values};
+pub use source::{SourceArgs, SourceLogin};
 pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
 pub use values::{BackupPlan, ByteSize, ConsistencyArg, Http, Io, LogFormat, Span, Switch};
 use values::{listen_address, log_level, millis, seconds};
@@ -118,6 +120,10 @@ pub struct NodeArgs {
     /// The secrets of the nodes
     #[command(flatten)]
     pub peer_secrets: PeerSecretArgs,
+
+    /// The login at the source of REPLICAOF
+    #[command(flatten)]
+    pub source: SourceArgs,
 
     /// Certificates, and who must use TLS
     #[command(flatten)]
@@ -322,6 +328,8 @@ pub struct Config {
     pub peer_secrets: Vec<String>,
     /// The file of these secrets, which the node reads again while it runs.
     pub peer_secret_file: Option<PathBuf>,
+    /// The login at the source of REPLICAOF.
+    pub source_login: SourceLogin,
     /// Certificates, and who must use TLS.
     pub tls: TlsConfig,
     /// Most client connections.
@@ -411,6 +419,7 @@ impl Config {
         Ok(Config {
             peer_secrets: args.peer_secrets.read(password.as_deref())?,
             peer_secret_file: args.peer_secrets.peer_secret_file,
+            source_login: args.source.read()?,
             tls: args.tls.read()?,
             id,
             bind: args.bind,
@@ -503,6 +512,7 @@ impl Config {
             ("io", self.io.as_str().into()),
             ("io-loops", self.io_loops.to_string()),
             ("lab", if self.is_lab { "yes" } else { "no" }.into()),
+            ("masteruser", self.source_login.user.clone().unwrap_or_default()),
             ("max-backlog", self.backlog_bytes_max.to_string()),
             ("max-client-memory", bound(self.client_memory_max)),
             ("max-clock-offset", millis(self.clock_offset_max)),
@@ -527,6 +537,7 @@ impl Config {
             ("tls-key-file", path(&self.tls.files.key)),
             ("tls-only", if self.tls.only { "yes" } else { "no" }.into()),
             ("tls-peers", self.tls.peers.to_string()),
+            ("tls-replication", if self.tls.replication { "yes" } else { "no" }.into()),
             ("tombstone-horizon", self.tombstone_horizon.as_secs().to_string()),
         ]
     }

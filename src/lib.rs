@@ -53,7 +53,7 @@
 //! types values           ←  rdb      ←  commands  protocol  service  admin
 //! types codec rng values ←  commands ←  replica  store  protocol  service
 //! types codec clock rng  ←  replica  ←  store  wal  wire
-//! script                 ←  protocol  service
+//! script psync           ←  protocol  service
 //! platform               ←  wal  node  tools
 //! tls                    ←  client
 //! types tls client       ←  config

@@ -5,6 +5,8 @@
 mod client_api;
 #[path = "core/directories.rs"]
 mod directories;
+#[path = "core/follow.rs"]
+mod follow;
 #[path = "core/long_messages.rs"]
 mod long_messages;
 mod protocol;

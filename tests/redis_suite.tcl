@@ -74,7 +74,7 @@ proc resume {} {
     catch { reconnect }
 }
 
-# What NodeSync does not have: replicas and migration by command.
+# These tests need a second server: a replica, a master, or the target of a migration.
 set foreign "replicaof|slaveof|migrate"
 
 # `r` and variables such as `$rd` are clients, and a script calls by `redis.call`.

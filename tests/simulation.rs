@@ -200,6 +200,33 @@ fn the_promises_hold_while_caches_evict() {
     assert!((1_000_010..1_000_100).step_by(16).any(has_evicted), "no run has filled a cache");
 }
 
+/// The first of the seeds whose clusters follow a source; every sixteenth is one.
+const FOLLOWING_SEED: u64 = 2_000_009;
+
+#[test]
+fn a_cluster_that_follows_a_source_keeps_the_promises_and_takes_every_path() {
+    let _alone = PROCESSORS.lock();
+    let mut missed: Vec<Path> = vec![
+        ("a source has continued its stream", |c| c.streams_continued),
+        ("a whole copy was replaced", |c| c.copied_anew),
+        ("a write was refused", |c| c.read_only),
+        ("a read has met a full copy", |c| c.loading),
+    ];
+    let has_all = (FOLLOWING_SEED..).step_by(16).take(20).any(|seed| {
+        let reports = run_seeds(seed, &short(Duration::from_secs(3)), |it| it == seed);
+        missed.retain(|(_, count)| count(&reports[0].coverage) == 0);
+        missed.is_empty()
+    });
+    assert!(has_all, "in no run: {:?}", missed.iter().map(|(path, _)| path).collect::<Vec<_>>());
+}
+
+#[test]
+#[ignore = "long: .ci/run"]
+fn clusters_that_follow_a_source_keep_the_promises_for_fixed_seeds() {
+    let seeds = (FOLLOWING_SEED..).step_by(16).take(12);
+    run_ranges(&seeds.map(|seed| seed..=seed).collect::<Vec<_>>());
+}
+
 fn run_ranges(ranges: &[RangeInclusive<u64>]) {
     let _alone = PROCESSORS.lock();
     for seeds in ranges {

@@ -38,18 +38,21 @@ const LAYERS: &[(&str, &str)] = &[
     ("config", "types client tls"),
     ("rdb", "types values"),
     ("commands", "types codec rng values rdb"),
-    ("protocol", "types codec values script commands rdb"),
+    ("protocol", "types codec values script commands rdb psync"),
     ("replica", "types codec clock rng commands"),
     ("store", "types codec clock rng replica values commands"),
     ("wal", "types codec clock rng replica platform"),
     ("wire", "types codec clock rng replica"),
-    ("service", "types codec clock rng replica store protocol values script commands rdb"),
+    ("service", "types codec clock rng replica store protocol values script commands rdb psync"),
     (
         "node",
         "types codec clock rng replica store wal wire protocol service script config client tls \
-         commands platform rdb",
+         commands platform psync rdb",
     ),
-    ("testing", "types codec clock rng replica store wal wire protocol service values commands"),
+    (
+        "testing",
+        "types codec clock rng replica store wal wire protocol service values commands psync rdb",
+    ),
     (
         "tools",
         "types codec clock rng replica store wal wire protocol service config testing client \

@@ -175,8 +175,10 @@ fn hidden(text: &str, words: &[OsString]) -> Option<String> {
     }
     // The shell has cut a password at a blank, and this is its second half. All other words that
     // may follow the password contain a colon.
-    let is_half =
-        |words: &[OsString]| (words[0] == "--requirepass" || words[0] == "-a") && words[2] == text;
+    let is_half = |words: &[OsString]| {
+        ["--requirepass", "--masterauth", "-a"].iter().any(|flag| words[0] == *flag)
+            && words[2] == text
+    };
     (!text.contains(':') && words.windows(3).any(is_half)).then(|| "…".into())
 }
 

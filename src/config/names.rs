@@ -1,7 +1,7 @@
 //! Names of settings in Redis and other systems, and what to write instead.
 
 /// Names that do not exist here, with an explanation that says what to write.
-const FOREIGN: [(&[&str], &str); 22] = [
+const FOREIGN: [(&[&str], &str); 21] = [
     (
         &["daemonize", "supervised", "pidfile"],
         "a node runs in the foreground: leave it out, and start the node by a service manager or \
@@ -18,9 +18,9 @@ const FOREIGN: [(&[&str], &str); 22] = [
     ),
     (
         &["replicaof", "slaveof"],
-        "a node joins a cluster by `--join HOST:PORT`, the address of any member",
+        "a node joins a cluster by `--join HOST:PORT`, the address of any member; a cluster \
+         follows a Redis after the command `REPLICAOF`",
     ),
-    (&["masterauth", "masteruser"], "write `--requirepass-file FILE`, the same on all nodes"),
     (&["password", "password-file", "auth"], "write `--requirepass-file FILE`"),
     (&["host", "hostname", "address", "listen"], "write `--bind ADDRESS`"),
     (&["data", "data-dir", "datadir"], "write `--dir DIR`"),
@@ -46,7 +46,7 @@ const FOREIGN: [(&[&str], &str); 22] = [
     (&["maxmemory-clients"], "write `--max-client-memory BYTES`"),
     (&["proto-max-bulk-len"], "write `--max-value-size BYTES`"),
     (&["tls-port"], "TLS is on the same port: write `--tls-only yes` to refuse clear text"),
-    (&["tls-replication", "tls-cluster"], "write `--tls-peers yes`"),
+    (&["tls-cluster"], "write `--tls-peers yes`"),
     (&["aclfile", "user"], "users are made by the command `ACL SETUSER`, once for all nodes"),
     (&["io-threads"], "write `--io-loops NUMBER`"),
     (

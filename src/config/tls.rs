@@ -75,6 +75,11 @@ pub struct TlsArgs {
     /// without; `no` connects without it [default: as --tls-only]
     #[arg(long, env = "NODESYNC_TLS_PEERS", value_name = "MODE", help_heading = heading::TLS)]
     tls_peers: Option<Demand>,
+
+    /// Use TLS for the link to the source of REPLICAOF
+    #[arg(long, env = "NODESYNC_TLS_REPLICATION", default_value = "no")]
+    #[arg(value_name = "yes|no", help_heading = heading::TLS)]
+    tls_replication: Switch,
 }
 
 /// The checked settings.
@@ -88,6 +93,8 @@ pub struct TlsConfig {
     pub only: bool,
     /// How peers talk to each other: whether they use TLS and demand it.
     pub peers: Demand,
+    /// True if the link to the source of REPLICAOF uses TLS, until CONFIG SET changes that.
+    pub replication: bool,
 }
 
 impl TlsConfig {
@@ -119,7 +126,11 @@ impl TlsArgs {
         if peers != Demand::No && !has_authorities {
             return Err("--tls-peers needs --tls-ca-cert-file: peers check each other".into());
         }
-        if has_authorities && !has_own {
+        let replication = self.tls_replication == Switch::Yes;
+        if replication && !has_authorities {
+            return Err("--tls-replication needs --tls-ca-cert-file to check the source".into());
+        }
+        if has_authorities && !has_own && !replication {
             return Err("--tls-ca-cert-file has no effect without --tls-cert-file".into());
         }
         if has_own && self.tls_auth_clients != Demand::No && !has_authorities {
@@ -134,6 +145,6 @@ impl TlsArgs {
             asks => asks,
         };
         let files = Files { is_for_peers: peers != Demand::No, ..files };
-        Ok(TlsConfig { files, asks, only, peers })
+        Ok(TlsConfig { files, asks, only, peers, replication })
     }
 }

@@ -44,13 +44,15 @@
 //! | `snapshot` | jobs | snapshots, spare log segments, digests | `workers/snapshot.rs` |
 //! | `backup` | `--backup-every` | copies snapshots elsewhere | `workers/backups.rs` |
 //! | `sweep` | the next deadline of a key | removes expired keys, evicts | `workers/sweep.rs` |
+//! | `follow` | the source of REPLICAOF | proposes its writes | `workers/follow.rs` |
 //! | `pop` | elements of keys | pops for the clients that wait for them | `workers/pop.rs` |
 //! | `script` | jobs, answers | runs the scripts of this node's clients | `workers/script.rs` |
 //! | `groups` | requests, calls | talks with other groups, moves slots | `groups/mod.rs` |
 //! | `log` | lines of the log | writes them to standard error | `process/logging.rs` |
 //!
 //! `client-i` and `reader-p` are threads of one pool (`threading/pool.rs`). `log` belongs to the
-//! process and is never joined. All others are spawned by `lifecycle/startup.rs`. The thread that
+//! process and is never joined. `sweep` starts and joins `follow`, which only the leader of a
+//! following cluster has. All others are spawned by `lifecycle/startup.rs`. The thread that
 //! calls [`Node::run_until_stopped`] waits for the end.
 //!
 //! ```text
@@ -59,7 +61,7 @@
 //!   heartbeat ─────────┼──▶ core (a lock) ──┼──▶ replicate-p ──▶ peer p
 //!   election, drain ───┤                    │
 //!   sweep, pop, script ┤                    │
-//!   groups ────────────┤                    │
+//!   groups, follow ────┤                    │
 //!   detector ──────────┘                    └──▶ apply ──▶ poll-i, client-i woken
 //! ```
 //!

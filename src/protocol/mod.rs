@@ -38,6 +38,7 @@
 //! | `connection` | what commands see and change of one connection |
 //! | `command` | the table, and the commands that need no store |
 //! | `admission` | whether a client may call a command now |
+//! | `replicated` | the commands of a source's replication stream as operations |
 //! | `scripting` | what a session hands to the interpreter of scripts |
 //! | `session` | the pipeline of one client: its runs and its transaction |
 //!
@@ -80,16 +81,17 @@
 //! # Errors
 //!
 //! The first word of a RESP error is a contract. `CLUSTERDOWN` (no leader or no quorum), `TRYAGAIN`
-//! (queue full, node stopping, clocks too far apart), `MISCONF` (disk full), `OOM` (memory full)
-//! and `LOADING` (node joining) mean that the command is certainly not done. `UNKNOWN` means that
-//! it may or may not be done. `ERR`, `NOAUTH`, `WRONGPASS` and `NOPROTO` are Redis's. A protocol
-//! error closes the connection, because the bytes after it cannot be understood. Any other error
-//! concerns only its own command.
+//! (queue full, node stopping, clocks too far apart), `MISCONF` (disk full), `OOM` (memory full),
+//! `LOADING` (node joining) and `READONLY` (REPLICAOF) mean that the command is certainly not done.
+//! `UNKNOWN` means that it may or may not be done. `ERR`, `NOAUTH`, `WRONGPASS` and `NOPROTO` are
+//! Redis's. A protocol error closes the connection, because the bytes after it cannot be
+//! understood. Any other error concerns only its own command.
 
 mod admission;
 mod command;
 mod connection;
 mod framing;
+mod replicated;
 mod scripting;
 mod server;
 mod session;
@@ -109,6 +111,7 @@ pub use framing::Protocol;
 pub use framing::inline::split_words;
 pub use framing::output::Output;
 pub use framing::push::Push;
+pub use replicated::{Translated, Translator};
 pub use scripting::caller::{Caller, Permits, ScriptConn, Target};
 pub use scripting::forward::ForwardedEnd;
 pub use scripting::job::{Job, JobEnd, ReadConsistency};

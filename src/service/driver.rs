@@ -115,9 +115,9 @@ enum Activity {
     Stamp(StampChunks),
     /// A run of strong reads waits until the store may be read.
     Read,
-    /// KEYS or SCAN, in turns, and the revision of the layout when it began.
-    Walk(Box<Walk>, u64),
-    /// This many changes of users, or of an order to move slots, are on their way through logs.
+    /// KEYS or SCAN, in turns, and the revisions of the layout and of the full copy when it began.
+    Walk(Box<Walk>, u64, u64),
+    /// This many changes of users, of the source, or of an order to move slots are in logs.
     Administer(usize),
     /// The eviction policy of a CONFIG SET is on its way through the log. These changes follow.
     ChangePolicy(Changes),
@@ -330,7 +330,7 @@ impl SessionDriver {
             Activity::Idle => None,
             // The work may have become an activity that has its first request to make.
             Activity::Held(work) => self.begin(view, *work).or_else(|| self.go_on(view)),
-            Activity::Walk(walk, revision) => self.walk(view, walk, revision),
+            Activity::Walk(walk, layout, copy) => self.walk(view, walk, layout, copy),
             Activity::Pop(popping) => self.pop(view, popping),
             Activity::Script => self.await_job(view),
             Activity::Wait(wait) => self.wait(view, wait),
@@ -523,7 +523,7 @@ impl SessionDriver {
                 let popping = Popping::new(pop, view.now(), patience, is_strong);
                 self.activity = Activity::Pop(Box::new(popping));
             }
-            Question::ChangeUsers(commands) => {
+            Question::ChangeUsers(commands) | Question::Follow(commands) => {
                 let changes = Command::decode_all(&commands).count();
                 return self.ask(Activity::Administer(changes), Request::Write(commands));
             }
@@ -582,6 +582,7 @@ impl SessionDriver {
         // In this order: a wait that has just ended must not be paired with the level before it.
         let is_awaited = is_level_awaited(view);
         self.session.set_level(view.level(), is_awaited);
+        self.session.set_is_following(view.store().is_some_and(Store::is_following));
         self.session.set_clock(view.clock());
         self.session.set_is_monitored(view.is_monitored());
         self.session.set_counts_keys(view.counts_keys());
@@ -727,10 +728,11 @@ impl SessionDriver {
         if layout.as_ref().is_some_and(|layout| !serves_all(layout, &self.reads())) {
             return None;
         }
+        let copy_revision = view.store().map_or(0, Store::copy_revision);
         let walk = view.store().and_then(|_| self.session.unlogged_read_under_way());
         let walk = walk.and_then(|command| Walk::new(&command, is_local, view.clock()));
         if let Some(walk) = walk {
-            self.activity = Activity::Walk(Box::new(walk), layout_revision(view));
+            self.activity = Activity::Walk(Box::new(walk), layout_revision(view), copy_revision);
             return Some(false);
         }
         self.track(view);
@@ -752,6 +754,9 @@ impl SessionDriver {
             {
                 return Outcome::Failed(Failure::Unserved(Rejected::Busy.into()));
             }
+            if view.store().is_some_and(|it| !it.was_whole_since(copy_revision)) {
+                return Rejected::Copying.into();
+            }
             if command.may_take_long() {
                 work += work_done(command, &outcome, AppliedSizes(view.store()));
                 *needs_rest = work >= CHUNK_WORK_MAX;
@@ -762,17 +767,24 @@ impl SessionDriver {
     }
 
     /// Continues a walk for one turn. Returns the client's next need if there is more to do.
-    fn walk(&mut self, view: &impl NodeView, mut walk: Box<Walk>, revision: u64) -> Option<Next> {
+    fn walk(
+        &mut self,
+        view: &impl NodeView,
+        mut walk: Box<Walk>,
+        revision: u64,
+        copy_revision: u64,
+    ) -> Option<Next> {
         let store = view.store()?;
         let Some(outcome) = store.walk(&mut walk, Walk::TURN_WORK) else {
-            self.activity = Activity::Walk(walk, revision);
+            self.activity = Activity::Walk(walk, revision, copy_revision);
             return Some(Next::Yield);
         };
         // Slots may have gone meanwhile.
         if store.layout_revision() != revision {
             return self.read_elsewhere(view, false);
         }
-        let mut outcome = Some(outcome);
+        let is_whole = store.was_whole_since(copy_revision);
+        let mut outcome = Some(if is_whole { outcome } else { Rejected::Copying.into() });
         let mut take = || outcome.take().expect("a walk is alone in its run");
         self.session.finish_read(Ok(&mut |_, _| take()));
         self.note_time(view);
@@ -866,13 +878,14 @@ fn layout_revision(view: &impl NodeView) -> u64 {
     view.store().map_or(0, Store::layout_revision)
 }
 
-/// The reply to ACL SETUSER, ACL DELUSER or SLOTS. DELUSER returns the number of deleted users.
+/// The reply to ACL SETUSER, ACL DELUSER, REPLICAOF or SLOTS. DELUSER returns the number of deleted
+/// users.
 fn administered(outcomes: Vec<Outcome>) -> Reply {
     let mut deleted = None;
     for outcome in outcomes {
         match outcome {
             Outcome::Integer(number) => deleted = Some(deleted.unwrap_or(0) + number),
-            Outcome::Failed(failure) => return Reply::of_failure(failure),
+            Outcome::Failed(_) | Outcome::Error(_) => return Reply::of(outcome),
             _ => {}
         }
     }

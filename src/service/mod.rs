@@ -34,6 +34,7 @@
 //! | `scripts` | the scripts of a node's clients: their runs, their entries, their conflicts |
 //! | `forwarded` | requests for other groups, decoded once to find their way |
 //! | `groups` | commands for the keys of other groups, and moves of slots |
+//! | `follow` | REPLICAOF on the leader: the copy and the stream of a source become batches |
 //! | `feed` | the latest changes, for the command CHANGES |
 //! | `notifications` | changes of keys as messages on channels |
 //! | `outside` | the trait by which a node or a simulator carries out the shell's decisions |
@@ -49,6 +50,7 @@ mod completion;
 mod driver;
 mod evictor;
 mod feed;
+mod follow;
 mod forwarded;
 mod gathering;
 pub mod groups;
@@ -75,6 +77,7 @@ pub use completion::{
 pub use driver::{Next, SessionDriver, wrong_password_delay};
 pub use evictor::Evictor;
 pub use feed::{Compacted, Feed, Followed, Following, Page};
+pub use follow::{Follower, Need};
 pub use forwarded::{ForwardedRequest, Forwarder, RoutedCommand};
 pub use gathering::Gathering;
 pub use node_view::{

@@ -78,14 +78,18 @@ impl Sweeper {
             return Sweep::Sleep(left.min(IDLE));
         }
         if std::mem::take(&mut self.was_small) {
-            return Sweep::Sleep(INTERVAL);
+            return Sweep::Sleep(if store.is_following() { IDLE } else { INTERVAL });
         }
-        let keys = store.search_due(time, &mut self.cursor, (KEYS_MAX, RECORDS_MAX));
+        let mut keys = store.search_due(time, &mut self.cursor, (KEYS_MAX, RECORDS_MAX));
         self.was_small = keys.len() < KEYS_MAX;
         if keys.is_empty() {
             // The key with this deadline was written again. The search has corrected the store's
             // lower bound.
             return Sweep::Sleep(INTERVAL);
+        }
+        // Only the source removes keys then. But time must pass, so that readers miss them.
+        if store.is_following() {
+            (keys, self.was_small) = (Vec::new(), true);
         }
         let mut commands = Vec::new();
         let keys = keys.iter().map(|key: &Key| &key[..]).collect();

@@ -155,7 +155,8 @@ impl Batch<'_> {
                 Command::Scripted(_) | Command::ChangeUser(_) | Command::Merge(_) => {}
                 Command::SetEvictionPolicy(_) => {}
                 // The real run reports these as malformed.
-                Command::Exec(_) | Command::Foreign(_) | Command::Group(_) => {}
+                Command::Exec(_) | Command::Foreign(_) | Command::Group(_) | Command::Follow(_) => {
+                }
                 command if !command.is_write() => {}
                 command => {
                     let may_grow = Estimate::new(&batch).next(command).growth > 0;

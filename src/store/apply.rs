@@ -106,6 +106,11 @@ impl<'a> Batch<'a> {
         {
             return Ok(self.want_outcomes.then_some(refusal));
         }
+        if self.store.is_following()
+            && let Some(refusal) = self.refusal_while_following(command)
+        {
+            return Ok(self.want_outcomes.then_some(refusal));
+        }
         if self.stage.is_none() {
             self.reply_budget.begin(|| count_with_foreign(self.commands));
         }
@@ -129,6 +134,7 @@ impl<'a> Batch<'a> {
             Command::Scripted(scripted) => self.scripted(scripted)?,
             Command::Foreign(Foreign { id, commands }) => self.foreign(*id, commands)?,
             Command::Group(group) => self.group_step(&group.step)?,
+            Command::Follow(follow) => self.follow(&follow.step)?,
             // The commands of a transaction were judged with it.
             command if self.stage.is_none() && !self.admits(command) => Outcome::OUT_OF_MEMORY,
             command => {
@@ -200,7 +206,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Does what scripts have left in the log.
-    fn scripted(&mut self, scripted: &Scripted<'_>) -> Result<Outcome, Malformed> {
+    pub fn scripted(&mut self, scripted: &Scripted<'_>) -> Result<Outcome, Malformed> {
         match scripted {
             Scripted::Effects { .. } if self.stage.is_some() => {
                 return Err(Malformed("effects of scripts within a transaction"));
@@ -271,7 +277,9 @@ impl<'a> Batch<'a> {
     pub fn merge(&mut self, record: Record) -> Merged {
         let (key, version) = (record.key(), record.version());
         self.ledger.observe(version);
-        let (place, is_astray) = (slot_of(key), self.is_astray(&record));
+        // While the cluster follows a source, only that writes.
+        let (place, is_astray) =
+            (slot_of(key), self.is_astray(&record) || self.store.is_following());
         let mut slot = self.store.slots[place].write();
         let held = slot.base.get(key).map(Record::version);
         // Last writer wins: an older write, or a second copy of this one, changes nothing.

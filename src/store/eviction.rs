@@ -64,7 +64,8 @@ impl Store {
     /// Whether eviction can free memory.
     #[inline]
     pub fn evictable(&self) -> Evictable {
-        if !self.policies.any_evicts() {
+        // Only the source of REPLICAOF evicts, or its next write might miss a key.
+        if !self.policies.any_evicts() || self.is_following() {
             Evictable::Off
         } else if self.evicting_databases().next().is_none() {
             Evictable::NoKeys

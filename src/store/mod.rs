@@ -58,6 +58,10 @@
 //! In a cluster of several groups a store holds only the slots that its group owns. A command for
 //! another slot is not done, and has the outcome `Elsewhere` (`groups/`).
 //!
+//! # Following
+//! While the cluster follows a Redis or Valkey, only that source writes and expires keys
+//! (`follow.rs`).
+//!
 //! # Commands
 //! The store knows no command on data: it offers its records to the operations of `commands`
 //! (`read.rs`, `keyspace.rs`). It runs those of the cluster itself, such as transactions
@@ -119,6 +123,7 @@ mod digest;
 mod due;
 mod eviction;
 mod fields;
+mod follow;
 mod garbage;
 mod groups;
 mod keyspace;
@@ -159,6 +164,7 @@ use crate::types::{
 use access::Hints;
 use databases::{BySlot, Published};
 use due::Due;
+use follow::Following;
 use groups::Groups;
 use ledger::Ledger;
 use scripts::Scripts;
@@ -219,6 +225,7 @@ pub struct Store {
     /// Keys evicted since the process started.
     evicted: AtomicU64,
     hints: Hints,
+    following: Following,
 }
 
 /// The size of a store.
@@ -281,6 +288,7 @@ impl Store {
             policies: SharedPolicies::default(),
             evicted: AtomicU64::new(0),
             hints: Hints::default(),
+            following: Following::default(),
         }
     }
 

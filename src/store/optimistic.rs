@@ -164,6 +164,10 @@ impl OptimisticTransaction {
             }
         });
         touched?;
+        // After the keys are read: a full copy may have begun meanwhile.
+        if let Some(rejected) = self.store.refusal_while_following(&command) {
+            return Ok(rejected.into());
+        }
         if !self.timed.is_empty() {
             let fields = command.fields();
             command.for_each_key(&mut |key| self.meet_fields(key, fields.as_deref()));
@@ -266,6 +270,11 @@ impl OptimisticTransaction {
             _ => {}
         }
         Command::Scripted(scripted).encode(&mut self.commands);
+    }
+
+    /// True while the cluster follows a source, as far as this node knows.
+    pub fn is_following(&self) -> bool {
+        self.store.is_following()
     }
 
     /// True if this group serves a key.

@@ -35,7 +35,7 @@ impl Batch<'_> {
         let mut written = BTreeMap::new();
         for (from, to) in [(one, other), (other, one)] {
             // A key whose deadline has passed stays behind, and the sweeper removes it.
-            for held in view.live_records(from) {
+            for held in view.live_records(from, self.ledger.time()) {
                 let name = to.qualify(Database::split(held.key()).1);
                 let moved = Record::with_value_of(&held, version, &name, held.deadline());
                 written.insert(moved.share_key(), moved);

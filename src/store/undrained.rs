@@ -49,7 +49,8 @@ impl Store {
         let existed = newest.is_some_and(|record| record.is_live(self.time()));
         // Last writer wins; for a key without a record the floor decides. An equal version is the
         // same write: it came before, or the log has applied it already.
-        if record.version() <= newest.map_or(floor, Record::version) {
+        // While the cluster follows a source the log drops the write, and may have done so already.
+        if record.version() <= newest.map_or(floor, Record::version) || self.is_following() {
             return existed;
         }
         let replaced = slot.overlay.put(record);

@@ -224,12 +224,12 @@ impl View<'_> {
     }
 
     /// The records of all keys of a database, in no certain order.
-    pub(super) fn live_records(self, database: Database) -> Vec<Record> {
+    pub(super) fn live_records(self, database: Database, time: UnixTime) -> Vec<Record> {
         let mut records = Vec::new();
         for slot in slots_of(database) {
             let SlotWalk { base, over, .. } = self.slot_walk(slot, 0);
             let all = base.iter().filter(|record| !over.contains(record.key())).chain(over.iter());
-            records.extend(all.filter(|record| self.is_live(record)).cloned());
+            records.extend(all.filter(|record| record.is_live(time)).cloned());
         }
         records
     }

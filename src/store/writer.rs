@@ -138,6 +138,7 @@ impl Writer {
         let users = (!users.get().are_none()).then(|| users.digest());
         let scripts = self.store.scripts.read().digest() ^ self.store.groups.digest();
         let scripts = scripts ^ self.store.libraries().digest() ^ self.store.policies.digest();
+        let scripts = scripts ^ self.store.source().map_or(0, |source| source.digest());
         StateDigest { users, scripts, ..self.ledger.totals.digest(self.ledger.unread()) }
     }
 
@@ -362,6 +363,7 @@ impl Writer {
             libraries: self.store.libraries(),
             policies: self.store.policies.get(),
             groups: self.store.groups.snapshot(),
+            source: self.store.source().map(Arc::unwrap_or_clone),
             requests,
             slots,
             totals,
@@ -389,6 +391,7 @@ impl Writer {
             libraries,
             policies,
             groups,
+            source,
             requests,
             mut slots,
             totals,
@@ -415,7 +418,8 @@ impl Writer {
         };
         self.store.due.note_all(&slots);
         let replace = || self.store.replace_all(slots, &self.ledger, &[], publish);
-        let (slots, _) = self.store.groups.restore(groups, replace);
+        let replace = || self.store.groups.restore(groups, replace);
+        let (slots, _) = self.store.following.replace(source, replace);
         (self.applied, self.founding, self.members) = (meta, founding, members);
         self.changes.begin(meta.index);
         self.changes.notify(Modification::Load);

@@ -24,6 +24,7 @@ mod outcome;
 pub mod patterns;
 mod program;
 mod record;
+mod source;
 mod topic;
 mod users;
 mod value;
@@ -48,6 +49,7 @@ pub use memory_limit::MemoryLimit;
 pub use outcome::{Elements, Failure, Lifetime, Outcome, ReplyBudget, ReplyFormat};
 pub use program::{COMMIT, VERSION, full_version};
 pub use record::{Key, Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes};
+pub use source::{LinkStatus, Progress, Source};
 pub use topic::{Publication, Relayed, TopicKind};
 pub use users::{
     Grants, KeyAccess, RuleError, SharedUsers, User, Users, hashed_rule, is_removal_at_node,
@@ -141,6 +143,12 @@ pub enum Rejected {
     /// The group that owns the slot was not reached, or did not serve it in time.
     #[error("no group serves the slot")]
     NoOwner,
+    /// The cluster follows a source, and only that writes.
+    #[error("You can't write against a read only replica.")]
+    ReadOnly,
+    /// The cluster follows a source, and has no whole copy of its data.
+    #[error("the full copy of the source is not complete")]
+    Copying,
 }
 
 /// Why the result of a request is not known. Unless the variant says more, the request **may or may

@@ -396,8 +396,9 @@ fn reason_code(reason: Rejected) -> u8 {
         Rejected::Busy => 3,
         Rejected::Stopping => 4,
         Rejected::DiskFull => 5,
-        // Only a client's own node answers `Loading` and `NoOwner`.
-        Rejected::Joining | Rejected::Loading | Rejected::NoOwner => 6,
+        Rejected::Joining => 6,
+        // Only a client's own node gives these answers.
+        Rejected::Loading | Rejected::NoOwner | Rejected::ReadOnly | Rejected::Copying => 6,
         Rejected::ClockSkew => 7,
         Rejected::OutOfMemory => 8,
         Rejected::DiskStalled => 9,

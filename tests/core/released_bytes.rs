@@ -39,6 +39,9 @@ const UNRELEASED: &[&str] = &[
     "WatchInQueue",
     // `node/state/core.rs` sends them only at level 8.
     "AccessHints",
+    // They never travel: only a cluster of one group follows a source.
+    "Copying",
+    "ReadOnly",
 ];
 
 /// Bytes of a frame's length and checksum.

@@ -269,6 +269,11 @@ fn export_and_import() {
     run_on_loopback("transfer.sh");
 }
 
+#[test]
+fn coming_from_redis() {
+    run_on_loopback("coming_from_redis.sh");
+}
+
 /// The blocks of commands of a page that are not among the `known` ones.
 fn unknown_blocks(page: &Page, known: &BTreeSet<Recipe>) -> Vec<String> {
     let unknown = command_blocks(page).into_iter().filter(|block| !known.contains(block));

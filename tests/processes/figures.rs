@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::Cluster;
-use crate::common::{SOON, eventually, shared};
+use crate::common::{Port, SOON, eventually, shared};
 use crate::web::get;
 use page::{Page, quoted};
 
@@ -67,7 +67,9 @@ fn the_manual_has_every_figure_and_no_other() {
     let backups = ["--backup-every", "1h", "--backup-dir", scratch.path().to_str().unwrap()];
     let cluster = Cluster::start(2, &backups);
     let (mut metrics, mut info, mut status) = <(BTreeSet<_>, BTreeSet<_>, BTreeSet<_>)>::default();
-    for node in &cluster.nodes {
+    let nobody = Port::take();
+    for (node, follows) in [(0, false), (1, false), (0, true)] {
+        let node = &cluster.nodes[node];
         let mut client = node.resp();
         client.set("key", "value");
         // An error, which has figures of its own.
@@ -77,6 +79,11 @@ fn the_manual_has_every_figure_and_no_other() {
         eventually("a key is in database 1", SOON, || {
             client.call(&copy).unwrap().error().is_none().then_some(())
         });
+        if follows {
+            let replicaof = ["REPLICAOF", "127.0.0.1", &nobody.number.to_string()];
+            assert!(client.call(&["FLUSHALL"]).unwrap().is_ok());
+            assert!(client.call(&replicaof).unwrap().is_ok());
+        }
         info.extend(fields(&mut client));
         let text = get(node.port, "/metrics", "").1;
         let samples = text.lines().filter(|line| !line.starts_with('#'));

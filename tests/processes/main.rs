@@ -43,6 +43,7 @@ mod real_redis;
 mod redis_client;
 mod redis_twin;
 mod released;
+mod replicaof;
 mod scripts;
 mod secrets;
 mod service_manager;

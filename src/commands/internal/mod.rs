@@ -3,6 +3,7 @@
 
 mod cluster;
 mod eviction;
+mod follow;
 mod replication;
 mod scripted;
 mod transaction;
@@ -10,6 +11,7 @@ mod transaction;
 pub use cluster::{ChangeMembers, ChangeUser, Foreign, Group};
 pub(super) use eviction::EVICTION;
 pub use eviction::{Evict, SetEvictionPolicy};
+pub use follow::{Follow, FollowStep, SourceBatch};
 pub use replication::{DeleteExpired, Merge};
 pub use scripted::Scripted;
 pub use transaction::{Exec, Watch};

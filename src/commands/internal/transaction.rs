@@ -89,6 +89,13 @@ impl Command<'_> {
         })
     }
 
+    /// True if it reads or writes keys.
+    pub fn is_on_keys(&self) -> bool {
+        let mut names_key = false;
+        self.for_each_key(&mut |_| names_key = true);
+        names_key || self.concerns_all_keys()
+    }
+
     /// True if the log may hold it.
     pub fn is_loggable(&self) -> bool {
         !matches!(self, Command::Watch(_) | Command::Type(_))

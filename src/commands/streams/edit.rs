@@ -161,7 +161,7 @@ impl Editor<'_> {
     }
 }
 
-/// A propagated step → `Done`. Only CHANGES holds these: no client sends one.
+/// A propagated step → `Done`. Only CHANGES and the full copy of REPLICAOF hold these.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamStep<'a> {
     pub step: Step<'a>,

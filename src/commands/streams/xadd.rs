@@ -123,7 +123,8 @@ impl<'a> ChangesStream<'a> for XAdd<'a> {
         let digest = idmp.filter(|idmp| idmp.message.is_none()).map(|_| digest_of(words));
         let digest = digest.as_ref().map_or(&[][..], |digest| digest);
         let name = idmp.map(|idmp| (idmp.producer, idmp.message.unwrap_or(digest)));
-        if let Some((producer, message)) = name
+        // With an exact id the entry comes from the source of REPLICAOF, which has added it.
+        if let Some((producer, message)) = name.filter(|_| id == NewId::Any)
             && let Some(known) = editor.held().known(producer, message, editor.now)
         {
             head.duplicates = head.duplicates.saturating_add(1);

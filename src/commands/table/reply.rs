@@ -171,8 +171,9 @@ impl Reply {
     }
 
     /// The first word of the RESP error for an unserved request, which is a contract.
-    /// `CLUSTERDOWN`, `TRYAGAIN`, `MISCONF`, `OOM` and `LOADING` mean that the request is certainly
-    /// not done, so the client may repeat it; `UNKNOWN` means that it may or may not be done.
+    /// `CLUSTERDOWN`, `TRYAGAIN`, `MISCONF`, `OOM`, `LOADING` and `READONLY` mean that the request
+    /// is certainly not done, so the client may repeat it; `UNKNOWN` means that it may or may not
+    /// be done.
     pub fn code(unserved: &Unserved) -> &'static str {
         match unserved {
             Unserved::Rejected(Rejected::NoQuorum | Rejected::NoLeader | Rejected::NoOwner) => {
@@ -183,7 +184,10 @@ impl Reply {
             }
             Unserved::Rejected(Rejected::DiskFull | Rejected::DiskStalled) => "MISCONF",
             Unserved::Rejected(Rejected::OutOfMemory) => "OOM",
-            Unserved::Rejected(Rejected::Joining | Rejected::Loading) => "LOADING",
+            Unserved::Rejected(Rejected::Joining | Rejected::Loading | Rejected::Copying) => {
+                "LOADING"
+            }
+            Unserved::Rejected(Rejected::ReadOnly) => "READONLY",
             Unserved::Unknown(
                 Unknown::TimedOut
                 | Unknown::ResultLost

@@ -407,6 +407,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
             _ => {}
         }
     }
+    described.extend(config.source_login.password.clone().map(|it| ("masterauth", it)));
     described.extend(level_name(log::max_level()).map(|name| ("loglevel", name.into())));
     ServerInfo {
         node: config.id,

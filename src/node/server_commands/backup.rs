@@ -11,7 +11,7 @@ use crate::node::process::files::OutgoingSnapshot;
 use crate::node::state::shared::Shared;
 use crate::protocol::Reply;
 use crate::replica::Input;
-use crate::types::Index;
+use crate::types::{Index, Rejected};
 
 /// The clients that may take a backup at the same time: each may keep a removed snapshot on the
 /// disk.
@@ -58,6 +58,9 @@ pub fn prepare(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply {
 
 /// The latest snapshot, if it reaches `index`. If not, has one taken.
 pub fn open(shared: &Shared, index: Index) -> io::Result<Option<OutgoingSnapshot>> {
+    if shared.store.is_copying() {
+        return Err(io::Error::other(Rejected::Copying));
+    }
     let latest = shared.core.snapshot();
     if latest.index < index || latest.index == 0 {
         // Once is not enough: one may be under way that began too early, or find no room.

@@ -14,7 +14,7 @@ use crate::node::state::shared::Shared;
 use crate::platform::own_process::{processor_seconds, resident_bytes};
 use crate::protocol::{REDIS_VERSION, Reason, Reply};
 use crate::replica::{PeerStatus, RoleName, Status};
-use crate::types::{COMMIT, Database, Index, Level, NodeId, VERSION};
+use crate::types::{COMMIT, Database, Index, Level, LinkStatus, NodeId, Progress, Source, VERSION};
 use usage::{command_stats, error_stats, latency_stats, stage_stats};
 
 /// The leader. Without a live majority, the node that stamps eventual writes.
@@ -429,6 +429,33 @@ fn replication(shared: &Shared, status: &Status, out: &mut String) {
     }
     line(out, "master_failover_state", "no-failover");
     line(out, "master_repl_offset", status.commit);
+    if let Some(source) = shared.store.source() {
+        source_lines(shared, status, &source, out);
+    }
+}
+
+/// The link of REPLICAOF. Redis's `master_` fields are taken: they describe the leader.
+fn source_lines(shared: &Shared, status: &Status, source: &Source, out: &mut String) {
+    // Only a leader has a link, and one that dies cannot report that.
+    let link = match &source.status {
+        LinkStatus::Up if status.leader.is_none() => LinkStatus::Down("there is no leader".into()),
+        link => link.clone(),
+    };
+    line(out, "source_host", &source.host);
+    line(out, "source_port", source.port);
+    line(out, "source_link_status", link.as_str());
+    line(out, "source_error", link.reason().unwrap_or_default());
+    line(out, "source_sync_in_progress", u8::from(!source.progress.is_whole()));
+    line(out, "source_full_syncs", source.full_copies);
+    let (id, offset) = match &source.progress {
+        Progress::Streaming { id, offset, .. } => (&id[..], offset.cast_signed()),
+        Progress::Nothing | Progress::Copying { .. } => ("?", -1),
+    };
+    line(out, "source_replid", id);
+    line(out, "source_repl_offset", offset);
+    let behind_ms = source.behind_since.map(|since| shared.core.time().0.saturating_sub(since.0));
+    let leaderless_ms = status.leader.is_none().then(|| shared.core.leaderless_for().as_millis());
+    line(out, "source_lag_ms", behind_ms.map(u128::from).or(leaderless_ms).unwrap_or(0));
 }
 
 fn raft(shared: &Shared, status: &Status, out: &mut String) {

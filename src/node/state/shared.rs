@@ -177,6 +177,18 @@ impl Shared {
         client.map(|config| Tls::dial(config, host)).transpose()
     }
 
+    /// Begins TLS on a connection to the source of REPLICAOF, if `tls-replication` is set.
+    ///
+    /// # Errors
+    /// This node trusts no authority, or this host cannot be in a certificate.
+    pub fn call_source_by_tls(&self, host: &str) -> io::Result<Option<Tls>> {
+        if self.server_info.config.get("tls-replication") != "yes" {
+            return Ok(None);
+        }
+        let missing = || io::Error::other("tls-replication needs --tls-ca-cert-file");
+        Tls::dial(self.fresh_certificates().client().ok_or_else(missing)?, host).map(Some)
+    }
+
     /// The secrets for a new handshake, loaded again if the file has changed.
     fn fresh_peer_secrets(&self) -> Vec<Vec<u8>> {
         let mut secrets = self.peer_secrets.lock();
@@ -353,7 +365,8 @@ pub(crate) fn spawn(
         run(watch.0);
     };
     // Only the interpreter of scripts recurses deeply. `ulimit -v` counts untouched stacks too.
-    let stack_bytes = if name == "script" { STACK_BYTES_MIN } else { STACK_BYTES };
+    let stack_bytes =
+        if matches!(name, "script" | "follow") { STACK_BYTES_MIN } else { STACK_BYTES };
     let spawned = Builder::new().name(name.into()).stack_size(stack_bytes).spawn(work);
     spawned.map_err(|e| Fatal::Io(format!("cannot start a thread: {e}")))
 }

@@ -55,8 +55,8 @@ pub fn metrics(shared: &Shared) -> Response {
 /// The value of a line of INFO.
 fn number(text: &str) -> Option<f64> {
     match text {
-        "yes" | "ok" => Some(1.0),
-        "no" | "err" => Some(0.0),
+        "yes" | "ok" | "up" => Some(1.0),
+        "no" | "err" | "down" | "stopped" => Some(0.0),
         text => text.parse().ok(),
     }
 }

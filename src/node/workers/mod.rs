@@ -9,12 +9,14 @@
 //! | `snapshot` | writes and verifies snapshots, makes spare log segments |
 //! | `backups` | copies snapshots into another directory now and then |
 //! | `sweep` | on the leader: time for the log, and removal of expired keys |
+//! | `follow` | on the leader, during REPLICAOF: the link to the source |
 //! | `pop` | pops for the clients that wait for elements |
 //! | `script` | runs the scripts of this node's clients |
 //! | `timers` | the heartbeat, election and drain alarms |
 
 pub mod apply;
 pub mod backups;
+mod follow;
 pub mod pop;
 mod running_snapshot;
 pub mod script;

@@ -27,6 +27,7 @@ mod position;
 mod pubsub;
 mod question;
 mod reach;
+mod replicaof;
 mod rights;
 mod scripting;
 mod slots;

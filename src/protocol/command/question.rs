@@ -126,6 +126,9 @@ pub enum Question {
     /// ACL SETUSER and DELUSER: encoded [`Command`](crate::commands::Command)s for the log. The
     /// answer is `OK`, an error, or the `Integer` sum of their outcomes.
     ChangeUsers(Bytes),
+    /// REPLICAOF: an encoded [`Follow`](crate::commands::Follow) for the log. The answer is `OK` or
+    /// an error.
+    Follow(Bytes),
     /// SLOTS LIST. The answer is an `Array` with a `Map` for each group.
     Groups,
     /// SLOTS MOVE and CANCEL: an encoded [`GroupStep`](crate::types::groups::GroupStep) for the

@@ -178,6 +178,8 @@ pub struct ConnState {
     pub memory_is_full: bool,
     /// The number of commands refused for this reason.
     pub refused_for_memory: u64,
+    /// True if this node knows that the cluster follows a source.
+    pub is_following: bool,
     /// The cluster's feature level.
     pub level: Level,
     /// True while a new cluster waits for its first feature level.
@@ -224,6 +226,7 @@ impl ConnState {
             caching: Caching::default(),
             is_monitored: false,
             memory_is_full: false,
+            is_following: false,
             level: Level::NEWEST,
             awaits_level: false,
             clock: UnixTime::default(),

@@ -354,9 +354,9 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
         Reply::Simple(text) => put_line(out, b'+', text),
         Reply::Status(text) => put_line(out, b'+', text),
         Reply::Error(text) => put_line(out, b'-', text),
-        // Clients compare this text with Redis's, so add nothing to it.
-        Reply::Unserved(oom @ Unserved::Rejected(Rejected::OutOfMemory)) => {
-            put_line(out, b'-', &format!("OOM {oom}"));
+        // Clients compare these texts with Redis's, so add nothing to them.
+        Reply::Unserved(it @ Unserved::Rejected(Rejected::OutOfMemory | Rejected::ReadOnly)) => {
+            put_line(out, b'-', &format!("{} {it}", Reply::code(it)));
         }
         Reply::Unserved(unserved) => {
             let (code, consequence) = (Reply::code(unserved), Reply::consequence(unserved));

@@ -50,6 +50,8 @@ static CHANGEABLE: &[(&str, Kind, &str)] = &[
     ("latency-tracking", YesNo, "yes"),
     ("latency-tracking-info-percentiles", Percentiles, "50 99 99.9"),
     ("loglevel", OneOf(&["debug", "verbose", "notice", "warning"]), "notice"),
+    ("masterauth", Text, ""),
+    ("masteruser", Text, ""),
     ("maxclients", Number(1, u32::MAX as i64), "10000"),
     ("maxmemory", Bytes, "0"),
     ("maxmemory-clients", BytesOrPercent, "0"),
@@ -60,6 +62,7 @@ static CHANGEABLE: &[(&str, Kind, &str)] = &[
     ("slowlog-max-len", Number(0, 1_000_000), "128"),
     ("stream-node-max-entries", COUNT, "100"),
     ("timeout", Number(0, i32::MAX as i64), "0"),
+    ("tls-replication", YesNo, "no"),
     ("tracking-table-max-keys", COUNT, "1000000"),
     // Settings without an effect.
     ("active-expire-effort", Number(1, 10), "1"),
@@ -109,20 +112,19 @@ static CHANGEABLE: &[(&str, Kind, &str)] = &[
 ];
 
 /// Settings of Redis that are fixed here. CONFIG SET accepts only the value that they have.
-const FIXED: &[(&str, &str)] = &[
-    ("daemonize", "no"),
-    ("logfile", ""),
-    ("masterauth", ""),
-    ("pidfile", ""),
-    ("replicaof", ""),
-    ("slaveof", ""),
-];
+const FIXED: &[(&str, &str)] =
+    &[("daemonize", "no"), ("logfile", ""), ("pidfile", ""), ("replicaof", ""), ("slaveof", "")];
 
 /// The settings of a node, which all its sessions share.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Parameters(Arc<Shared>);
 
-#[derive(Debug)]
+impl std::fmt::Debug for Parameters {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_map().entries(self.list(|_| true)).finish()
+    }
+}
+
 struct Shared {
     values: Mutex<BTreeMap<&'static str, String>>,
     /// `slowlog-log-slower-than` and `slowlog-max-len`, cached because each run reads them.
@@ -200,11 +202,13 @@ impl Parameters {
         self.0.sparse_len_max.load(Ordering::Relaxed)
     }
 
-    /// The settings whose name fulfils the condition.
+    /// The settings whose name fulfils the condition. A password is shown as empty.
     pub fn list(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<(&'static str, String)> {
         let values = self.0.values.lock();
         let wanted = values.iter().filter(|(name, _)| is_wanted(name));
-        wanted.map(|(name, value)| (*name, value.clone())).collect()
+        let shown =
+            |name, value: &String| if name == "masterauth" { String::new() } else { value.clone() };
+        wanted.map(|(name, value)| (*name, shown(*name, value))).collect()
     }
 
     /// The value of a setting; empty if there is none.

@@ -409,6 +409,11 @@ impl Session {
         (self.conn.level, self.conn.awaits_level) = (level, is_awaited);
     }
 
+    /// Sets whether the cluster follows a source, as far as the node knows.
+    pub fn set_is_following(&mut self, is_following: bool) {
+        self.conn.is_following = is_following;
+    }
+
     /// Sets the time of the node's clock, from which the expiry of an eventual write counts.
     pub fn set_clock(&mut self, clock: UnixTime) {
         self.conn.clock = clock;
@@ -669,7 +674,11 @@ impl Session {
                     let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
-                let route = Route::of(&parsed.command, mode);
+                let route = match Route::of(&parsed.command, mode) {
+                    // The log refuses the write, unless REPLICAOF NO ONE has come before it.
+                    Route::Stamp if self.conn.is_following => Route::Update,
+                    route => route,
+                };
                 // Another route or a full run: this command begins the next run.
                 if !self.run.push(&parsed, route, len, &self.conn) {
                     return Taken::NotYet;

@@ -95,7 +95,7 @@ impl SessionDriver {
                 None
             }
             Stage::Look { is_sure: true }
-                if popping.pop.only_reads() && !is_elsewhere(view, &popping.pop) =>
+                if popping.pop.only_reads() && !needs_log(view, &popping.pop) =>
             {
                 let outcome = view.read(&popping.pop.decoded(), view.clock());
                 let mut popping = self.finish_unless_nil(view, popping, outcome)?;
@@ -103,7 +103,7 @@ impl SessionDriver {
                 self.pop(view, popping)
             }
             Stage::Look { is_sure } => {
-                let is_due = mem::take(&mut popping.must_ask) || is_elsewhere(view, &popping.pop);
+                let is_due = mem::take(&mut popping.must_ask) || needs_log(view, &popping.pop);
                 let request = if is_due || may_pop(view, &popping.pop) {
                     Request::Write(popping.pop.command.clone())
                 } else if is_sure {
@@ -308,4 +308,14 @@ fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
         Some(Outcome::Integer(_)) => !view.has_blocked_clients(&pop.keys),
         is_wrong_type => is_wrong_type.is_some(),
     }
+}
+
+/// True if this node cannot tell whether a pop should wait: another group has its keys, or the
+/// cluster follows a source, and its log would refuse the pop.
+fn needs_log(view: &impl NodeView, pop: &BlockingPop) -> bool {
+    let is_refused = |store: &Store| match pop.only_reads() {
+        true => store.is_copying(),
+        false => store.is_following(),
+    };
+    is_elsewhere(view, pop) || view.store().is_some_and(is_refused)
 }

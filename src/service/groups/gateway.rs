@@ -210,6 +210,9 @@ impl Gateway {
             Some(layout) if layout.groups.len() >= GROUPS_MAX => {
                 Some(Body::Refused(format!("the cluster has {GROUPS_MAX} groups, the most")))
             }
+            None if cx.node.store().is_following() => {
+                Some(Body::Refused("the cluster follows a source: end REPLICAOF first".into()))
+            }
             _ => {
                 let request = Request::Write(GroupStep::Admit { own, newcomer }.command());
                 self.ask(cx, origin, request, Then::Describe)

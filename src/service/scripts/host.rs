@@ -15,7 +15,7 @@ use crate::script::{Host, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::store::slot::slot_number;
 use crate::store::{Abort, OptimisticTransaction, Savepoint, Store};
-use crate::types::{Key, KeyState, Outcome, Publication, UnixTime};
+use crate::types::{Key, KeyState, Outcome, Publication, Rejected, UnixTime};
 
 /// The memory limit of a script is at least that of its keys and writes, …
 pub(super) const MEMORY_LIMIT_MIN: usize = OptimisticTransaction::BYTES_MAX;
@@ -220,6 +220,10 @@ impl Workspace {
             // If any group has all slots, it has the first.
             Abort::Elsewhere => Interrupted::Elsewhere(0),
         })?;
+        // A node that lags may not know yet of REPLICAOF NO ONE, or of the end of a full copy.
+        if [Rejected::ReadOnly, Rejected::Copying].into_iter().any(|it| outcome == it.into()) {
+            self.check_fresh()?;
+        }
         self.check_size().map(|()| outcome)
     }
 

@@ -25,7 +25,7 @@ impl Batch<'_> {
         let layout = self.layout.as_ref().filter(|_| self.stage.is_none())?;
         let verdict = match verdict(layout, command) {
             // A client's later command must not overtake the one that is sent again.
-            _ if self.has_refused && is_on_keys(command) => Verdict::Elsewhere,
+            _ if self.has_refused && command.is_on_keys() => Verdict::Elsewhere,
             verdict => verdict,
         };
         match (verdict, command) {
@@ -309,13 +309,6 @@ impl Batch<'_> {
             self.store.slots[place].write().base = map.into();
         }
     }
-}
-
-/// True if it reads or writes keys for a client.
-fn is_on_keys(command: &Command<'_>) -> bool {
-    let mut names_key = false;
-    command.for_each_key(&mut |_| names_key = true);
-    names_key || command.concerns_all_keys()
 }
 
 fn take_order(layout: &mut Layout, order: Order) -> Outcome {

@@ -27,7 +27,8 @@
 //! each at most 256 KiB long unless a single text or element is longer; one of *databases*, if any
 //! but 0 has records or any has a floor of its own: number u8 and floor u64 of each with such a
 //! floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a *copy*
-//! (9) that is on its way in (layouts: `groups/`); the *end*. Nothing may follow.
+//! (9) that is on its way in (layouts: `groups/`); one of the *source* (11, layout:
+//! `types/source.rs`), while the cluster follows one; the *end*. Nothing may follow.
 //!
 //! | record | |
 //! |---|---|
@@ -80,7 +81,8 @@ use crate::codec::{ByteForm, Malformed, Reader};
 use crate::types::groups::{Layout, SlotSet};
 use crate::types::libraries::Libraries;
 use crate::types::{
-    EvictionPolicies, Founding, Index, Level, Members, Record, SnapshotMeta, UnixTime, Users,
+    EvictionPolicies, Founding, Index, Level, Members, Record, SnapshotMeta, Source, UnixTime,
+    Users,
 };
 
 use records::SlotsBuilder;
@@ -100,6 +102,7 @@ const DATABASES: u8 = 7;
 const GROUPS: u8 = 8;
 const COPY: u8 = 9;
 const POLICIES: u8 = 10;
+const SOURCE: u8 = 11;
 const LIBRARIES: u8 = 50;
 
 /// A section of records is closed before it would become longer than this.
@@ -118,6 +121,7 @@ pub struct Snapshot {
     pub(super) libraries: Arc<Libraries>,
     pub(super) policies: Option<EvictionPolicies>,
     pub(super) groups: Option<GroupsSnapshot>,
+    pub(super) source: Option<Source>,
     pub(super) requests: AppliedRequests,
     pub(super) slots: Maps,
     pub(super) totals: Totals,
@@ -227,6 +231,7 @@ impl Snapshot {
             founding: Some(founding),
             members: None,
             groups: self.groups.map(|groups| groups.restored(founding)),
+            source: self.source.and_then(|source| source.restored()),
             requests: AppliedRequests::default(),
             ..self
         }
@@ -294,6 +299,10 @@ impl Snapshot {
             groups.encode(&mut content);
             sink.section(GROUPS, &mut content)?;
             groups.pieces().try_for_each(|mut piece| sink.section(COPY, &mut piece))?;
+        }
+        if let Some(source) = self.source {
+            source.put(&mut content);
+            sink.section(SOURCE, &mut content)?;
         }
         totals.encode(unread, &mut content);
         sink.section(END, &mut content)?;
@@ -365,6 +374,7 @@ impl Snapshot {
                 section = source.section()?;
             }
         }
+        let followed = source.optional(&mut section, SOURCE, Source::take)?;
         if section != END {
             return Err(source.corrupt("unknown or misplaced section"));
         }
@@ -381,6 +391,7 @@ impl Snapshot {
             libraries: Arc::new(libraries.unwrap_or_default()),
             policies,
             groups,
+            source: followed,
             requests,
             slots,
             totals,

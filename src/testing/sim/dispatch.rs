@@ -74,6 +74,8 @@ impl World {
             SimEvent::StopCheck { node, patience, .. } => self.stop_check(node, patience),
             SimEvent::ClientBytes { connection, bytes, .. } => self.client_bytes(connection, bytes),
             SimEvent::Sweep { node, .. } => self.sweep(node),
+            SimEvent::Follow { node, .. } => self.follow(node),
+            SimEvent::Source => self.run_source(),
             SimEvent::Script { node, .. } => self.run_scripts(node),
             SimEvent::Pop { node, .. } => self.pop_for_clients(node),
             SimEvent::Groups { node, .. } => self.work_for_groups(node),

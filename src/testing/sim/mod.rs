@@ -66,6 +66,9 @@
 //! All nodes note the same changes of keys. A client of CHANGES learns of each once and in order,
 //! though it goes on at other nodes; a node forgets changes only for want of memory.
 //!
+//! In some runs the cluster follows a model of Redis instead (`checks/following.rs`). Each store
+//! then holds exactly what the source had at its offset, and no reader sees a part of a full copy.
+//!
 //! **At each start.** The disk holds the synced records, or these and the ones that were being
 //! written, and nothing else. A vote that has left its node is still there. No client reads an
 //! older state there than the cluster had, unless no leader could come.

@@ -48,6 +48,8 @@ pub enum Mutant {
     PlaceKept,
     /// A victim is evicted although it was written after the leader had chosen it.
     RewrittenKeyEvicted,
+    /// A batch from the source of REPLICAOF applies at any offset, also that of a deposed leader.
+    OffsetIgnored,
     /// A source that hears nothing of its destination serves the given slots again.
     ServedByTimeOut,
     /// A destination serves as soon as its copy is complete.

@@ -31,6 +31,12 @@ pub fn has_wake_ups(seed: u64) -> bool {
     seed >= 1_000_000 && seed % 8 == 5
 }
 
+/// True if the cluster of this seed follows a source, if it has one group. Tests and documents name
+/// lower seeds, whose runs must stay as they are.
+pub fn follows(seed: u64) -> bool {
+    seed >= 2_000_000 && seed % 16 == 9
+}
+
 /// The world that a seed draws.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -91,6 +97,8 @@ pub struct Plan {
     pub evicts: bool,
     /// The lowest bound on the memory of a node in calm; 0 for none.
     pub calm_memory_max: u64,
+    /// See [`follows`].
+    pub follows: bool,
 }
 
 /// The behaviour of all links, as the seed draws it.
@@ -192,6 +200,7 @@ impl Plan {
             has_wake_ups: false,
             evicts: false,
             calm_memory_max: 0,
+            follows: false,
             held: None,
         }
     }

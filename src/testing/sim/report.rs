@@ -113,6 +113,14 @@ pub struct Coverage {
     pub changes: u64,
     /// Clusters that were founded from a state.
     pub sown: u64,
+    /// Connections on which a source has continued its stream.
+    pub streams_continued: u64,
+    /// Full copies that have replaced a whole one.
+    pub copied_anew: u64,
+    /// Writes that were refused because the cluster follows a source.
+    pub read_only: u64,
+    /// Reads that were refused during a full copy.
+    pub loading: u64,
     /// The paths between groups.
     pub groups: GroupCoverage,
 }

@@ -7,7 +7,9 @@ use crate::testing::sim::clients::memory;
 use crate::testing::sim::groups;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::options::{Options, TraceDetail};
-use crate::testing::sim::plan::{Plan, has_second_repertoire, has_wake_ups, slow_script_every};
+use crate::testing::sim::plan::{
+    Plan, follows, has_second_repertoire, has_wake_ups, slow_script_every,
+};
 use crate::testing::sim::report::{Report, Violation, failure_of};
 use crate::testing::sim::trace::Trace;
 use crate::testing::sim::world::World;
@@ -46,12 +48,17 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
     memory::limit(seed, options.mutant, &mut plan);
     plan.slow_script_every = slow_script_every(seed);
     plan.has_wake_ups = has_wake_ups(seed);
+    if follows(seed) || options.mutant == Some(Mutant::OffsetIgnored) {
+        (plan.follows, plan.clients) = (true, 0);
+    }
+    let live = if plan.follows { World::live_following } else { World::live };
     let mut world = World::new(rng, plan, trace, options, None);
     // A panic may leave the world in any state. That is sound: only its trace is read afterwards.
-    let report = catch_unwind(AssertUnwindSafe(|| world.live(options))).unwrap_or_else(|panic| {
-        world.failure = Some(failure_of(&*panic));
-        Report::default()
-    });
+    let report =
+        catch_unwind(AssertUnwindSafe(|| live(&mut world, options))).unwrap_or_else(|panic| {
+            world.failure = Some(failure_of(&*panic));
+            Report::default()
+        });
     let recording = world.recording.take().unwrap_or_default();
     match world.failure.take() {
         None => Ok(Report { lines: world.trace.into_lines(), recording, ..report }),

@@ -16,6 +16,7 @@ use crate::testing::sim::report::Coverage;
 use crate::testing::sim::state::audience::Audience;
 use crate::testing::sim::state::feed_readers::FeedReaders;
 use crate::testing::sim::state::oracle::Oracle;
+use crate::testing::sim::state::source::SourceModel;
 use crate::testing::sim::state::{
     DirectoryCopy, LogModel, Membership, OwnDirectory, Process, Promises, Scheduled, SimConnection,
     SimDisk, SimEvent, SimLink, SlowRound, Workload,
@@ -123,6 +124,8 @@ pub struct World {
     pub slow_rounds: BTreeMap<(usize, u64), SlowRound>,
     /// Its part in a cluster of several groups.
     pub membership: Option<Membership>,
+    /// The Redis that the cluster follows, in a run with [`Plan::follows`].
+    pub source: Option<SourceModel>,
 }
 
 impl World {
@@ -169,6 +172,7 @@ impl World {
             coverage: Coverage::default(),
             slow_rounds: BTreeMap::new(),
             membership,
+            source: None,
         };
         if options.trace == TraceDetail::Recording {
             let nodes = world.nodes.iter().map(|node| node.id).collect();
@@ -188,10 +192,16 @@ impl World {
             let at = self.now + Duration::from_micros(self.rng.below(200_000));
             self.schedule(at, SimEvent::Start(node));
         }
-        self.sow();
+        // A cluster that holds data refuses REPLICAOF.
+        if !self.plan.follows {
+            self.sow();
+        }
         for client in 0..self.load.clients.len() {
             let at = self.now + Duration::from_micros(self.rng.below(500_000));
             self.schedule(at, SimEvent::ClientTurn(client));
+        }
+        if self.plan.follows {
+            self.begin_source();
         }
         self.schedule(self.now + self.plan.quiet, SimEvent::Fault);
         // Listeners know the publications of one group only.

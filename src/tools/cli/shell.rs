@@ -111,7 +111,8 @@ fn history_file() -> Option<PathBuf> {
 fn has_secret(line: &str) -> bool {
     let line = line.trim_start().to_ascii_lowercase();
     let first = line.split_whitespace().next().unwrap_or_default().trim_matches(['"', '\'']);
-    matches!(first, "auth" | "acl" | "hello" | "migrate") || line.contains("requirepass")
+    matches!(first, "auth" | "acl" | "hello" | "migrate")
+        || ["requirepass", "masterauth"].iter().any(|name| line.contains(name))
 }
 
 /// The prompt: where the session is, the node's role, and an open transaction. Connects if need be.
@@ -238,6 +239,7 @@ mod tests {
             "hello 3 auth a b",
             "ACL SETUSER a >b",
             "config set requirepass x",
+            "config set masterauth x",
         ] {
             assert!(has_secret(line), "{line}");
         }

@@ -13,8 +13,8 @@ use crate::config::with_remedy;
 const ANSWER_MAX: Duration = Duration::from_millis(900);
 
 /// The sections of INFO from which a [`ClusterView`](super::ClusterView) is made.
-const SECTIONS: [&str; 7] =
-    ["INFO", "server", "memory", "persistence", "raft", "eventual", "groups"];
+const SECTIONS: [&str; 8] =
+    ["INFO", "server", "memory", "persistence", "replication", "raft", "eventual", "groups"];
 
 /// The answer of one node: the fields of INFO.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,13 +1,14 @@
 //! `nodesync status`: the state of a cluster in a table, from the address of any one node.
 //!
 //! `ask` puts the same question to all members at the same time, `view` makes one state of their
-//! answers, `groups` describes each group, `all_groups` joins their states, `page` shows the
-//! result.
+//! answers, `groups` describes each group, `all_groups` joins their states, `source` describes
+//! the link of REPLICAOF, `page` shows the result.
 
 mod all_groups;
 mod ask;
 mod groups;
 mod page;
+mod source;
 mod view;
 
 use std::io::{IsTerminal, Write, stdout};

@@ -40,7 +40,8 @@ pub fn page(view: &ClusterView, width: Option<usize>) -> String {
     let rows: Vec<Vec<String>> = view.members.iter().map(row).collect();
     let members = member_table(view, &COLUMNS, rows, &LEAST, width);
     let gap = if view.concerns.is_empty() { "" } else { "\n" };
-    format!("{}\n\n{members}{gap}{}", view.headline(), view.concern_lines(width))
+    let source = view.source().map(|source| source.line() + "\n").unwrap_or_default();
+    format!("{}\n{source}\n{members}{gap}{}", view.headline(), view.concern_lines(width))
 }
 
 /// The table with a row for each member. With several groups, the table of the groups precedes it,
@@ -93,9 +94,10 @@ pub fn json(view: &ClusterView) -> String {
         groups if groups.is_empty() => String::new(),
         groups => format!(", \"groups\": [{}]", groups.join(", ")),
     };
+    let source = view.source().map(|it| format!(", \"source\": {}", it.json())).unwrap_or_default();
     format!(
         "{{\"health\": {}, \"cluster\": {}, \"cluster_id\": {}, \"leader\": {leader}, \
-         \"concerns\": [{}], \"members\": [{}]{groups}}}\n",
+         \"concerns\": [{}], \"members\": [{}]{groups}{source}}}\n",
         quoted(view.health.as_str()),
         quoted(&view.name),
         quoted(&view.id),

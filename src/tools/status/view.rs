@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::ask::{Answer, Report};
 use super::groups::GroupReport;
+use super::source::SourceReport;
 use crate::tools::table::span;
 use crate::tools::wrap::wrapped;
 
@@ -119,12 +120,18 @@ impl ClusterView {
         let may_catch_up = has_quorum && can_elect;
         let add = |member: &Member| member.add_concerns(answers, may_catch_up, &mut concerns);
         members.iter().for_each(add);
+        concerns.extend(source_of(&members).and_then(|source| source.concern()));
         let health = match concerns.is_empty() {
             _ if !has_quorum || !can_elect => Health::NoMajority,
             true => Health::Healthy,
             false => Health::Degraded,
         };
         ClusterView { name, id, leader, health, concerns, members, groups: Vec::new() }
+    }
+
+    /// The link of REPLICAOF, if the cluster has one.
+    pub(super) fn source(&self) -> Option<SourceReport<'_>> {
+        source_of(&self.members)
     }
 
     /// Health, name and leader in a line.
@@ -155,6 +162,12 @@ impl ClusterView {
             }
         }
     }
+}
+
+/// The link of REPLICAOF, as the member reports it that has applied the most.
+fn source_of(members: &[Member]) -> Option<SourceReport<'_>> {
+    let reports = members.iter().filter_map(|member| member.report.as_ref());
+    SourceReport::of(reports.max_by_key(|report| report.number("raft_applied_index"))?)
 }
 
 /// The leader, and whether a majority is alive.

@@ -68,6 +68,12 @@ impl Outcome {
     }
 }
 
+impl From<Rejected> for Outcome {
+    fn from(rejected: Rejected) -> Outcome {
+        Outcome::Failed(Failure::Unserved(rejected.into()))
+    }
+}
+
 /// The times of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lifetime {

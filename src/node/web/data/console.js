@@ -9,7 +9,8 @@ const ENTRIES_MAX = 500, REPLY_LINES_MAX = 2000, REPLY_BYTES_MAX = 256 << 10;
 /** Commands that are answered by messages alone. */
 const LISTENING = /^[ps]?(un)?subscribe$/i;
 /** Lines that may hold a password. They are neither shown nor kept. */
-const SECRET = /^\s*(auth|hello(?=.*\sauth\s)|acl\s+setuser|config\s+set(?=.*requirepass))\s/i;
+const SECRET =
+  /^\s*(auth|hello(?=.*\sauth\s)|acl\s+setuser|config\s+set(?=.*(?:requirepass|masterauth)))\s/i;
 
 const terminal = new Session();
 /** What the session has told of itself, for the prompt. */

@@ -3,8 +3,8 @@
 use super::{ADMIN, LOCAL, NO_KEY};
 use crate::commands::table::{ShownKeys, spec};
 use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{admin, catalog as cat, connection as con, migrate};
 use crate::protocol::command::sync;
+use crate::protocol::command::{admin, catalog as cat, connection as con, migrate, replicaof};
 use Handler::{Catalog, Session, With};
 
 #[rustfmt::skip]
@@ -39,6 +39,9 @@ pub static SERVER: &[CommandSpec] = &[
         "Groups the commands about memory."),
     spec("monitor", 1, ADMIN, NO_KEY, Session(admin::monitor), "server",
         "Shows the commands that the clients of this node call.").shows(ShownKeys::All),
+    spec("replicaof", -3, "admin noscript stale", NO_KEY, Session(replicaof::replicaof), "server",
+        "Makes the cluster follow a Redis or Valkey server, or ends that.")
+        .syntax("<(host port)|(NO ONE [FORCE])>"),
     spec("role", 1, "noscript loading stale fast", NO_KEY, Session(con::role), "server",
         "Returns the replication role.").categories("@admin @dangerous"),
     spec("save", 1, "admin noscript no_multi", NO_KEY, Session(admin::save), "server",
@@ -46,6 +49,8 @@ pub static SERVER: &[CommandSpec] = &[
     spec("shutdown", -1, "admin noscript loading stale no_multi allow_busy", NO_KEY,
         Session(admin::shutdown), "server", "Shuts this node down cleanly.")
         .syntax("[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]"),
+    spec("slaveof", -3, "admin noscript stale", NO_KEY, Session(replicaof::replicaof), "server",
+        "Is the former name of REPLICAOF.").syntax("<(host port)|(NO ONE [FORCE])>"),
     spec("slowlog", -2, "", NO_KEY, Catalog(cat::help), "server",
         "Groups the commands about the log of slow commands."),
     spec("sync", 1, "admin noscript no_multi", NO_KEY, Session(sync::sync), "server",

@@ -86,6 +86,10 @@ impl Round {
                 let codes = libraries.iter().map(|library| &library.code[..]);
                 (Reply::Bulk(payload::dump_libraries(codes)), libraries.bytes())
             }
+            _ if self.with(|it| it.transaction.is_following()) => {
+                self.with(|it| it.check_fresh())?;
+                (Reply::Unserved(Rejected::ReadOnly.into()), 0)
+            }
             step => {
                 let mut draft = Draft { changes: Vec::new(), result: Libraries::clone(&libraries) };
                 match self.draft(engine, step, caller, &mut draft) {

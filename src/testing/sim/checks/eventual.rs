@@ -227,6 +227,10 @@ impl World {
         let Payload::Merge(writes) = &entry.payload else { return };
         let Some(process) = &self.nodes[node].process else { return };
         let store = process.writer.store();
+        // Such a cluster drops all eventual writes.
+        if store.is_following() {
+            return;
+        }
         for write in writes.iter() {
             let fresh = version(&self.promises.merged, write.key()) < write.version();
             raise(&mut self.promises.merged, std::slice::from_ref(write));

@@ -352,6 +352,7 @@ impl World {
         self.check_digest(node, entry.index, digest);
         self.check_memory(node, entry, size_before);
         self.check_evictions(node, entry, &victims);
+        self.check_source(node);
         self.note_pops(node, entry);
         self.publish_changes(node);
         self.compare_changes(node, entry.index);

@@ -5,5 +5,6 @@ pub mod ending;
 mod eventual;
 mod eviction;
 mod fairness;
+mod following;
 mod fresh;
 mod invariants;

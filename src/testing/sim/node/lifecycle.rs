@@ -95,6 +95,9 @@ impl World {
         let committed_before = self.oracle.commits();
         self.nodes[node].process = Some(Process { committed_before, is_hasty, ..process });
         self.start_groups(node);
+        if let Some(life) = self.life(node).filter(|_| self.plan.follows) {
+            self.schedule(self.now, SimEvent::Follow { node, life });
+        }
     }
 
     fn founders(&self) -> Members {

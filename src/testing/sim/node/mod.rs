@@ -1,6 +1,7 @@
 //! The threads of a simulated node, around the server's own code. Each wakes up by an event.
 
 mod disk_work;
+mod follow;
 mod group_mutants;
 mod groups;
 mod left_out;

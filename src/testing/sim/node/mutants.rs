@@ -1,12 +1,12 @@
 //! The places at which a [`Mutant`] spoils the disk, the recovery or the entries of a node.
 
-use crate::commands::{Command, Exec};
+use crate::commands::{Command, Exec, FollowStep};
 use crate::replica::greeting::Objection;
 use crate::replica::{Recovered, Standing};
 use crate::store::Snapshot;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::world::World;
-use crate::types::{Entry, Payload, Version, Write};
+use crate::types::{Entry, Payload, Source, Version, Write};
 
 impl World {
     /// Makes a node's disk as bad as the mutant wants it.
@@ -88,6 +88,10 @@ impl World {
                 evict.victims.iter_mut().for_each(|(key, version)| *version = store.version(key));
                 proposal.commands = Command::Evict(evict).to_vec().into();
             }
+            (Payload::Batch { proposal, .. }, Mutant::OffsetIgnored) => {
+                let source = process.writer.store().source()?;
+                proposal.commands = at_offset_of(&source, &proposal.commands)?.into();
+            }
             (Payload::Batch { proposal, .. }, Mutant::AppliedAgain)
                 if entry.index <= process.found.1 =>
             {
@@ -109,6 +113,18 @@ fn without_watched_keys(commands: &[u8]) -> Vec<u8> {
         command.encode(&mut spoilt);
     }
     spoilt
+}
+
+/// A batch of the source as if it began where the store is. `None` if it does, and for other
+/// commands.
+fn at_offset_of(source: &Source, commands: &[u8]) -> Option<Vec<u8>> {
+    let Command::Follow(follow) = Command::decode_all(commands).next()?.ok()? else { return None };
+    let FollowStep::Apply(mut batch) = *follow.step else { return None };
+    if batch.from == source.progress {
+        return None;
+    }
+    (batch.link, batch.from) = (source.link, source.progress.clone());
+    Some(FollowStep::Apply(batch).command().to_vec())
 }
 
 /// The snapshot with an empty table of requests, as a faulty format might write it.

@@ -68,6 +68,10 @@ pub enum SimEvent {
     ClientBytes { node: usize, life: u64, connection: usize, bytes: Vec<u8> },
     /// The sweep thread wakes up.
     Sweep { node: usize, life: u64 },
+    /// The thread that follows a source begins, or wakes up.
+    Follow { node: usize, life: u64 },
+    /// The source executes a command.
+    Source,
     /// The thread that runs scripts wakes up.
     Script { node: usize, life: u64 },
     /// The thread that pops for waiting clients wakes up.
@@ -115,6 +119,7 @@ impl SimEvent {
             | SimEvent::StopCheck { node, life, .. }
             | SimEvent::ClientBytes { node, life, .. }
             | SimEvent::Sweep { node, life }
+            | SimEvent::Follow { node, life }
             | SimEvent::Groups { node, life }
             | SimEvent::Pop { node, life }
             | SimEvent::Script { node, life }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::commands::Event;
 use crate::rng::Rng;
 use crate::service::SessionDriver;
 use crate::store::Change;
@@ -80,7 +81,8 @@ impl FeedCall {
     /// True if the client wants to know of this change. It follows database 0.
     pub fn wants(&self, change: &Change) -> bool {
         let fits = self.letter.is_none_or(|letter| change.key.first() == Some(&(letter as u8)));
-        change.event.hands_over() || Database::of(&change.key) == Database::ZERO && fits
+        let is_for_all = change.event.hands_over() || change.event == Event::Clear;
+        is_for_all || Database::of(&change.key) == Database::ZERO && fits
     }
 }
 
@@ -112,9 +114,10 @@ pub fn parse(bytes: &[u8]) -> Option<FeedReply> {
     }
     let (next, changes) = items.split_first()?;
     let change = |items: &[Option<&str>]| {
-        let &[Some(index), Some(_event), Some(key), value, deadline] = items else { return None };
+        let &[Some(index), Some(_event), key, value, deadline] = items else { return None };
         let deadline = deadline.map(|at| at.parse().map(UnixTime)).transpose().ok()?;
-        Some((index.parse().ok()?, key.to_owned(), value.map(str::to_owned), deadline))
+        let key = key.unwrap_or_default().to_owned();
+        Some((index.parse().ok()?, key, value.map(str::to_owned), deadline))
     };
     let changes = changes.chunks(5).map(change).collect::<Option<_>>()?;
     Some(FeedReply::Page((*next)?.parse().ok()?, changes))

@@ -13,6 +13,7 @@ mod membership;
 pub mod oracle;
 mod process;
 mod promises;
+pub mod source;
 mod storage;
 mod workload;
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::client_loop::{ClientLoop, LoopInbox};
 use super::log_model::LogModel;
 use super::membership::GroupThread;
+use super::source::FollowThread;
 use super::storage::Storage;
 use crate::clock::Now;
 use crate::protocol::JobEnd;
@@ -80,6 +81,8 @@ pub struct Process {
     pub job_ends: RefCell<BTreeMap<usize, JobEnd>>,
     /// Its thread for groups, if there are several.
     pub groups: Option<Box<GroupThread>>,
+    /// Its thread for the source, while it leads a cluster that follows one.
+    pub follow: Option<FollowThread>,
     pub sweeper: Sweeper,
     pub evictor: Evictor,
     /// The proposal of the sweeper or of the evictor.
@@ -161,6 +164,7 @@ impl Process {
             scripts_at: None,
             job_ends: RefCell::default(),
             groups: None,
+            follow: None,
             sweeper: Sweeper::default(),
             evictor: Evictor::new(None, Rng::new(life)),
             sweep: None,

@@ -1,0 +1,104 @@
+//! The operations by which a cluster follows a Redis or Valkey. `store/follow.rs` applies them, and
+//! `service/follow` makes all but those of REPLICAOF.
+
+use super::transaction::decoded;
+use crate::commands::prelude::*;
+use crate::types::libraries::LibraryChange;
+use crate::types::{Index, LinkStatus, Progress};
+
+/// A step in following a source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Follow<'a> {
+    pub step: Box<FollowStep<'a>>,
+}
+
+/// What a [`Follow`] does. The outcome is `Done`; or `Nil` if a step of a link comes too late, and
+/// nothing is done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FollowStep<'a> {
+    /// `REPLICAOF host port`. An `Error` says why not
+    Start { host: String, port: u16 },
+    /// `REPLICAOF NO ONE [FORCE]`. An `Error` says why not
+    End { is_forced: bool },
+    /// A leader takes the link over → `Integer`, the number of its link
+    Claim,
+    /// The link is down or stopped
+    Report { link: Index, status: LinkStatus },
+    /// The next writes of the source, or `OUT_OF_MEMORY`
+    Apply(SourceBatch<'a>),
+}
+
+/// Writes of a source. They are atomic for every reader, so a MULTI among them is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceBatch<'a> {
+    pub link: Index,
+    /// The batch applies only to a store with this progress, so it can neither repeat nor skip.
+    pub from: Progress,
+    pub to: Progress,
+    /// True if the leader has received more.
+    pub is_behind: bool,
+    pub libraries: Vec<LibraryChange>,
+    /// The encoded writes and publications.
+    pub commands: &'a [u8],
+}
+
+const FOLLOW: u8 = FAMILY_TAG_MIN + 2;
+
+owned_form!(u16, String, LinkStatus, Progress, LibraryChange);
+encoding!(Follow<'a> = FOLLOW {} 0 { step });
+borrowed_form!(struct SourceBatch<'a> { link, from, to, is_behind, libraries, commands });
+borrowed_form!(enum FollowStep<'a> {
+    0 Start { host, port },
+    1 End { is_forced },
+    2 Claim,
+    3 Report { link, status },
+    4 Apply(batch),
+});
+
+impl<'a> FollowStep<'a> {
+    /// The command that takes this step.
+    pub fn command(self) -> Command<'a> {
+        Follow { step: Box::new(self) }.into()
+    }
+}
+
+impl<'a> Follow<'a> {
+    fn commands(&self) -> &'a [u8] {
+        if let FollowStep::Apply(batch) = &*self.step { batch.commands } else { &[] }
+    }
+}
+
+impl<'a> NamedKeys<'a> for Follow<'a> {
+    fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8])) {
+        // The store refuses a nested step where it is applied.
+        let plain = decoded(self.commands()).filter(|it| !matches!(it, Command::Follow(_)));
+        plain.for_each(|command| command.for_each_key(visit));
+    }
+
+    fn change_keys(&mut self, _: &mut dyn FnMut(&mut &'a [u8])) {
+        unreachable!("its commands have their stored names already")
+    }
+
+    fn concerns_all_keys(&self) -> bool {
+        decoded(self.commands()).any(|command| command.concerns_all_keys())
+    }
+}
+
+impl<'a> Operation<'a> for Follow<'a> {
+    /// The leader has checked the level of each command of a batch.
+    fn properties(&self) -> Properties {
+        Properties::write(Level::REPLICAOF, self.cost_flags())
+    }
+
+    fn access(&self) -> Access {
+        Access::Write
+    }
+
+    fn cost_flags(&self) -> CostFlags {
+        Command::cost_flags_of_all(self.commands())
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        estimate.all(self.commands())
+    }
+}

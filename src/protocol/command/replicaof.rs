@@ -1,0 +1,42 @@
+//! REPLICAOF: the cluster follows a Redis or Valkey, or stops doing so.
+
+use crate::commands::FollowStep;
+use crate::commands::table::{
+    Args, Reply, level_is_unknown, not_allowed_yet, parse_u64, syntax_error,
+};
+use crate::protocol::command::connection::ask;
+use crate::protocol::command::question::Question;
+use crate::protocol::command::spec::Handled;
+use crate::protocol::connection::state::{ConnState, Standing};
+
+/// The longest name of a host (RFC 1035 §2.3.4).
+const HOST_BYTES_MAX: usize = 255;
+
+/// `REPLICAOF <host port|NO ONE [FORCE]>`
+pub fn replicaof(args: Args<'_>, conn: &mut ConnState) -> Handled {
+    let step = match (args.is(1, "no") && args.is(2, "one"), args.count()) {
+        (true, 3) => FollowStep::End { is_forced: false },
+        (true, 4) if args.is(3, "force") => FollowStep::End { is_forced: true },
+        (false, 3) => FollowStep::Start { host: host(args.at(1))?, port: port(args.at(2))? },
+        _ => return Err(syntax_error()),
+    };
+    let command = step.command();
+    match conn.standing(&command) {
+        Standing::Known => ask(Question::Follow(command.to_vec().into())),
+        Standing::Awaited => Err(level_is_unknown()),
+        Standing::Refused => Err(not_allowed_yet()),
+    }
+}
+
+fn host(word: &[u8]) -> Result<String, Reply> {
+    // This also keeps a URL with a password out of the log.
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b".-_:%".contains(byte);
+    let is_host = (1..=HOST_BYTES_MAX).contains(&word.len()) && word.iter().all(is_allowed);
+    let host = is_host.then(|| String::from_utf8_lossy(word).into_owned());
+    host.ok_or_else(|| Reply::error("ERR Invalid master host: expected a name or an IP address"))
+}
+
+fn port(word: &[u8]) -> Result<u16, Reply> {
+    let port = parse_u64(word).and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
+    port.ok_or_else(|| Reply::error("ERR Invalid master port"))
+}

@@ -1,0 +1,160 @@
+//! The commands of a replication stream as operations for the log.
+//!
+//! They pass the parsers and the limits of clients, but no rights: the source has checked those.
+
+use std::sync::Arc;
+
+use crate::commands::table::{Args, ParsedCommand, Reply, ReplyShape, excerpt};
+use crate::commands::{Command, Edit, EditCollection, Idmp, Scripted, StreamChange};
+use crate::protocol::admission::databases::Scope;
+use crate::protocol::admission::read_in;
+use crate::protocol::command::{self, Handler, LibraryStep, Step};
+use crate::protocol::connection::state::ConnState;
+use crate::protocol::server::info::{Limits, ServerInfo};
+use crate::psync;
+use crate::types::{Database, Expiry, Level, UnixTime};
+use crate::values::STREAM_NAME_LEN_MAX;
+
+/// What a command of a source has become.
+#[derive(Debug)]
+pub enum Translated {
+    /// An encoded write or publication, or nothing if it changes no data.
+    Encoded {
+        /// True if the write may hold up the log for a while.
+        may_take_long: bool,
+    },
+    /// A change of the libraries, which needs an interpreter.
+    Library(LibraryStep),
+}
+
+const SHORT: Translated = Translated::Encoded { may_take_long: false };
+
+/// Translates the commands of a source with the settings of one node.
+pub struct Translator {
+    conn: ConnState,
+}
+
+impl Translator {
+    /// A translator for a cluster of this feature level.
+    pub fn new(server_info: Arc<ServerInfo>, level: Level) -> Translator {
+        let mut conn = ConnState::new(0, server_info);
+        conn.level = level;
+        Translator { conn }
+    }
+
+    /// The limits of the node.
+    pub fn limits(&self) -> &Limits {
+        &self.conn.server_info.limits
+    }
+
+    /// The database with this number. An error says which setting excludes it.
+    pub fn database(&self, number: u32) -> Result<Database, String> {
+        let count = self.limits().databases;
+        let known = u8::try_from(number).ok().filter(|number| usize::from(*number) < count);
+        known.map(Database).ok_or_else(|| format!("--databases allows {count}"))
+    }
+
+    /// Checks the length of a key, and that of a string or an argument.
+    pub fn check_lengths(&self, key_len: usize, value_len: usize) -> Result<(), String> {
+        let Limits { key_bytes_max, value_bytes_max, .. } = *self.limits();
+        if key_len > key_bytes_max {
+            return Err(format!("{key_len} bytes, and --max-key-size allows {key_bytes_max}"));
+        }
+        if value_len > value_bytes_max {
+            return Err(format!(
+                "{value_len} bytes, and --max-value-size allows {value_bytes_max}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Appends the operation of a command to `out`. `clock` is the node's.
+    ///
+    /// # Errors
+    /// A sentence that names the command, and says why this cluster cannot do it.
+    pub fn translate(
+        &self,
+        command: &psync::Command,
+        clock: UnixTime,
+        out: &mut Vec<u8>,
+    ) -> Result<Translated, String> {
+        self.try_translate(command, clock, out).map_err(|reason| {
+            let words: Vec<_> = command.words.iter().take(2).map(|word| excerpt(word)).collect();
+            format!("cannot do '{}' in database {}: {reason}", words.join(" "), command.database)
+        })
+    }
+
+    fn try_translate(
+        &self,
+        source: &psync::Command,
+        clock: UnixTime,
+        out: &mut Vec<u8>,
+    ) -> Result<Translated, String> {
+        let (request, spans) = Args::join(&source.words).ok_or("it is too long")?;
+        let args = Args::new(&request, &spans);
+        let spec = command::find(args.at(0)).ok_or("NodeSync has no such command")?;
+        let spec = spec.resolve(args).map_err(text_of)?;
+        let key_len = spec.key_words(args, args.count()).map(|(word, _)| args.at(word).len()).max();
+        let value_len = args.rest(1).map(<[u8]>::len).max();
+        self.check_lengths(key_len.unwrap_or(0), value_len.unwrap_or(0))?;
+        match (spec.handler, spec.name) {
+            (Handler::Store(_), _) => {}
+            (_, name @ ("publish" | "spublish")) => {
+                let (is_sharded, channel, message) = (name == "spublish", args.at(1), args.at(2));
+                Command::from(Scripted::Publish { is_sharded, channel, message }).encode(out);
+                return Ok(SHORT);
+            }
+            (Handler::Script(parse), _) => {
+                return match parse(args).map_err(text_of)? {
+                    Step::Library(step) => Ok(Translated::Library(step)),
+                    // Redis 6 sends its cache of scripts, which clients fill again after NOSCRIPT.
+                    Step::Load(_) | Step::Flush => Ok(SHORT),
+                    _ => Err("the source must replicate the effects of scripts".into()),
+                };
+            }
+            _ => return Err("it is no write".into()),
+        }
+        let (database, log) = (self.database(source.database)?, self.conn.level);
+        let (scope, mut names) = (Scope { database, limits: self.limits(), log }, Vec::new());
+        let parsed = read_in(spec, args, scope, &mut names).map_err(text_of)?;
+        let ParsedCommand { mut command, shape } = parsed;
+        match shape {
+            ReplyShape::Late(error, _) => return Err(error.into()),
+            // PFCOUNT, which in Redis writes a cache into the value.
+            _ if !command.is_write() => return Ok(SHORT),
+            _ if command.level() > log => return Err("it needs a higher feature level".into()),
+            _ => {}
+        }
+        command.configure(&self.conn);
+        // The store has no time for the writes of a source: see `store/follow.rs`.
+        command.fix_time(clock);
+        if let Some(expiry) = command.expiry_mut()
+            && let Expiry::After(millis) = *expiry
+        {
+            *expiry = Expiry::At(UnixTime(clock.0.saturating_add(millis)));
+        }
+        if let Some((producer, message)) = &source.idmp
+            && let Command::EditCollection(EditCollection { edit, .. }) = &mut command
+            && let Edit::StreamEdit(edit) = edit
+            && let StreamChange::XAdd(add) = &mut *edit.change
+        {
+            check_names(producer, message.as_deref())?;
+            add.idmp = Some(Idmp { producer, message: message.as_deref() });
+        }
+        command.encode(out);
+        Ok(Translated::Encoded { may_take_long: command.may_take_long() })
+    }
+}
+
+/// Checks the names of IDMP, which no parser has seen.
+fn check_names(producer: &[u8], message: Option<&[u8]>) -> Result<(), String> {
+    let fits = producer.len().max(message.map_or(0, <[u8]>::len)) <= STREAM_NAME_LEN_MAX;
+    fits.then_some(()).ok_or_else(|| "an id of IDMP is too long".into())
+}
+
+fn text_of(reply: Reply) -> String {
+    match reply {
+        Reply::Error(text) => text.into_owned(),
+        reply => format!("{reply:?}"),
+    }
+}

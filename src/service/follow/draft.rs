@@ -1,0 +1,150 @@
+//! The next batch of a link: the items of a full copy and the commands of a stream as operations.
+
+use std::mem;
+
+use super::libraries;
+use crate::commands::table::excerpt;
+use crate::commands::{Command, Edit, FlushAll, Restore, Set, StreamEdit, StreamStep, When};
+use crate::protocol::{LibraryStep, Translated, Translator};
+use crate::psync::{self, Unit};
+use crate::rdb::{Content, Item, Key, LeftOut};
+use crate::types::libraries::LibraryChange;
+use crate::types::{Expiry, UnixTime};
+use crate::values::{CollectionRef, ObjectRef};
+
+/// A command that may take long counts as this many towards the commands of a batch.
+const LONG_COMMAND_WEIGHT: usize = 64;
+
+/// Operations that are not proposed yet.
+pub struct Draft {
+    translator: Translator,
+    commands: Vec<u8>,
+    libraries: Vec<LibraryChange>,
+    /// The number of its commands, by their weights.
+    weight: usize,
+    /// True if the next item is a further part of a value.
+    is_in_value: bool,
+}
+
+impl Draft {
+    pub fn new(translator: Translator) -> Draft {
+        let (commands, libraries, weight, is_in_value) = Default::default();
+        Draft { translator, commands, libraries, weight, is_in_value }
+    }
+
+    /// True if it is as large as a batch of a client may be.
+    pub fn is_full(&self) -> bool {
+        let limits = self.translator.limits();
+        self.commands.len() >= limits.batch_bytes_max || self.weight >= limits.batch_commands_max
+    }
+
+    /// Takes the encoded commands and the changes of libraries.
+    pub fn take(&mut self) -> (Vec<u8>, Vec<LibraryChange>) {
+        self.weight = 0;
+        (mem::take(&mut self.commands), mem::take(&mut self.libraries))
+    }
+
+    /// Adds the beginning of a full copy.
+    pub fn empty_the_store(&mut self) {
+        Command::from(FlushAll).encode(&mut self.commands);
+        self.libraries.push(LibraryChange::Flush);
+        self.is_in_value = false;
+    }
+
+    /// Adds all commands of a unit, or none. An error says why the cluster cannot do one.
+    pub fn add_unit(&mut self, unit: &Unit, clock: UnixTime) -> Result<(), String> {
+        let (commands, libraries) = (self.commands.len(), self.libraries.len());
+        self.weight += usize::from(unit.commands.is_empty());
+        let added = unit.commands.iter().try_for_each(|command| self.add_command(command, clock));
+        added.inspect_err(|_| {
+            self.commands.truncate(commands);
+            self.libraries.truncate(libraries);
+        })
+    }
+
+    /// Adds an item of a full copy. An error says why the cluster cannot hold it.
+    pub fn add_item(&mut self, item: Item, clock: UnixTime) -> Result<(), String> {
+        match item {
+            Item::Key(key) => self.add_key(&key, clock).map_err(|reason| {
+                let (name, database) = (excerpt(&key.name), key.database);
+                format!("cannot copy '{name}' in database {database}: {reason}")
+            }),
+            Item::Library(code) => {
+                self.add_library(&LibraryStep::Load { code: code.into(), replaces: true })
+            }
+            // A module may save data of its own although no key uses it.
+            Item::Aux { .. } | Item::LeftOut(LeftOut { key: None, .. }) => Ok(()),
+            Item::LeftOut(left_out) => Err(format!("cannot copy {left_out}")),
+        }
+    }
+
+    fn add_command(&mut self, command: &psync::Command, clock: UnixTime) -> Result<(), String> {
+        match self.translator.translate(command, clock, &mut self.commands)? {
+            Translated::Encoded { may_take_long: true } => self.weight += LONG_COMMAND_WEIGHT,
+            Translated::Encoded { may_take_long: false } => self.weight += 1,
+            Translated::Library(step) => self.add_library(&step)?,
+        }
+        self.check_len()
+    }
+
+    fn add_library(&mut self, step: &LibraryStep) -> Result<(), String> {
+        self.libraries.extend(libraries::changes_of(step)?);
+        // A library may have megabytes, which `commands` does not count.
+        self.weight += self.translator.limits().batch_commands_max;
+        Ok(())
+    }
+
+    /// An entry of the log has a maximum length.
+    fn check_len(&self) -> Result<(), String> {
+        let bytes_max = self.translator.limits().request_bytes_max;
+        let fits = self.commands.len() <= bytes_max;
+        fits.then_some(()).ok_or_else(|| format!("one atomic write exceeds {bytes_max} bytes"))
+    }
+
+    fn add_key(&mut self, item: &Key, clock: UnixTime) -> Result<(), String> {
+        let key = &self.translator.database(item.database.0.into())?.qualify(&item.name);
+        let expiry = item.expiry.map_or(Expiry::Never, Expiry::At);
+        self.translator.check_lengths(item.name.len(), 0)?;
+        self.weight += 1;
+        match (&item.value, mem::replace(&mut self.is_in_value, item.has_more)) {
+            (Content::String(value), _) => {
+                self.translator.check_lengths(0, value.len())?;
+                let set = Set { key, value, when: When::Always, get: false, expiry };
+                Command::from(set).encode(&mut self.commands);
+            }
+            (Content::Collection(first), false) => {
+                let (kind, mut value) = (first.as_ref().kind().into(), Vec::new());
+                first.as_ref().encode(&mut |piece| value.extend_from_slice(piece));
+                let restore = Restore { key, kind, value: &value, replace: true, expiry };
+                Command::from(restore).encode(&mut self.commands);
+            }
+            (Content::Collection(part), true) => self.add_part(item, key, part.as_ref(), clock)?,
+        }
+        self.check_len()
+    }
+
+    /// Adds further elements to the collection of an item, whose stored name is `key`.
+    fn add_part(
+        &mut self,
+        item: &Key,
+        key: &[u8],
+        part: CollectionRef<'_>,
+        clock: UnixTime,
+    ) -> Result<(), String> {
+        // The commands of these steps would refuse some, such as a claim of a deleted entry.
+        if let Some(stream) = part.stream() {
+            for step in stream.steps(0) {
+                let edit = StreamEdit { at: Some(clock), ..StreamEdit::new(StreamStep { step }) };
+                Edit::from(edit).at(key).encode(&mut self.commands);
+            }
+            return Ok(());
+        }
+        let mut added = Ok(());
+        ObjectRef::Collection(part).rewrite(&item.name, 0, &mut |words| {
+            let words = words.into_iter().map(Vec::from).collect();
+            added = self.add_command(&psync::Command::new(item.database.0.into(), words), clock);
+            added.is_ok()
+        });
+        added
+    }
+}

@@ -1,0 +1,85 @@
+//! The libraries of a source. The log holds the functions that each library registers, so the
+//! leader runs its top level. The source has checked that no two libraries share a name.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use crate::protocol::LibraryStep;
+use crate::script::{self, Call, Declared, Engine, Host, Stopped};
+use crate::types::libraries::{Function, Library, LibraryChange};
+
+/// The most memory of a library's top level.
+const MEMORY_BYTES_MAX: usize = 128 << 20;
+
+/// A top level ends after this many calls of [`Host::go_on`]: about a second, twice the time that
+/// Redis allows. A count needs no clock.
+const TURNS_MAX: u32 = 100_000;
+
+/// The changes that a subcommand of FUNCTION has made at the source. An error says why a library
+/// cannot be loaded here.
+pub fn changes_of(step: &LibraryStep) -> Result<Vec<LibraryChange>, String> {
+    Ok(match step {
+        LibraryStep::Load { code, .. } => vec![LibraryChange::Put(declare(code)?)],
+        LibraryStep::Restore { codes, flushes, .. } => {
+            let libraries = codes.iter().map(declare).collect::<Result<Vec<_>, _>>()?;
+            let mut changes = Vec::from_iter(flushes.then_some(LibraryChange::Flush));
+            // First all that go: a function may have moved from one library to another.
+            changes.extend(libraries.iter().map(|it| LibraryChange::Delete(it.name.clone())));
+            changes.extend(libraries.into_iter().map(LibraryChange::Put));
+            changes
+        }
+        LibraryStep::Delete(name) => {
+            vec![LibraryChange::Delete(String::from_utf8_lossy(name).into_owned())]
+        }
+        LibraryStep::Flush => vec![LibraryChange::Flush],
+        LibraryStep::List { .. } | LibraryStep::Dump => Vec::new(),
+    })
+}
+
+fn declare(code: &Bytes) -> Result<Library, String> {
+    let text = |error: Vec<u8>| String::from_utf8_lossy(&error).into_owned();
+    let (name, _) = script::split_library(code).map_err(text)?;
+    let failed = |reason: String| format!("cannot load the library '{name}': {reason}");
+    let sha = script::sha(code);
+    let call = Call { sha: &sha, text: code, keys: &[], args: &[], seed: 0 };
+    let host: Rc<RefCell<dyn Host>> = Rc::new(RefCell::new(TopLevel { turns: 0 }));
+    let declared = Engine::new(MEMORY_BYTES_MAX).declare(&call, &host);
+    let declared = declared.map_err(|_| failed("it takes too long or too much memory".into()))?;
+    let function = |Declared { name, description, flags }| Function {
+        name,
+        description: description.map(Bytes::from),
+        flags,
+    };
+    let functions = declared.map_err(text).map_err(failed)?.into_iter().map(function).collect();
+    let (name, sha) = (name.to_owned(), Bytes::copy_from_slice(&sha));
+    Ok(Library { name, code: code.clone(), sha, functions })
+}
+
+/// The world of a top level, which may call no command.
+struct TopLevel {
+    turns: u32,
+}
+
+impl Host for TopLevel {
+    fn call(&mut self, _: &[&[u8]], _: bool) -> Result<Vec<u8>, Stopped> {
+        Err(Stopped)
+    }
+
+    fn may_call(&mut self, _: &[&[u8]]) -> Result<bool, String> {
+        Ok(false)
+    }
+
+    /// The source has logged the message already.
+    fn log(&mut self, _: u8, _: &[u8]) {}
+
+    fn seconds(&mut self) -> f64 {
+        0.0
+    }
+
+    fn go_on(&mut self) -> Result<(), Stopped> {
+        self.turns += 1;
+        (self.turns <= TURNS_MAX).then_some(()).ok_or(Stopped)
+    }
+}

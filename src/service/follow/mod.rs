@@ -1,0 +1,333 @@
+//! The leader's side of REPLICAOF: turns the full copy and the stream of a source into batches for
+//! the log.
+//!
+//! ```text
+//! claim ─▶ connect ─┬▶ +FULLRESYNC ─▶ items of the copy ─┐
+//!             ▲     └▶ +CONTINUE ────────────────────────┴▶ bytes of the stream
+//!             └──────────────── the connection is lost ◀────────────┘
+//! ```
+//!
+//! All that must survive a leader is in the log: the source, its replication id, the offset and the
+//! selected database ([`Source`](crate::types::Source)). A new leader first *claims* the link. From
+//! then on no batch of a former leader applies, so the offset stands still, and PSYNC can ask for
+//! it. A full copy cannot be continued: a new connection begins it again.
+//!
+//! One batch at a time is under way, and the source gets an acknowledgement only for applied ones.
+//! So its WAIT counts this cluster once a majority has the writes on disk. While the cluster is
+//! slow, the stream waits in the source's buffers.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `draft` | the next batch: items and commands as operations |
+//! | `libraries` | the changes of libraries, which need an interpreter |
+
+mod draft;
+mod libraries;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use self::draft::Draft;
+use super::completion::Answer;
+use crate::commands::{FollowStep, SourceBatch};
+use crate::protocol::Translator;
+use crate::psync::{CommandStream, Position, Resync};
+use crate::rdb::Item;
+use crate::store::Store;
+use crate::types::{Failure, Index, LinkStatus, Outcome, Progress, UnixTime, Unserved};
+
+/// The pause before another connection, as in Redis.
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The pause before a refused proposal is made again, and before a link that has just worked gets
+/// another connection.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The most characters of a reason in the log.
+const REASON_CHARS_MAX: usize = 500;
+
+/// What a [`Follower`] needs next.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Propose these commands, and pass the answer to [`Follower::answered`].
+    Propose(Bytes),
+    /// Call again after this time.
+    Pause(Duration),
+    /// Close the connection, if there is one, and make a new one: [`Follower::connected`].
+    Connect {
+        /// The position that PSYNC asks for; `None` for a full copy.
+        from: Option<Position>,
+    },
+    /// The next item of the full copy: [`Follower::take_item`].
+    Item,
+    /// The next bytes of the stream: [`Follower::take_bytes`].
+    Bytes {
+        /// The offset to acknowledge.
+        applied: u64,
+        /// False if only bytes that have arrived already are wanted.
+        may_wait: bool,
+    },
+    /// The cluster follows no source, or the link has stopped.
+    End,
+}
+
+/// The state of one leader's link. A node drops it when it no longer leads.
+pub struct Follower {
+    /// The number of its link, once it has claimed one.
+    link: Option<Index>,
+    stage: Stage,
+    /// The progress of the store after all `proposals`.
+    progress: Progress,
+    /// The `is_behind` of the latest batch.
+    is_behind: bool,
+    draft: Draft,
+    /// Encoded steps. Each waits for the answer to the one before it.
+    proposals: VecDeque<Bytes>,
+    /// The pause before the first of them is made again.
+    retry_pause: Option<Duration>,
+    /// The reason that the log has, if it has had no batch since.
+    reported: Option<String>,
+}
+
+enum Stage {
+    Disconnected {
+        pause: Option<Duration>,
+    },
+    Copying {
+        /// The stream begins here, with this database.
+        start: Position,
+        database: u32,
+        /// The items so far; `None` while the store keeps its former data.
+        items: Option<u64>,
+    },
+    Streaming {
+        id: String,
+        stream: Box<CommandStream>,
+    },
+}
+
+impl Follower {
+    /// The follower of a node that has become the leader.
+    pub fn new(translator: Translator) -> Follower {
+        Follower {
+            link: None,
+            stage: Stage::Disconnected { pause: None },
+            progress: Progress::Nothing,
+            is_behind: true,
+            draft: Draft::new(translator),
+            proposals: VecDeque::new(),
+            retry_pause: None,
+            reported: None,
+        }
+    }
+
+    /// The next need. `clock` is the node's.
+    pub fn next(&mut self, store: &Store, clock: UnixTime) -> Need {
+        let Some(source) = store.source().filter(|source| !source.is_stopped()) else {
+            return Need::End;
+        };
+        if let Some(pause) = self.retry_pause.take() {
+            return Need::Pause(pause);
+        }
+        // REPLICAOF has named another source, or the claim of a former leader has come late.
+        if self.link != Some(source.link) {
+            self.give_up_link();
+            return Need::Propose(encoded(FollowStep::Claim));
+        }
+        if self.proposals.is_empty() {
+            self.read_stream(clock);
+        }
+        if let Some(commands) = self.proposals.front() {
+            return Need::Propose(commands.clone());
+        }
+        if let Stage::Disconnected { pause } = &mut self.stage
+            && let Some(pause) = pause.take()
+        {
+            return Need::Pause(pause);
+        }
+        match (&self.stage, &self.progress) {
+            (Stage::Streaming { stream, .. }, &Progress::Streaming { offset: applied, .. }) => {
+                Need::Bytes { applied, may_wait: stream.offset() == applied }
+            }
+            (Stage::Copying { .. }, _) => Need::Item,
+            _ => {
+                self.progress = source.progress.clone();
+                let from = match self.progress.clone() {
+                    Progress::Streaming { id, offset, .. } => Some(Position { id, offset }),
+                    Progress::Nothing | Progress::Copying { .. } => None,
+                };
+                Need::Connect { from }
+            }
+        }
+    }
+
+    /// Takes the answer to [`Need::Propose`].
+    pub fn answered(&mut self, answer: &Answer) {
+        let outcome = match answer {
+            Answer::Outcomes(outcomes, _) => outcomes.first().cloned(),
+            Answer::Unserved(Unserved::Rejected(rejected)) => Some((*rejected).into()),
+            _ => None,
+        };
+        match outcome {
+            Some(Outcome::Integer(link)) => self.link = Some(link.cast_unsigned()),
+            Some(Outcome::Done) => _ = self.proposals.pop_front(),
+            // Keep the connection: another one might need another full copy.
+            Some(Outcome::Failed(failure)) => {
+                self.retry_pause = Some(RETRY_PAUSE);
+                if failure == Failure::OUT_OF_MEMORY
+                    && let Some(report) = self.report("the memory of this cluster is full")
+                {
+                    self.proposals.push_front(report);
+                }
+            }
+            // The step has come too late, or may still be applied. A new claim settles that.
+            _ => self.give_up_link(),
+        }
+    }
+
+    /// Takes the source's answer to the PSYNC of [`Need::Connect`].
+    pub fn connected(&mut self, resync: Resync) {
+        match (resync, &self.progress) {
+            (Resync::Partial(position), &Progress::Streaming { database, .. }) => {
+                self.begin_stream(position, database);
+            }
+            (Resync::Partial(_), _) => self.lost("the source continues a stream that never began"),
+            (Resync::Full(start), _) => {
+                self.stage = Stage::Copying { start, database: 0, items: None };
+            }
+        }
+    }
+
+    /// Takes an item for [`Need::Item`]; `None` at the end of the copy.
+    pub fn take_item(&mut self, item: Option<Item>, clock: UnixTime) {
+        // The former data stay until the new ones come: the source may take minutes to begin.
+        if let Stage::Copying { items: items @ None, .. } = &mut self.stage {
+            *items = Some(0);
+            self.draft.empty_the_store();
+            self.propose(Progress::EMPTIED, true);
+        }
+        let Stage::Copying { start, database, items: Some(items) } = &mut self.stage else {
+            return;
+        };
+        let Some(item) = item else {
+            let (start, database) = (start.clone(), *database);
+            return self.begin_stream(start, database);
+        };
+        // A source that is a replica passes on its master's stream, and adds no SELECT.
+        if let Item::Aux { name, value } = &item
+            && name == b"repl-stream-db"
+        {
+            *database = str::from_utf8(value).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
+        }
+        *items += 1;
+        let progress = Progress::Copying { items: *items };
+        match self.draft.add_item(item, clock) {
+            Err(reason) => self.stop(&reason),
+            Ok(()) if self.draft.is_full() => self.propose(progress, true),
+            Ok(()) => {}
+        }
+    }
+
+    /// Takes bytes for [`Need::Bytes`]; none if no more have arrived.
+    pub fn take_bytes(&mut self, bytes: &[u8]) {
+        let Stage::Streaming { id, stream } = &mut self.stage else { return };
+        if !bytes.is_empty() {
+            return stream.push(bytes);
+        }
+        let reached = reached(id, stream);
+        if reached != self.progress || self.is_behind {
+            self.propose(reached, false);
+        }
+    }
+
+    /// The connection has failed or could not be made, for this reason.
+    pub fn lost(&mut self, reason: &str) {
+        let has_streamed = matches!(self.stage, Stage::Streaming { .. }) && !self.is_behind;
+        self.disconnect(Some(if has_streamed { RETRY_PAUSE } else { RECONNECT_PAUSE }));
+        let report = self.report(reason);
+        self.proposals.extend(report);
+    }
+
+    /// The source has sent something that this cluster cannot hold, and that no new connection
+    /// would leave out.
+    pub fn stop(&mut self, reason: &str) {
+        self.disconnect(Some(RECONNECT_PAUSE));
+        let status = LinkStatus::Stopped(reason.chars().take(REASON_CHARS_MAX).collect());
+        let link = self.link.unwrap_or_default();
+        self.proposals.push_back(encoded(FollowStep::Report { link, status }));
+    }
+
+    fn begin_stream(&mut self, Position { id, offset }: Position, database: u32) {
+        let stream = Box::new(CommandStream::new(offset, database));
+        self.propose(reached(&id, &stream), true);
+        self.stage = Stage::Streaming { id, stream };
+    }
+
+    /// Adds the commands that have arrived to the draft, and proposes it if it is full.
+    fn read_stream(&mut self, clock: UnixTime) {
+        let Stage::Streaming { id, stream } = &mut self.stage else { return };
+        while !self.draft.is_full() {
+            let (offset, database) = (stream.offset(), stream.database());
+            let added = match stream.next_unit() {
+                Ok(None) => return,
+                Ok(Some(unit)) => self.draft.add_unit(&unit, clock),
+                Err(malformed) => Err(format!("the source has sent {malformed}")),
+            };
+            if let Err(reason) = added {
+                // The cluster keeps all that the source had before this unit.
+                let before = Progress::Streaming { id: id.clone(), offset, database };
+                self.propose(before, true);
+                return self.stop(&reason);
+            }
+        }
+        let reached = reached(id, stream);
+        self.propose(reached, true);
+    }
+
+    /// Makes the draft a batch, after which the store has this progress.
+    fn propose(&mut self, to: Progress, is_behind: bool) {
+        let (commands, libraries) = self.draft.take();
+        let from = std::mem::replace(&mut self.progress, to.clone());
+        let (link, commands) = (self.link.unwrap_or_default(), &commands[..]);
+        let batch = SourceBatch { link, from, to, is_behind, libraries, commands };
+        self.proposals.push_back(encoded(FollowStep::Apply(batch)));
+        (self.is_behind, self.reported) = (is_behind, None);
+    }
+
+    /// The step that says why the link is down, unless the log has that reason.
+    fn report(&mut self, reason: &str) -> Option<Bytes> {
+        let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
+        let is_new = self.reported.replace(reason.clone()).is_none_or(|former| former != reason);
+        let (link, status) = (self.link?, LinkStatus::Down(reason));
+        is_new.then(|| encoded(FollowStep::Report { link, status }))
+    }
+
+    fn disconnect(&mut self, pause: Option<Duration>) {
+        self.stage = Stage::Disconnected { pause };
+        self.draft.take();
+    }
+
+    fn give_up_link(&mut self) {
+        self.disconnect(None);
+        self.proposals.clear();
+        (self.link, self.reported) = (None, None);
+    }
+}
+
+/// The progress of a store that has all units of a stream so far.
+fn reached(id: &str, stream: &CommandStream) -> Progress {
+    Progress::Streaming { id: id.to_owned(), offset: stream.offset(), database: stream.database() }
+}
+
+fn encoded(step: FollowStep<'_>) -> Bytes {
+    step.command().to_vec().into()
+}
+
+impl fmt::Debug for Follower {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "link {:?} at {:?}", self.link, self.progress)
+    }
+}

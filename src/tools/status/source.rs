@@ -1,0 +1,55 @@
+//! The link of a cluster that follows a Redis or Valkey (REPLICAOF).
+
+use super::ask::Report;
+use crate::tools::table::span;
+
+/// The fields of one node's INFO that describe the link.
+pub struct SourceReport<'a>(&'a Report);
+
+impl<'a> SourceReport<'a> {
+    /// `None` if the node knows of no source.
+    pub fn of(report: &'a Report) -> Option<SourceReport<'a>> {
+        report.number("source_port").map(|_| SourceReport(report))
+    }
+
+    fn address(&self) -> String {
+        let (host, port) = (self.0.text("source_host"), self.0.text("source_port"));
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    fn link(&self) -> &str {
+        self.0.text("source_link_status")
+    }
+
+    /// `None` until the full copy is whole.
+    fn offset(&self) -> Option<u64> {
+        self.0.number("source_repl_offset")
+    }
+
+    /// Source, link, offset and lag in a line.
+    pub fn line(&self) -> String {
+        let offset = self.offset().map_or("no whole copy".into(), |it| format!("offset {it}"));
+        let lag = span(self.0.number("source_lag_ms").unwrap_or(0));
+        format!("source {}: link {}, {offset}, lag {lag}", self.address(), self.link())
+    }
+
+    /// What needs care, if anything does.
+    pub fn concern(&self) -> Option<String> {
+        let (link, error) = (self.link(), self.0.text("source_error"));
+        match self.offset() {
+            _ if link != "up" => Some(format!("the link to the source is {link}: {error}")),
+            None => Some("the full copy of the source is under way: reads get LOADING".into()),
+            Some(_) => None,
+        }
+    }
+
+    /// The same as an object.
+    pub fn json(&self) -> serde_json::Value {
+        serde_json::json!({
+            "address": self.address(),
+            "link": self.link(),
+            "offset": self.offset(),
+            "lag_ms": self.0.number("source_lag_ms"),
+        })
+    }
+}
