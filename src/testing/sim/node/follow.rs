@@ -78,7 +78,9 @@ impl World {
             Need::Pause(time) => return Some(time),
             Need::Propose(commands) => {
                 thread.proposal = Some(commands);
-                if !self.calm && self.rng.chance(1, STALL_EVERY) {
+                // Also in calm, when the leadership moves up the ranks.
+                let is_written = self.source.as_ref().is_some_and(|source| !source.is_quiet);
+                if is_written && self.rng.chance(1, STALL_EVERY) {
                     return Some(Duration::from_micros(1 + self.rng.below(STALL_MICROS)));
                 }
             }
