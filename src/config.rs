@@ -35,7 +35,7 @@ pub use place::{Place, is_list, values as setting_values};
 pub use source::{SourceArgs, SourceLogin};
 pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
 pub use values::{BackupPlan, ByteSize, ConsistencyArg, Http, Io, LogFormat, Span, Switch};
-use values::{listen_address, log_level, millis, seconds};
+use values::{listen_address, log_level, master_name, millis, seconds};
 
 /// The command line of a node. An environment variable `NODESYNC_<FLAG>` can stand for each flag;
 /// the command line wins.
@@ -106,6 +106,16 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_IGNORE_READONLY", default_value = "no")]
     #[arg(value_name = "yes|no", help_heading = heading::CLIENTS)]
     pub ignore_readonly: Switch,
+
+    /// Name by which clients of Redis Sentinel ask for the leader
+    #[arg(long, env = "NODESYNC_SENTINEL_MASTER_NAME", default_value = "mymaster")]
+    #[arg(value_name = "NAME", value_parser = master_name, help_heading = heading::CLIENTS)]
+    pub sentinel_master_name: String,
+
+    /// Let clients of Redis Sentinel find the nodes without a password
+    #[arg(long, env = "NODESYNC_SENTINEL_OPEN_DISCOVERY", default_value = "no")]
+    #[arg(value_name = "yes|no", help_heading = heading::SECURITY)]
+    pub sentinel_open_discovery: Switch,
 
     /// Password of clients and peers (other users of the machine can see it: prefer the file)
     #[arg(long, env = "NODESYNC_REQUIREPASS", hide_env_values = true)]
@@ -318,6 +328,10 @@ pub struct Config {
     pub cluster_enabled: bool,
     /// True if READONLY leaves the reads of a session as they are.
     pub ignores_readonly: bool,
+    /// The name by which clients of Redis Sentinel ask for the leader.
+    pub master_name: String,
+    /// True if these clients need no password for that.
+    pub has_open_discovery: bool,
     /// The data directory.
     pub dir: PathBuf,
     /// The backups that the node writes on a schedule.
@@ -432,6 +446,8 @@ impl Config {
             cluster: args.cluster,
             cluster_enabled: args.cluster_enabled == Switch::Yes,
             ignores_readonly: args.ignore_readonly == Switch::Yes,
+            master_name: args.sentinel_master_name,
+            has_open_discovery: args.sentinel_open_discovery == Switch::Yes,
             dir: args.dir.unwrap_or_else(default_dir),
             password,
             backups: BackupPlan::new(args.backup_every, args.backup_keep, args.backup_dir),
@@ -530,6 +546,8 @@ impl Config {
             ("request-timeout", millis(self.request_timeout)),
             ("save", String::new()),
             ("segment-size", self.segment_bytes.to_string()),
+            ("sentinel-master-name", self.master_name.clone()),
+            ("sentinel-open-discovery", if self.has_open_discovery { "yes" } else { "no" }.into()),
             ("snapshot-log", self.snapshot_log_bytes.to_string()),
             ("tls-auth-clients", self.tls.asks.to_string()),
             ("tls-ca-cert-file", path(&self.tls.files.authorities)),
@@ -641,6 +659,7 @@ mod tests {
             ("5000 --http 9100", "on, off or IP:PORT"),
             ("5000 --http 0.0.0.0:9100", "without a password"),
             ("5000 --feature-level 99", "knows levels 1 to"),
+            ("5000 --sentinel-master-name=", "without blanks"),
             ("5000 --consistency weak", "weak"),
             ("5000 --maxmemory-policy lru", "allkeys-lru"),
             ("5000 --maxmemory-policy 16:allkeys-lru", "no database 16"),

@@ -208,6 +208,7 @@ const EXCEPTIONS: &[Exception] = &[
     except("sockets", "src/config/values.rs", "std::net", "an address is a value"),
     except("sockets", "src/config/address.rs", "std::net::IpAddr", "an address is a value"),
     except("sockets", "src/types/endpoints.rs", "std::net::IpAddr", "an address is a value"),
+    except("sockets", "src/service/sentinel.rs", "std::net::IpAddr", "an address is a value"),
     except("sockets", "src/config/address.rs", "std::net::Ipv4Addr", "an address is a value"),
     except("sockets", "src/config/address.rs", "std::net::Ipv6Addr", "an address is a value"),
     except(

@@ -1,7 +1,7 @@
 //! Names of settings in Redis and other systems, and what to write instead.
 
 /// Names that do not exist here, with an explanation that says what to write.
-const FOREIGN: [(&[&str], &str); 21] = [
+const FOREIGN: [(&[&str], &str); 22] = [
     (
         &["daemonize", "supervised", "pidfile"],
         "a node runs in the foreground: leave it out, and start the node by a service manager or \
@@ -29,9 +29,10 @@ const FOREIGN: [(&[&str], &str); 21] = [
     (&["loglevel", "verbose"], "write `--log-level debug`"),
     (&["logfile"], "the log goes to standard error: write `2>>FILE` after the command"),
     (
-        &["cluster-config-file", "sentinel"],
+        &["cluster-config-file"],
         "leave it out: every node is a member of a cluster, and elects a leader with the others",
     ),
+    (&["sentinel"], "every node is a sentinel: write `--sentinel-master-name NAME`"),
     (&["cluster-node-timeout", "repl-timeout"], "write `--election-timeout MILLISECONDS`"),
     (
         &[

@@ -122,6 +122,13 @@ pub fn log_level(text: &str) -> Result<LevelFilter, String> {
     }
 }
 
+/// The name of Sentinel's master. Clients split `+switch-master` at blanks.
+pub fn master_name(text: &str) -> Result<String, String> {
+    let is_name = (1..=128).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic());
+    let rule = "expected 1 to 128 characters of ASCII without blanks";
+    is_name.then(|| text.to_owned()).ok_or_else(|| rule.into())
+}
+
 /// The backups that a node writes on a schedule.
 #[derive(Clone, Debug)]
 pub struct BackupPlan {

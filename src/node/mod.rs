@@ -74,6 +74,7 @@
 //! A thread that holds a lock takes only locks further down:
 //!
 //! 1. a link's output (`links/link.rs`): only the link's thread waits for it, all others try it;
+//!    or the announced master (`server_commands/sentinel.rs`);
 //! 2. the core's shell (`state/core.rs`);
 //! 3. a link's posted messages;
 //! 4. the numbers of publications, or the table of listeners or of cached keys with a client's

@@ -141,6 +141,8 @@ enum Activity {
     ChangeMembers(MemberChange, Now),
     /// MIGRATE.
     Migrate(Arc<Migration>),
+    /// The connection closes without a reply to its latest work.
+    Disconnect,
 }
 
 /// What the client needs next.
@@ -328,6 +330,10 @@ impl SessionDriver {
     fn go_on(&mut self, view: &impl NodeView) -> Option<Next> {
         match mem::take(&mut self.activity) {
             Activity::Idle => None,
+            Activity::Disconnect => {
+                self.activity = Activity::Disconnect;
+                Some(Next::Close)
+            }
             // The work may have become an activity that has its first request to make.
             Activity::Held(work) => self.begin(view, *work).or_else(|| self.go_on(view)),
             Activity::Walk(walk, layout, copy) => self.walk(view, walk, layout, copy),
@@ -542,6 +548,9 @@ impl SessionDriver {
                 self.activity = Activity::ChangeMembers(change, deadline);
             }
             Question::Migrate(migration) => self.activity = Activity::Migrate(migration),
+            Question::Sentinel(asked) if asked.chooses_node() => {
+                return self.await_master(view, question);
+            }
             Question::Listen(listening, reply) => {
                 // A client that has stopped listening would take a late message for a reply.
                 view.listen(&listening, &mut |push| _ = self.session.push(push));
@@ -646,6 +655,9 @@ impl SessionDriver {
     /// Takes the client's part of the answer to the latest [`Next::Ask`].
     pub fn complete(&mut self, view: &impl NodeView, answer: ClientAnswer<'_>) {
         match (mem::take(&mut self.activity), answer) {
+            (_, ClientAnswer::Unserved(why)) if self.must_rediscover(view, why) => {
+                return self.activity = Activity::Disconnect;
+            }
             (Activity::Pop(popping), answer) => self.take_pop(view, popping, answer),
             (Activity::AwaitLevel, answer) => return self.take_read_index(view, &answer),
             (Activity::AwaitRdb(transfer), answer) => self.begin_rdb(transfer, &answer),
@@ -683,6 +695,12 @@ impl SessionDriver {
         }
         self.forbid_caching(view);
         self.note_time(view);
+    }
+
+    /// True if this refusal closes the connection instead. Only that makes a client of Sentinel ask
+    /// for the master again, and a worker of Celery even exits after an error.
+    fn must_rediscover(&self, view: &impl NodeView, unserved: Unserved) -> bool {
+        unserved == Rejected::NoQuorum.into() && view.must_rediscover(self.session.profile())
     }
 
     /// Adds the outcomes of a part of the client's writes. Returns all of them after the last part.

@@ -32,6 +32,7 @@
 //! | `wait_queues` | blocked clients by key, and the loop that hands out the elements of a key |
 //! | `turns` | which node pops next when clients of several nodes wait for one key |
 //! | `scripts` | the scripts of a node's clients: their runs, their entries, their conflicts |
+//! | `sentinel` | the master that a node names to clients of Sentinel, and when they must leave |
 //! | `forwarded` | requests for other groups, decoded once to find their way |
 //! | `groups` | commands for the keys of other groups, and moves of slots |
 //! | `follow` | REPLICAOF on the leader: the copy and the stream of a source become batches |
@@ -60,6 +61,7 @@ mod outside;
 mod parked_reads;
 mod pops;
 mod scripts;
+mod sentinel;
 mod shell;
 mod subscriptions;
 mod sweeper;
@@ -90,6 +92,7 @@ pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;
 pub use pops::{BlockedId, PopState, Popped, Served, WaitingPops};
 pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
+pub use sentinel::{MasterChange, MasterWatch, SentinelHosts, sentinel_master};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
 pub use subscriptions::{Heard, Listeners, Subscriptions};
 pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};

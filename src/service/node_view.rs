@@ -225,6 +225,10 @@ pub trait Administration {
 
     /// True once the client has closed its own connection with CLIENT KILL.
     fn has_closed_itself(&self) -> bool;
+
+    /// True if the node has just lost its majority and the client may use Sentinel. It then gets a
+    /// closed connection instead of CLUSTERDOWN.
+    fn must_rediscover(&self, profile: &Profile) -> bool;
 }
 
 /// Client-side caching: CLIENT TRACKING.

@@ -179,7 +179,7 @@ mod tests {
 
     fn listening(begins: bool, topics: &[(TopicKind, &str)]) -> Listening {
         let topic = |(kind, name): &(TopicKind, &str)| (*kind, Value::from(name.as_bytes()));
-        Listening { begins, topics: topics.iter().map(topic).collect(), ends_tracking: false }
+        Listening { begins, topics: topics.iter().map(topic).collect(), ..Listening::default() }
     }
 
     /// The clients that get a message on `channel`, once for each message.

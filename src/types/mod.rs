@@ -50,7 +50,7 @@ pub use outcome::{Elements, Failure, Lifetime, Outcome, ReplyBudget, ReplyFormat
 pub use program::{COMMIT, VERSION, full_version};
 pub use record::{Key, Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes};
 pub use source::{LinkStatus, Progress, Source};
-pub use topic::{Publication, Relayed, TopicKind};
+pub use topic::{Publication, Relayed, SentinelChannel, TopicKind};
 pub use users::{
     Grants, KeyAccess, RuleError, SharedUsers, User, Users, hashed_rule, is_removal_at_node,
     is_user_name, removal_at_node, split_rules,

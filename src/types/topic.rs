@@ -42,3 +42,50 @@ pub struct Relayed {
     /// The publication.
     pub publication: Publication,
 }
+
+/// The channels of a node as a Redis Sentinel. No client may publish on them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SentinelChannel {
+    /// The group has a new master.
+    SwitchMaster,
+    /// A replica of the new master.
+    Replica,
+    /// This node has lost the master.
+    Down,
+    /// This node has found the same master again.
+    Back,
+    /// Only between nodes: the address of a host that uses Sentinel.
+    Host,
+}
+
+impl SentinelChannel {
+    const ALL: [Self; 5] = [Self::SwitchMaster, Self::Replica, Self::Down, Self::Back, Self::Host];
+
+    /// The channel with this name, if it is one of Sentinel.
+    pub fn named(name: &[u8]) -> Option<SentinelChannel> {
+        Self::ALL.into_iter().find(|channel| channel.name().as_bytes() == name)
+    }
+
+    /// A message on this channel.
+    pub fn message(self, text: String) -> Publication {
+        let (channel, message) = (self.name().as_bytes().into(), text.as_bytes().into());
+        Publication { is_sharded: false, channel, message }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::SwitchMaster => "+switch-master",
+            Self::Replica => "+slave",
+            Self::Down => "+sdown",
+            Self::Back => "-sdown",
+            Self::Host => "__sentinel__:host",
+        }
+    }
+}
+
+impl Publication {
+    /// Its channel, if that is one of Sentinel.
+    pub fn sentinel_channel(&self) -> Option<SentinelChannel> {
+        SentinelChannel::named(&self.channel).filter(|_| !self.is_sharded)
+    }
+}

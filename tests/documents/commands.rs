@@ -21,6 +21,7 @@ fn table() -> BTreeSet<String> {
         awaited: Awaited::default(),
         access: Access::default(),
         endpoints: Endpoints::default(),
+        sentinel: Default::default(),
     };
     let mut session = Session::new(1, Arc::new(info));
     let request = b"*2\r\n$7\r\nCOMMAND\r\n$4\r\nLIST\r\n";

@@ -70,6 +70,7 @@ fn settings() -> [Setting; 3] {
         awaited: Awaited::default(),
         access: Access::default(),
         endpoints: Endpoints::default(),
+        sentinel: Default::default(),
     };
     let plain = server_info(Limits::default(), None, Consistency::Strong);
     let guarded = server_info(tight(), Some("secret"), Consistency::Eventual);
@@ -224,6 +225,10 @@ impl Administration for FakeNode<'_> {
     }
 
     fn has_closed_itself(&self) -> bool {
+        false
+    }
+
+    fn must_rediscover(&self, _: &Profile) -> bool {
         false
     }
 }

@@ -41,7 +41,11 @@ fn run_tickets(probe: &[&str], command: &[&str]) {
 
 /// True if `runtime` can run the statement `library`, which loads what `program` needs.
 pub fn can_load(runtime: &str, library: &str, program: &str) -> bool {
-    let evaluate = if runtime == "python3" { "-c" } else { "-e" };
+    let evaluate = match runtime {
+        "python3" => "-c",
+        "php" => "-r",
+        _ => "-e",
+    };
     is_there(program, &[runtime, evaluate, library])
 }
 

@@ -46,6 +46,7 @@ mod released;
 mod replicaof;
 mod scripts;
 mod secrets;
+mod sentinel;
 mod service_manager;
 mod shard;
 mod sim_command;

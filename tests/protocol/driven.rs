@@ -413,6 +413,10 @@ impl Administration for FakeNode {
     fn has_closed_itself(&self) -> bool {
         false
     }
+
+    fn must_rediscover(&self, _: &Profile) -> bool {
+        false
+    }
 }
 
 impl KeyTracking for FakeNode {
@@ -497,6 +501,7 @@ impl Driven {
             awaited: Awaited::default(),
             access: Access::new(node.store.borrow().writer.store().users().clone()),
             endpoints: endpoints(),
+            sentinel: Default::default(),
         };
         let session = Session::new(7, Arc::new(server_info));
         Driven {

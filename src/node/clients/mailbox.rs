@@ -49,6 +49,8 @@ pub struct MovedClient {
     /// The id of the client, which stays in the registry meanwhile.
     pub id: u64,
     pub driver: SessionDriver,
+    /// True if the limits on unauthenticated connections still apply to it.
+    pub is_stranger: bool,
 }
 
 /// Mail that the loop has not taken yet.

@@ -31,6 +31,8 @@ pub const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 pub struct Strangers {
     table: Arc<Mutex<Table>>,
     max: usize,
+    /// True if clients may use the node as a sentinel without AUTH.
+    has_open_discovery: bool,
     /// The number of strangers closed since the start, because of their number or their time.
     pub closed: AtomicU64,
 }
@@ -38,7 +40,7 @@ pub struct Strangers {
 #[derive(Default)]
 struct Table {
     next: u64,
-    /// The strangers by number, which is also their order of age.
+    /// The strangers by number, which is the order of their registration.
     present: BTreeMap<u64, Present>,
 }
 
@@ -94,7 +96,15 @@ impl Drop for Stranger {
 impl Strangers {
     /// Allows at most `max` strangers at a time.
     pub fn new(max: usize) -> Strangers {
-        Strangers { table: Arc::default(), max, closed: AtomicU64::new(0) }
+        let closed = AtomicU64::new(0);
+        Strangers { table: Arc::default(), max, has_open_discovery: false, closed }
+    }
+
+    /// Sets whether clients may use the node as a sentinel without AUTH. Such clients are closed
+    /// without an error line: they reconnect after a closed connection, but would take the line
+    /// for the reply to their next question.
+    pub fn with_open_discovery(self, has_open_discovery: bool) -> Strangers {
+        Strangers { has_open_discovery, ..self }
     }
 
     /// The number of strangers.
@@ -136,27 +146,27 @@ impl Strangers {
         found.map(|(number, present)| self.close(number, present, TOO_MANY_CLIENTS)).is_some()
     }
 
-    /// Closes the strangers whose time is over. Returns their addresses.
+    /// Closes the strangers whose time is over. Returns the addresses of those at fault.
     pub fn close_overdue(&self, now: Instant) -> Vec<IpAddr> {
         let mut table = self.table.lock();
-        let mut overdue = Vec::new();
-        // All have the same time limit, so the oldest is overdue first.
-        while let Some(oldest) = table.present.first_entry()
-            && oldest.get().until <= now
-        {
-            overdue.push(oldest.remove_entry());
-        }
+        // A client that has moved to a loop has a new number, but its old time limit.
+        let overdue: Vec<_> = table.present.extract_if(.., |_, it| it.until <= now).collect();
         drop(table);
         let close = |(number, present): (u64, Present)| {
-            let address = present.address;
+            let address = Some(present.address).filter(|_| !self.may_discover(&present));
             self.close(number, present, TOO_LATE);
             address
         };
-        overdue.into_iter().map(close).collect()
+        overdue.into_iter().filter_map(close).collect()
+    }
+
+    fn may_discover(&self, present: &Present) -> bool {
+        self.has_open_discovery && present.is_client
     }
 
     fn close(&self, number: u64, present: Present, reason: &'static [u8]) {
         self.closed.fetch_add(1, Ordering::Relaxed);
+        let reason = if self.may_discover(&present) { &[] } else { reason };
         match present.place {
             Place::Loop { mailbox, key } => {
                 mailbox.post(|mail| mail.evictions.push(Eviction { key, number, reason }))

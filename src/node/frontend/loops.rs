@@ -204,7 +204,7 @@ impl ServingLoop<'_> {
 
     /// Adds a client that a thread has served until now.
     fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
-        let MovedClient { connection, id, driver } = moved;
+        let MovedClient { connection, id, driver, is_stranger } = moved;
         let client = self.shared.clients.get(id).expect("only its front end removes a client");
         let NewConnection { stream, tls, address, counted } = connection;
         let mut stream = TcpStream::from_std(stream);
@@ -219,6 +219,13 @@ impl ServingLoop<'_> {
         // A stop must wait for the replies that it may still have.
         client.busy = Some(self.shared.clients.busy());
         let conn = entry.insert(Conn::new(stream, tls, address, counted, None));
+        if is_stranger {
+            // Its time for AUTH still counts from its arrival.
+            let place = Place::Loop { mailbox: Arc::clone(self.mailbox), key };
+            let stranger = self.shared.strangers.take_in(client.client.since, address.ip(), place);
+            stranger.set_is_client(true);
+            conn.stranger = Some(stranger);
+        }
         conn.stage = Stage::Client(Box::new(client));
         self.go_on(key);
     }

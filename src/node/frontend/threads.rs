@@ -175,9 +175,10 @@ impl ClientThread<'_> {
     /// Moves the client to a loop, with the bytes that it has sent and the session has not parsed.
     /// A thread that sleeps in `read` cannot write messages to its client.
     fn move_to_a_loop(self, socket: &TcpStream, tls: Option<Tls>) {
-        let ClientThread { shared, client, mut driver, charge, .. } = self;
-        // The loop makes a charge of its own.
-        drop(charge);
+        let ClientThread { shared, client, mut driver, charge, stranger, .. } = self;
+        let is_stranger = stranger.is_some();
+        // The loop makes its own charge, and registers a stranger again.
+        drop((charge, stranger));
         let stream = socket.try_clone().and_then(|stream| {
             stream.set_nonblocking(true)?;
             Ok(stream)
@@ -186,7 +187,7 @@ impl ClientThread<'_> {
             Ok(stream) => {
                 let (address, counted) = (client.address, shared.clients.connect());
                 let connection = NewConnection { stream, tls, address, counted };
-                let moved = MovedClient { connection, id: client.id, driver };
+                let moved = MovedClient { connection, id: client.id, driver, is_stranger };
                 shared.loops.adopt(moved);
             }
             Err(error) => {

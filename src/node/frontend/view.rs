@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::node::clients::registry::{Blocked, ConnectedClient};
-use crate::node::server_commands::{self, members, migrate};
+use crate::node::server_commands::{self, members, migrate, sentinel};
 use crate::node::state::pubsub;
 use crate::node::state::script_thread::JobOwner;
 use crate::node::state::shared::Shared;
@@ -231,6 +231,10 @@ impl Administration for ClientView<'_> {
 
     fn has_closed_itself(&self) -> bool {
         self.client.closes_itself.load(Ordering::Relaxed)
+    }
+
+    fn must_rediscover(&self, profile: &Profile) -> bool {
+        sentinel::must_rediscover(self.shared, self.client, profile)
     }
 }
 

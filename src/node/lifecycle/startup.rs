@@ -48,7 +48,9 @@ use crate::node::threading::pool::Pool;
 use crate::node::threading::stop::{Fatal, Stop};
 use crate::node::web::WAITING_MAX;
 use crate::node::workers::{apply, backups, pop, script, snapshot, sweep, timers, wal};
-use crate::protocol::{Access, Awaited, Limits, Parameters, Password, REDIS_VERSION, ServerInfo};
+use crate::protocol::{
+    Access, Awaited, Limits, Parameters, Password, REDIS_VERSION, SentinelSettings, ServerInfo,
+};
 use crate::replica::detector::FailureDetector;
 use crate::replica::{Alarm, Input, Replica, RoleName, Settings, Standing};
 use crate::rng::Rng;
@@ -107,7 +109,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         statistics: statistics(&server_info),
         maxclients: AtomicUsize::new(room.clients),
         room,
-        strangers: Strangers::new(room.strangers),
+        strangers: Strangers::new(room.strangers).with_open_discovery(config.has_open_discovery),
         visitors: Strangers::new(WAITING_MAX.min(room.strangers)),
         memory,
         samples: Samples::new(started),
@@ -419,6 +421,10 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         awaited: Awaited::default(),
         access: Access::new(writer.store().users().clone()),
         endpoints: config.endpoints.clone(),
+        sentinel: SentinelSettings {
+            master_name: config.master_name.clone(),
+            has_open_discovery: config.has_open_discovery,
+        },
     }
 }
 

@@ -7,6 +7,7 @@
 //! | `eviction` | the eviction policies in the log of this node |
 //! | `members` | MEMBER |
 //! | `migrate` | MIGRATE |
+//! | `sentinel` | SENTINEL, and its events |
 //! | `backup` | BACKUP |
 //! | `sync` | SYNC, for `redis-cli --rdb` |
 //! | `users` | ACL GENPASS, and what follows on this node when users change |
@@ -17,6 +18,7 @@ pub mod eviction;
 pub mod info;
 pub mod members;
 pub mod migrate;
+pub mod sentinel;
 mod sync;
 pub mod users;
 
@@ -45,6 +47,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
     }
     match question {
         Question::Role => role(shared),
+        Question::Sentinel(question) => sentinel::answer(shared, client, *question),
         Question::KillScript { is_function } => shared.scripts.kill(*is_function),
         Question::FunctionStats => {
             shared.scripts.function_stats(shared.clock.now(), &shared.store.libraries())

@@ -23,9 +23,11 @@
 //!    between two replies. `src/protocol/framing/push.rs:encoded` makes its bytes once for each
 //!    protocol.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+use parking_lot::RwLock;
 
 use super::shared::Shared;
 use super::subscriptions::{ClientListeners, ClientSubscriptions};
@@ -35,14 +37,14 @@ use crate::protocol::{EventClasses, MonitorLine, Push, Question, Reply};
 use crate::service::groups::GroupInput;
 use crate::service::notify;
 use crate::store::Change;
-use crate::types::{NodeId, Publication, Relayed};
+use crate::types::{NodeId, Publication, Relayed, SentinelChannel, Term};
 
 /// Sends commands to the clients that use MONITOR: those of the client at `address`, if it is
 /// this node's, and those of its scripts.
 pub fn show(shared: &Shared, address: impl Into<Option<SocketAddr>>, lines: &[MonitorLine]) {
     let (address, micros) = (address.into(), wall_micros());
     let (seconds, micros) = (micros / 1_000_000, micros % 1_000_000);
-    tell(shared, |subscriptions, tell| {
+    tell(shared, &shared.pubsub.subscriptions, |subscriptions, tell| {
         for MonitorLine { database, is_of_script, words } in lines {
             let address = address.filter(|_| !is_of_script);
             let caller = address.map_or("lua".to_owned(), |address| address.to_string());
@@ -89,6 +91,12 @@ pub fn tell_other_groups(shared: &Shared, publication: &Publication) {
 /// Sends a message to the listeners in this group. Returns their number on this node.
 pub fn publish_in_group(shared: &Shared, publication: &Publication) -> usize {
     let count = deliver(shared, publication);
+    relay(shared, publication);
+    count
+}
+
+/// Sends a message to the other members.
+fn relay(shared: &Shared, publication: &Publication) {
     if shared.core.has_links() {
         let mut latest = shared.pubsub.latest.lock();
         *latest += 1;
@@ -96,11 +104,31 @@ pub fn publish_in_group(shared: &Shared, publication: &Publication) -> usize {
         let lost = shared.core.relay(&Arc::new(Relayed { boot, number, publication }));
         shared.pubsub.lost.fetch_add(lost as u64, Ordering::Relaxed);
     }
-    count
+}
+
+/// Records that a host uses Sentinel, here and at the other members.
+pub fn note_sentinel_host(shared: &Shared, host: IpAddr, term: Term) {
+    let must_tell = shared.pubsub.sentinel_hosts.lock().asked(host, shared.clock.now(), term);
+    if must_tell {
+        relay(shared, &SentinelChannel::Host.message(host.to_string()));
+    }
+}
+
+/// Delivers an event of Sentinel to the listeners on this node, authenticated or not.
+pub fn announce(shared: &Shared, event: &Publication) {
+    for table in [&shared.pubsub.subscriptions, &shared.pubsub.unauthenticated] {
+        tell(shared, table, |subscriptions, tell| subscriptions.publish(event, tell));
+    }
 }
 
 /// Delivers a publication of another node.
 pub fn relayed(shared: &Shared, from: NodeId, relayed: &Relayed) {
+    if relayed.publication.sentinel_channel() == Some(SentinelChannel::Host) {
+        if let Ok(host) = String::from_utf8_lossy(&relayed.publication.message).parse() {
+            shared.pubsub.sentinel_hosts.lock().heard(host, shared.clock.now());
+        }
+        return;
+    }
     let mut heard = shared.pubsub.heard.lock();
     if heard.is_news(from, relayed) {
         deliver(shared, &relayed.publication);
@@ -121,17 +149,23 @@ pub fn tell_changes(shared: &Shared, changes: &[Change]) {
 
 /// Delivers a message to the listeners on this node. Returns their number.
 pub fn deliver(shared: &Shared, publication: &Publication) -> usize {
-    tell(shared, |subscriptions, tell| subscriptions.publish(publication, tell))
+    // A node of an older release lets its clients and scripts publish on these channels.
+    if publication.sentinel_channel().is_some() {
+        return 0;
+    }
+    let table = &shared.pubsub.subscriptions;
+    tell(shared, table, |subscriptions, tell| subscriptions.publish(publication, tell))
 }
 
 /// Lets `say` deliver messages, and closes clients that do not read theirs.
 fn tell<T>(
     shared: &Shared,
+    table: &RwLock<ClientSubscriptions>,
     say: impl FnOnce(&ClientSubscriptions, &mut dyn FnMut(Push, &ClientListeners)) -> T,
 ) -> T {
     let (memory, bytes_max) = (&shared.clients.memory, shared.server_info.limits.push_bytes_max);
     let mut closed = Vec::new();
-    let result = say(&shared.pubsub.subscriptions.read(), &mut |push, listeners| {
+    let result = say(&table.read(), &mut |push, listeners| {
         let said = Said::new(push, memory);
         closed.extend(listeners.values().filter(|client| !client.tell(&said, bytes_max)).cloned());
     });

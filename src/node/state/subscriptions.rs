@@ -6,17 +6,31 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 
 use crate::node::clients::registry::ConnectedClient;
-use crate::protocol::{EventClasses, Listening, Reply};
-use crate::service::{Heard, Listeners, Subscriptions};
+use crate::protocol::{EventClasses, Listening, Reply, ShardNode};
+use crate::service::{Heard, Listeners, MasterWatch, SentinelHosts, Subscriptions};
 use crate::types::Publication;
 
 pub(super) type ClientSubscriptions = Subscriptions<Arc<ConnectedClient>>;
 pub(super) type ClientListeners = Listeners<Arc<ConnectedClient>>;
 
+/// The master that a node has last announced as a Redis Sentinel.
+#[derive(Default)]
+pub struct AnnouncedMaster {
+    pub watch: MasterWatch,
+    /// Its address. It may have left the group when the next master is announced.
+    pub master: Option<ShardNode>,
+}
+
 /// The listeners of a node, and its publications.
 #[derive(Default)]
 pub struct PubSub {
     pub(super) subscriptions: RwLock<ClientSubscriptions>,
+    /// The subscriptions of unauthenticated clients. Only the events of Sentinel reach this table.
+    pub(super) unauthenticated: RwLock<ClientSubscriptions>,
+    /// The master that the listeners of Sentinel's events know.
+    pub announced: Mutex<AnnouncedMaster>,
+    /// The hosts that use Sentinel.
+    pub sentinel_hosts: Mutex<SentinelHosts>,
     /// True while a client uses MONITOR. Each turn of a client reads it.
     is_monitored: AtomicBool,
     /// The number of this node's latest publication. It stays locked until all links have the
@@ -35,7 +49,14 @@ pub struct PubSub {
 impl PubSub {
     /// Changes the subscriptions of a client.
     pub fn listen(&self, client: &Arc<ConnectedClient>, listening: &Listening) {
-        if !listening.topics.is_empty() {
+        if listening.topics.is_empty() {
+            return;
+        }
+        // A client may have subscribed before AUTH, so a subscription ends in both tables.
+        if listening.is_unauthenticated || !listening.begins {
+            self.unauthenticated.write().change(client.id, client, listening);
+        }
+        if !listening.is_unauthenticated {
             let mut subscriptions = self.subscriptions.write();
             subscriptions.change(client.id, client, listening);
             self.is_monitored.store(!subscriptions.monitors().is_empty(), Ordering::Relaxed);

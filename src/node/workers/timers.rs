@@ -10,6 +10,7 @@ use crate::node::clients::strangers::PATIENCE;
 use crate::node::peers::roster::{self, Roster};
 use crate::node::process::supervisor::StatusLine;
 use crate::node::server_commands::eviction::PolicyWatch;
+use crate::node::server_commands::sentinel::watch_master;
 use crate::node::server_commands::users::UserWatch;
 use crate::node::state::shared::Shared;
 use crate::replica::{Alarm, Input};
@@ -23,8 +24,9 @@ const IDLE_STEP: Duration = Duration::from_secs(1);
 
 /// Raises the heartbeat alarm until the node ends. This thread also does regular work: it passes
 /// the wall clock and the store's memory to the replica, sends access hints, updates the links when
-/// the members change, closes clients that are idle or whose users have changed, and logs missing
-/// members, eviction policies and repeated warnings.
+/// the members change, closes clients that are idle or whose users have changed, announces a new
+/// master to clients of Sentinel, and logs missing members, eviction policies and repeated
+/// warnings.
 pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receiver<()>) {
     let started = Instant::now();
     let (mut is_founding, mut told, mut looked_at) = (true, None, started);
@@ -57,6 +59,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         }
         users.look(shared);
         policies.look(shared);
+        watch_master(shared);
         shared.log_limiter.report();
         status_line.refresh(&shared.supervisor, || described(shared));
         if is_founding {

@@ -3,7 +3,7 @@
 //! The order of the checks is Redis's (`processCommand`): the command exists, the number of its
 //! arguments is right, the client is authenticated, its user may call it, there is memory for it,
 //! and a client that listens to channels may call it. So an unauthenticated client learns which
-//! commands exist, and nothing else.
+//! commands exist, and nothing else, unless the node offers open discovery (`command::sentinel`).
 
 pub mod databases;
 pub mod http;
@@ -67,9 +67,11 @@ impl From<Reply> for Refused<'_> {
 pub fn admit<'a>(conn: &ConnState, args: Args<'a>) -> Result<Call<'a>, Refused<'a>> {
     let spec = find(conn, args)?.resolve(args)?;
     if !conn.profile.is_authenticated && !spec.needs_no_auth() {
-        return Err(Reply::error("NOAUTH Authentication required.").into());
-    }
-    if conn.is_limited {
+        // Open discovery does not depend on the rights of `default`, who may be disabled.
+        if !command::is_open_for_discovery(conn, spec) {
+            return Err(Reply::error("NOAUTH Authentication required.").into());
+        }
+    } else if conn.is_limited {
         check_rights(conn, spec, args)?;
     }
     if conn.has_lost_database && !spec.serves_without_database() {

@@ -28,7 +28,7 @@ pub fn monitor(_: Args<'_>, conn: &mut ConnState) -> Handled {
     }
     conn.note_topics();
     ask(Question::Listen(
-        Listening { begins: true, topics: vec![(kind, name)], ends_tracking: false },
+        Listening { begins: true, topics: vec![(kind, name)], ..Listening::default() },
         Reply::OK,
     ))
 }

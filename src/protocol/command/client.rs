@@ -66,6 +66,10 @@ pub fn no_evict(args: Args<'_>, conn: &mut ConnState) -> Handled {
 /// `CLIENT MAINT_NOTIFICATIONS ON|OFF [moving-endpoint-type type]` (Redis Enterprise): before the
 /// node stops, it tells the client to reconnect, and where.
 pub fn maint_notifications(args: Args<'_>, conn: &mut ConnState) -> Handled {
+    // With open discovery only. redis-py ignores ERR here, but fails after NOAUTH.
+    if !conn.profile.is_authenticated {
+        return Err(Reply::error("ERR only an authenticated client can be notified"));
+    }
     let is_on = parse_switch(args)?;
     let notice = match args.count() {
         // `none` needs no configured address: the client reconnects to the address that it already

@@ -45,7 +45,7 @@ pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> Handled {
     match args.count() {
         1 => now(Reply::text(conn.consistency.as_str())),
         2 => {
-            conn.consistency = parse_consistency(args.at(1))?;
+            conn.set_consistency(parse_consistency(args.at(1))?);
             Ok(Response::Now(Reply::OK, ReplyShape::Chosen(conn.consistency)))
         }
         _ => Err(wrong_count("consistency")),
@@ -95,7 +95,8 @@ pub fn quit(_: Args<'_>, conn: &mut ConnState) -> Handled {
 pub fn reset(_: Args<'_>, conn: &mut ConnState) -> Handled {
     conn.log_out();
     conn.is_reset = true;
-    (conn.consistency, conn.readonly) = (conn.server_info.consistency, false);
+    conn.set_consistency(conn.server_info.consistency);
+    conn.readonly = false;
     (conn.has_lost_database, conn.replies) = (false, Replies::On);
     conn.select(Database::ZERO);
     conn.profile.name.clear();
@@ -222,7 +223,7 @@ pub fn hello(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if let Some((user, password)) = credentials {
         authenticate(user, password, conn)?;
     }
-    if !conn.profile.is_authenticated {
+    if !conn.profile.is_authenticated && !conn.server_info.sentinel.has_open_discovery {
         return Err(Reply::error(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
              HELLO AUTH <user> <pass> option can be used to authenticate the client and select \
@@ -238,12 +239,14 @@ pub fn hello(args: Args<'_>, conn: &mut ConnState) -> Handled {
 }
 
 fn hello_reply(conn: &ConnState) -> Reply {
+    // The id would tell an unauthenticated client how many connections the node has had.
+    let id = if conn.profile.is_authenticated { conn.id_number() } else { 0 };
     Reply::fields([
         // redis-py enables its cache only for a server with this name and a version from 7.4 on.
         ("server", Reply::text("redis")),
         ("version", Reply::text(conn.server_info.version)),
         ("proto", Reply::Integer(if conn.profile.protocol == Protocol::Resp3 { 3 } else { 2 })),
-        ("id", Reply::Integer(conn.id_number())),
+        ("id", Reply::Integer(id)),
         ("mode", Reply::text("standalone")),
         ("role", Reply::text("master")),
         ("modules", Reply::Array(Vec::new())),

@@ -7,6 +7,7 @@ use crate::commands::table::{Args, Reply, check_len, misused, parse_u64, syntax_
 use crate::protocol::command::connection::{ask, parse_timeout};
 use crate::protocol::command::position::Position;
 use crate::protocol::command::question::Question;
+use crate::protocol::command::sentinel::check_open_topics;
 use crate::protocol::command::spec::{CommandSpec, Handled};
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::connection::topics::Listening;
@@ -73,6 +74,10 @@ fn begin(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static s
     };
     // Check all names before any subscription takes effect.
     args.rest(1).try_for_each(|name| check_len(what, name, bytes_max))?;
+    let is_unauthenticated = !conn.profile.is_authenticated;
+    if is_unauthenticated {
+        check_open_topics(args, conn, kind)?;
+    }
     let (mut topics, mut replies) = (Vec::new(), Vec::new());
     for name in args.rest(1).map(Value::from) {
         if conn.topics.add(kind, &name) {
@@ -81,7 +86,7 @@ fn begin(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static s
         replies.push(confirm(word, Reply::Bulk(name), conn.topics.count(kind)));
     }
     conn.note_topics();
-    answer(Listening { begins: true, topics, ends_tracking: false }, replies)
+    answer(Listening { begins: true, topics, ends_tracking: false, is_unauthenticated }, replies)
 }
 
 /// Unsubscribes from all that `args` name, or from everything of this kind.
@@ -101,7 +106,7 @@ fn end(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static str
         replies.push(confirm(word, Reply::Bulk(name), conn.topics.count(kind)));
     }
     conn.note_topics();
-    answer(Listening { begins: false, topics, ends_tracking: false }, replies)
+    answer(Listening { begins: false, topics, ..Listening::default() }, replies)
 }
 
 fn confirm(word: &'static str, name: Reply, count: i64) -> Reply {
@@ -175,7 +180,12 @@ pub fn spublish(args: Args<'_>, conn: &mut ConnState) -> Handled {
 fn say(args: Args<'_>, conn: &ConnState, is_sharded: bool) -> Handled {
     check_len("channel", args.at(1), conn.server_info.limits.key_bytes_max)?;
     let (channel, message) = (args.at(1).into(), args.at(2).into());
-    ask(Question::Publish(Publication { is_sharded, channel, message }))
+    let publication = Publication { is_sharded, channel, message };
+    // A forged `+switch-master` would send clients with their passwords to any address.
+    if publication.sentinel_channel().is_some() {
+        return Err(Reply::error("ERR this channel belongs to Sentinel: only nodes publish on it"));
+    }
+    ask(Question::Publish(publication))
 }
 
 /// `PUBSUB CHANNELS [pattern]`

@@ -11,6 +11,7 @@ use crate::protocol::command::position::Position;
 use crate::protocol::connection::topics::Listening;
 use crate::protocol::connection::tracking::Tracking;
 use crate::protocol::server::parameters::Changes;
+use crate::protocol::server::sentinel::SentinelQuestion;
 use crate::protocol::server::shard::ShardQuestion;
 use crate::types::{Database, MemberChange, NodeId, Publication, TopicKind, Value};
 
@@ -151,6 +152,9 @@ pub enum Question {
     /// CLUSTER SLOTS and its relatives. The answer is that of
     /// [`Topology::answer`](crate::protocol::Topology::answer).
     Shard(ShardQuestion),
+    /// SENTINEL. The answer is that of
+    /// [`SentinelView::answer`](crate::protocol::SentinelView::answer).
+    Sentinel(SentinelQuestion),
     /// CLIENT LIST. The answer is `Verbatim`, a line for each connection.
     ClientList {
         /// The ids of the wanted connections; `None` for all.

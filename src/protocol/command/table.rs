@@ -9,6 +9,7 @@ mod cluster;
 mod connection;
 mod pubsub;
 mod scripting;
+mod sentinel;
 mod server;
 mod subcommands;
 mod transactions;
@@ -33,6 +34,7 @@ const GROUPS: &[&[CommandSpec]] = &[
     scripting::FUNCTION,
     scripting::SCRIPTING,
     scripting::SCRIPTS,
+    sentinel::SENTINEL,
     server::SERVER,
     subcommands::COMMAND,
     subcommands::CONFIG,

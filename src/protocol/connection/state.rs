@@ -46,6 +46,8 @@ pub struct Profile {
     pub protocol: Protocol,
     /// The selected database.
     pub database: Database,
+    /// True if the session's consistency is eventual.
+    pub is_eventual: bool,
     /// CLIENT NO-EVICT: the node does not close the connection to free memory.
     pub is_kept: bool,
     /// CLIENT NO-TOUCH: the reads that this node serves beside the log count as no access.
@@ -234,6 +236,7 @@ impl ConnState {
             is_script: false,
             server_info,
         };
+        conn.profile.is_eventual = conn.consistency == Consistency::Eventual;
         conn.log_out();
         conn
     }
@@ -330,6 +333,13 @@ impl ConnState {
         self.profile.database = database;
     }
 
+    /// Sets the session's consistency.
+    pub fn set_consistency(&mut self, consistency: Consistency) {
+        self.profile.revision += u64::from(self.consistency != consistency);
+        self.profile.is_eventual = consistency == Consistency::Eventual;
+        self.consistency = consistency;
+    }
+
     /// Sets the protocol.
     pub fn set_protocol(&mut self, protocol: Protocol) {
         self.profile.protocol = protocol;
@@ -350,7 +360,7 @@ impl ConnState {
         if ends_tracking {
             self.set_tracking(None);
         }
-        Listening { begins: false, topics, ends_tracking }
+        Listening { begins: false, topics, ends_tracking, is_unauthenticated: false }
     }
 
     /// Sets the tracking options of the client.

@@ -17,7 +17,7 @@ pub struct Topics {
 }
 
 /// A change of a client's subscriptions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listening {
     /// True for SUBSCRIBE, false for UNSUBSCRIBE.
     pub begins: bool,
@@ -25,6 +25,9 @@ pub struct Listening {
     pub topics: Vec<(TopicKind, Value)>,
     /// True if the tracking of keys ends, too.
     pub ends_tracking: bool,
+    /// True if the client subscribes without authentication. It then gets only the events of
+    /// Sentinel, whatever its patterns match.
+    pub is_unauthenticated: bool,
 }
 
 impl Topics {

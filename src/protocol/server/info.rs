@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::protocol::server::access::Access;
 use crate::protocol::server::parameters::Parameters;
+use crate::protocol::server::sentinel::SentinelSettings;
 use crate::types::{Consistency, Endpoints, NodeId, ReplyBudget, VALUE_LEN_MAX};
 
 /// The version of Redis that a node reports. Clients choose their commands by it. Errors and
@@ -37,6 +38,8 @@ pub struct ServerInfo {
     pub access: Access,
     /// The addresses of all nodes for clients.
     pub endpoints: Endpoints,
+    /// The settings for clients of Redis Sentinel.
+    pub sentinel: SentinelSettings,
 }
 
 /// The founders that a node with an empty directory has not heard from yet. The node sets them, and
@@ -158,6 +161,7 @@ impl ServerInfo {
             awaited: Awaited::default(),
             access: Access::default(),
             endpoints: Endpoints::default(),
+            sentinel: SentinelSettings::default(),
         }
     }
 }

@@ -6,9 +6,11 @@
 //! | `access` | the users, and the log of refused requests |
 //! | `parameters`, `event_classes` | the settings of CONFIG GET and CONFIG SET |
 //! | `shard` | the cluster as CLUSTER shows it |
+//! | `sentinel` | the group as SENTINEL shows it |
 
 pub mod access;
 pub mod event_classes;
 pub mod info;
 pub mod parameters;
+pub mod sentinel;
 pub mod shard;

@@ -107,14 +107,8 @@ impl Topology {
         }
     }
 
-    /// The name of a node or of a shard: 40 hexadecimal digits, computed from the cluster's name,
-    /// the group and the node's id. So all nodes agree on it, also after a restart.
     fn name(&self, group: GroupId, node: Option<NodeId>) -> String {
-        let node = node.map_or("shard".into(), |node| node.to_string());
-        // The first group keeps the names that clients knew before a second group came.
-        let group = if group == GroupId::FIRST { String::new() } else { format!("/{group}") };
-        let digest = Sha256::digest(format!("{node}{group} {}", self.cluster));
-        digest[..20].iter().fold(String::new(), |name, byte| name + &format!("{byte:02x}"))
+        node_name(&self.cluster, group, node)
     }
 
     fn info(&self) -> String {
@@ -228,6 +222,16 @@ impl Topology {
             ("nodes", Reply::Array(nodes.collect())),
         ])
     }
+}
+
+/// The name of a node or of a shard: 40 hexadecimal digits, computed from the cluster's name,
+/// the group and the node's id. So all nodes agree on it, also after a restart.
+pub(super) fn node_name(cluster: &str, group: GroupId, node: Option<NodeId>) -> String {
+    let node = node.map_or("shard".into(), |node| node.to_string());
+    // The first group keeps the names that clients knew before a second group came.
+    let group = if group == GroupId::FIRST { String::new() } else { format!("/{group}") };
+    let digest = Sha256::digest(format!("{node}{group} {cluster}"));
+    digest[..20].iter().fold(String::new(), |name, byte| name + &format!("{byte:02x}"))
 }
 
 /// The first and the last slot of a range.

@@ -33,6 +33,10 @@ impl SessionDriver {
             let request = Request::Forwarded(ForwardedRequest::Job(job));
             return self.ask(Activity::ForwardedJob, request);
         }
+        if matches!(end, JobEnd::Unserved(why) if self.must_rediscover(view, why)) {
+            self.activity = Activity::Disconnect;
+            return Some(Next::Close);
+        }
         self.end_job(view, end);
         None
     }

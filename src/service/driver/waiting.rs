@@ -1,14 +1,15 @@
 //! The part of a driver that waits: for its client, or for events of the node (WAIT, CHANGES,
-//! MEMBER, MIGRATE, the first feature level of a cluster).
+//! MEMBER, MIGRATE, SENTINEL, the first feature level of a cluster).
 
 use std::sync::Arc;
 
 use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
-use crate::protocol::{Migration, Reply, Unblocked, Work};
+use crate::protocol::{Migration, Question, Reply, Unblocked, Work};
 use crate::service::completion::ClientAnswer;
 use crate::service::feed::{Followed, Following};
 use crate::service::node_view::{NodeView, Signal};
+use crate::service::sentinel::{ELECTION_PATIENCE, sentinel_master};
 use crate::service::shell::Request;
 use crate::service::wait::Wait;
 use crate::types::{Index, Level, MemberChange, Unknown};
@@ -120,6 +121,22 @@ impl SessionDriver {
             return self.sleep(Activity::Migrate(migration), Next::Wait(until));
         };
         self.session.finish_ask(reply);
+        self.note_time(view);
+        None
+    }
+
+    /// Answers a question of SENTINEL. Returns the client's next need during an election.
+    pub(super) fn await_master(&mut self, view: &impl NodeView, asked: Question) -> Option<Next> {
+        let deadline = self.launched + ELECTION_PATIENCE;
+        let is_electing = || {
+            let status = view.status();
+            status.quorum && sentinel_master(&status).is_none()
+        };
+        if waiting_time(view) < deadline && must_await_progress(view, is_electing) {
+            return self.sleep(Activity::Held(Box::new(Work::Ask(asked))), Next::Wait(deadline));
+        }
+        let reply = view.answer(self.session.profile(), &asked);
+        self.end_wait(view, reply);
         self.note_time(view);
         None
     }

@@ -345,8 +345,7 @@ fn a_message_waits_for_the_reply_that_begins_its_topic() {
     let client = shared.clients.enter("127.0.0.1:1".parse().unwrap(), 1).unwrap();
     client.tell(&Said::new(Push::new(Reply::OK), &shared.clients.memory), 0);
     let heard_before_the_reply = |begins| {
-        let (mut count, listening) =
-            (0, Listening { begins, topics: Vec::new(), ends_tracking: false });
+        let (mut count, listening) = (0, Listening { begins, ..Listening::default() });
         ClientView { shared, client: &client, turn: TurnTime::begin(shared) }
             .listen(&listening, &mut |_| count += 1);
         count

@@ -21,27 +21,31 @@ pub fn answer(shared: &Shared, question: ShardQuestion) -> Reply {
         return Reply::error("LOADING this group has not entered its cluster yet");
     };
     let status = shared.core.status();
-    // Only a majority knows that a silent node has failed. Without one, this node may be cut off.
-    let silent = if status.quorum { Condition::Fail } else { Condition::Suspected };
     let shard = |group: &GroupView| match group.is_own {
-        true => own_shard(shared, &status, group, &groups, silent),
-        false => other_shard(group, silent),
+        true => own_shard(shared, &status, group, &groups),
+        false => other_shard(group, silent(&status)),
     };
     let (cluster, shards) = (shared.config.cluster.clone(), groups.iter().map(shard).collect());
     Topology { cluster, own_group: own.number, own: shared.id, shards }.answer(question)
 }
 
-/// This node's group. `silent` is the condition of a node that is not heard.
-fn own_shard(
-    shared: &Shared,
-    status: &Status,
-    group: &GroupView,
-    groups: &[GroupView],
-    silent: Condition,
-) -> Shard {
-    let peers = status.peers.iter().map(|peer| peer_node(shared, peer, silent));
+/// The condition of a node that is not heard.
+fn silent(status: &Status) -> Condition {
+    // Only a majority knows that a silent node has failed. Without one, this node may be cut off.
+    if status.quorum { Condition::Fail } else { Condition::Suspected }
+}
+
+/// The members of this node's group, by id.
+pub fn members(shared: &Shared, status: &Status) -> Vec<ShardNode> {
+    let peers = status.peers.iter().map(|peer| peer_node(shared, peer, silent(status)));
     let mut nodes: Vec<ShardNode> = peers.chain([own_node(shared, status)]).collect();
     nodes.sort_by_key(|node| node.id);
+    nodes
+}
+
+/// This node's group.
+fn own_shard(shared: &Shared, status: &Status, group: &GroupView, groups: &[GroupView]) -> Shard {
+    let nodes = members(shared, status);
     let master = master(shared, status, &nodes, groups);
     // The terms of different groups cannot be compared, but the epochs of their slots can.
     let epoch = if groups.len() == 1 { status.term } else { group.epoch };

@@ -66,6 +66,10 @@ impl Administration for RecordingView<'_> {
     fn has_closed_itself(&self) -> bool {
         false
     }
+
+    fn must_rediscover(&self, _: &Profile) -> bool {
+        false
+    }
 }
 
 /// No session turns CLIENT TRACKING on. Its races are those between real threads, which are not

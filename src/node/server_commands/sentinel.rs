@@ -1,0 +1,103 @@
+//! This node as a Redis Sentinel: the answers of SENTINEL, and the events for its own listeners.
+
+use std::net::{IpAddr, SocketAddr};
+
+use super::info::shard::members;
+use crate::node::clients::registry::ConnectedClient;
+use crate::node::state::pubsub;
+use crate::node::state::shared::Shared;
+use crate::protocol::{Profile, Protocol, Reply, SentinelQuestion, SentinelView};
+use crate::replica::Status;
+use crate::service::{MasterChange, sentinel_master};
+use crate::types::{GroupId, SentinelChannel};
+
+/// Answers a subcommand of SENTINEL.
+pub fn answer(shared: &Shared, client: &ConnectedClient, question: SentinelQuestion) -> Reply {
+    let status = watch_master(shared);
+    if question.chooses_node() {
+        pubsub::note_sentinel_host(shared, client.address.ip(), status.term);
+    }
+    let mut view = view(shared, &status);
+    view.shows_details = client.latest().1.is_authenticated;
+    // A single node without `--advertise` knows only its `--bind`, which may be 0.0.0.0.
+    let is_unspecified = |host: &str| host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    if let Some(own) = view.nodes.iter_mut().find(|node| node.id == shared.id)
+        && is_unspecified(&own.host)
+        && let Ok(local) = client.local_address().parse::<SocketAddr>()
+    {
+        own.host = local.ip().to_canonical().to_string();
+    }
+    view.answer(question)
+}
+
+fn view<'a>(shared: &'a Shared, status: &Status) -> SentinelView<'a> {
+    SentinelView {
+        master_name: &shared.server_info.sentinel.master_name,
+        cluster: &shared.config.cluster,
+        group: shared.store.layout().map_or(GroupId::FIRST, |layout| layout.own),
+        own: shared.id,
+        master: sentinel_master(status),
+        term: status.term,
+        nodes: members(shared, status),
+        quorum: status.holders_min + 1,
+        has_quorum: status.quorum,
+        down_after: shared.config.election_timeout,
+        has_replicas: shared.config.cluster_enabled,
+        shows_details: true,
+    }
+}
+
+/// Acts on a change of the master, if there is one, and returns the status that it has seen. Each
+/// heartbeat calls it. So does each question: then a master that a client was told is never
+/// replaced without an event, however briefly it has led.
+pub fn watch_master(shared: &Shared) -> Status {
+    let mut announced = shared.pubsub.announced.lock();
+    // Read the status under the lock, so that events keep their order.
+    let (status, now) = (shared.core.status(), shared.clock.now());
+    let (master, timeout) = (sentinel_master(&status), shared.config.election_timeout);
+    match announced.watch.step(now, master, status.quorum, timeout) {
+        None => {}
+        Some(MasterChange::Disconnect) => disconnect(shared),
+        Some(change) => {
+            let view = view(shared, &status);
+            let events = announced.master.iter().flat_map(|former| match change {
+                MasterChange::Down => vec![view.master_event(SentinelChannel::Down, former)],
+                MasterChange::Back => vec![view.master_event(SentinelChannel::Back, former)],
+                _ => view.switch_events(former),
+            });
+            events.for_each(|event| pubsub::announce(shared, &event));
+            if let Some(master) = view.master_node() {
+                announced.master = Some(master.clone());
+            }
+        }
+    }
+    status
+}
+
+/// True if a client whose request has found no majority must lose its connection instead.
+pub fn must_rediscover(shared: &Shared, client: &ConnectedClient, profile: &Profile) -> bool {
+    // The refusal may also come from another group.
+    needs_master(shared, client, profile)
+        && !shared.core.status().quorum
+        && shared.pubsub.announced.lock().watch.may_disconnect()
+}
+
+/// True if a client may use Sentinel, and cannot work at a node without a master.
+fn needs_master(shared: &Shared, client: &ConnectedClient, profile: &Profile) -> bool {
+    // Eventual sessions need no majority, and no client of Sentinel speaks the line protocol.
+    let is_spared = profile.is_eventual || profile.protocol == Protocol::Line;
+    !is_spared && shared.pubsub.sentinel_hosts.lock().contains(client.address.ip())
+}
+
+/// Closes the connections of the hosts that use Sentinel, so that they ask for the master again.
+fn disconnect(shared: &Shared) {
+    let mut clients = shared.clients.list();
+    clients.retain(|client| needs_master(shared, client, &client.latest().1));
+    clients.iter().for_each(|client| client.evict());
+    if !clients.is_empty() {
+        let count = clients.len();
+        shared.log_limiter.warn(&format!(
+            "Closed {count} connections of hosts that use Sentinel: this node has no leader"
+        ));
+    }
+}

@@ -1,0 +1,82 @@
+//! SENTINEL, and what a client may do before AUTH with `--sentinel-open-discovery yes`.
+
+use crate::commands::table::{Args, Reply};
+use crate::protocol::command::connection::{ask, now};
+use crate::protocol::command::question::Question;
+use crate::protocol::command::spec::{CommandSpec, Handled};
+use crate::protocol::connection::state::ConnState;
+use crate::protocol::server::sentinel::SentinelQuestion;
+use crate::types::TopicKind;
+
+/// The most subscriptions of an unauthenticated client. node-redis makes six.
+const OPEN_TOPICS_MAX: usize = 16;
+
+/// The longest channel or pattern of an unauthenticated client, in bytes.
+const OPEN_TOPIC_BYTES_MAX: usize = 64;
+
+/// Asks the node, if the request names this group's master.
+pub fn ask_by_name(args: Args<'_>, conn: &ConnState, question: SentinelQuestion) -> Handled {
+    check_name(args, conn)?;
+    ask(Question::Sentinel(question))
+}
+
+fn check_name(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
+    let is_known = args.at(2) == conn.server_info.sentinel.master_name.as_bytes();
+    if is_known { Ok(()) } else { Err(Reply::error("ERR No such master with that name")) }
+}
+
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`
+pub fn master_address(args: Args<'_>, conn: &mut ConnState) -> Handled {
+    if check_name(args, conn).is_err() {
+        return now(Reply::NullArray);
+    }
+    // Without a master, no single reply sends all clients to the next sentinel: Predis gives up
+    // after null, and redis-rb 4 after an error. Only the latter writes the command in lower case.
+    let prefers_null = args.at(0) == b"sentinel";
+    ask(Question::Sentinel(SentinelQuestion::MasterAddress { prefers_null }))
+}
+
+/// `SENTINEL FAILOVER name`: a refusal, because the rank rule would undo a hand-over at once.
+pub fn failover(args: Args<'_>, conn: &mut ConnState) -> Handled {
+    check_name(args, conn)?;
+    Err(Reply::error(
+        "NOGOODSLAVE the live node with the highest id leads, and would take the leadership back: \
+         stop that node, which hands over first",
+    ))
+}
+
+/// True if open discovery lets an unauthenticated client call this command.
+pub fn is_open_for_discovery(conn: &ConnState, spec: &CommandSpec) -> bool {
+    const OPEN: [&str; 14] = [
+        "sentinel|get-master-addr-by-name",
+        "sentinel|master",
+        "sentinel|masters",
+        "sentinel|replicas",
+        "sentinel|sentinels",
+        "sentinel|slaves",
+        // Clients send these to every server, and give up after NOAUTH.
+        "client|maint_notifications",
+        "client|setinfo",
+        "client|setname",
+        "ping",
+        // Such subscriptions get only the events of Sentinel: see `Listening::is_unauthenticated`.
+        "psubscribe",
+        "punsubscribe",
+        "subscribe",
+        "unsubscribe",
+    ];
+    conn.server_info.sentinel.has_open_discovery && OPEN.contains(&spec.name)
+}
+
+/// Checks the subscriptions that an unauthenticated client asks for.
+pub fn check_open_topics(args: Args<'_>, conn: &ConnState, kind: TopicKind) -> Result<(), Reply> {
+    // Each channel of Redis Sentinel that clients listen to begins with a sign. A subscriber of
+    // another channel has forgotten its password, and would wait in vain.
+    let may_match = |name: &[u8]| kind == TopicKind::Pattern || matches!(name, [b'+' | b'-', ..]);
+    let is_allowed = |name: &[u8]| name.len() <= OPEN_TOPIC_BYTES_MAX && may_match(name);
+    let count = conn.profile.topics.iter().sum::<usize>() + args.count() - 1;
+    if count <= OPEN_TOPICS_MAX && args.rest(1).all(is_allowed) {
+        return Ok(());
+    }
+    Err(Reply::error("NOAUTH Authentication required."))
+}

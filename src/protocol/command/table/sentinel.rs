@@ -1,0 +1,52 @@
+//! Rows of the family SENTINEL.
+//!
+//! In Redis all of them are `admin`, because a sentinel has its own users. Here applications share
+//! their user between discovery and data, and `-@dangerous` must not take discovery from them.
+
+use super::{ABOUT, ADMIN, NO_KEY, OWN};
+use crate::commands::table::spec;
+use crate::protocol::command::question::Question;
+use crate::protocol::command::spec::{CommandSpec, Handler};
+use crate::protocol::command::{catalog as cat, connection as con, sentinel};
+use crate::protocol::server::sentinel::SentinelQuestion;
+use Handler::{Catalog, Session};
+
+/// The handler of a question that names the master.
+macro_rules! by_name {
+    ($question:ident) => {
+        Session(|args, conn| sentinel::ask_by_name(args, conn, SentinelQuestion::$question))
+    };
+}
+
+/// The handler of a question without arguments.
+macro_rules! plain {
+    ($question:ident) => {
+        Session(|_, _| con::ask(Question::Sentinel(SentinelQuestion::$question)))
+    };
+}
+
+#[rustfmt::skip]
+pub static SENTINEL: &[CommandSpec] = &[
+    spec("sentinel", -2, "", NO_KEY, Catalog(cat::help), "sentinel",
+        "Groups the commands by which clients of Redis Sentinel find the leader."),
+    spec("sentinel|ckquorum", 3, OWN, NO_KEY, by_name!(CheckQuorum), "sentinel",
+        "Checks that a majority of the voters is alive.").syntax("master-name"),
+    spec("sentinel|failover", 3, ADMIN, NO_KEY, Session(sentinel::failover), "sentinel",
+        "Is refused: the live node with the highest id leads.").syntax("master-name"),
+    spec("sentinel|get-master-addr-by-name", 3, OWN, NO_KEY, Session(sentinel::master_address),
+        "sentinel", "Returns the host and port of the leader.").syntax("master-name"),
+    spec("sentinel|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "sentinel",
+        "Returns helpful text about the different subcommands."),
+    spec("sentinel|master", 3, OWN, NO_KEY, by_name!(Master), "sentinel",
+        "Returns the state of the leader.").syntax("master-name"),
+    spec("sentinel|masters", 2, OWN, NO_KEY, plain!(Masters), "sentinel",
+        "Returns a list with the state of this group's leader."),
+    spec("sentinel|myid", 2, OWN, NO_KEY, plain!(MyId), "sentinel",
+        "Returns the name of the node."),
+    spec("sentinel|replicas", 3, OWN, NO_KEY, by_name!(Replicas), "sentinel",
+        "Returns the state of each member except the leader.").syntax("master-name"),
+    spec("sentinel|sentinels", 3, OWN, NO_KEY, by_name!(Sentinels), "sentinel",
+        "Returns the state of each member except this node.").syntax("master-name"),
+    spec("sentinel|slaves", 3, OWN, NO_KEY, by_name!(Replicas), "sentinel",
+        "Is the old name of SENTINEL REPLICAS.").syntax("master-name"),
+];
