@@ -262,7 +262,9 @@ impl World {
         // Each peer may hand over all eventual writes that it holds.
         let backlog_max = (settings.backlog_bytes_max + ONE) * self.nodes.len();
         let used = self.nodes[node].disk.files.used_bytes();
-        let snapshots = self.oracle.snapshot_bytes * 8;
+        // Old snapshots stay while the log's sync stalls, and a small, busy cache takes many.
+        let stalled = if self.plan.evicts { self.oracle.waiting_snapshots_max } else { 0 };
+        let snapshots = self.oracle.snapshot_bytes * (8 + stalled);
         let segments = 20 * self.plan.segment_bytes.max(ONE as u64);
         let log =
             16 * (settings.snapshot_log_bytes + settings.backlog_bytes_max.min(1 << 15)) as u64;

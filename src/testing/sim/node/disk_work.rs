@@ -90,7 +90,7 @@ impl World {
         if std::mem::take(&mut storage.log_full) {
             inputs.push(Input::DiskFull(false));
         }
-        if std::mem::take(&mut storage.tidy) {
+        if std::mem::take(&mut storage.new_snapshots) > 0 {
             self.nodes[node].disk.remove_older_snapshots();
         }
         self.want_spare(node);
@@ -207,9 +207,10 @@ impl World {
 
     /// There is a new snapshot: the older ones may go with the next sync.
     fn tidy_snapshots(&mut self, node: usize) {
-        if let Some(storage) = self.storage(node) {
-            storage.tidy = true;
-        }
+        let Some(storage) = self.storage(node) else { return };
+        storage.new_snapshots += 1;
+        let waiting = storage.new_snapshots;
+        self.oracle.waiting_snapshots_max = self.oracle.waiting_snapshots_max.max(waiting);
     }
 
     /// A chunk of a snapshot comes to its node. The last one makes the snapshot ready to be

@@ -52,6 +52,8 @@ pub struct Oracle {
     pub restored: u64,
     /// The length of the longest snapshot.
     pub snapshot_bytes: u64,
+    /// The most snapshots that a node has got between two syncs of its log.
+    pub waiting_snapshots_max: u64,
     /// For each key of a cache: the version of each write, by its index.
     pub cached: BTreeMap<Key, BTreeMap<Index, Version>>,
 }
@@ -73,6 +75,7 @@ impl Oracle {
             snapshots: BTreeMap::new(),
             restored: 0,
             snapshot_bytes: 0,
+            waiting_snapshots_max: 0,
             cached: BTreeMap::new(),
         }
     }

@@ -25,8 +25,8 @@ pub struct Storage {
     pub spare_failed: bool,
     /// The last write of the log found no room.
     pub log_full: bool,
-    /// There is a new snapshot. Older ones may go once the log relies on it.
-    pub tidy: bool,
+    /// The snapshots since the latest sync. Older ones may go once the log relies on them.
+    pub new_snapshots: u64,
 }
 
 impl Storage {
