@@ -10,7 +10,7 @@ use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::Groups;
 use crate::common::{SOON, busy, eventually, shared};
-use crate::redis_twin::start_redis;
+use crate::real_redis::Program;
 
 fn number(client: &mut Resp, field: &str) -> u64 {
     client.info(field).parse().unwrap()
@@ -323,15 +323,16 @@ fn exact_lru(load: &[usize], keys_max: u64) -> f64 {
 }
 
 /// The hit rate of a Redis that has memory for about so many keys, and their real number.
-fn measure_redis(load: &[usize], policy: &str, keys: u64) -> Option<(f64, u64)> {
-    let (_redis, port) = start_redis(&["--maxmemory-policy", policy]).ok()?;
-    let mut client = Resp::connect(port.number).unwrap();
+fn measure_redis(program: &Program, load: &[usize], policy: &str, keys: u64) -> (f64, u64) {
+    let redis = program.start(&["--maxmemory-policy", policy]);
+    let mut client = redis.resp();
     // Its buffers and tables count too, so the limit is corrected until the keys agree.
-    let (mut bound, mut result) = (number(&mut client, "used_memory") + keys * 330, None);
+    let (mut bound, mut result) = (number(&mut client, "used_memory") + keys * 330, (0.0, 0));
     for _ in 0..8 {
         configure(&mut client, &format!("maxmemory {bound}"));
         ask(&mut client, "FLUSHALL");
-        let (_, own) = *result.insert(measure(load, std::slice::from_mut(&mut client)));
+        result = measure(load, std::slice::from_mut(&mut client));
+        let own = result.1;
         if own.abs_diff(keys) < keys / 50 {
             break;
         }
@@ -345,6 +346,7 @@ fn measure_redis(load: &[usize], policy: &str, keys: u64) -> Option<(f64, u64)> 
 fn the_hit_rate_is_that_of_redis_also_if_only_followers_are_read() {
     let _busy = busy();
     let (load, cluster) = (zipf_load(), Cluster::start(3, &["--maxmemory", "1mb"]));
+    let programs = Program::all();
     for policy in ["allkeys-lru", "allkeys-lfu"] {
         for (place, nodes) in [("leader", &cluster.nodes[2..]), ("followers", &cluster.nodes[..2])]
         {
@@ -353,16 +355,17 @@ fn the_hit_rate_is_that_of_redis_also_if_only_followers_are_read() {
             assert!(ask(&mut clients[0], "FLUSHALL").is_ok());
             let (own, keys) = measure(&load, &mut clients);
             let exact = exact_lru(&load, keys);
-            let Some((redis, redis_keys)) = measure_redis(&load, policy, keys) else {
-                return writeln!(io::stderr(), "SKIPPED: no redis-server to compare with").unwrap();
-            };
-            let figures = format!(
-                "{policy} at the {place}: {own:.1} % with {keys} keys; Redis {redis:.1} % with \
-                 {redis_keys}; exact LRU {exact:.1} %"
-            );
-            println!("{figures}");
-            assert!(redis_keys.abs_diff(keys) < keys / 20, "{figures}");
-            assert!(own > redis.max(exact) - 2.0, "{figures}");
+            for program in &programs {
+                let (redis, redis_keys) = measure_redis(program, &load, policy, keys);
+                let figures = format!(
+                    "{policy} at the {place}: {own:.1} % with {keys} keys; server {} {redis:.1} % \
+                     with {redis_keys}; exact LRU {exact:.1} %",
+                    program.version
+                );
+                println!("{figures}");
+                assert!(redis_keys.abs_diff(keys) < keys / 20, "{figures}");
+                assert!(own > redis.max(exact) - 2.0, "{figures}");
+            }
         }
     }
 }

@@ -125,11 +125,11 @@ fn a_rails_cache_evicts_beside_the_jobs_of_sidekiq() {
     if !can_load("ruby", "require 'active_support'; require 'sidekiq'", name) {
         return;
     }
-    let mut cluster = Cluster::start(3, &["--maxmemory=4mb", "--maxmemory-policy=5:allkeys-lru"]);
+    let mut cluster = Cluster::start(3, &["--maxmemory=2mb", "--maxmemory-policy=5:allkeys-lru"]);
     let mut program = Program::start("ruby", name, &cluster.addresses()[..2]);
     program.await_first_round();
     cluster.nodes[2].kill();
     program.await_success();
     let evicted: u64 = cluster.nodes[0].resp().info("evicted_keys").parse().unwrap();
-    assert!(evicted > 2_000, "{evicted}");
+    assert!(evicted > 300, "{evicted}");
 }

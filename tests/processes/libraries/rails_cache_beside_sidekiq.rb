@@ -6,8 +6,8 @@ require "active_support/cache"
 require "sidekiq"
 require "tempfile"
 
-JOBS = 200
-PAGES_PER_JOB = 20
+JOBS = 100
+PAGES_PER_JOB = 6
 
 class Note
   include Sidekiq::Worker
@@ -31,9 +31,11 @@ cache.write("home", "the page that all visitors see")
 JOBS.times do |number|
   Note.perform_async(number)
   PAGES_PER_JOB.times do |page|
-    raise "a write has failed" unless cache.write("page:#{number}:#{page}", random.bytes(3000))
+    raise "a write has failed" unless cache.write("page:#{number}:#{page}", random.bytes(8000))
   end
   raise "the hot page is evicted" unless cache.read("home")
+  # The cache holds the pages of 25 jobs. They must outlast the heartbeat that tells of a read.
+  sleep 0.04
   next unless number == JOBS / 2
   puts "running"
   $stdout.flush
