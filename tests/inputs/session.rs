@@ -587,7 +587,7 @@ fn outcome(command: &Command<'_>) -> Outcome {
         Command::ChangeUser(ChangeUser { rules: Some(_), .. }) | Command::Restore(_) => {
             Outcome::Done
         }
-        Command::SetEvictionPolicy(_) => Outcome::Done,
+        Command::SetEvictionPolicy(_) | Command::Follow(_) => Outcome::Done,
         Command::ChangeUser(_) | Command::EditCollection(_) => Outcome::Integer(1),
         Command::Merge(_)
         | Command::DeleteExpired(_)
