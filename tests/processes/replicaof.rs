@@ -191,7 +191,8 @@ fn clients_of_any_node_read_whole_copies_and_write_only_afterwards() {
     catch_up(&cluster.nodes[0], &source);
     assert_eq!([ask(&mut client, "GET k").text(), ask(&mut client, script).text()], ["1", "1"]);
     let writes = ["SET k 2", "WITH eventual DEL k", "FLUSHALL", "BLPOP none 0", "FUNCTION FLUSH"];
-    for write in writes.into_iter().chain(["EVAL return(redis.call('DEL','k')) 0"]) {
+    let migrate = format!("MIGRATE 127.0.0.1 {} k 1 1000", source.port.number);
+    for write in writes.into_iter().chain(["EVAL return(redis.call('DEL','k')) 0", &migrate]) {
         assert_refused(&mut client, write, "READONLY You can't write against a read only replica.");
     }
     let lines = ["MULTI", "GET k", "EXEC", "MULTI", "GET k", "DEL k", "EXEC"];

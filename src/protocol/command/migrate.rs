@@ -11,7 +11,7 @@ use crate::protocol::command::connection::ask;
 use crate::protocol::command::question::{Migration, Question};
 use crate::protocol::command::spec::Handled;
 use crate::protocol::connection::state::ConnState;
-use crate::types::Database;
+use crate::types::{Database, Rejected};
 
 /// The position of the first option.
 const OPTIONS_AT: usize = 6;
@@ -58,6 +58,10 @@ pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> Handled {
             return Err(syntax_error());
         }
         index += 1;
+    }
+    // Refuse before the target has the keys: this cluster could not delete them.
+    if conn.is_following && !copies {
+        return Err(Reply::Unserved(Rejected::ReadOnly.into()));
     }
     let timeout = match integer(args.at(5))? {
         ..=0 => TIMEOUT_DEFAULT,
