@@ -547,12 +547,9 @@ fn outcome(command: &Command<'_>) -> Outcome {
         Command::Scan(Scan { cursor, pattern, .. }) => {
             Outcome::Page(!cursor, names(pattern.unwrap_or(b"\n")))
         }
-        Command::Set(Set { key, when, .. }) => {
-            match *when == When::Always || digest(key).is_multiple_of(2) {
-                true => Outcome::Done,
-                false => Outcome::Nil,
-            }
-        }
+        Command::Set(Set { when: When::Always, .. }) => Outcome::Done,
+        Command::Set(Set { key, .. }) if digest(key).is_multiple_of(2) => Outcome::Done,
+        Command::Set(_) => Outcome::Nil,
         Command::BitFieldRo(it) => Outcome::All(vec![Outcome::Integer(5); it.operations.len()]),
         Command::GetRange(GetRange { key, .. }) => found(value_of(key).or(empty)),
         Command::GetBit(_) | Command::BitCount(_) | Command::BitPos(_) => Outcome::Integer(3),
@@ -561,7 +558,8 @@ fn outcome(command: &Command<'_>) -> Outcome {
         Command::Lcs(Lcs { form: LcsForm::Text, keys }) => found(Some(Value::from(keys[0]))),
         Command::Lcs(_) => Outcome::All(vec![Outcome::All(Vec::new()), Outcome::Integer(0)]),
         Command::InDatabase(InDatabase { read, .. }) => outcome(read),
-        Command::FlushDb(_) | Command::SwapDb(_) => Outcome::Done,
+        Command::FlushDb(_) | Command::SwapDb(_) | Command::Restore(_) => Outcome::Done,
+        Command::SetEvictionPolicy(_) | Command::Follow(_) => Outcome::Done,
         Command::RandomKey(RandomKey) => found(Some(Value::from(&b"any\r\n"[..]))),
         Command::MSet(MSet { only_new: false, .. }) | Command::FlushAll(FlushAll) => Outcome::Done,
         Command::Expire(Expire { key, get: true, .. }) => found(value_of(key)),
@@ -584,10 +582,7 @@ fn outcome(command: &Command<'_>) -> Outcome {
             ),
             _ => Outcome::Nil,
         },
-        Command::ChangeUser(ChangeUser { rules: Some(_), .. }) | Command::Restore(_) => {
-            Outcome::Done
-        }
-        Command::SetEvictionPolicy(_) | Command::Follow(_) => Outcome::Done,
+        Command::ChangeUser(ChangeUser { rules: Some(_), .. }) => Outcome::Done,
         Command::ChangeUser(_) | Command::EditCollection(_) => Outcome::Integer(1),
         Command::Merge(_)
         | Command::DeleteExpired(_)

@@ -54,11 +54,13 @@ fn run<L: AsRef<str>>(client: &mut Resp, lines: &[L]) {
     }
 }
 
+/// This many words, with blanks between them.
+fn each(count: usize, word: &dyn Fn(usize) -> String) -> String {
+    (0..count).map(word).collect::<Vec<_>>().join(" ")
+}
+
 /// Makes keys of all types, small and large, with elements at the bounds of all encodings.
 fn fill(client: &mut Resp, features: Features) {
-    let each = |count: usize, word: &dyn Fn(usize) -> String| {
-        (0..count).map(word).collect::<Vec<_>>().join(" ")
-    };
     let mut rng = Rng::new(1);
     let noise: String = (0..20_000).map(|_| char::from(b'!' + rng.below(90) as u8)).collect();
     let integers = "0 127 128 -1 4095 4096 -4096 -4097 32767 32768 8388607 -8388609 2147483647 \
@@ -104,6 +106,13 @@ fn fill(client: &mut Resp, features: Features) {
         ]
         .map(String::from),
     );
+    lines.extend(lines_for(features));
+    run(client, &lines);
+}
+
+/// The commands that make the keys which only newer servers can hold.
+fn lines_for(features: Features) -> Vec<String> {
+    let mut lines = Vec::new();
     if features.field_expiries {
         lines.push("HSET timed a 1 b 2 c 3".into());
         lines.push(format!("HSET long-timed c 3 {}", each(600, &|at| format!("f{at} v"))));
@@ -128,7 +137,7 @@ fn fill(client: &mut Resp, features: Features) {
             .map(String::from),
         );
     }
-    run(client, &lines);
+    lines
 }
 
 fn keys(client: &mut Resp) -> Vec<String> {

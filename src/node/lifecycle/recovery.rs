@@ -53,13 +53,7 @@ impl Recovery {
         };
         let opened = DataDir::open(&config.dir, &identity, wall_micros() / 1000);
         let mut data_dir = opened.map_err(|e| data_dir_error(&e))?;
-        if config.id == NodeId(0) {
-            log::warn!(
-                target: "NodeSync",
-                "This node has id 0, which means \"no leader\" in metrics: replace it by a node \
-                 with another id"
-            );
-        }
+        warn_of_id_zero(config);
         let options = WalOptions {
             segment_bytes: config.segment_bytes as u64,
             ..WalOptions::new(data_dir.incarnation())
@@ -144,6 +138,16 @@ fn founders_of(config: &Config) -> Result<Vec<NodeId>, Fatal> {
     match &config.join {
         Some(at) if !DataDir::exists(&config.dir) => join::founders(config, at),
         _ => Ok(config.members()),
+    }
+}
+
+fn warn_of_id_zero(config: &Config) {
+    if config.id == NodeId(0) {
+        log::warn!(
+            target: "NodeSync",
+            "This node has id 0, which means \"no leader\" in metrics: replace it by a node with \
+             another id"
+        );
     }
 }
 

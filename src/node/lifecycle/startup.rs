@@ -71,9 +71,8 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let mut recovery = Recovery::open(&config)?;
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
     let clock = Clock::start();
-    let replica = replica(&config, &memory, clock, &mut recovery)?;
+    let (shell, groups_poll, groups) = shell(&config, &memory, clock, &mut recovery)?;
     let Recovery { founders, data_dir, log, snapshots, writer, last, took, .. } = recovery;
-    let (shell, groups_poll, groups) = shell(replica, &writer)?;
     let ((signs, sign_queue), (snapshot_work, snapshot_queue)) = (unbounded(), unbounded());
     let ((sweep, sweep_sooner), (heartbeat, heartbeat_stop)) = (bounded(1), bounded(1));
     let server_info = server_info(&config, port, &memory, &writer);
@@ -164,10 +163,16 @@ fn means(config: &mut Config, listener: &TcpListener) -> Result<Means, Fatal> {
 }
 
 /// The shell, and the two ends of the way by which forwarded requests reach the thread `groups`.
-fn shell(replica: Replica, writer: &Writer) -> Result<(Shell, Poll, Arc<GroupsThread>), Fatal> {
+fn shell(
+    config: &Config,
+    memory: &MemoryLimits,
+    clock: Clock,
+    recovery: &mut Recovery,
+) -> Result<(Shell, Poll, Arc<GroupsThread>), Fatal> {
+    let replica = replica(config, memory, clock, recovery)?;
     let (poll, thread) =
         groups::prepare().map_err(|e| Fatal::Io(format!("cannot wait for other groups: {e}")))?;
-    let mut shell = Shell::new(replica, writer.store());
+    let mut shell = Shell::new(replica, recovery.writer.store());
     shell.set_forwarder(Arc::clone(&thread) as _);
     Ok((shell, poll, thread))
 }
