@@ -414,20 +414,8 @@ impl Config {
             return Err("--join replaces the list of peers: leave one of them out".into());
         }
         let password = read_password(args.requirepass, args.requirepass_file)?;
-        // Protected mode, as in Redis: without a password only this machine may connect.
-        let own_http = match args.http {
-            Http::At(address) => Some(address.ip()),
-            Http::On | Http::Off => None,
-        };
-        let mut open = [Some(args.bind), own_http].into_iter().flatten();
-        if args.protected_mode == Switch::Yes
-            && password.is_none()
-            && let Some(address) = open.find(|address| !address.is_loopback())
-        {
-            return Err(format!(
-                "refusing to listen on {address} without a password: set --requirepass-file, or \
-                 --protected-mode no if only trusted hosts reach the network"
-            ));
+        if args.protected_mode == Switch::Yes && password.is_none() {
+            check_only_loopback(args.bind, args.http)?;
         }
         let default_dir = || PathBuf::from("nodesync-data").join(port.to_string());
         Ok(Config {
@@ -563,6 +551,21 @@ impl Config {
 
 /// Most loops; more loops than cores gain nothing.
 const IO_LOOPS_MAX: usize = 64;
+
+/// Protected mode, as in Redis: without a password only this machine may connect.
+fn check_only_loopback(bind: IpAddr, http: Http) -> Result<(), String> {
+    let own_http = match http {
+        Http::At(address) => Some(address.ip()),
+        Http::On | Http::Off => None,
+    };
+    match [Some(bind), own_http].into_iter().flatten().find(|address| !address.is_loopback()) {
+        Some(address) => Err(format!(
+            "refusing to listen on {address} without a password: set --requirepass-file, or \
+             --protected-mode no if only trusted hosts reach the network"
+        )),
+        None => Ok(()),
+    }
+}
 
 /// Checks the numbers that do not depend on another setting.
 fn check_numbers(args: &NodeArgs) -> Result<(), String> {

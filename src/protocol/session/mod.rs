@@ -609,6 +609,15 @@ impl Session {
         })
     }
 
+    /// The route of a command on data in this mode.
+    fn route(&self, command: &Command<'_>, mode: Consistency) -> Route {
+        match Route::of(command, mode) {
+            // The log refuses the write, unless REPLICAOF NO ONE has come before it.
+            Route::Stamp if self.conn.is_following => Route::Update,
+            route => route,
+        }
+    }
+
     /// Executes the request in `words`, or adds it to the run. A request that cannot join the run
     /// stays in the input until the run is answered.
     fn execute(&mut self, len: usize) -> Taken {
@@ -674,11 +683,7 @@ impl Session {
                     let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
-                let route = match Route::of(&parsed.command, mode) {
-                    // The log refuses the write, unless REPLICAOF NO ONE has come before it.
-                    Route::Stamp if self.conn.is_following => Route::Update,
-                    route => route,
-                };
+                let route = self.route(&parsed.command, mode);
                 // Another route or a full run: this command begins the next run.
                 if !self.run.push(&parsed, route, len, &self.conn) {
                     return Taken::NotYet;
