@@ -69,6 +69,10 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     if args.rdb_for.is_some() && args.form != OutputForm::Rdb {
         return Err(Failure::usage("--rdb-for needs --form rdb"));
     }
+    // Only a warning: released versions write JSON under any name.
+    if args.form != OutputForm::Rdb && args.file.extension().is_some_and(|it| it == "rdb") {
+        eprintln!("warning: {} is not RDB without --form rdb", args.file.display());
+    }
     let (keys, losses, summary) = write_whole(&args.file, |out| {
         let (out, missing) =
             (Writer::new(args.form, args.rdb_for, out)?, SlotSet::of(SlotRange::ALL));
