@@ -107,14 +107,14 @@ pub struct NodeArgs {
     #[arg(value_name = "yes|no", help_heading = heading::CLIENTS)]
     pub ignore_readonly: Switch,
 
-    /// Name by which clients of Redis Sentinel ask for the leader
+    /// Name by which they ask for the leader
     #[arg(long, env = "NODESYNC_SENTINEL_MASTER_NAME", default_value = "mymaster")]
-    #[arg(value_name = "NAME", value_parser = master_name, help_heading = heading::CLIENTS)]
+    #[arg(value_name = "NAME", value_parser = master_name, help_heading = heading::SENTINEL)]
     pub sentinel_master_name: String,
 
-    /// Let clients of Redis Sentinel find the nodes without a password
+    /// Let them find the nodes without a password
     #[arg(long, env = "NODESYNC_SENTINEL_OPEN_DISCOVERY", default_value = "no")]
-    #[arg(value_name = "yes|no", help_heading = heading::SECURITY)]
+    #[arg(value_name = "yes|no", help_heading = heading::SENTINEL)]
     pub sentinel_open_discovery: Switch,
 
     /// Password of clients and peers (other users of the machine can see it: prefer the file)

@@ -4,6 +4,7 @@ pub const CLUSTER: &str = "Cluster";
 pub const NETWORK: &str = "Network";
 pub const STORAGE: &str = "Storage and backups";
 pub const CLIENTS: &str = "Clients";
+pub const SENTINEL: &str = "Clients of Redis Sentinel";
 pub const SECURITY: &str = "Security";
 pub const TLS: &str = "TLS";
 pub const LIMITS: &str = "Limits";

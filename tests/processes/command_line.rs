@@ -228,7 +228,7 @@ fn the_help_groups_all_flags_under_headings_and_stays_short() {
         let part = if flag == "config" { before } else { grouped };
         assert!(part.contains(&format!("--{flag} <")), "{flag}: {help}");
     }
-    assert!(help.lines().count() < 150, "{help}");
+    assert!(help.lines().count() < 160, "{help}");
     let (_, brief, _) = run("-h");
     assert!(brief.contains("--join") && !brief.contains("--maxmemory"), "{brief}");
 }
