@@ -27,6 +27,7 @@ const SCENARIOS: &str = "tests/documents/recipes";
 const NOT_RUN: &[(&str, &str, &str)] = &[
     ("README", "./run_cluster.sh  ", "tests/processes/cluster_script.rs runs the script"),
     ("by-hand", "> SET", "tests/processes/line_protocol.rs runs it"),
+    ("clients", "sentinel = ", "tests/processes/sentinel/clients.rs runs redis-py in this way"),
     ("command-line", "nodesync status --node", "tests/processes/node_flag.rs runs these forms"),
     ("internals/testing", "nodesync sim --seeds", "takes hours; .ci/nightly runs fewer seeds"),
     ("internals/testing", "nodesync verify --spawn 3 --s", ".ci/nightly runs a longer soak"),

@@ -136,7 +136,7 @@ fn a_change_that_makes_no_sense_or_does_harm_is_refused_in_words() {
     refused(&["MEMBER", "JOIN", "1", "7", "nowhere"], "expected HOST:PORT");
     cluster.nodes[0].kill();
     // On a busy machine its silence may be noticed before its closed connection.
-    let lines = ["gone", "suspected"].map(|state| format!("Node {} is {state}", ports[0]));
+    let lines = ["down", "suspected"].map(|state| format!("Node {} is {state}", ports[0]));
     eventually("the loss is noticed", SOON, || {
         lines.iter().any(|line| cluster.nodes[2].log().contains(line)).then_some(())
     });
