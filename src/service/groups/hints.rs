@@ -57,6 +57,11 @@ impl Hints {
         self.layout.as_ref().map_or(GroupId::FIRST, |layout| layout.own)
     }
 
+    /// The group to ask for a change of users, libraries or eviction policies.
+    pub fn metadata_group(&self) -> GroupId {
+        self.layout.as_ref().map_or(GroupId::FIRST, |layout| layout.metadata_group())
+    }
+
     /// The group to ask for a slot.
     pub fn owner(&self, slot: u16) -> GroupId {
         self.owners.as_ref().map_or(GroupId::FIRST, |owners| owners.get(slot).group)

@@ -234,6 +234,17 @@ impl Layout {
         Layout { title: Title::Unconfirmed(Vec::new()), order: None, ..self }
     }
 
+    /// The group whose log has the users, the libraries and the eviction policies, and which gives
+    /// new groups their numbers. Ask this, and never assume [`GroupId::FIRST`].
+    pub fn metadata_group(&self) -> GroupId {
+        GroupId::FIRST
+    }
+
+    /// True if this group is the [`Layout::metadata_group`], and may change the metadata.
+    pub fn keeps_metadata(&self) -> bool {
+        self.metadata_group() == self.own
+    }
+
     /// The id of a group's log.
     pub fn id_of(&self, group: GroupId) -> Option<u64> {
         self.groups.get(&group).map(|group| group.founding.id)
