@@ -378,6 +378,14 @@ impl Visit {
         self.enter("zrange z 0 -1 withscores", "withscores\nQUEUED");
         self.enter("exec", "1) (integer) 1\n2) 1) 1) \"m\"\n      2) (double) 1.5");
         self.enter("auth nobody hidden", "auth …\n(error) WRONGPASS");
+        for login in ["auth hidden", "AUTH2 user hidden"] {
+            self.enter(&format!("migrate 127.0.0.1 1 none 0 9 {login}"), "migrate …\nNOKEY");
+        }
+        // The arrow key recalls the latest line without a password.
+        self.page.press("ArrowUp");
+        self.page.until("document.querySelector('#line').value == 'exec'");
+        self.page.until("!document.querySelector('#transcript').innerText.includes('hidden')");
+        self.page.press("ArrowDown");
         self.enter("blpop never 0", "blpop never 0");
         self.page.press("Ctrl-c");
         self.enter("subscribe news", "1) \"subscribe\"");

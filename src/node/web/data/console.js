@@ -10,7 +10,7 @@ const ENTRIES_MAX = 500, REPLY_LINES_MAX = 2000, REPLY_BYTES_MAX = 256 << 10;
 const LISTENING = /^[ps]?(un)?subscribe$/i;
 /** Lines that may hold a password. They are neither shown nor kept. */
 const SECRET =
-  /^\s*(auth|hello(?=.*\sauth\s)|acl\s+setuser|config\s+set(?=.*(?:requirepass|masterauth)))\s/i;
+  /^\s*(auth|hello(?=.*\sauth\s)|migrate(?=.*auth)|acl\s+setuser|config\s+set(?=.*(?:requirepass|masterauth)))\s/i;
 
 const terminal = new Session();
 /** What the session has told of itself, for the prompt. */
