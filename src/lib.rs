@@ -60,7 +60,7 @@
 //! replica protocol store ←  service
 //! all of these           ←  node
 //! all but node, config   ←  testing
-//! store wal config client protocol psync ←  admin
+//! store wal config client protocol psync script ←  admin
 //! what node may, testing  ←  tools
 //! ```
 //!

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::commands::table::{Args, ParsedCommand, Reply, ReplyShape, excerpt};
+use crate::commands::table::{Args, ParsedCommand, Reply, ReplyShape};
 use crate::commands::{Command, Edit, EditCollection, Idmp, Scripted, StreamChange};
 use crate::protocol::admission::databases::Scope;
 use crate::protocol::admission::read_in;
@@ -71,20 +71,8 @@ impl Translator {
     /// Appends the operation of a command to `out`. `clock` is the node's.
     ///
     /// # Errors
-    /// A sentence that names the command, and says why this cluster cannot do it.
+    /// The reason why this cluster cannot do it.
     pub fn translate(
-        &self,
-        command: &psync::Command,
-        clock: UnixTime,
-        out: &mut Vec<u8>,
-    ) -> Result<Translated, String> {
-        self.try_translate(command, clock, out).map_err(|reason| {
-            let words: Vec<_> = command.words.iter().take(2).map(|word| excerpt(word)).collect();
-            format!("cannot do '{}' in database {}: {reason}", words.join(" "), command.database)
-        })
-    }
-
-    fn try_translate(
         &self,
         source: &psync::Command,
         clock: UnixTime,

@@ -18,7 +18,6 @@ use std::io::{BufRead, ErrorKind};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::expiries::{hold_command, hold_item, release_item};
 use super::found::{Found, excerpt};
 use super::input::{Input, Kind};
 use super::progress::Progress;
@@ -28,6 +27,7 @@ use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item};
 use crate::psync::{Command, CommandStream};
 use crate::rdb;
+use crate::script::split_library;
 use local_store::LocalStore;
 
 /// The commands that reach keys without naming them.
@@ -45,11 +45,10 @@ pub fn import(files: &[Input], target: &mut Target, found: &mut Found) -> Result
     for (number, file) in files.iter().enumerate() {
         let mut reader = file.reader();
         if matches!(file.kind, Kind::Rdb | Kind::AofBase | Kind::AofWithPreamble) {
-            let mut put = |target: &mut Target, found: &mut Found, database, mut item: Item| {
+            let mut put = |target: &mut Target, found: &mut Found, database, item: Item| {
                 if named.as_ref().is_some_and(|named| !named.contains(&xxh3_64(&item.key))) {
                     return found.import(target, database, &item);
                 }
-                hold_item(&mut item);
                 if let Err(error) = store.load(database, &item) {
                     found.leave_out(format_args!("{}: {error}", item.key.escape_ascii()));
                 }
@@ -61,7 +60,7 @@ pub fn import(files: &[Input], target: &mut Target, found: &mut Found) -> Result
             }
         }
         let is_last = number + 1 == files.len();
-        let mut execute = |command| execute(command, &mut store, found);
+        let mut execute = |command| execute(&command, &mut store, found);
         if let cut @ 1.. = read_commands(&mut reader, &file.name, is_last, &mut execute)? {
             let what = "are an incomplete command or transaction";
             found.leave_out(format_args!("the last {cut} bytes of {}, which {what}", file.name));
@@ -69,7 +68,6 @@ pub fn import(files: &[Input], target: &mut Target, found: &mut Found) -> Result
     }
     target.progress = Progress::new();
     store.for_each_item(|database, mut item| {
-        release_item(&mut item);
         if let Content::Elements(hash) = &mut item.value
             && hash.as_ref().has_ended(found.began.0)
         {
@@ -135,19 +133,18 @@ fn read_commands(
 }
 
 /// Executes a command of the file, or names it as left out.
-fn execute(mut command: Command, store: &mut LocalStore, found: &mut Found) {
-    hold_command(&mut command);
+fn execute(command: &Command, store: &mut LocalStore, found: &mut Found) {
     // Old versions have logged SCRIPT LOAD, which changes no data.
     if command.is(0, "script") {
         return;
     }
     let executed = if command.is(0, "function") {
-        change_libraries(&command, &mut found.libraries)
+        change_libraries(command, &mut found.libraries)
     } else {
-        store.execute(command.database, &command.words)
+        store.execute(command)
     };
     if let Err(error) = executed {
-        found.leave_out(format_args!("{}: {error}", excerpt(&command)));
+        found.leave_out(format_args!("{}: {error}", excerpt(command)));
     }
 }
 
@@ -175,11 +172,6 @@ fn change_libraries(command: &Command, libraries: &mut Vec<Vec<u8>>) -> Result<(
     Ok(())
 }
 
-/// The name in the first line of a library, `#!lua name=…`.
 fn library_name(code: &[u8]) -> Option<&[u8]> {
-    let first_line = code.split(|byte| *byte == b'\n').next()?;
-    first_line.split(u8::is_ascii_whitespace).find_map(|word| {
-        let (label, name) = word.split_at_checked("name=".len())?;
-        label.eq_ignore_ascii_case(b"name=").then_some(name)
-    })
+    split_library(code).ok().map(|(name, _)| name.as_bytes())
 }

@@ -1,9 +1,9 @@
-//! Expiries that are held back while commands of Redis are repeated.
+//! Expiries that are held back while `--follow` repeats the commands of a Redis in a cluster.
 //!
-//! A Redis that loads an AOF, or follows a master, lets no key expire: a later command may still
-//! change the key or extend its life, and a DEL follows where it has really expired. A store of
-//! NodeSync goes by its own time. So each expiry is moved more than a thousand years into the
-//! future while the commands are repeated, and moved back at the end.
+//! A Redis that follows a master lets no key expire: a later command may still change the key or
+//! extend its life, and a DEL follows where it has really expired. A cluster that takes writes of
+//! clients goes by its own time. So each expiry is moved more than a thousand years into the future
+//! while the commands are repeated, and moved back at the end.
 
 use crate::admin::transfer::{Content, Item, payload};
 use crate::psync::Command;
@@ -47,15 +47,6 @@ pub fn hold_item(item: &mut Item) -> Held {
         }
         _ if item.deadline.is_some() => Held::Keys,
         _ => Held::Nothing,
-    }
-}
-
-/// Gives a key and its fields their real expiries.
-pub fn release_item(item: &mut Item) {
-    let real = |expiry| released(expiry).unwrap_or(expiry);
-    item.deadline = item.deadline.map(|expiry| UnixTime(real(expiry.0)));
-    if let Content::Elements(hash) = &mut item.value {
-        move_fields(hash, real);
     }
 }
 

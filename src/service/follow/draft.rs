@@ -79,7 +79,12 @@ impl Draft {
     }
 
     fn add_command(&mut self, command: &psync::Command, clock: UnixTime) -> Result<(), String> {
-        match self.translator.translate(command, clock, &mut self.commands)? {
+        let translated = self.translator.translate(command, clock, &mut self.commands);
+        let translated = translated.map_err(|reason| {
+            let words: Vec<_> = command.words.iter().take(2).map(|word| excerpt(word)).collect();
+            format!("cannot do '{}' in database {}: {reason}", words.join(" "), command.database)
+        })?;
+        match translated {
             Translated::Encoded { may_take_long: true } => self.weight += LONG_COMMAND_WEIGHT,
             Translated::Encoded { may_take_long: false } => self.weight += 1,
             Translated::Library(step) => self.add_library(&step)?,

@@ -1,59 +1,66 @@
-//! A store in this process, without a log. A node's own session reads the commands for it, so they
-//! do exactly what they would do in a cluster.
+//! A store in this process, without a log. It does the commands of an AOF as a cluster does those
+//! of its source (REPLICAOF): at time 0, so that nothing expires before the last command.
 
-use std::io::Read;
 use std::mem;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::admin::Failure;
 use crate::admin::transfer::Item;
-use crate::client::encode;
-use crate::protocol::{REDIS_VERSION, ServerInfo, Session, Work};
+use crate::commands::table::Reply;
+use crate::protocol::{REDIS_VERSION, ServerInfo, Translator};
+use crate::psync::{Command, CommandStream};
 use crate::store::{Applied, Writer};
 use crate::types::{
-    Database, Entry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, UnixTime, Version,
+    Database, Entry, Level, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, UnixTime, Version,
 };
 
-/// The store, with its one client.
+/// The store, and the translator of its commands.
 pub struct LocalStore {
     writer: Writer,
-    session: Session,
-    /// The session's database; `None` after a refused SELECT.
-    selected: Option<u32>,
-    /// The time of all commands.
+    translator: Translator,
+    /// The time from which a TTL counts.
     now: UnixTime,
     /// True if the latest loaded item has further parts.
     is_in_parts: bool,
 }
 
 impl LocalStore {
-    /// An empty store, whose time stands still at `now`.
+    /// An empty store, in which each TTL counts from `now`.
     pub fn new(now: UnixTime) -> LocalStore {
-        let (writer, session) = (Writer::new(), new_session(now));
-        LocalStore { writer, session, selected: Some(0), now, is_in_parts: false }
+        let mut info = ServerInfo::new(NodeId(1), REDIS_VERSION);
+        // The cluster applies its own limit later, to the keys that are left.
+        info.limits.databases = Database::COUNT_MAX;
+        let translator = Translator::new(Arc::new(info), Level::NEWEST);
+        LocalStore { writer: Writer::new(), translator, now, is_in_parts: false }
     }
 
     /// Writes a key, or the next part of its value. An error is the reason why it cannot.
     pub fn load(&mut self, database: u32, item: &Item) -> Result<(), String> {
         if !mem::replace(&mut self.is_in_parts, item.has_more) && !item.has_more {
-            self.select(database)?;
-            return self.send(&item.request(false));
+            let unit = CommandStream::new(0, database).read_unit(&mut &item.request(false)[..]);
+            let unit = unit.map_err(|error| error.to_string())?.expect("the request is whole");
+            return unit.commands.iter().try_for_each(|command| self.execute(command));
         }
-        item.value.rewrite(&item.key, |commands| {
-            commands.iter().try_for_each(|words| self.execute(database, words))
-        })?;
+        let mut execute = |words| self.execute(&Command::new(database, words));
+        item.value
+            .rewrite(&item.key, |commands| commands.into_iter().try_for_each(&mut execute))?;
         let Some(expiry) = item.deadline else { return Ok(()) };
-        self.execute(database, &[b"PEXPIREAT", &item.key[..], expiry.0.to_string().as_bytes()])
+        execute(vec![b"PEXPIREAT".to_vec(), item.key.to_vec(), expiry.0.to_string().into_bytes()])
     }
 
-    /// Executes a command. An error is its error reply.
-    pub fn execute<W: AsRef<[u8]>>(&mut self, database: u32, words: &[W]) -> Result<(), String> {
-        self.select(database)?;
-        let mut request = Vec::new();
-        encode(words, &mut request);
-        self.send(&request)
+    /// Executes a command on keys. An error is the reason why it has failed.
+    pub fn execute(&mut self, command: &Command) -> Result<(), String> {
+        let mut encoded = Vec::new();
+        self.translator.translate(command, self.now, &mut encoded)?;
+        // Redis logs PFCOUNT, which changes nothing here.
+        if encoded.is_empty() {
+            return Ok(());
+        }
+        match self.apply(encoded).pop().map(Reply::of) {
+            Some(Reply::Error(text)) => Err(text.into_owned()),
+            Some(Reply::Unserved(unserved)) => Err(unserved.to_string()),
+            _ => Ok(()),
+        }
     }
 
     /// Calls `put` with each key, up to the first error.
@@ -66,70 +73,17 @@ impl LocalStore {
         items.try_for_each(|(database, item)| put(database.0.into(), item))
     }
 
-    fn select(&mut self, database: u32) -> Result<(), String> {
-        if self.selected.take() != Some(database) {
-            let mut request = Vec::new();
-            encode(&["SELECT", &database.to_string()], &mut request);
-            self.send(&request)?;
-        }
-        self.selected = Some(database);
-        Ok(())
-    }
-
-    /// Drives the session through one request.
-    fn send(&mut self, mut request: &[u8]) -> Result<(), String> {
-        let mut reply = Vec::new();
-        loop {
-            match self.session.next() {
-                Work::Wait if request.is_empty() => break,
-                Work::Wait => {
-                    let len = request.read(self.session.space()).expect("a slice can be read");
-                    self.session.filled(len);
-                }
-                Work::Flush => reply.extend(self.session.output().take()),
-                Work::Write { commands, .. } => {
-                    let outcomes = self.apply(commands);
-                    self.session.finish_write(Ok(outcomes), None);
-                }
-                // Redis logs PFCOUNT, because it caches its result in the value.
-                Work::Read => {
-                    let (store, now) = (self.writer.store(), self.now);
-                    self.session.finish_read(Ok(&mut |read, _| store.applied_view(now).read(read)));
-                }
-                // Such as EVAL, which Redis has logged before version 7. The session cannot go on.
-                _ => {
-                    (self.session, self.selected) = (new_session(self.now), Some(0));
-                    return Err("only commands on keys can be repeated".into());
-                }
-            }
-        }
-        self.session.forget_answered();
-        reply.extend(self.session.output().take());
-        let Some(error) = reply.strip_prefix(b"-") else { return Ok(()) };
-        // An unknown command is quoted with its arguments, which are data.
-        let error = String::from_utf8_lossy(error.trim_ascii_end());
-        Err(error.split(", with args").next().unwrap_or_default().to_owned())
-    }
-
-    fn apply(&mut self, commands: Bytes) -> Vec<Outcome> {
+    fn apply(&mut self, commands: Vec<u8>) -> Vec<Outcome> {
         let index = self.writer.applied().index + 1;
         let id = RequestId { node: NodeId(1), boot: 1, seq: index };
-        let stamp = Stamp::new(Version::at(self.now), self.now);
-        let payload = Payload::Batch { stamp, proposal: Proposal { id, floor: index, commands } };
-        let applied = self.writer.apply(&Entry { index, term: 1, payload }, true);
+        let stamp = Stamp::new(Version::at(self.now), UnixTime(0));
+        let proposal = Proposal { id, floor: index, commands: commands.into() };
+        let entry = Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } };
+        let applied = self.writer.apply(&entry, true);
         drop(self.writer.take_garbage());
         match applied {
             Ok(Applied::Done(outcomes)) => outcomes,
-            other => unreachable!("the next entry holds a new request of the session: {other:?}"),
+            other => unreachable!("the next entry holds a new request: {other:?}"),
         }
     }
-}
-
-fn new_session(now: UnixTime) -> Session {
-    let mut info = ServerInfo::new(NodeId(1), REDIS_VERSION);
-    // The cluster applies its own limits later, to the keys that are left.
-    (info.limits.databases, info.limits.arguments_max) = (Database::COUNT_MAX, usize::MAX);
-    let mut session = Session::new(1, Arc::new(info));
-    session.set_clock(now);
-    session
 }
