@@ -25,8 +25,8 @@ use crate::client::{Connection, Options, Reply, encode};
 use crate::clock::wall_micros;
 use crate::config::ConnectionArgs;
 use crate::store::{Snapshot, Summary};
-use crate::types::UnixTime;
 use crate::types::groups::{Layout, SlotSet};
+use crate::types::{UnixTime, counted_keys};
 
 /// The number of pieces that are requested in advance.
 const PIECES_AHEAD: usize = 16;
@@ -88,7 +88,8 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     })?;
     let now = UnixTime(wall_micros() / 1000);
     let (keys, index) = (summary.stats.keys, summary.meta.index);
-    eprintln!("{now}: backup of {keys} keys, {} bytes, as of index {index}", stream.total);
+    let keys = counted_keys(keys);
+    eprintln!("{now}: backup of {keys}, {} bytes, as of index {index}", stream.total);
     if let Some(layout) = &summary.layout {
         eprintln!("{}", share(layout, &summary.restored_empty));
     }

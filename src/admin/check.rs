@@ -9,7 +9,7 @@ use super::Failure;
 use super::survivor::Survivor;
 use crate::replica::{Standing, members_by};
 use crate::store::Snapshot;
-use crate::types::Members;
+use crate::types::{Members, counted, counted_keys};
 
 /// The command line of `nodesync check`.
 #[derive(Debug, Args)]
@@ -73,9 +73,10 @@ fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
     println!("  cluster     {}: {founding}", survivor.survey.cluster);
     println!("  last entry  {last} of term {term}; known to be committed: {}", recovered.commit);
     println!(
-        "  snapshot    {keys} keys at index {}, {} entries after it",
+        "  snapshot    {} at index {}, {} after it",
+        counted_keys(keys),
         recovered.snapshot.index,
-        recovered.entries.len()
+        counted(recovered.entries.len(), "entry", "entries")
     );
     if !recovered.held.is_empty() {
         println!("  eventual    {} writes that are not in the log yet", recovered.held.len());

@@ -26,6 +26,7 @@ use super::failure::{Failure, named_nodes};
 use super::servers::login;
 use crate::client::Reply;
 use crate::config::{ConnectionArgs, NodeList};
+use crate::types::{counted, counted_keys};
 use side::{Key, Pair, Request, Side};
 
 /// The comparison stops once it has named this many differences.
@@ -79,14 +80,18 @@ pub fn run(args: &CompareArgs) -> Result<(), Failure> {
     let Comparison { keys, libraries, differences, .. } = comparison;
     match (differences.len(), compared) {
         (0, Ok(())) => {
-            println!("equal: {keys} keys and {libraries} libraries of functions");
+            let libraries = counted(libraries, "library", "libraries");
+            println!("equal: {} and {libraries} of functions", counted_keys(keys));
             Ok(())
         }
         (_, Err(failure)) => Err(without_verdict(failure)),
         (DIFFERENCES_MAX.., _) => {
             Err(Failure::refused(format!("different: stopped after {DIFFERENCES_MAX} differences")))
         }
-        (count, _) => Err(Failure::refused(format!("different: {count} keys or libraries"))),
+        (count, _) => {
+            let count = counted(count, "key or library", "keys or libraries");
+            Err(Failure::refused(format!("different: {count}")))
+        }
     }
 }
 

@@ -25,8 +25,8 @@ use crate::client::{Connection, Options};
 use crate::config::ConnectionArgs;
 use crate::store::slot::slot_number;
 use crate::store::{Snapshot, Summary};
-use crate::types::Record;
 use crate::types::groups::{SlotRange, SlotSet, Title};
+use crate::types::{Record, counted, counted_keys};
 use writer::{Losses, OutputForm, RdbReader, Writer};
 
 /// The time that slots get to reach their next owner, before it is asked again.
@@ -90,16 +90,20 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         let keys = export.out.finish(summary.libraries.iter().map(|library| &library.code[..]))?;
         Ok((keys, export.losses, summary))
     })?;
-    eprintln!("exported {keys} keys");
+    eprintln!("exported {}", counted_keys(keys));
     if !summary.libraries.is_empty() {
-        eprintln!("exported {} libraries of functions", summary.libraries.iter().len());
+        let libraries = counted(summary.libraries.iter().len(), "library", "libraries");
+        eprintln!("exported {libraries} of functions");
     }
     if let Some((path, layout)) = args.backup.as_ref().zip(summary.layout) {
         eprintln!("{}: {}", path.display(), share(&layout, &summary.restored_empty));
     }
     let Losses { count: count @ 1.., has_later_format } = losses else { return Ok(()) };
     let remedy = if has_later_format { ": see --rdb-for" } else { "" };
-    Err(Failure::refused(format!("the file lacks all or a part of {count} keys{remedy}")))
+    Err(Failure::refused(format!(
+        "the file lacks all or a part of {}{remedy}",
+        counted_keys(count)
+    )))
 }
 
 /// An export under way.

@@ -38,6 +38,7 @@ use super::failure::{Failure, named_nodes};
 use super::servers::{Servers, login};
 use crate::client::Options;
 use crate::config::{ConnectionArgs, server_address};
+use crate::types::{counted, counted_keys};
 use destination::Destination;
 use expiries::Held;
 use found::Found;
@@ -151,25 +152,33 @@ fn copy(
 fn finish(mut target: Target, found: &Found, doubt: Option<String>) -> Result<(), Failure> {
     target.finish()?;
     target.progress = None;
-    eprintln!("imported {} of {} keys", target.written, found.keys);
+    eprintln!("imported {} of {}", target.written, counted_keys(found.keys));
     if let kept @ 1.. = found.keys - target.written - target.refused {
-        eprintln!("{kept} keys existed already, and were left alone");
+        let kept = counted(kept, "key existed already, and was", "keys existed already, and were");
+        eprintln!("{kept} left alone");
     }
     if found.expired > 0 {
-        eprintln!("{} more keys had expired", found.expired);
+        eprintln!("{} had expired", counted(found.expired, "more key", "more keys"));
     }
     let (loaded, unloaded) = target.load_libraries(&found.libraries)?;
     if !found.libraries.is_empty() {
-        eprintln!("imported {loaded} of {} libraries of functions", found.libraries.len());
+        let libraries = counted(found.libraries.len(), "library", "libraries");
+        eprintln!("imported {loaded} of {libraries} of functions");
     }
-    let counted = |count: u64, what: &str| (count > 0).then(|| format!("{count} {what}"));
+    let refused = |count: u64, singular, plural| {
+        (count > 0).then(|| format!("{} refused: not imported", counted(count, singular, plural)))
+    };
     let reasons = [
-        counted(target.refused, "keys were refused: not imported"),
-        counted(found.left_out, "parts of the source were left out"),
+        refused(target.refused, "key was", "keys were"),
+        (found.left_out > 0).then(|| describe_left_out(found.left_out)),
         (!found.skipped.is_empty()).then(|| found.skipped.to_string()),
-        counted(unloaded, "libraries were refused: not imported"),
+        refused(unloaded, "library was", "libraries were"),
         doubt,
     ];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();
     if reasons.is_empty() { Ok(()) } else { Err(Failure::refused(reasons.join("; "))) }
+}
+
+fn describe_left_out(parts: u64) -> String {
+    format!("{} left out", counted(parts, "part of the source was", "parts of the source were"))
 }

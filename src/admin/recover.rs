@@ -17,7 +17,7 @@ use super::{Failure, seed};
 use crate::clock::wall_micros;
 use crate::config::{Config, NodeArgs};
 use crate::store::{Snapshot, Writer};
-use crate::types::{Entry, Payload};
+use crate::types::{Entry, Payload, counted_keys};
 
 /// The command line of `nodesync recover`.
 #[derive(Debug, Args)]
@@ -56,7 +56,7 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     })?;
     // Keep the old directory locked until here, so that no node starts from it.
     drop(survivor);
-    println!("Recovered {keys} keys. The old directory is now {}.", aside.display());
+    println!("Recovered {}. The old directory is now {}.", counted_keys(keys), aside.display());
     println!("{}{role}", seed::next_steps(&config, founding));
     Ok(())
 }

@@ -9,6 +9,7 @@ use clap::Args;
 use super::{Failure, seed};
 use crate::config::{Config, NodeArgs};
 use crate::store::Snapshot;
+use crate::types::counted_keys;
 
 /// The command line of `nodesync restore`.
 #[derive(Debug, Args)]
@@ -32,7 +33,7 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
     let (index, keys) = (snapshot.meta().index, snapshot.stats().keys);
     let (snapshot, role) = seed::among_groups(&config, snapshot, args.alone);
     let founding = seed::sow(&config, snapshot)?;
-    println!("Restored {keys} keys as of index {index}.");
+    println!("Restored {} as of index {index}.", counted_keys(keys));
     println!("{}{role}", seed::next_steps(&config, founding));
     Ok(())
 }

@@ -9,6 +9,7 @@ use super::info::Info;
 use crate::client::{Connection, Options, Reply};
 use crate::config::read_password;
 use crate::types::groups::{SlotRange, SlotSet};
+use crate::types::join_host_port;
 
 /// The servers of a source.
 pub struct Servers {
@@ -206,12 +207,9 @@ impl Master {
         let [_, address, flags, _, _, _, epoch, _, listed @ ..] = &words[..] else { return None };
         let has_flag = |name| flags.split(',').any(|flag| flag == name);
         let (host, port) = address.split(['@', ',']).next()?.rsplit_once(':')?;
-        let address = match host {
-            // A node that has met no other one does not know its own address.
-            _ if has_flag("myself") => asked.to_owned(),
-            ipv6 if host.contains(':') => format!("[{ipv6}]:{port}"),
-            _ => format!("{host}:{port}"),
-        };
+        // A node that has met no other one does not know its own address.
+        let address =
+            if has_flag("myself") { asked.to_owned() } else { join_host_port(host, port) };
         let mut slots = SlotSet::default();
         listed.iter().flat_map(|word| word.parse()).for_each(|range| slots.set(range, true));
         // `[7->-id]` is a slot on its way out, `[7-<-id]` one on its way in.

@@ -1,9 +1,20 @@
 //! The connection to a source: the handshake, the full copy, and acknowledgements.
 
 use std::io::{self, BufRead, ErrorKind, Read, Write};
+use std::time::Duration;
 
 use super::Error;
 use super::stream::{Malformed, READ_BYTES, number};
+
+/// A source that is silent for this long is taken for gone: a live one sends something every 10
+/// seconds. This is Redis's `repl-timeout`.
+pub const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// An error reply without the arguments that it quotes for an unknown command. They may be data or
+/// a password.
+pub fn without_arguments(error: &str) -> &str {
+    error.split_once(", with args").map_or(error, |(head, _)| head)
+}
 
 /// The length of a replication id, and of the mark that ends a diskless copy.
 const ID_LEN: usize = 40;
@@ -159,9 +170,7 @@ impl<S: Read + Write> Link<S> {
             match unread[..len].trim_ascii_end() {
                 [] => {}
                 [b'-', text @ ..] => {
-                    // An unknown command is repeated with its arguments, here a password.
-                    let text = String::from_utf8_lossy(text);
-                    let reply = text.split(", with args").next().unwrap_or_default().to_owned();
+                    let reply = without_arguments(&String::from_utf8_lossy(text)).to_owned();
                     return Err(Error::Refused { command, reply });
                 }
                 line => return Ok(line.to_vec()),

@@ -37,7 +37,7 @@
 mod link;
 mod stream;
 
-pub use link::{FullCopy, Link, Login, Position, Resync};
+pub use link::{FullCopy, Link, Login, Position, Resync, SILENCE_MAX, without_arguments};
 pub use stream::{Command, CommandStream, Malformed, Unit};
 
 /// Why a link has ended.

@@ -72,16 +72,6 @@ impl<R: Read> Decoder<R> {
         Decoder { part_len, ..self }
     }
 
-    /// The family of the server that has written the file.
-    pub fn family(&self) -> Family {
-        self.input.family
-    }
-
-    /// The version in the header.
-    pub fn version(&self) -> u16 {
-        self.input.version
-    }
-
     /// The number of bytes that it has read, for progress and for the place of an error.
     pub fn position(&self) -> u64 {
         self.input.position()

@@ -23,6 +23,15 @@ pub enum Item {
     LeftOut(LeftOut),
 }
 
+impl Item {
+    /// The database in which the stream after a full copy begins, if this item names it. A source
+    /// that is a replica passes its master's stream on, and adds no SELECT.
+    pub fn stream_database(&self) -> Option<u32> {
+        let Item::Aux { name, value } = self else { return None };
+        str::from_utf8(value).ok().filter(|_| name == b"repl-stream-db")?.parse().ok()
+    }
+}
+
 /// A key with its value, or with a part of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Key {
@@ -104,21 +113,6 @@ pub enum Reason {
          format, but Redis 8.8 and Valkey 9.1 only from their own"
     )]
     DisputedLength,
-}
-
-impl Reason {
-    /// True if the whole key is missing, and not only something of it.
-    pub fn is_whole_key(&self) -> bool {
-        matches!(
-            self,
-            Reason::ModuleValue(_)
-                | Reason::Array
-                | Reason::LongString
-                | Reason::Database
-                | Reason::ReservedKey
-                | Reason::OwnType(_)
-        )
-    }
 }
 
 /// Such as `cart:7 (database 2): NodeSync has no arrays`.

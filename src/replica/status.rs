@@ -29,6 +29,8 @@ pub struct Status {
     pub role: RoleName,
     /// The node that it follows (itself, if it leads).
     pub leader: Option<NodeId>,
+    /// See [`Replica::live_leader`].
+    pub live_leader: Option<NodeId>,
     /// Its term.
     pub term: Term,
     /// Its commit index.
@@ -151,6 +153,7 @@ impl Replica {
             id: self.settings.id,
             role,
             leader: self.leader(),
+            live_leader: self.live_leader(),
             term: self.hard.term,
             commit: self.commit,
             last: self.log.last_index(),
@@ -175,6 +178,13 @@ impl Replica {
             holders_min: self.members().voters() / 2,
             peers: peers.collect(),
         }
+    }
+
+    /// Its leader, while it hears both the leader and a majority. Sentinel names it as the master.
+    pub fn live_leader(&self) -> Option<NodeId> {
+        let hears = |id| self.peers.get(id).is_some_and(|peer| peer.liveness == Liveness::Alive);
+        let leader = self.leader().filter(|_| self.may_be_led())?;
+        (leader == self.settings.id || hears(&leader)).then_some(leader)
     }
 
     /// The index up to which the durable log of `peer` is known to equal the leader's.

@@ -92,7 +92,7 @@ pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;
 pub use pops::{BlockedId, PopState, Popped, Served, WaitingPops};
 pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
-pub use sentinel::{MasterChange, MasterWatch, SentinelHosts, sentinel_master};
+pub use sentinel::{MasterChange, MasterWatch, SentinelHosts};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
 pub use subscriptions::{Heard, Listeners, Subscriptions};
 pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};

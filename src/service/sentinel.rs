@@ -14,7 +14,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::clock::Now;
-use crate::replica::Status;
 use crate::types::{NodeId, Term};
 
 /// How long a question for the master waits for the end of an election. Without this wait,
@@ -30,12 +29,6 @@ const HOSTS_MAX: usize = 16_384;
 
 /// A note to the peers may be lost, so it is repeated for a question after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
-
-/// The master that a node names: its leader, while it hears both the leader and a majority.
-pub fn sentinel_master(status: &Status) -> Option<NodeId> {
-    let is_alive = |id| id == status.id || status.peers.iter().any(|it| it.id == id && it.alive);
-    status.leader.filter(|leader| status.quorum && is_alive(*leader))
-}
 
 /// What a node does about its master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +98,11 @@ impl MasterWatch {
         };
         self.outage = outage;
         Some(change)
+    }
+
+    /// True if a step with this master would change nothing.
+    pub fn is_settled_on(&self, master: Option<NodeId>) -> bool {
+        master == self.latest && self.lost_at.is_none()
     }
 
     /// True from the first master until the last [`MasterChange::Disconnect`] of an outage. Later

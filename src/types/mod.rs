@@ -29,6 +29,7 @@ mod topic;
 mod users;
 mod value;
 mod version;
+mod wording;
 
 pub use crate::values::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use awaited::Awaited;
@@ -57,6 +58,7 @@ pub use users::{
 };
 pub use value::{KeyType, VALUE_LEN_MAX};
 pub use version::{Consistency, Stamp, UnixTime, Version};
+pub use wording::{counted, counted_keys, join_host_port};
 
 use std::fmt;
 

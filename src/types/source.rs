@@ -2,7 +2,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Index, UnixTime};
+use super::{Index, UnixTime, join_host_port};
 use crate::codec::{ByteForm, byte_form};
 
 /// The source of a cluster, and how much of its data the cluster has.
@@ -97,8 +97,7 @@ impl LinkStatus {
 impl Source {
     /// `HOST:PORT`, with brackets around an IPv6 address.
     pub fn address(&self) -> String {
-        let Source { host, port, .. } = self;
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        join_host_port(&self.host, self.port)
     }
 
     /// True if only another REPLICAOF lets the link go on.

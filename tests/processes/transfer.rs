@@ -241,7 +241,7 @@ fn an_import_survives_the_leader_with_every_element_once() {
     });
     cluster.nodes[2].kill();
     let (code, _, lines) = importing.join().unwrap();
-    assert_eq!((code, lines.trim_end()), (Some(0), "imported 1 of 1 keys"));
+    assert_eq!((code, lines.trim_end()), (Some(0), "imported 1 of 1 key"));
     let expected = names.into_iter().map(|name| Reply::Bulk(name.into())).collect();
     assert_eq!(ask(&mut client, "LRANGE jobs 0 -1"), Reply::Array(expected));
     assert_eq!(ask(&mut client, "DBSIZE"), Reply::Integer(1));

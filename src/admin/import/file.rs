@@ -9,6 +9,7 @@ use super::target::Target;
 use super::{aof, rdb_keys};
 use crate::admin::Failure;
 use crate::admin::transfer::Items;
+use crate::types::counted;
 
 /// Imports all that can be read. After an error the keys before it are imported.
 pub fn import(path: &Path, target: &mut Target, found: &mut Found) -> Result<(), Failure> {
@@ -21,7 +22,8 @@ pub fn import(path: &Path, target: &mut Target, found: &mut Found) -> Result<(),
             // Write them, so that the user can continue after them.
             target.abandon_parts()?;
             target.finish()?;
-            let text = format!("{}; the {} keys before are imported", failure.text, found.keys);
+            let keys = counted(found.keys, "key before is", "keys before are");
+            let text = format!("{}; the {keys} imported", failure.text);
             Err(Failure::data(text))
         }
         imported => imported,

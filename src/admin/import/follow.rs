@@ -29,6 +29,7 @@ use crate::admin::info::Info;
 use crate::admin::servers::Servers;
 use crate::admin::{Failure, contents};
 use crate::client::{Options, Reply};
+use crate::types::{counted, counted_keys};
 use shard::{Context, Shard};
 
 /// The time between two looks at the source.
@@ -97,10 +98,12 @@ fn end(
         states.iter().fold([0; 3], |[keys, commands, left_out], it| {
             [keys + it.keys, commands + it.commands, left_out + it.left_out]
         });
-    eprintln!("imported {keys} keys and {commands} later commands: all writes before the signal");
+    let (keys, commands) =
+        (counted_keys(keys), counted(commands, "later command", "later commands"));
+    eprintln!("imported {keys} and {commands}: all writes before the signal");
     match left_out {
         0 => Ok(()),
-        _ => Err(Failure::refused(format!("{left_out} parts of the source were left out"))),
+        _ => Err(Failure::refused(super::describe_left_out(left_out))),
     }
 }
 
@@ -217,7 +220,7 @@ impl Source<'_> {
     fn status(&self) -> String {
         if self.applied().is_none() {
             let keys: u64 = self.shards.iter().map(|shard| shard.state.lock().keys).sum();
-            return format!("copying: {keys} keys");
+            return format!("copying: {}", counted_keys(keys));
         }
         match self.offsets() {
             Ok(offsets) => format!("lag: {} bytes", self.lag(&offsets)),

@@ -41,11 +41,7 @@ pub fn read(
                 put(target, found, database.0.into(), item)?;
             }
             rdb::Item::Library(code) => found.libraries.push(code),
-            // A replica passes its master's stream on, which has had its SELECT long ago.
-            rdb::Item::Aux { name, value } if name == b"repl-stream-db" => {
-                selected = String::from_utf8_lossy(&value).parse().unwrap_or_default();
-            }
-            rdb::Item::Aux { .. } => {}
+            aux @ rdb::Item::Aux { .. } => selected = aux.stream_database().unwrap_or(selected),
             rdb::Item::LeftOut(left_out) => found.leave_out(left_out),
         }
     }

@@ -20,7 +20,7 @@
 //!    learns the log. When it has caught up, the leader proposes its vote
 //!    (`src/replica/raft/membership.rs:propose_own_change`).
 
-use std::net::{IpAddr, TcpStream};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use crate::client::{Connection, Options, Reply};
@@ -28,7 +28,7 @@ use crate::codec::Reader;
 use crate::config::{Config, PeerAddress};
 use crate::node::threading::stop::Fatal;
 use crate::tls::Demand;
-use crate::types::{Members, NodeId};
+use crate::types::{Members, NodeId, join_host_port};
 
 /// Within this time, a connected node learns of a change of the members.
 const NEWS_PATIENCE: Duration = Duration::from_secs(2);
@@ -123,8 +123,7 @@ fn own_address(config: &Config, at: &PeerAddress) -> Result<String, Fatal> {
             stream.local_addr().map_err(failed)?.ip().to_string()
         }
     };
-    let is_ipv6 = host.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6());
-    Ok(if is_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    Ok(join_host_port(&host, port))
 }
 
 fn unexpected(at: &PeerAddress, reply: &Reply) -> Fatal {

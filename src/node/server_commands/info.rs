@@ -14,7 +14,9 @@ use crate::node::state::shared::Shared;
 use crate::platform::own_process::{processor_seconds, resident_bytes};
 use crate::protocol::{REDIS_VERSION, Reason, Reply};
 use crate::replica::{PeerStatus, RoleName, Status};
-use crate::types::{COMMIT, Database, Index, Level, LinkStatus, NodeId, Progress, Source, VERSION};
+use crate::types::{
+    COMMIT, Database, Index, Level, LinkStatus, NodeId, Progress, Source, VERSION, join_host_port,
+};
 use usage::{command_stats, error_stats, latency_stats, stage_stats};
 
 /// The leader. Without a live majority, the node that stamps eventual writes.
@@ -38,7 +40,7 @@ fn address(shared: &Shared, node: NodeId) -> (String, u16) {
 /// `HOST:PORT` of a member, with brackets around an IPv6 address.
 pub fn host_and_port(shared: &Shared, node: NodeId) -> String {
     let (host, port) = address(shared, node);
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    join_host_port(&host, port)
 }
 
 /// ROLE (Redis): a leader is a master with its live replicas, any other node a slave of the leader.

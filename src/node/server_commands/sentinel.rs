@@ -8,12 +8,14 @@ use crate::node::state::pubsub;
 use crate::node::state::shared::Shared;
 use crate::protocol::{Profile, Protocol, Reply, SentinelQuestion, SentinelView};
 use crate::replica::Status;
-use crate::service::{MasterChange, sentinel_master};
-use crate::types::{GroupId, SentinelChannel};
+use crate::service::MasterChange;
+use crate::types::{Consistency, GroupId, SentinelChannel};
 
 /// Answers a subcommand of SENTINEL.
 pub fn answer(shared: &Shared, client: &ConnectedClient, question: SentinelQuestion) -> Reply {
-    let status = watch_master(shared);
+    // So a master that a client was told is never replaced without an event, however briefly it
+    // has led.
+    let status = announce_master(shared);
     if question.chooses_node() {
         pubsub::note_sentinel_host(shared, client.address.ip(), status.term);
     }
@@ -36,7 +38,7 @@ fn view<'a>(shared: &'a Shared, status: &Status) -> SentinelView<'a> {
         cluster: &shared.config.cluster,
         group: shared.store.layout().map_or(GroupId::FIRST, |layout| layout.own),
         own: shared.id,
-        master: sentinel_master(status),
+        master: status.live_leader,
         term: status.term,
         nodes: members(shared, status),
         quorum: status.holders_min + 1,
@@ -47,14 +49,21 @@ fn view<'a>(shared: &'a Shared, status: &Status) -> SentinelView<'a> {
     }
 }
 
-/// Acts on a change of the master, if there is one, and returns the status that it has seen. Each
-/// heartbeat calls it. So does each question: then a master that a client was told is never
-/// replaced without an event, however briefly it has led.
-pub fn watch_master(shared: &Shared) -> Status {
+/// Looks for a change of the master. Each heartbeat calls it, and nearly always finds none.
+pub fn watch_master(shared: &Shared) {
+    let master = shared.core.live_leader();
+    let is_settled = shared.pubsub.announced.lock().watch.is_settled_on(master);
+    if !is_settled {
+        announce_master(shared);
+    }
+}
+
+/// Acts on a change of the master, if there is one, and returns the status that it has seen.
+fn announce_master(shared: &Shared) -> Status {
     let mut announced = shared.pubsub.announced.lock();
     // Read the status under the lock, so that events keep their order.
     let (status, now) = (shared.core.status(), shared.clock.now());
-    let (master, timeout) = (sentinel_master(&status), shared.config.election_timeout);
+    let (master, timeout) = (status.live_leader, shared.config.election_timeout);
     match announced.watch.step(now, master, status.quorum, timeout) {
         None => {}
         Some(MasterChange::Disconnect) => disconnect(shared),
@@ -85,7 +94,8 @@ pub fn must_rediscover(shared: &Shared, client: &ConnectedClient, profile: &Prof
 /// True if a client may use Sentinel, and cannot work at a node without a master.
 fn needs_master(shared: &Shared, client: &ConnectedClient, profile: &Profile) -> bool {
     // Eventual sessions need no majority, and no client of Sentinel speaks the line protocol.
-    let is_spared = profile.is_eventual || profile.protocol == Protocol::Line;
+    let is_spared =
+        profile.consistency == Consistency::Eventual || profile.protocol == Protocol::Line;
     !is_spared && shared.pubsub.sentinel_hosts.lock().contains(client.address.ip())
 }
 

@@ -385,6 +385,11 @@ impl Core {
         self.shell.lock().replica().status()
     }
 
+    /// The leader, while this node hears both the leader and a majority.
+    pub fn live_leader(&self) -> Option<NodeId> {
+        self.shell.lock().replica().live_leader()
+    }
+
     /// What this node tells a peer about its directory in the handshake.
     pub fn greeting(&self) -> Greeting {
         self.shell.lock().replica().greeting()

@@ -41,7 +41,7 @@ use crate::script::STACK_BYTES_MIN;
 use crate::service::Feed;
 use crate::store::Store;
 use crate::tls::{Certificates, Demand, Tls};
-use crate::types::{MemberChange, NodeId, Unchangeable};
+use crate::types::{MemberChange, NodeId, Unchangeable, join_host_port};
 use crate::wal::DataDir;
 use crate::wire::handshake;
 
@@ -259,12 +259,7 @@ impl Shared {
     pub fn known_address(&self, id: NodeId) -> Option<String> {
         if id == self.id {
             let (host, port) = self.advertised();
-            let is_ipv6 = host.contains(':');
-            return Some(if is_ipv6 {
-                format!("[{host}]:{port}")
-            } else {
-                format!("{host}:{port}")
-            });
+            return Some(join_host_port(&host, port));
         }
         self.named_peer(id).map(PeerAddress::address)
     }

@@ -11,7 +11,7 @@ use crate::client::dial;
 use crate::node::state::shared::{Shared, spawn};
 use crate::node::threading::waiter::Waiter;
 use crate::protocol::Translator;
-use crate::psync::{self, Link, Login, Position};
+use crate::psync::{self, Link, Login, Position, SILENCE_MAX};
 use crate::rdb::{self, Decoder, Item};
 use crate::service::{Follower, Need, Request};
 use crate::tls::{Tls, Wire};
@@ -22,9 +22,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interval at which a thread that waits for the source looks whether it should go on.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// A source that is silent for this long is taken for gone: Redis's `repl-timeout`.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The longest time between two acknowledgements, as in Redis.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);

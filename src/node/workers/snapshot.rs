@@ -20,7 +20,7 @@ use crate::node::state::shared::Shared;
 use crate::node::threading::stop::{Fatal, Stop};
 use crate::replica::Input;
 use crate::store::{Garbage, Snapshot, SnapshotError};
-use crate::types::{NodeId, SnapshotMeta};
+use crate::types::{NodeId, SnapshotMeta, counted_keys};
 use crate::wal::{FileDisk, FileWatch, SpareJob, is_full};
 
 /// The interval for retrying on a full disk, and for checking that the node's files still exist.
@@ -136,8 +136,8 @@ fn write_own(shared: &Shared, snapshot: Snapshot) {
             let took = shared.clock.now().since(started);
             log::info!(
                 target: "NodeSync",
-                "Snapshot at index {} with {keys} keys written in {} ms",
-                meta.index,
+                "Snapshot at index {} with {} written in {} ms",
+                meta.index, counted_keys(keys),
                 took.as_millis()
             );
             remove_older(shared);
@@ -158,9 +158,9 @@ fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile
         Ok(snapshot) => {
             log::info!(
                 target: "NodeSync",
-                "Snapshot at index {} with {} keys received from {from}",
+                "Snapshot at index {} with {} received from {from}",
                 meta.index,
-                snapshot.stats().keys
+                counted_keys(snapshot.stats().keys)
             );
             shared.samples.note_snapshot();
             shared.core.snapshot_arrived(from, Box::new(snapshot));

@@ -43,10 +43,10 @@ pub fn parse_consistency(name: &[u8]) -> Result<Consistency, Reply> {
 /// `CONSISTENCY [strong|eventual]`. It does not end READONLY.
 pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> Handled {
     match args.count() {
-        1 => now(Reply::text(conn.consistency.as_str())),
+        1 => now(Reply::text(conn.profile.consistency.as_str())),
         2 => {
             conn.set_consistency(parse_consistency(args.at(1))?);
-            Ok(Response::Now(Reply::OK, ReplyShape::Chosen(conn.consistency)))
+            Ok(Response::Now(Reply::OK, ReplyShape::Chosen(conn.profile.consistency)))
         }
         _ => Err(wrong_count("consistency")),
     }

@@ -46,8 +46,8 @@ pub struct Profile {
     pub protocol: Protocol,
     /// The selected database.
     pub database: Database,
-    /// True if the session's consistency is eventual.
-    pub is_eventual: bool,
+    /// The mode that CONSISTENCY has set.
+    pub consistency: Consistency,
     /// CLIENT NO-EVICT: the node does not close the connection to free memory.
     pub is_kept: bool,
     /// CLIENT NO-TOUCH: the reads that this node serves beside the log count as no access.
@@ -162,8 +162,6 @@ pub struct ConnState {
     pub calls: Calls,
     /// The time for which the client must wait: see DEBUG SLEEP.
     pub pause: Option<Duration>,
-    /// The mode that CONSISTENCY has set.
-    pub consistency: Consistency,
     /// True from READONLY to READWRITE.
     pub readonly: bool,
     /// True after `REPLCONF rdb-only 1`: the client expects no commands after the file of SYNC.
@@ -208,7 +206,7 @@ impl ConnState {
         let knows_users = server_info.access.users.are_known();
         let mut conn = ConnState {
             id,
-            profile: Profile::default(),
+            profile: Profile { consistency: server_info.consistency, ..Profile::default() },
             is_limited: true,
             knows_users,
             users_revision: 0,
@@ -220,7 +218,6 @@ impl ConnState {
             replies: Replies::On,
             calls: Calls::default(),
             pause: None,
-            consistency: server_info.consistency,
             readonly: false,
             wants_rdb_only: false,
             wants_functions_only: false,
@@ -236,7 +233,6 @@ impl ConnState {
             is_script: false,
             server_info,
         };
-        conn.profile.is_eventual = conn.consistency == Consistency::Eventual;
         conn.log_out();
         conn
     }
@@ -302,7 +298,7 @@ impl ConnState {
         // stale, because a stale state would only make the transaction fail.
         let may_be_stale = !command.is_write() && !matches!(command, Command::Watch(_));
         let eventual_read = self.readonly && may_be_stale;
-        if eventual_read { Consistency::Eventual } else { self.consistency }
+        if eventual_read { Consistency::Eventual } else { self.profile.consistency }
     }
 
     /// A number that no other command of this node has, for what is left to chance.
@@ -335,9 +331,8 @@ impl ConnState {
 
     /// Sets the session's consistency.
     pub fn set_consistency(&mut self, consistency: Consistency) {
-        self.profile.revision += u64::from(self.consistency != consistency);
-        self.profile.is_eventual = consistency == Consistency::Eventual;
-        self.consistency = consistency;
+        self.profile.revision += u64::from(self.profile.consistency != consistency);
+        self.profile.consistency = consistency;
     }
 
     /// Sets the protocol.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::commands::table::Reply;
 use crate::protocol::server::shard::{Condition, ShardNode, node_name};
-use crate::types::{GroupId, NodeId, Publication, SentinelChannel};
+use crate::types::{GroupId, NodeId, Publication, SentinelChannel, join_host_port};
 
 /// The settings of a node as a sentinel.
 #[derive(Clone, Debug)]
@@ -237,7 +237,6 @@ fn host_and_port(node: &ShardNode) -> String {
     format!("{} {}", node.host, node.port)
 }
 
-/// `HOST:PORT`, with brackets around an IPv6 address.
 fn address(ShardNode { host, port, .. }: &ShardNode) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    join_host_port(host, port)
 }

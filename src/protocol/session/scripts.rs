@@ -23,7 +23,8 @@ impl Session {
             Ok(step) => step,
             Err(reply) => return self.reply_now(len, Some(spec), Err(reply)),
         };
-        let may_be_stale = self.conn.readonly || self.conn.consistency == Consistency::Eventual;
+        let may_be_stale =
+            self.conn.readonly || self.conn.profile.consistency == Consistency::Eventual;
         let consistency = if may_be_stale && step.is_read_only() {
             ReadConsistency::Local
         } else {
@@ -37,7 +38,7 @@ impl Session {
 
     /// What the scripts of this session must see if they may write.
     pub(super) fn consistency(&self) -> ReadConsistency {
-        match self.conn.consistency {
+        match self.conn.profile.consistency {
             Consistency::Strong => ReadConsistency::Strong,
             Consistency::Eventual => ReadConsistency::Update,
         }

@@ -9,7 +9,7 @@ use crate::protocol::{Migration, Question, Reply, Unblocked, Work};
 use crate::service::completion::ClientAnswer;
 use crate::service::feed::{Followed, Following};
 use crate::service::node_view::{NodeView, Signal};
-use crate::service::sentinel::{ELECTION_PATIENCE, sentinel_master};
+use crate::service::sentinel::ELECTION_PATIENCE;
 use crate::service::shell::Request;
 use crate::service::wait::Wait;
 use crate::types::{Index, Level, MemberChange, Unknown};
@@ -130,7 +130,7 @@ impl SessionDriver {
         let deadline = self.launched + ELECTION_PATIENCE;
         let is_electing = || {
             let status = view.status();
-            status.quorum && sentinel_master(&status).is_none()
+            status.quorum && status.live_leader.is_none()
         };
         if waiting_time(view) < deadline && must_await_progress(view, is_electing) {
             return self.sleep(Activity::Held(Box::new(Work::Ask(asked))), Next::Wait(deadline));

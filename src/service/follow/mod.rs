@@ -216,12 +216,7 @@ impl Follower {
             let (start, database) = (start.clone(), *database);
             return self.begin_stream(start, database);
         };
-        // A source that is a replica passes on its master's stream, and adds no SELECT.
-        if let Item::Aux { name, value } = &item
-            && name == b"repl-stream-db"
-        {
-            *database = str::from_utf8(value).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
-        }
+        *database = item.stream_database().unwrap_or(*database);
         *items += 1;
         let progress = Progress::Copying { items: *items };
         match self.draft.add_item(item, clock) {

@@ -2,6 +2,7 @@
 
 use super::ask::Report;
 use crate::tools::table::span;
+use crate::types::join_host_port;
 
 /// The fields of one node's INFO that describe the link.
 pub struct SourceReport<'a>(&'a Report);
@@ -13,8 +14,7 @@ impl<'a> SourceReport<'a> {
     }
 
     fn address(&self) -> String {
-        let (host, port) = (self.0.text("source_host"), self.0.text("source_port"));
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        join_host_port(self.0.text("source_host"), self.0.text("source_port"))
     }
 
     fn link(&self) -> &str {

@@ -16,6 +16,7 @@ use crate::testing::linearizability::{self, Verdict};
 use crate::tools::verify::history::{
     EventualAction, EventualRecord, History, StrongRecord, describe,
 };
+use crate::types::counted_keys;
 
 /// States that the search may visit for one key.
 const BUDGET: usize = 1_000_000;
@@ -93,7 +94,8 @@ fn smallest(mut impossible: Vec<(&str, Vec<&StrongRecord>)>, names: &[String]) -
         impossible.iter().map(|(other, _)| *other).filter(|other| *other != key).collect();
     if !others.is_empty() {
         let named = others[..others.len().min(NAMED_MAX)].join(", ");
-        let _ = write!(text, "\n    not linearizable either: {} keys, {named}", others.len());
+        let _ =
+            write!(text, "\n    not linearizable either: {}, {named}", counted_keys(others.len()));
     }
     Some(text)
 }

@@ -9,6 +9,7 @@ use crate::testing::name_of;
 use crate::tools::verify::history::FateCounts;
 use crate::tools::verify::judge::Judgement;
 use crate::tools::verify::nemesis::FaultKind;
+use crate::types::counted;
 
 /// Most undecided keys that the page names.
 const NAMED_MAX: usize = 5;
@@ -60,7 +61,10 @@ impl VerdictPage {
         if !undecided.is_empty() {
             let named = undecided[..undecided.len().min(NAMED_MAX)].join(", ");
             let count = undecided.len();
-            return Some(format!("{count} keys were too hard to decide, such as {named}"));
+            return Some(format!(
+                "{} too hard to decide, such as {named}",
+                counted(count, "key was", "keys were")
+            ));
         }
         if self.fates.strong_writes == 0 {
             return Some("no strong write was acknowledged".into());

@@ -37,7 +37,7 @@ fn an_export_has_all_groups_or_fails() {
     for from in [&first, &second] {
         let (code, export, lines) = run(&format!("export --from {from} -"));
         assert_eq!(code, Some(0), "{lines}");
-        assert_eq!(lines, "exported 101 keys\nexported 1 libraries of functions\n");
+        assert_eq!(lines, "exported 101 keys\nexported 1 library of functions\n");
         assert!(keys_of(&export).iter().eq(&keys) && export.lines().count() == 102, "{export}");
     }
 

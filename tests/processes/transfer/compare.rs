@@ -44,7 +44,7 @@ fn compare_names_each_key_that_differs_and_no_other() {
         // Neither changes the data: a cached count, and an expiry within the tolerance.
         say(&mut redis.resp(), &format!("PFCOUNT counter, PEXPIREAT expiring {}", LATER + 1000));
         let line = format!("compare --node {port} --with {}", redis.port.number);
-        assert_ends(&line, 0, &[&format!("equal: {} keys and 1 libraries", KEYS + 1)]);
+        assert_ends(&line, 0, &[&format!("equal: {} keys and 1 library", KEYS + 1)]);
         assert_ends(&format!("{line} --ttl-tolerance 0"), 1, &["expiring: ", "different: 1 "]);
 
         expire_fields(node);

@@ -45,14 +45,14 @@ fn the_rdb_file_of_each_server_is_imported_whatever_its_name() {
         fs::copy(saved(&redis), &path).unwrap();
         let node = &mut cluster.nodes[0].resp();
         say(node, "FLUSHALL, FUNCTION FLUSH, SET string own");
-        let counts = format!("imported {} of {KEYS} keys\n1 keys existed already", KEYS - 1);
-        assert_ends(&format!("{} --keep", import(port, &path)), 0, &[&counts, "1 of 1 libraries"]);
+        let counts = format!("imported {} of {KEYS} keys\n1 key existed already", KEYS - 1);
+        assert_ends(&format!("{} --keep", import(port, &path)), 0, &[&counts, "1 of 1 library"]);
         assert_eq!(node.get("string").as_deref(), Some("own"));
 
         let mut from_pipe = command(&format!("import --to 127.0.0.1:{port} -"));
         let ended =
             result_of(output_of(from_pipe.stdin(File::open(&path).unwrap()).spawn().unwrap()));
-        assert!(ended.0 == Some(0) && ended.2.contains("1 more keys had expired"), "{ended:?}");
+        assert!(ended.0 == Some(0) && ended.2.contains("1 more key had expired"), "{ended:?}");
         assert_equal(port, redis.port.number);
     }
 }
@@ -69,7 +69,7 @@ fn an_import_names_what_it_leaves_out_and_where_a_file_is_damaged() {
         "not imported: far (database 299): ",
         "not imported: the value of 'long' has 20001 bytes",
         "imported 1 of 2 keys",
-        "1 keys were refused: not imported; 1 parts of the source were left out",
+        "1 key was refused: not imported; 1 part of the source was left out",
     ];
     assert_ends(&import(port, &path), 1, &named);
     assert_eq!(node.get("short").as_deref(), Some("1"));
@@ -188,7 +188,8 @@ fn an_aof_touches_no_other_keys_and_its_incomplete_end_is_named() {
 
     let unknown = commands("JSON.SET doc $ secret, EVAL return 0, SET after 1");
     fs::write(&path, [whole.clone(), unknown].concat()).unwrap();
-    let named = ["not imported: JSON.SET doc: ERR unknown", "not imported: EVAL ", "4 of 4 keys"];
+    let named =
+        ["not imported: JSON.SET doc: NodeSync has no such", "not imported: EVAL ", "4 of 4 keys"];
     assert!(!assert_ends(&import(port, &path), 1, &named).contains("secret"));
     fs::write(&path, [&whole[..], b"garbage\r\n"].concat()).unwrap();
     assert_ends(&import(port, &path), 65, &[&format!("byte {} of the commands", whole.len())]);
@@ -209,7 +210,7 @@ fn a_manifest_decides_which_files_count() {
     let lines = "file old seq 1 type h\nfile \"first one\" seq 2 type i\nfile second seq 3 type i\n\
                  file dump.rdb seq 2 type b\n";
     fs::write(&manifest, lines).unwrap();
-    assert_ends(&import(port, &manifest), 0, &["imported 1 of 1 keys"]);
+    assert_ends(&import(port, &manifest), 0, &["imported 1 of 1 key"]);
     assert_eq!(ask(node, "LRANGE list 0 -1").items(), ["a", "b"].map(|it| Reply::Bulk(it.into())));
 
     fs::write(dir.join("first one"), &first[..first.len() - 1]).unwrap();
@@ -233,7 +234,7 @@ fn a_new_node_says_how_to_import_the_dump_that_it_finds() {
         cluster.wait_until_ready();
         let log = cluster.nodes[0].log();
         let hint = log.split('`').find_map(|text| text.strip_prefix("nodesync import "));
-        assert_ends(&format!("import {}", hint.expect(&log)), 0, &["imported 1 of 1 keys"]);
+        assert_ends(&format!("import {}", hint.expect(&log)), 0, &["imported 1 of 1 key"]);
         cluster.nodes[0].stop();
     }
     assert_eq!(cluster.nodes[0].log().matches("is data of Redis").count(), 1);

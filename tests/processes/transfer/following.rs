@@ -266,5 +266,5 @@ fn a_source_may_have_a_user_and_tls_and_a_killed_import_can_be_cleaned_up() {
         let released = format!("released {count} TTLs");
         assert_ends(&format!("import --node {port} --release-ttls"), 0, &[&released]);
     }
-    assert_ends(&compare, 0, &["equal: 1 keys"]);
+    assert_ends(&compare, 0, &["equal: 1 key "]);
 }

@@ -46,7 +46,7 @@ fn all_masters_of_a_redis_cluster_are_imported_or_the_import_fails() {
         let owner = if slot_number(key.as_bytes()) < 8_192 { &lower } else { &upper };
         owner.call(&format!("RPUSH {key} {key}"));
     }
-    assert_import(&upper, node, 0, "imported 100 of 100 keys\nimported 1 of 1 libraries");
+    assert_import(&upper, node, 0, "imported 100 of 100 keys\nimported 1 of 1 library");
     let mut client = node.resp();
     keys.iter().for_each(|key| assert_eq!(ask(&mut client, &format!("LPOP {key}")), **key));
 
@@ -153,7 +153,7 @@ fn a_collection_may_be_larger_than_the_longest_value() {
     redis.call("EXPIRE list 9000");
     // Only this key cannot be stored, and its first parts must not stay behind.
     redis.call(&format!("RPUSH refused {}", "x".repeat(17_000)));
-    assert_import(&redis, node, 1, "imported 3 of 4 keys\nnodesync: 1 keys were refused");
+    assert_import(&redis, node, 1, "imported 3 of 4 keys\nnodesync: 1 key was refused");
     let mut client = node.resp();
     for line in ["LRANGE list 0 -1", "XRANGE stream - +", "HLEN hash", "HGET hash 0000000059"] {
         assert!(ask(&mut client, line) == redis.call(line), "{line}");
@@ -184,7 +184,7 @@ fn a_collection_goes_in_parts_only_if_restore_cannot_take_it() {
         redis.call("DEL jobs");
         source.pipeline(&vec![vec!["RPUSH", "jobs", &element]; count]).unwrap();
         let (code, _, lines) = run(&import);
-        assert!(code == Some(0) && lines.contains("imported 1 of 1 keys"), "{rights}: {lines}");
+        assert!(code == Some(0) && lines.contains("imported 1 of 1 key"), "{rights}: {lines}");
         assert_eq!(ask(&mut client, "LLEN jobs").number(), Some(count as u64));
     }
 }

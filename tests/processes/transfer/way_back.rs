@@ -38,7 +38,7 @@ fn each_server_loads_the_export_of_all_groups_and_losses_are_named() {
     let file = groups.first.scratch.path().join("dump.rdb");
     let export = format!("export --node {port} --form rdb {}", file.display());
     fill(node);
-    assert_ends(&export, 0, &[&format!("exported {KEYS} keys\nexported 1 libraries")]);
+    assert_ends(&export, 0, &[&format!("exported {KEYS} keys\nexported 1 library")]);
     for program in Program::all() {
         assert_equal(loaded(&program, &file).port.number, port);
         let refusal = cli(&program, port, "--rdb", &file.with_extension("cli")).unwrap_err();
@@ -61,7 +61,7 @@ fn each_server_loads_the_export_of_all_groups_and_losses_are_named() {
     say(node, "BF.ADD filter a");
     let said =
         assert_ends(&format!("{export} --rdb-for redis-8.8"), 1, &["not exported: filter: "]);
-    assert!(said.contains("of 1 keys") && !said.contains("--rdb-for"), "{said}");
+    assert!(said.contains("of 1 key") && !said.contains("--rdb-for"), "{said}");
     let copy = empty_cluster(1, &[]);
     assert_ends(&format!("import --node {} {}", copy.nodes[0].port, file.display()), 0, &[]);
     say(node, "DEL filter");

@@ -8,7 +8,7 @@ use crate::admin::Failure;
 use crate::admin::import::destination::{Destination, PATIENCE, Refusal, is_not_done_yet};
 use crate::admin::import::found::excerpt;
 use crate::client::{Connection, Error, Reply, encode};
-use crate::psync::Command;
+use crate::psync::{Command, without_arguments};
 
 /// One command, or those of a transaction. Never empty.
 type Unit = Vec<Command>;
@@ -101,7 +101,7 @@ fn outcome(unit: &Unit, replies: &[Reply]) -> Result<(), Refusal> {
     let mut errors = replies.iter().chain(executed).filter_map(Reply::error);
     let Some(error) = errors.find(|text| !is_harmless(text)) else { return Ok(()) };
     let kind = if is_transaction { "the transaction with " } else { "" };
-    let error = error.split(", with args").next().unwrap_or_default();
+    let error = without_arguments(error);
     let text = format!("{kind}{}: {error}", excerpt(&unit[0]));
     let is_not_done = is_not_done_yet(error) && last.is_some_and(|last| last.error().is_some());
     Err(if is_not_done { Refusal::ForNow(text) } else { Refusal::ForGood(text) })

@@ -5,12 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::client::{Connection, Error, Options};
+use crate::psync::SILENCE_MAX;
 
 /// The longest wait for bytes, before the thread looks whether it should stop.
 const POLL: Duration = Duration::from_millis(20);
-
-/// A live master sends something every 10 seconds. This is Redis's `repl-timeout`.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// A connection whose reads end when the import does.
 pub struct Socket<'a> {

@@ -1,10 +1,8 @@
 //! The promises of eviction: it takes only the keys that it may, they stay away, and a full cache
 //! takes writes.
 
-use super::ending::SERVICE_MAX;
 use crate::commands::{Command, Event, Ttl};
 use crate::testing::sim::clients::cache::CACHES;
-use crate::testing::sim::clients::requests::parse;
 use crate::testing::sim::world::World;
 use crate::types::{Database, Entry, Key, Lifetime, Outcome, Payload};
 
@@ -74,26 +72,19 @@ impl World {
         let bound = process.writer.store().memory() + CACHE_BYTES;
         let node = self.rng.below(self.nodes.len() as u64) as usize;
         let (client, cache) = (self.add_reader(node), CACHES[0]);
-        let call = |world: &mut World, line: &str| {
-            world.load.clients[client].replies.clear();
-            world.send_line(client, line);
-            let reply = |world: &World| parse(&world.load.clients[client].replies).map(|it| it.0);
-            world.wait("a full cache answers", SERVICE_MAX, |world| reply(world).is_some());
-            reply(world)
-        };
         let policy = format!("CONFIG SET maxmemory-policy {cache}:allkeys-lru");
         // The cluster may be below the feature level, or the result may be lost.
-        if !matches!(call(self, &policy), Some(Ok(_))) {
+        if self.call(client, &policy).is_err() {
             return;
         }
-        call(self, &format!("SELECT {cache}"));
+        self.call(client, &format!("SELECT {cache}")).ok();
         self.plan.calm_memory_max = bound;
         for number in 0..bound * 3 / 2 / VALUE_LEN {
-            match call(self, &format!("SETRANGE filling-{number} {VALUE_LEN} x")) {
-                Some(Err(text)) if text.starts_with("OOM") => {
+            match self.call(client, &format!("SETRANGE filling-{number} {VALUE_LEN} x")) {
+                Err(text) if text.starts_with("OOM") => {
                     self.fail("a full cache takes writes", format!("#{node}: write {number}"));
                 }
-                reply => self.coverage.cache_fills += u64::from(matches!(reply, Some(Ok(_)))),
+                reply => self.coverage.cache_fills += u64::from(reply.is_ok()),
             }
         }
         self.plan.calm_memory_max = 0;

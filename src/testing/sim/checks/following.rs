@@ -178,18 +178,13 @@ impl World {
         self.wait("all nodes catch up with the source", RECOVERY_MAX, World::all_have_caught_up);
         let count = self.source.as_ref().map_or(0, |source| source.data[&COUNTERS[0]].0);
         let last = self.nodes.len() - 1;
-        let replies = [self.call(last, "REPLICAOF NO ONE"), self.call(0, "INCR count")];
+        let replies = [(last, "REPLICAOF NO ONE"), (0, "INCR count")].map(|(node, line)| {
+            let client = self.add_reader(node);
+            self.call(client, line)
+        });
         if replies != [Ok(Seen::Done), Ok(Seen::Integer(count.cast_signed() + 1))] {
             let how = format!("{replies:?} after {count}");
             self.fail("the cluster goes on from the source's last state", how);
         }
-    }
-
-    fn call(&mut self, node: usize, line: &str) -> Result<Seen, String> {
-        let client = self.add_reader(node);
-        let reply = move |world: &World| parse(&world.load.clients[client].replies).map(|it| it.0);
-        self.send_line(client, line);
-        self.wait("fresh requests end", SERVICE_MAX, |world| reply(world).is_some());
-        reply(self).unwrap_or(Err("no reply".into()))
     }
 }

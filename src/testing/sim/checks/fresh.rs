@@ -158,6 +158,15 @@ impl World {
         client
     }
 
+    /// Sends a line for a [reader](World::add_reader), and runs until it has the reply.
+    pub fn call(&mut self, client: usize, line: &str) -> Result<Seen, String> {
+        let reply = move |world: &World| parse(&world.load.clients[client].replies).map(|it| it.0);
+        self.load.clients[client].replies.clear();
+        self.send_line(client, line);
+        self.wait("fresh requests end", SERVICE_MAX, |world| reply(world).is_some());
+        reply(self).unwrap_or(Err("no reply".into()))
+    }
+
     /// Sends the words of a line as a command.
     pub fn send_line(&mut self, client: usize, line: &str) {
         if let Some(connection) = self.connect_client(client) {
