@@ -1,9 +1,11 @@
-//! Tests of the whole server: the simulator, the judge of histories, and a disk that loses power.
+//! Tests of the whole server: the simulator, the judges of histories, a disk that loses power.
 
+pub mod bank;
 mod decisions;
 pub mod linearizability;
 mod memory_disk;
 pub mod replay;
+pub mod serializability;
 pub mod sim;
 
 pub use decisions::{Decision, Decisions, LogJob};

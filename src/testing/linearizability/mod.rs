@@ -35,7 +35,8 @@
 //! collision of two hashes could make the search miss an order, but never accept a wrong one; among
 //! ten million configurations its probability is 10^-25.
 //!
-//! Left out: operations over several keys at one moment; they are checked key by key.
+//! Left out: operations over several keys at one moment, which
+//! [`serializability`](super::serializability) checks.
 
 mod deadlines;
 mod explain;

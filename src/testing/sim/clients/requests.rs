@@ -454,7 +454,7 @@ fn encode_typed(key: &[u8], action: &Action, out: &mut Vec<u8>) -> usize {
 }
 
 /// Appends a request in RESP.
-fn encode(words: impl Iterator<Item = Vec<u8>>, out: &mut Vec<u8>) {
+pub fn encode(words: impl Iterator<Item = Vec<u8>>, out: &mut Vec<u8>) {
     let words: Vec<Vec<u8>> = words.collect();
     out.extend(format!("*{}\r\n", words.len()).bytes());
     for word in words {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::federation::Federation;
 use super::ownership::words;
+use crate::testing::bank::Job;
 use crate::testing::linearizability::queue::QueueStep;
 use crate::testing::linearizability::{Action, Operation};
 use crate::testing::sim::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
@@ -34,7 +35,13 @@ impl Federation {
             self.run_turn();
         }
         let steps = self.steps;
-        let scenes = [Self::calm_down, Self::move_in_calm, Self::look_at_queues, Self::agree];
+        let scenes = [
+            Self::calm_down,
+            Self::move_in_calm,
+            Self::look_at_queues,
+            Self::close_bank,
+            Self::agree,
+        ];
         for scene in scenes {
             if !self.has_failed() {
                 scene(self);
@@ -194,6 +201,15 @@ impl Federation {
         }
     }
 
+    /// A teller reads all books.
+    fn close_bank(&mut self) {
+        self.wait("all requests to the bank end", SERVICE_MAX, |it| it.tellers.are_idle());
+        for book in self.tellers.bank.books() {
+            self.tellers.final_reads.extend([(book, Job::AuditByMget)]);
+            self.wait("the bank is audited", SERVICE_MAX, |it| it.tellers.final_reads.is_empty());
+        }
+    }
+
     /// True if all groups have the users of the first one, and every acknowledged one among them.
     fn have_same_users(&self) -> bool {
         let users = |place: usize| self.ownership.states[place].store().users().get();
@@ -213,6 +229,7 @@ impl Federation {
         }
         histories.values_mut().for_each(|history| history.sort_by_key(|it| it.invoked));
         self.restores.excuse(&mut histories);
+        self.judge_bank();
         for place in 0..self.worlds.len() {
             self.check_drained(place, SlotRange::ALL);
             self.worlds[place].compare_states();

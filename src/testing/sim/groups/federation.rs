@@ -9,6 +9,7 @@ use super::state::inspectors::Inspectors;
 use super::state::links::Links;
 use super::state::ownership::Ownership;
 use super::state::restores::Restores;
+use super::state::tellers::Tellers;
 use crate::clock::Now;
 use crate::rng::Rng;
 use crate::store::Snapshot;
@@ -34,6 +35,7 @@ pub struct Federation {
     pub ownership: Ownership,
     pub restores: Restores,
     pub inspectors: Inspectors,
+    pub tellers: Tellers,
     /// The latest moment of the history, and the latest value that a client has written.
     pub counters: (u64, u64),
     /// No fault strikes any more, and no order comes unasked.
@@ -47,9 +49,11 @@ impl Federation {
     /// A cluster in which nothing has happened.
     pub fn new(seed: u64, options: &Options, trace: &Trace) -> Federation {
         let (mut rng, groups) = (Rng::new(seed), options.groups.max(2));
+        let plan = ClusterPlan::draw(&mut rng);
         let mut cluster = Federation {
             now: BEGINNING,
-            plan: ClusterPlan::draw(&mut rng),
+            tellers: Tellers::new(plan.tellers, groups),
+            plan,
             rng,
             options: options.clone(),
             worlds: Vec::new(),
@@ -111,7 +115,10 @@ impl Federation {
             let Some((at, place)) = next.filter(|(at, _)| *at <= until) else { break };
             (self.now, self.steps) = (at, self.steps + 1);
             match place {
-                Some(place) => self.act(place, |world| world.run_for(at, world.steps + 1)),
+                Some(place) => {
+                    self.act(place, |world| world.run_for(at, world.steps + 1));
+                    self.wake_tellers(place);
+                }
                 None => self.deliver(),
             }
         }
@@ -119,6 +126,7 @@ impl Federation {
             self.now = until;
             self.notice_dead_ends();
             self.inspect();
+            self.run_tellers();
         }
     }
 

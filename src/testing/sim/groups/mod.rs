@@ -16,6 +16,7 @@
 //! | `operators` | orders, backups and restores |
 //! | `strikes` | faults that know of groups |
 //! | `inspectors` | clients that know the right reply to commands on several slots |
+//! | `tellers` | the clients of the [bank](crate::testing::bank) |
 //! | `ending` | calm and judgement |
 //!
 //! ## Checked
@@ -54,6 +55,7 @@ mod ownership;
 mod plan;
 mod state;
 mod strikes;
+mod tellers;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -103,6 +103,7 @@ impl Federation {
         self.restores.forfeits.push((self.counters.0, forfeit));
         self.restores.has_lost_users |= place == 0;
         self.inspectors.begin_anew(place);
+        self.tellers.begin_anew(place);
 
         let former = &self.worlds[place];
         let (plan, trace) = (former.plan.clone(), former.trace.clone());

@@ -60,6 +60,7 @@ impl Federation {
             self.fail("committed entries can be applied", error.to_string());
         }
         self.check_level_of_entry(place, entry);
+        self.follow_accounts(place);
         let (before, after) = before.zip(self.ownership.layout(place))?;
         self.follow(place, entry, &before, &after);
         if Arc::ptr_eq(&before, &after) {

@@ -30,6 +30,8 @@ pub struct ClusterPlan {
     pub has_outage: bool,
     /// True if inspectors clear a database. Each further database makes snapshots slower.
     pub has_flushes: bool,
+    /// The number of the bank's clients.
+    pub tellers: usize,
     portion_records: u64,
     chunk_bytes: usize,
     /// The time between the faults of a group is this many times that of a single group.
@@ -58,6 +60,7 @@ impl ClusterPlan {
             chunk_bytes: any(rng, &[40, 300, 256 << 10]) as usize,
             fault_pause_factor: any(rng, &[1, 3, 10, 30]),
             clocks_may_run_ahead: rng.chance(1, 8),
+            tellers: any(rng, &[0, 2, 3, 3, 6, 6]) as usize,
         }
     }
 
@@ -67,6 +70,10 @@ impl ClusterPlan {
         let nodes = options.nodes.or(Some(any(rng, &[1, 3, 3, 3, 3, 5]) as usize));
         let mut plan = Plan::draw(rng, &Options { nodes, ..options.clone() });
         plan.clients = plan.clients.min(4);
+        if self.tellers > 0 {
+            // Their requests carry scripts and whole ledgers.
+            plan.limits.request_bytes_max = 1 << 20;
+        }
         plan.fault_every_micros *= self.fault_pause_factor;
         plan.change_every *= self.fault_pause_factor;
         plan.faults.retain(|fault| *fault != Fault::ClocksAhead || self.clocks_may_run_ahead);

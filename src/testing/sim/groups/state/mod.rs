@@ -4,3 +4,4 @@ pub mod inspectors;
 pub mod links;
 pub mod ownership;
 pub mod restores;
+pub mod tellers;

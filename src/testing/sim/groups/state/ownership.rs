@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::commands::{Command, Get};
 use crate::protocol::{RunKeys, Tracking};
 use crate::service::{ChangeSource, Stale, TrackedKeys, stale_after};
 use crate::store::{Change, SlotCopy, Snapshot, Writer};
 use crate::testing::sim::state::Versions;
 use crate::types::groups::{Layout, Owner, SlotRange};
-use crate::types::{Database, Key, UnixTime};
+use crate::types::{Database, Key, Outcome, UnixTime};
 
 /// The encoded value and the deadline of each key.
 pub type Records = BTreeMap<Key, (Vec<u8>, Option<UnixTime>)>;
@@ -62,6 +63,15 @@ impl Ownership {
     /// The committed layouts of the groups that have one, with their places.
     pub fn layouts(&self) -> impl Iterator<Item = (usize, Arc<Layout>)> {
         (0..self.states.len()).filter_map(|place| Some((place, self.layout(place)?)))
+    }
+
+    /// The committed string of a key, at the group that holds it.
+    pub fn value(&self, key: &str) -> Option<Vec<u8>> {
+        let get = Command::Get(Get { key: key.as_bytes() });
+        self.states.iter().find_map(|state| match state.store().read(&get) {
+            Outcome::Value(value) => Some(value.to_vec()),
+            _ => None,
+        })
     }
 
     /// The keys of these slots that exist at `time`.
