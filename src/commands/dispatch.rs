@@ -132,6 +132,7 @@ forward! {
     Operation::destination(self: &Self) -> Option<&'a [u8]>;
     Operation::named_elements(self: &Self) -> usize;
     Operation::fields(self: &Self) -> Option<Vec<&'a [u8]>>;
+    Operation::split(self: &Self, part: Part<'_>) -> Option<Outcome>;
     Operation::blocking(self: &Self) -> Blocking<'a>;
     Operation::limit(self: &mut Self, limits: LengthLimits) -> Result<(), Reply>;
     Operation::configure(self: &mut Self, node: &dyn NodeSettings);

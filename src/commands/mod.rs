@@ -61,7 +61,8 @@ families! {
         queries { HStrLen<'a>, HTtl<'a> };
     hyperloglog { PfAdd<'a>, PfCount<'a>, PfMerge<'a>, PfDebug<'a> };
     internal { Exec<'a>, Watch<'a>, Scripted<'a>, Merge, DeleteExpired<'a>, ChangeMembers,
-        ChangeUser<'a>, Foreign<'a>, Group, Evict<'a>, SetEvictionPolicy, Follow<'a> };
+        ChangeUser<'a>, Foreign<'a>, Group, Evict<'a>, SetEvictionPolicy, Follow<'a>, Boundary,
+        Put<'a> };
     keys { Exists<'a>, Type<'a>, Del<'a>, Move<'a>, Expire<'a>, Ttl<'a>, Restore<'a>,
         DbSize, RandomKey, Keys<'a>, Scan<'a>, KeyRange<'a>, InDatabase<'a>, FlushAll, FlushDb,
         SwapDb, ObjectFreq<'a> }

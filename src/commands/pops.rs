@@ -162,6 +162,12 @@ impl<'a> Operation<'a> for PopFirst<'a> {
         let keys = self.keys.iter().map(|key| (*key, Awaited::Elements(self.kind))).collect();
         Blocking { keys, count: self.count }
     }
+
+    fn split(&self, part: Part<'_>) -> Option<Outcome> {
+        let mut popped =
+            self.keys.iter().map(|key| part(PopFirst { keys: vec![key], ..*self }.into()));
+        Some(popped.find(|outcome| *outcome != Outcome::Nil).unwrap_or(Outcome::Nil))
+    }
 }
 
 impl PopFirst<'_> {

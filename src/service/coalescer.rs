@@ -17,8 +17,10 @@ use super::completion::{Answer, ClientAnswer, Inbox, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
 use crate::clock::Now;
+use crate::commands::Boundary;
 use crate::protocol::Limits;
-use crate::types::Write;
+use crate::store::Store;
+use crate::types::{Level, Write};
 
 /// Lists of requesters that are kept for later requests.
 const SPARE_MAX: usize = 8;
@@ -135,9 +137,28 @@ impl Waiting {
     }
 }
 
+/// The inbox of a loop, for requests that its clients share.
+struct SharedInbox(Arc<dyn Inbox>);
+
+impl Inbox for SharedInbox {
+    fn put(&self, ticket: Ticket, answer: Answer) -> bool {
+        self.0.put(ticket, answer)
+    }
+
+    fn wake(&self) {
+        self.0.wake();
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+}
+
 /// Coalesces the requests of one loop's clients.
 pub struct Coalescer {
     inbox: Arc<dyn Inbox>,
+    /// True if a [`Boundary`] stands between the commands of two clients.
+    has_boundaries: bool,
     /// Not sent yet.
     coalesced: Vec<Coalesced>,
     /// By ticket, from `first` on; `None` once the request has its answer.
@@ -153,7 +174,8 @@ impl Coalescer {
     /// A coalescer without requests. Answers will go to `inbox`.
     pub fn new(inbox: Arc<dyn Inbox>, timeout: Duration, limits: &Limits) -> Coalescer {
         Coalescer {
-            inbox,
+            inbox: Arc::new(SharedInbox(inbox)),
+            has_boundaries: false,
             coalesced: Vec::new(),
             waiting: VecDeque::new(),
             first: 0,
@@ -162,6 +184,11 @@ impl Coalescer {
             commands_max: limits.batch_commands_max,
             spare: Vec::new(),
         }
+    }
+
+    /// Notes the state of the cluster. Only among several groups does a log refuse commands.
+    pub fn set_cluster(&mut self, store: &Store, level: Level) {
+        self.has_boundaries = store.layout_revision() > 0 && level >= Level::TRANSACTIONS;
     }
 
     /// Adds a client's request. `commands` is the number of outcomes that a [`Request::Write`] must
@@ -255,6 +282,9 @@ impl Coalescer {
             let request = match contents {
                 Contents::Batch { mut parts, .. } if parts.len() == 1 => {
                     Request::Write(parts.pop().unwrap_or_default())
+                }
+                Contents::Batch { parts, .. } if self.has_boundaries => {
+                    Request::Write(parts.join(Boundary::ENCODED).into())
                 }
                 Contents::Batch { parts, .. } => Request::Write(parts.concat().into()),
                 Contents::Stamp { writes, .. } => Request::Stamp(writes),

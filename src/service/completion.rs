@@ -104,6 +104,12 @@ pub trait Inbox: Send + Sync {
 
     /// Wakes the owner. Called without any lock held, once for many answers.
     fn wake(&self);
+
+    /// True if several clients may share one of its requests. Then each of them forwards its own
+    /// commands that the log has refused, so that none waits for those of another.
+    fn is_shared(&self) -> bool {
+        false
+    }
 }
 
 /// The place to which an answer goes.

@@ -141,6 +141,8 @@ enum Activity {
     ChangeMembers(MemberChange, Now),
     /// MIGRATE.
     Migrate(Arc<Migration>),
+    /// The log has refused commands of this activity. This request forwards them.
+    Refused(Box<(Activity, ForwardedRequest)>),
     /// The connection closes without a reply to its latest work.
     Disconnect,
 }
@@ -338,6 +340,7 @@ impl SessionDriver {
             Activity::Held(work) => self.begin(view, *work).or_else(|| self.go_on(view)),
             Activity::Walk(walk, layout, copy) => self.walk(view, walk, layout, copy),
             Activity::Pop(popping) => self.pop(view, popping),
+            Activity::Refused(refused) => self.ask(refused.0, Request::Forwarded(refused.1)),
             Activity::Script => self.await_job(view),
             Activity::Wait(wait) => self.wait(view, wait),
             Activity::Rdb(transfer) => self.send_rdb(view, transfer),
@@ -658,6 +661,13 @@ impl SessionDriver {
             (_, ClientAnswer::Unserved(why)) if self.must_rediscover(view, why) => {
                 return self.activity = Activity::Disconnect;
             }
+            (activity, ClientAnswer::Outcomes(outcomes, entry))
+                if layout_revision(view) > 0
+                    && outcomes.iter().any(|it| matches!(it, Outcome::Elsewhere(_))) =>
+            {
+                let rest = ForwardedRequest::Rest(outcomes, entry);
+                return self.activity = Activity::Refused(Box::new((activity, rest)));
+            }
             (Activity::Pop(popping), answer) => self.take_pop(view, popping, answer),
             (Activity::AwaitLevel, answer) => return self.take_read_index(view, &answer),
             (Activity::AwaitRdb(transfer), answer) => self.begin_rdb(transfer, &answer),
@@ -688,7 +698,8 @@ impl SessionDriver {
             }
             (_, ClientAnswer::MayRead) => {
                 if self.read(view, false).is_none() {
-                    // A slot has gone meanwhile. The work begins again, and finds that out.
+                    // A slot has gone meanwhile, or a key is locked. The work begins again, and
+                    // finds that out.
                     return self.activity = Activity::Held(Box::new(Work::Read));
                 }
             }
@@ -744,6 +755,11 @@ impl SessionDriver {
         // No slot leaves while the reads run.
         let layout = view.store().and_then(Store::hold_layout);
         if layout.as_ref().is_some_and(|layout| !serves_all(layout, &self.reads())) {
+            return None;
+        }
+        // Nor is a key locked: a transaction that has locked one may be committed already.
+        let locks = view.store().filter(|_| layout.is_some() && !is_local).map(Store::hold_locks);
+        if locks.as_ref().is_some_and(|locks| locks.block_any(&self.reads())) {
             return None;
         }
         let copy_revision = view.store().map_or(0, Store::copy_revision);

@@ -32,6 +32,7 @@
 //! | `wait_queues` | blocked clients by key, and the loop that hands out the elements of a key |
 //! | `turns` | which node pops next when clients of several nodes wait for one key |
 //! | `scripts` | the scripts of a node's clients: their runs, their entries, their conflicts |
+//! | `speculation` | the runs of a transaction across groups, before it knows all outcomes |
 //! | `sentinel` | the master that a node names to clients of Sentinel, and when they must leave |
 //! | `forwarded` | requests for other groups, decoded once to find their way |
 //! | `groups` | commands for the keys of other groups, and moves of slots |
@@ -63,6 +64,7 @@ mod pops;
 mod scripts;
 mod sentinel;
 mod shell;
+mod speculation;
 mod subscriptions;
 mod sweeper;
 mod tracking;
@@ -94,6 +96,7 @@ pub use pops::{BlockedId, PopState, Popped, Served, WaitingPops};
 pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
 pub use sentinel::{MasterChange, MasterWatch, SentinelHosts};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
+pub use speculation::Speculation;
 pub use subscriptions::{Heard, Listeners, Subscriptions};
 pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};
 pub use tracking::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits, stale_after};

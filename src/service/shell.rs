@@ -169,15 +169,17 @@ impl Shell {
         self.forwarder.as_ref().expect("a node among groups has one").forward(request, reply_to);
     }
 
-    /// True once this node holds no eventual write for frozen slots, and will take none, even after
-    /// a restart. Until then, ask again.
+    /// True once this node holds no eventual write and no lock for frozen slots, and will take
+    /// none, even after a restart. Until then, ask again.
     pub fn drain(&mut self, now: Now, freeze: Index, slots: SlotRange) -> bool {
         // Under the lock of `ask`: from this index on it stamps nothing for these slots.
         if self.store.applied() < freeze {
             return false;
         }
         self.step(now, Input::PersistCommit(freeze));
-        self.replica.has_drained(freeze, |key| slots.contains(slot_number(key)))
+        // The end of a transaction writes to its keys.
+        !self.store.hold_locks().any_in(slots)
+            && self.replica.has_drained(freeze, |key| slots.contains(slot_number(key)))
     }
 
     /// Begins a turn, which [`Shell::route`] ends. If another turn has begun and not ended, a step
@@ -272,7 +274,11 @@ impl Shell {
         for (id, answer) in requests {
             let Some(reply_to) = self.waiting.remove(&RequestHandle::Write(id)) else { continue };
             match answer {
-                Answer::Outcomes(all, entry) if has_groups && all.iter().any(is_elsewhere) => {
+                Answer::Outcomes(all, entry)
+                    if has_groups
+                        && !reply_to.inbox.is_shared()
+                        && all.iter().any(is_elsewhere) =>
+                {
                     self.forward(ForwardedRequest::Rest(all, entry), reply_to);
                 }
                 answer => answers.push(reply_to, answer),

@@ -107,7 +107,7 @@ impl Withheld {
             } else {
                 command.encode(&mut proposed);
             }
-            position += usize::from(!matches!(command, Command::Merge(_)));
+            position += usize::from(command.has_outcome());
         }
         (proposed.into(), Withheld { positions })
     }
@@ -189,7 +189,7 @@ impl WriteChunks {
             }
             sum += more;
             // An undrained eventual write in front of the commands has no outcome.
-            count += usize::from(!matches!(command, Command::Merge(_)));
+            count += usize::from(command.has_outcome());
         }
         if start < commands.len() {
             chunks.push(chunk(start, commands.len(), count, sum));

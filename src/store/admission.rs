@@ -153,7 +153,7 @@ impl Batch<'_> {
                 }
                 // A dry run must change nothing beside its stage.
                 Command::Scripted(_) | Command::ChangeUser(_) | Command::Merge(_) => {}
-                Command::SetEvictionPolicy(_) => {}
+                Command::SetEvictionPolicy(_) | Command::Boundary(_) => {}
                 // The real run reports these as malformed.
                 Command::Exec(_) | Command::Foreign(_) | Command::Group(_) | Command::Follow(_) => {
                 }

@@ -35,6 +35,8 @@ pub(super) enum Merged {
     Older,
     /// The key has no record, and the write is not above the floor.
     Late,
+    /// The key is locked. The write is merged when its transaction ends.
+    Deferred,
 }
 
 /// The one writer at work on a batch.
@@ -61,8 +63,10 @@ pub(super) struct Batch<'a> {
     pub writes: u64,
     /// `None` in a cluster of one group, and in a script's run, which judges each key itself.
     pub layout: Option<Arc<Layout>>,
-    /// True once a command had the outcome `Elsewhere`.
+    /// True once a command of the current connection had the outcome `Elsewhere`.
     pub has_refused: bool,
+    /// True while the request of another group runs.
+    pub is_foreign: bool,
     /// Called before each write while no slot is locked: see [`Writer::apply_throttled`].
     ///
     /// [`Writer::apply_throttled`]: super::Writer::apply_throttled
@@ -92,6 +96,7 @@ impl<'a> Batch<'a> {
             writes,
             layout,
             has_refused,
+            is_foreign: false,
             throttle: None,
         }
     }
@@ -128,6 +133,10 @@ impl<'a> Batch<'a> {
                 let version = merge.write.version();
                 self.merge(merge.write.clone());
                 self.ledger.rise_above(version);
+                return Ok(None);
+            }
+            Command::Boundary(_) => {
+                self.has_refused = false;
                 return Ok(None);
             }
             Command::Exec(Exec { watched, commands }) => self.transaction(watched, commands)?,
@@ -275,6 +284,11 @@ impl<'a> Batch<'a> {
 
     /// Puts a write into the base if it is the newest of its key.
     pub fn merge(&mut self, record: Record) -> Merged {
+        self.defer(record).map_or(Merged::Deferred, |record| self.merge_now(record))
+    }
+
+    /// Merges a write although its key may be locked.
+    pub fn merge_now(&mut self, record: Record) -> Merged {
         let (key, version) = (record.key(), record.version());
         self.ledger.observe(version);
         // While the cluster follows a source, only that writes.
@@ -323,7 +337,9 @@ impl<'a> Batch<'a> {
     /// that was newer than such a record still is. Of a hash that stays, expired fields go.
     fn sweep(&mut self, keys: &[&[u8]]) -> Outcome {
         let mut removed = 0;
-        for key in keys {
+        // A prepared transaction must find its keys as they were.
+        let store = self.store;
+        for key in keys.iter().filter(|key| !store.is_locked(key)) {
             let is_over = |record: &Record| record.has_value() && !record.is_live(self.now());
             if let Some(record) = self.raw(key).filter(is_over) {
                 self.put(Event::Delete, Record::new(record.version(), key, None));

@@ -130,7 +130,8 @@ impl Store {
         for record in base.iter().chain(&delta) {
             let Some(deadline) = record.first_deadline() else { continue };
             earliest = earliest.min(deadline.0);
-            if deadline < time && keys.len() < keys_max {
+            // The log would skip a locked key, and the leader would propose it again at once.
+            if deadline < time && keys.len() < keys_max && !self.is_locked(record.key()) {
                 keys.push(record.share_key());
             }
         }

@@ -109,7 +109,7 @@ impl Batch<'_> {
             let policy = self.store.policies.of(Database::of(key));
             let is_victim =
                 |it: Record| it.version() == version && policy.allows(it.deadline().is_some());
-            if is_served && self.find(key).is_some_and(is_victim) {
+            if is_served && !self.store.is_locked(key) && self.find(key).is_some_and(is_victim) {
                 self.put(Event::Evicted, Record::new(version, key, None));
                 evicted += 1;
             }
@@ -117,7 +117,7 @@ impl Batch<'_> {
         // Relaxed: no other memory depends on this counter.
         self.store.evicted.fetch_add(evicted, Ordering::Relaxed);
         // Later strong writes must stay above the floor.
-        self.purge_evicting(evict.floor.min(self.ledger.version));
+        self.purge_evicting(self.store.floor_up_to(evict.floor.min(self.ledger.version)));
         Outcome::Integer(evicted.cast_signed())
     }
 

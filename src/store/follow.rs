@@ -266,6 +266,7 @@ impl Batch<'_> {
                 Command::Scripted(publish @ Scripted::Publish { .. }) => self.scripted(publish)?,
                 Command::Scripted(_)
                 | Command::Merge(_)
+                | Command::Boundary(_)
                 | Command::Exec(_)
                 | Command::Foreign(_)
                 | Command::Group(_)

@@ -90,6 +90,7 @@ impl Keyspace for Batch<'_> {
             let base = self.raw(record.key());
             if let Some(stage) = &mut self.stage {
                 stage.put(record.clone());
+                stage.event = event;
             }
             Replaced { base, ..Replaced::default() }
         } else {

@@ -56,7 +56,8 @@
 //!
 //! # Groups
 //! In a cluster of several groups a store holds only the slots that its group owns. A command for
-//! another slot is not done, and has the outcome `Elsewhere` (`groups/`).
+//! another slot is not done, and has the outcome `Elsewhere` (`groups/`). So has a command on a key
+//! that a transaction across groups has locked.
 //!
 //! # Following
 //! While the cluster follows a Redis or Valkey, only that source writes and expires keys
@@ -137,6 +138,7 @@ mod prefetch;
 mod ranges;
 mod read;
 mod requests;
+mod scratch;
 mod scripts;
 mod sizes;
 pub mod slot;
@@ -174,10 +176,11 @@ pub use changes::Change;
 pub use digest::StateDigest;
 pub use eviction::{EvictingDatabase, PURGED_MAX};
 pub use garbage::Garbage;
-pub use groups::{SlotCopy, Verdict, put_record, serves_all, verdict};
+pub use groups::{Locks, OpenTransaction, SlotCopy, Verdict, put_record, serves_all, verdict};
 pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint};
 pub use pop_attempts::{Found, PopAttempt};
 pub use requests::{Admission, AppliedRequests};
+pub use scratch::Scratch;
 pub use sizes::AppliedSizes;
 pub use snapshot::{Snapshot, SnapshotError, Summary};
 pub use view::View;

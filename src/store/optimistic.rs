@@ -34,7 +34,9 @@ use super::ledger::Ledger;
 use super::optimistic_fields::TimedHashes;
 use super::slot::slot_of;
 use super::stage::Stage;
-use crate::commands::{Command, DbSize, Merge, Restore, Scripted, Sort, Sorted, unless_expired};
+use crate::commands::{
+    Command, DbSize, Merge, Put, Restore, Scripted, Sort, Sorted, unless_expired,
+};
 use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
 use crate::types::{
     Database, Expiry, Failure, Key, KeyState, Outcome, Record, UnixTime, Value, Version,
@@ -142,6 +144,31 @@ impl OptimisticTransaction {
         }
     }
 
+    /// Begins one group's branch of a transaction across groups. Each run of a branch has the same
+    /// `time`, so that its commands have the same outcomes.
+    pub fn at(store: Arc<Store>, time: UnixTime) -> OptimisticTransaction {
+        let mut transaction = OptimisticTransaction::new(store, time, false);
+        let ledger = &mut transaction.ledger;
+        (ledger.totals.time, ledger.version) = (time, Version::at(time));
+        ledger.log_time = ledger.log_time.min(Some(time));
+        transaction
+    }
+
+    /// The encoded writes, as the log would hold them.
+    pub fn written(&self) -> &[u8] {
+        &self.commands
+    }
+
+    /// The encoded writes since `savepoint`.
+    pub fn written_since(&self, savepoint: Savepoint) -> &[u8] {
+        &self.commands[savepoint.commands..]
+    }
+
+    /// True if its writes may add data although memory is full.
+    pub fn allows_oom(&self) -> bool {
+        self.libraries.as_ref().is_some_and(|(_, effects)| effects.allows_oom)
+    }
+
     /// Performs a command of a session. It must be one that MULTI may hold.
     ///
     /// # Errors
@@ -201,7 +228,7 @@ impl OptimisticTransaction {
             return Ok(Outcome::Integer(staged + self.others(database)));
         }
         if has_effect {
-            if let Command::Restore(Restore { key, .. }) = command {
+            if let Command::Restore(Restore { key, .. }) | Command::Put(Put { key, .. }) = command {
                 self.meet_restored(key);
             }
             command.resolve_conditions(&outcome);
@@ -275,6 +302,11 @@ impl OptimisticTransaction {
     /// True while the cluster follows a source, as far as this node knows.
     pub fn is_following(&self) -> bool {
         self.store.is_following()
+    }
+
+    /// True if a transaction across groups has locked a key.
+    pub fn is_locked(&self, key: &[u8]) -> bool {
+        self.store.is_locked(key)
     }
 
     /// True if this group serves a key.

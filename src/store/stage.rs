@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::map::Map;
 use super::slot::slot_of;
+use crate::commands::Event;
 use crate::types::{Database, Record};
 
 /// The writes of a transaction that only its own commands see.
@@ -18,6 +19,8 @@ pub(super) struct Stage {
     pub is_cleared: bool,
     /// The single databases that it has cleared before the writes to them.
     pub cleared_databases: BTreeSet<Database>,
+    /// The event of the latest write that has replaced a record.
+    pub event: Event,
 }
 
 impl Stage {

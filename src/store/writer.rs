@@ -48,7 +48,7 @@ pub enum Applied {
     Duplicate,
     /// A request of an earlier process of its node. Nothing was done.
     Stale,
-    /// Done. One outcome for each command of the batch except `Merge`, if outcomes were wanted.
+    /// Done. One outcome for each command of the batch that has one, if outcomes were wanted.
     Done(Vec<Outcome>),
     /// Versioned writes were merged. Those not counted here were older than their keys' records.
     Merged {
@@ -323,7 +323,7 @@ impl Writer {
         for write in self.store.prefetched(writes) {
             match batch.merge(write.clone()) {
                 Merged::Taken => taken += 1,
-                Merged::Older => {}
+                Merged::Older | Merged::Deferred => {}
                 Merged::Late => late += 1,
             }
         }
@@ -332,7 +332,7 @@ impl Writer {
 
     /// Raises the floor and forgets the tombstones up to it.
     fn checkpoint(&mut self, floor: Version) -> Applied {
-        self.ledger.raise_floor(floor);
+        self.ledger.raise_floor(self.store.floor_up_to(floor));
         // Strong writes must stay above the floor too, so it counts as a version of the log.
         self.ledger.observe(floor);
         self.store.purge(&mut self.ledger);

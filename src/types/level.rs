@@ -17,7 +17,7 @@
 //! | 7 | streams; deadlines of fields; functions; sorting, places and counts; ranges of keys |
 //! | 8 | memory limit in the log; slots left empty by a restore; long claims; watches in line; |
 //! | | the values that are a `ValueType`, such as Bloom filters; eviction; DUMP as in Redis |
-//! | | following a Redis or Valkey |
+//! | | following a Redis or Valkey; transactions across groups |
 //!
 //! A new operation, field or kind of message needs a row here. Its properties, or the code that
 //! writes it, name that level, and [`Level::NEWEST`] rises to it.
@@ -65,6 +65,8 @@ impl Level {
     /// Following a Redis or Valkey.
     pub const REPLICAOF: Level = Level(8);
 
+    /// Transactions across groups.
+    pub const TRANSACTIONS: Level = Level(8);
     /// The newest level that this program knows.
     pub const NEWEST: Level = Level::BOUNDS;
 }

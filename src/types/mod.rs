@@ -151,6 +151,9 @@ pub enum Rejected {
     /// The cluster follows a source, and has no whole copy of its data.
     #[error("the full copy of the source is not complete")]
     Copying,
+    /// Transactions across groups have held or changed its keys until the request timed out.
+    #[error("other transactions have kept its keys busy")]
+    Locked,
 }
 
 /// Why the result of a request is not known. Unless the variant says more, the request **may or may

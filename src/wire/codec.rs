@@ -398,7 +398,11 @@ fn reason_code(reason: Rejected) -> u8 {
         Rejected::DiskFull => 5,
         Rejected::Joining => 6,
         // Only a client's own node gives these answers.
-        Rejected::Loading | Rejected::NoOwner | Rejected::ReadOnly | Rejected::Copying => 6,
+        Rejected::Loading
+        | Rejected::NoOwner
+        | Rejected::Locked
+        | Rejected::ReadOnly
+        | Rejected::Copying => 6,
         Rejected::ClockSkew => 7,
         Rejected::OutOfMemory => 8,
         Rejected::DiskStalled => 9,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::transaction::decoded;
 use crate::commands::prelude::*;
-use crate::types::groups::{ForeignId, GroupStep};
+use crate::types::groups::{Action, ForeignId, GroupStep, TransactionStep};
 use crate::types::{Members, is_removal_at_node};
 
 /// Changes the members → `Done`, or `Nil` if another change was faster. It is alone in its batch,
@@ -144,11 +144,13 @@ impl<'a> Operation<'a> for Group {
     fn properties(&self) -> Properties {
         let level = match *self.step {
             GroupStep::Accept | GroupStep::Report(_) => Level::BOUNDS,
+            GroupStep::Transaction(_) => Level::TRANSACTIONS,
             _ => Level::GROUPS,
         };
         let grows = match &*self.step {
             GroupStep::Arrive { .. } => true,
             GroupStep::Scripts { effects, .. } => Command::any_grows(effects),
+            GroupStep::Transaction(step) => step.grows(),
             _ => false,
         };
         Properties::write(level, CostFlags { grows, ..CHEAP })
@@ -161,6 +163,16 @@ impl<'a> Operation<'a> for Group {
     /// A move of slots reserves the memory for its records before it begins.
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
         Cost::BY_LENGTH
+    }
+}
+
+impl TransactionStep {
+    /// True if it is refused while memory is full. A step that ends a transaction never is.
+    pub fn grows(&self) -> bool {
+        let (Action::Prepare { branch, .. } | Action::Commit { branch, .. }) = &self.action else {
+            return false;
+        };
+        !branch.allows_oom && Command::any_grows(&branch.effects)
     }
 }
 

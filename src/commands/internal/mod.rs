@@ -4,6 +4,7 @@
 mod cluster;
 mod eviction;
 mod follow;
+mod groups;
 mod replication;
 mod scripted;
 mod transaction;
@@ -12,6 +13,7 @@ pub use cluster::{ChangeMembers, ChangeUser, Foreign, Group};
 pub(super) use eviction::EVICTION;
 pub use eviction::{Evict, SetEvictionPolicy};
 pub use follow::{Follow, FollowStep, SourceBatch};
+pub use groups::{Boundary, Put};
 pub use replication::{DeleteExpired, Merge};
 pub use scripted::Scripted;
 pub use transaction::{Exec, Watch};

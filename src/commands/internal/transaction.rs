@@ -96,12 +96,17 @@ impl Command<'_> {
         names_key || self.concerns_all_keys()
     }
 
+    /// False for the commands that only prepare the way of others.
+    pub fn has_outcome(&self) -> bool {
+        !matches!(self, Command::Merge(_) | Command::Boundary(_))
+    }
+
     /// True if the log may hold it.
     pub fn is_loggable(&self) -> bool {
         !matches!(self, Command::Watch(_) | Command::Type(_))
     }
 
-    /// True if several groups may each do a part of it, because it need not be atomic.
+    /// True if several groups may each do a part of it where no transaction is at hand.
     pub fn is_divisible(&self) -> bool {
         use Command::*;
         matches!(self, MGet(_) | Exists(_) | Watch(_) | Del(_) | FlushAll(_) | FlushDb(_))

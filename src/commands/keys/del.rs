@@ -53,6 +53,11 @@ impl<'a> Operation<'a> for Del<'a> {
     fn fields(&self) -> Option<Vec<&'a [u8]>> {
         Some(Vec::new())
     }
+
+    fn split(&self, part: Part<'_>) -> Option<Outcome> {
+        let deleted = self.keys.iter().map(|key| part(Del { keys: vec![key] }.into()));
+        Some(Outcome::count(deleted.filter(|it| *it == Outcome::Integer(1)).count()))
+    }
 }
 
 /// Also TOUCH: both count as an access to their keys.
@@ -86,5 +91,10 @@ impl<'a> Operation<'a> for Exists<'a> {
 
     fn fields(&self) -> Option<Vec<&'a [u8]>> {
         Some(Vec::new())
+    }
+
+    fn split(&self, part: Part<'_>) -> Option<Outcome> {
+        let found = self.keys.iter().map(|key| part(Exists { keys: vec![key] }.into()));
+        Some(Outcome::count(found.filter(|it| *it == Outcome::Integer(1)).count()))
     }
 }

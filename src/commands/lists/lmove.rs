@@ -76,6 +76,21 @@ impl<'a> Operation<'a> for LMove<'a> {
     fn blocking(&self) -> Blocking<'a> {
         Blocking { keys: vec![(self.from.0, Awaited::Elements(Kind::List))], count: 1 }
     }
+
+    fn split(&self, part: Part<'_>) -> Option<Outcome> {
+        let LMove { from: (from, from_end), to: (to, end) } = *self;
+        if let wrong_type @ Outcome::Failed(_) = part(Query::from(Len).at(to, Kind::List)) {
+            // As in Redis, the type of the destination matters only if the source exists.
+            let is_empty = part(Query::from(Len).at(from, Kind::List)) == Outcome::Integer(0);
+            return Some(if is_empty { Outcome::Nil } else { wrong_type });
+        }
+        let popped = part(Edit::from(Pop { end: from_end, count: None }).at(from));
+        if let Outcome::Value(element) = &popped {
+            let push = Push { elements: vec![element], end, only_existing: false };
+            part(Edit::from(push).at(to));
+        }
+        Some(popped)
+    }
 }
 
 impl LMove<'_> {

@@ -30,6 +30,9 @@ use crate::types::{Awaited, Expiry, Failure, Level, Outcome, UnixTime, Write};
 /// The result of an operation. Every replica agrees on the failure of a write.
 pub type Ran = Result<Outcome, Failure>;
 
+/// Runs a part of an operation: see [`Operation::split`].
+pub type Part<'p> = &'p mut dyn FnMut(Command<'_>) -> Outcome;
+
 /// An error reply of a family. The text begins with its code, such as `ERR`.
 pub fn error(text: &str) -> Outcome {
     Outcome::Error(text.as_bytes().into())
@@ -86,6 +89,15 @@ pub trait Operation<'a>: NamedKeys<'a> + Opcodes {
     /// The fields that it concerns if its key holds a hash; `None` for all of them. A script's
     /// entry is valid only until one of these fields expires.
     fn fields(&self) -> Option<Vec<&'a [u8]>> {
+        None
+    }
+
+    /// Does it by commands on one key each, which `part` runs in a transaction across groups.
+    /// `None`, before any part, if it needs the values of all its keys in one place.
+    ///
+    /// An outcome may be a guess that costs a round trip to correct. So it runs all reads that it
+    /// may need before it looks at the first outcome.
+    fn split(&self, _part: Part<'_>) -> Option<Outcome> {
         None
     }
 

@@ -38,6 +38,23 @@ impl<'a> Operation<'a> for SMove<'a> {
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         keys.atomically(|keys| self.move_member(keys))
     }
+
+    fn split(&self, part: Part<'_>) -> Option<Outcome> {
+        let SMove { from, to, member } = *self;
+        let [of_source, of_destination] =
+            [from, to].map(|key| part(Query::from(Len).at(key, Kind::Set)));
+        let is_member = part(Query::from(Contains { name: member }).at(from, Kind::Set));
+        Some(match (of_source, of_destination) {
+            (end @ (Outcome::Integer(0) | Outcome::Failed(_)), _)
+            | (_, end @ Outcome::Failed(_)) => end,
+            _ if is_member != Outcome::Integer(1) => is_member,
+            _ => {
+                part(Edit::from(Remove { kind: Kind::Set, names: vec![member] }).at(from));
+                part(Edit::from(SAdd { members: vec![member] }).at(to));
+                is_member
+            }
+        })
+    }
 }
 
 impl SMove<'_> {

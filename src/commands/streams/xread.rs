@@ -9,6 +9,8 @@ use super::args::{ArgReader, id, name, wrong};
 use super::edit::StreamEdit;
 use super::groups::GroupConsumer;
 use super::outcomes::{Answer, no_key_or_group, ran, shared, stream_of};
+use super::query::StreamQuery;
+use super::xpending::XPending;
 use super::xreadgroup::{IN_XREADGROUP, XReadGroup};
 use crate::commands::prelude::*;
 use crate::types::{Awaited, Database};
@@ -212,6 +214,28 @@ impl<'a> Operation<'a> for XRead<'a> {
     fn fix_time(&mut self, now: UnixTime) {
         self.at = Some(now);
     }
+
+    fn split(&self, part: Part<'_>) -> Option<Outcome> {
+        if let Some(error) = self.reader.as_ref().and_then(|to| self.missing_group(to.group, part))
+        {
+            return Some(error);
+        }
+        let alone = |source| XRead { sources: vec![source], reader: self.reader.clone(), ..*self };
+        let outcomes: Vec<_> = self.sources.iter().map(|it| part(alone(*it).into())).collect();
+        let (mut found, mut lasts) = (Vec::new(), Vec::new());
+        for (source, outcome) in self.sources.iter().zip(outcomes) {
+            match (outcome, source.from) {
+                (Outcome::All(streams), _) => found.extend(streams),
+                (Outcome::Names(last), _) => lasts.extend(last),
+                (Outcome::Nil, ReadFrom::After(id)) => {
+                    lasts.push(id.to_string().into_bytes().into())
+                }
+                (Outcome::Nil, _) => {}
+                (error, _) => return Some(error),
+            }
+        }
+        Some(self.outcome(found, lasts))
+    }
 }
 
 impl XRead<'_> {
@@ -234,13 +258,32 @@ impl XRead<'_> {
                 found.push(keyed(source.key, shared(record, rows, self.count, false)));
             }
         }
-        Ok(if !found.is_empty() {
+        Ok(self.outcome(found, lasts.iter().map(|id| id.to_string().into_bytes().into())))
+    }
+
+    /// The outcome for these streams with entries. `lasts` are the ids after which it would wait.
+    fn outcome(&self, found: Vec<Outcome>, lasts: impl IntoIterator<Item = Value>) -> Outcome {
+        let has_ids = self.sources.iter().all(|source| matches!(source.from, ReadFrom::After(_)));
+        if !found.is_empty() {
             Outcome::All(found)
-        } else if self.sources.iter().all(|source| matches!(source.from, ReadFrom::After(_))) {
+        } else if has_ids || self.reader.is_some() {
             Outcome::Nil
         } else {
-            Outcome::Names(lasts.iter().map(|id| id.to_string().into_bytes().into()).collect())
-        })
+            Outcome::Names(lasts.into_iter().collect())
+        }
+    }
+
+    /// The error of the first stream that lacks this group. It must come before any delivery.
+    fn missing_group(&self, group: &[u8], part: Part<'_>) -> Option<Outcome> {
+        let (start, end) = (StreamId::MIN, StreamId::MIN);
+        let probe = XPending { group, owner: None, start, end, count: 0, idle_min: 0 };
+        let error =
+            |source: &StreamSource<'_>| match part(StreamQuery::at(source.key, probe.clone())) {
+                Outcome::Error(_) => Some(no_key_or_group(source.key, group, IN_XREADGROUP)),
+                wrong_type @ Outcome::Failed(_) => Some(wrong_type),
+                _ => None,
+            };
+        self.sources.iter().filter_map(error).reduce(|first, _| first)
     }
 
     /// XREADGROUP.

@@ -105,6 +105,17 @@ impl<'a> Operation<'a> for MGet<'a> {
         keys.see_all(&self.keys, |held| values.push(held.and_then(Record::share_value)));
         Ok(Outcome::Values(values))
     }
+
+    fn split(&self, part: Part<'_>) -> Option<Outcome> {
+        let outcomes: Vec<_> =
+            self.keys.iter().map(|key| part(MGet { keys: vec![key] }.into())).collect();
+        let mut values = Vec::with_capacity(outcomes.len());
+        for outcome in outcomes {
+            let Outcome::Values(value) = outcome else { return Some(outcome) };
+            values.extend(value);
+        }
+        Some(Outcome::Values(values))
+    }
 }
 
 fn strlen(args: Args<'_>) -> Parsed<'_> {

@@ -2,6 +2,7 @@
 
 use super::condition::When;
 use super::set::{cost_to_set, event_of};
+use crate::commands::Exists;
 use crate::commands::prelude::*;
 use crate::types::{Version, Write};
 
@@ -88,6 +89,13 @@ impl<'a> Operation<'a> for MSet<'a> {
         let write = |&(key, value)| Write::new(Version::default(), key, Some(value));
         writes.extend(self.pairs.iter().map(write));
     }
+
+    fn split(&self, part: Part<'_>) -> Option<Outcome> {
+        let when = if self.only_new { When::Absent } else { When::Always };
+        let outcome =
+            MSetEx { pairs: self.pairs.clone(), when, expiry: Expiry::Never }.split(part)?;
+        Some(if self.only_new { outcome } else { Outcome::Done })
+    }
 }
 
 fn msetex(args: Args<'_>) -> Parsed<'_> {
@@ -166,5 +174,20 @@ impl<'a> Operation<'a> for MSetEx<'a> {
 
     fn expiry_mut(&mut self) -> Option<&mut Expiry> {
         Some(&mut self.expiry)
+    }
+
+    fn split(&self, part: Part<'_>) -> Option<Outcome> {
+        let MSetEx { ref pairs, when, expiry } = *self;
+        if when != When::Always {
+            let wanted = Outcome::Integer((when == When::Present).into());
+            let found = pairs.iter().map(|(key, _)| part(Exists { keys: vec![key] }.into()));
+            if found.filter(|found| *found != wanted).count() > 0 {
+                return Some(Outcome::Integer(0));
+            }
+        }
+        for &pair in pairs {
+            part(MSetEx { pairs: vec![pair], when: When::Always, expiry }.into());
+        }
+        Some(Outcome::Integer(1))
     }
 }

@@ -179,9 +179,9 @@ impl Reply {
             Unserved::Rejected(Rejected::NoQuorum | Rejected::NoLeader | Rejected::NoOwner) => {
                 "CLUSTERDOWN"
             }
-            Unserved::Rejected(Rejected::Busy | Rejected::Stopping | Rejected::ClockSkew) => {
-                "TRYAGAIN"
-            }
+            Unserved::Rejected(
+                Rejected::Busy | Rejected::Stopping | Rejected::ClockSkew | Rejected::Locked,
+            ) => "TRYAGAIN",
             Unserved::Rejected(Rejected::DiskFull | Rejected::DiskStalled) => "MISCONF",
             Unserved::Rejected(Rejected::OutOfMemory) => "OOM",
             Unserved::Rejected(Rejected::Joining | Rejected::Loading | Rejected::Copying) => {

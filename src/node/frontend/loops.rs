@@ -326,6 +326,7 @@ impl ServingLoop<'_> {
                 return;
             }
             let core = &self.shared.core;
+            self.coalescer.set_cluster(&self.shared.store, core.level());
             self.coalescer.ask(self.turn.now, |requests| core.ask(requests));
             self.take_mail(registry);
         }

@@ -33,7 +33,9 @@ use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::protocol::{Job, ServerInfo};
 use crate::service::groups::{Facts, GroupNode, GroupSettings, Groups, Way};
-use crate::service::{Answer, Contender, Inbox, ReplyTo, Request, RequestHandle, Ticket};
+use crate::service::{
+    Answer, Contender, Inbox, ReplyTo, Request, RequestHandle, Speculation, Ticket,
+};
 use crate::store::Store;
 use crate::types::groups::SlotRange;
 use crate::types::{Index, Publication, Rejected, UnixTime, Version};
@@ -126,7 +128,7 @@ impl GroupNode for Node<'_> {
         self.shared.core.time()
     }
 
-    fn store(&self) -> &Store {
+    fn store(&self) -> &Arc<Store> {
         &self.shared.store
     }
 
@@ -162,6 +164,10 @@ impl GroupNode for Node<'_> {
     fn submit(&mut self, ticket: Ticket, job: Job) {
         let owner = JobOwner::Call(Arc::clone(&self.shared.groups), ticket);
         self.shared.scripts.submit(self.now(), owner, job);
+    }
+
+    fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>) {
+        self.shared.scripts.speculate(ticket, speculation);
     }
 
     fn watch_filled(&mut self) {

@@ -12,6 +12,7 @@ use crate::types::groups::{Layout, SlotSet, Title};
 pub struct LayoutNews {
     /// The revisions of layout and users, and the term.
     seen: (u64, u64, Term),
+    locks_revision: u64,
     layout: Option<Arc<Layout>>,
     restored_empty: SlotSet,
 }
@@ -22,6 +23,11 @@ impl LayoutNews {
         let revision = shared.store.layout_revision();
         if revision == 0 {
             return;
+        }
+        // Calls may wait for a lock, and a new lock needs a watch on its coordinator.
+        let locks_revision = shared.store.locks_revision();
+        if std::mem::replace(&mut self.locks_revision, locks_revision) != locks_revision {
+            shared.groups.poke();
         }
         // A new term may mean that this node leads now, and has a move to end.
         let seen = (revision, shared.store.users().revision(), term);

@@ -12,7 +12,7 @@ use crate::node::clients::registry::ConnectedClient;
 use crate::node::threading::mailbox::{Mail, Mailbox};
 use crate::protocol::{Job, JobEnd, Reply};
 use crate::service::groups::GroupInput;
-use crate::service::{Answer, Task, Ticket};
+use crate::service::{Answer, Speculation, Task, Ticket};
 use crate::types::Rejected;
 use crate::types::libraries::Libraries;
 
@@ -67,6 +67,7 @@ pub struct ScriptThread {
 pub struct ScriptMail {
     pub jobs: Vec<(Now, JobOwner, Job)>,
     pub answers: Vec<(Ticket, Answer)>,
+    pub speculations: Vec<(Ticket, Box<Speculation>)>,
     /// True while the thread could run no new job: then only an answer wakes it.
     pub is_full: bool,
 }
@@ -75,8 +76,8 @@ impl Mail for ScriptMail {
     const OWNER: &str = "the thread that runs scripts";
 
     fn has_work(&self) -> bool {
-        let ScriptMail { jobs, answers, is_full } = self;
-        !answers.is_empty() || (!jobs.is_empty() && !is_full)
+        let ScriptMail { jobs, answers, speculations, is_full } = self;
+        !answers.is_empty() || !speculations.is_empty() || (!jobs.is_empty() && !is_full)
     }
 
     fn add_answer(&mut self, ticket: Ticket, answer: Answer) {
@@ -92,6 +93,13 @@ impl ScriptThread {
             // A client needs no wake-up: it submits in its own turn, and looks for the end in it.
             owner.tell(JobEnd::Unserved(Rejected::Stopping.into()));
         }
+    }
+
+    /// Takes a transaction across groups for one run, like a job. If the node ends, the thread
+    /// `groups` answers its clients.
+    pub fn speculate(&self, ticket: Ticket, speculation: Box<Speculation>) {
+        let add = |mail: &mut ScriptMail, it| mail.speculations.push((ticket, it));
+        let _ = self.mailbox.try_stage(speculation, add);
     }
 
     /// Wakes the thread if it can run submitted jobs. A loop calls it once for all its clients, so

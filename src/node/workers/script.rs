@@ -15,6 +15,7 @@ use crate::node::state::pubsub;
 use crate::node::state::script_thread::{JobOwner, ScriptMail};
 use crate::node::state::shared::Shared;
 use crate::protocol::{Question, Reply};
+use crate::service::groups::GroupInput;
 use crate::service::{
     Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, Task, Ticket,
 };
@@ -37,6 +38,7 @@ pub fn run(shared: &Arc<Shared>) {
         }
         is_open = thread.mailbox.take(&mut taken);
         taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
+        taken.speculations.drain(..).for_each(|(ticket, it)| scripts.speculate(ticket, it));
         for (ticket, answer) in taken.answers.drain(..) {
             scripts.answered(shared.clock.now(), &shared.store, ticket, answer);
         }
@@ -55,6 +57,9 @@ pub fn run(shared: &Arc<Shared>) {
 
 /// Gives the jobs that have ended to their clients.
 fn hand_over(shared: &Shared, scripts: &mut Scripts<JobOwner>) {
+    for (ticket, speculation) in scripts.take_speculated() {
+        shared.groups.give(GroupInput::Speculated(ticket, speculation));
+    }
     let shown = scripts.take_shown();
     if !shown.is_empty() {
         pubsub::show(shared, None, &shown);

@@ -35,7 +35,7 @@ pub struct Permits {
 }
 
 /// The client of a job, as it was when it made the job.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Caller {
     id: u64,
     server_info: Arc<ServerInfo>,

@@ -15,7 +15,7 @@ use crate::protocol::scripting::caller::Caller;
 use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
 use crate::protocol::server::info::ServerInfo;
 use crate::types::groups::ForeignId;
-use crate::types::{Database, Key, KeyState, Level, Outcome, UnixTime, Value, Version};
+use crate::types::{Database, Failure, Key, KeyState, Level, Outcome, UnixTime, Value, Version};
 
 /// The deepest nesting of a reply: that of a script's result, and some room.
 const DEPTH_MAX: usize = 110;
@@ -85,6 +85,16 @@ impl Job {
             }
         }
         keys
+    }
+
+    /// About the bytes of the travelling steps.
+    pub fn forwarded_bytes(&self) -> usize {
+        let bytes = |step: &Step| match step {
+            Step::Run(call) => call.words().map(<[u8]>::len).sum(),
+            Step::Store(queued) => queued.encoded.len(),
+            _ => 0,
+        };
+        self.forwarded_steps().iter().map(bytes).sum()
     }
 
     /// True if a travelling step can write.
@@ -202,6 +212,15 @@ impl Job {
             }
         }
         Some(end)
+    }
+
+    /// The end of a job whose travelling steps have failed.
+    pub fn failed_elsewhere(&mut self, failure: Failure) -> JobEnd {
+        match failure {
+            Failure::Unserved(unserved) => JobEnd::Unserved(unserved),
+            _ if self.is_transaction => JobEnd::Failed(failure),
+            _ => self.done_elsewhere(vec![Reply::of_failure(failure)]),
+        }
     }
 
     /// The end of a job whose travelling steps have these replies.

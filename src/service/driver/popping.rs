@@ -310,12 +310,13 @@ fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
     }
 }
 
-/// True if this node cannot tell whether a pop should wait: another group has its keys, or the
-/// cluster follows a source, and its log would refuse the pop.
+/// True if this node cannot tell whether a pop should wait: another group has its keys, a
+/// transaction has locked one, or the cluster follows a source, and its log would refuse the pop.
 fn needs_log(view: &impl NodeView, pop: &BlockingPop) -> bool {
     let is_refused = |store: &Store| match pop.only_reads() {
         true => store.is_copying(),
         false => store.is_following(),
     };
-    is_elsewhere(view, pop) || view.store().is_some_and(is_refused)
+    let is_locked = |store: &Store| store.is_blocked(&pop.command);
+    is_elsewhere(view, pop) || view.store().is_some_and(|it| is_refused(it) || is_locked(it))
 }

@@ -28,7 +28,8 @@ impl SessionDriver {
                 ForwardedRequest::Stamp(writes)
             }
             Request::Read
-                if matches!(self.activity, Activity::Read) && !store.serves(&self.reads()) =>
+                if matches!(self.activity, Activity::Read)
+                    && (!store.serves(&self.reads()) || store.is_blocked(&self.reads())) =>
             {
                 self.forwarded_read(view, false)
             }

@@ -40,6 +40,16 @@ pub(super) enum Purpose {
     Move(u64),
     Gossip(Talk),
     Relay(GroupId),
+    Transaction(TransactionCall),
+}
+
+/// The purpose of a call for transactions.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TransactionCall {
+    /// The steps that were gathered under this number.
+    Steps(u64),
+    /// A request of the attempt with this number to this group.
+    Branch(u64, GroupId),
 }
 
 /// The purpose of a call of the gossip.

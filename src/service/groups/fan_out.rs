@@ -1,12 +1,16 @@
 //! Fan-out: the commands of one forwarded request on their way to the groups that own their keys.
 //!
-//! It goes in rounds. A round sends each group its commands in order, and all groups work at the
-//! same time. A command that comes back as `Elsewhere` is certainly not done, and neither are the
-//! later ones for that group: they go again in the next round. So commands on the same key keep
-//! their order while slots move. If the hints put the keys of a command into several groups, it is
-//! divided by its keys. A command that cannot be divided, or uses all keys, has a round of its own.
+//! It goes in rounds. A round sends one group its next commands in order. A command that comes back
+//! as `Elsewhere` is certainly not done, and neither are the later ones: they go again in the next
+//! round. So a pipeline keeps its order, also while slots move. Only eventual reads and writes go
+//! to all groups at the same time.
+//!
+//! A command becomes a transaction if its keys are in several groups, or if their owner has refused
+//! it, as for a lock. So do commands that alternate between groups, which would need a round each.
+//! Below the level of transactions a command is divided by its keys if it can be. A command on all
+//! keys has a round of its own.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -19,6 +23,15 @@ use crate::store::slot::slot_number;
 use crate::types::groups::{GroupStep, SlotRange, SlotSet};
 use crate::types::{Failure, GroupId, KeyState, Level, Outcome, Rejected, Unknown, Unserved};
 
+/// The most commands of a pipeline in one transaction, …
+const BUNDLE_COMMANDS_MAX: usize = 1_000;
+/// … and their most bytes.
+const BUNDLE_BYTES_MAX: usize = 1 << 20;
+/// From this many changes of the group on, a transaction takes fewer rounds than a pipeline.
+const BUNDLE_SWITCHES_MIN: usize = 3;
+/// A long command, which a transaction does twice, becomes one only after this many refusals.
+const LONG_REFUSALS_MAX: u32 = 8;
+
 /// A command, or the part of it that is not done yet.
 #[derive(Debug)]
 pub(super) struct SubRequest {
@@ -27,6 +40,20 @@ pub(super) struct SubRequest {
     pub command: RoutedCommand,
     /// If the command was divided: the positions of these keys in the whole command.
     key_positions: Vec<usize>,
+    /// The group that has got it last, and true if its keys seemed to be in several then.
+    asked: Option<(GroupId, bool)>,
+    /// The number of times that it has come back.
+    refusals: u32,
+}
+
+/// Which commands of a request must take effect in their order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Order {
+    /// All.
+    #[default]
+    Kept,
+    /// Those on the same key.
+    ByKey,
 }
 
 /// The sub-requests of one round, by group.
@@ -42,9 +69,69 @@ pub(super) struct FanOut {
     pub merges: Vec<u8>,
     /// About the bytes of the outcomes that have come.
     pub weight: usize,
+    order: Order,
+    /// True once a transaction of several commands has failed. Then each goes by itself.
+    is_cautious: bool,
+    /// The groups that have not served a round. Their further commands fail at once.
+    silent: BTreeSet<GroupId>,
 }
 
 impl SubRequest {
+    fn new(position: usize, command: RoutedCommand, key_positions: Vec<usize>) -> SubRequest {
+        SubRequest { position, command, key_positions, asked: None, refusals: 0 }
+    }
+
+    /// True if `test` holds for one of its keys.
+    pub fn any_key(&self, test: impl Fn(&[u8]) -> bool) -> bool {
+        let mut holds = false;
+        self.decoded().for_each_key(&mut |key| holds = holds || test(key));
+        holds
+    }
+
+    /// True if this outcome says that it is not done, and that another way may do it.
+    fn is_refused_by(&self, outcome: &Outcome) -> bool {
+        match outcome {
+            // A slot has moved, and its keys are in several groups now.
+            Outcome::Failed(failure) => {
+                failure.needs_transaction() && matches!(self.asked, Some((_, false)))
+            }
+            outcome => matches!(outcome, Outcome::Elsewhere(_)),
+        }
+    }
+
+    /// True if it is on named keys, and their groups may take part in a transaction.
+    fn may_be_transaction(&self, hints: &Hints) -> bool {
+        let Target::Keys { first_slot: Some(first), other_slots, .. } = &self.command.target else {
+            return false;
+        };
+        let mut owners = other_slots.iter().chain([first]).map(|slot| hints.owner(*slot));
+        // The coordinator waits until it has heard the level of a group.
+        owners.all(|group| hints.has_transactions(group) != Some(false))
+    }
+
+    /// True if only a transaction gets it done.
+    fn needs_transaction(&self, hints: &Hints, order: Order) -> bool {
+        let (group, is_crossed) = self.destination(hints, 0);
+        let is_refused = self.refusals > 0 && self.asked == Some((group, false));
+        if !(is_crossed || is_refused)
+            || !self.may_be_transaction(hints)
+            || !hints.has_several_owners()
+        {
+            return false;
+        }
+        match self.decoded() {
+            _ if !is_crossed => self.is_short() || self.refusals >= LONG_REFUSALS_MAX,
+            // It promises no moment: each key only has to be unchanged from its own moment on.
+            Command::Watch(_) => false,
+            command => order == Order::Kept || !command.is_divisible(),
+        }
+    }
+
+    /// True if it may share a transaction with the other commands of its pipeline.
+    fn is_short(&self) -> bool {
+        self.command.bytes.len() <= BUNDLE_BYTES_MAX && !self.decoded().may_take_long()
+    }
+
     /// Decodes the command again. Only rare cases need it: a plain command is routed by its target.
     fn decoded(&self) -> Command<'_> {
         Command::decode(&mut Reader::new(&self.command.bytes)).expect("this node has encoded it")
@@ -107,7 +194,7 @@ impl SubRequest {
         for (group, (key_positions, keys)) in shares {
             *keys_mut(&mut command)? = keys;
             let command = RoutedCommand::new(&command, command.to_vec().into());
-            parts.push((group, SubRequest { position: self.position, command, key_positions }));
+            parts.push((group, SubRequest::new(self.position, command, key_positions)));
         }
         Some(parts)
     }
@@ -126,14 +213,14 @@ fn keys_mut<'c, 'a>(command: &'c mut Command<'a>) -> Option<&'c mut Vec<&'a [u8]
 
 impl FanOut {
     /// The fan-out of a run of commands.
-    pub fn of_commands(commands: Vec<RoutedCommand>) -> FanOut {
-        let mut fan_out = FanOut::default();
+    pub fn of_commands(commands: Vec<RoutedCommand>, order: Order) -> FanOut {
+        let mut fan_out = FanOut { order, ..FanOut::default() };
         commands.into_iter().for_each(|command| fan_out.push(command));
         fan_out
     }
 
-    /// The fan-out of those commands of an applied entry that were for another group.
-    pub fn of_outcomes(outcomes: Vec<Outcome>) -> FanOut {
+    /// The fan-out of those commands of an applied entry that the group `own` has refused.
+    pub fn of_outcomes(outcomes: Vec<Outcome>, own: GroupId) -> FanOut {
         let mut fan_out = FanOut::default();
         for outcome in outcomes {
             match outcome {
@@ -145,6 +232,7 @@ impl FanOut {
                 outcome => fan_out.outcomes.push(Some(outcome)),
             }
         }
+        fan_out.pending.iter_mut().for_each(|it| (it.asked, it.refusals) = (Some((own, false)), 1));
         fan_out
     }
 
@@ -161,7 +249,7 @@ impl FanOut {
             }
             Target::Keys { .. } | Target::FirstGroup => self.outcomes.push(None),
         }
-        self.pending.push_back(SubRequest { position, command, key_positions: Vec::new() });
+        self.pending.push_back(SubRequest::new(position, command, Vec::new()));
     }
 
     /// True if a sub-request waits for its round.
@@ -174,12 +262,67 @@ impl FanOut {
         self.pending.iter().all(|part| part.position > 0)
     }
 
+    /// Takes the next sub-requests if they are for a transaction.
+    pub fn next_transaction(&mut self, hints: &Hints) -> Option<Vec<SubRequest>> {
+        self.pending.make_contiguous().sort_by_key(|part| part.position);
+        let first = self.pending.front()?;
+        let is_needed = first.needs_transaction(hints, self.order);
+        if self.order == Order::ByKey || self.is_cautious || self.pending.len() == 1 {
+            return is_needed.then(|| self.pending.drain(..1).collect());
+        }
+        // Most pipelines stay in their group, and need no decoding.
+        let group = |part: &SubRequest| part.destination(hints, 0);
+        let switches = |count| {
+            let parts = || self.pending.iter().take(count).map(group);
+            parts().zip(parts().skip(1)).filter(|(one, next)| one != next).count()
+        };
+        if !is_needed && switches(BUNDLE_COMMANDS_MAX) < BUNDLE_SWITCHES_MIN {
+            return None;
+        }
+        let mut bytes = 0;
+        let fits = |part: &&SubRequest| {
+            bytes += part.command.bytes.len();
+            let is_whole = !group(part).1 || part.needs_transaction(hints, self.order);
+            bytes <= BUNDLE_BYTES_MAX
+                && part.may_be_transaction(hints)
+                && is_whole
+                && part.is_short()
+        };
+        let count = self.pending.iter().take(BUNDLE_COMMANDS_MAX).take_while(fits).count();
+        let is_worth_it = is_needed || switches(count) >= BUNDLE_SWITCHES_MIN;
+        is_worth_it.then(|| self.pending.drain(..count.max(1)).collect())
+    }
+
+    /// Takes the outcomes of the first of a transaction's sub-requests. False if it has timed out.
+    pub fn take_transaction(&mut self, parts: Vec<SubRequest>, outcomes: Vec<Outcome>) -> bool {
+        let is_served = !matches!(outcomes[0], Outcome::Failed(Failure::Unserved(_)));
+        let mut outcomes = outcomes.into_iter();
+        for part in parts {
+            match outcomes.next() {
+                Some(Outcome::Failed(Failure::Unserved(unserved))) => {
+                    self.add_unserved(&part, unserved)
+                }
+                Some(outcome) => self.add(&part, outcome),
+                None => {
+                    self.is_cautious = true;
+                    self.pending.push_back(part);
+                }
+            }
+        }
+        is_served
+    }
+
     /// Takes the next round. `seed` is any number. The round may be empty although sub-requests are
     /// pending: they wait until this node has heard the feature level of their group.
     pub fn next_round(&mut self, hints: &Hints, seed: u64) -> Round {
         let mut round = self.take_pending(hints, seed);
         round.retain(|group, parts| {
             match hints.level(*group) {
+                _ if self.silent.contains(group) => {
+                    parts
+                        .drain(..)
+                        .for_each(|part| self.add_unserved(&part, Rejected::NoOwner.into()));
+                }
                 Some(level) => parts.retain_mut(|part| self.admit(part, level)),
                 None if parts.iter().all(|part| part.is_allowed(Level::GROUPS)) => {}
                 // All of them wait, so that none overtakes another.
@@ -206,18 +349,28 @@ impl FanOut {
 
     /// Takes the first sub-requests that may be under way together.
     fn take_pending(&mut self, hints: &Hints, seed: u64) -> Round {
-        self.pending.make_contiguous().sort_by_key(|part| part.position);
-        let mut round = Round::new();
-        while let Some(part) = self.pending.pop_front() {
+        let (mut round, mut last) = (Round::new(), None);
+        while let Some(mut part) = self.pending.pop_front() {
             let (group, is_crossed) = part.destination(hints, seed);
-            if !is_crossed {
-                round.entry(group).or_default().push(part);
-            } else if let Some(parts) = part.divide(hints) {
-                parts.into_iter().for_each(|(to, it)| round.entry(to).or_default().push(it));
-            } else if round.is_empty() {
-                return Round::from([(group, vec![part])]);
-            } else {
+            let is_in_order = self.order == Order::ByKey
+                || last.is_none_or(|last| last == part.position)
+                || !is_crossed && round.len() == 1 && round.contains_key(&group);
+            if !is_in_order || last.is_some() && part.needs_transaction(hints, self.order) {
                 self.pending.push_front(part);
+                break;
+            }
+            let parts = if is_crossed { part.divide(hints) } else { None };
+            if is_crossed && parts.is_none() && last.is_some() {
+                self.pending.push_front(part);
+                break;
+            }
+            let is_alone = is_crossed && parts.is_none();
+            (last, part.asked) = (Some(part.position), Some((group, is_crossed)));
+            for (group, mut part) in parts.unwrap_or_else(|| vec![(group, part)]) {
+                part.asked.get_or_insert((group, false));
+                round.entry(group).or_default().push(part);
+            }
+            if is_alone {
                 break;
             }
         }
@@ -228,8 +381,12 @@ impl FanOut {
     /// True if the sub-request is done.
     pub fn take(&mut self, part: SubRequest, outcome: Option<Outcome>) -> bool {
         match outcome {
-            None | Some(Outcome::Elsewhere(_)) => {
+            None => {
                 self.pending.push_back(part);
+                false
+            }
+            Some(outcome) if part.is_refused_by(&outcome) => {
+                self.pending.push_back(SubRequest { refusals: part.refusals + 1, ..part });
                 false
             }
             // The step of a group has the slots that it has covered.
@@ -271,8 +428,14 @@ impl FanOut {
         true
     }
 
-    /// Ends a sub-request without a result.
-    pub fn fail(&mut self, part: &SubRequest, unserved: Unserved) {
+    /// Ends a sub-request whose call has no result. True unless its group has failed before.
+    pub fn fail(&mut self, part: &SubRequest, unserved: Unserved) -> bool {
+        self.add_unserved(part, unserved);
+        let is_full = unserved == Rejected::OutOfMemory.into();
+        is_full || part.asked.is_some_and(|(group, _)| self.silent.insert(group))
+    }
+
+    fn add_unserved(&mut self, part: &SubRequest, unserved: Unserved) {
         let has_begun = part.slots().is_some_and(|slots| *slots != SlotSet::of(SlotRange::ALL));
         let unserved = match unserved {
             // A read has done nothing.
@@ -286,7 +449,7 @@ impl FanOut {
     /// Ends all pending sub-requests, which are certainly not done.
     pub fn fail_pending(&mut self, reason: Rejected) {
         for part in std::mem::take(&mut self.pending) {
-            self.fail(&part, reason.into());
+            self.add_unserved(&part, reason.into());
         }
     }
 

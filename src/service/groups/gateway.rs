@@ -11,9 +11,11 @@ use bytes::Bytes;
 use super::calls::Context;
 use super::gossip::{Gossip, describe};
 use super::levels::is_allowed;
-use super::message::{Addressed, Body, Call, Description, Response};
+use super::message::{Addressed, Body, Call, Description, Execute, Response, Setback};
 use super::node::Origin;
+use super::parked_calls::ParkedCalls;
 use super::scatter_read::ScatterRead;
+use super::transactions::participant;
 use super::watchers::{Watcher, Watchers};
 use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
@@ -22,12 +24,14 @@ use crate::protocol::{Job, JobEnd};
 use crate::service::write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};
 use crate::service::{Answer, Request, RequestHandle, Ticket};
 use crate::store::{AppliedSizes, Verdict, verdict};
-use crate::types::groups::{ForeignId, GROUPS_MAX, Group, GroupStep, SlotSet};
-use crate::types::{Awaited, Failure, GroupId, Key, Level, Outcome, Rejected, Unknown};
+use crate::types::groups::{ForeignId, GROUPS_MAX, Group, GroupStep, SlotSet, TransactionId};
+use crate::types::{Awaited, Failure, GroupId, Key, KeyState, Level, Outcome, Rejected, Unknown};
 
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
 const READ_BYTES: usize = 4 << 20;
 
+/// A branch waits this long for a lock. Then its coordinator lets its other requests go on.
+const LOCK_PATIENCE: Duration = Duration::from_millis(250);
 const NONSENSE: &str = "the call makes no sense";
 
 /// The calls that this node serves.
@@ -38,6 +42,7 @@ pub(super) struct Gateway {
     jobs: BTreeMap<Ticket, Origin>,
     scatter_reads: VecDeque<(Origin, ScatterRead)>,
     watchers: Watchers,
+    parked: ParkedCalls<(Origin, Then)>,
     last_ticket: Ticket,
     /// A feature level that this group has reached. Asking the node for it costs a lock.
     level: Level,
@@ -56,10 +61,23 @@ struct Asked {
 #[derive(Debug)]
 enum Then {
     Outcomes(Withheld),
-    Read(Bytes),
+    Read(Bytes, Reading),
+    Execute(Execute),
+    Validate(TransactionId, Vec<(Key, KeyState)>),
     ScatterRead(SlotSet, Bytes),
     Describe,
     Done,
+}
+
+/// What a read must see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reading {
+    /// All that is committed, also by a transaction that this group has not finished.
+    Strong,
+    /// All that this member has applied.
+    PastLocks,
+    /// The same with this node's eventual writes.
+    Eventual,
 }
 
 impl Gateway {
@@ -96,9 +114,23 @@ impl Gateway {
     fn serve(&mut self, cx: &mut Context<'_>, origin: Origin, call: Call) -> Option<Body> {
         match call {
             Call::Write { id, commands } => self.propose(cx, origin, id, &commands),
-            Call::Read { commands, is_eventual: true } => Some(read(cx, &commands, true)),
+            Call::Read { commands, is_eventual: true } => {
+                Some(read(cx, &commands, Reading::Eventual))
+            }
             Call::Read { commands, .. } => {
-                self.ask(cx, origin, Request::Read, Then::Read(commands))
+                self.ask(cx, origin, Request::Read, Then::Read(commands, Reading::Strong))
+            }
+            Call::ReadPastLocks(commands) => {
+                self.ask(cx, origin, Request::Read, Then::Read(commands, Reading::PastLocks))
+            }
+            Call::Execute { execute, is_fresh: true } => {
+                self.ask(cx, origin, Request::Read, Then::Execute(execute))
+            }
+            Call::Execute { execute, .. } => {
+                self.proceed(cx, origin, Then::Execute(execute), false)
+            }
+            Call::Validate { holder, read_set } => {
+                self.ask(cx, origin, Request::Read, Then::Validate(holder, read_set))
             }
             Call::Survey { slots, command } => {
                 self.ask(cx, origin, Request::Read, Then::ScatterRead(slots, command))
@@ -264,22 +296,56 @@ impl Gateway {
                 }
                 _ => Body::Unserved(Unknown::Forgotten.into()),
             },
-            (Then::Read(commands), _) => read(cx, &commands, false),
-            (Then::ScatterRead(slots, command), _) => {
-                let (store, command) =
-                    (cx.node.store(), Command::decode(&mut Reader::new(&command)));
-                let read = command
-                    .ok()
-                    .and_then(|it| ScatterRead::new(store, &slots, &it, cx.node.clock()));
-                match read {
-                    Some(read) => return self.scatter_reads.push_back((origin, read)),
-                    None => Body::Refused(NONSENSE.into()),
-                }
+            (then, _) => {
+                let Some(body) = self.proceed(cx, origin, then, false) else { return };
+                body
             }
-            (Then::Describe, _) => description(cx, None),
-            (Then::Done | Then::Outcomes(_), _) => Body::Done(true),
         };
         respond(cx, origin, body);
+    }
+
+    /// Goes on with a call whose request is granted. Returns its response if there is one already.
+    /// `has_waited`: the transactions that were ahead of it have ended.
+    fn proceed(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        then: Then,
+        has_waited: bool,
+    ) -> Option<Body> {
+        let (store, clock) = (cx.node.store(), cx.node.clock());
+        let (ahead, patience) = match &then {
+            Then::Execute(execute) => match participant::ahead_of(store, execute) {
+                Ok(ahead) if ahead.is_empty() => return Some(executed(cx, execute)),
+                Ok(ahead) if !has_waited => (ahead, LOCK_PATIENCE),
+                ahead => return Some(Body::Setback(ahead.err().unwrap_or(Setback::Overtaken))),
+            },
+            Then::ScatterRead(slots, command) => {
+                // A prepared transaction may be committed, and its client may have the reply.
+                let prepared = store.open_transactions().into_iter().filter(|it| it.is_prepared);
+                let ahead: Vec<_> = prepared.map(|it| it.id).collect();
+                if has_waited || ahead.is_empty() {
+                    let command = Command::decode(&mut Reader::new(command)).ok();
+                    let Some(read) =
+                        command.and_then(|it| ScatterRead::new(store, slots, &it, clock))
+                    else {
+                        return Some(Body::Refused(NONSENSE.into()));
+                    };
+                    self.scatter_reads.push_back((origin, read));
+                    return None;
+                }
+                (ahead, cx.settings.request_timeout)
+            }
+            Then::Validate(holder, read_set) => {
+                let validated = participant::validate(store, *holder, read_set);
+                return Some(validated.map_or_else(Body::Setback, |()| Body::Done(true)));
+            }
+            Then::Read(commands, reading) => return Some(read(cx, commands, *reading)),
+            Then::Describe => return Some(description(cx, None)),
+            Then::Done | Then::Outcomes(_) => return Some(Body::Done(true)),
+        };
+        self.parked.add(cx.node.now(), (origin, then), ahead, patience);
+        None
     }
 
     /// Takes keys that may have got elements.
@@ -301,6 +367,14 @@ impl Gateway {
             };
             respond(cx, origin, Body::Unserved(unserved));
         }
+        for ((origin, then), have_ended) in self.parked.take_due(now, cx.node.store()) {
+            let body = match then {
+                _ if have_ended => self.proceed(cx, origin, then, true),
+                Then::Execute(_) => Some(Body::Setback(Setback::Stuck)),
+                _ => Some(Body::Unserved(Rejected::Locked.into())),
+            };
+            body.into_iter().for_each(|body| respond(cx, origin, body));
+        }
         self.filled(cx, &self.watchers.yielded(now));
         let overdue = self.watchers.overdue(now);
         // A node without a leader may have missed elements. The client's pop finds another member.
@@ -321,7 +395,10 @@ impl Gateway {
     pub fn next_at(&self) -> Option<Now> {
         let scatter_read = self.scatter_reads.front().map(|_| Now(0));
         let asked = self.asked.first_key_value().map(|(_, asked)| asked.deadline);
-        [scatter_read, asked, self.watchers.next_at()].into_iter().flatten().min()
+        [scatter_read, asked, self.watchers.next_at(), self.parked.next_at()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// True while a call waits for an element.
@@ -335,16 +412,39 @@ fn description(cx: &Context<'_>, theirs: Option<&Description>) -> Body {
     own.map_or(Body::Unserved(Rejected::Loading.into()), Body::Description)
 }
 
+/// The report on a branch that no lock holds up.
+fn executed(cx: &Context<'_>, execute: &Execute) -> Body {
+    match participant::execute(cx.node.store(), cx.node.clock(), execute) {
+        Ok(report) => {
+            let bytes: usize = report.results.iter().map(|(outcome, _)| outcome.weight()).sum();
+            // A script must not go on as if one of its writes had failed.
+            if bytes > cx.settings.response_bytes_max {
+                return Body::Setback(Setback::Failed(Failure::TooLongToForward));
+            }
+            Body::Executed(Box::new(report))
+        }
+        Err(setback) => Body::Setback(setback),
+    }
+}
+
 /// The outcomes of the first of these encoded reads.
-fn read(cx: &Context<'_>, commands: &[u8], is_eventual: bool) -> Body {
+fn read(cx: &Context<'_>, commands: &[u8], reading: Reading) -> Body {
     let (store, clock) = (cx.node.store(), cx.node.clock());
     let Some(layout) = store.hold_layout() else { return Body::Unserved(Rejected::Loading.into()) };
-    let view = if is_eventual { store.newest_view(clock) } else { store.applied_view(clock) };
+    let locks = (reading == Reading::Strong).then(|| store.hold_locks());
+    let view = if reading == Reading::Eventual {
+        store.newest_view(clock)
+    } else {
+        store.applied_view(clock)
+    };
     store.prefetch_commands([commands]);
     let (mut outcomes, mut weight, mut work) = (Vec::new(), 0, 0);
     for command in Command::decode_all(commands).map_while(Result::ok) {
         let outcome = match verdict(&layout, &command) {
             _ if command.is_write() => return Body::Refused("a write is no read".into()),
+            Verdict::Here if locks.as_ref().is_some_and(|locks| locks.block(&command)) => {
+                Outcome::Elsewhere([].into())
+            }
             Verdict::Here => {
                 if store.tracks_access() {
                     store.note_access(&command, clock);
@@ -380,9 +480,13 @@ fn fitting(cx: &Context<'_>, mut outcomes: Vec<Outcome>) -> Vec<Outcome> {
 }
 
 fn respond(cx: &mut Context<'_>, origin: Origin, body: Body) {
+    let is_misrouted = |outcome: &Outcome| match outcome {
+        Outcome::Failed(failure) => failure.needs_transaction(),
+        outcome => matches!(outcome, Outcome::Elsewhere(_)),
+    };
     let is_settled = match &body {
-        Body::Outcomes(outcomes) => !outcomes.iter().any(|it| matches!(it, Outcome::Elsewhere(_))),
-        Body::Job(_) | Body::Surveyed { .. } => false,
+        Body::Outcomes(outcomes) => !outcomes.iter().any(is_misrouted),
+        Body::Job(_) | Body::Surveyed { .. } | Body::Setback(Setback::Elsewhere) => false,
         _ => true,
     };
     let layout = if is_settled { None } else { cx.node.store().layout() };

@@ -36,6 +36,8 @@ pub(super) struct Hints {
     shunned: BTreeMap<String, Now>,
     waits_for: String,
     has_news: bool,
+    /// A feature level that this node's group has reached.
+    pub own_level: Level,
 }
 
 impl Hints {
@@ -65,6 +67,17 @@ impl Hints {
     /// The group to ask for a slot.
     pub fn owner(&self, slot: u16) -> GroupId {
         self.owners.as_ref().map_or(GroupId::FIRST, |owners| owners.get(slot).group)
+    }
+
+    /// The latest known owner of each slot.
+    pub fn owners(&self) -> SlotMap<Owner> {
+        self.owners.clone().unwrap_or(SlotMap::new(Owner { group: GroupId::FIRST, epoch: 0 }))
+    }
+
+    /// True unless one group seems to own all slots.
+    pub fn has_several_owners(&self) -> bool {
+        let first = self.owner(0);
+        self.owners.iter().flat_map(SlotMap::runs).any(|(_, owner)| owner.group != first)
     }
 
     /// Begins anew with the latest word of each group. So an owner that a restore has undone is
@@ -108,6 +121,19 @@ impl Hints {
         }
         // A restored group is at the first level until its leader has raised it.
         self.heard(group).map(|(_, heard)| heard.level).filter(|level| *level >= Level::GROUPS)
+    }
+
+    /// Whether a group can take part in transactions. `None` before this node knows its level.
+    pub fn has_transactions(&self, group: GroupId) -> Option<bool> {
+        let own = Some(self.own_level).filter(|level| *level >= Level::GROUPS);
+        let level = if group == self.own() { own } else { self.level(group) };
+        level.map(|level| level >= Level::TRANSACTIONS)
+    }
+
+    /// The id of a group's log.
+    pub fn log_of(&self, group: GroupId) -> Option<u64> {
+        let heard = self.heard(group).map(|(_, heard)| heard.told.group.founding.id);
+        heard.or_else(|| self.layout.as_ref()?.id_of(group))
     }
 
     /// The id of a group's log, and the addresses of its members in the order to try.

@@ -1,17 +1,21 @@
 //! A job whose keys another group may own. A script runs where its keys are, so the job goes there:
 //! a transaction whole, and of a pipeline of scripts the first one.
 //!
+//! If that group cannot do it alone, the job becomes a transaction across groups.
+//!
 //! A job that changes the libraries of functions goes to the first group. Its client gets the reply
 //! only when all other groups have the new copy: then every node can call the new functions.
 //!
 //! The text of a script that another group has run also goes into this group's log before the
 //! reply. Clients such as ioredis send a text once for each connection, and its SHA-1 from then on.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::calls::{Context, Ended, Purpose};
+use super::hints::Hints;
 use super::message::{Body, Call};
 use crate::clock::Now;
 use crate::commands::{Command, Scripted};
@@ -19,7 +23,7 @@ use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply, Step};
 use crate::script;
 use crate::store::slot::slot_number;
 use crate::types::groups::GroupStep;
-use crate::types::{Failure, GroupId, Level, Rejected, Unknown};
+use crate::types::{Failure, GroupId, Key, Level, Rejected, Unknown};
 
 /// The longest time for which a reply waits until this group has the text of its script.
 const CACHING_MAX: Duration = Duration::from_millis(500);
@@ -32,6 +36,8 @@ pub(super) struct JobForwarding {
     /// the script was refused.
     anchor: Option<u16>,
     asked: GroupId,
+    /// True once the owner of its first key has found that it cannot do the job alone, or not now.
+    needs_transaction: bool,
     /// Set once the first group has done a change of the libraries.
     spreading: Option<Spreading>,
     /// Set once another group has run scripts whose texts this group lacks.
@@ -71,7 +77,14 @@ impl JobForwarding {
     /// Nothing is sent yet.
     pub fn new(job: Box<Job>) -> JobForwarding {
         let anchor = job.forwarded_keys().first().map(|key| slot_number(key));
-        JobForwarding { job, anchor, asked: GroupId::FIRST, spreading: None, caching: None }
+        JobForwarding {
+            job,
+            anchor,
+            asked: GroupId::FIRST,
+            needs_transaction: false,
+            spreading: None,
+            caching: None,
+        }
     }
 
     /// The end of a job that must not be sent: a group may be too old to read libraries.
@@ -81,8 +94,32 @@ impl JobForwarding {
         match others.map(|group| cx.hints.level(*group)).min()? {
             None => Some(JobEnd::Unserved(Rejected::NoOwner.into())),
             Some(level) if level >= Level::STREAMS => None,
-            Some(_) => Some(self.failed(Failure::OwnerNotUpgraded)),
+            Some(_) => Some(self.job.failed_elsewhere(Failure::OwnerNotUpgraded)),
         }
+    }
+
+    /// True if the job must run as a transaction across groups: its keys are in several groups, or
+    /// one of them is locked.
+    pub fn is_transaction(&self, hints: &Hints) -> bool {
+        if self.spreading.is_some()
+            || self.caching.is_some()
+            || self.job.forwarded_changes_libraries()
+        {
+            return false;
+        }
+        let owner = |key: Key| hints.owner(slot_number(&key));
+        let mut owners: BTreeSet<_> = self.job.forwarded_keys().into_iter().map(owner).collect();
+        owners.extend(self.anchor.map(|slot| hints.owner(slot)));
+        // The job is here because this group has refused it.
+        let is_refused = self.needs_transaction || owners.contains(&hints.own());
+        (is_refused || owners.len() > 1)
+            && hints.has_several_owners()
+            && owners.iter().all(|group| hints.has_transactions(*group) != Some(false))
+    }
+
+    /// The job, for a transaction.
+    pub fn into_job(self) -> Box<Job> {
+        self.job
     }
 
     /// The end of a job whose time is over.
@@ -129,7 +166,9 @@ impl JobForwarding {
         let needed = self.job.forwarded_level();
         match cx.hints.level(self.asked) {
             Some(level) if level < needed => {
-                return Err(Unsent::Refused(Box::new(self.failed(Failure::OwnerNotUpgraded))));
+                return Err(Unsent::Refused(Box::new(
+                    self.job.failed_elsewhere(Failure::OwnerNotUpgraded),
+                )));
             }
             None if needed > Level::GROUPS => return Err(Unsent::LevelIsUnknown),
             _ => {}
@@ -139,14 +178,6 @@ impl JobForwarding {
         let job = self.job.forward(is_own, &|sha| cx.node.store().script(sha));
         let id = self.job.forwarded_may_write().then(|| cx.next_id());
         Ok(Call::Job { id, job })
-    }
-
-    /// The end of a job whose travelling steps no group will do.
-    fn failed(&mut self, failure: Failure) -> JobEnd {
-        if self.job.is_transaction {
-            return JobEnd::Failed(failure);
-        }
-        self.job.done_elsewhere(vec![Reply::of_failure(failure)])
     }
 
     /// The encoded commands that load the texts which this group lacks, of the steps that another
@@ -204,7 +235,13 @@ impl JobForwarding {
                 let owners = [anchor, slot].map(|slot| cx.hints.owner(slot));
                 let is_bound = changes_libraries || owners[0] == self.asked;
                 let is_crossed = is_bound && owners[1] != self.asked;
-                is_crossed.then(|| self.failed(Failure::SeveralGroups))
+                let has_transactions =
+                    |group: &GroupId| cx.hints.has_transactions(*group) != Some(false);
+                if is_bound && !changes_libraries && owners.iter().all(has_transactions) {
+                    self.needs_transaction = true;
+                    return None;
+                }
+                is_crossed.then(|| self.job.failed_elsewhere(Failure::SeveralGroups))
             }
             None => Some(JobEnd::Unserved(Unknown::Forgotten.into())),
         }

@@ -3,8 +3,14 @@
 use bytes::Bytes;
 
 use crate::codec::byte_form;
-use crate::types::groups::{ForeignId, Group, Owner, SlotMap, SlotRange, SlotSet, Testimony};
-use crate::types::{Awaited, Index, Key, Level, NodeId, Outcome, Publication, UnixTime, Unserved};
+use crate::service::speculation::Executed;
+use crate::types::groups::{
+    ForeignId, Group, Owner, SlotMap, SlotRange, SlotSet, Testimony, TransactionId,
+};
+use crate::types::{
+    Awaited, Failure, Index, Key, KeyState, Level, NodeId, Outcome, Publication, Rejected,
+    UnixTime, Unserved,
+};
 
 /// A call, and the group that it is meant for.
 #[derive(Clone, Debug)]
@@ -46,6 +52,54 @@ pub enum Call {
     /// `Watch` of a client that has waited this long already, which decides its position.
     /// → `Done`, with false if the client need not pop before its next watch. From level 8 on
     WatchInQueue { wants: Vec<(Key, Awaited)>, millis: u64, waited_micros: u64 },
+    /// → `Executed`, or `Setback`. With `is_fresh` it waits for a ReadIndex. From level 8 on
+    Execute { execute: Execute, is_fresh: bool },
+    /// → `Done`, or `Setback`. After a ReadIndex these keys must have these states, and no lock but
+    /// that of `holder`. From level 8 on
+    Validate { holder: TransactionId, read_set: Vec<(Key, KeyState)> },
+    /// `Read` for an eventual session of another node: it waits for a ReadIndex, but for no lock.
+    /// From level 8 on
+    ReadPastLocks(Bytes),
+}
+
+/// A transaction's commands for one group, to be executed on a stage.
+#[derive(Clone, Debug)]
+pub struct Execute {
+    /// The transaction, whose own locks do not hold it up.
+    pub holder: TransactionId,
+    /// The encoded commands.
+    pub commands: Bytes,
+    /// The time at which its earlier commands have run in that group.
+    pub time: Option<UnixTime>,
+    /// The keys of which the coordinator wants copies, and the most bytes of all.
+    pub copies: (Vec<Key>, u64),
+}
+
+/// Why an attempt of a transaction is not done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setback {
+    /// A key has changed, or was locked.
+    Changed,
+    /// It has waited for a lock, and another transaction has taken that first.
+    Overtaken,
+    /// A transaction holds one of its keys for long, as while a decider is down.
+    Stuck,
+    /// A group does not serve one of its keys.
+    Elsewhere,
+    /// A group has refused it, or has not answered.
+    Failed(Failure),
+}
+
+impl Setback {
+    pub(super) fn of(unserved: Unserved) -> Setback {
+        Setback::Failed(Failure::Unserved(unserved))
+    }
+
+    /// The failure of a request whose last attempt has ended so. It is certainly not done.
+    pub(super) fn when_overdue(self) -> Failure {
+        let is_unserved = matches!(self, Setback::Elsewhere | Setback::Failed(_));
+        Failure::Unserved(if is_unserved { Rejected::NoOwner } else { Rejected::Locked }.into())
+    }
 }
 
 /// The response to a call.
@@ -74,6 +128,8 @@ pub enum Body {
     Refused(String),
     /// This copy of the call has no result. Another member may have one.
     Unserved(Unserved),
+    Executed(Box<Executed>),
+    Setback(Setback),
 }
 
 /// A group, as one of its nodes describes it.
@@ -113,7 +169,12 @@ byte_form!(enum Call {
     9 Drain { freeze, slots },
     50 Common,
     60 WatchInQueue { wants, millis, waited_micros },
+    70 Execute { execute, is_fresh },
+    71 Validate { holder, read_set },
+    72 ReadPastLocks(commands),
 });
+byte_form!(struct Execute { holder, commands, time, copies });
+byte_form!(enum Setback { 0 Changed, 1 Overtaken, 2 Stuck, 3 Elsewhere, 4 Failed(failure) });
 byte_form!(struct Response { body, owners });
 byte_form!(enum Body {
     0 Outcomes(outcomes),
@@ -123,6 +184,8 @@ byte_form!(enum Body {
     4 Done(is_done),
     5 Refused(reason),
     6 Unserved(unserved),
+    70 Executed(report),
+    71 Setback(setback),
 });
 byte_form!(struct Description {
     told, leader, away, level, time, room, keys, users_digest, waits_for,

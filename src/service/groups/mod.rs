@@ -20,9 +20,11 @@
 //! | `router` | the forwarded requests of this node's clients, joined into calls |
 //! | `fan_out` | the commands of one request, until each has its outcome |
 //! | `job_forwarding` | a script on its way to the owner of its keys |
+//! | `transactions` | commands and scripts whose keys are in several groups, or locked |
 //! | `levels` | what a group at a lower feature level may get |
 //! | `gateway` | serves calls |
 //! | `scatter_read` | a group's share of KEYS, SCAN, DBSIZE and RANDOMKEY |
+//! | `parked_calls` | calls that wait for the end of transactions |
 //! | `watchers` | calls that wait for an element |
 //! | `gossip` | groups describe themselves to each other; a new group enters |
 //! | `mover` | a leader works on its group's order |
@@ -38,9 +40,11 @@ mod levels;
 mod message;
 mod mover;
 mod node;
+mod parked_calls;
 mod relay;
 mod router;
 mod scatter_read;
+mod transactions;
 mod watchers;
 
 use std::mem;
@@ -50,18 +54,21 @@ use self::gateway::Gateway;
 use self::gossip::Gossip;
 use self::hints::Hints;
 pub use self::hints::Picture;
-pub use self::message::{Addressed, Body, Call, Description, Response};
+pub use self::message::{Addressed, Body, Call, Description, Execute, Response, Setback};
 use self::mover::Mover;
 use self::node::Origin;
-pub use self::node::{Facts, GroupNode, GroupSettings, Way};
+pub use self::node::{Facts, GroupNode, GroupSettings, TransactionEnd, TransactionReport, Way};
 use self::relay::Relay;
 use self::router::Router;
+use self::transactions::Coordinator;
 use super::completion::{Answer, Answers, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
+use super::speculation::Speculation;
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::protocol::JobEnd;
-use crate::types::{Key, Publication};
+use crate::store::Store;
+use crate::types::{Key, Level, Publication};
 
 /// An event for [`Groups`].
 #[derive(Debug)]
@@ -81,6 +88,8 @@ pub enum GroupInput {
     Answer(Ticket, Answer),
     /// The end of a job of [`GroupNode::submit`].
     JobEnded(Ticket, JobEnd),
+    /// A transaction of [`GroupNode::speculate`] has had its run.
+    Speculated(Ticket, Box<Speculation>),
     /// See [`GroupNode::watch_filled`].
     Filled(Vec<Key>),
     /// A client of this node has published this.
@@ -94,6 +103,7 @@ pub struct Groups {
     calls: Calls,
     hints: Hints,
     router: Router,
+    coordinator: Coordinator,
     gateway: Gateway,
     gossip: Gossip,
     mover: Mover,
@@ -104,20 +114,25 @@ impl Groups {
     /// Nothing is under way, and nothing is known beside the node's log.
     pub fn new(settings: GroupSettings) -> Groups {
         let (calls, hints, router, gateway, gossip, mover, relay) = Default::default();
-        Groups { settings, calls, hints, router, gateway, gossip, mover, relay }
+        let coordinator = Coordinator::default();
+        Groups { settings, calls, hints, router, coordinator, gateway, gossip, mover, relay }
     }
 
     /// Takes these inputs, and does all that is due. Call it again when there is an input, when the
-    /// store's layout has changed, and at the time that it returns.
+    /// store's layout or locks have changed, and at the time that it returns.
     pub fn work(
         &mut self,
         node: &mut dyn GroupNode,
         inputs: impl IntoIterator<Item = GroupInput>,
     ) -> Option<Now> {
-        let Groups { settings, calls, hints, router, gateway, gossip, mover, relay } = self;
+        let Groups { settings, calls, hints, router, coordinator, gateway, gossip, mover, relay } =
+            self;
         let mut answers = Answers::default();
         let cx = &mut Context { node, settings, calls, hints, answers: &mut answers };
         cx.hints.follow(cx.node.store());
+        if cx.hints.layout().is_some() && cx.hints.own_level < Level::NEWEST {
+            cx.hints.own_level = cx.node.facts().level;
+        }
         for input in inputs {
             let now = cx.node.now();
             match input {
@@ -132,6 +147,7 @@ impl Groups {
                 GroupInput::LinkLost(address) => cx.calls.link_lost(now, cx.hints, &address),
                 GroupInput::Answer(ticket, answer) => gateway.answered(cx, ticket, answer),
                 GroupInput::JobEnded(ticket, end) => gateway.job_ended(cx, ticket, end),
+                GroupInput::Speculated(ticket, it) => coordinator.speculated(ticket, it),
                 GroupInput::Filled(keys) => gateway.filled(cx, &keys),
                 GroupInput::Published(publication) => relay.add(cx, &publication),
             }
@@ -145,10 +161,12 @@ impl Groups {
                     Purpose::Route(number) => router.ended(cx, number, result),
                     Purpose::Move(round) => mover.ended(cx, round, result),
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
+                    Purpose::Transaction(call) => coordinator.ended(cx, call, result),
                     Purpose::Relay(group) => relay.ended(group),
                 }
             }
-            router.go_on(cx);
+            router.go_on(cx, coordinator);
+            coordinator.go_on(cx);
             mover.go_on(cx);
             gossip.go_on(cx);
             relay.go_on(cx);
@@ -158,12 +176,13 @@ impl Groups {
                     _ => cx.node.call(&address, number, bytes),
                 }
             }
-            if cx.calls.ended.is_empty() {
+            if cx.calls.ended.is_empty() && !coordinator.has_work() {
                 break;
             }
         }
         let times = [router.next_at(), gateway.next_at(), gossip.next_at(), mover.next_at()];
-        let next_at = times.into_iter().chain([cx.calls.next_at()]).flatten().min();
+        let next_at =
+            times.into_iter().chain([coordinator.next_at(), cx.calls.next_at()]).flatten().min();
         answers.deliver();
         next_at
     }
@@ -171,6 +190,11 @@ impl Groups {
     /// The cluster as this node knows it, if that has changed since the last call.
     pub fn take_picture(&mut self) -> Option<Picture> {
         self.hints.take_picture()
+    }
+
+    /// True if the locks of the store have changed since the latest [`Groups::work`].
+    pub fn lags(&self, store: &Store) -> bool {
+        self.coordinator.lags(store.locks_revision())
     }
 
     /// True while a call waits for an element: see [`GroupNode::watch_filled`].

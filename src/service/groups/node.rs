@@ -1,6 +1,7 @@
 //! [`GroupNode`]: the node as [`Groups`](super::Groups) uses it. A server implements it with its
 //! core and with sockets, the simulator with events.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +10,10 @@ use bytes::Bytes;
 use crate::clock::Now;
 use crate::protocol::{Job, ServerInfo};
 use crate::replica::Replica;
-use crate::service::{Answer, Contender, Request, RequestHandle, Ticket};
+use crate::service::{Answer, Contender, Request, RequestHandle, Speculation, Ticket};
 use crate::store::Store;
 use crate::types::groups::{Group, SlotRange};
-use crate::types::{Index, Level, NodeId, Publication, Rejected, UnixTime, Version};
+use crate::types::{Index, Key, Level, NodeId, Publication, Rejected, UnixTime, Version};
 
 /// Names the link by which a call has come.
 pub type Way = u64;
@@ -97,6 +98,38 @@ impl Facts {
     }
 }
 
+/// A transaction that this node has coordinated, for its statistics.
+#[derive(Debug)]
+pub struct TransactionReport<'a> {
+    /// The stored names of its keys.
+    pub keys: &'a BTreeSet<Key>,
+    /// The number of groups that own them. 1 for commands that have met a lock, or a frozen slot.
+    pub groups: usize,
+    /// The number of requests that have shared it.
+    pub requests: usize,
+    /// The time since the first of them came.
+    pub took: Duration,
+    /// The number of its attempts.
+    pub attempts: u32,
+    /// True if its last attempt has locked the keys before it ran.
+    pub has_locked: bool,
+    /// How it has ended.
+    pub end: TransactionEnd,
+}
+
+/// The end of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionEnd {
+    /// It has written.
+    Committed,
+    /// It has only read.
+    Validated,
+    /// It is not done.
+    Aborted,
+    /// The decider has not answered.
+    Unknown,
+}
+
 /// The node, and its links to the nodes of all groups. No method waits for another node.
 pub trait GroupNode {
     /// The present moment.
@@ -106,7 +139,7 @@ pub trait GroupNode {
     fn clock(&self) -> UnixTime;
 
     /// The store.
-    fn store(&self) -> &Store;
+    fn store(&self) -> &Arc<Store>;
 
     /// True if this node leads its group.
     fn is_leader(&self) -> bool;
@@ -134,6 +167,13 @@ pub trait GroupNode {
 
     /// Hands a job to the node's [`Scripts`](crate::service::Scripts). Its end comes as an input.
     fn submit(&mut self, ticket: Ticket, job: Job);
+
+    /// Hands a transaction to the node's [`Scripts`](crate::service::Scripts) for one run. It comes
+    /// back as an input.
+    fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>);
+
+    /// Takes the report on a transaction that this node has coordinated.
+    fn note_transaction(&mut self, _report: &TransactionReport<'_>) {}
 
     /// From now on, and while [`Groups::has_watchers`](super::Groups::has_watchers), the keys of
     /// [`Writer::filled`](crate::store::Writer::filled) come as inputs. The node also follows the

@@ -8,13 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::calls::{Context, Ended, Purpose};
-use super::fan_out::{FanOut, SubRequest};
+use super::fan_out::{FanOut, Order, Round, SubRequest};
 use super::job_forwarding::{JobForwarding, Unsent};
 use super::message::{Body, Call};
+use super::transactions::Coordinator;
 use crate::clock::Now;
-use crate::commands::{Command, Del, Set, When};
+use crate::commands::{Boundary, Command, Del, Set, When};
 use crate::rng::Rng;
 use crate::service::forwarded::{ForwardedRequest, RoutedCommand, Watch};
+use crate::service::speculation::{Work, WorkEnd};
 use crate::service::{Answer, Answers, ReplyTo};
 use crate::store::slot::slot_number;
 use crate::types::{
@@ -42,6 +44,8 @@ pub(super) struct Router {
     agenda: BTreeSet<(Now, u64)>,
     /// The sub-requests of each call, with their requests.
     calls: BTreeMap<u64, Vec<(u64, Vec<SubRequest>)>>,
+    /// The sub-requests that the coordinator has, by request.
+    transactions: BTreeMap<u64, Vec<SubRequest>>,
     last_number: u64,
 }
 
@@ -61,6 +65,8 @@ struct Underway {
 enum Task {
     Commands(FanOut, Form),
     Job(JobForwarding),
+    /// The coordinator has the job.
+    Transaction,
     Watch {
         watch: Watch,
         /// True if the called group says whether the client has anything to look for.
@@ -81,6 +87,7 @@ enum Form {
 enum Mode {
     Write,
     Read,
+    ReadPastLocks,
     EventualRead,
 }
 
@@ -97,13 +104,14 @@ impl Router {
     pub fn take(&mut self, cx: &mut Context<'_>, request: ForwardedRequest, reply_to: ReplyTo) {
         let task = match request {
             ForwardedRequest::Write(commands) => {
-                Task::Commands(FanOut::of_commands(commands), Form::Write(0))
+                Task::Commands(FanOut::of_commands(commands, Order::Kept), Form::Write(0))
             }
             ForwardedRequest::Read { commands, is_eventual } => {
-                Task::Commands(FanOut::of_commands(commands), Form::Read { is_eventual })
+                let order = if is_eventual { Order::ByKey } else { Order::Kept };
+                Task::Commands(FanOut::of_commands(commands, order), Form::Read { is_eventual })
             }
             ForwardedRequest::Rest(outcomes, entry) => {
-                Task::Commands(FanOut::of_outcomes(outcomes), Form::Write(entry))
+                Task::Commands(FanOut::of_outcomes(outcomes, cx.hints.own()), Form::Write(entry))
             }
             ForwardedRequest::Stamp(writes) => match as_strong_writes(cx, &writes) {
                 Ok(fan_out) => Task::Commands(fan_out, Form::Stamp),
@@ -129,11 +137,14 @@ impl Router {
     }
 
     /// Begins the rounds that are due.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn go_on(&mut self, cx: &mut Context<'_>, coordinator: &mut Coordinator) {
+        for (number, end) in coordinator.take_ended() {
+            self.transaction_ended(cx, number, end);
+        }
         let (now, mut gathered) = (cx.node.now(), BTreeMap::new());
         while let Some(&(at, number)) = self.agenda.first().filter(|(at, _)| *at <= now) {
             self.agenda.remove(&(at, number));
-            self.begin_round(cx, number, &mut gathered);
+            self.begin_round(cx, coordinator, number, &mut gathered);
         }
         gathered.into_iter().for_each(|(way, call)| self.send(cx, way, call));
     }
@@ -141,6 +152,7 @@ impl Router {
     fn begin_round(
         &mut self,
         cx: &mut Context<'_>,
+        coordinator: &mut Coordinator,
         number: u64,
         gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
     ) {
@@ -148,6 +160,13 @@ impl Router {
         let (purpose, deadline) = (Purpose::Route(number), request.deadline);
         let (fan_out, form) = match &mut request.task {
             Task::Commands(fan_out, form) => (fan_out, *form),
+            Task::Job(job) if job.is_transaction(cx.hints) => {
+                if let Task::Job(job) = mem::replace(&mut request.task, Task::Transaction) {
+                    coordinator.take(cx.node.now(), number, Work::Job(job.into_job()), deadline);
+                }
+                return;
+            }
+            Task::Transaction => return,
             Task::Job(job) => {
                 return match job.call(cx, purpose, deadline) {
                     Ok(()) => {}
@@ -169,18 +188,46 @@ impl Router {
                 return cx.call(group, call, purpose, cx.node.now() + *time + WATCH_SLACK);
             }
         };
+        if let Some(parts) = fan_out.next_transaction(cx.hints) {
+            let commands = parts.iter().map(SubRequest::for_log).collect();
+            self.transactions.insert(number, parts);
+            return coordinator.take(cx.node.now(), number, Work::Commands(commands), deadline);
+        }
         let round = fan_out.next_round(cx.hints, Rng::new(cx.node.now().0 ^ number).bits());
         if round.is_empty() {
             return self.round_ended(cx, number);
         }
         request.calls = round.len();
-        let (merges, mut full) = (fan_out.merges.clone(), Vec::new());
+        let merges = fan_out.merges.clone();
+        self.gather(cx, coordinator, (number, form, &merges), round, gathered);
+    }
+
+    /// Adds the sub-requests of a request's round to the calls. `merges` are its eventual writes.
+    fn gather(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinator: &Coordinator,
+        (number, form, merges): (u64, Form, &[u8]),
+        round: Round,
+        gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
+    ) {
+        let deadline = self.requests[&number].deadline;
         for (group, parts) in round {
+            let has_transactions = cx.hints.has_transactions(group) == Some(true);
             let is_own = group == cx.hints.own();
             let mode = match form {
                 _ if parts.iter().any(|part| part.command.is_write) => Mode::Write,
                 _ if is_own && !merges.is_empty() && parts[0].slots().is_none() => Mode::Write,
                 Form::Read { is_eventual: true } if is_own => Mode::EventualRead,
+                // The session must see its own transaction, so it waits for the end of that one.
+                Form::Read { is_eventual: true }
+                    if has_transactions
+                        && !parts
+                            .iter()
+                            .any(|part| part.any_key(|key| coordinator.is_finishing(key))) =>
+                {
+                    Mode::ReadPastLocks
+                }
                 _ => Mode::Read,
             };
             let is_scatter_read = mode != Mode::Write && parts[0].slots().is_some();
@@ -190,17 +237,19 @@ impl Router {
             } else {
                 gathered.entry((group, mode)).or_default()
             };
+            if mode == Mode::Write && has_transactions && !call.parts.is_empty() {
+                call.commands.extend_from_slice(Boundary::ENCODED);
+            }
             if is_own && mode == Mode::Write {
-                call.commands.extend_from_slice(&merges);
+                call.commands.extend_from_slice(merges);
             }
             parts.iter().for_each(|part| call.commands.extend_from_slice(&part.for_log()));
             call.parts.push((number, parts));
             call.deadline = call.deadline.max(deadline);
             if is_scatter_read || call.commands.len() >= CALL_BYTES {
-                full.push(((group, mode), mem::take(call)));
+                self.send(cx, (group, mode), mem::take(call));
             }
         }
-        full.into_iter().for_each(|(way, call)| self.send(cx, way, call));
     }
 
     fn send(&mut self, cx: &mut Context<'_>, (group, mode): (GroupId, Mode), call: Gathered) {
@@ -210,6 +259,7 @@ impl Router {
         let call = match (mode, first[0].slots()) {
             (Mode::Write, _) => Call::Write { id: cx.next_id(), commands },
             (_, Some(slots)) => Call::Survey { slots: slots.clone(), command: commands },
+            (Mode::ReadPastLocks, None) => Call::ReadPastLocks(commands),
             (_, None) => Call::Read { commands, is_eventual: mode == Mode::EventualRead },
         };
         self.calls.insert(number, parts);
@@ -230,14 +280,20 @@ impl Router {
         for (number, parts) in requests {
             let Some(request) = self.requests.get_mut(&number) else { continue };
             let Task::Commands(fan_out, _) = &mut request.task else { continue };
-            let mut has_progress = false;
+            let (mut has_progress, mut is_behind) = (false, false);
             for part in parts {
-                match (unserved, &covered, outcomes.next()) {
-                    (Some(unserved), ..) => fan_out.fail(&part, unserved),
+                // A read must not overtake the one that is sent again.
+                let outcome = outcomes.next().filter(|_| !is_behind || part.command.is_write);
+                match (unserved, &covered, outcome) {
+                    (Some(unserved), ..) => has_progress |= fan_out.fail(&part, unserved),
                     (_, Some(slots), Some(outcome)) => {
                         has_progress |= fan_out.cover(part, slots, outcome)
                     }
-                    (.., outcome) => has_progress |= fan_out.take(part, outcome),
+                    (.., outcome) => {
+                        let is_done = fan_out.take(part, outcome);
+                        has_progress |= is_done;
+                        is_behind |= !is_done;
+                    }
                 }
             }
             if has_progress {
@@ -247,6 +303,24 @@ impl Router {
             if request.calls == 0 {
                 self.round_ended(cx, number);
             }
+        }
+    }
+
+    /// Takes the end of a request's transaction.
+    fn transaction_ended(&mut self, cx: &mut Context<'_>, number: u64, end: WorkEnd) {
+        let outcomes = match end {
+            WorkEnd::Job(end) => return self.answer(cx, number, Answer::Job(Box::new(end))),
+            WorkEnd::Outcomes(outcomes) => outcomes,
+        };
+        let parts = self.transactions.remove(&number).unwrap_or_default();
+        if let Some(request) = self.requests.get_mut(&number)
+            && let Task::Commands(fan_out, _) = &mut request.task
+        {
+            // After a time-out the later commands of the pipeline must not each have their own.
+            if fan_out.take_transaction(parts, outcomes) {
+                (request.deadline, request.setbacks) = (cx.deadline(), 0);
+            }
+            self.round_ended(cx, number);
         }
     }
 
@@ -349,7 +423,10 @@ fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Reject
     if !merges.is_empty() {
         cx.node.trust(newest)?;
     }
-    Ok(FanOut::of_commands(RoutedCommand::decode_all(&[merges, commands].concat().into())))
+    Ok(FanOut::of_commands(
+        RoutedCommand::decode_all(&[merges, commands].concat().into()),
+        Order::ByKey,
+    ))
 }
 
 /// The answer of a request with these outcomes.

@@ -13,9 +13,10 @@ use crate::protocol::{
 };
 use crate::script::{Host, Resp, Stopped};
 use crate::service::completion::Ticket;
+use crate::service::speculation::Branches;
 use crate::store::slot::slot_number;
 use crate::store::{Abort, OptimisticTransaction, Savepoint, Store};
-use crate::types::{Key, KeyState, Outcome, Publication, Rejected, UnixTime};
+use crate::types::{Key, KeyState, Outcome, Publication, Rejected, UnixTime, Version};
 
 /// The memory limit of a script is at least that of its keys and writes, …
 pub(super) const MEMORY_LIMIT_MIN: usize = OptimisticTransaction::BYTES_MAX;
@@ -30,6 +31,14 @@ const LINE_BYTES: usize = 64;
 
 /// The longest time of a library's top level when it is loaded, as in Redis.
 const LOAD_TIME: Duration = Duration::from_millis(500);
+
+/// Clients know Redis's words.
+pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+/// A script goes on for at least this long after a guess.
+const GUESSING_MIN: Duration = Duration::from_millis(20);
+/// A transaction across groups keeps this many messages of `redis.log`, and this much of each.
+const MESSAGES_MAX: usize = 1_000;
+const MESSAGE_BYTES: usize = 1 << 10;
 
 /// What the interpreter runs.
 #[derive(Clone, Copy)]
@@ -89,7 +98,7 @@ pub(super) enum Interrupted {
     Busy(Blocker),
     /// It reads what no state describes, such as the names of keys, and the store may be behind.
     Stale,
-    /// It needs a key of this slot, which this group does not serve.
+    /// It needs a key of this slot, which this group does not serve or has locked.
     Elsewhere(u16),
     /// A key of its round has changed.
     Conflict,
@@ -133,6 +142,8 @@ pub(super) struct Workspace {
     busy: Vec<Busy>,
     time_limit: Duration,
     is_fresh: bool,
+    /// True for jobs that only read, and may see an old state.
+    pub passes_locks: bool,
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
     read: Option<BTreeSet<Key>>,
@@ -145,6 +156,17 @@ pub(super) struct Workspace {
     /// True once the script has called a command that writes, with or without an effect.
     pub has_called_write: bool,
     interrupted: Option<Interrupted>,
+    /// In a run of a transaction across groups.
+    pub speculating: Option<Box<Speculating>>,
+    job_begun: Now,
+}
+
+/// A transaction across groups while its scripts run.
+pub(super) struct Speculating {
+    pub branches: Branches,
+    pub scripts_max: usize,
+    /// The messages of `redis.log`, which only the last run writes.
+    pub messages: Vec<(u8, Vec<u8>)>,
 }
 
 impl Workspace {
@@ -166,6 +188,7 @@ impl Workspace {
             busy,
             time_limit,
             is_fresh,
+            passes_locks: false,
             slice_end,
             read,
             shown: Vec::new(),
@@ -173,22 +196,63 @@ impl Workspace {
             time,
             has_called_write: false,
             interrupted,
+            speculating: None,
+            job_begun: Now(0),
         }
     }
 
     /// Begins a job, which is interrupted at `slice_end`.
     pub fn begin_job(&mut self, is_fresh: bool, tracks_keys: bool, slice_end: Option<Now>) {
         (self.is_fresh, self.slice_end) = (is_fresh, slice_end);
+        if self.speculating.is_some() {
+            self.job_begun = self.node.now();
+            self.limit_guessing();
+        }
         self.read = tracks_keys.then(BTreeSet::new);
         self.shown.clear();
         self.shown_bytes_left = if self.node.is_monitored() { SHOWN_BYTES_MAX } else { 0 };
     }
 
+    /// The calls of the transaction across groups, if the job is a part of one.
+    pub fn branches(&mut self) -> Option<&mut Branches> {
+        self.speculating.as_mut().map(|speculating| &mut speculating.branches)
+    }
+
+    /// True if the job may have gone a wrong way, because an outcome was a guess.
+    pub fn has_guessed(&self) -> bool {
+        self.speculating.as_ref().is_some_and(|speculating| speculating.branches.has_guessed())
+    }
+
+    /// A guess may send a script into an endless loop. It goes on for as long as it has run so
+    /// far, so the runs of a long script take twice its time, and not the square of it.
+    fn limit_guessing(&mut self) {
+        if self.slice_end.is_none() && self.has_guessed() {
+            let now = self.node.now();
+            self.slice_end = Some(now + GUESSING_MIN.max(now.since(self.job_begun)));
+        }
+    }
+
+    /// True if a key is as WATCH has found it. Then the job depends on that.
+    pub fn watch(&mut self, key: &Key, state: KeyState) -> bool {
+        match self.branches() {
+            Some(branches) => branches.watch(key, state),
+            None => self.transaction.watch(key, state),
+        }
+    }
+
+    /// Checks that the job may use a key in this group.
+    pub fn check_served(&self, key: &[u8]) -> Result<(), Interrupted> {
+        let is_served = || {
+            self.transaction.serves(key) && (self.passes_locks || !self.transaction.is_locked(key))
+        };
+        (self.speculating.is_some() || is_served())
+            .then_some(())
+            .ok_or_else(|| Interrupted::Elsewhere(slot_number(key)))
+    }
+
     /// Checks that the job may touch a key now.
     pub fn check_free(&self, key: &[u8]) -> Result<(), Interrupted> {
-        if !self.transaction.serves(key) {
-            return Err(Interrupted::Elsewhere(slot_number(key)));
-        }
+        self.check_served(key)?;
         let has_key = |(_, keys): &&Busy| keys.binary_search_by(|own| own[..].cmp(key)).is_ok();
         self.busy.iter().find(has_key).map_or(Ok(()), |(it, _)| Err(Interrupted::Busy(*it)))
     }
@@ -215,6 +279,14 @@ impl Workspace {
             self.check_fresh()?;
         }
         self.has_called_write |= command.is_write();
+        if let Some(branches) = self.branches() {
+            let outcome = branches.run(command);
+            if branches.is_too_large() {
+                return Err(Interrupted::too_large(OptimisticTransaction::BYTES_MAX));
+            }
+            self.limit_guessing();
+            return Ok(outcome);
+        }
         let outcome = self.transaction.run(command).map_err(|abort| match abort {
             Abort::Conflict => Interrupted::Conflict,
             // If any group has all slots, it has the first.
@@ -260,6 +332,13 @@ impl Workspace {
     /// The keys that the job has read, with their states, if its client tracks them.
     pub fn take_read(&mut self) -> Vec<(Key, KeyState)> {
         let Some(read) = self.read.take() else { return Vec::new() };
+        // No change in another group reaches this node, so the keys count as changed at once.
+        if self.speculating.is_some() {
+            return read
+                .into_iter()
+                .map(|key| (key, KeyState::Present(Version::default())))
+                .collect();
+        }
         let was_read = |(key, _): &&(Key, KeyState)| read.contains(key);
         self.transaction.read_set().iter().filter(was_read).cloned().collect()
     }
@@ -291,6 +370,11 @@ impl Target for Workspace {
 
     fn answer(&mut self, question: &Question) -> Result<Option<Reply>, Stopped> {
         match question {
+            Question::Time if let Some(speculating) = &mut self.speculating => {
+                let time = &mut speculating.branches.time;
+                *time = time.take().or_else(|| self.node.answer(question));
+                return Ok(time.clone());
+            }
             Question::Time if self.time.is_some() => return Ok(self.time.clone()),
             Question::Time => {
                 self.time = self.node.answer(question);
@@ -367,7 +451,13 @@ impl Host for ScriptHost {
     }
 
     fn log(&mut self, level: u8, message: &[u8]) {
-        self.workspace.node.log(level, message);
+        match &mut self.workspace.speculating {
+            Some(it) if it.messages.len() >= MESSAGES_MAX => {}
+            Some(it) => {
+                it.messages.push((level, message[..message.len().min(MESSAGE_BYTES)].to_vec()))
+            }
+            None => self.workspace.node.log(level, message),
+        }
     }
 
     fn seconds(&mut self) -> f64 {
@@ -379,8 +469,7 @@ impl Host for ScriptHost {
         let (now, &Running { begun, is_load, .. }) =
             (node.now(), self.running.as_ref().ok_or(Stopped)?);
         let interrupted = if node.is_killed() {
-            // Clients know Redis's words.
-            Interrupted::Failed(Reply::error("ERR Script killed by user with SCRIPT KILL..."))
+            Interrupted::Failed(Reply::error(KILLED))
         } else if slice_end.is_some_and(|end| now > end) {
             Interrupted::Slow
         } else if is_load && now.since(begun) > LOAD_TIME {

@@ -15,6 +15,10 @@
 //! **Functions** run as scripts do. Their libraries count like one more key, and FUNCTION LOAD
 //! leaves a library with the names of its functions in the log.
 //!
+//! **Other groups.** A job that needs a key of another group, or a locked one, goes to
+//! [`Groups`](super::groups::Groups). If that makes a transaction of it, it comes back for each
+//! run.
+//!
 //! **Busy keys.** Jobs that wait together run in one [`Round`], and share an entry. A job that
 //! needs a key of an entry under way waits for that entry. If other nodes or plain writes keep
 //! changing a key, the node [claims](crate::replica::raft::claims) it before each round. A job
@@ -56,6 +60,7 @@ use self::host::{Blocker, Busy, Interrupted, MEMORY_LIMIT_MIN};
 use self::round::Round;
 use super::completion::{Answer, Ticket};
 use super::shell::{Request, RequestHandle};
+use super::speculation::Speculation;
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency};
@@ -67,6 +72,8 @@ use crate::types::{Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved, V
 /// With this many requests under way no round begins. So rounds grow with the load.
 const REQUESTS_MAX: usize = 3;
 
+/// A turn begins no further run of a transaction across groups after this time.
+const SPECULATING_MAX: Duration = Duration::from_millis(2);
 /// A long claim lasts this much longer than a script may run: for the claim's way through the log,
 /// and the way of the script's entry to the leader.
 const CLAIM_MARGIN: Duration = Duration::from_secs(1);
@@ -104,6 +111,10 @@ pub struct Scripts<L> {
     ended: Vec<(L, JobEnd)>,
     /// The commands of other nodes' jobs that have ended, for this node's MONITOR.
     shown: Vec<MonitorLine>,
+    /// The transactions across groups that wait for a run, …
+    speculations: VecDeque<(Ticket, Box<Speculation>)>,
+    /// … and those that have had it.
+    speculated: Vec<(Ticket, Box<Speculation>)>,
 }
 
 /// A job without an end.
@@ -180,6 +191,8 @@ impl<L> Scripts<L> {
             claim: None,
             ended: Vec::new(),
             shown: Vec::new(),
+            speculations: VecDeque::new(),
+            speculated: Vec::new(),
         }
     }
 
@@ -200,6 +213,16 @@ impl<L> Scripts<L> {
             end,
             shown,
         });
+    }
+
+    /// Takes a transaction across groups for one run.
+    pub fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>) {
+        self.speculations.push_back((ticket, speculation));
+    }
+
+    /// Takes the transactions across groups that have run.
+    pub fn take_speculated(&mut self) -> Vec<(Ticket, Box<Speculation>)> {
+        mem::take(&mut self.speculated)
     }
 
     /// Takes the jobs that have ended, each as the way to its client.
@@ -235,6 +258,10 @@ impl<L> Scripts<L> {
 
     /// True if [`Scripts::work`] has a round to run.
     pub fn has_round(&self) -> bool {
+        !self.speculations.is_empty() || self.has_own_round()
+    }
+
+    fn has_own_round(&self) -> bool {
         if self.queue.is_empty() { self.claim.is_some() } else { self.has_room() }
     }
 
@@ -252,7 +279,14 @@ impl<L> Scripts<L> {
             let (ticket, answer) = (request.ticket, shell.cancel(request.handle));
             answer.into_iter().for_each(|it| self.answered(now, &node.store(), ticket, it));
         }
-        if !self.has_round() {
+        // They may hold locks, so they come first. All that one turn takes return together.
+        while let Some((ticket, speculation)) =
+            self.speculations.pop_front_if(|_| node.now().since(now) < SPECULATING_MAX)
+        {
+            let speculation = Round::speculate(node, &mut self.engine, *speculation);
+            self.speculated.push((ticket, Box::new(speculation)));
+        }
+        if !self.has_own_round() {
             return;
         }
         if self.claim == Some(ClaimKind::Abandoned) {
@@ -553,7 +587,9 @@ impl<L> Scripts<L> {
         (read_set, libraries): (&[(Key, KeyState)], Option<u64>),
         mut jobs: Vec<Pending<L>>,
     ) {
-        if read_set.iter().all(|(key, state)| store.is_unchanged(key, *state))
+        // The locks first: a key that is unlocked later has got its new version before.
+        if !read_set.iter().any(|(key, _)| store.is_locked(key))
+            && read_set.iter().all(|(key, state)| store.is_unchanged(key, *state))
             && libraries.is_none_or(|found| found == store.libraries().digest())
         {
             return self.end(jobs);

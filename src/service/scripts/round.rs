@@ -2,12 +2,15 @@
 //! an entry of the log. A later job sees the writes of the earlier ones.
 
 mod functions;
+mod speculation;
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::host::{Busy, Interrupted, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task, Workspace};
+use super::host::{
+    Busy, Interrupted, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task, Workspace,
+};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::Scripted;
@@ -16,7 +19,6 @@ use crate::protocol::{
     ScriptConn, Step,
 };
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
-use crate::store::slot::slot_number;
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint};
 use crate::types::{Key, KeyState, Level, Rejected};
 
@@ -57,7 +59,8 @@ impl Round {
             consistency != ReadConsistency::Strong,
         );
         let savepoint = transaction.savepoint();
-        let host = ScriptHost::new(Workspace::new(Rc::clone(node), transaction, busy));
+        let mut host = ScriptHost::new(Workspace::new(Rc::clone(node), transaction, busy));
+        host.workspace.passes_locks = consistency == ReadConsistency::Local;
         let host = Rc::new(RefCell::new(host));
         Round {
             node: Rc::clone(node),
@@ -141,7 +144,9 @@ impl Round {
 
     fn run_steps(&mut self, engine: &mut Engine, job: &mut Job) -> Result<JobEnd, Interrupted> {
         // Among groups a change of libraries is forwarded to the first one, then to all others.
+        let scripts_max = self.with(|it| it.speculating.as_ref().map(|it| it.scripts_max));
         if job.forwarded.is_none()
+            && scripts_max.is_none()
             && job.steps.iter().any(Step::changes_libraries)
             && self.node.store().layout_revision() > 0
         {
@@ -158,22 +163,31 @@ impl Round {
                 }
             }
         }
-        if let Some((key, _)) =
-            job.watched.iter().find(|(key, _)| !self.with(|it| it.transaction.serves(key)))
-        {
-            return Err(Interrupted::Elsewhere(slot_number(key)));
-        }
-        if !self.with(|it| job.watched.iter().all(|(key, state)| it.transaction.watch(key, *state)))
-        {
+        job.watched.iter().try_for_each(|(key, _)| self.with(|it| it.check_served(key)))?;
+        if !self.with(|it| job.watched.iter().all(|(key, state)| it.watch(key, *state))) {
             return Ok(JobEnd::Discarded);
         }
         let mut replies = Vec::with_capacity(job.steps.len());
         for at in 0..job.steps.len() {
-            if at > 0 && !job.is_transaction && !self.has_room(self.node.now()) {
+            // All runs of a transaction across groups must take the same steps.
+            let is_script = |at| matches!(job.steps[at], Step::Run(_) | Step::Failed(_));
+            let has_room = || {
+                scripts_max.map_or_else(
+                    || self.has_room(self.node.now()),
+                    |most| at < most && is_script(at),
+                )
+            };
+            if at > 0 && !job.is_transaction && !has_room() {
                 break;
             }
             match self.run_step(engine, job, at) {
                 Ok(reply) => replies.push(reply),
+                // Without the guess it may not fail. But a client has killed it in any case.
+                Err(Interrupted::Failed(reply))
+                    if self.with(|it| it.has_guessed()) && reply != Reply::error(KILLED) =>
+                {
+                    return Err(Interrupted::Slow);
+                }
                 // The job runs again without this step.
                 Err(Interrupted::Failed(reply)) => {
                     job.steps[at] = Step::Failed(reply.clone());

@@ -32,6 +32,10 @@ impl ByteForm for AppliedRequests {
 }
 
 impl ForeignRequests {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// True for the first copy of a request, which counts as done from now on.
     pub fn admit(&mut self, id: ForeignId) -> bool {
         self.0.entry(id.group).or_default().admit(id.request, id.floor) == Admission::Fresh

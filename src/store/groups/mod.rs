@@ -9,6 +9,8 @@
 //! | `copy` | the records of a portion: at the source, as bytes, and at the destination |
 //! | `common` | the copy of the first group's users, libraries and eviction policies |
 //! | `foreign` | the requests of other groups, each done once |
+//! | `locks` | the keys that transactions have locked, and their decisions |
+//! | `transactions` | applies the steps of transactions across groups |
 //!
 //! Records enter and leave the keyspace under the write lock of the layout. So a reader that holds
 //! the read lock ([`Store::hold_layout`]) finds every record of each slot that the layout serves.
@@ -17,7 +19,9 @@
 mod common;
 mod copy;
 mod foreign;
+mod locks;
 mod steps;
+mod transactions;
 mod verdict;
 
 use std::ops::Deref;
@@ -30,6 +34,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::copy::Arrived;
 pub use self::copy::{SlotCopy, put_record};
 use self::foreign::{ForeignRequests, KeptOutcomes};
+use self::locks::SharedLocks;
+pub use self::locks::{Locks, OpenTransaction};
 pub use self::verdict::{Verdict, serves_all, verdict, verdict_on_whole};
 use super::Store;
 use super::slot::slot_number;
@@ -47,6 +53,7 @@ pub(super) struct Groups {
     layout: RwLock<Option<Arc<Layout>>>,
     /// A thread that holds this lock takes no other one.
     books: Mutex<Books>,
+    locks: SharedLocks,
 }
 
 #[derive(Default)]
@@ -82,6 +89,8 @@ pub(super) struct GroupsSnapshot {
     requests: ForeignRequests,
     arrived: Arrived,
     restored_empty: SlotSet,
+    /// They have a section of their own.
+    pub locks: Locks,
 }
 
 impl GroupsSnapshot {
@@ -120,7 +129,8 @@ impl GroupsSnapshot {
         let arrived = Arrived::after(received);
         let restored_empty =
             if reader.is_empty() { SlotSet::default() } else { ByteForm::take(reader)? };
-        Ok(GroupsSnapshot { layout: Arc::new(layout), arrivals, requests, arrived, restored_empty })
+        let (layout, locks) = (Arc::new(layout), Locks::default());
+        Ok(GroupsSnapshot { layout, arrivals, requests, arrived, restored_empty, locks })
     }
 
     /// The copy, in pieces for [`GroupsSnapshot::take_piece`].
@@ -136,8 +146,10 @@ impl GroupsSnapshot {
 impl Groups {
     pub fn snapshot(&self) -> Option<GroupsSnapshot> {
         let layout = self.layout.read().clone()?;
+        let locks = self.locks.read().clone();
         let books = self.books.lock();
         Some(GroupsSnapshot {
+            locks,
             layout,
             arrivals: books.arrivals.clone(),
             requests: books.requests.clone(),
@@ -149,7 +161,8 @@ impl Groups {
     /// Replaces the state, and in the same moment lets `replace` replace the records.
     pub fn restore<T>(&self, snapshot: Option<GroupsSnapshot>, replace: impl FnOnce() -> T) -> T {
         // A later state of the same log has a layout if this one has.
-        let Some(GroupsSnapshot { layout, arrivals, requests, arrived, restored_empty }) = snapshot
+        let Some(GroupsSnapshot { layout, arrivals, requests, arrived, restored_empty, locks }) =
+            snapshot
         else {
             return replace();
         };
@@ -157,7 +170,12 @@ impl Groups {
         (books.arrivals, books.arrived, books.requests) = (arrivals, arrived, requests);
         (books.restored_empty, books.unsaved) = (restored_empty, SlotSet::default());
         drop(books);
-        self.publish(layout, replace)
+        self.publish(layout, || {
+            self.locks.change(|table| {
+                *table = locks;
+                replace()
+            })
+        })
     }
 
     /// Replaces the layout, while `move_records` brings the slots in line with it.
@@ -169,15 +187,17 @@ impl Groups {
         move_records()
     }
 
-    /// The digest of the layout; 0 without one.
+    /// The digest of the layout and the locks; 0 without a layout.
     pub fn digest(&self) -> u64 {
-        self.layout.read().as_ref().map_or(0, |layout| xxh3_64(&layout.to_bytes()))
+        let layout = self.layout.read().as_ref().map_or(0, |layout| xxh3_64(&layout.to_bytes()));
+        let locks = self.locks.read();
+        if locks.is_unused() { layout } else { layout ^ xxh3_64(&locks.to_bytes()) }
     }
 
-    /// About the memory of the copy and of the kept outcomes.
+    /// About the memory of the copy, the kept outcomes and the locks.
     pub fn memory(&self) -> u64 {
         let books = self.books.lock();
-        books.arrived.memory() + books.outcomes.bytes() as u64
+        books.arrived.memory() + books.outcomes.bytes() as u64 + self.locks.bytes()
     }
 }
 
@@ -256,7 +276,7 @@ impl Store {
 
     /// True if a key has moved since WATCH has found it so. Tombstones do not move, so nothing
     /// would tell whether an absent key has come and gone. A present one has a new version.
-    pub(super) fn has_moved(&self, key: &[u8], state: KeyState) -> bool {
+    pub fn has_moved(&self, key: &[u8], state: KeyState) -> bool {
         matches!(state, KeyState::Absent(seen) if seen < self.arrival(key).watched_from)
     }
 }

@@ -26,18 +26,38 @@ impl Batch<'_> {
         let verdict = match verdict(layout, command) {
             // A client's later command must not overtake the one that is sent again.
             _ if self.has_refused && command.is_on_keys() => Verdict::Elsewhere,
+            Verdict::Here if self.is_blocked(command) => Verdict::Elsewhere,
             verdict => verdict,
         };
+        let needs_transaction = self.level >= Level::TRANSACTIONS
+            && matches!(verdict, Verdict::Refused(failure) if failure.needs_transaction());
         match (verdict, command) {
             (Verdict::Here, _) => None,
             // As for a changed key: the scripts run again, and find out.
             (_, Command::Scripted(Scripted::Effects { .. })) => Some(Outcome::Nil),
-            (Verdict::Refused(failure), _) => Some(Outcome::Failed(failure)),
-            (Verdict::Elsewhere, _) => {
+            // The caller may be too old for transactions, and would ask again for ever.
+            (Verdict::Refused(failure), _) if self.is_foreign || !needs_transaction => {
+                self.has_refused |= needs_transaction;
+                Some(Outcome::Failed(failure))
+            }
+            (Verdict::Elsewhere | Verdict::Refused(_), _) => {
                 self.has_refused = true;
                 Some(Outcome::Elsewhere(command.to_vec().into()))
             }
         }
+    }
+
+    /// True if a command must wait for a transaction.
+    fn is_blocked(&self, command: &Command<'_>) -> bool {
+        // Each command of a request is judged by itself, a sweep skips locked keys, and a claim
+        // changes none.
+        let never_waits = matches!(
+            command,
+            Command::Foreign(_)
+                | Command::DeleteExpired(_)
+                | Command::Scripted(Scripted::Claim { .. } | Scripted::LongClaim { .. })
+        );
+        !never_waits && self.store.groups.locks.if_any().is_some_and(|locks| locks.block(command))
     }
 
     /// True if an eventual write is for a slot that this group has given away, or has since had to
@@ -61,7 +81,9 @@ impl Batch<'_> {
         }
         drop(books);
         let earlier = self.pop_attempts().len();
+        self.is_foreign = true;
         let outcome = Outcome::All(self.outcomes_of(commands)?);
+        self.is_foreign = false;
         for attempt in &mut self.pop_attempts()[earlier..] {
             attempt.caller = Some((id.group, id.request.node));
         }
@@ -90,6 +112,7 @@ impl Batch<'_> {
     pub(in crate::store) fn group_step(&mut self, step: &GroupStep) -> Result<Outcome, Malformed> {
         let mut layout = match (self.layout.as_deref(), step) {
             _ if self.stage.is_some() => return Err(Malformed("step within a transaction")),
+            (Some(_), GroupStep::Transaction(step)) => return self.transaction_step(step),
             (Some(layout), _) => layout.clone(),
             (None, GroupStep::Admit { own, .. }) => Layout::first(own.clone()),
             (None, GroupStep::Enter { id, told }) if self.ledger.totals.stats.keys == 0 => {
@@ -129,6 +152,7 @@ impl Batch<'_> {
             }
             GroupStep::Clear(command) => Some(self.clear_share(&layout, command)?),
             GroupStep::Scripts { receipts, effects } => return self.scripts(receipts, effects),
+            GroupStep::Transaction(_) => unreachable!("it changes no layout, and was taken above"),
         };
         if self.layout.as_deref() != Some(&layout) {
             self.change_layout(layout);
@@ -165,6 +189,10 @@ impl Batch<'_> {
             (GroupStep::Freeze(attempt), Stage::Copying) if *attempt == leaving.attempt => {
                 leaving.stage = Stage::Frozen { index, time: self.ledger.time() };
                 return Some(Outcome::Integer(index.cast_signed()));
+            }
+            // The copy lacks the writes of a transaction that is not finished.
+            (GroupStep::Give(_), _) if self.store.hold_locks().any_in(leaving.slots) => {
+                return None;
             }
             // Of `give` and `keep` the first one counts: each leaves a stage the other refuses.
             (GroupStep::Give(attempt), Stage::Frozen { .. }) if *attempt == leaving.attempt => {
@@ -228,7 +256,7 @@ impl Batch<'_> {
         // The destination may have the records of frozen slots already.
         let may_clear = layout.frozen().is_none() && layout.title == Title::Valid;
         match Command::decode(&mut Reader::new(command))? {
-            _ if !may_clear => return Ok(Outcome::Nil),
+            _ if !may_clear || !self.may_flush() => return Ok(Outcome::Nil),
             Command::FlushAll(_) => self.flush(None),
             Command::FlushDb(flush) => self.flush(Some(flush.database)),
             _ => return Err(Malformed("command that clears")),

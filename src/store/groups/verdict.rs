@@ -13,7 +13,7 @@ pub enum Verdict {
     Here,
     /// Another group may do it, or this one later.
     Elsewhere,
-    /// No group can do it.
+    /// No group can do it alone.
     Refused(Failure),
 }
 

@@ -27,8 +27,9 @@
 //! each at most 256 KiB long unless a single text or element is longer; one of *databases*, if any
 //! but 0 has records or any has a floor of its own: number u8 and floor u64 of each with such a
 //! floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a *copy*
-//! (9) that is on its way in (layouts: `groups/`); one of the *source* (11, layout:
-//! `types/source.rs`), while the cluster follows one; the *end*. Nothing may follow.
+//! (9) that is on its way in, and one of *locks* (12) once a transaction has come (layouts:
+//! `groups/`); one of the *source* (11, layout: `types/source.rs`), while the cluster follows one;
+//! the *end*. Nothing may follow.
 //!
 //! | record | |
 //! |---|---|
@@ -71,7 +72,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use super::Stats;
-use super::groups::GroupsSnapshot;
+use super::groups::{GroupsSnapshot, Locks};
 use super::ledger::Parts;
 use super::requests::AppliedRequests;
 use super::scripts::Scripts;
@@ -103,6 +104,7 @@ const GROUPS: u8 = 8;
 const COPY: u8 = 9;
 const POLICIES: u8 = 10;
 const SOURCE: u8 = 11;
+const LOCKS: u8 = 12;
 const LIBRARIES: u8 = 50;
 
 /// A section of records is closed before it would become longer than this.
@@ -299,6 +301,10 @@ impl Snapshot {
             groups.encode(&mut content);
             sink.section(GROUPS, &mut content)?;
             groups.pieces().try_for_each(|mut piece| sink.section(COPY, &mut piece))?;
+            if !groups.locks.is_unused() {
+                groups.locks.put(&mut content);
+                sink.section(LOCKS, &mut content)?;
+            }
         }
         if let Some(source) = self.source {
             source.put(&mut content);
@@ -373,6 +379,7 @@ impl Snapshot {
                 source.sound(groups.take_piece(&source.content))?;
                 section = source.section()?;
             }
+            groups.locks = source.optional(&mut section, LOCKS, Locks::take)?.unwrap_or_default();
         }
         let followed = source.optional(&mut section, SOURCE, Source::take)?;
         if section != END {

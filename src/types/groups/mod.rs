@@ -7,16 +7,19 @@
 //! | `slots` | ranges of slots, and a value for each slot |
 //! | `layout` | a group's knowledge of groups, owners and moves, and how it learns from others |
 //! | `step` | the entries of the log that change this knowledge |
+//! | `transaction` | the steps of a transaction across groups |
 
 mod key_slot;
 mod layout;
 mod slots;
 mod step;
+mod transaction;
 
 pub use key_slot::{SLOTS, hash_tag, key_slot};
 pub use layout::{Arriving, Group, Layout, Leaving, Order, Owner, Stage, Testimony, Title};
 pub use slots::{SlotMap, SlotRange, SlotSet};
 pub use step::{ForeignId, GroupStep, Receipt};
+pub use transaction::{Action, Branch, Participant, TransactionId, TransactionStep};
 
 use super::{Founding, GroupId, Level, NodeId, RequestId, UnixTime, Version};
 use crate::codec::byte_form;

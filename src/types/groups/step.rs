@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Group, Order, SlotRange, SlotSet, Testimony};
+use super::{Group, Order, SlotRange, SlotSet, Testimony, TransactionStep};
 use crate::codec::byte_form;
 use crate::types::{GroupId, Index, RequestId, UnixTime, Version};
 
@@ -69,6 +69,8 @@ pub enum GroupStep {
     Accept,
     /// These slots came back empty below feature level 8. From now on snapshots name them
     Report(SlotSet),
+    /// → what its action says
+    Transaction(Box<TransactionStep>),
 }
 
 byte_form!(struct ForeignId { group, request, floor });
@@ -90,4 +92,5 @@ byte_form!(enum GroupStep {
     13 Scripts { receipts, effects },
     14 Accept,
     15 Report(slots),
+    20 Transaction(step),
 });

@@ -17,7 +17,7 @@ byte_form!(struct Publication { is_sharded, channel, message });
 byte_form!(enum Unserved { 0 Rejected(reason), 1 Unknown(reason) });
 byte_form!(enum Rejected {
     0 NoQuorum, 1 NoLeader, 2 Busy, 3 Stopping, 4 DiskFull, 5 OutOfMemory, 6 DiskStalled,
-    7 ClockSkew, 8 Joining, 9 Loading, 10 NoOwner, 11 ReadOnly, 12 Copying,
+    7 ClockSkew, 8 Joining, 9 Loading, 10 NoOwner, 11 ReadOnly, 12 Copying, 13 Locked,
 });
 byte_form!(enum Unknown {
     0 TimedOut, 1 ResultLost, 2 CutOff, 3 QuorumLost, 4 Partly, 5 Stopped, 6 Forgotten, 7 Dropped,
@@ -36,6 +36,7 @@ byte_form!(enum Failure {
     44 NotAHyperLogLog, 45 CorruptHyperLogLog, 46 NoSuchHyperLogLog, 47 NotSparse,
     50 Infinite, 51 ChangeOverflows, 52 NotADigest,
     60 DeadlineTooLate, 61 TooManyRepeats,
+    70 TransactionTooLarge,
 });
 
 impl ByteForm for Value {

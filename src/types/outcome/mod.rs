@@ -51,6 +51,11 @@ pub enum Outcome {
 impl Failure {
     /// The failure of a write that the limit of its entry has refused.
     pub const OUT_OF_MEMORY: Failure = Failure::Unserved(Unserved::Rejected(Rejected::OutOfMemory));
+
+    /// True if a transaction across groups can do the command that one group has refused so.
+    pub fn needs_transaction(self) -> bool {
+        matches!(self, Failure::SeveralGroups | Failure::PatternAcrossGroups)
+    }
 }
 
 impl Outcome {
@@ -199,6 +204,9 @@ pub enum Failure {
          transaction or a script"
     )]
     AllGroups,
+    /// The commands and the values of a transaction across groups take too much memory.
+    #[error("not done: a transaction across groups takes up to 128 MB in each group")]
+    TransactionTooLarge,
     /// An order names a destination that the cluster does not have.
     #[error("no such group: see SLOTS LIST")]
     NoSuchGroup,

@@ -40,6 +40,8 @@ impl Round {
         call: &ScriptCall,
         caller: &mut Caller,
     ) -> Result<Reply, Interrupted> {
+        // No log checks the libraries of a transaction across groups, so they must be recent.
+        self.with(|it| if it.speculating.is_some() { it.check_fresh() } else { Ok(()) })?;
         let libraries = self.with(|it| it.transaction.libraries());
         let Some((library, function)) = libraries.function(call.script()) else {
             return Ok(Reply::error("ERR Function not found"));

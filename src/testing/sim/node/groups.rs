@@ -14,7 +14,8 @@ use crate::clock::Now;
 use crate::protocol::{Job, ServerInfo};
 use crate::service::groups::{Facts, GroupInput, GroupNode, GroupSettings, Way};
 use crate::service::{
-    Answer, Contender, ReplyTo, Request, RequestHandle, Scripts, Shell, Ticket, WaitingPops,
+    Answer, Contender, ReplyTo, Request, RequestHandle, Scripts, Shell, Speculation, Ticket,
+    WaitingPops,
 };
 use crate::store::Store;
 use crate::testing::sim::mutant::Mutant;
@@ -31,7 +32,7 @@ struct Turn<'a> {
     shell: &'a mut Shell,
     scripts: &'a mut Scripts<usize>,
     pops: &'a mut WaitingPops<usize>,
-    store: &'a Store,
+    store: &'a Arc<Store>,
     inbox: &'a Arc<GroupInbox>,
     server_info: &'a dyn Fn() -> Arc<ServerInfo>,
     address_of: &'a dyn Fn(NodeId) -> String,
@@ -58,7 +59,7 @@ impl GroupNode for Turn<'_> {
         self.clock
     }
 
-    fn store(&self) -> &Store {
+    fn store(&self) -> &Arc<Store> {
         self.store
     }
 
@@ -97,6 +98,10 @@ impl GroupNode for Turn<'_> {
 
     fn submit(&mut self, ticket: Ticket, job: Job) {
         self.scripts.submit(self.now, FORWARDED + ticket as usize, job);
+    }
+
+    fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>) {
+        self.scripts.speculate(ticket, speculation);
     }
 
     fn watch_filled(&mut self) {
@@ -160,7 +165,9 @@ impl World {
     pub fn wake_groups(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
         let Some(thread) = &process.groups else { return };
-        let has_work = thread.seen != revisions(process) || !thread.inbox.0.lock().is_empty();
+        let has_work = thread.seen != revisions(process)
+            || thread.groups.lags(&process.writer.store())
+            || !thread.inbox.0.lock().is_empty();
         let due = || thread.due.map(|at| self.globally(node, at).max(self.now));
         let (at, life) = (has_work.then_some(self.now).or_else(due), process.life);
         let thread = self.nodes[node].process.as_mut().and_then(|it| it.groups.as_mut());
@@ -210,7 +217,7 @@ impl World {
         let server_info = &|| server_info(id, &limits);
         let (clock, mutant) = (UnixTime(self.wall(node) / 1_000), self.mutant);
         self.turn(node, |process, now| {
-            let (seen, store) = (revisions(process), &*process.writer.store());
+            let (seen, store) = (revisions(process), &process.writer.store());
             let Process { shell, scripts, pops, groups, .. } = process;
             let GroupThread { groups, inbox, due, seen: before, seen_since, .. } =
                 groups.as_deref_mut()?;

@@ -129,6 +129,7 @@ impl World {
         self.turn(node, |Process { shell, loops, writer, .. }, now| {
             let Some(client_loop) = loops.get_mut(place) else { return };
             let ClientLoop { coalescer, read_floors, stamp_floors, inbox, .. } = client_loop;
+            coalescer.set_cluster(&writer.store(), shell.replica().committed_members().level());
             coalescer.ask(now, |requests| {
                 let ask = |(request, reply_to): (Request, ReplyTo)| {
                     if matches!(request, Request::Read) {

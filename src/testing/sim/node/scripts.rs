@@ -153,6 +153,10 @@ impl World {
                 let thread = process.groups.as_ref().expect("only that thread forwards jobs");
                 thread.inbox.push(GroupInput::JobEnded((way - FORWARDED) as Ticket, end));
             }
+            for (ticket, speculation) in scripts.take_speculated() {
+                let thread = process.groups.as_ref().expect("only that thread has transactions");
+                thread.inbox.push(GroupInput::Speculated(ticket, speculation));
+            }
             let connections: Vec<usize> = ended.iter().map(|(connection, _)| *connection).collect();
             process.job_ends.get_mut().extend(ended);
             connections

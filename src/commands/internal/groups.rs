@@ -1,0 +1,154 @@
+//! The operations that only transactions across groups need.
+
+use crate::commands::prelude::*;
+use crate::types::KeyType;
+use crate::values::ObjectType;
+
+const ACROSS_GROUPS: u8 = FAMILY_TAG_MIN + 3;
+const BOUNDARY: u8 = 0;
+const PUT: u8 = 1;
+
+/// Separates the commands of two connections in an entry; no outcome. A refused command takes
+/// along only the later commands of its own connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Boundary;
+
+impl Boundary {
+    /// Its bytes.
+    pub const ENCODED: &[u8] = &[ACROSS_GROUPS, BOUNDARY];
+}
+
+keys!(Boundary {});
+encoding!(Boundary = ACROSS_GROUPS {} BOUNDARY {});
+
+impl<'a> Operation<'a> for Boundary {
+    fn properties(&self) -> Properties {
+        Properties::write(Level::TRANSACTIONS, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+}
+
+/// Gives a key the value that a command has computed from keys of several groups → `Done`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Put<'a> {
+    pub key: &'a [u8],
+    /// The string, or the encoded object. `None` deletes the key.
+    pub value: Option<&'a [u8]>,
+    /// The type of the object.
+    pub kind: Option<ObjectType>,
+    pub expiry: Expiry,
+    /// The position of the command's event in `EVENTS`.
+    pub event: u8,
+}
+
+/// The events of the commands that compute a value from other keys. The log holds their positions.
+/// The first one stands for any other event.
+const EVENTS: [Event; 17] = [
+    Event::Restore,
+    Event::Delete,
+    Event::Set,
+    Event::PfAdd,
+    Event::RenameTo,
+    Event::MoveTo,
+    Event::CopyTo,
+    Event::Collection(Kind::List, "sortstore"),
+    Event::Collection(Kind::Set, "sunionstore"),
+    Event::Collection(Kind::Set, "sinterstore"),
+    Event::Collection(Kind::Set, "sdiffstore"),
+    Event::Collection(Kind::SortedSet, "zunionstore"),
+    Event::Collection(Kind::SortedSet, "zinterstore"),
+    Event::Collection(Kind::SortedSet, "zdiffstore"),
+    Event::Collection(Kind::SortedSet, "zrangestore"),
+    Event::Collection(Kind::SortedSet, "georadiusstore"),
+    Event::Collection(Kind::SortedSet, "geosearchstore"),
+];
+
+impl Put<'_> {
+    /// The encoded command that gives `key` this string or object, or deletes it.
+    pub fn encoded(
+        event: Event,
+        key: &[u8],
+        value: Option<&Value>,
+        expiry: Option<UnixTime>,
+    ) -> Vec<u8> {
+        let object = value.and_then(Value::object);
+        let mut bytes = Vec::new();
+        match (object, value) {
+            (Some(object), _) => object.encode(&mut |piece| bytes.extend_from_slice(piece)),
+            (None, Some(string)) => bytes.extend_from_slice(&string.content().join()),
+            (None, None) => {}
+        }
+        let put = Put {
+            key,
+            value: value.map(|_| &bytes[..]),
+            kind: object.map(|object| object.object_type()),
+            expiry: expiry.map_or(Expiry::Never, Expiry::At),
+            event: EVENTS.iter().position(|known| *known == event).unwrap_or(0) as u8,
+        };
+        Command::from(put).to_vec()
+    }
+}
+
+keys!(Put<'a> { key });
+opcodes!(Put<'a> = opcode(ACROSS_GROUPS, PUT));
+owned_form!(ObjectType);
+
+impl<'a> BorrowedForm<'a> for Put<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (expiry, millis) = self.expiry.split();
+        out.extend([ACROSS_GROUPS, PUT, self.event, expiry]);
+        ((self.key, self.value), self.kind).encode(out);
+        millis.iter().for_each(|millis| millis.encode(out));
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (_opcode, (event, expiry)) = <((u8, u8), (u8, u8))>::decode(reader)?;
+        let ((key, value), kind) = BorrowedForm::decode(reader)?;
+        if usize::from(event) >= EVENTS.len() {
+            return Err(Malformed("event"));
+        }
+        Ok(Put { key, value, kind, expiry: Expiry::join(expiry, reader)?, event })
+    }
+}
+
+impl<'a> Operation<'a> for Put<'a> {
+    fn properties(&self) -> Properties {
+        let of_type = self.kind.map_or(Level::FIRST, |kind| KeyType::Object(kind).level());
+        // As in one group, RENAME works while memory is full.
+        let is_move = matches!(EVENTS[usize::from(self.event)], Event::RenameTo | Event::MoveTo);
+        let flags = if self.value.is_none() || is_move { CHEAP } else { GROWS };
+        Properties::write(Level::TRANSACTIONS.max(of_type), flags)
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        let Some(len) = self.value.map(|value| value.len() as u64) else {
+            return estimate.may_remove(self.key);
+        };
+        let of_object =
+            |kind: ObjectType| Size { len, count: len / 2, weight: kind.memory_bound(len) };
+        estimate.replace(self.key, self.kind.map_or(Size::of_string(len), of_object))
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        let expiry = self.expiry.deadline(keys.now(), None);
+        let value = self.value.filter(|_| expiry.is_none_or(|expiry| keys.now() <= expiry));
+        let record = match (value, self.kind) {
+            (None, _) => Record::new(keys.version(), self.key, None),
+            (Some(string), None) => keys.string(self.key, string, expiry),
+            (Some(encoded), Some(kind)) => {
+                let object = kind.restore(encoded, keys.time_of_fields().0);
+                let object = object.map_err(|_| Failure::Malformed)?;
+                Record::of_object(keys.version(), self.key, object, expiry)
+            }
+        };
+        keys.put(EVENTS[usize::from(self.event)], record);
+        Ok(Outcome::Done)
+    }
+
+    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
+        Some(&mut self.expiry)
+    }
+}

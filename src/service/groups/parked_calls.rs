@@ -1,0 +1,60 @@
+//! Calls that wait until some transactions have ended in this member's store.
+
+use std::time::Duration;
+
+use crate::clock::Now;
+use crate::store::Store;
+use crate::types::groups::TransactionId;
+
+/// The calls that wait, each as a `T`.
+#[derive(Debug)]
+pub(super) struct ParkedCalls<T> {
+    calls: Vec<Parked<T>>,
+    /// The store's revision of its locks at the latest look.
+    revision: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Parked<T> {
+    call: T,
+    ahead: Vec<TransactionId>,
+    patience: Duration,
+    until: Now,
+}
+
+impl<T> Default for ParkedCalls<T> {
+    fn default() -> Self {
+        ParkedCalls { calls: Vec::new(), revision: None }
+    }
+}
+
+impl<T> ParkedCalls<T> {
+    /// Lets a call wait for these transactions, but for none of them longer than `patience`.
+    pub fn add(&mut self, now: Now, call: T, ahead: Vec<TransactionId>, patience: Duration) {
+        self.calls.push(Parked { call, ahead, patience, until: now + patience });
+        // They may have ended since the caller has looked.
+        self.revision = None;
+    }
+
+    /// Takes the calls whose wait is over, each with true if its transactions have ended.
+    pub fn take_due(&mut self, now: Now, store: &Store) -> Vec<(T, bool)> {
+        if self.calls.is_empty() {
+            return Vec::new();
+        }
+        if self.revision.replace(store.locks_revision()) != self.revision {
+            let locks = store.hold_locks();
+            for Parked { ahead, patience, until, .. } in &mut self.calls {
+                if ahead.extract_if(.., |id| !locks.is_open(*id)).count() > 0 {
+                    *until = now + *patience;
+                }
+            }
+        }
+        let due = self.calls.extract_if(.., |it| it.ahead.is_empty() || it.until <= now);
+        due.map(|it| (it.call, it.ahead.is_empty())).collect()
+    }
+
+    /// The time at which [`ParkedCalls::take_due`] has work, unless the locks change before.
+    pub fn next_at(&self) -> Option<Now> {
+        self.calls.iter().map(|it| if self.revision.is_some() { it.until } else { Now(0) }).min()
+    }
+}

@@ -1,0 +1,489 @@
+//! One attempt of a transaction at its coordinator.
+//!
+//! ```text
+//!                 ┌──── guesses ────┐
+//!                 ▼                 │           ┌─▶ validate, if it has only read
+//!  (lock) ─────▶ run ─▶ (merge) ─▶ execute      │
+//!                 └──── no guess ───────────────┴─▶ prepare ─▶ commit ─▶ finish ─▶ forget
+//! ```
+//!
+//! Until it sends `commit` the coordinator may abort by itself: no other node sends one. From then
+//! on only the decider's log knows the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::queue::Batch;
+use super::steps::{Asker, Steps};
+use crate::clock::Now;
+use crate::commands::{Command, Exists};
+use crate::protocol::JobEnd;
+use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
+use crate::service::groups::message::{Body, Call, Execute, Setback};
+use crate::service::groups::node::TransactionEnd;
+use crate::service::speculation::{Branches, Speculation, Work, WorkEnd};
+use crate::store::OptimisticTransaction;
+use crate::types::groups::{Action, Branch, Participant, TransactionId};
+use crate::types::{Failure, GroupId, Key, Outcome, Unknown, Unserved};
+
+/// The time between two signs of life to the groups that hold locks.
+pub(super) const RENEWAL: Duration = Duration::from_millis(120);
+/// The longest wait for a group while other requests share the attempt, and for the outcome of
+/// `commit`. It is enough to ask a second member.
+const PATIENCE: Duration = Duration::from_millis(750);
+/// The most scripts of one pipeline in a transaction.
+const SCRIPTS_MAX: usize = 64;
+/// From this run on the guesses are made with copies of the keys, as for a loop that pops until its
+/// list is empty. The time of the earlier runs does not count against the deadline.
+const RUNS_BEFORE_COPIES: u64 = 8;
+/// The copies of a run may take this many bytes for each run so far, which have cost as much.
+const COPY_BYTES_PER_RUN: u64 = 64 << 10;
+
+/// The result of an attempt for its requests.
+pub(super) enum Conclusion {
+    /// The ends of the latest run count.
+    Done(TransactionEnd),
+    Aborted(Setback),
+    Unknown(Unknown),
+}
+
+/// What an attempt waits for.
+enum Phase {
+    Begin,
+    /// Eventual writes of this node enter its group's log, before the locks or the calls.
+    Merge {
+        is_before_run: bool,
+    },
+    /// A group logs `lock`. It names its keys if they wait in a queue.
+    Lock(GroupId, Vec<Key>),
+    /// A transaction that is earlier in a queue ends.
+    AwaitLock,
+    Run,
+    /// Each group executes these calls.
+    Execute(BTreeMap<GroupId, Vec<usize>>),
+    Validate,
+    /// All groups but the decider prepare. This is the decider's branch.
+    Prepare(Branch),
+    Commit,
+    /// The outcome of `commit` is lost for this reason.
+    Resolve(Unknown),
+    Finish {
+        is_answered: bool,
+    },
+    Over,
+}
+
+/// An attempt under way.
+pub(super) struct Attempt {
+    id: TransactionId,
+    pub batch: Batch,
+    /// `None` while the thread for scripts has it.
+    speculation: Option<Box<Speculation>>,
+    runs: u64,
+    phase: Phase,
+    /// The calls and steps of its phase that have not ended.
+    calls: usize,
+    /// The worst news of its phase.
+    setback: Option<Setback>,
+    /// The latest outcome of a step.
+    outcome: Option<Outcome>,
+    /// The keys that it has yet to lock.
+    unlocked: BTreeMap<GroupId, Vec<Key>>,
+    decider: Option<Participant>,
+    /// The groups that may hold locks for it.
+    holders: BTreeSet<GroupId>,
+    prepared: Vec<Participant>,
+    renewed_at: Now,
+}
+
+/// `Ok(None)`: the attempt has begun its next phase.
+type Progress = Result<Option<Conclusion>, Setback>;
+
+impl Attempt {
+    pub fn new(cx: &Context<'_>, id: TransactionId, mut batch: Batch) -> Attempt {
+        let store = Arc::clone(cx.node.store());
+        let branches = Branches::new(store, cx.hints.owners(), cx.node.clock());
+        let mut unlocked = BTreeMap::<_, Vec<_>>::new();
+        for key in batch.keys.iter().filter(|_| batch.must_lock()) {
+            unlocked.entry(branches.owner(key)).or_default().push(key.clone());
+        }
+        let scripts_max = if batch.is_alone { 1 } else { SCRIPTS_MAX };
+        let speculation = Speculation::new(mem::take(&mut batch.works), branches, scripts_max);
+        Attempt {
+            id,
+            batch,
+            speculation: Some(Box::new(speculation)),
+            runs: 0,
+            phase: Phase::Begin,
+            calls: 0,
+            setback: None,
+            outcome: None,
+            unlocked,
+            decider: None,
+            holders: BTreeSet::new(),
+            prepared: Vec::new(),
+            renewed_at: cx.node.now(),
+        }
+    }
+
+    /// Goes on until it has to wait. Call it when no call or step of it is under way.
+    pub fn advance(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Option<Conclusion> {
+        while self.calls == 0 && !self.is_over() {
+            match self.next_phase(cx, steps) {
+                Ok(None) => {}
+                Ok(Some(conclusion)) => return Some(conclusion),
+                Err(setback) => {
+                    self.unlock(cx, steps);
+                    return Some(Conclusion::Aborted(setback));
+                }
+            }
+        }
+        None
+    }
+
+    fn next_phase(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
+        let (setback, outcome) = (self.setback.take(), self.outcome.take());
+        let unknown = match setback {
+            Some(Setback::Failed(Failure::Unserved(Unserved::Unknown(unknown)))) => Some(unknown),
+            _ => None,
+        };
+        match (mem::replace(&mut self.phase, Phase::Over), setback) {
+            (Phase::Finish { is_answered }, _) => {
+                // Otherwise the leaders that keep the decision finish the transaction.
+                if setback.is_none() {
+                    self.forget(cx, steps);
+                }
+                Ok((!is_answered).then_some(Conclusion::Done(TransactionEnd::Committed)))
+            }
+            (Phase::Commit, _) if let Some(unknown) = unknown => {
+                let Participant { group, log } = self.decider.expect("it has got `commit`");
+                self.step(steps, group, Action::Resolve { log }, cx.deadline());
+                self.enter(Phase::Resolve(unknown))
+            }
+            (Phase::Resolve(unknown), _) => match outcome {
+                Some(Outcome::Integer(1)) => Ok(self.finish(cx, steps)),
+                Some(Outcome::Integer(_)) => Err(Setback::Changed),
+                _ => Ok(Some(Conclusion::Unknown(unknown))),
+            },
+            (Phase::Lock(..), Some(Setback::Changed)) => Err(Setback::Elsewhere),
+            (_, Some(setback)) => Err(setback),
+            (Phase::Begin, None) => {
+                let keys = self.unlocked.get(&cx.hints.own()).cloned().unwrap_or_default();
+                self.merge(cx, &keys, true)
+            }
+            (Phase::Lock(group, keys), None) if outcome != Some(Outcome::Integer(0)) => {
+                let (holder, commands) = (self.id, exists(&keys));
+                let execute = Execute { holder, commands, time: None, copies: Default::default() };
+                self.call(cx, group, Call::Execute { execute, is_fresh: true })?;
+                self.enter(Phase::AwaitLock)
+            }
+            (Phase::Merge { is_before_run: true } | Phase::Lock(..) | Phase::AwaitLock, None) => {
+                self.lock(cx, steps)
+            }
+            (Phase::Run, None) => self.after_run(cx, steps),
+            (Phase::Merge { is_before_run: false }, None) => self.execute(cx),
+            (Phase::Execute(_), None) => self.run(cx),
+            (Phase::Validate, None) => {
+                self.unlock(cx, steps);
+                Ok(Some(Conclusion::Done(TransactionEnd::Validated)))
+            }
+            (Phase::Prepare(branch), None) => {
+                let Participant { group, log } =
+                    self.decider.expect("it is chosen before `prepare`");
+                let commit = Action::Commit { log, prepared: self.prepared.clone(), branch };
+                self.step(steps, group, commit, cx.node.now() + PATIENCE);
+                self.enter(Phase::Commit)
+            }
+            (Phase::Commit, None) => Ok(self.finish(cx, steps)),
+            (Phase::Over, None) => Ok(None),
+        }
+    }
+
+    fn enter(&mut self, phase: Phase) -> Progress {
+        self.phase = phase;
+        Ok(None)
+    }
+
+    /// Brings this node's eventual writes to these keys into the log. A session may have seen them.
+    fn merge(&mut self, cx: &mut Context<'_>, keys: &[Key], is_before_run: bool) -> Progress {
+        let (merges, newest) = cx.node.store().undrained(&exists(keys));
+        if !merges.is_empty() {
+            cx.node.trust(newest).map_err(|rejected| Setback::of(rejected.into()))?;
+            let write = Call::Write { id: cx.next_id(), commands: merges.into() };
+            self.call_any(cx, cx.hints.own(), write);
+        }
+        self.enter(Phase::Merge { is_before_run })
+    }
+
+    /// Locks the keys of the next group. All coordinators go by the same order, so none deadlocks.
+    fn lock(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
+        let groups = self.unlocked.keys().copied().collect();
+        let Some((group, keys)) = self.unlocked.pop_first() else { return self.run(cx) };
+        let decider = self.decider(cx, groups)?;
+        participant(cx, group)?;
+        self.hold(cx, group);
+        self.step(steps, group, Action::Lock { decider, keys: keys.clone() }, self.patience(cx));
+        self.enter(Phase::Lock(group, keys))
+    }
+
+    fn run(&mut self, cx: &mut Context<'_>) -> Progress {
+        let now = cx.node.now();
+        if self.runs > 0 && self.batch.requests.iter().any(|(_, deadline)| *deadline <= now) {
+            return Err(Setback::Changed);
+        }
+        self.runs += 1;
+        if let Some(speculation) = self.speculation.take_if(|it| !it.run_without_scripts()) {
+            self.calls += 1;
+            cx.node.speculate(self.id.request.seq, speculation);
+        }
+        self.enter(Phase::Run)
+    }
+
+    /// Takes the transaction back after a run of its scripts.
+    pub fn speculated(&mut self, speculation: Box<Speculation>) {
+        if self.runs < RUNS_BEFORE_COPIES && self.batch.conflicts < 4 {
+            self.batch.requests.iter_mut().for_each(|(_, deadline)| *deadline += speculation.took);
+        }
+        (self.speculation, self.calls) = (Some(speculation), 0);
+    }
+
+    fn after_run(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
+        let Speculation { branches, is_stale, works, ends, .. } = self.speculation();
+        if branches.is_too_large() {
+            return Err(Setback::Failed(Failure::TransactionTooLarge));
+        }
+        let own = cx.hints.own();
+        // A script that has passed a bound has left its calls, and gets its error in the next run.
+        if branches.has_guessed() || *is_stale || ends.len() < works.len() {
+            let is_new = |key: &&Key| branches.owner(key) == own && !branches.has_read(key);
+            let keys = branches.keys().filter(|_| cx.node.store().overlaid() > 0);
+            let keys: Vec<Key> = keys.filter(is_new).cloned().collect();
+            return self.merge(cx, &keys, false);
+        }
+        let mut all = branches.finish(own);
+        self.note_keys();
+        if all.values().any(|branch| branch.effects.len() > OptimisticTransaction::BYTES_MAX) {
+            return Err(Setback::Failed(Failure::TransactionTooLarge));
+        }
+        // All reads have ended. If each key is unchanged and unlocked at some later moment, then
+        // all keys have had their states now.
+        if all.values().all(|branch| branch.effects.is_empty()) {
+            for (group, Branch { read_set, .. }) in all {
+                self.call(cx, group, Call::Validate { holder: self.id, read_set })?;
+            }
+            return self.enter(Phase::Validate);
+        }
+        let decider = self.decider(cx, all.keys().copied().collect())?;
+        let deciding = all.remove(&decider.group).unwrap_or_default();
+        self.prepared =
+            all.keys().map(|group| participant(cx, *group)).collect::<Result<_, _>>()?;
+        for (group, branch) in all {
+            let peers = self.prepared.iter().copied().filter(|peer| peer.group != group).collect();
+            self.hold(cx, group);
+            self.step(steps, group, Action::Prepare { decider, peers, branch }, self.patience(cx));
+        }
+        self.enter(Phase::Prepare(deciding))
+    }
+
+    /// Asks the groups for the outcomes that the latest run has guessed.
+    fn execute(&mut self, cx: &mut Context<'_>) -> Progress {
+        let (holder, runs, has_failed) = (self.id, self.runs, self.batch.conflicts > 0);
+        let speculation = self.speculation();
+        let (branches, wanted) = (&speculation.branches, speculation.branches.wanted());
+        let call = |(group, calls): (&GroupId, &Vec<usize>)| {
+            let keys =
+                if runs < RUNS_BEFORE_COPIES { Vec::new() } else { branches.guessed_keys(calls) };
+            let (commands, time) = (branches.commands(calls), branches.time_of(*group));
+            let execute =
+                Execute { holder, commands, time, copies: (keys, runs * COPY_BYTES_PER_RUN) };
+            // The commit checks the states, so a member that lags only costs an attempt.
+            (*group, Call::Execute { execute, is_fresh: has_failed && time.is_none() })
+        };
+        let calls: Vec<_> = wanted.iter().map(call).collect();
+        if mem::take(&mut speculation.is_stale) {
+            speculation.is_fresh = true;
+            self.call_any(
+                cx,
+                cx.hints.own(),
+                Call::Read { commands: Bytes::new(), is_eventual: false },
+            );
+        }
+        calls.into_iter().try_for_each(|(group, call)| self.call(cx, group, call))?;
+        self.enter(Phase::Execute(wanted))
+    }
+
+    /// The decider. If there is none yet, one of these groups becomes it.
+    fn decider(&mut self, cx: &Context<'_>, groups: Vec<GroupId>) -> Result<Participant, Setback> {
+        // Its own group saves a hop, and has applied the writes when the client reads them here.
+        let own = Some(cx.hints.own()).filter(|own| groups.contains(own));
+        match self.decider {
+            Some(decider) => Ok(decider),
+            None => Ok(*self.decider.insert(participant(cx, own.unwrap_or(groups[0]))?)),
+        }
+    }
+
+    /// Tells the other groups of the commit. The client need not wait for them: until they have
+    /// finished, their keys are locked.
+    fn finish(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Option<Conclusion> {
+        // An eventual read at this node would pass the lock, and miss its session's write.
+        let is_answered = self.prepared.iter().all(|it| it.group != cx.hints.own());
+        self.decider.iter().for_each(|decider| _ = self.holders.remove(&decider.group));
+        for group in mem::take(&mut self.holders) {
+            self.step(steps, group, Action::Finish { is_committed: true }, cx.deadline());
+        }
+        self.phase = if self.calls == 0 { Phase::Over } else { Phase::Finish { is_answered } };
+        is_answered.then_some(Conclusion::Done(TransactionEnd::Committed))
+    }
+
+    fn forget(&self, cx: &Context<'_>, steps: &mut Steps) {
+        // A group keeps the decision for its peers, and the decider for all.
+        let peers = self.prepared.iter().filter(|_| self.prepared.len() > 1);
+        for Participant { group, .. } in peers.chain(&self.decider) {
+            steps.add_later(cx.node.now(), *group, self.id, Action::Forget);
+        }
+    }
+
+    /// Ends the attempt without a commit.
+    fn unlock(&mut self, cx: &Context<'_>, steps: &mut Steps) {
+        for group in mem::take(&mut self.holders) {
+            let finish = Action::Finish { is_committed: false };
+            steps.add(group, (self.id, finish), Asker::Nobody, cx.deadline());
+        }
+        self.phase = Phase::Over;
+    }
+
+    fn hold(&mut self, cx: &Context<'_>, group: GroupId) {
+        if self.holders.is_empty() {
+            self.renewed_at = cx.node.now();
+        }
+        self.holders.insert(group);
+    }
+
+    /// Keeps the leaders that hold its locks from aborting it.
+    pub fn renew(&mut self, cx: &Context<'_>, steps: &mut Steps) {
+        let now = cx.node.now();
+        if now.since(self.renewed_at) >= RENEWAL && !matches!(self.phase, Phase::Resolve(_)) {
+            self.renewed_at = now;
+            for group in &self.holders {
+                steps.add(*group, (self.id, Action::Renew), Asker::Nobody, now + RENEWAL);
+            }
+        }
+    }
+
+    fn patience(&self, cx: &Context<'_>) -> Now {
+        let deadline = self.batch.requests.first().map(|(_, deadline)| *deadline);
+        (cx.node.now() + PATIENCE).max(deadline.filter(|_| self.batch.is_alone).unwrap_or_default())
+    }
+
+    fn step(&mut self, steps: &mut Steps, group: GroupId, action: Action, deadline: Now) {
+        self.calls += 1;
+        steps.add(group, (self.id, action), Asker::Attempt(self.id.request.seq), deadline);
+    }
+
+    /// Makes a call that only a group with transactions can read.
+    fn call(&mut self, cx: &mut Context<'_>, group: GroupId, call: Call) -> Result<(), Setback> {
+        participant(cx, group).map(|_| self.call_any(cx, group, call))
+    }
+
+    fn call_any(&mut self, cx: &mut Context<'_>, group: GroupId, call: Call) {
+        self.calls += 1;
+        let purpose = Purpose::Transaction(TransactionCall::Branch(self.id.request.seq, group));
+        cx.call(group, call, purpose, self.patience(cx));
+    }
+
+    /// Takes the end of a call. True if the attempt can go on.
+    pub fn call_ended(&mut self, group: GroupId, ended: Ended) -> bool {
+        let setback = match (ended, &self.phase, &mut self.speculation) {
+            (Ok(Body::Executed(report)), Phase::Execute(wanted), Some(speculation)) => {
+                let taken = speculation.branches.take(group, &wanted[&group], *report);
+                taken.err().map(|_| Setback::Changed)
+            }
+            (Ok(Body::Executed(_) | Body::Outcomes(_) | Body::Done(_)), ..) => None,
+            (Ok(Body::Setback(setback)), ..) => Some(setback),
+            (Ok(_), ..) => Some(Setback::of(Unknown::Forgotten.into())),
+            (Err(unserved), ..) => Some(Setback::of(unserved)),
+        };
+        self.one_ended(setback)
+    }
+
+    /// Takes the outcome of a step. True if the attempt can go on.
+    pub fn step_ended(&mut self, result: Result<Outcome, Unserved>) -> bool {
+        let setback = match &result {
+            Ok(Outcome::Done | Outcome::Integer(_)) => None,
+            Ok(Outcome::Failed(failure)) => Some(Setback::Failed(*failure)),
+            Ok(_) => Some(Setback::Changed),
+            Err(unserved) => Some(Setback::of(*unserved)),
+        };
+        self.outcome = result.ok();
+        self.one_ended(setback)
+    }
+
+    fn one_ended(&mut self, setback: Option<Setback>) -> bool {
+        let is_worse =
+            self.setback.is_none() || matches!(setback, Some(Setback::Failed(_) | Setback::Stuck));
+        if is_worse {
+            self.setback = setback;
+        }
+        self.calls -= 1;
+        self.calls == 0
+    }
+
+    fn speculation(&mut self) -> &mut Speculation {
+        self.speculation.as_mut().expect("the attempt waits while its scripts run")
+    }
+
+    /// Adds the keys of the latest run to those of the batch.
+    fn note_keys(&mut self) {
+        let found = self.speculation.iter().flat_map(|it| it.branches.keys());
+        self.batch.keys.extend(found.cloned());
+    }
+
+    /// Takes the ends of its requests, after [`Conclusion::Done`].
+    pub fn take_ends(&mut self) -> Vec<(u64, WorkEnd)> {
+        let Speculation { works, mut ends, .. } = *self.speculation.take().expect("it has run");
+        for (work, end) in works.into_iter().zip(&mut ends) {
+            if let (Work::Job(mut job), WorkEnd::Job(JobEnd::Done { replies, rest, .. })) =
+                (work, end)
+            {
+                *rest = job.steps.split_off(replies.len());
+            }
+        }
+        self.batch.requests.iter().map(|(request, _)| *request).zip(ends).collect()
+    }
+
+    /// Takes its requests back, after any other conclusion.
+    pub fn take_batch(&mut self) -> Batch {
+        self.note_keys();
+        self.batch.works = mem::take(&mut self.speculation().works);
+        mem::take(&mut self.batch)
+    }
+
+    /// True if it is committed, and the group that owns this key of it may not have finished.
+    pub fn is_finishing(&self, key: &[u8]) -> bool {
+        matches!(self.phase, Phase::Finish { .. }) && self.batch.keys.contains(key)
+    }
+
+    /// True if it has nothing more to do.
+    pub fn is_over(&self) -> bool {
+        matches!(self.phase, Phase::Over)
+    }
+}
+
+/// A group with its present log, if it can take part in a transaction.
+fn participant(cx: &Context<'_>, group: GroupId) -> Result<Participant, Setback> {
+    match (cx.hints.has_transactions(group), cx.hints.log_of(group)) {
+        (Some(true), Some(log)) => Ok(Participant { group, log }),
+        (Some(false), _) => Err(Setback::Failed(Failure::SeveralGroups)),
+        // This node has not heard of the group yet.
+        _ => Err(Setback::Elsewhere),
+    }
+}
+
+/// An encoded command that names these keys, and costs little.
+fn exists(keys: &[Key]) -> Bytes {
+    Command::from(Exists { keys: keys.iter().map(|key| &key[..]).collect() }).to_vec().into()
+}

@@ -1,0 +1,189 @@
+//! Transactions across groups. `docs/internals/groups.md` has the protocol, and
+//! `store/groups/transactions.rs` the part of the logs.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `queue` | the requests that wait; those that need the same key become one batch |
+//! | `attempt` | one attempt of a batch, from its locks to `finish` |
+//! | `steps` | the steps of all transactions for one group share an entry |
+//! | `participant` | a member executes and validates a branch, outside of the log |
+//! | `recovery` | a leader ends the transactions whose coordinators are silent |
+
+mod attempt;
+pub(super) mod participant;
+mod queue;
+mod recovery;
+mod steps;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::attempt::{Attempt, Conclusion};
+use self::queue::{Batch, Queue};
+use self::recovery::Recovery;
+use self::steps::{Asker, Steps};
+use super::calls::{Context, Ended, TransactionCall};
+use super::message::Setback;
+use crate::clock::Now;
+use crate::service::speculation::{Speculation, Work, WorkEnd};
+use crate::types::groups::TransactionId;
+use crate::types::{Failure, RequestId, Unserved};
+
+/// The transactions of this node's clients, and the recovery of those that other nodes have left.
+#[derive(Default)]
+pub(super) struct Coordinator {
+    queue: Queue,
+    /// By their numbers.
+    attempts: BTreeMap<u64, Attempt>,
+    /// The attempts whose calls have all ended.
+    due: BTreeSet<u64>,
+    /// When the attempts that hold locks are looked at next.
+    renew_at: Option<Now>,
+    last_number: u64,
+    steps: Steps,
+    recovery: Recovery,
+    /// The ends of requests, for the router.
+    ended: Vec<(u64, WorkEnd)>,
+}
+
+impl Coordinator {
+    /// Takes the work of a request. It begins no attempt after `deadline`.
+    pub fn take(&mut self, now: Now, request: u64, work: Work, deadline: Now) {
+        self.queue.push(Batch::of(now, request, work, deadline));
+    }
+
+    /// Takes the ends of requests.
+    pub fn take_ended(&mut self) -> Vec<(u64, WorkEnd)> {
+        std::mem::take(&mut self.ended)
+    }
+
+    /// True if [`Coordinator::go_on`] has work that no time or input will bring it to.
+    pub fn has_work(&self) -> bool {
+        self.queue.has_news() || !self.due.is_empty() || !self.ended.is_empty()
+    }
+
+    /// True if this node has answered a write to a key that its owner may not have done yet.
+    pub fn is_finishing(&self, key: &[u8]) -> bool {
+        self.attempts.values().any(|attempt| attempt.is_finishing(key))
+    }
+
+    /// Takes a transaction back from the thread that runs scripts.
+    pub fn speculated(&mut self, number: u64, speculation: Box<Speculation>) {
+        if let Some(attempt) = self.attempts.get_mut(&number) {
+            attempt.speculated(speculation);
+            self.due.insert(number);
+        }
+    }
+
+    /// Takes the end of a call.
+    pub fn ended(&mut self, cx: &mut Context<'_>, call: TransactionCall, ended: Ended) {
+        let results = match call {
+            TransactionCall::Steps(number) => self.steps.ended(number, ended),
+            TransactionCall::Branch(number, group) => {
+                let attempt = self.attempts.get_mut(&number);
+                let is_due = attempt.is_some_and(|attempt| attempt.call_ended(group, ended));
+                return self.due.extend(is_due.then_some(number));
+            }
+        };
+        for (asker, result) in results {
+            match asker {
+                Asker::Attempt(number) => {
+                    let attempt = self.attempts.get_mut(&number);
+                    let is_due = attempt.is_some_and(|attempt| attempt.step_ended(result));
+                    self.due.extend(is_due.then_some(number));
+                }
+                Asker::Recovery(id) => self.recovery.ended(cx, &mut self.steps, id, result),
+                Asker::Nobody => {}
+            }
+        }
+    }
+
+    /// Does all that is due.
+    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+        let now = cx.node.now();
+        self.advance(cx);
+        for batch in self.queue.take_ready(now) {
+            self.last_number += 1;
+            let (node, boot, seq) = (cx.settings.id, cx.settings.boot, self.last_number);
+            let id = TransactionId { log: cx.own_log(), request: RequestId { node, boot, seq } };
+            self.steps.undecided.insert(seq);
+            self.attempts.insert(seq, Attempt::new(cx, id, batch));
+            self.due.insert(seq);
+        }
+        self.advance(cx);
+        if self.renew_at.is_none_or(|at| at <= now) {
+            self.attempts.values_mut().for_each(|attempt| attempt.renew(cx, &mut self.steps));
+            self.renew_at = (!self.attempts.is_empty()).then_some(now + attempt::RENEWAL / 3);
+        }
+        self.recovery.go_on(cx, &mut self.steps);
+        self.steps.send(cx);
+    }
+
+    fn advance(&mut self, cx: &mut Context<'_>) {
+        while let Some(number) = self.due.pop_first() {
+            let Some(attempt) = self.attempts.get_mut(&number) else { continue };
+            let conclusion = attempt.advance(cx, &mut self.steps);
+            if conclusion.is_some() {
+                self.steps.undecided.remove(&number);
+                self.queue.release(std::mem::take(&mut attempt.batch.reserved));
+            }
+            match conclusion {
+                None => {}
+                Some(Conclusion::Done(end)) => {
+                    attempt.batch.report(cx, end);
+                    self.ended.extend(attempt.take_ends());
+                }
+                Some(Conclusion::Unknown(unknown)) => {
+                    attempt.take_batch().fail(
+                        cx,
+                        Failure::Unserved(unknown.into()),
+                        &mut self.ended,
+                    );
+                }
+                Some(Conclusion::Aborted(setback)) => {
+                    let batch = attempt.take_batch();
+                    self.try_again(cx, batch, setback);
+                }
+            }
+            if self.attempts.get(&number).is_some_and(Attempt::is_over) {
+                self.attempts.remove(&number);
+            }
+        }
+    }
+
+    /// Queues a batch whose attempt is not done, or refuses its requests.
+    fn try_again(&mut self, cx: &mut Context<'_>, mut batch: Batch, setback: Setback) {
+        let now = cx.node.now();
+        let may_pass = matches!(setback, Setback::Failed(Failure::Unserved(Unserved::Unknown(_))));
+        match setback {
+            // One request may be the cause, and must not take the others along.
+            Setback::Failed(_) | Setback::Stuck if !batch.is_alone => {
+                return batch.split().into_iter().for_each(|alone| self.queue.push(alone));
+            }
+            Setback::Failed(failure) if !may_pass => {
+                return batch.fail(cx, failure, &mut self.ended);
+            }
+            _ => batch.note(now, setback),
+        }
+        for overdue in batch.take_overdue(now) {
+            overdue.fail(cx, setback.when_overdue(), &mut self.ended);
+        }
+        self.queue.push_front(batch);
+    }
+
+    /// True if the store's locks have changed since the latest [`Coordinator::go_on`].
+    pub fn lags(&self, locks_revision: u64) -> bool {
+        self.recovery.revision != locks_revision
+    }
+
+    /// The time at which [`Coordinator::go_on`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        let times = [self.queue.next_at(), self.renew_at, self.recovery.next_at()];
+        times.into_iter().chain([self.steps.next_at()]).flatten().min()
+    }
+}
+
+impl std::fmt::Debug for Coordinator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} attempts", self.attempts.len())
+    }
+}

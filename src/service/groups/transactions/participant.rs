@@ -1,0 +1,118 @@
+//! A member's part in a transaction outside of the log: it executes a branch on a stage, and
+//! validates the states of a transaction that has only read. Neither leaves anything behind.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::commands::{COMMAND_WORK_MAX, Command, Dump, Estimate, Event, Exec, Exists, Put};
+use crate::service::forwarded::with_bytes;
+use crate::service::groups::message::{Execute, Setback};
+use crate::service::speculation::{Effect, Executed};
+use crate::store::{AppliedSizes, OptimisticTransaction, Store};
+use crate::types::groups::TransactionId;
+use crate::types::{Failure, Key, KeyState, Outcome, UnixTime};
+
+/// The transactions that must end before a branch can run.
+///
+/// # Errors
+/// Waiting does not help.
+pub(in crate::service::groups) fn ahead_of(
+    store: &Store,
+    Execute { holder, commands, .. }: &Execute,
+) -> Result<Vec<TransactionId>, Setback> {
+    let mut keys = Vec::new();
+    Command::decode_all(commands)
+        .flatten()
+        .for_each(|it| it.for_each_key(&mut |key| keys.push(key)));
+    if !keys.iter().all(|key| store.serves_key(key)) {
+        return Err(Setback::Elsewhere);
+    }
+    let (locks, mut ahead) = (store.hold_locks(), Vec::new());
+    for key in keys {
+        let others = locks.ahead_of(*holder, key);
+        // It may hold locks that these transactions wait for, so it must not wait out of order.
+        if !others.is_empty() && locks.is_open(*holder) && !locks.queue(key).contains(holder) {
+            return Err(Setback::Overtaken);
+        }
+        ahead.extend(others);
+    }
+    ahead.sort_unstable();
+    ahead.dedup();
+    Ok(ahead)
+}
+
+/// Executes a branch at a node whose clock shows `clock`.
+pub(in crate::service::groups) fn execute(
+    store: &Arc<Store>,
+    clock: UnixTime,
+    Execute { commands, time, copies, .. }: &Execute,
+) -> Result<Executed, Setback> {
+    if Estimate::best_case(AppliedSizes(Some(store))).all(commands).work > COMMAND_WORK_MAX {
+        return Err(Setback::Failed(Failure::TooMuchWork));
+    }
+    let time = time.unwrap_or(clock.max(store.time()));
+    let (mut transaction, mut results) =
+        (OptimisticTransaction::at(Arc::clone(store), time), Vec::new());
+    for (command, encoded) in with_bytes(commands) {
+        let before = transaction.savepoint();
+        let outcome = run(&mut transaction, command)?;
+        if transaction.bytes() > OptimisticTransaction::BYTES_MAX {
+            return Err(Setback::Failed(Failure::TransactionTooLarge));
+        }
+        let effect = match transaction.written_since(before) {
+            [] => Effect::None,
+            written if written == encoded => Effect::Same,
+            written => Effect::Rewritten(Bytes::copy_from_slice(written)),
+        };
+        results.push((outcome, effect));
+    }
+    let (read_set, copies) = (transaction.read_set().to_vec(), copy(store, &copies.0, copies.1));
+    Ok(Executed { time, results, read_set, copies })
+}
+
+fn run(transaction: &mut OptimisticTransaction, command: Command<'_>) -> Result<Outcome, Setback> {
+    match command {
+        // An EXEC without commands asks whether its keys are as WATCH has found them.
+        Command::Exec(Exec { watched, commands: [] }) => {
+            let keys = watched.iter().map(|(key, _)| *key).collect();
+            run(transaction, Exists { keys }.into())?;
+            let holds =
+                watched.iter().all(|(key, state)| transaction.watch(&Key::from(*key), *state));
+            Ok(if holds { Outcome::Done } else { Outcome::Nil })
+        }
+        // These would change more than the stage.
+        Command::Exec(_) | Command::Scripted(_) | Command::Foreign(_) | Command::Follow(_) => {
+            Err(Setback::Failed(Failure::SeveralGroups))
+        }
+        _ if !command.is_on_keys() => Err(Setback::Failed(Failure::SeveralGroups)),
+        command => transaction.run(command).map_err(|_| Setback::Changed),
+    }
+}
+
+/// The encoded commands that rebuild these keys, as far as they fit into `bytes_max`.
+fn copy(store: &Store, keys: &[Key], mut bytes_max: u64) -> Vec<(Key, Bytes)> {
+    let copy = |key: &Key| {
+        let outcome = store.read(&Dump::of(key));
+        bytes_max = bytes_max.checked_sub(outcome.weight() as u64)?;
+        let (Outcome::Value(value) | Outcome::Object(value)) = outcome else { return None };
+        Some((key.clone(), Put::encoded(Event::Restore, key, Some(&value), None).into()))
+    };
+    keys.iter().filter_map(copy).collect()
+}
+
+/// Checks, after a ReadIndex, that these keys are unlocked and unchanged.
+pub(in crate::service::groups) fn validate(
+    store: &Store,
+    holder: TransactionId,
+    read_set: &[(Key, KeyState)],
+) -> Result<(), Setback> {
+    // The locks first: a key that is unlocked later has got its new version before.
+    let locks = store.hold_locks();
+    let is_free = read_set.iter().all(|(key, _)| locks.ahead_of(holder, key).is_empty());
+    drop(locks);
+    let holds = |(key, state): &(Key, KeyState)| {
+        store.is_unchanged(key, *state) && !store.has_moved(key, *state)
+    };
+    (is_free && read_set.iter().all(holds)).then_some(()).ok_or(Setback::Changed)
+}

@@ -1,0 +1,261 @@
+//! The requests that wait for an attempt. Attempts of one node on the same key would only abort
+//! each other. So a request waits while its node has an attempt on one of its keys, and all that
+//! have waited for a key then run as one transaction.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use crate::clock::Now;
+use crate::commands::Command;
+use crate::service::groups::calls::Context;
+use crate::service::groups::message::Setback;
+use crate::service::groups::node::{TransactionEnd, TransactionReport};
+use crate::service::speculation::{Work, WorkEnd};
+use crate::store::slot::slot_number;
+use crate::types::{Failure, Key, Outcome, Unserved};
+
+/// After this many conflicts a batch locks its keys before it runs.
+const CONFLICTS_BEFORE_LOCKS: u32 = 2;
+/// The longest wait for another attempt of this node, which may wait for a group that is down.
+const WAIT_MAX: Duration = Duration::from_millis(250);
+/// A batch takes no further request beyond this number, …
+const REQUESTS_MAX: usize = 256;
+/// … or beyond this many bytes.
+const BYTES_MAX: usize = 1 << 20;
+/// The longest pause after several attempts.
+const PAUSE_MAX: Duration = Duration::from_millis(16);
+
+/// Requests that take effect together.
+#[derive(Default)]
+pub(super) struct Batch {
+    /// The router's number of each request, and the time after which it begins no attempt.
+    pub requests: Vec<(u64, Now)>,
+    /// One for each request, while no attempt has them.
+    pub works: Vec<Work>,
+    /// The keys that the requests name, and those that their attempts have found.
+    pub keys: BTreeSet<Key>,
+    /// The keys for which other requests wait.
+    pub reserved: Vec<Key>,
+    bytes: usize,
+    /// True after a failure whose cause may be any of its former company.
+    pub is_alone: bool,
+    pub conflicts: u32,
+    attempts: u32,
+    since: Now,
+    /// It begins no attempt before this time, and waits for none after [`WAIT_MAX`] more.
+    due_at: Now,
+}
+
+impl Batch {
+    /// The batch of one request.
+    pub fn of(now: Now, request: u64, work: Work, deadline: Now) -> Batch {
+        let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+        match &work {
+            Work::Commands(commands) => {
+                for encoded in commands {
+                    bytes += encoded.len();
+                    for command in Command::decode_all(encoded).flatten() {
+                        command.for_each_key(&mut |key| _ = keys.insert(key.into()));
+                    }
+                }
+            }
+            Work::Job(job) => {
+                keys.extend(job.forwarded_keys());
+                bytes += job.forwarded_bytes();
+            }
+        }
+        let (requests, works) = (vec![(request, deadline)], vec![work]);
+        Batch { requests, works, keys, bytes, since: now, due_at: now, ..Batch::default() }
+    }
+
+    /// True if its next attempt begins with its locks.
+    pub fn must_lock(&self) -> bool {
+        self.conflicts >= CONFLICTS_BEFORE_LOCKS
+    }
+
+    fn takes(&self, other: &Batch) -> bool {
+        // A script may be allowed to add data at `maxmemory`. No other client may profit.
+        let is_exempt =
+            |it: &Batch| matches!(&it.works[0], Work::Job(job) if job.caller.memory_is_full);
+        self.requests.len() + other.requests.len() <= REQUESTS_MAX
+            && self.bytes + other.bytes <= BYTES_MAX
+            && !is_exempt(self)
+            && !is_exempt(other)
+    }
+
+    fn append(&mut self, mut other: Batch) {
+        self.requests.append(&mut other.requests);
+        self.works.append(&mut other.works);
+        self.keys.extend(other.keys);
+        self.bytes += other.bytes;
+        self.conflicts = self.conflicts.max(other.conflicts);
+        self.attempts = self.attempts.max(other.attempts);
+        self.since = self.since.min(other.since);
+    }
+
+    /// Notes why an attempt is not done.
+    pub fn note(&mut self, now: Now, setback: Setback) {
+        self.conflicts = match setback {
+            Setback::Changed => self.conflicts + 1,
+            Setback::Overtaken => CONFLICTS_BEFORE_LOCKS.max(self.conflicts + 1),
+            // Locks would not help, and would hold up the commands on its other keys.
+            Setback::Elsewhere | Setback::Stuck | Setback::Failed(_) => 1,
+        };
+        self.is_alone &= !matches!(setback, Setback::Changed | Setback::Overtaken);
+        self.attempts += 1;
+        let doublings = self.attempts.saturating_sub(CONFLICTS_BEFORE_LOCKS).min(8);
+        self.due_at = now + Duration::from_millis((1 << doublings) / 2).min(PAUSE_MAX);
+    }
+
+    /// One batch for the first command or script of each request.
+    pub fn split(mut self) -> Vec<Batch> {
+        for work in &mut self.works {
+            if let Work::Commands(commands) = work {
+                commands.truncate(1);
+            }
+        }
+        let all = self.requests.iter().zip(mem::take(&mut self.works));
+        all.map(|(request, work)| Batch { is_alone: true, ..self.single(*request, work) }).collect()
+    }
+
+    fn single(&self, (request, deadline): (u64, Now), work: Work) -> Batch {
+        Batch { attempts: self.attempts, ..Batch::of(self.since, request, work, deadline) }
+    }
+
+    /// Takes out the requests whose time is over.
+    pub fn take_overdue(&mut self, now: Now) -> Vec<Batch> {
+        let mut overdue = Vec::new();
+        for (request, work) in
+            mem::take(&mut self.requests).into_iter().zip(mem::take(&mut self.works))
+        {
+            if request.1 <= now {
+                overdue.push(self.single(request, work));
+            } else {
+                self.requests.push(request);
+                self.works.push(work);
+            }
+        }
+        overdue
+    }
+
+    /// Ends all its requests with a failure.
+    pub fn fail(self, cx: &mut Context<'_>, failure: Failure, ended: &mut Vec<(u64, WorkEnd)>) {
+        let is_unknown = matches!(failure, Failure::Unserved(Unserved::Unknown(_)));
+        self.report(cx, if is_unknown { TransactionEnd::Unknown } else { TransactionEnd::Aborted });
+        for ((request, _), work) in self.requests.into_iter().zip(self.works) {
+            let end = match work {
+                Work::Commands(commands) => {
+                    // The later commands of a pipeline get their own try, unless they may be done.
+                    let count = if is_unknown { commands.len() } else { 1 };
+                    WorkEnd::Outcomes(vec![Outcome::Failed(failure); count])
+                }
+                Work::Job(mut job) => WorkEnd::Job(job.failed_elsewhere(failure)),
+            };
+            ended.push((request, end));
+        }
+    }
+
+    /// Tells the node of its end.
+    pub fn report(&self, cx: &mut Context<'_>, end: TransactionEnd) {
+        let owners = self.keys.iter().map(|key| cx.hints.owner(slot_number(key)));
+        let report = TransactionReport {
+            keys: &self.keys,
+            groups: owners.collect::<BTreeSet<_>>().len(),
+            requests: self.requests.len(),
+            took: cx.node.now().since(self.since),
+            attempts: self.attempts + 1,
+            has_locked: self.must_lock(),
+            end,
+        };
+        cx.node.note_transaction(&report);
+    }
+}
+
+/// The batches without an attempt.
+#[derive(Default)]
+pub(super) struct Queue {
+    waiting: VecDeque<Batch>,
+    /// The number of attempts on each key.
+    busy: HashMap<Key, usize>,
+    has_news: bool,
+    next_at: Option<Now>,
+}
+
+impl Queue {
+    pub fn push(&mut self, batch: Batch) {
+        self.waiting.push_back(batch);
+        self.has_news = true;
+    }
+
+    /// Queues a batch that has had an attempt, so that the later ones may join it.
+    pub fn push_front(&mut self, batch: Batch) {
+        if !batch.requests.is_empty() {
+            self.waiting.push_front(batch);
+            self.has_news = true;
+        }
+    }
+
+    /// Notes that the attempt which has reserved these keys is decided.
+    pub fn release(&mut self, keys: Vec<Key>) {
+        for key in keys {
+            let count = self.busy.get_mut(&key).expect("a reserved key is busy");
+            *count -= 1;
+            if *count == 0 {
+                self.busy.remove(&key);
+            }
+        }
+        self.has_news |= !self.waiting.is_empty();
+    }
+
+    /// Takes the batches that may begin now, and reserves their keys.
+    pub fn take_ready(&mut self, now: Now) -> Vec<Batch> {
+        if !mem::take(&mut self.has_news) && self.next_at.is_none_or(|at| now < at) {
+            return Vec::new();
+        }
+        let (mut ready, mut by_key) = (Vec::<Batch>::new(), HashMap::<Key, usize>::new());
+        for batch in mem::take(&mut self.waiting) {
+            let is_busy = batch.keys.iter().any(|key| self.busy.contains_key(key));
+            let is_patient = now < batch.due_at + WAIT_MAX;
+            if now < batch.due_at || !batch.is_alone && is_busy && is_patient {
+                self.waiting.push_back(batch);
+                continue;
+            }
+            if batch.is_alone {
+                ready.push(batch);
+                continue;
+            }
+            let rivals: BTreeSet<usize> =
+                batch.keys.iter().filter_map(|key| by_key.get(key)).copied().collect();
+            let company = rivals.first().copied().filter(|it| ready[*it].takes(&batch));
+            if is_patient && rivals.len() > usize::from(company.is_some()) {
+                self.waiting.push_back(batch);
+                continue;
+            }
+            by_key
+                .extend(batch.keys.iter().map(|key| (key.clone(), company.unwrap_or(ready.len()))));
+            match company {
+                Some(position) => ready[position].append(batch),
+                None => ready.push(batch),
+            }
+        }
+        for batch in ready.iter_mut().filter(|batch| !batch.is_alone) {
+            batch.reserved = batch.keys.iter().cloned().collect();
+            batch.keys.iter().for_each(|key| *self.busy.entry(key.clone()).or_default() += 1);
+        }
+        let next =
+            |batch: &Batch| if now < batch.due_at { batch.due_at } else { batch.due_at + WAIT_MAX };
+        self.next_at = self.waiting.iter().map(next).min();
+        ready
+    }
+
+    /// True if a batch may have become ready.
+    pub fn has_news(&self) -> bool {
+        self.has_news
+    }
+
+    /// The time at which a batch becomes ready at the latest.
+    pub fn next_at(&self) -> Option<Now> {
+        self.next_at
+    }
+}

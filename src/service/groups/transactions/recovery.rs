@@ -1,0 +1,177 @@
+//! A leader ends the transactions whose coordinators are silent. Its time-outs only say when to
+//! ask: the decider's log answers, and a coordinator that is alive after all gets the same answer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::steps::Steps;
+use crate::clock::Now;
+use crate::service::groups::calls::Context;
+use crate::store::OpenTransaction;
+use crate::types::groups::{Action, Layout, Participant, TransactionId};
+use crate::types::{Outcome, Unserved};
+
+/// The silence after which a leader acts. A coordinator gives three signs of life in this time.
+const SILENCE: Duration = Duration::from_millis(400);
+/// The time between two looks at the store, while it has locks or decisions.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The longest wait for a group. Then the leader asks again, perhaps of a restored one.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The transactions that this node has seen in its store.
+#[derive(Default)]
+pub(super) struct Recovery {
+    /// The store's revision of its locks at the latest turn.
+    pub revision: u64,
+    /// For each transaction its renewals, `None` for a decision, and the time since they are so.
+    /// Every member keeps it, so that a new leader need not wait anew.
+    seen: BTreeMap<TransactionId, (Option<u64>, Now)>,
+    inquiries: BTreeMap<TransactionId, Inquiry>,
+    look_at: Option<Now>,
+}
+
+/// The steps under way for one transaction.
+struct Inquiry {
+    question: Question,
+    /// The number of steps without a result.
+    open: usize,
+    have_all_answered: bool,
+    /// The latest decision that a group has reported. A commit stays.
+    is_committed: Option<bool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Question {
+    /// `resolve`, of the decider.
+    Decider,
+    /// `resolve`, of all groups, because the decider's log is lost.
+    Survivors,
+    /// `finish`, of the groups that may lack this group's decision.
+    Unfinished,
+    /// The last step, of this group.
+    Own,
+}
+
+impl Recovery {
+    /// Looks at the store if that is due, and asks for what a silent coordinator has left.
+    pub fn go_on(&mut self, cx: &mut Context<'_>, steps: &mut Steps) {
+        let (now, store) = (cx.node.now(), cx.node.store());
+        let has_news =
+            std::mem::replace(&mut self.revision, store.locks_revision()) != self.revision;
+        let is_due = self.look_at.map_or(has_news, |at| at <= now);
+        let Some(layout) = cx.hints.layout().filter(|_| is_due) else { return };
+        let (open, decisions) = (store.open_transactions(), store.decisions());
+        let current = open.iter().map(|it| (it.id, Some(it.renewals)));
+        let current = current.chain(decisions.iter().map(|(id, _)| (*id, None)));
+        let since =
+            |id, state| self.seen.get(&id).filter(|it| it.0 == state).map_or(now, |it| it.1);
+        self.seen = current.map(|(id, state)| (id, (state, since(id, state)))).collect();
+        self.look_at = (!self.seen.is_empty()).then_some(now + INTERVAL);
+        if !cx.node.is_leader() {
+            return;
+        }
+        let deadline = now + PATIENCE;
+        for OpenTransaction { id, decider, peers, .. } in open {
+            let (question, asked) = match layout.retired.contains(&decider.log) {
+                true => (Question::Survivors, remaining(layout, peers.iter().chain([&decider]))),
+                false => (Question::Decider, vec![decider]),
+            };
+            self.ask(
+                steps,
+                (id, question),
+                &asked,
+                Action::Resolve { log: decider.log },
+                (now, deadline),
+            );
+        }
+        for (id, unfinished) in decisions {
+            let (asked, finish) =
+                (remaining(layout, &unfinished), Action::Finish { is_committed: true });
+            self.ask(steps, (id, Question::Unfinished), &asked, finish, (now, deadline));
+        }
+        let unasked = self.inquiries.iter().filter(|(_, it)| it.open == 0).map(|(id, _)| *id);
+        unasked.collect::<Vec<_>>().into_iter().for_each(|id| self.conclude(cx, steps, id));
+    }
+
+    fn ask(
+        &mut self,
+        steps: &mut Steps,
+        (id, question): (TransactionId, Question),
+        asked: &[Participant],
+        action: Action,
+        (now, deadline): (Now, Now),
+    ) {
+        if now.since(self.seen[&id].1) >= SILENCE && !self.inquiries.contains_key(&id) {
+            asked
+                .iter()
+                .for_each(|it| steps.add_for_recovery(it.group, id, action.clone(), deadline));
+            self.inquiries.insert(id, Inquiry::new(question, asked.len()));
+        }
+    }
+
+    /// Takes the result of a step.
+    pub fn ended(
+        &mut self,
+        cx: &mut Context<'_>,
+        steps: &mut Steps,
+        id: TransactionId,
+        result: Result<Outcome, Unserved>,
+    ) {
+        let Some(inquiry) = self.inquiries.get_mut(&id) else { return };
+        match result {
+            Ok(Outcome::Integer(decision)) => {
+                inquiry.is_committed = inquiry.is_committed.max(Some(decision == 1));
+            }
+            Ok(Outcome::Done | Outcome::Nil) => {}
+            _ => inquiry.have_all_answered = false,
+        }
+        inquiry.open -= 1;
+        if inquiry.open == 0 {
+            self.conclude(cx, steps, id);
+        }
+    }
+
+    /// Logs what the answers have shown. If they show nothing, the next look asks again.
+    fn conclude(&mut self, cx: &mut Context<'_>, steps: &mut Steps, id: TransactionId) {
+        let Some(inquiry) = self.inquiries.remove(&id) else { return };
+        let action = match (inquiry.question, inquiry.is_committed) {
+            (Question::Decider | Question::Survivors, Some(is_committed)) => {
+                Action::Finish { is_committed }
+            }
+            (Question::Survivors, None) if inquiry.have_all_answered => {
+                let (node, seq) = (id.request.node, id.request.seq);
+                cx.node.log(format!(
+                    "Transaction {seq} of node {node} is aborted: the group that was to decide it \
+                     is restored or removed, and no other one has committed it"
+                ));
+                Action::Finish { is_committed: false }
+            }
+            (Question::Unfinished, _) if inquiry.have_all_answered => Action::Forget,
+            _ => return,
+        };
+        steps.add_for_recovery(cx.hints.own(), id, action, cx.node.now() + PATIENCE);
+        self.inquiries.insert(id, Inquiry::new(Question::Own, 1));
+    }
+
+    /// The time at which [`Recovery::go_on`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        self.look_at
+    }
+}
+
+impl Inquiry {
+    fn new(question: Question, open: usize) -> Inquiry {
+        Inquiry { question, open, have_all_answered: true, is_committed: None }
+    }
+}
+
+/// Those of these groups that have not left the cluster.
+fn remaining<'p>(
+    layout: &Layout,
+    groups: impl IntoIterator<Item = &'p Participant>,
+) -> Vec<Participant> {
+    let has_left = |it: &Participant| {
+        layout.retired.contains(&it.log) && !layout.groups.contains_key(&it.group)
+    };
+    groups.into_iter().copied().filter(|it| !has_left(it)).collect()
+}

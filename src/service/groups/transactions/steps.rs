@@ -1,0 +1,133 @@
+//! Steps on their way into the logs. The steps of all transactions that one turn has for a group
+//! share a call, and so an entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+use crate::clock::Now;
+use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
+use crate::service::groups::message::Body;
+use crate::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
+use crate::types::{GroupId, Outcome, Unknown, Unserved};
+
+/// From this many bytes on, a call takes no further step.
+const CALL_BYTES: usize = 1 << 20;
+/// A step that is not urgent waits this long for the entry of another one.
+const COMPANY_WAIT: Duration = Duration::from_millis(50);
+
+/// Who waits for the outcome of a step.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Asker {
+    Attempt(u64),
+    Recovery(TransactionId),
+    Nobody,
+}
+
+/// The steps of one call.
+#[derive(Default)]
+struct Gathered {
+    commands: Vec<u8>,
+    askers: Vec<Asker>,
+    deadline: Now,
+}
+
+/// The steps that have no outcome yet.
+#[derive(Default)]
+pub(super) struct Steps {
+    /// The numbers of this node's attempts that may still lock, commit or ask for their decision.
+    pub undecided: BTreeSet<u64>,
+    /// By group, and by whether they add data: without memory a leader refuses a whole entry, but
+    /// it must take the steps that end transactions.
+    gathered: BTreeMap<(GroupId, bool), Vec<Gathered>>,
+    /// The steps that are not urgent, and the time at which they go alone.
+    later: BTreeMap<GroupId, (Now, Gathered)>,
+    calls: BTreeMap<u64, Vec<Asker>>,
+    last_number: u64,
+}
+
+impl Steps {
+    /// Adds a step, which the next [`Steps::send`] sends.
+    pub fn add(
+        &mut self,
+        group: GroupId,
+        (id, action): (TransactionId, Action),
+        asker: Asker,
+        deadline: Now,
+    ) {
+        let floor = self.floor(id);
+        self.push(group, TransactionStep { id, floor, action }, asker, deadline);
+    }
+
+    /// Adds a step of a transaction that another node may have coordinated.
+    pub fn add_for_recovery(
+        &mut self,
+        group: GroupId,
+        id: TransactionId,
+        action: Action,
+        deadline: Now,
+    ) {
+        self.push(group, TransactionStep { id, floor: 0, action }, Asker::Recovery(id), deadline);
+    }
+
+    /// Adds a step that is not urgent, and may get lost.
+    pub fn add_later(&mut self, now: Now, group: GroupId, id: TransactionId, action: Action) {
+        let step = TransactionStep { id, floor: self.floor(id), action };
+        let (_, call) =
+            self.later.entry(group).or_insert((now + COMPANY_WAIT, Gathered::default()));
+        call.add(step, Asker::Nobody);
+    }
+
+    fn floor(&self, id: TransactionId) -> u64 {
+        self.undecided.first().map_or(id.request.seq, |first| id.request.seq.min(*first))
+    }
+
+    fn push(&mut self, group: GroupId, step: TransactionStep, asker: Asker, deadline: Now) {
+        let calls = self.gathered.entry((group, step.grows())).or_default();
+        if calls.last().is_none_or(|call| call.commands.len() >= CALL_BYTES) {
+            calls.push(self.later.remove(&group).map(|(_, call)| call).unwrap_or_default());
+        }
+        let call = calls.last_mut().expect("it was added above");
+        call.add(step, asker);
+        call.deadline = call.deadline.max(deadline);
+    }
+
+    /// Sends the steps that are due.
+    pub fn send(&mut self, cx: &mut Context<'_>) {
+        let (now, deadline) = (cx.node.now(), cx.deadline());
+        for (group, (_, call)) in self.later.extract_if(.., |_, (at, _)| *at <= now) {
+            self.gathered.entry((group, false)).or_default().push(Gathered { deadline, ..call });
+        }
+        for ((group, _), calls) in mem::take(&mut self.gathered) {
+            for Gathered { commands, askers, deadline } in calls {
+                self.last_number += 1;
+                self.calls.insert(self.last_number, askers);
+                let purpose = Purpose::Transaction(TransactionCall::Steps(self.last_number));
+                cx.write(group, commands.into(), purpose, deadline);
+            }
+        }
+    }
+
+    /// Takes the end of a call. Returns the result of each of its steps.
+    pub fn ended(&mut self, number: u64, ended: Ended) -> Vec<(Asker, Result<Outcome, Unserved>)> {
+        let (outcomes, unserved) = match ended {
+            Ok(Body::Outcomes(outcomes)) => (outcomes, Unknown::Forgotten.into()),
+            Ok(_) => (Vec::new(), Unknown::Forgotten.into()),
+            Err(unserved) => (Vec::new(), unserved),
+        };
+        let (askers, mut outcomes) = (self.calls.remove(&number), outcomes.into_iter());
+        askers.into_iter().flatten().map(|asker| (asker, outcomes.next().ok_or(unserved))).collect()
+    }
+
+    /// The time at which [`Steps::send`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        self.later.values().map(|(at, _)| *at).min()
+    }
+}
+
+impl Gathered {
+    fn add(&mut self, step: TransactionStep, asker: Asker) {
+        self.commands.extend_from_slice(&GroupStep::Transaction(Box::new(step)).command());
+        self.askers.push(asker);
+    }
+}

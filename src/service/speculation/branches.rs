@@ -1,0 +1,294 @@
+//! The commands that the runs of a transaction have called, by group, and their outcomes as far as
+//! the groups have reported them.
+//!
+//! The outcome of a command depends only on the states of its keys, and on the transaction's
+//! earlier writes to them. So a call is named by its bytes and by the latest of those writes, and
+//! its outcome holds in every later run that makes the same call.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::codec::byte_form;
+use crate::commands::{Command, Query};
+use crate::protocol::Reply;
+use crate::store::slot::slot_number;
+use crate::store::{OptimisticTransaction, Scratch, Store};
+use crate::types::groups::{Branch, Owner, SlotMap};
+use crate::types::{GroupId, Key, KeyState, Outcome, UnixTime};
+
+/// The most bytes of the commands and outcomes of all runs.
+const BYTES_MAX: usize = 4 * OptimisticTransaction::BYTES_MAX;
+/// About the memory of a call beside its command and its outcome.
+const CALL_BYTES: usize = 256;
+
+/// A group's report on the commands that it has executed on a stage.
+#[derive(Clone, Debug)]
+pub struct Executed {
+    /// The time at which they have run.
+    pub time: UnixTime,
+    /// One for each command.
+    pub results: Vec<(Outcome, Effect)>,
+    /// The states in which it has found their keys.
+    pub read_set: Vec<(Key, KeyState)>,
+    /// The wanted keys that are small enough, each with the encoded command that rebuilds it.
+    pub copies: Vec<(Key, Bytes)>,
+}
+
+/// What the log needs to repeat a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Nothing: it has changed no key.
+    None,
+    /// The command itself.
+    Same,
+    /// This form of it, in which its time and its conditions are fixed.
+    Rewritten(Bytes),
+}
+
+byte_form!(struct Executed { time, results, read_set, copies });
+byte_form!(enum Effect { 0 None, 1 Same, 2 Rewritten(command) });
+
+/// A key has changed between two reports.
+#[derive(Debug)]
+pub struct Changed;
+
+/// A command whose keys are in one group.
+struct Call {
+    group: GroupId,
+    command: Bytes,
+    result: Option<(Outcome, Effect)>,
+}
+
+/// The calls of one attempt of a transaction.
+pub struct Branches {
+    pub(super) store: Arc<Store>,
+    owners: SlotMap<Owner>,
+    clock: UnixTime,
+    calls: Vec<Call>,
+    /// The position of each call, by its command and the latest writes to its keys.
+    positions: HashMap<(Bytes, Vec<usize>), usize>,
+    states: BTreeMap<Key, Vec<KeyState>>,
+    times: BTreeMap<GroupId, UnixTime>,
+    /// The encoded commands that rebuild some keys. They only improve the guesses.
+    copies: BTreeMap<Key, Bytes>,
+    bytes: usize,
+    /// The reply to TIME. A script that makes keys of it must get the same in each run.
+    pub time: Option<Reply>,
+    pub(super) run: Run,
+}
+
+/// The current run.
+pub(super) struct Run {
+    /// The positions of its calls, in order.
+    called: Vec<usize>,
+    /// Its keys, each with one more than the position of its latest write, or 0.
+    keys: BTreeMap<Key, usize>,
+    /// Makes the guesses: the outcomes that the commands would have if their keys were missing.
+    pub scratch: Scratch,
+    has_guessed: bool,
+    /// Its encoded commands that concern no key. They go into the log of this node's group.
+    pub keyless: Vec<u8>,
+    allows_oom: bool,
+}
+
+impl Run {
+    fn new(clock: UnixTime) -> Run {
+        let (called, keys, has_guessed, keyless, allows_oom) = Default::default();
+        Run { called, keys, scratch: Scratch::new(clock), has_guessed, keyless, allows_oom }
+    }
+}
+
+impl Branches {
+    /// No calls yet, of an attempt that goes by these owners.
+    pub fn new(store: Arc<Store>, owners: SlotMap<Owner>, clock: UnixTime) -> Branches {
+        let (calls, positions, states, times, copies, bytes, time) = Default::default();
+        let run = Run::new(clock);
+        Branches { store, owners, clock, calls, positions, states, times, copies, bytes, time, run }
+    }
+
+    /// Forgets the latest run, but not the outcomes.
+    pub fn begin_run(&mut self) {
+        self.run = Run::new(self.clock);
+        for command in self.copies.values().flat_map(|it| Command::decode_all(it).flatten()) {
+            self.run.scratch.run(&self.store, &command);
+        }
+    }
+
+    /// The group that this attempt takes for the owner of a key.
+    pub fn owner(&self, key: &[u8]) -> GroupId {
+        self.owners.get(slot_number(key)).group
+    }
+
+    /// The outcome of a command whose keys are all in this group, or a guess.
+    pub(super) fn call(&mut self, group: GroupId, command: &Command<'_>) -> Outcome {
+        let mut writes = Vec::new();
+        command.for_each_key(&mut |key| writes.push(self.run.keys.get(key).copied().unwrap_or(0)));
+        let (encoded, next) = (Bytes::from(command.to_vec()), self.calls.len());
+        let position = *self.positions.entry((encoded.clone(), writes)).or_insert(next);
+        if position == next {
+            self.bytes += encoded.len() + CALL_BYTES;
+            self.calls.push(Call { group, command: encoded, result: None });
+        }
+        self.run.called.push(position);
+
+        let is_watch = matches!(command, Command::Exec(_));
+        let is_write = command.is_write() && !is_watch;
+        // A second SRANDMEMBER must not get the outcome of the first.
+        let is_random =
+            matches!(command, Command::QueryCollection(it) if matches!(it.query, Query::Random(_)));
+        let latest = if is_write || is_random { position + 1 } else { 0 };
+        command.for_each_key(&mut |key| match self.run.keys.get_mut(key) {
+            Some(write) if latest > 0 => *write = latest,
+            Some(_) => {}
+            None => _ = self.run.keys.insert(key.into(), latest),
+        });
+
+        if let Some((outcome, _)) = &self.calls[position].result {
+            if is_write && !self.copies.is_empty() {
+                self.run.scratch.run(&self.store, command);
+            }
+            return outcome.clone();
+        }
+        self.run.has_guessed = true;
+        if is_watch { Outcome::Done } else { self.run.scratch.run(&self.store, command) }
+    }
+
+    /// Adds encoded commands of scripts that concern no key.
+    pub fn add_keyless(&mut self, commands: &[u8], allows_oom: bool) {
+        self.run.keyless.extend_from_slice(commands);
+        self.run.allows_oom |= allows_oom;
+    }
+
+    /// True once the current run has got a guess.
+    pub fn has_guessed(&self) -> bool {
+        self.run.has_guessed
+    }
+
+    /// True if the transaction must end, because it takes too much memory.
+    pub fn is_too_large(&self) -> bool {
+        self.bytes > BYTES_MAX
+    }
+
+    /// The keys of the latest run.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.run.keys.keys()
+    }
+
+    /// True once a group has reported on this key.
+    pub fn has_read(&self, key: &[u8]) -> bool {
+        self.states.contains_key(key)
+    }
+
+    /// The time at which a group has executed the earlier calls.
+    pub fn time_of(&self, group: GroupId) -> Option<UnixTime> {
+        self.times.get(&group).copied()
+    }
+
+    /// The calls that each group must execute for the guesses of the latest run. A group keeps no
+    /// stage between two requests, so the known writes go along.
+    pub fn wanted(&self) -> BTreeMap<GroupId, Vec<usize>> {
+        let (mut wanted, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        for &position in &self.run.called {
+            let Call { group, result, .. } = &self.calls[position];
+            let is_needed = result.as_ref().is_none_or(|(_, effect)| *effect != Effect::None);
+            if is_needed && seen.insert(position) {
+                wanted.entry(*group).or_default().push(position);
+            }
+        }
+        wanted.retain(|_, calls| calls.iter().any(|it| self.calls[*it].result.is_none()));
+        wanted
+    }
+
+    /// The encoded commands of these calls.
+    pub fn commands(&self, calls: &[usize]) -> Bytes {
+        calls.iter().map(|it| &self.calls[*it].command[..]).collect::<Vec<_>>().concat().into()
+    }
+
+    /// The keys at which one of these calls has got a guess without a copy.
+    pub fn guessed_keys(&self, calls: &[usize]) -> Vec<Key> {
+        let mut keys = BTreeSet::new();
+        let guessed = calls.iter().map(|it| &self.calls[*it]).filter(|it| it.result.is_none());
+        for command in guessed.flat_map(|call| Command::decode_all(&call.command).flatten()) {
+            command.for_each_key(&mut |key| _ = keys.insert(key));
+        }
+        keys.into_iter().filter(|key| !self.copies.contains_key(*key)).map(Key::from).collect()
+    }
+
+    /// Takes a group's report on these calls.
+    ///
+    /// # Errors
+    /// The outcomes are of no use.
+    pub fn take(
+        &mut self,
+        group: GroupId,
+        calls: &[usize],
+        report: Executed,
+    ) -> Result<(), Changed> {
+        let Executed { time, results, read_set, copies } = report;
+        self.times.insert(group, time);
+        for (key, state) in read_set {
+            add_state(self.states.entry(key).or_default(), state)?;
+        }
+        for (position, result) in calls.iter().zip(results) {
+            // An earlier run may have gone on with the first outcome, so that one stays.
+            if let missing @ None = &mut self.calls[*position].result {
+                self.bytes += result.0.weight();
+                *missing = Some(result);
+            }
+        }
+        self.bytes += copies.iter().map(|(_, copy)| copy.len()).sum::<usize>();
+        self.copies.extend(copies);
+        Ok(())
+    }
+
+    /// The branch of each group, after a run without a guess. `own` is this node's group.
+    pub fn finish(&mut self, own: GroupId) -> BTreeMap<GroupId, Branch> {
+        let mut effects = BTreeMap::<GroupId, Vec<u8>>::new();
+        for Call { group, command, result } in self.run.called.iter().map(|it| &self.calls[*it]) {
+            let effect = match result {
+                Some((_, Effect::Same)) => command,
+                Some((_, Effect::Rewritten(command))) => command,
+                Some((_, Effect::None)) | None => continue,
+            };
+            effects.entry(*group).or_default().extend_from_slice(effect);
+        }
+        if !self.run.keyless.is_empty() {
+            effects.entry(own).or_default().append(&mut self.run.keyless);
+        }
+        let allows_oom = self.run.allows_oom;
+        let branch =
+            |effects: Vec<u8>| Branch { read_set: Vec::new(), effects: effects.into(), allows_oom };
+        let mut branches: BTreeMap<_, _> =
+            effects.into_iter().map(|(group, effects)| (group, branch(effects))).collect();
+        for (key, states) in mem::take(&mut self.states) {
+            if self.run.keys.contains_key(&key) {
+                let branch = branches.entry(self.owner(&key)).or_default();
+                branch.read_set.extend(states.into_iter().map(|state| (key.clone(), state)));
+            }
+        }
+        branches
+    }
+}
+
+/// Adds a state of a key to those that must hold at the commit.
+fn add_state(known: &mut Vec<KeyState>, state: KeyState) -> Result<(), Changed> {
+    let version = |state: &KeyState| match *state {
+        KeyState::Present(version) | KeyState::PresentUntil(version, _) => Some(Some(version)),
+        KeyState::Absent(_) => Some(None),
+        KeyState::Until(_) => None,
+    };
+    let implies = |earlier: &KeyState| match (*earlier, state) {
+        (KeyState::Absent(earlier), KeyState::Absent(later)) => earlier <= later,
+        (earlier, state) => earlier == state,
+    };
+    if version(&state).is_some_and(|new| known.iter().filter_map(version).any(|old| old != new)) {
+        return Err(Changed);
+    }
+    if !known.iter().any(implies) {
+        known.push(state);
+    }
+    Ok(())
+}

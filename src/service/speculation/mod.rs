@@ -1,0 +1,95 @@
+//! The runs of a transaction across groups at its coordinator.
+//!
+//! A run never waits for another group. A command whose outcome is not known yet gets a guess, and
+//! the run goes on. Then the groups execute all commands that it has called, and it begins again.
+//! So a MULTI needs one round trip, and a script one for each outcome on which its further calls
+//! depend. Only a run without a guess counts.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `branches` | the commands for each group, and the outcomes that are known |
+//! | `crossing` | a command or a MULTI whose keys are in several groups |
+
+mod branches;
+mod crossing;
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+pub use self::branches::{Branches, Effect, Executed};
+use crate::commands::Command;
+use crate::protocol::{Job, JobEnd};
+use crate::types::Outcome;
+
+/// One client's part of a transaction.
+#[derive(Debug)]
+pub enum Work {
+    /// Encoded commands.
+    Commands(Vec<Bytes>),
+    /// Scripts.
+    Job(Box<Job>),
+}
+
+/// The end of a [`Work`].
+#[derive(Debug)]
+pub enum WorkEnd {
+    /// The outcomes of the first commands, at least of one.
+    Outcomes(Vec<Outcome>),
+    /// The end of the job.
+    Job(JobEnd),
+}
+
+/// A transaction between two runs. It travels to the thread that runs scripts if it has a job.
+pub struct Speculation {
+    /// They take effect in this order.
+    pub works: Vec<Work>,
+    /// What the runs so far have called and learned.
+    pub branches: Branches,
+    /// The most scripts of one pipeline that take part.
+    pub scripts_max: usize,
+    /// True once this node has all that its group had committed when the transaction began.
+    pub is_fresh: bool,
+    /// True if the latest run has needed that, as for the text of a script.
+    pub is_stale: bool,
+    /// One for each work that has ended in the latest run.
+    pub ends: Vec<WorkEnd>,
+    /// The time of the latest run in the interpreter.
+    pub took: Duration,
+}
+
+impl Speculation {
+    /// A transaction before its first run.
+    pub fn new(works: Vec<Work>, branches: Branches, scripts_max: usize) -> Speculation {
+        let (is_fresh, is_stale, ends, took) = Default::default();
+        Speculation { works, branches, scripts_max, is_fresh, is_stale, ends, took }
+    }
+
+    /// Runs it, unless it needs the interpreter. True if it has run.
+    pub fn run_without_scripts(&mut self) -> bool {
+        if self.works.iter().any(|work| matches!(work, Work::Job(_))) {
+            return false;
+        }
+        self.branches.begin_run();
+        self.ends.clear();
+        for work in &self.works {
+            if let Work::Commands(commands) = work {
+                self.ends.push(run_commands(&mut self.branches, commands));
+            }
+        }
+        true
+    }
+}
+
+/// Runs the commands of a work.
+pub(super) fn run_commands(branches: &mut Branches, commands: &[Bytes]) -> WorkEnd {
+    let commands = commands.iter().flat_map(|encoded| Command::decode_all(encoded).flatten());
+    WorkEnd::Outcomes(commands.map(|command| branches.run(command)).collect())
+}
+
+impl fmt::Debug for Speculation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a transaction of {} clients", self.works.len())
+    }
+}

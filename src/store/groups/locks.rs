@@ -1,0 +1,305 @@
+//! The transactions that hold locks in this group, and the decisions that other groups may still
+//! ask for. It is replicated state; `transactions.rs` applies the steps that change it.
+//!
+//! Each locked key has a queue of transactions, in the order of the log. A transaction holds its
+//! locks when it is the first in all its queues. Any other command must wait until the queues of
+//! its keys are empty.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Deref;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+
+use super::foreign::ForeignRequests;
+use crate::codec::{ByteForm, Malformed, Reader, byte_form};
+use crate::commands::{Command, Exec};
+use crate::store::Store;
+use crate::store::slot::slot_number;
+use crate::types::groups::{Participant, SlotRange, TransactionId};
+use crate::types::{Key, Record, UnixTime, Version};
+
+/// About the memory of a locked key beside its name.
+const KEY_BYTES: usize = 128;
+
+/// The locks and the decisions of a group.
+#[derive(Clone, Debug, Default)]
+pub struct Locks {
+    pub(super) holders: BTreeMap<TransactionId, Holder>,
+    /// The commits of this group, each with the groups that may not have finished.
+    pub(super) decisions: BTreeMap<TransactionId, Vec<Participant>>,
+    /// The transactions that may neither lock nor commit here any more.
+    pub(super) ended: ForeignRequests,
+    /// The position of the next transaction in its queues.
+    pub(super) next_position: u64,
+    /// Until this time of the log no transaction gets a first lock, because a flush waits.
+    pub(super) closed_until: UnixTime,
+    /// Follows from `holders`. No decision depends on the order of its keys.
+    queues: HashMap<Key, Vec<TransactionId>>,
+    /// About the memory of `holders` and `queues`.
+    bytes: usize,
+}
+
+/// A transaction that holds locks, or waits for them.
+#[derive(Clone, Debug)]
+pub(super) struct Holder {
+    pub decider: Participant,
+    pub position: u64,
+    /// Sorted.
+    pub keys: Vec<Key>,
+    pub renewals: u64,
+    pub prepared: Option<Prepared>,
+    /// The newest eventual write to each of its keys that the log has brought meanwhile.
+    pub deferred: BTreeMap<Key, Record>,
+}
+
+/// The writes of a transaction, and all that makes them have the same result at any later index.
+#[derive(Clone, Debug)]
+pub(super) struct Prepared {
+    pub peers: Vec<Participant>,
+    pub effects: Bytes,
+    pub version: Version,
+    pub time: UnixTime,
+}
+
+/// A transaction that holds locks or waits for them, as recovery and operators see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenTransaction {
+    /// Its name.
+    pub id: TransactionId,
+    /// The group whose log decides it.
+    pub decider: Participant,
+    /// The other groups that prepare it.
+    pub peers: Vec<Participant>,
+    /// True if this group keeps its writes.
+    pub is_prepared: bool,
+    /// Grows with each sign of life from its coordinator.
+    pub renewals: u64,
+}
+
+byte_form!(struct Holder { decider, position, keys, renewals, prepared, deferred });
+byte_form!(struct Prepared { peers, effects, version, time });
+
+impl ByteForm for Record {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.encode(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Record, Malformed> {
+        Record::decode(reader)
+    }
+}
+
+impl ByteForm for Locks {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.holders.put(out);
+        self.decisions.put(out);
+        self.ended.put(out);
+        (self.next_position, self.closed_until).put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Locks, Malformed> {
+        let holders = BTreeMap::<TransactionId, Holder>::take(reader)?;
+        let ((decisions, ended), (next_position, closed_until)) = ByteForm::take(reader)?;
+        let mut locks = Locks { decisions, ended, next_position, closed_until, ..Locks::default() };
+        let mut holders: Vec<_> = holders.into_iter().collect();
+        holders.sort_by_key(|(_, holder)| holder.position);
+        holders.into_iter().for_each(|(id, holder)| locks.insert(id, holder));
+        Ok(locks)
+    }
+}
+
+impl Holder {
+    fn bytes(&self) -> usize {
+        let keys: usize = self.keys.iter().map(|key| key.len() + KEY_BYTES).sum();
+        keys + self.prepared.as_ref().map_or(0, |prepared| prepared.effects.len())
+    }
+}
+
+impl Locks {
+    /// True if no transaction has ever come to this group.
+    pub(in crate::store) fn is_unused(&self) -> bool {
+        self.next_position == 0 && self.ended.is_empty()
+    }
+
+    /// Adds a transaction, or replaces it by one with more keys. It is the last in new queues.
+    pub(super) fn insert(&mut self, id: TransactionId, holder: Holder) {
+        for key in &holder.keys {
+            let queue = self.queues.entry(key.clone()).or_default();
+            if !queue.contains(&id) {
+                queue.push(id);
+            }
+        }
+        self.bytes += holder.bytes();
+        self.bytes -= self.holders.insert(id, holder).map_or(0, |former| former.bytes());
+    }
+
+    /// Takes a transaction out of all queues.
+    pub(super) fn remove(&mut self, id: TransactionId) -> Option<Holder> {
+        let holder = self.holders.remove(&id)?;
+        self.bytes -= holder.bytes();
+        for key in &holder.keys {
+            let queue = self.queues.get_mut(key).expect("a holder is in the queues of its keys");
+            queue.retain(|other| *other != id);
+            if queue.is_empty() {
+                self.queues.remove(key);
+            }
+        }
+        Some(holder)
+    }
+
+    /// The transactions in the queue of a key, the holder first.
+    pub fn queue(&self, key: &[u8]) -> &[TransactionId] {
+        self.queues.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// The transactions that must end before `id` may use a key.
+    pub fn ahead_of(&self, id: TransactionId, key: &[u8]) -> &[TransactionId] {
+        let queue = self.queue(key);
+        &queue[..queue.iter().position(|other| *other == id).unwrap_or(queue.len())]
+    }
+
+    /// True if a transaction holds locks here, or waits for them.
+    pub fn is_open(&self, id: TransactionId) -> bool {
+        self.holders.contains_key(&id)
+    }
+
+    /// True if a key in one of these slots is locked.
+    pub fn any_in(&self, slots: SlotRange) -> bool {
+        self.queues.keys().any(|key| slots.contains(slot_number(key)))
+    }
+
+    /// True if a command may use a locked key.
+    pub fn block(&self, command: &Command<'_>) -> bool {
+        if self.queues.is_empty() {
+            return false;
+        }
+        let mut is_blocked = command.concerns_all_keys() || self.block_patterns(command);
+        command.for_each_key(&mut |key| is_blocked |= self.queues.contains_key(key));
+        is_blocked
+    }
+
+    /// True if one of these encoded commands may use a locked key.
+    pub fn block_any(&self, commands: &[u8]) -> bool {
+        !self.queues.is_empty() && Command::decode_all(commands).flatten().any(|it| self.block(&it))
+    }
+
+    /// The patterns of a SORT may name any key in the slot of the sorted one.
+    fn block_patterns(&self, command: &Command<'_>) -> bool {
+        match command {
+            Command::Sort(sort) if sort.has_patterns() => {
+                let slot = slot_number(sort.key);
+                self.any_in(SlotRange { first: slot, last: slot })
+            }
+            Command::Exec(Exec { commands, .. }) => {
+                Command::decode_all(commands).flatten().any(|it| self.block_patterns(&it))
+            }
+            _ => false,
+        }
+    }
+
+    /// The highest floor up to `wanted` that refuses no write which a transaction holds back.
+    pub(super) fn floor_up_to(&self, wanted: Version) -> Version {
+        let held_back = self.holders.values().flat_map(|holder| {
+            let deferred = holder.deferred.values().map(Record::version);
+            deferred.chain(holder.prepared.as_ref().map(|prepared| prepared.version))
+        });
+        held_back.map(|version| Version(version.0.saturating_sub(1))).fold(wanted, Version::min)
+    }
+}
+
+/// [`Locks`] for all threads. Its lock comes after that of the layout, and before those of slots.
+#[derive(Default)]
+pub(super) struct SharedLocks {
+    table: RwLock<Locks>,
+    /// The memory of the holders, which is 0 without any. Most commands read nothing else.
+    bytes: AtomicU64,
+    revision: AtomicU64,
+}
+
+impl SharedLocks {
+    pub fn read(&self) -> impl Deref<Target = Locks> {
+        self.table.read()
+    }
+
+    /// The table, unless no key is locked.
+    #[inline]
+    pub fn if_any(&self) -> Option<impl Deref<Target = Locks>> {
+        // Pairs with the stores in `change`: whoever misses a lock sees the writes made under it.
+        (self.bytes() > 0).then(|| self.table.read())
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::SeqCst)
+    }
+
+    pub fn change<T>(&self, change: impl FnOnce(&mut Locks) -> T) -> T {
+        let mut table = self.table.write();
+        // Meanwhile every reader takes the lock, and so waits for the result.
+        self.bytes.store(table.bytes.max(1) as u64, Ordering::SeqCst);
+        let result = change(&mut table);
+        self.bytes.store(table.bytes.max(table.holders.len()) as u64, Ordering::SeqCst);
+        self.revision.fetch_add(1, Ordering::SeqCst);
+        result
+    }
+}
+
+impl Store {
+    /// The locks as of the last applied entry. No key is locked or unlocked until the result is
+    /// dropped. A thread must not take it twice, nor wait for anything meanwhile.
+    pub fn hold_locks(&self) -> impl Deref<Target = Locks> {
+        self.groups.locks.read()
+    }
+
+    /// Grows with each step of a transaction in this process.
+    pub fn locks_revision(&self) -> u64 {
+        self.groups.locks.revision.load(Ordering::SeqCst)
+    }
+
+    /// True if a transaction has locked this key.
+    #[inline]
+    pub fn is_locked(&self, key: &[u8]) -> bool {
+        self.groups.locks.if_any().is_some_and(|locks| !locks.queue(key).is_empty())
+    }
+
+    /// True if one of these encoded commands may use a locked key.
+    pub fn is_blocked(&self, commands: &[u8]) -> bool {
+        self.groups.locks.if_any().is_some_and(|locks| locks.block_any(commands))
+    }
+
+    /// The number of locked keys.
+    pub fn locked_keys(&self) -> usize {
+        self.groups.locks.if_any().map_or(0, |locks| locks.queues.len())
+    }
+
+    /// The transactions that hold locks, or wait for them.
+    pub fn open_transactions(&self) -> Vec<OpenTransaction> {
+        let open = |(id, holder): (&TransactionId, &Holder)| OpenTransaction {
+            id: *id,
+            decider: holder.decider,
+            peers: holder.prepared.as_ref().map(|it| it.peers.clone()).unwrap_or_default(),
+            is_prepared: holder.prepared.is_some(),
+            renewals: holder.renewals,
+        };
+        self.hold_locks().holders.iter().map(open).collect()
+    }
+
+    /// The commits of this group, each with the groups that may still ask for it.
+    pub fn decisions(&self) -> Vec<(TransactionId, Vec<Participant>)> {
+        let locks = self.hold_locks();
+        let needed = locks.decisions.iter().filter(|(_, unfinished)| !unfinished.is_empty());
+        needed.map(|(id, unfinished)| (*id, unfinished.clone())).collect()
+    }
+
+    /// True if this group has committed a transaction. Only a transaction that every group has
+    /// finished may be forgotten.
+    pub fn has_committed(&self, id: TransactionId) -> bool {
+        self.hold_locks().decisions.contains_key(&id)
+    }
+
+    /// The highest floor up to `wanted` that refuses no write which a transaction holds back.
+    pub(in crate::store) fn floor_up_to(&self, wanted: Version) -> Version {
+        self.groups.locks.if_any().map_or(wanted, |locks| locks.floor_up_to(wanted))
+    }
+}

@@ -1,0 +1,245 @@
+//! Applies the steps of transactions across groups. No step waits: one that meets a lock is
+//! refused, or joins a queue.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use super::locks::{Holder, Locks, Prepared};
+use crate::codec::Malformed;
+use crate::commands::{Command, Keyspace, Records};
+use crate::store::apply::{Batch, keep_ahead};
+use crate::store::slot::slot_number;
+use crate::types::groups::{
+    Action, Branch, ForeignId, Participant, Title, TransactionId, TransactionStep,
+};
+use crate::types::{Key, KeyState, Outcome, Record, RequestId, UnixTime};
+
+/// A flush that has met a lock keeps new transactions out for this long. It is repeated sooner.
+const CLOSED_MILLIS: u64 = 200;
+
+impl Batch<'_> {
+    /// Takes a step of a transaction.
+    pub(super) fn transaction_step(
+        &mut self,
+        step: &TransactionStep,
+    ) -> Result<Outcome, Malformed> {
+        let (TransactionStep { id, floor, action }, locks) = (step, &self.store.groups.locks);
+        let name = ForeignId { group: id.log, request: id.request, floor: *floor };
+        Ok(match action {
+            Action::Lock { decider, keys } => self.lock(name, *id, *decider, keys),
+            Action::Renew => locks.change(|locks| {
+                let renewed = locks.holders.get_mut(id).map(|holder| holder.renewals += 1);
+                renewed.map_or(Outcome::Nil, |()| Outcome::Done)
+            }),
+            Action::Prepare { decider, peers, branch } => match self.check(name, *id, branch) {
+                Err(refusal) => refusal,
+                Ok(()) => self.prepare(*id, *decider, peers, branch),
+            },
+            Action::Commit { log, prepared, branch } if self.is_decider(*log) => {
+                let checked = self.check(name, *id, branch);
+                if checked.is_ok() {
+                    self.write_effects(&branch.effects)?;
+                    locks.change(|locks| locks.keep_decision(name, *id, prepared));
+                }
+                self.unlock(name, *id);
+                checked.err().unwrap_or(Outcome::Done)
+            }
+            Action::Commit { .. } => Outcome::Nil,
+            Action::Resolve { .. } if self.store.has_committed(*id) => Outcome::Integer(1),
+            // Of `commit` and `resolve` the first one counts: from now on `check` refuses.
+            Action::Resolve { log } if self.is_decider(*log) => {
+                self.unlock(name, *id);
+                Outcome::Integer(0)
+            }
+            Action::Resolve { .. } => Outcome::Nil,
+            Action::Finish { is_committed } => {
+                if *is_committed {
+                    self.write_prepared(name, *id)?;
+                }
+                self.unlock(name, *id);
+                Outcome::Done
+            }
+            Action::Forget => {
+                locks.change(|locks| match floor {
+                    // The coordinator may still ask, if it has lost the outcome of `commit`.
+                    0 => locks.decisions.get_mut(id).into_iter().for_each(Vec::clear),
+                    _ => _ = locks.decisions.remove(id),
+                });
+                Outcome::Done
+            }
+        })
+    }
+
+    fn is_decider(&self, log: u64) -> bool {
+        self.layout.as_ref().is_some_and(|layout| layout.id_of(layout.own) == Some(log))
+    }
+
+    /// True if a transaction may take or use the locks of these keys.
+    fn is_admitted<'k>(
+        &self,
+        (name, id): (ForeignId, TransactionId),
+        mut keys: impl Iterator<Item = &'k Key>,
+    ) -> bool {
+        let locks = self.store.hold_locks();
+        // A frozen slot gets no new lock, so its move only waits for those that it has.
+        let is_served = self.layout.as_ref().is_some_and(|layout| {
+            layout.title == Title::Valid && keys.all(|key| layout.serves(slot_number(key)))
+        });
+        let is_open = locks.is_open(id) || self.now() >= locks.closed_until;
+        is_served && is_open && !locks.ended.contains(name)
+    }
+
+    fn lock(
+        &self,
+        name: ForeignId,
+        id: TransactionId,
+        decider: Participant,
+        keys: &[Key],
+    ) -> Outcome {
+        if !self.is_admitted((name, id), keys.iter()) || self.store.hold_locks().is_open(id) {
+            return Outcome::Nil;
+        }
+        self.store.groups.locks.change(|locks| {
+            locks.join(id, decider, keys.iter(), None);
+            Outcome::count(keys.iter().map(|key| locks.ahead_of(id, key).len()).max().unwrap_or(0))
+        })
+    }
+
+    /// Checks that a branch may take effect now. An error is the outcome of its step.
+    fn check(&self, name: ForeignId, id: TransactionId, branch: &Branch) -> Result<(), Outcome> {
+        let keys = || branch.read_set.iter().map(|(key, _)| key);
+        let holds = |(key, state): &(Key, KeyState)| {
+            state.holds(self.raw(key).as_ref(), self.now()) && !self.store.has_moved(key, *state)
+        };
+        let is_free = |locks: &Locks| keys().all(|key| locks.ahead_of(id, key).is_empty());
+        let may_run = self.is_admitted((name, id), keys()) && is_free(&self.store.hold_locks());
+        if !may_run || !branch.read_set.iter().all(holds) {
+            return Err(Outcome::Nil);
+        }
+        if !self.admits_effects(&branch.effects, branch.allows_oom) {
+            return Err(Outcome::OUT_OF_MEMORY);
+        }
+        Ok(())
+    }
+
+    fn prepare(
+        &self,
+        id: TransactionId,
+        decider: Participant,
+        peers: &[Participant],
+        branch: &Branch,
+    ) -> Outcome {
+        let (version, time) = (self.version(), self.now());
+        let prepared =
+            Prepared { peers: peers.to_vec(), effects: branch.effects.clone(), version, time };
+        let keys = branch.read_set.iter().map(|(key, _)| key);
+        self.store.groups.locks.change(|locks| locks.join(id, decider, keys, Some(prepared)));
+        Outcome::Done
+    }
+
+    /// Does the writes of a prepared transaction as if `prepare` had done them. Their keys are
+    /// unchanged since then, so they have the results that were checked, and no limit refuses them.
+    fn write_prepared(&mut self, name: ForeignId, id: TransactionId) -> Result<(), Malformed> {
+        let holder = |locks: &Locks| locks.holders.get(&id)?.prepared.clone();
+        let prepared = holder(&self.store.hold_locks());
+        let Some(Prepared { peers, effects, version, time }) = prepared else { return Ok(()) };
+        // The client may have its reply already. With the older version these writes lose against
+        // the eventual writes that it has made since.
+        let version = mem::replace(&mut self.ledger.version, version);
+        let time = mem::replace(&mut self.ledger.totals.time, time);
+        let written = self.write_effects(&effects);
+        (self.ledger.version, self.ledger.totals.time) = (version, time);
+        // If the decider is restored, the peers ask this group.
+        if !peers.is_empty() {
+            self.store.groups.locks.change(|locks| locks.keep_decision(name, id, &peers));
+        }
+        written
+    }
+
+    fn write_effects(&mut self, effects: &[u8]) -> Result<(), Malformed> {
+        self.atomically(|batch| {
+            Command::decode_all(effects).try_for_each(|command| {
+                let (mut command, mut is_held) = (command?, true);
+                // A restored group may have lost the slot of a key that was locked in its backup.
+                command.for_each_key(&mut |key| {
+                    is_held &= batch.layout.as_ref().is_none_or(|it| it.holds(slot_number(key)));
+                });
+                keep_ahead(&mut command, batch.now());
+                if is_held { batch.run(&command).map(drop) } else { Ok(()) }
+            })
+        })
+    }
+
+    /// Ends a transaction in this group for good, and unlocks its keys.
+    fn unlock(&mut self, name: ForeignId, id: TransactionId) {
+        let deferred = |locks: &Locks| locks.holders.get(&id).map(|it| it.deferred.clone());
+        // Before the next transaction in the queue reads the keys.
+        let deferred = deferred(&self.store.hold_locks());
+        for write in deferred.into_iter().flat_map(BTreeMap::into_values) {
+            self.merge_now(write);
+        }
+        self.store.groups.locks.change(|locks| {
+            locks.ended.admit(name);
+            locks.remove(id);
+        });
+    }
+
+    /// Keeps an eventual write to a locked key for the end of the transaction. Returns the write if
+    /// the key is not locked.
+    pub(in crate::store) fn defer(&mut self, write: Record) -> Option<Record> {
+        if self.layout.is_none() || !self.store.is_locked(write.key()) {
+            return Some(write);
+        }
+        self.ledger.observe(write.version());
+        self.store.groups.locks.change(|locks| {
+            let first = locks.queue(write.key())[0];
+            let holder = locks.holders.get_mut(&first).expect("each queue names holders");
+            let newest = holder.deferred.entry(write.key().into()).or_insert_with(|| write.clone());
+            if newest.version() < write.version() {
+                *newest = write;
+            }
+        });
+        None
+    }
+
+    /// True if no key is locked. Otherwise new transactions stay out, so that a flush gets its
+    /// turn.
+    pub(super) fn may_flush(&self) -> bool {
+        let locks = &self.store.groups.locks;
+        let is_free = locks.if_any().is_none();
+        let until = UnixTime(if is_free { 0 } else { self.now().0 + CLOSED_MILLIS });
+        if locks.read().closed_until != until {
+            locks.change(|locks| locks.closed_until = until);
+        }
+        is_free
+    }
+}
+
+impl Locks {
+    /// Puts a transaction into the queues of these keys, unless it is there.
+    fn join<'k>(
+        &mut self,
+        id: TransactionId,
+        decider: Participant,
+        keys: impl Iterator<Item = &'k Key>,
+        prepared: Option<Prepared>,
+    ) {
+        let mut holder = self.holders.get(&id).cloned().unwrap_or_else(|| {
+            self.next_position += 1;
+            let (keys, renewals, prepared, deferred) = Default::default();
+            Holder { decider, position: self.next_position, keys, renewals, prepared, deferred }
+        });
+        holder.keys.extend(keys.cloned());
+        holder.keys.sort_unstable();
+        holder.keys.dedup();
+        self.insert(id, Holder { prepared, renewals: holder.renewals + 1, ..holder });
+    }
+
+    /// Keeps a commit. Forgets the earlier ones of its coordinator that nobody will ask for.
+    fn keep_decision(&mut self, name: ForeignId, id: TransactionId, unfinished: &[Participant]) {
+        let at = |boot, seq| TransactionId { request: RequestId { boot, seq, ..id.request }, ..id };
+        let answered = at(0, 0)..at(id.request.boot, name.floor);
+        self.decisions.extract_if(answered, |_, unfinished| unfinished.is_empty()).for_each(drop);
+        self.decisions.insert(id, unfinished.to_vec());
+    }
+}

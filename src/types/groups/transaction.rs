@@ -1,0 +1,85 @@
+//! The steps by which groups commit a transaction together. `docs/internals/groups.md` has the
+//! protocol.
+
+use bytes::Bytes;
+
+use crate::codec::byte_form;
+use crate::types::{GroupId, Key, KeyState, RequestId};
+
+/// Names one attempt of a transaction. An attempt that is aborted is repeated under a new name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TransactionId {
+    /// The id of the log of the coordinator's group.
+    pub log: u64,
+    /// The coordinator, its boot, and its number for the attempt.
+    pub request: RequestId,
+}
+
+/// A group that takes part in a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Participant {
+    /// Its number.
+    pub group: GroupId,
+    /// The id of its log. A restored group has another one, and may have lost its decisions.
+    pub log: u64,
+}
+
+/// One group's part of a transaction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Branch {
+    /// All keys that it reads or writes, with the states in which it has found them.
+    pub read_set: Vec<(Key, KeyState)>,
+    /// The encoded writes.
+    pub effects: Bytes,
+    /// True if they may add data at `maxmemory`, up to the hard limit.
+    pub allows_oom: bool,
+}
+
+/// A step of a transaction in the log of one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TransactionStep {
+    /// The transaction.
+    pub id: TransactionId,
+    /// The coordinator waits for the decision of none of its attempts below this number. 0 from any
+    /// other node.
+    pub floor: u64,
+    /// What the group does.
+    pub action: Action,
+}
+
+/// What a [`TransactionStep`] does. A step that is refused has the outcome `Nil`.
+#[expect(missing_docs, reason = "the fields are what their names say")]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// → `Integer`, the number of transactions that come first. Joins the queues of these keys
+    Lock { decider: Participant, keys: Vec<Key> },
+    /// → `Done`. The coordinator is alive, and needs its locks for longer
+    Renew,
+    /// → `Done`, or `OUT_OF_MEMORY`. Locks the keys of the branch, and keeps its writes. `peers`
+    /// are the other groups that prepare
+    Prepare { decider: Participant, peers: Vec<Participant>, branch: Branch },
+    /// → `Done`, or `OUT_OF_MEMORY`. The decider, whose log has this id, does its own branch and so
+    /// commits. Any other outcome aborts
+    Commit { log: u64, prepared: Vec<Participant>, branch: Branch },
+    /// → `Integer`, 1 if this group has committed. If its log has this id, it is the decider, and
+    /// aborts an undecided transaction → `Integer`, 0
+    Resolve { log: u64 },
+    /// → `Done`. Does the prepared writes or drops them, and unlocks
+    Finish { is_committed: bool },
+    /// → `Done`. All groups have finished, so none will ask for the decision
+    Forget,
+}
+
+byte_form!(struct TransactionId { log, request });
+byte_form!(struct Participant { group, log });
+byte_form!(struct Branch { read_set, effects, allows_oom });
+byte_form!(struct TransactionStep { id, floor, action });
+byte_form!(enum Action {
+    0 Lock { decider, keys },
+    1 Renew,
+    2 Prepare { decider, peers, branch },
+    3 Commit { log, prepared, branch },
+    4 Resolve { log },
+    5 Finish { is_committed },
+    6 Forget,
+});
