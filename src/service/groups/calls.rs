@@ -306,6 +306,8 @@ impl Calls {
         let has_asked_all = call.sent.is_multiple_of(call.addresses.len());
         let is_hopeless = match (call.unserved(), call.refused) {
             (Unserved::Unknown(_), _) => !call.may_repeat,
+            // A lock ends by itself, so the call waits for as long as its client does.
+            (_, Some((_, Rejected::Locked))) => false,
             (_, Some((since, _))) => is_full || has_asked_all && now.since(since) >= REFUSALS_MAX,
             (_, None) => false,
         };

@@ -61,6 +61,8 @@ pub(super) struct Prepared {
     pub effects: Bytes,
     pub version: Version,
     pub time: UnixTime,
+    /// True once this group has told a peer that it has not committed. The peer may abort for that.
+    pub is_fenced: bool,
 }
 
 /// A transaction that holds locks or waits for them, as recovery and operators see it.
@@ -79,7 +81,7 @@ pub struct OpenTransaction {
 }
 
 byte_form!(struct Holder { decider, position, keys, renewals, prepared, deferred });
-byte_form!(struct Prepared { peers, effects, version, time });
+byte_form!(struct Prepared { peers, effects, version, time, is_fenced });
 
 impl ByteForm for Record {
     fn put(&self, out: &mut Vec<u8>) {

@@ -51,9 +51,18 @@ impl Batch<'_> {
                 self.unlock(name, *id);
                 Outcome::Integer(0)
             }
-            Action::Resolve { .. } => Outcome::Nil,
-            Action::Finish { is_committed } => {
-                if *is_committed {
+            Action::Resolve { .. } => {
+                locks.change(|locks| locks.fence(*id));
+                Outcome::Nil
+            }
+            // The lost log may have sent it long ago, and a peer may have aborted since.
+            Action::Finish { is_committed: true }
+                if self.is_foreign && locks.read().is_fenced(*id) =>
+            {
+                Outcome::Nil
+            }
+            Action::Finish { .. } | Action::Salvage => {
+                if *action != (Action::Finish { is_committed: false }) {
                     self.write_prepared(name, *id)?;
                 }
                 self.unlock(name, *id);
@@ -85,8 +94,14 @@ impl Batch<'_> {
         let is_served = self.layout.as_ref().is_some_and(|layout| {
             layout.title == Title::Valid && keys.all(|key| layout.serves(slot_number(key)))
         });
-        let is_open = locks.is_open(id) || self.now() >= locks.closed_until;
-        is_served && is_open && !locks.ended.contains(name)
+        if locks.is_open(id) || self.now() >= locks.closed_until {
+            return is_served && !locks.ended.contains(name);
+        }
+        drop(locks);
+        // The time of a log stands still while it is ahead of the clocks. So each refusal counts as
+        // a millisecond, or a flush whose client has gone would keep transactions out for hours.
+        self.store.groups.locks.change(|locks| locks.closed_until.0 -= 1);
+        false
     }
 
     fn lock(
@@ -130,8 +145,13 @@ impl Batch<'_> {
         branch: &Branch,
     ) -> Outcome {
         let (version, time) = (self.version(), self.now());
-        let prepared =
-            Prepared { peers: peers.to_vec(), effects: branch.effects.clone(), version, time };
+        let prepared = Prepared {
+            peers: peers.to_vec(),
+            effects: branch.effects.clone(),
+            version,
+            time,
+            is_fenced: false,
+        };
         let keys = branch.read_set.iter().map(|(key, _)| key);
         self.store.groups.locks.change(|locks| locks.join(id, decider, keys, Some(prepared)));
         Outcome::Done
@@ -142,7 +162,7 @@ impl Batch<'_> {
     fn write_prepared(&mut self, name: ForeignId, id: TransactionId) -> Result<(), Malformed> {
         let holder = |locks: &Locks| locks.holders.get(&id)?.prepared.clone();
         let prepared = holder(&self.store.hold_locks());
-        let Some(Prepared { peers, effects, version, time }) = prepared else { return Ok(()) };
+        let Some(Prepared { peers, effects, version, time, .. }) = prepared else { return Ok(()) };
         // The client may have its reply already. With the older version these writes lose against
         // the eventual writes that it has made since.
         let version = mem::replace(&mut self.ledger.version, version);
@@ -233,6 +253,16 @@ impl Locks {
         holder.keys.sort_unstable();
         holder.keys.dedup();
         self.insert(id, Holder { prepared, renewals: holder.renewals + 1, ..holder });
+    }
+
+    fn fence(&mut self, id: TransactionId) {
+        if let Some(prepared) = self.holders.get_mut(&id).and_then(|it| it.prepared.as_mut()) {
+            prepared.is_fenced = true;
+        }
+    }
+
+    fn is_fenced(&self, id: TransactionId) -> bool {
+        self.holders.get(&id).and_then(|it| it.prepared.as_ref()).is_some_and(|it| it.is_fenced)
     }
 
     /// Keeps a commit. Forgets the earlier ones of its coordinator that nobody will ask for.

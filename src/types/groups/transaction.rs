@@ -62,12 +62,16 @@ pub enum Action {
     /// commits. Any other outcome aborts
     Commit { log: u64, prepared: Vec<Participant>, branch: Branch },
     /// → `Integer`, 1 if this group has committed. If its log has this id, it is the decider, and
-    /// aborts an undecided transaction → `Integer`, 0
+    /// aborts an undecided transaction → `Integer`, 0. Any other group refuses to commit it on the
+    /// word of the decider from now on
     Resolve { log: u64 },
     /// → `Done`. Does the prepared writes or drops them, and unlocks
     Finish { is_committed: bool },
     /// → `Done`. All groups have finished, so none will ask for the decision
     Forget,
+    /// → `Done`. Like a `Finish` that commits, also after a `Resolve`. Only from the group's own
+    /// leader, which has found a commit in another group after the loss of the decider's log
+    Salvage,
 }
 
 byte_form!(struct TransactionId { log, request });
@@ -82,4 +86,5 @@ byte_form!(enum Action {
     4 Resolve { log },
     5 Finish { is_committed },
     6 Forget,
+    7 Salvage,
 });

@@ -122,7 +122,9 @@ impl Recovery {
             Ok(Outcome::Integer(decision)) => {
                 inquiry.is_committed = inquiry.is_committed.max(Some(decision == 1));
             }
-            Ok(Outcome::Done | Outcome::Nil) => {}
+            Ok(Outcome::Done) => {}
+            // A group that has refused `finish` will ask for the decision itself.
+            Ok(Outcome::Nil) if inquiry.question != Question::Unfinished => {}
             _ => inquiry.have_all_answered = false,
         }
         inquiry.open -= 1;
@@ -135,6 +137,7 @@ impl Recovery {
     fn conclude(&mut self, cx: &mut Context<'_>, steps: &mut Steps, id: TransactionId) {
         let Some(inquiry) = self.inquiries.remove(&id) else { return };
         let action = match (inquiry.question, inquiry.is_committed) {
+            (Question::Survivors, Some(true)) => Action::Salvage,
             (Question::Decider | Question::Survivors, Some(is_committed)) => {
                 Action::Finish { is_committed }
             }
