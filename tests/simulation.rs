@@ -24,7 +24,9 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use nodesync::testing::name_of;
-use nodesync::testing::sim::{Coverage, Mutant, NO_PANIC, Options, Report, TraceDetail, run};
+use nodesync::testing::sim::{
+    Coverage, Mutant, NO_PANIC, Options, Report, Scenario, TraceDetail, run,
+};
 use parking_lot::Mutex;
 
 use mutant_table::MutantTable;
@@ -319,6 +321,36 @@ fn runs_of_several_groups_keep_the_promises_and_take_every_path() {
         missed.retain(|path| !reports.iter().any(|it| it.coverage.groups.0.contains_key(path)));
     }
     assert!(missed.is_empty(), "in no run: {missed:?}");
+}
+
+/// Plays each scenario with these seeds; `NODESYNC_SCENARIOS=move,flush` chooses some.
+fn play_scenarios(seeds: RangeInclusive<u64>) {
+    let _alone = PROCESSORS.lock();
+    let (chosen, mut failed) = (std::env::var("NODESYNC_SCENARIOS").ok(), Vec::new());
+    for &scenario in Scenario::value_variants() {
+        let name = name_of(scenario);
+        if chosen.as_ref().is_some_and(|chosen| chosen.split(',').all(|it| it != name)) {
+            continue;
+        }
+        let options = Options { scenario: Some(scenario), ..Options::default() };
+        if let Some(violation) = seeds.clone().find_map(|seed| run(seed, &options).err()) {
+            println!("scenario {name}:\n{violation}\n");
+            failed.push((name, violation.seed, violation.invariant));
+        }
+    }
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
+#[test]
+#[ignore = "long: .ci/run"]
+fn each_scenario_of_a_transaction_has_its_result() {
+    play_scenarios(0..=0);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn each_scenario_has_its_result_for_further_seeds() {
+    play_scenarios(1..=20);
 }
 
 #[test]

@@ -186,6 +186,11 @@ impl Coalescer {
         }
     }
 
+    /// True if an answer goes to the inbox of this coalescer.
+    pub fn is_addressed(&self, reply_to: &ReplyTo) -> bool {
+        Arc::ptr_eq(&self.inbox, &reply_to.inbox)
+    }
+
     /// Notes the state of the cluster. Only among several groups does a log refuse commands.
     pub fn set_cluster(&mut self, store: &Store, level: Level) {
         self.has_boundaries = store.layout_revision() > 0 && level >= Level::TRANSACTIONS;

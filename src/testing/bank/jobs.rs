@@ -115,7 +115,7 @@ pub fn command(head: &[&str], rest: &[String]) -> Vec<String> {
 }
 
 /// These commands between MULTI and EXEC.
-pub fn multi(commands: impl IntoIterator<Item = Vec<String>>) -> Vec<Vec<String>> {
+fn multi(commands: impl IntoIterator<Item = Vec<String>>) -> Vec<Vec<String>> {
     let [begin, end] = ["MULTI", "EXEC"].map(|word| [command(&[word], &[])]);
     begin.into_iter().chain(commands).chain(end).collect()
 }

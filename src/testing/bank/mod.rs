@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use self::book::{Book, text_of};
-pub use self::book::{Finding, Reply, end_after};
+pub use self::book::{Finding, Reply};
 use self::jobs::Names;
-pub use self::jobs::{ACCOUNTS, HOT, Job, command, multi};
+pub use self::jobs::{ACCOUNTS, HOT, Job, command};
 use crate::rng::Rng;
 use crate::testing::linearizability::Seen;
 use crate::testing::serializability::{End, Id};

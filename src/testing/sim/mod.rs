@@ -27,6 +27,7 @@
 //! | layer | module | content |
 //! |---|---|---|
 //! | choices | `faults`, `mutant` | the kinds of faults; deliberate bugs |
+//! | | `scenario` | the cases of transactions that scripted runs play |
 //! | | `options`, `plan` | the choices of the caller; sizes, timings and limits that a seed draws |
 //! | state | `trace` | the events of a run, as a hash and as lines |
 //! | | `state/` | processes, disks, links, clients, events, and the facts that checks remember |
@@ -123,6 +124,7 @@ mod plan;
 mod recording;
 mod report;
 mod run;
+mod scenario;
 mod shrink;
 mod state;
 mod trace;
@@ -135,4 +137,5 @@ pub use options::{Options, TraceDetail};
 pub use recording::{Commit, Incident, Purpose, Recording, RoleChange, SentMessage};
 pub use report::{Coverage, GroupCoverage, NO_PANIC, Report, Violation};
 pub use run::run;
+pub use scenario::Scenario;
 pub use shrink::shrink;

@@ -66,6 +66,16 @@ pub enum Mutant {
     OldAttempt,
     /// A restored group serves the slots that it has given away since its backup.
     RestoredOwner,
+    /// A group does its prepared writes before the decider has committed.
+    CommitBeforeDecision,
+    /// A group drops its prepared writes after a time, and does not ask the decider.
+    AbortByTimeOut,
+    /// A group answers another one's read of a locked key at once.
+    ReadPastLock,
+    /// A frozen slot does not wait for its locks, so a key moves without its prepared write.
+    PreparedKeyMoves,
+    /// A decider forgets a commit before the other groups have finished.
+    DecisionForgotten,
 }
 
 impl Mutant {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::testing::sim::faults::Fault;
 use crate::testing::sim::mutant::Mutant;
+use crate::testing::sim::scenario::Scenario;
 
 /// The caller's choices for a run. Those after `trace` make a run smaller.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub struct Options {
     pub groups: usize,
     /// A promise that is broken on purpose.
     pub mutant: Option<Mutant>,
+    /// A script for three groups, in place of random clients and faults.
+    pub scenario: Option<Scenario>,
     /// The events that a run writes into its trace.
     pub trace: TraceDetail,
     /// True if clients call their scripts as functions. Some seeds do so in any case.
@@ -39,6 +42,7 @@ impl Default for Options {
             trouble: Duration::from_secs(6),
             groups: 1,
             mutant: None,
+            scenario: None,
             trace: TraceDetail::Last(200),
             functions: false,
             nodes: None,

@@ -39,7 +39,9 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Violation>> {
 fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Violation>> {
     let functions = options.functions || seed >= FUNCTION_SEEDS_FROM && seed % 2 == 1;
     let options = &Options { functions, ..options.clone() };
-    if options.groups > 1 || options.mutant.is_some_and(Mutant::needs_groups) {
+    let needs_groups =
+        options.scenario.is_some() || options.mutant.is_some_and(Mutant::needs_groups);
+    if options.groups > 1 || needs_groups {
         return groups::attempt(seed, options, &trace);
     }
     let mut rng = Rng::new(seed);

@@ -25,6 +25,17 @@ pub fn count(board: &Board) -> Result<usize, String> {
     Ok(rows(board, 0)?.len().max(1))
 }
 
+/// True unless a group of a live cluster is too old for transactions across groups.
+pub fn have_transactions(board: &Board) -> Result<bool, String> {
+    if board.groups == 1 {
+        return Ok(true);
+    }
+    // So many keys lie in each group that has a fair share of the slots.
+    let keys: Vec<String> = (0..1_000).map(|number| format!("{}{number}", board.prefix)).collect();
+    let words: Vec<&str> = ["SUNION"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+    Ok(ask(board, 0, &words)?.error().is_none_or(|text| !text.starts_with("CROSSSLOT")))
+}
+
 /// The slots of one among equal shares; `first` may be any slot that leaves room for them.
 pub fn share(board: &Board, first: usize) -> SlotRange {
     SlotRange { first: first as u16, last: (first + SLOTS / board.groups - 1) as u16 }

@@ -42,6 +42,8 @@ pub struct Judgement {
     pub keys: usize,
     /// Keys of eventual sessions.
     pub eventual_keys: usize,
+    /// Transactions of the bank.
+    pub transactions: usize,
 }
 
 /// Judges a history. `lossless` is true if no process ended during the run; `names` are the nodes'.

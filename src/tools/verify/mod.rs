@@ -4,7 +4,8 @@
 //! faults (`nemesis`); with `--node` it puts a live cluster under load without faults, and removes
 //! its keys afterwards. In both cases concurrent clients talk to all nodes (`workload`), the
 //! history records every operation with its real-time order (`history`), and `judge` decides
-//! whether the consistency that the product promises explains all results.
+//! whether the consistency that the product promises explains all results. Strong clients also
+//! move money and items in transactions over several keys (`bank`).
 //!
 //! With `--groups` the temporary cluster has several groups, and moves of slots are among its
 //! faults (`groups`). Links between groups have no proxies of their own.
@@ -17,9 +18,9 @@
 //! heal; wait until all nodes serve; read every key at every node; judge; stop the nodes; report.
 //! The first signal ends the load early, the second one the whole command.
 //!
-//! Left out: machines that lose power (the simulator does that), clocks that jump, full disks,
-//! checks over several keys at once, except for pairs that are always written together.
+//! Left out: machines that lose power (the simulator does that), clocks that jump, full disks.
 
+mod bank;
 mod cluster;
 mod ending;
 mod groups;
@@ -44,6 +45,7 @@ use crate::testing::name_of;
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::paint;
 use crate::tools::watch::Watch;
+use bank::Teller;
 use cluster::Cluster;
 use history::{History, StrongRecord};
 use judge::{Ends, Judgement};
@@ -223,6 +225,7 @@ fn live(plan: &VerifyPlan, mut watch: Watch) -> Result<VerdictPage, ToolError> {
     ending::within(&watch, STOP_LIMIT, || ending::all_well(&board))
         .map_err(|error| (INCONCLUSIVE, format!("the cluster is not healthy: {error}")))?;
     board.groups = groups::count(&board).map_err(|error| (IO, error))?;
+    board.has_transactions = groups::have_transactions(&board).map_err(|error| (IO, error))?;
     let (verdict, keys) = VerifyRun { plan, board: &board }.run(&mut watch, None)?;
     let keys: BTreeSet<&str> = keys.iter().map(String::as_str).collect();
     if let Err(error) = ending::within(&watch, STOP_LIMIT, || ending::delete(&board, &keys)) {
@@ -309,7 +312,11 @@ impl VerifyRun<'_> {
         names.extend(board.addresses.iter().map(|address| format!("{address} (strong)")));
         let mut judgement = judge::judge(&history, &ends, lossless, &names);
         violations.append(&mut judgement.violations);
-        let judgement = Judgement { violations, ..judgement };
+        let transactions = self.judge_bank(watch).unwrap_or_else(|violation| {
+            violations.push(violation);
+            0
+        });
+        let judgement = Judgement { violations, transactions, ..judgement };
         let strong = history.records.into_iter().map(|record| record.key);
         let keys = strong.chain(history.eventual.into_iter().map(|record| record.key)).collect();
         let gap = board.gap.lock();
@@ -328,6 +335,23 @@ impl VerifyRun<'_> {
             kept: None,
         };
         Ok((verdict, keys))
+    }
+
+    /// Reads all books of the bank, and judges them. Returns the number of their transactions.
+    fn judge_bank(&self, watch: &Watch) -> Result<usize, String> {
+        let (board, books) = (self.board, self.board.bank.lock().books());
+        for (book, node) in books.into_iter().zip((0..board.addresses.len()).cycle()) {
+            let finding = ending::within(watch, ending::RECOVERY, || {
+                let connection = &mut ending::connect(board, node).map_err(|it| it.to_string())?;
+                Teller { bank: &board.bank, tickets: &board.tickets, connection }.close(book)
+            })?;
+            finding.map_or(Ok(()), Err)?;
+        }
+        board
+            .bank
+            .lock()
+            .judge()
+            .map_err(|(promise, how)| format!("not true that {promise}: {how}"))
     }
 
     /// Runs the clients and, on a temporary cluster, the nemesis.
@@ -362,6 +386,11 @@ impl VerifyRun<'_> {
             }
             let found = backups.iter().flat_map(|backup| self.reads_of(backup, &history)).collect();
             history.records.extend::<Vec<StrongRecord>>(found);
+            for Backup { values, .. } in &backups {
+                let audit = board.bank.lock().audit_copy(|key| values.get(key.as_bytes()).cloned());
+                let finding = audit.map_err(|how| format!("a backup has half a transfer: {how}"));
+                board.findings.lock().extend(finding.err());
+            }
             (history, struck, end)
         })
     }

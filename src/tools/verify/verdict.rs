@@ -98,6 +98,11 @@ impl Display for VerdictPage {
         }
         writeln!(f, "keys checked   {:>10}   of strong sessions", self.judgement.keys)?;
         writeln!(f, "               {:>10}   of eventual ones", self.judgement.eventual_keys)?;
+        let transactions = self.judgement.transactions;
+        writeln!(
+            f,
+            "bank           {transactions:>10}   transactions checked for strict serializability"
+        )?;
         if let Some(why) = self.cut_short {
             writeln!(f, "ended early                {why}")?;
         }

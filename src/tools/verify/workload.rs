@@ -6,7 +6,7 @@
 //! request. Some keys expire, some are a pair that transactions write, and any key may be replaced
 //! by a transaction behind WATCH. A queue has workers that wait for its elements, and a hash has
 //! counters. Some reads and increments are scripts, beside plain commands on the same keys.
-//! The fields of another hash expire as keys do.
+//! The fields of another hash expire as keys do. One in eight requests goes to the bank.
 //!
 //! One in four clients is an eventual session. Each of its connections has keys of its own, on
 //! which it must read its own writes; all eventual sessions share further keys, on which the nodes
@@ -21,9 +21,11 @@ use parking_lot::Mutex;
 
 use crate::client::{Connection, Error, Options, Reply};
 use crate::rng::Rng;
+use crate::testing::bank::{ACCOUNTS, Bank};
 use crate::testing::linearizability::queue::QueueKind::{List, Stream};
 use crate::testing::linearizability::queue::QueueStep;
 use crate::testing::linearizability::{Action, Condition, Seen};
+use crate::tools::verify::bank::Teller;
 use crate::tools::verify::history::{
     self, EventualAction, EventualRecord, Fate, History, StrongRecord, Tickets,
 };
@@ -71,6 +73,10 @@ pub struct Board {
     pub clients: usize,
     /// Number of the cluster's groups.
     pub groups: usize,
+    /// False if a command must have all its keys in one group. Then there is no bank.
+    pub has_transactions: bool,
+    /// The accounts and items of transactions over several keys, and their history.
+    pub bank: Mutex<Bank>,
     /// The prefix of each key.
     pub prefix: String,
     /// The options of each connection.
@@ -141,6 +147,8 @@ impl Board {
             addresses,
             clients,
             groups: 1,
+            has_transactions: true,
+            bank: Mutex::new(Bank::new(&prefix, [""; ACCOUNTS])),
             prefix,
             options,
             impatient: false,
@@ -159,11 +167,11 @@ impl Board {
 
     /// The key with its prefix, as the nodes know it.
     pub fn full(&self, key: &str) -> String {
-        // In one group the two keys of a pair lie in two slots, which is the harder case.
-        if self.groups == 1 {
+        // The two keys of a pair or a queue lie in two slots, which is the harder case.
+        if self.has_transactions {
             return format!("{}{key}", self.prefix);
         }
-        // Among groups a hash tag keeps them together. The fields of a hash share its tag.
+        // Else a hash tag keeps them together. The fields of a hash share its tag.
         let tag = key.split_once('/').map_or(key, |(hash, _)| hash);
         format!("{}{{{tag}}}{key}", self.prefix)
     }
@@ -329,12 +337,32 @@ impl VerifyClient<'_> {
             self.ask(vec![(key, Action::Queue(kind, step))]);
             return;
         }
+        if self.board.has_transactions && self.rng.chance(1, 8) {
+            return self.use_bank();
+        }
         if self.rng.chance(1, 12) {
             return self.exchange();
         }
         let count = if self.rng.chance(1, 6) { 2 + self.rng.below(PIPELINE_MAX - 2) } else { 1 };
         let requests = (0..count).map(|_| self.board.request(&mut self.rng)).collect();
         self.ask(requests);
+    }
+
+    fn use_bank(&mut self) {
+        let Some(connection) = &mut self.connection else { return };
+        let Board { bank, tickets, requests, .. } = self.board;
+        let fates = Teller { bank, tickets, connection }.work(&mut self.rng);
+        requests.fetch_add(fates.len() as u64, Ordering::Relaxed);
+        for fate in &fates {
+            self.history.fates.count(fate);
+            if let Fate::Unexpected(text) = fate {
+                self.unexpected("bank", text);
+            }
+        }
+        // A failure may have left a WATCH behind.
+        if fates.iter().any(|fate| *fate != Fate::Done(())) {
+            self.move_on();
+        }
     }
 
     /// Replaces a value, unless another client changes it meanwhile.

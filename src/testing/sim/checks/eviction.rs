@@ -14,7 +14,7 @@ const VALUE_LEN: u64 = 3_000;
 
 impl World {
     /// The keys that an entry may evict at a node: those that it names, that were not written
-    /// since, and that their policies allow.
+    /// since, that are not locked, and that their policies allow.
     pub fn allowed_victims(&self, node: usize, entry: &Entry) -> Vec<Key> {
         let (Payload::Batch { proposal, .. }, Some(process)) =
             (&entry.payload, &self.nodes[node].process)
@@ -30,6 +30,7 @@ impl World {
             let has_expiry = matches!(times, Outcome::Lifetime(Lifetime { deadline: Some(_), .. }));
             let policy = store.policies().of(database).name();
             CACHES.contains(&database)
+                && !store.is_locked(key)
                 && (policy.starts_with("allkeys-") || policy.starts_with("volatile-") && has_expiry)
         };
         let unchanged =

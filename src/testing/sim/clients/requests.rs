@@ -313,13 +313,14 @@ impl World {
         let has_left_watch = &mut self.load.clients[sent.client].has_left_watch;
         *has_left_watch |= sent.is_watched && reply.is_err();
         let is_exec = sent.is_transaction() && !sent.is_watched;
-        let has_two_slots = self.membership.is_some() && sent.key == PAIR;
+        let may_lack_transactions = self.membership.as_ref().is_some_and(|it| it.has_old_groups);
+        let has_two_slots = may_lack_transactions && sent.key == PAIR;
         let is_divided = has_two_slots && sent.action == Action::Get;
         let error = match reply {
             Ok(Seen::Nil) if is_exec && std::mem::take(has_left_watch) => {
                 return Some(RequestState::NotDone);
             }
-            // Among groups, an MGET of two slots is not one moment.
+            // Below the feature level of transactions, an MGET of two groups is not atomic.
             Ok(Seen::List(both)) if is_divided && both.first() != both.last() => {
                 return Some(RequestState::NotDone);
             }
@@ -341,7 +342,9 @@ impl World {
             _ if error == "ERR Function not found" => Some(RequestState::NotDone),
             "CROSSSLOT" if has_two_slots && !is_divided => Some(RequestState::NotDone),
             // A WATCH that was left over may guard a key of another group.
-            "CROSSSLOT" if is_exec && std::mem::take(has_left_watch) => Some(RequestState::NotDone),
+            "CROSSSLOT" if may_lack_transactions && is_exec && std::mem::take(has_left_watch) => {
+                Some(RequestState::NotDone)
+            }
             "UNKNOWN" => Some(RequestState::Unknown),
             _ if error.starts_with("ERR value is not an integer") => {
                 Some(RequestState::Done { at: self.load.moment(), seen: Seen::Failed })

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::federation::Federation;
 use super::ownership::words;
+use crate::store::Writer;
 use crate::testing::bank::Job;
 use crate::testing::linearizability::queue::QueueStep;
 use crate::testing::linearizability::{Action, Operation};
@@ -37,6 +38,7 @@ impl Federation {
         let steps = self.steps;
         let scenes = [
             Self::calm_down,
+            Self::hold_contest,
             Self::move_in_calm,
             Self::look_at_queues,
             Self::close_bank,
@@ -47,12 +49,17 @@ impl Federation {
                 scene(self);
             }
         }
+        Report { steps, ..self.conclude() }
+    }
+
+    /// Judges a run whose nodes agree.
+    pub fn conclude(&mut self) -> Report {
         let undecided = if self.has_failed() { 0 } else { self.judge() };
-        Report { steps, undecided, ..self.report() }
+        Report { undecided, ..self.report() }
     }
 
     /// Heals everything. Cuts between groups end by themselves.
-    fn calm_down(&mut self) {
+    pub fn calm_down(&mut self) {
         self.calm = true;
         (0..self.worlds.len()).for_each(|place| self.act(place, World::calm_down));
         self.wait("all groups reach the newest level", RECOVERY_MAX, |cluster| {
@@ -65,9 +72,11 @@ impl Federation {
     }
 
     /// All groups see all constants and have the same users, and the nodes of each group agree.
-    fn agree(&mut self) {
+    pub fn agree(&mut self) {
         self.wait("multi-key reads are served", RECOVERY_MAX, |it| it.inspectors.are_content());
         self.wait("all groups have the same users", SERVICE_MAX, Federation::have_same_users);
+        self.wait("all locks end", SERVICE_MAX, Federation::are_unlocked);
+        self.wait("all decisions are forgotten", SERVICE_MAX, Federation::have_forgotten_decisions);
         self.wait("clients learn of all changes", SERVICE_MAX, |cluster| {
             cluster.worlds.iter().all(World::all_changes_are_told)
         });
@@ -77,17 +86,21 @@ impl Federation {
     }
 
     /// Lets the cluster go on until `done`. Fails the promise `what` if that takes too long.
-    fn wait(&mut self, what: &'static str, patience: Duration, done: impl Fn(&Self) -> bool) {
+    pub fn wait(&mut self, what: &'static str, patience: Duration, done: impl Fn(&Self) -> bool) {
         if !self.run_until(patience, done) {
             let layouts =
                 self.ownership.layouts().map(|(at, it)| format!("\n    {at}: {}", words(&it)));
-            let how: String = layouts.chain(self.worlds.iter().map(World::describe)).collect();
+            let locks = self.ownership.states.iter().map(Writer::store).map(|store| {
+                format!("\n    {:?} {:?}", store.open_transactions(), store.decisions())
+            });
+            let how: String =
+                layouts.chain(locks).chain(self.worlds.iter().map(World::describe)).collect();
             self.fail(what, format!("not within {patience:?}:{how}"));
         }
     }
 
     /// Lets the cluster go on until `done`, at most for `patience`. True if it is done.
-    fn run_until(&mut self, patience: Duration, done: impl Fn(&Self) -> bool) -> bool {
+    pub fn run_until(&mut self, patience: Duration, done: impl Fn(&Self) -> bool) -> bool {
         let limit = self.now + patience;
         while !done(self) {
             if self.now >= limit || self.has_failed() {
@@ -99,7 +112,7 @@ impl Federation {
     }
 
     /// Waits until all groups work, and no move is under way.
-    fn settle(&mut self) {
+    pub fn settle(&mut self) {
         self.wait("the highest node leads, all serve, all requests end", RECOVERY_MAX, |cluster| {
             cluster.worlds.iter().all(|it| it.all_serve_under_the_highest() && it.load.all_ended())
         });
@@ -201,11 +214,20 @@ impl Federation {
         }
     }
 
+    /// Each teller transfers money from the hot account, and then keeps writing to it.
+    pub fn hold_contest(&mut self) {
+        self.wait("all requests to the bank end", SERVICE_MAX, |it| it.tellers.are_idle());
+        self.tellers.is_contest = true;
+        let have_won = |cluster: &Federation| cluster.tellers.all.iter().all(|it| it.has_won);
+        self.wait("no transfer starves", SERVICE_MAX, have_won);
+        self.tellers.is_contest = false;
+    }
+
     /// A teller reads all books.
-    fn close_bank(&mut self) {
+    pub fn close_bank(&mut self) {
         self.wait("all requests to the bank end", SERVICE_MAX, |it| it.tellers.are_idle());
         for book in self.tellers.bank.books() {
-            self.tellers.final_reads.extend([(book, Job::AuditByMget)]);
+            self.tellers.final_reads.extend([(book, Job::Inventory), (book, Job::AuditByMget)]);
             self.wait("the bank is audited", SERVICE_MAX, |it| it.tellers.final_reads.is_empty());
         }
     }

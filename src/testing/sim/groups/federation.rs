@@ -4,18 +4,20 @@ use std::cmp::Reverse;
 use std::mem;
 use std::time::Duration;
 
-use super::plan::{ClusterPlan, held};
+use super::plan::{ClusterPlan, for_scenario, held};
 use super::state::inspectors::Inspectors;
 use super::state::links::Links;
 use super::state::ownership::Ownership;
 use super::state::restores::Restores;
 use super::state::tellers::Tellers;
+use super::state::transactions::Transactions;
 use crate::clock::Now;
 use crate::rng::Rng;
 use crate::store::Snapshot;
 use crate::testing::sim::options::Options;
 use crate::testing::sim::plan::{Plan, has_second_repertoire, has_wake_ups, slow_script_every};
 use crate::testing::sim::report::GroupCoverage;
+use crate::testing::sim::scenario::Scenario;
 use crate::testing::sim::state::{Address, Membership};
 use crate::testing::sim::trace::Trace;
 use crate::testing::sim::world::{BEGINNING, World};
@@ -33,6 +35,7 @@ pub struct Federation {
     pub worlds: Vec<World>,
     pub links: Links,
     pub ownership: Ownership,
+    pub transactions: Transactions,
     pub restores: Restores,
     pub inspectors: Inspectors,
     pub tellers: Tellers,
@@ -48,8 +51,12 @@ pub struct Federation {
 impl Federation {
     /// A cluster in which nothing has happened.
     pub fn new(seed: u64, options: &Options, trace: &Trace) -> Federation {
-        let (mut rng, groups) = (Rng::new(seed), options.groups.max(2));
-        let plan = ClusterPlan::draw(&mut rng);
+        let groups = if options.scenario.is_some() { 3 } else { options.groups.max(2) };
+        let mut rng = Rng::new(seed);
+        let mut plan = ClusterPlan::draw(&mut rng);
+        if let Some(scenario) = options.scenario {
+            plan.tellers = if scenario == Scenario::HotKey { 9 } else { 0 };
+        }
         let mut cluster = Federation {
             now: BEGINNING,
             tellers: Tellers::new(plan.tellers, groups),
@@ -59,6 +66,7 @@ impl Federation {
             worlds: Vec::new(),
             links: Links::default(),
             ownership: Ownership::new(groups),
+            transactions: Transactions::new(),
             restores: Restores::new(groups),
             inspectors: Inspectors::new(groups),
             counters: (0, 1_000),
@@ -75,6 +83,9 @@ impl Federation {
             if plan.second_repertoire {
                 // A script looks at each stream in the end, and any group may be asked.
                 plan.limits.request_bytes_max = plan.limits.request_bytes_max.max(1 << 10);
+            }
+            if let Some(scenario) = options.scenario {
+                plan = for_scenario(plan, scenario, place);
             }
             let world = cluster.found(place, plan, trace.clone(), None);
             cluster.worlds.push(world);
@@ -96,6 +107,7 @@ impl Federation {
             backup,
             settings: self.plan.settings(place, plan.request_timeout),
             has_seen_restore: false,
+            has_old_groups: plan.held.is_some(),
             layout: None,
             committed: Vec::new(),
             outbox: Vec::new(),
@@ -106,28 +118,32 @@ impl Federation {
     /// Lets the cluster go on for one [`TURN`], or until an invariant is broken.
     pub fn run_turn(&mut self) {
         let until = self.now + TURN;
-        while !self.has_failed() {
-            let first = |(place, world): (usize, &World)| {
-                world.queue.peek().map(|Reverse(next)| (next.at, Some(place)))
-            };
-            let events = self.worlds.iter().enumerate().filter_map(first);
-            let next = events.chain(self.links.next_at().map(|at| (at, None))).min();
-            let Some((at, place)) = next.filter(|(at, _)| *at <= until) else { break };
-            (self.now, self.steps) = (at, self.steps + 1);
-            match place {
-                Some(place) => {
-                    self.act(place, |world| world.run_for(at, world.steps + 1));
-                    self.wake_tellers(place);
-                }
-                None => self.deliver(),
-            }
-        }
+        while !self.has_failed() && self.take_step(until) {}
         if !self.has_failed() {
             self.now = until;
             self.notice_dead_ends();
             self.inspect();
             self.run_tellers();
         }
+    }
+
+    /// Lets the next event happen. False if none is due by `until`.
+    pub fn take_step(&mut self, until: Now) -> bool {
+        let first = |(place, world): (usize, &World)| {
+            world.queue.peek().map(|Reverse(next)| (next.at, Some(place)))
+        };
+        let events = self.worlds.iter().enumerate().filter_map(first);
+        let next = events.chain(self.links.next_at().map(|at| (at, None))).min();
+        let Some((at, place)) = next.filter(|(at, _)| *at <= until) else { return false };
+        (self.now, self.steps) = (at, self.steps + 1);
+        match place {
+            Some(place) => {
+                self.act(place, |world| world.run_for(at, world.steps + 1));
+                self.wake_tellers(place);
+            }
+            None => self.deliver(),
+        }
+        true
     }
 
     /// Lets something happen in one group, and then carries out its effects on the others.

@@ -61,9 +61,10 @@ fn only_moves(entry: &Entry) -> bool {
     fn are_steps(commands: &[u8]) -> bool {
         Command::decode_all(commands).flatten().all(|command| match command {
             Command::Foreign(Foreign { commands, .. }) => are_steps(commands),
-            Command::Group(group) => {
-                !matches!(*group.step, GroupStep::Clear(_) | GroupStep::Scripts { .. })
-            }
+            Command::Group(group) => !matches!(
+                *group.step,
+                GroupStep::Clear(_) | GroupStep::Scripts { .. } | GroupStep::Transaction(_)
+            ),
             _ => false,
         })
     }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::federation::Federation;
-use super::state::inspectors::Expected::{self, AllConstants, Any, Exactly, InOneGroup};
+use super::state::inspectors::Expected::{self, AllConstants, Any, Exactly};
 use super::state::inspectors::{Purpose, Task};
 use crate::service::groups::GroupInput;
 use crate::testing::linearizability::Seen;
@@ -32,7 +32,7 @@ impl Expected {
     fn fits(&self, seen: &Seen) -> bool {
         match (self, seen) {
             (Any, _) => true,
-            (Exactly(right) | InOneGroup(right), _) => seen == right,
+            (Exactly(right), _) => seen == right,
             (AllConstants, Seen::List(keys)) => {
                 keys.len() == constants().count() && constants().all(|it| keys.contains(&value(it)))
             }
@@ -103,7 +103,7 @@ impl Federation {
                 (format!("PEXPIRETIME {one}"), Exactly(Seen::Integer(DEADLINE_MS))),
                 (
                     format!("EVAL {script} 0 {one} {other}"),
-                    InOneGroup(Seen::List(vec![value(one), value(other)])),
+                    Exactly(Seen::List(vec![value(one), value(other)])),
                 ),
             ]),
             Purpose::Scan(cursor, _) => commands.push((format!("SCAN {cursor} COUNT 4"), Any)),
@@ -150,9 +150,9 @@ impl Federation {
             commands = vec![
                 ("SELECT 3".into(), Exactly(Seen::Done)),
                 (format!("SET {a} 1"), Exactly(Seen::Done)),
-                (format!("SET {b} 1"), Exactly(Seen::Done)),
+                (format!("MSET {b} 1 {c} 1"), Exactly(Seen::Done)),
                 ("FLUSHDB".into(), Exactly(Seen::Done)),
-                (format!("EXISTS {a} {b}"), number(0)),
+                (format!("EXISTS {a} {b} {c}"), number(0)),
             ];
         }
         commands
@@ -190,8 +190,7 @@ impl Federation {
             rest = &rest[len..];
             match reply {
                 Ok(seen) if expected.fits(&seen) => last = seen,
-                Err(error)
-                    if error.starts_with("CROSSSLOT") && matches!(expected, InOneGroup(_)) => {}
+                Err(error) if error.contains("CROSSSLOT") && self.may_lack_transactions() => return,
                 // The later replies depend on a command that may not be done.
                 Err(error) if is_unserved(&error) => return,
                 reply => {

@@ -145,6 +145,7 @@ impl Federation {
             Ok(Call::Read { .. }) => "calls that read",
             Ok(Call::Survey { .. }) => "calls that read all keys",
             Ok(Call::Job { .. }) => "calls with scripts",
+            Ok(Call::Validate { .. }) => "calls that validate reads",
             Ok(Call::Watch { .. } | Call::WatchInQueue { .. }) => "calls that wait for an element",
             _ => return,
         });

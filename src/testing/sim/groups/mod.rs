@@ -11,12 +11,14 @@
 //! | `federation` | the worlds, stepped by their earliest event |
 //! | `links` | connections for calls: slow, cut and broken |
 //! | `ownership` | the invariants of a move |
+//! | `transactions` | the invariants of transactions across groups |
 //! | `levels` | groups at different feature levels |
 //! | `followers` | what readers of changes and caches learn of a move |
 //! | `operators` | orders, backups and restores |
 //! | `strikes` | faults that know of groups |
 //! | `inspectors` | clients that know the right reply to commands on several slots |
 //! | `tellers` | the clients of the [bank](crate::testing::bank) |
+//! | `scenarios/` | scripted runs for the rare cases of transactions |
 //! | `ending` | calm and judgement |
 //!
 //! ## Checked
@@ -24,7 +26,9 @@
 //! **At each commit.** At most one group serves a slot. A group gains slots only after their
 //! `give`, with the values and deadlines that they had then. No acknowledged eventual write stays
 //! behind. The changes mark each hand-over with its epoch, and show neither copy nor drop. A key
-//! that moves leaves the caches of clients. A group gets nothing above its feature level.
+//! that moves leaves the caches of clients. A group gets nothing above its feature level. Each
+//! group does what the decider of a transaction has decided, and a decision is kept while a group
+//! may ask for it. A locked key does not move. The changes show no write that has not committed.
 //!
 //! **At each restore.** With `--alone` the backup would own all slots, and have its group's keys.
 //! In its place, the group reports exactly the slots that it then gains without a copy.
@@ -32,12 +36,15 @@
 //! **At each reply.** DBSIZE, KEYS and SCAN find each key that never changes exactly once. A
 //! pipeline keeps its order and reads its own writes, in strong and in eventual sessions. A group
 //! hears a publication at most once. CHANGES tells each change and mark once, and in order.
+//! The money of the bank adds up, and each of its items is in one place.
 //!
 //! **In calm.** Every order completes, and every slot is served. A dead destination locks no slot
-//! before `give`. All groups have the same users.
+//! before `give`. All groups have the same users. No transfer starves at a hot key. All locks end,
+//! and all decisions are forgotten.
 //!
 //! **At the end.** The history of each key over all groups is linearizable. The exception is a key
-//! that clients had used before a restore took its slot back in time.
+//! that clients had used before a restore took its slot back in time. The history of the
+//! bank since the latest restore is strictly serializable.
 //!
 //! ## Not modelled
 //!
@@ -53,9 +60,11 @@ mod links;
 mod operators;
 mod ownership;
 mod plan;
+mod scenarios;
 mod state;
 mod strikes;
 mod tellers;
+mod transactions;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -68,7 +77,11 @@ use crate::testing::sim::trace::Trace;
 pub fn attempt(seed: u64, options: &Options, trace: &Trace) -> Result<Report, Box<Violation>> {
     let mut cluster = Federation::new(seed, options, trace);
     // After a panic only the traces are read.
-    let report = catch_unwind(AssertUnwindSafe(|| cluster.live())).unwrap_or_else(|panic| {
+    let live = || match options.scenario {
+        Some(scenario) => cluster.play(scenario),
+        None => cluster.live(),
+    };
+    let report = catch_unwind(AssertUnwindSafe(live)).unwrap_or_else(|panic| {
         cluster.worlds[0].failure = Some(failure_of(&*panic));
         Report::default()
     });

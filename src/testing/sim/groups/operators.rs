@@ -80,7 +80,7 @@ impl Federation {
     }
 
     /// All machines of a group are lost, and new ones begin with its backup.
-    fn restore(&mut self, place: usize) {
+    pub fn restore(&mut self, place: usize) {
         let (Some(backup), Some(layout)) =
             (self.restores.backups[place].take(), self.ownership.layout(place))
         else {

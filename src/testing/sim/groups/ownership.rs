@@ -44,7 +44,7 @@ fn step_between(before: &Layout, after: &Layout) -> Option<&'static str> {
 }
 
 impl Federation {
-    /// An entry of a group is committed. Returns the step of a move that it has taken, if any.
+    /// An entry of a group is committed. Returns its step, if faults may aim at that.
     pub fn commit(&mut self, place: usize, entry: &Entry) -> Option<&'static str> {
         let steps = match &entry.payload {
             Payload::Batch { proposal, .. } => steps_in(&proposal.commands),
@@ -56,19 +56,23 @@ impl Federation {
         let leaving = before.as_ref().and_then(|layout| layout.leaving).filter(|_| may_give);
         let portion = leaving.map(|leaving| self.portion(place, leaving));
         let were_empty = self.ownership.states[place].store().restored_empty();
+        let in_doubt = self.before_transactions(place, entry, &steps);
         if let Err(error) = self.ownership.states[place].apply(entry, false) {
             self.fail("committed entries can be applied", error.to_string());
         }
         self.check_level_of_entry(place, entry);
         self.follow_accounts(place);
+        let has_progress = self.follow_transactions(place, &steps, in_doubt);
         let (before, after) = before.zip(self.ownership.layout(place))?;
         self.follow(place, entry, &before, &after);
         if Arc::ptr_eq(&before, &after) {
-            return None;
+            // Transactions take far more steps than moves.
+            return (has_progress && self.rng.chance(1, 10)).then_some("transactions");
         }
         self.membership(place).layout = Some(Arc::clone(&after));
         let step = step_between(&before, &after);
         step.into_iter().for_each(|step| self.coverage.count(step));
+        step.into_iter().for_each(|step| self.check_locks_at_move(place, step));
         self.note(place, || format!("LAYOUT at {}: {}", entry.index, words(&after)));
         self.check_owners(place, &after);
         self.check_restored_empty(place, &before, &were_empty);

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use crate::clock::Now;
+use crate::protocol::Limits;
+use crate::replica::Settings;
 use crate::rng::Rng;
 use crate::service::groups::GroupSettings;
 use crate::testing::sim::faults::Fault;
 use crate::testing::sim::options::Options;
-use crate::testing::sim::plan::{Plan, has_second_repertoire};
+use crate::testing::sim::plan::{Plan, Travel, has_second_repertoire};
+use crate::testing::sim::scenario::Scenario;
 use crate::testing::sim::state::Address;
 use crate::testing::sim::world::BEGINNING;
 use crate::types::{Level, NodeId};
@@ -99,6 +102,43 @@ impl ClusterPlan {
             chunk_bytes: self.chunk_bytes,
             ..GroupSettings::new(NodeId(0), 0)
         }
+    }
+}
+
+/// The plan of a group in a scenario: three sound nodes without clients. Only short delays remain
+/// of the plan that the seed has drawn.
+pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
+    let settings = Settings {
+        snapshot_log_bytes: if scenario == Scenario::Snapshots { 10_000 } else { 1 << 20 },
+        log_retain_bytes: 0,
+        memory_reserve_min: 0,
+        ..Settings::new(NodeId(0), Vec::new())
+    };
+    let travel = Travel {
+        delay_spread_micros: drawn.travel.delay_spread_micros.min(500),
+        spikes: 0,
+        lost: 0,
+        ..drawn.travel
+    };
+    // No slot moves down a level, so only the first group can stay behind with its keys.
+    let is_held = scenario == Scenario::FeatureLevels && place == 0;
+    Plan {
+        nodes: 3,
+        founders: 3,
+        held: is_held.then_some((Level::STREAMS, Now(u64::MAX))),
+        change_every: 0,
+        clients: 0,
+        slow_clients: 0,
+        request_timeout: Duration::from_secs(5),
+        limits: Limits::default(),
+        settings,
+        travel,
+        sync_micros: drawn.sync_micros.min(2_000),
+        snapshots_failed: 0,
+        rate_ppm_max: drawn.rate_ppm_max.min(100),
+        faults: Vec::new(),
+        slow_script_every: 0,
+        ..drawn
     }
 }
 

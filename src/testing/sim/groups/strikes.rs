@@ -31,7 +31,8 @@ impl Federation {
         }
     }
 
-    /// A step of a move is committed in a group. Its leader may die now, with those of the others.
+    /// A group has committed a step of a move or a transaction. Its leader may die now, with those
+    /// of the others.
     pub fn strike_at_step(&mut self, place: usize) {
         // Responses to writes just before the step get lost, so the writes come again after it.
         if !self.calm && self.plan.break_every > 0 && self.rng.chance(1, 2) {

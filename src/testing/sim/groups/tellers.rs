@@ -42,9 +42,10 @@ impl Federation {
         self.counters.0
     }
 
-    /// True in a run whose groups begin below the feature level of transactions, until the contest.
+    /// True in a run whose groups begin below the feature level of transactions. Even after the
+    /// upgrade a node may not have heard of it.
     pub fn may_lack_transactions(&self) -> bool {
-        true
+        self.worlds.iter().any(|world| world.plan.held.is_some())
     }
 
     fn begin_pipeline(&mut self, teller: usize) {
@@ -170,7 +171,10 @@ impl Federation {
             Ok(End::Refused) if replies.last() == Some(&Ok(Seen::Nil)) => {
                 self.coverage.count("transfers that WATCH has stopped");
             }
-            Ok(_) => self.tellers.all[number].must_reconnect = true,
+            Ok(_) => {
+                self.coverage.count("requests to the bank without a result");
+                self.tellers.all[number].must_reconnect = true;
+            }
             Err((invariant, how)) => self.fail(invariant, how),
         }
     }

@@ -162,6 +162,9 @@ impl World {
     pub fn take_snapshot(&mut self, node: usize, meta: SnapshotMeta) {
         let Some(process) = &self.nodes[node].process else { return };
         let (life, applied) = (process.life, process.writer.applied());
+        if process.writer.store().open_transactions().iter().any(|open| open.is_prepared) {
+            self.coverage.groups.count("snapshots with a transaction in doubt");
+        }
         let snapshot = process.writer.snapshot();
         let mut bytes = Vec::new();
         let written = snapshot.clone().write(&mut bytes);

@@ -1,6 +1,7 @@
 //! Deliberate bugs of a cluster with several groups. They change the calls that reach a node, and
 //! the entries that its [`Groups`](crate::service::groups::Groups) propose.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::clock::Now;
@@ -13,11 +14,12 @@ use crate::store::slot::slot_number;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{CONSTANTS, constants};
 use crate::types::groups::{
-    Arriving, GroupStep, Layout, Leaving, Owner, SlotRange, Stage, Testimony, Title,
+    Action, Arriving, GroupStep, Layout, Leaving, Owner, SlotRange, Stage, Testimony, Title,
+    TransactionId, TransactionStep,
 };
 use crate::types::{ExpireWhen, Expiry, GroupId, Outcome};
 
-/// The time after which an impatient source takes its slots back.
+/// The time after which an impatient group takes its slots back, or aborts a transaction.
 const TIME_OUT: Duration = Duration::from_millis(200);
 
 /// The request that a mutant makes instead of this one.
@@ -91,6 +93,42 @@ pub fn take_back(mutant: Option<Mutant>, node: &mut dyn GroupNode, since: &mut N
     }
 }
 
+/// The mutant's leader ends transactions or forgets decisions on its own. `since` has the moment at
+/// which it first saw each of them, until it acts.
+pub fn decide_alone(
+    mutant: Option<Mutant>,
+    node: &mut dyn GroupNode,
+    since: &mut BTreeMap<TransactionId, Now>,
+) {
+    let Some(mutant) = mutant.filter(|_| node.is_leader()) else { return };
+    let (store, now) = (node.store(), node.now());
+    let frozen = store.layout().and_then(|layout| layout.frozen());
+    let prepared = store.open_transactions().into_iter().filter(|open| open.is_prepared);
+    let (mut ids, abort): (Vec<_>, _) =
+        (prepared.map(|open| open.id).collect(), Action::Finish { is_committed: false });
+    let (action, delay) = match mutant {
+        Mutant::CommitBeforeDecision => (Action::Finish { is_committed: true }, Duration::ZERO),
+        Mutant::AbortByTimeOut => (abort, TIME_OUT),
+        Mutant::PreparedKeyMoves if frozen.is_some_and(|it| store.hold_locks().any_in(it)) => {
+            (abort, Duration::ZERO)
+        }
+        Mutant::DecisionForgotten => {
+            ids = store.decisions().into_iter().map(|(id, _)| id).collect();
+            (Action::Forget, Duration::ZERO)
+        }
+        _ => return,
+    };
+    for id in ids {
+        let since = since.entry(id).or_insert(now);
+        if *since <= now && now.since(*since) >= delay {
+            *since = Now(u64::MAX);
+            let step = TransactionStep { id, floor: id.request.seq, action: action.clone() };
+            let command = GroupStep::Transaction(Box::new(step)).command();
+            node.ask(Request::Write(command), Ticket::MAX, Now(u64::MAX));
+        }
+    }
+}
+
 /// Returns the input, unless it is a call that the mutant answers without its log.
 pub fn spoil_call(
     mutant: Option<Mutant>,
@@ -109,6 +147,11 @@ pub fn spoil_call(
         }
         // The caller's map has led it here, so the keys must be here.
         (Mutant::MapBelieved, Ok(Call::Read { commands, .. })) if !store.serves(&commands) => {
+            Command::decode_all(&commands).flatten().map(|read| store.read(&read)).collect()
+        }
+        (Mutant::ReadPastLock, Ok(Call::Read { commands, .. }))
+            if store.serves(&commands) && store.is_blocked(&commands) =>
+        {
             Command::decode_all(&commands).flatten().map(|read| store.read(&read)).collect()
         }
         _ => return Some(input),

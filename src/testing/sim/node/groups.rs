@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::group_mutants::{spoil_call, spoil_request, take_back};
+use super::group_mutants::{decide_alone, spoil_call, spoil_request, take_back};
 use super::sessions::server_info;
 use crate::clock::Now;
 use crate::protocol::{Job, ServerInfo};
@@ -190,6 +190,9 @@ impl World {
         }
         let (output, waiting) = self.turn_for_groups(node).unwrap_or_default();
         for line in output.lines {
+            if line.starts_with("Transaction ") && line.contains("is aborted") {
+                self.coverage.groups.count("aborts reported in a node's log");
+            }
             self.note(node, [50, 0, 0], || format!("-- {line}"));
         }
         for sent in output.sent {
@@ -219,7 +222,7 @@ impl World {
         self.turn(node, |process, now| {
             let (seen, store) = (revisions(process), &process.writer.store());
             let Process { shell, scripts, pops, groups, .. } = process;
-            let GroupThread { groups, inbox, due, seen: before, seen_since, .. } =
+            let GroupThread { groups, inbox, due, seen: before, seen_since, spoilt_since, .. } =
                 groups.as_deref_mut()?;
             let mut waiting = Vec::new();
             if mem::replace(before, seen) != seen {
@@ -242,6 +245,7 @@ impl World {
                 output,
             };
             take_back(mutant, turn, seen_since);
+            decide_alone(mutant, turn, spoilt_since);
             let spoil = |input| spoil_call(mutant, turn, input);
             let inputs: Vec<GroupInput> = inputs.into_iter().filter_map(spoil).collect();
             *due = groups.work(turn, inputs);

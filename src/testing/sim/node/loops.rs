@@ -6,7 +6,6 @@
 //! requests that become ready in the meantime are coalesced.
 
 use std::mem;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Now;
@@ -242,9 +241,6 @@ impl World {
     /// The loop that an answer goes to.
     fn loop_of(&mut self, node: usize, reply_to: &ReplyTo) -> Option<&mut ClientLoop> {
         let process = self.nodes[node].process.as_mut()?;
-        let is_addressed = |client_loop: &&mut ClientLoop| {
-            std::ptr::addr_eq(Arc::as_ptr(&client_loop.inbox), Arc::as_ptr(&reply_to.inbox))
-        };
-        process.loops.iter_mut().find(is_addressed)
+        process.loops.iter_mut().find(|client_loop| client_loop.coalescer.is_addressed(reply_to))
     }
 }

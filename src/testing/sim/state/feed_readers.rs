@@ -82,6 +82,7 @@ impl FeedCall {
     pub fn wants(&self, change: &Change) -> bool {
         let fits = self.letter.is_none_or(|letter| change.key.first() == Some(&(letter as u8)));
         let is_for_all = change.event.hands_over() || change.event == Event::Clear;
+        let fits = fits || change.event == Event::ClearDatabase;
         is_for_all || Database::of(&change.key) == Database::ZERO && fits
     }
 }

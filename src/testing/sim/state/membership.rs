@@ -1,6 +1,7 @@
 //! The state that makes a world one group of several: its place in the cluster, and the thread of
 //! each process that drives the real [`Groups`]. A cluster of one group has none of it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use crate::service::groups::{GroupInput, GroupSettings, Groups, Way};
 use crate::service::{Answer, ForwardedRequest, Forwarder, Inbox, ReplyTo, Ticket};
 use crate::store::Snapshot;
 use crate::testing::sim::trace::mix_bytes;
-use crate::types::groups::Layout;
+use crate::types::groups::{Layout, TransactionId};
 use crate::types::{Database, Entry, Publication, Term};
 
 /// The hash tags of all keys. Few slots then hold many keys, so each move concerns many clients.
@@ -36,6 +37,8 @@ pub struct Membership {
     pub settings: GroupSettings,
     /// True once any group was restored: older values may then come back.
     pub has_seen_restore: bool,
+    /// True if some groups begin below the newest feature level.
+    pub has_old_groups: bool,
     /// The committed layout of the group.
     pub layout: Option<Arc<Layout>>,
     /// Newly committed entries, for the checks of the cluster.
@@ -68,14 +71,25 @@ pub struct GroupThread {
     pub seen: (u64, u64, Term),
     /// … and the moment at which they last changed, on the node's clock.
     pub seen_since: Now,
+    /// The moment at which a mutant first saw each transaction.
+    pub spoilt_since: BTreeMap<TransactionId, Now>,
 }
 
 impl GroupThread {
     /// A thread whose first turn is due at once.
     pub fn new(settings: GroupSettings) -> GroupThread {
         let (extends, groups) = (settings.extends.is_some(), Groups::new(settings));
-        let (inbox, turn_at, seen, seen_since) = Default::default();
-        GroupThread { groups, inbox, extends, due: Some(Now(0)), turn_at, seen, seen_since }
+        let (inbox, turn_at, seen, seen_since, spoilt_since) = Default::default();
+        GroupThread {
+            groups,
+            inbox,
+            extends,
+            due: Some(Now(0)),
+            turn_at,
+            seen,
+            seen_since,
+            spoilt_since,
+        }
     }
 }
 

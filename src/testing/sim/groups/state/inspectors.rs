@@ -54,8 +54,6 @@ pub enum Purpose {
 pub enum Expected {
     Any,
     Exactly(Seen),
-    /// This reply, or CROSSSLOT.
-    InOneGroup(Seen),
     AllConstants,
 }
 

@@ -5,3 +5,4 @@ pub mod links;
 pub mod ownership;
 pub mod restores;
 pub mod tellers;
+pub mod transactions;

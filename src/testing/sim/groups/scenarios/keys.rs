@@ -1,0 +1,196 @@
+//! Scenarios in which something else wants the keys of a transaction.
+
+use std::time::Duration;
+
+use super::stage::{A, B, C, HOLDS, MSET, OCCURS, follower};
+use crate::testing::sim::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
+use crate::testing::sim::clients::cache::CACHES;
+use crate::testing::sim::groups::federation::Federation;
+use crate::testing::sim::state::Death;
+use crate::testing::sim::world::World;
+use crate::types::{Index, Level};
+
+/// The time for which B stays in doubt.
+const DOUBT: Duration = Duration::from_secs(2);
+
+/// A part of that time, in which the leader of B does all its regular work.
+const WHILE: Duration = Duration::from_millis(700);
+
+const HOUR_MS: i64 = 3_600_000;
+
+impl Federation {
+    pub(super) fn move_in_doubt(&mut self) {
+        self.leave_in_doubt(MSET, "OK", DOUBT);
+        self.order_tag(B, B, C);
+        self.pass(2 * WHILE);
+        self.demand_path("portions frozen with a locked key");
+        self.end_doubt();
+        self.wait("a slot migration completes", SERVICE_MAX, |it| it.serves_tag(C, B));
+        self.expect(C, "MGET k{a} k{b}", r#"["1", "1"]"#);
+    }
+
+    pub(super) fn expire_in_doubt(&mut self) {
+        self.expect(B, "SET appended{b} old PX 400; SET kept{b} old PX 400", "OK");
+        let lines = "MULTI; SET k{a} 1; APPEND appended{b} +; PERSIST kept{b}; EXEC";
+        self.leave_in_doubt(lines, "[OK, 4, 1]", DOUBT);
+        self.expect(B, "SET witness{b} 1 PX 400", "OK");
+        self.pass(2 * WHILE);
+        self.expect(B, "GET witness{b}", "nil");
+        self.end_doubt();
+        // An APPEND at the time of `finish` would have made a new key without a TTL.
+        self.expect(B, "MGET appended{b} kept{b}", r#"[nil, "old"]"#);
+        let is_swept = |it: &Federation| it.ownership.states[B].store().stats().expires == 0;
+        self.wait("expired keys are deleted", SERVICE_MAX, is_swept);
+    }
+
+    /// Sets all clocks of B ahead, or back.
+    fn shift_clocks(&mut self, millis: i64) {
+        self.worlds[B].nodes.iter_mut().for_each(|node| node.skew_micros += millis * 1_000);
+        self.pass(WHILE / 2);
+    }
+
+    pub(super) fn set_ttls_at_different_log_times(&mut self) {
+        self.shift_clocks(HOUR_MS);
+        self.expect(B, "SET now{a} 1; SET now{b} 1", "OK");
+        let [early, late] = [A, B].map(|place| self.ownership.states[place].store().time().0);
+        self.demand(OCCURS, "the log of B is ahead", late > early + HOUR_MS.unsigned_abs() / 2);
+        for coordinator in [A, B, C] {
+            let lines = "MULTI; SET k{a} 1 EX 100; SET k{b} 1 EX 100; EXEC";
+            self.expect(coordinator, lines, "[OK, OK]");
+            for (place, key) in [(A, "k{a}"), (B, "k{b}")] {
+                let pending = self.send_lines(follower(place), &format!("TTL {key}"));
+                let ttl = self.reply(&pending);
+                let is_right = ttl.parse().is_ok_and(|ttl| (98..=101).contains(&ttl));
+                self.demand(HOLDS, &format!("{key} has 100 s, and not {ttl}"), is_right);
+            }
+        }
+    }
+
+    /// Gives the nodes of B a bound on their memory; 0 for none.
+    fn bound_memory(&mut self, bytes: u64) {
+        let world = &mut self.worlds[B];
+        // In calm, each heartbeat tells the replica of this bound, and no greedy client works.
+        (world.calm, world.plan.settings.memory_max, world.plan.calm_memory_max) = (true, 1, bytes);
+        self.pass(WHILE / 2);
+    }
+
+    pub(super) fn reach_maxmemory_in_doubt(&mut self) {
+        self.leave_in_doubt(MSET, "OK", DOUBT);
+        self.bound_memory(1);
+        self.expect(B, "SET other{b} 1", "OOM");
+        self.end_doubt();
+        self.expect(A, "MSET k{a} 2 k{b} 2", "OOM");
+        self.expect(C, "MGET k{a} k{b}", r#"["1", "1"]"#);
+        // A deletion frees memory, so it is allowed.
+        self.expect(A, "DEL k{a} k{b}", "2");
+        self.bound_memory(0);
+    }
+
+    pub(super) fn evict_in_doubt(&mut self) {
+        let select = format!("SELECT {}", CACHES[0]);
+        self.expect(A, &format!("CONFIG SET maxmemory-policy {}:allkeys-lru", CACHES[0]), "OK");
+        self.run_to("B evicts", |it| it.ownership.states[B].store().policies().any_evicts());
+        self.expect(B, &format!("{select}; MSET k{{b}} old other{{b}} old"), "OK");
+        let lines = format!("{select}; MULTI; SET k{{a}} 1; APPEND k{{b}} +; EXEC");
+        self.leave_in_doubt(&lines, "[OK, 4]", DOUBT);
+        self.worlds[B].plan.evicts = true;
+        self.bound_memory(1);
+        self.pass(WHILE);
+        self.expect(
+            B,
+            &format!("{select}; WITH eventual MGET k{{b}} other{{b}}"),
+            r#"["old", nil]"#,
+        );
+        self.bound_memory(0);
+        self.end_doubt();
+        self.expect(B, &format!("{select}; GET k{{b}}"), r#""old+""#);
+    }
+
+    pub(super) fn write_eventually_in_doubt(&mut self) {
+        self.leave_in_doubt("MULTI; INCR k{a}; INCR k{b}; INCR other{b}; EXEC", "[1, 1, 1]", DOUBT);
+        self.expect(
+            B,
+            "WITH eventual SET k{b} 7; WITH eventual MGET k{b} other{b}",
+            r#"["7", nil]"#,
+        );
+        self.pass(WHILE);
+        self.demand_path("eventual writes to a locked key");
+        self.demand(HOLDS, "the write is held back", self.ownership.value("k{b}").is_none());
+        self.expect(B, "WITH eventual GET k{b}", r#""7""#);
+        self.end_doubt();
+        self.expect(C, "MGET k{a} k{b} other{b}", r#"["1", "7", "1"]"#);
+    }
+
+    pub(super) fn flush_in_doubt(&mut self) {
+        self.leave_in_doubt(MSET, "OK", DOUBT);
+        let flush = self.send_lines(follower(C), "FLUSHDB");
+        self.pass(WHILE);
+        self.demand(HOLDS, "the flush waits", self.replies_so_far(&flush).is_none());
+        self.end_doubt();
+        self.expect_reply(&flush, "OK");
+        self.expect(C, "EXISTS k{a} k{b}", "0");
+
+        // A flush that is given up keeps no transaction out, even if the time of the log stands.
+        self.shift_clocks(HOUR_MS);
+        self.leave_in_doubt(MSET, "OK", DOUBT);
+        self.shift_clocks(-HOUR_MS);
+        self.send_lines(follower(C), "FLUSHDB");
+        self.pass(WHILE);
+        self.act(C, |world| world.crash(0, Death::Killed));
+        self.end_doubt();
+        self.settle();
+        self.expect(A, MSET, "OK");
+    }
+
+    /// The number of changes of a key that the nodes of B have noted. CHANGES, keyspace
+    /// notifications and the invalidations of caches are all made of these.
+    fn changes_of(&self, key: &str) -> usize {
+        let changes = self.worlds[B].feed_readers.changes_between(0, Index::MAX);
+        changes.filter(|change| change.key[..] == *key.as_bytes()).count()
+    }
+
+    pub(super) fn follow_changes_in_doubt(&mut self) {
+        self.prepare(follower(A), MSET);
+        self.act(A, |world| world.crash(0, Death::Killed));
+        self.end_doubt();
+        self.settle();
+        self.demand_path("transactions aborted after prepare");
+        self.demand(HOLDS, "an abort changes nothing", self.changes_of("k{b}") == 0);
+        self.leave_in_doubt(MSET, "OK", DOUBT);
+        self.pass(WHILE);
+        self.demand(HOLDS, "`prepare` changes nothing", self.changes_of("k{b}") == 0);
+        self.end_doubt();
+        self.pass(WHILE);
+        self.demand(HOLDS, "`finish` makes one change", self.changes_of("k{b}") == 1);
+    }
+
+    pub(super) fn upgrade_one_group(&mut self) {
+        self.demand(OCCURS, "A is below the level", self.level(A) < Level::TRANSACTIONS);
+        for coordinator in [A, B, C] {
+            self.expect(coordinator, MSET, "CROSSSLOT");
+            self.expect(coordinator, "MGET k{a} k{b}", "[nil, nil]");
+        }
+        self.expect(B, "MSET k{b} 0 k{c} 0", "OK");
+        // A client of the older group waits for a lock as any other does.
+        let pending = self.send_lines(follower(C), "MSET k{b} 2 k{c} 2");
+        self.run_to("C commits", |cluster| cluster.commits() == 2);
+        self.cut(B, C, WHILE);
+        self.expect_reply(&pending, "OK");
+        self.demand(OCCURS, "B is in doubt", !self.in_doubt(B).is_empty());
+        self.expect(A, "GET k{b}", r#""2""#);
+        self.act(A, World::calm_down);
+        self.wait("all groups reach the newest level", RECOVERY_MAX, |it| {
+            it.level(A) == Level::NEWEST
+        });
+        self.settle();
+        self.pass(WHILE);
+        [A, B, C].into_iter().for_each(|coordinator| self.expect(coordinator, MSET, "OK"));
+    }
+
+    pub(super) fn compete_for_hot_key(&mut self) {
+        self.hold_contest();
+        self.demand_path("transactions that locked first");
+        let have_failed = self.coverage.0.contains_key("requests to the bank without a result");
+        self.demand(HOLDS, "each request succeeds at once", !have_failed);
+    }
+}

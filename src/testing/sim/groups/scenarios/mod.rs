@@ -1,0 +1,48 @@
+//! The scripts of each [`Scenario`]. No fault strikes and no client works unless the script says so,
+//! but the seed still draws all delays, and all invariants are checked.
+//!
+//! | file | content |
+//! |---|---|
+//! | `stage` | the groups A, B and C, and the means of the scripts |
+//! | `keys` | what happens to keys while their transaction is in doubt |
+//! | `failures` | deaths, outages, lost replies and restores |
+
+mod failures;
+mod keys;
+mod stage;
+
+use super::federation::Federation;
+use crate::testing::sim::report::Report;
+use crate::testing::sim::scenario::Scenario;
+
+impl Federation {
+    /// The whole run of a scenario. A broken promise is in the `failure` of a world afterwards.
+    pub fn play(&mut self, scenario: Scenario) -> Report {
+        self.set_stage();
+        match scenario {
+            Scenario::Move => self.move_in_doubt(),
+            Scenario::Snapshots => self.take_snapshots_in_doubt(),
+            Scenario::RestoredParticipant => self.restore_participant(),
+            Scenario::RestoredDeciderAndCommit => self.restore_decider_after_one_finish(),
+            Scenario::RestoredDeciderAndAbort => self.restore_decider_before_any_finish(),
+            Scenario::RestoredDeciderAndLateFinish => self.restore_decider_before_late_finish(),
+            Scenario::Expiry => self.expire_in_doubt(),
+            Scenario::LogTimes => self.set_ttls_at_different_log_times(),
+            Scenario::Maxmemory => self.reach_maxmemory_in_doubt(),
+            Scenario::Eviction => self.evict_in_doubt(),
+            Scenario::EventualWrite => self.write_eventually_in_doubt(),
+            Scenario::Flush => self.flush_in_doubt(),
+            Scenario::KeptDecision => self.stay_in_doubt_for_an_hour(),
+            Scenario::LostReply => self.lose_reply_of_commit(),
+            Scenario::Changes => self.follow_changes_in_doubt(),
+            Scenario::FeatureLevels => self.upgrade_one_group(),
+            Scenario::Deaths => self.kill_at_each_step(),
+            Scenario::DeciderDown => self.take_quorum_of_decider(),
+            Scenario::HotKey => self.compete_for_hot_key(),
+        }
+        self.calm_down();
+        self.close_bank();
+        self.agree();
+        self.conclude()
+    }
+}

@@ -1,0 +1,48 @@
+//! Scripted runs of three groups, for the cases of transactions that a seed seldom draws.
+//! `groups/scenarios/` has the scripts.
+
+use clap::ValueEnum;
+
+/// A case of a transaction across groups. It is *in doubt* at a group that has prepared it and has
+/// not learnt the decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Scenario {
+    /// A slot with a key in doubt moves only after the decision, and with its write.
+    Move,
+    /// A transaction in doubt survives in snapshots that are sent and that are recovered.
+    Snapshots,
+    /// A group that is restored with a transaction in doubt learns its decision.
+    RestoredParticipant,
+    /// After a restore of the decider, a group commits because its peer has.
+    RestoredDeciderAndCommit,
+    /// After a restore of the decider, groups abort what none has committed, and report it.
+    RestoredDeciderAndAbort,
+    /// A late message of a restored decider's former log does not divide the other groups.
+    RestoredDeciderAndLateFinish,
+    /// Keys that expire in doubt get their writes as of `prepare`.
+    Expiry,
+    /// A TTL has its length in a group whose log is an hour ahead.
+    LogTimes,
+    /// A prepared transaction commits at `maxmemory`, and a new one is refused whole.
+    Maxmemory,
+    /// A cache evicts all but a locked key.
+    Eviction,
+    /// An eventual write to a locked key does not wait, and takes effect after the decision.
+    EventualWrite,
+    /// A flush takes effect after the decision.
+    Flush,
+    /// A decision is kept for a group that is away for an hour, and forgotten afterwards.
+    KeptDecision,
+    /// A transaction is done once and gets its reply, although that of `commit` is lost.
+    LostReply,
+    /// The changes show a transaction only when it finishes, and never one that is aborted.
+    Changes,
+    /// A group below the feature level takes no part, until it is upgraded.
+    FeatureLevels,
+    /// Locks end soon after the death of the coordinator or of a leader.
+    Deaths,
+    /// Other keys are served while the decider has no majority, and the locked one waits.
+    DeciderDown,
+    /// Transfers from one account succeed while plain writes to it never pause.
+    HotKey,
+}
