@@ -286,6 +286,7 @@ const GROUP_PATHS: [&str; 19] = [
     "entries of a group below another one's level",
     "groups restored",
     "hours without a quorum",
+    "backups of all groups",
     "links broken",
     "links cut",
     "pipelines over several slots",

@@ -5,7 +5,8 @@
 //! write that was acknowledged before the command began, and so does the snapshot that it takes
 //! next. The snapshot is verified as it arrives, in the memory of one section.
 //!
-//! In a cluster of several groups the snapshot holds the slots of that node's group.
+//! In a cluster of several groups the node collects the snapshots of all groups at one instant
+//! (`service/groups/backup`). With `--single-group`, or below feature level 8, it sends its own.
 //!
 //! Not included: eventual writes that are not in the log yet, which are those of the last
 //! milliseconds.
@@ -24,9 +25,9 @@ use super::output::{is_stream, write_whole};
 use crate::client::{Connection, Options, Reply, encode};
 use crate::clock::wall_micros;
 use crate::config::ConnectionArgs;
-use crate::store::{Snapshot, Summary};
-use crate::types::groups::{Layout, SlotSet};
-use crate::types::{UnixTime, counted_keys};
+use crate::store::{BackupFile, Summary};
+use crate::types::groups::{Layout, SlotSet, key_slot};
+use crate::types::{Record, UnixTime, counted, counted_keys};
 
 /// The number of pieces that are requested in advance.
 const PIECES_AHEAD: usize = 16;
@@ -34,11 +35,17 @@ const PIECES_AHEAD: usize = 16;
 /// The interval at which the node is asked whether its snapshot is ready.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The pause after an empty piece: the node waits for another group.
+const PIECE_PAUSE: Duration = Duration::from_micros(250);
+
 /// A node that has no snapshot after this time has no room for one, or does not work.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// The number of bytes after which the progress on the terminal is updated.
 const PROGRESS_BYTES: u64 = 4 << 20;
+
+/// The words with which a node reports that it cannot back up all groups.
+const NO_CLUSTER_BACKUP: &str = "no backup of all groups";
 
 /// The command line of `nodesync backup`.
 #[derive(Debug, Args)]
@@ -59,6 +66,10 @@ pub struct BackupArgs {
     #[arg(long)]
     stale: bool,
 
+    /// Back up only this node's group, also while another group is down
+    #[arg(long)]
+    single_group: bool,
+
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -75,29 +86,82 @@ enum Inspect {
 
 /// Runs the command.
 pub fn run(args: BackupArgs) -> Result<(), Failure> {
-    let BackupArgs { inspect, file, stale, connection } = args;
+    let BackupArgs { inspect, file, stale, single_group, connection } = args;
     if let Some(Inspect::Inspect { file }) = inspect {
         return describe(&file);
     }
     let file = file.expect("clap requires it without a subcommand");
     let info = named_nodes(&connection)?;
-    let mut stream = SnapshotStream::open(info.first_reachable(), &info.options, stale)?;
-    let summary = write_whole(&file, |out| {
-        let mut copy = Copying { stream: &mut stream, out };
-        Snapshot::verify(&mut copy).map_err(Failure::snapshot(Path::new("backup")))
+    let scope = match (stale, single_group) {
+        (true, _) => Scope::Node,
+        (false, true) => Scope::Group,
+        (false, false) => Scope::Cluster,
+    };
+    let opened = SnapshotStream::open(info.first_reachable(), &info.options, scope);
+    let mut stream = opened.map_err(|mut failure| {
+        if failure.text.starts_with(NO_CLUSTER_BACKUP) {
+            failure.text += ". With --single-group this node's group is backed up alone.";
+        }
+        failure
     })?;
-    let now = UnixTime(wall_micros() / 1000);
-    let (keys, index) = (summary.stats.keys, summary.meta.index);
-    let keys = counted_keys(keys);
-    eprintln!("{now}: backup of {keys}, {} bytes, as of index {index}", stream.total);
-    if let Some(layout) = &summary.layout {
-        eprintln!("{}", share(layout, &summary.restored_empty));
-    }
+    let contents = write_whole(&file, |out| {
+        Contents::read(&mut Copying { stream: &mut stream, out }, Path::new("backup"), &mut |_| {
+            true
+        })
+    })?;
+    let (now, keys, bytes) =
+        (UnixTime(wall_micros() / 1000), counted_keys(contents.keys()), stream.total);
+    let extent = match &contents.snapshots[..] {
+        [only] if !contents.is_cluster => format!("as of index {}", only.meta.index),
+        all => format!("of {} groups at one instant", all.len()),
+    };
+    eprintln!("{now}: backup of {keys}, {bytes} bytes, {extent}");
+    contents.caveats().iter().for_each(|caveats| eprintln!("{caveats}"));
     Ok(())
 }
 
+/// The facts about a backup that has been read to its end.
+pub struct Contents {
+    /// One of each group. The first one has the libraries.
+    pub snapshots: Vec<Summary>,
+    /// True if it holds all groups of a cluster, at one instant.
+    pub is_cluster: bool,
+}
+
+impl Contents {
+    /// Verifies the backup from `source`, and shows each record to `see`.
+    pub fn read(
+        input: &mut dyn Read,
+        source: &Path,
+        see: &mut dyn FnMut(&Record) -> bool,
+    ) -> Result<Contents, Failure> {
+        let file = BackupFile::open(input).map_err(Failure::snapshot(source))?;
+        let is_cluster = file.manifest().is_some();
+        Ok(Contents { snapshots: file.visit(see).map_err(Failure::snapshot(source))?, is_cluster })
+    }
+
+    fn keys(&self) -> u64 {
+        self.snapshots.iter().map(|snapshot| snapshot.stats.keys).sum()
+    }
+
+    fn restored_empty(&self) -> SlotSet {
+        self.snapshots.iter().fold(SlotSet::default(), |all, it| all.or(&it.restored_empty))
+    }
+
+    /// Says what the backup lacks of its cluster, if anything.
+    pub fn caveats(&self) -> Option<String> {
+        let first = &self.snapshots[0];
+        match &first.layout {
+            Some(layout) if !self.is_cluster && layout.groups.len() > 1 => {
+                Some(share(layout, first))
+            }
+            _ => earlier_loss(&self.restored_empty()),
+        }
+    }
+}
+
 /// Says which part of its cluster the backup of one group holds.
-pub fn share(layout: &Layout, restored_empty: &SlotSet) -> String {
+fn share(layout: &Layout, summary: &Summary) -> String {
     let mut text = format!("It holds only {}.", layout.share());
     if let Some(moving) = moving(layout) {
         text += &format!(
@@ -105,7 +169,11 @@ pub fn share(layout: &Layout, restored_empty: &SlotSet) -> String {
              groups may be in neither, so back up both groups after the move."
         );
     }
-    if let Some(loss) = earlier_loss(restored_empty) {
+    if let count @ 1.. = summary.in_doubt {
+        let transactions = counted(count, "transaction", "transactions");
+        text += &format!("\nIt lacks the writes of {transactions} in doubt.");
+    }
+    if let Some(loss) = earlier_loss(&summary.restored_empty) {
         text += &format!("\n{loss}");
     }
     text
@@ -135,12 +203,15 @@ fn catch_up(client: &mut Connection) -> Result<bool, Failure> {
         let Some(slots) = own_slots(client)? else {
             return expect(client.call(&["DBSIZE"])?).map(|_| true);
         };
-        let Some(slot) = slots.ranges().last().map(|range| range.last) else {
+        if slots.is_empty() {
             return expect(client.call(&["DBSIZE"])?).map(|_| false);
-        };
-        // DBSIZE needs every group, and a backup is most wanted while another group is down. The
-        // cursor of SCAN is a slot, and only its owner answers.
-        match client.call(&["SCAN", &slot.to_string(), "COUNT", "1"])? {
+        }
+        // A backup is most wanted while another group is down. DBSIZE needs every group, and SCAN
+        // waits for the transactions in doubt. So read a key of this group that no client uses.
+        let mut keys = (0_u64..).map(|number| format!("nodesync:backup:{number}"));
+        let key = keys.find(|key| slots.get(key_slot(key.as_bytes()))).expect("each slot has keys");
+        let slot = key_slot(key.as_bytes());
+        match client.call(&["EXISTS", &key])? {
             Reply::Error(text) if text.starts_with("NOPERM") => expect(client.call(&["DBSIZE"])?)?,
             reply => expect(reply)?,
         };
@@ -157,16 +228,27 @@ fn own_slots(client: &mut Connection) -> Result<Option<SlotSet>, Failure> {
     Ok(groups.into_iter().find(|group| group.is_own).map(|group| group.slots))
 }
 
-/// Waits until the node has a snapshot to send; its length in bytes.
-fn prepare(client: &mut Connection) -> Result<u64, Failure> {
+/// Waits until the node has a file to send. Returns its length in bytes, and whether it has several
+/// groups.
+fn prepare(client: &mut Connection, scope: Scope) -> Result<(u64, bool), Failure> {
+    let mut command = &["BACKUP", "CLUSTER"][..if scope == Scope::Cluster { 2 } else { 1 }];
     let deadline = Instant::now() + PATIENCE;
     while Instant::now() < deadline {
-        match expect(client.call(&["BACKUP"])?)? {
+        match client.call(command)? {
+            // An older node backs up its own group.
+            Reply::Error(text) if command.len() > 1 && text.starts_with("ERR syntax") => {
+                command = &command[..1];
+            }
+            Reply::Error(text) if text.contains(NO_CLUSTER_BACKUP) => {
+                return Err(Failure::io(text.trim_start_matches("CLUSTERDOWN ")));
+            }
             Reply::Array(numbers) => match numbers.last() {
-                Some(Reply::Integer(total)) => return Ok(total.cast_unsigned()),
+                Some(Reply::Integer(total)) => {
+                    return Ok((total.cast_unsigned(), numbers.len() == 1));
+                }
                 _ => return Err(Failure::io("the node does not say how long its snapshot is")),
             },
-            _ => std::thread::sleep(LOOK_INTERVAL),
+            reply => expect(reply).map(|_| std::thread::sleep(LOOK_INTERVAL))?,
         }
     }
     Err(Failure::io("the node has written no snapshot in 10 minutes: see its log"))
@@ -180,34 +262,56 @@ fn expect(reply: Reply) -> Result<Reply, Failure> {
     }
 }
 
-/// A snapshot that comes from a node, as a stream of bytes.
+/// The state that a backup asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// All groups. A node may send only its own: see [`SnapshotStream::is_cluster`].
+    Cluster,
+    /// All that the node's group has acknowledged.
+    Group,
+    /// All that the node has applied.
+    Node,
+}
+
+/// A backup that comes from a node, as a stream of bytes.
 pub struct SnapshotStream {
     client: Connection,
     /// True if the snapshot has every acknowledged write to its slots.
     pub is_current: bool,
+    /// True if it has the snapshots of all groups, and not the one of the node.
+    pub is_cluster: bool,
     total: u64,
     received: u64,
     /// The bytes that are received and not read yet.
     piece: VecDeque<u8>,
+    has_ended: bool,
     has_terminal: bool,
 }
 
 impl SnapshotStream {
-    /// Has a node prepare a snapshot. It holds everything that the cluster has acknowledged by now,
-    /// unless it may be `stale`.
-    pub fn open(from: &str, options: &Options, stale: bool) -> Result<SnapshotStream, Failure> {
+    /// Has a node prepare a backup.
+    pub fn open(from: &str, options: &Options, scope: Scope) -> Result<SnapshotStream, Failure> {
         let mut client = Connection::connect(from, options)
             .map_err(|error| Failure::io(format!("{from}: {error}")))?;
-        let is_current = !stale && catch_up(&mut client)?;
-        let total = prepare(&mut client)?;
-        Ok(SnapshotStream { is_current, ..SnapshotStream::new(client, total)? })
+        let is_current = scope != Scope::Node && catch_up(&mut client)?;
+        let (total, is_cluster) = prepare(&mut client, scope)?;
+        Ok(SnapshotStream { is_current, is_cluster, ..SnapshotStream::new(client, total)? })
     }
 
     fn new(mut client: Connection, total: u64) -> Result<SnapshotStream, Failure> {
         (0..PIECES_AHEAD).try_for_each(|_| ask_for_piece(&mut client))?;
         let has_terminal = io::stderr().is_terminal();
-        let (is_current, received, piece) = Default::default();
-        Ok(SnapshotStream { client, is_current, total, received, piece, has_terminal })
+        let (is_current, is_cluster, received, piece, has_ended) = Default::default();
+        Ok(SnapshotStream {
+            client,
+            is_current,
+            is_cluster,
+            total,
+            received,
+            piece,
+            has_ended,
+            has_terminal,
+        })
     }
 
     /// Receives the next piece, and requests another one. False after the last piece.
@@ -217,6 +321,9 @@ impl SnapshotStream {
         self.client.wait(Duration::ZERO).map_err(io::Error::other)?;
         match self.client.receive().map_err(io::Error::other)? {
             Reply::Bulk(piece) => {
+                if piece.is_empty() {
+                    std::thread::sleep(PIECE_PAUSE);
+                }
                 let before = self.received / PROGRESS_BYTES;
                 self.received += piece.len() as u64;
                 self.piece = piece.into();
@@ -247,8 +354,11 @@ fn ask_for_piece(client: &mut Connection) -> io::Result<()> {
 
 impl Read for SnapshotStream {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        if self.piece.is_empty() && !self.next_piece()? {
-            return Ok(0);
+        while self.piece.is_empty() {
+            if self.has_ended || !self.next_piece()? {
+                self.has_ended = true;
+                return Ok(0);
+            }
         }
         self.piece.read(bytes)
     }
@@ -269,29 +379,51 @@ impl Read for Copying<'_> {
 }
 
 /// `nodesync backup inspect`
-fn describe(path: &Path) -> Result<(), Failure> {
-    let summary = if is_stream(path) {
-        Snapshot::verify(&mut io::stdin().lock())
+pub fn describe(path: &Path) -> Result<(), Failure> {
+    let contents = if is_stream(path) {
+        Contents::read(&mut io::stdin().lock(), path, &mut |_| true)?
     } else {
-        Snapshot::verify(&mut File::open(path).map_err(Failure::at(path))?)
+        Contents::read(&mut File::open(path).map_err(Failure::at(path))?, path, &mut |_| true)?
     };
-    let Summary { meta, founding, stats, written, layout, restored_empty, .. } =
-        summary.map_err(Failure::snapshot(path))?;
     println!("{}: sound", path.display());
+    match &contents.snapshots[..] {
+        [only] if !contents.is_cluster => describe_snapshot(only),
+        all => describe_groups(all),
+    }
+    let lost = contents.restored_empty();
+    if !lost.is_empty() {
+        println!("lost        slots {lost} came back empty in an earlier restore");
+    }
+    let all = || contents.snapshots.iter();
+    println!("last write  {}", all().map(|it| it.written).max().unwrap_or_default());
+    println!("keys        {}", contents.keys());
+    println!("bytes       {} of keys and values", all().map(|it| it.stats.bytes).sum::<u64>());
+    Ok(())
+}
+
+fn describe_snapshot(summary: &Summary) {
+    let Summary { meta, founding, layout, in_doubt, .. } = summary;
     println!("cluster     {}", founding.map_or("unknown".into(), |founding| founding.to_string()));
     if let Some(layout) = layout {
         println!("group       {} of {}", layout.own, layout.groups.len());
         println!("slots       {}", layout.held());
-        moving(&layout).iter().for_each(|moving| println!("move        {moving}"));
-        if !restored_empty.is_empty() {
-            println!("lost        slots {restored_empty} came back empty in an earlier restore");
+        moving(layout).iter().for_each(|moving| println!("move        {moving}"));
+        if *in_doubt > 0 {
+            println!("in doubt    {}", counted(in_doubt, "transaction", "transactions"));
         }
     }
     println!("index       {} (term {})", meta.index, meta.term);
-    println!("last write  {written}");
-    println!("keys        {}", stats.keys);
-    println!("bytes       {} of keys and values", stats.bytes);
-    Ok(())
+}
+
+fn describe_groups(snapshots: &[Summary]) {
+    let mut groups: Vec<_> =
+        snapshots.iter().filter_map(|it| Some((it.layout.as_ref()?, it))).collect();
+    groups.sort_unstable_by_key(|(layout, _)| layout.own);
+    println!("groups      all {}, at one instant", groups.len());
+    for (layout, Summary { meta, stats, .. }) in groups {
+        let (name, slots) = (format!("group {}", layout.own), layout.held());
+        println!("{name:<11} {} at index {}, slots: {slots}", counted_keys(stats.keys), meta.index);
+    }
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! `nodesync check`: reads the directories of stopped nodes, verifies every checksum, and says what
-//! they hold. It changes nothing.
+//! they hold. It changes nothing. A file counts as a backup.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::Failure;
 use super::survivor::Survivor;
+use super::{Failure, backup};
 use crate::replica::{Standing, members_by};
 use crate::store::Snapshot;
 use crate::types::{Members, counted, counted_keys};
@@ -14,7 +14,7 @@ use crate::types::{Members, counted, counted_keys};
 /// The command line of `nodesync check`.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// Data directories of stopped nodes; of several, it names the most complete
+    /// Data directories of stopped nodes, or backups; of several, it names the most complete
     #[arg(required = true)]
     dirs: Vec<PathBuf>,
 }
@@ -23,7 +23,9 @@ pub struct CheckArgs {
 pub fn run(args: &CheckArgs) -> Result<(), Failure> {
     let (mut sound, mut failure) = (Vec::new(), None);
     for dir in &args.dirs {
-        match describe(dir) {
+        let described =
+            if dir.is_file() { backup::describe(dir).map(|()| None) } else { describe(dir) };
+        match described {
             Ok(survivor) => sound.extend(survivor),
             Err(error) => {
                 println!("{}: NOT USABLE\n  {}", dir.display(), error.text);
@@ -31,10 +33,12 @@ pub fn run(args: &CheckArgs) -> Result<(), Failure> {
             }
         }
     }
-    if args.dirs.len() > 1 {
+    if args.dirs.iter().filter(|dir| !dir.is_file()).count() > 1 {
         println!("{}", compare(&sound));
     }
-    let text = |failed: Failure| Failure { text: "a directory cannot be used".into(), ..failed };
+    let what =
+        if args.dirs.iter().any(|dir| dir.is_file()) { "backup or directory" } else { "directory" };
+    let text = |failed: Failure| Failure { text: format!("a {what} cannot be used"), ..failed };
     failure.map_or(Ok(()), |failed| Err(text(failed)))
 }
 
@@ -45,15 +49,15 @@ fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
         return Ok(None);
     };
     let founders = || Members::founders(&survivor.survey.founders);
-    let (keys, listed) = match survivor.snapshot()? {
+    let (keys, listed, layout) = match survivor.snapshot()? {
         Some((mut file, path)) => {
             let summary = Snapshot::verify(&mut file).map_err(Failure::snapshot(&path))?;
             if summary.meta != survivor.recovered.snapshot {
                 return Err(Failure::data(format!("{}: holds another snapshot", path.display())));
             }
-            (summary.stats.keys, summary.members.unwrap_or_else(founders))
+            (summary.stats.keys, summary.members.unwrap_or_else(founders), summary.layout)
         }
-        None => (0, founders()),
+        None => (0, founders(), None),
     };
     let (recovered, (term, last)) = (&survivor.recovered, survivor.end());
     let founding = survivor.founding.map_or("not founded yet".into(), |it| it.to_string());
@@ -78,6 +82,7 @@ fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
         recovered.snapshot.index,
         counted(recovered.entries.len(), "entry", "entries")
     );
+    layout.iter().for_each(|layout| println!("              of {}", layout.share()));
     if !recovered.held.is_empty() {
         println!("  eventual    {} writes that are not in the log yet", recovered.held.len());
     }

@@ -1,12 +1,13 @@
 //! `nodesync export`: all keys and values as text or RDB, from a running cluster or from a backup.
 //!
 //! A running node sends its state as for a backup (`backup.rs`). So an export is a point-in-time
-//! copy of each group, includes every strong write that was acknowledged before the command began,
+//! copy of the cluster, includes every strong write that was acknowledged before the command began,
 //! and needs little memory.
 //!
-//! Slots may move between the snapshots of two groups, so that both hold a slot, or neither. Each
-//! snapshot ends with the slots that it holds. The export takes a slot from the first snapshot that
-//! has it, and asks the owners of the missing slots until none is left.
+//! Below feature level 8 each group has an instant of its own. Slots may then move between the
+//! snapshots of two groups, so that both hold a slot, or neither. Each snapshot ends with the slots
+//! that it holds. The export takes a slot from the first snapshot that has it, and asks the owners
+//! of the missing slots until none is left.
 
 mod writer;
 
@@ -17,14 +18,13 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::backup::{SnapshotStream, share};
+use super::backup::{Contents, Scope, SnapshotStream};
 use super::failure::{Failure, named_nodes};
 use super::info::{Info, ListedGroup};
 use super::output::write_whole;
 use crate::client::{Connection, Options};
 use crate::config::ConnectionArgs;
 use crate::store::slot::slot_number;
-use crate::store::{Snapshot, Summary};
 use crate::types::groups::{SlotRange, SlotSet, Title};
 use crate::types::{Record, counted, counted_keys};
 use writer::{Losses, OutputForm, RdbReader, Writer};
@@ -73,11 +73,11 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     if args.form != OutputForm::Rdb && args.file.extension().is_some_and(|it| it == "rdb") {
         eprintln!("warning: {} is not RDB without --form rdb", args.file.display());
     }
-    let (keys, losses, summary) = write_whole(&args.file, |out| {
+    let (keys, losses, contents) = write_whole(&args.file, |out| {
         let (out, missing) =
             (Writer::new(args.form, args.rdb_for, out)?, SlotSet::of(SlotRange::ALL));
         let mut export = Export { out, missing, losses: Losses::default() };
-        let summary = match &args.backup {
+        let contents = match &args.backup {
             Some(path) => export.write(&mut File::open(path).map_err(Failure::at(path))?, path)?,
             None => {
                 let info = named_nodes(&args.connection)?;
@@ -87,16 +87,17 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
             }
         };
         // Every group has all libraries.
-        let keys = export.out.finish(summary.libraries.iter().map(|library| &library.code[..]))?;
-        Ok((keys, export.losses, summary))
+        let libraries = &contents.snapshots[0].libraries;
+        let keys = export.out.finish(libraries.iter().map(|library| &library.code[..]))?;
+        Ok((keys, export.losses, contents))
     })?;
     eprintln!("exported {}", counted_keys(keys));
-    if !summary.libraries.is_empty() {
-        let libraries = counted(summary.libraries.iter().len(), "library", "libraries");
+    if let count @ 1.. = contents.snapshots[0].libraries.iter().len() {
+        let libraries = counted(count, "library", "libraries");
         eprintln!("exported {libraries} of functions");
     }
-    if let Some((path, layout)) = args.backup.as_ref().zip(summary.layout) {
-        eprintln!("{}: {}", path.display(), share(&layout, &summary.restored_empty));
+    if let Some((path, caveats)) = args.backup.as_ref().zip(contents.caveats()) {
+        eprintln!("{}: {caveats}", path.display());
     }
     let Losses { count: count @ 1.., has_later_format } = losses else { return Ok(()) };
     let remedy = if has_later_format { ": see --rdb-for" } else { "" };
@@ -115,20 +116,27 @@ struct Export<'a> {
 }
 
 impl Export<'_> {
-    /// Writes the keys of all groups. Returns the summary of the last snapshot.
-    fn write_cluster(&mut self, from: &str, options: &Options) -> Result<Summary, Failure> {
-        let (mut cluster, mut fruitless) = (None, 0);
+    /// Writes the keys of all groups. Returns the contents of the last backup that it has read.
+    fn write_cluster(&mut self, from: &str, options: &Options) -> Result<Contents, Failure> {
+        let mut stream = SnapshotStream::open(from, options, Scope::Cluster)?;
+        if stream.is_cluster {
+            return self.write(&mut stream, Path::new(from));
+        }
+        let (mut first, mut cluster, mut fruitless) = (Some((from, stream)), None, 0);
         while fruitless < FRUITLESS_MAX {
             let groups = groups_of(from, options)?;
-            let (address, mut stream) = self.open_next(from, &groups, options)?;
+            let (address, mut stream) = match first.take() {
+                Some(first) => first,
+                None => self.open_next(from, &groups, options)?,
+            };
             let before = self.missing.len();
             // Otherwise the group has lost its last slots meanwhile, and this member may lag.
             if stream.is_current {
-                let summary = self.write(&mut stream, Path::new(address))?;
-                let Some(layout) = &summary.layout else {
+                let contents = self.write(&mut stream, Path::new(address))?;
+                let Some(layout) = &contents.snapshots[0].layout else {
                     // Only a cluster of one group has no layout.
                     let is_whole = groups.is_empty() && cluster.is_none();
-                    return if is_whole { Ok(summary) } else { Err(no_member(address)) };
+                    return if is_whole { Ok(contents) } else { Err(no_member(address)) };
                 };
                 if *cluster.get_or_insert(layout.cluster) != layout.cluster
                     || layout.title != Title::Valid
@@ -137,7 +145,7 @@ impl Export<'_> {
                 }
                 self.missing = self.missing.without(&layout.held());
                 if self.missing.is_empty() {
-                    return Ok(summary);
+                    return Ok(contents);
                 }
                 if groups.is_empty() {
                     let why = "this user may not call INFO, which lists the other groups";
@@ -162,12 +170,12 @@ impl Export<'_> {
         let owners = groups.iter().filter(|group| !group.slots.and(&self.missing).is_empty());
         // The asked node comes first: the operator has chosen it for the work.
         let Some(group) = owners.max_by_key(|group| group.is_own) else {
-            return Ok((from, SnapshotStream::open(from, options, false)?));
+            return Ok((from, SnapshotStream::open(from, options, Scope::Group)?));
         };
         let members = group.addresses.iter().map(String::as_str).filter(|it| *it != from);
         let mut last = Failure::io("it has no address");
         for address in group.is_own.then_some(from).into_iter().chain(members) {
-            match SnapshotStream::open(address, options, false) {
+            match SnapshotStream::open(address, options, Scope::Group) {
                 Ok(stream) => return Ok((address, stream)),
                 Err(failure) => last = failure,
             }
@@ -176,8 +184,8 @@ impl Export<'_> {
         Err(Failure { code: last.code, ..self.incomplete(&why) })
     }
 
-    /// Writes the keys of the missing slots from a snapshot that comes from `source`.
-    fn write(&mut self, snapshot: &mut dyn Read, source: &Path) -> Result<Summary, Failure> {
+    /// Writes the keys of the missing slots from a backup that comes from `source`.
+    fn write(&mut self, backup: &mut dyn Read, source: &Path) -> Result<Contents, Failure> {
         let mut failed = None;
         let mut see = |record: &Record| {
             if self.missing.get(slot_number(record.key())) {
@@ -185,10 +193,10 @@ impl Export<'_> {
             }
             failed.is_none()
         };
-        let seen = Snapshot::visit(snapshot, &mut see);
+        let seen = Contents::read(backup, source, &mut see);
         match failed {
             Some(error) => Err(Failure::from(error)),
-            None => seen.map_err(Failure::snapshot(source)),
+            None => seen,
         }
     }
 

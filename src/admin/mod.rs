@@ -20,8 +20,9 @@
 //! | `survivor` | the content of a stopped node's directory |
 //! | `failure` | the errors, with their exit codes |
 //!
-//! A backup file is a snapshot of the store (`store/snapshot`). Only `backup`, `export`, `import`
-//! and `compare` talk to a node. The other commands work on directories that no node uses.
+//! A backup file has a snapshot of each group (`store/snapshot/backup_file.rs`). Only `backup`,
+//! `export`, `import` and `compare` talk to a node. The other commands work on directories that no
+//! node uses.
 
 mod backup;
 mod check;
@@ -52,7 +53,7 @@ pub enum AdminCommand {
     Backup(backup::BackupArgs),
     /// Restores a backup as the first node of a new cluster
     Restore(Box<restore::RestoreArgs>),
-    /// Verifies the checksums in the data directories of stopped nodes
+    /// Verifies the checksums in the data directories of stopped nodes, or in backups
     Check(check::CheckArgs),
     /// Makes a surviving node the first of a new cluster, after quorum is lost for good
     Recover(Box<recover::RecoverArgs>),

@@ -1,4 +1,4 @@
-//! `nodesync restore`: a directory that founds a new cluster from a backup.
+//! `nodesync restore`: a directory that founds a new cluster, or one of its groups, from a backup.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -8,14 +8,32 @@ use clap::Args;
 
 use super::{Failure, seed};
 use crate::config::{Config, NodeArgs};
-use crate::store::Snapshot;
-use crate::types::counted_keys;
+use crate::store::{BackupFile, Snapshot};
+use crate::types::groups::GROUPS_MAX;
+use crate::types::{GroupId, Level, counted_keys};
 
 /// The command line of `nodesync restore`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  nodesync restore monday.backup 5000 127.0.0.1:5001 127.0.0.1:5002
+  nodesync restore monday.backup --groups 2 --group 1 5000
+  nodesync restore monday.backup --groups 2 --group 2 5010 --extend 127.0.0.1:5000")]
 pub struct RestoreArgs {
     /// The backup file
     file: PathBuf,
+
+    /// Spread the keys over a new cluster of this many groups, each restored by its own command
+    #[arg(long, value_name = "N", conflicts_with_all = ["alone", "single_group"])]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=GROUPS_MAX as i64))]
+    groups: Option<u32>,
+
+    /// The group of the new cluster that this node founds, from 1 to --groups
+    #[arg(long, value_name = "NUMBER", requires = "groups")]
+    group: Option<u32>,
+
+    /// Take only this group from the file, to replace it in its running cluster
+    #[arg(long, value_name = "NUMBER")]
+    single_group: Option<u32>,
 
     /// Restore one group's backup as a separate cluster that owns all slots
     #[arg(long)]
@@ -26,16 +44,78 @@ pub struct RestoreArgs {
 
 /// Runs the command.
 pub fn run(args: RestoreArgs) -> Result<(), Failure> {
-    let config = Config::new(args.node).map_err(Failure::config)?;
+    let RestoreArgs { file: path, groups, group, single_group, alone, node } = args;
+    let config = Config::new(node).map_err(Failure::config)?;
     check_empty(&config.dir)?;
-    let mut file = File::open(&args.file).map_err(Failure::at(&args.file))?;
-    let snapshot = Snapshot::read(&mut file).map_err(Failure::snapshot(&args.file))?;
-    let (index, keys) = (snapshot.meta().index, snapshot.stats().keys);
-    let (snapshot, role) = seed::among_groups(&config, snapshot, args.alone);
+    let mut input = File::open(&path).map_err(Failure::at(&path))?;
+    let file = BackupFile::open(&mut input).map_err(Failure::snapshot(&path))?;
+    let (snapshot, origin, role) = match (groups, single_group, file.manifest()) {
+        (Some(groups), ..) => {
+            let (snapshot, role) = resharded(&config, file, &path, group, groups)?;
+            (snapshot, String::new(), role)
+        }
+        // A guess could found a second cluster with all keys beside the one that runs.
+        (None, None, Some(manifest)) => {
+            return Err(Failure::usage(format!(
+                "{} holds {} groups. For a new cluster add --groups 1, or --groups N --group \
+                 NUMBER. To replace one group of a running cluster add --single-group NUMBER.",
+                path.display(),
+                manifest.0.len()
+            )));
+        }
+        (None, group, _) => {
+            let read = file.read_group(group.map(GroupId)).map_err(Failure::snapshot(&path))?;
+            let Some(snapshot) = read else {
+                let text = "it lacks that group: see `nodesync backup inspect`";
+                return Err(Failure::usage(format!("{}: {text}", path.display())));
+            };
+            let origin = format!(" as of index {}", snapshot.meta().index);
+            let (snapshot, role) = seed::among_groups(&config, snapshot, alone);
+            (snapshot, origin, role)
+        }
+    };
+    let keys = snapshot.stats().keys;
     let founding = seed::sow(&config, snapshot)?;
-    println!("Restored {} as of index {index}.", counted_keys(keys));
+    println!("Restored {}{origin}.", counted_keys(keys));
     println!("{}{role}", seed::next_steps(&config, founding));
     Ok(())
+}
+
+/// The state of one of the `groups` of a new cluster, and the lines that say what follows.
+fn resharded(
+    config: &Config,
+    file: BackupFile<'_>,
+    path: &Path,
+    group: Option<u32>,
+    groups: u32,
+) -> Result<(Snapshot, String), Failure> {
+    let own = group.or((groups == 1).then_some(1)).filter(|own| (1..=groups).contains(own));
+    let Some(own) = own else {
+        return Err(Failure::usage(format!("--groups {groups} needs --group, from 1 to {groups}")));
+    };
+    if groups > 1 && config.level_max < Level::BOUNDS {
+        return Err(Failure::usage("--groups needs feature level 8"));
+    }
+    // Such a node would wait for ever to be let in.
+    if groups == 1 && config.extend.is_some() {
+        return Err(Failure::usage("a cluster of one group extends no other: omit --extend"));
+    }
+    let read = file.read_resharded(GroupId(own), groups).map_err(Failure::snapshot(path))?;
+    let Some(snapshot) = read else {
+        let text = "it holds only one group of its cluster, so omit --groups";
+        return Err(Failure::usage(format!("{}: {text}", path.display())));
+    };
+    let loss = seed::loss(config, &snapshot, groups == 1);
+    let Some(layout) = snapshot.layout().filter(|_| groups > 1) else {
+        return Ok((snapshot.alone(), loss));
+    };
+    let role = format!(
+        "\nThis is {}. It serves once all groups are restored from this file with --groups \
+         {groups}, and have met. Start the nodes of all groups but the first with --extend and the \
+         address of a node of the first.{loss}",
+        layout.share()
+    );
+    Ok((snapshot, role))
 }
 
 /// Refuses a directory that is not empty.

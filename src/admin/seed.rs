@@ -15,8 +15,8 @@ use super::backup::earlier_loss;
 use crate::clock::wall_micros;
 use crate::config::Config;
 use crate::replica::{HardState, WalRecord};
-use crate::store::Snapshot;
-use crate::types::{Founding, Index, Level};
+use crate::store::{Resolution, Snapshot};
+use crate::types::{Founding, Index, Level, counted};
 use crate::wal::{DataDir, FileDisk, Identity, Snapshots, Wal, WalOptions};
 
 /// The most entries per second. No cluster is faster.
@@ -100,16 +100,15 @@ pub fn among_groups(config: &Config, snapshot: Snapshot, is_alone: bool) -> (Sna
         return (snapshot, String::new());
     };
     let held = format!("\nIt holds only {share}.");
-    let report = if !is_alone && keeps_restored_empty(config, &snapshot) {
-        "`nodesync status` names them until `nodesync slots accept`."
-    } else {
-        "The new cluster does not report them."
-    };
-    let loss = earlier_loss(&snapshot.restored_empty());
-    let loss = loss.map(|loss| format!("\n{loss} {report}")).unwrap_or_default();
+    let loss = loss(config, &snapshot, is_alone);
     if is_alone {
-        let role = format!("{held} It owns all slots: the others are empty.{loss}");
-        return (snapshot.alone(), role);
+        let mut role = format!("{held} It owns all slots: the others are empty.{loss}");
+        if let count @ 1.. = snapshot.in_doubt() {
+            role +=
+                &format!("\nIt aborts {} in doubt.", counted(count, "transaction", "transactions"));
+        }
+        // No group is left to ask. The eventual writes that waited for the locks take effect.
+        return (snapshot.resolved(&Resolution::default()).alone(), role);
     }
     let role = format!(
         "{held}\nIt takes the place of group {own}, and serves its slots once all other groups \
@@ -117,6 +116,17 @@ pub fn among_groups(config: &Config, snapshot: Snapshot, is_alone: bool) -> (Sna
          status` then names them. For a separate cluster, repeat this with --alone.{loss}"
     );
     (snapshot, role)
+}
+
+/// A line on the slots that came back empty in an earlier restore, if there are any.
+pub fn loss(config: &Config, snapshot: &Snapshot, is_alone: bool) -> String {
+    let report = if !is_alone && keeps_restored_empty(config, snapshot) {
+        "`nodesync status` names them until `nodesync slots accept`."
+    } else {
+        "The new cluster does not report them."
+    };
+    let loss = earlier_loss(&snapshot.restored_empty());
+    loss.map(|loss| format!("\n{loss} {report}")).unwrap_or_default()
 }
 
 /// The next steps: how the new cluster starts.

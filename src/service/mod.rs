@@ -40,6 +40,7 @@
 //! | `feed` | the latest changes, for the command CHANGES |
 //! | `notifications` | changes of keys as messages on channels |
 //! | `outside` | the trait by which a node or a simulator carries out the shell's decisions |
+//! | `snapshot_target` | the state that the backup of a single group must reach |
 //! | `subscriptions` | the listeners of each channel; messages come at most once and in order |
 //! | `sweeper` | expiry on the leader: brings time into the log, and removes expired keys |
 //! | `evictor` | eviction on the leader: chooses the keys that make way for new data |
@@ -64,6 +65,7 @@ mod pops;
 mod scripts;
 mod sentinel;
 mod shell;
+mod snapshot_target;
 mod speculation;
 mod subscriptions;
 mod sweeper;
@@ -96,6 +98,7 @@ pub use pops::{BlockedId, PopState, Popped, Served, WaitingPops};
 pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
 pub use sentinel::{MasterChange, MasterWatch, SentinelHosts};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
+pub use snapshot_target::SnapshotTarget;
 pub use speculation::Speculation;
 pub use subscriptions::{Heard, Listeners, Subscriptions};
 pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};

@@ -176,13 +176,15 @@ pub use changes::Change;
 pub use digest::StateDigest;
 pub use eviction::{EvictingDatabase, PURGED_MAX};
 pub use garbage::Garbage;
-pub use groups::{Locks, OpenTransaction, SlotCopy, Verdict, put_record, serves_all, verdict};
+pub use groups::{
+    Locks, OpenTransaction, Resolution, SlotCopy, Verdict, put_record, serves_all, verdict,
+};
 pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint};
 pub use pop_attempts::{Found, PopAttempt};
 pub use requests::{Admission, AppliedRequests};
 pub use scratch::Scratch;
 pub use sizes::AppliedSizes;
-pub use snapshot::{Snapshot, SnapshotError, Summary};
+pub use snapshot::{BackupFile, Manifest, ManifestEntry, Snapshot, SnapshotError, Summary};
 pub use view::View;
 pub use walk::{Walk, slots_of_range};
 pub use writer::{Applied, ApplyError, Writer};

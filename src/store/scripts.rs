@@ -82,6 +82,13 @@ impl Scripts {
         }
     }
 
+    /// Adds all texts of `other`.
+    pub fn load_all(&mut self, other: &Scripts) {
+        for text in other.in_order() {
+            self.load(text.key(), text.value().unwrap_or_default(), text.version() == KEPT);
+        }
+    }
+
     /// Forgets the recent text at this place.
     fn forget(&mut self, place: usize) {
         let Some(record) = self.recent.remove(place) else { return };
@@ -91,13 +98,17 @@ impl Scripts {
         self.digest = self.digest.wrapping_sub(digest(&record));
     }
 
-    /// The byte form of each script: 1 if it is kept u8, then SHA-1 and text behind their lengths
-    /// u32. The kept ones come first, by SHA-1, and the others by age: so equal states have equal
-    /// bytes.
-    pub fn encoded(&self) -> impl Iterator<Item = Vec<u8>> {
+    /// The kept texts by SHA-1, then the others by age. Equal states have the same order.
+    fn in_order(&self) -> impl Iterator<Item = &Record> {
         let mut kept: Vec<&Record> = self.texts.iter().filter(|it| it.version() == KEPT).collect();
         kept.sort_unstable_by_key(|record| record.key());
-        kept.into_iter().chain(&self.recent).map(|record| {
+        kept.into_iter().chain(&self.recent)
+    }
+
+    /// The byte form of each script: 1 if it is kept u8, then SHA-1 and text behind their lengths
+    /// u32.
+    pub fn encoded(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.in_order().map(|record| {
             let mut out = Vec::new();
             out.put_u8(u8::from(record.version() == KEPT));
             put_bytes(&mut out, record.key());

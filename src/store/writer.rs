@@ -273,7 +273,8 @@ impl Writer {
         Ok(applied)
     }
 
-    fn run(
+    /// Runs the commands of an entry.
+    pub(super) fn run(
         &mut self,
         stamp: Stamp,
         commands: &[u8],

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! snapshot-0000000000000a17-0000000000000003.image   as of index 0xa17, whose entry is of term 3
-//! writing.part, from-5001-0.part                     unfinished; removed at the next start
+//! writing.part, from-5001-0.part, backup-1.part      unfinished; removed at the next start
 //! ```
 //! A snapshot is written under another name, synced, renamed, and the directory synced: a file with
 //! a snapshot's name is whole. It is synced piece by piece, so that the log's small syncs never
@@ -30,7 +30,7 @@ const SYNC_BYTES: u64 = 512 << 10;
 #[derive(Debug)]
 pub struct Snapshots<D> {
     disk: Arc<D>,
-    /// Numbers the files that come from peers.
+    /// Numbers the files that come from peers, and those for backups.
     next_part: AtomicU64,
 }
 
@@ -90,6 +90,14 @@ impl<D: Disk> Snapshots<D> {
         self.create("writing".into(), false)
     }
 
+    /// Begins the file for a snapshot that only a backup reads. It is never finished.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn begin_for_backup(&self) -> io::Result<SnapshotWriter<D>> {
+        self.create(format!("backup-{}", self.next_part.fetch_add(1, Ordering::Relaxed)), true)
+    }
+
     /// Begins the file for a snapshot from a peer.
     fn begin_from(&self, peer: NodeId) -> io::Result<SnapshotWriter<D>> {
         // A name of its own, because an earlier snapshot of this peer may still be under
@@ -143,6 +151,13 @@ pub struct SnapshotReader<D: Disk> {
     disk: Arc<D>,
     file: D::File,
     offset: u64,
+}
+
+impl<D: Disk> SnapshotReader<D> {
+    /// Lets the next read begin at this offset.
+    pub fn seek_to(&mut self, offset: u64) {
+        self.offset = offset;
+    }
 }
 
 impl<D: Disk> Read for SnapshotReader<D> {

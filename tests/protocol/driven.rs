@@ -648,7 +648,7 @@ impl FakeNode {
             Question::TrackingInfo { is_called } => {
                 Tracking::describe(self.tracking.borrow().as_ref(), *is_called, false)
             }
-            Question::Backup | Question::BackupRead => Reply::Null,
+            Question::Backup | Question::BackupCluster | Question::BackupRead => Reply::Null,
             Question::Publish(_) | Question::Patterns => Reply::Integer(3),
             Question::ActiveChannels { .. } => Reply::Array(vec![Reply::text("news")]),
             Question::Listeners { names, .. } => {

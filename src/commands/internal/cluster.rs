@@ -143,7 +143,7 @@ encoding!(Group = 50 { step });
 impl<'a> Operation<'a> for Group {
     fn properties(&self) -> Properties {
         let level = match *self.step {
-            GroupStep::Accept | GroupStep::Report(_) => Level::BOUNDS,
+            GroupStep::Accept | GroupStep::Report(_) | GroupStep::Relocate(..) => Level::BOUNDS,
             GroupStep::Transaction(_) => Level::TRANSACTIONS,
             _ => Level::GROUPS,
         };

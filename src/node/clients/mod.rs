@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `registry` | the table of clients, and the state of each |
 //! | `commands` | CLIENT KILL, CLIENT UNPAUSE and CLIENT UNBLOCK |
+//! | `cluster_backup` | the way of a backup of all groups to its reader |
 //! | `pause` | CLIENT PAUSE |
 //! | `mailbox` | the way into a loop for other threads |
 //! | `pushes` | the messages that wait for one client |
@@ -20,6 +21,7 @@
 //! | `traffic` | the bytes from and to clients |
 
 pub mod caches;
+pub mod cluster_backup;
 mod commands;
 pub mod counted;
 pub mod descriptors;

@@ -11,6 +11,7 @@ use std::time::Instant;
 use crossbeam_channel::Receiver;
 use parking_lot::Mutex;
 
+use super::cluster_backup::ClusterBackup;
 use super::counted::Counted;
 use super::mailbox::LoopMailbox;
 use super::memory::ClientMemory;
@@ -20,7 +21,7 @@ use super::traffic::{NetBytes, Traffic};
 use crate::node::process::files::OutgoingSnapshot;
 use crate::protocol::{Answered, JobEnd, Profile, Reply, Unblocked};
 use crate::service::Inbox;
-use crate::types::Index;
+use crate::service::SnapshotTarget;
 
 /// The clients of a node, and its counters for INFO.
 pub struct Clients {
@@ -106,8 +107,12 @@ pub enum BackupState {
     /// The client takes no backup.
     #[default]
     None,
-    /// It needs a snapshot of at least this index.
-    Wanted(Index, Counted),
+    /// It waits for a snapshot.
+    Wanted(SnapshotTarget, Counted),
+    /// It waits for the snapshots of all groups.
+    AwaitingCluster(ClusterBackup, Counted),
+    /// It reads them.
+    ReadingCluster(ClusterBackup, Counted),
     /// It reads this snapshot.
     Open(OutgoingSnapshot, Counted),
     /// It gets the pieces of an RDB file from a thread, which holds the snapshot and is counted.

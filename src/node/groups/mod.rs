@@ -28,15 +28,16 @@ use self::links::Links;
 use crate::clock::Now;
 use crate::node::state::groups_thread::{GroupsMail, GroupsThread};
 use crate::node::state::pubsub;
+use crate::node::state::queues::{ApplyJob, BackupSnapshot};
 use crate::node::state::script_thread::JobOwner;
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::protocol::{Job, ServerInfo};
-use crate::service::groups::{Facts, GroupNode, GroupSettings, Groups, Way};
+use crate::service::groups::{BackupId, Facts, GroupNode, GroupSettings, Groups, Way};
 use crate::service::{
     Answer, Contender, Inbox, ReplyTo, Request, RequestHandle, Speculation, Ticket,
 };
-use crate::store::Store;
+use crate::store::{Resolution, Snapshot, Store};
 use crate::types::groups::SlotRange;
 use crate::types::{Index, Publication, Rejected, UnixTime, Version};
 
@@ -63,6 +64,8 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
         clock_offset_max: shared.config.clock_offset_max,
         response_bytes_max: shared.server_info.limits.request_bytes_max,
         extends: shared.config.extend.as_ref().map(|at| at.address()),
+        // Distant nodes have longer heartbeats, and need longer for a hold and its release.
+        hold_lease: shared.config.heartbeat_interval.max(Duration::from_millis(50)) * 8 / 5,
         ..GroupSettings::new(shared.id, shared.boot)
     });
     if let Err(error) = serve(shared, poll, &mut groups) {
@@ -181,6 +184,15 @@ impl GroupNode for Node<'_> {
 
     fn publish(&mut self, publication: &Publication) {
         pubsub::publish_in_group(self.shared, publication);
+    }
+
+    fn take_snapshot(&mut self, id: BackupId) {
+        self.shared.core.send_to_apply(ApplyJob::TakeSnapshot(id));
+    }
+
+    fn write_snapshot(&mut self, id: BackupId, snapshot: Box<Snapshot>, resolution: Resolution) {
+        let work = BackupSnapshot { id, snapshot: *snapshot, resolution };
+        self.shared.core.send_to_apply(ApplyJob::WriteSnapshot(Box::new(work)));
     }
 
     fn call(&mut self, address: &str, number: u64, bytes: Bytes) {

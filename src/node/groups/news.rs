@@ -63,6 +63,12 @@ fn report(before: Option<&Layout>, layout: &Layout) {
     if before.is_none_or(|before| before.groups.len() != groups) {
         log::info!(target: "NodeSync", "This is group {own} of {groups}, with {slots} slots");
     }
+    for (number, group) in &layout.groups {
+        let known = before.and_then(|before| before.groups.get(number));
+        if known.is_some_and(|known| known.has_same_members(group) && known != group) {
+            log::info!(target: "NodeSync", "Group {number} has moved to new addresses");
+        }
+    }
     match (before.and_then(|before| before.order), layout.order) {
         (None, Some(order)) => {
             log::info!(target: "NodeSync", "Moving slots {} to group {}", order.slots, order.to);

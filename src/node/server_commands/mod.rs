@@ -85,7 +85,8 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
             Reply::OK
         }
         Question::Backup => backup::prepare(shared, client),
-        Question::BackupRead => backup::read(client),
+        Question::BackupCluster => backup::prepare_cluster(shared, client),
+        Question::BackupRead => backup::read(shared, client),
         Question::Rdb { only_functions } => sync::next_piece(shared, client, *only_functions),
         Question::Configure(changes) => configure(shared, changes),
         Question::ResetStatistics => {

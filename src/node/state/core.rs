@@ -593,6 +593,11 @@ impl Core {
         let _ = self.queues.wal.send(WalWork::CheckSpare);
     }
 
+    /// Gives the apply thread a job that does not come from the replica.
+    pub fn send_to_apply(&self, job: ApplyJob) {
+        let _ = self.queues.apply.send(job);
+    }
+
     /// Ends the links' threads.
     pub fn stop_links(&self) {
         self.queues.all_links().iter().for_each(|link| link.note(LinkNote::Stop));

@@ -20,7 +20,8 @@ use crate::node::links::link::PeerLink;
 use crate::node::process::files::SnapshotFile;
 use crate::replica::{Alarm, Envelope, JobNo, WalRecord};
 use crate::service::ApplyWork;
-use crate::store::{Garbage, Snapshot, StateDigest};
+use crate::service::groups::BackupId;
+use crate::store::{Garbage, Resolution, Snapshot, StateDigest};
 use crate::types::{Index, NodeId, SnapshotMeta};
 use crate::wal::{FileDisk, SpareJob};
 
@@ -49,16 +50,32 @@ pub enum WalWork {
 pub enum ApplyJob {
     /// A decision of the replica.
     Work(ApplyWork),
+    /// Take a snapshot for a backup of all groups.
+    TakeSnapshot(BackupId),
+    /// Have that snapshot written, and watch the memory meanwhile.
+    WriteSnapshot(Box<BackupSnapshot>),
     /// The node is about to stop: refuse all parked reads, and every read from now on.
     RefuseReads,
     /// End.
     Stop,
 }
 
+/// This group's part of a backup of all groups.
+pub struct BackupSnapshot {
+    /// The backup.
+    pub id: BackupId,
+    /// The state in which the group was held.
+    pub snapshot: Snapshot,
+    /// What the other groups had decided by then.
+    pub resolution: Resolution,
+}
+
 /// Work for the snapshot thread.
 pub enum SnapshotWork {
     /// Write this snapshot, and drop the sender once the values that only it held are freed.
     Write(Box<Snapshot>, Sender<()>),
+    /// The same for a backup of all groups.
+    WriteForBackup(Box<BackupSnapshot>, Sender<()>),
     /// Verify a snapshot of which all chunks have arrived.
     Arrived {
         /// The peer that has sent it.

@@ -56,6 +56,13 @@ pub fn run(
         match job {
             ApplyJob::Stop => break,
             ApplyJob::RefuseReads => reads.refuse_all(&mut answers),
+            ApplyJob::TakeSnapshot(id) => {
+                let snapshot = Box::new(applier.writer.snapshot());
+                shared.groups.give(GroupInput::SnapshotTaken(id, snapshot));
+            }
+            ApplyJob::WriteSnapshot(snapshot) => {
+                applier.write(|under_way| SnapshotWork::WriteForBackup(snapshot, under_way));
+            }
             ApplyJob::Work(ApplyWork::Read(index, reply_to)) => {
                 reads.park(shared.clock.now(), index, reply_to, &mut answers);
             }
@@ -146,14 +153,19 @@ impl Applier<'_> {
             ApplyWork::Snapshot(meta) => {
                 debug_assert_eq!(meta, self.writer.applied());
                 let snapshot = Box::new(self.writer.snapshot());
-                let (under_way, ended) = crossbeam_channel::bounded(0);
-                let _ = self.snapshot_work.send(SnapshotWork::Write(snapshot, under_way));
-                self.snapshot = Some(RunningSnapshot::new(ended));
+                self.write(|under_way| SnapshotWork::Write(snapshot, under_way));
             }
             ApplyWork::Read(..) | ApplyWork::RefuseReads(_) => {
                 debug_assert!(false, "reads are parked, not applied");
             }
         }
+    }
+
+    /// Has a snapshot written. The thread writes one after the other, so the latest ends last.
+    fn write(&mut self, work: impl FnOnce(Sender<()>) -> SnapshotWork) {
+        let (under_way, ended) = crossbeam_channel::bounded(0);
+        let _ = self.snapshot_work.send(work(under_way));
+        self.snapshot = Some(RunningSnapshot::new(ended));
     }
 
     /// Tells the replica if eviction has become possible, or impossible.

@@ -1,19 +1,22 @@
-//! The backup thread (`--backup-every`): copies a snapshot of the node's state into another
-//! directory now and then, and removes the oldest copies. The files are those of `nodesync backup`.
+//! The backup thread (`--backup-every`): writes a backup of the cluster into another directory now
+//! and then, and removes the oldest ones. The files are those of `nodesync backup`.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::clock::wall_micros;
 use crate::config::BackupPlan;
+use crate::node::clients::cluster_backup::ClusterBackup;
 use crate::node::process::files::OutgoingSnapshot;
-use crate::node::server_commands::backup::open;
+use crate::node::server_commands::backup::{begin_cluster, open};
 use crate::node::state::shared::Shared;
 use crate::node::threading::waiter::Waiter;
-use crate::service::{Answer, Request};
+use crate::service::groups::Delivery;
+use crate::service::{Answer, Request, SnapshotTarget};
 use crate::types::UnixTime;
 use crate::types::groups::Layout;
 use crate::wal::{Disk, FileDisk};
@@ -42,12 +45,10 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
             return;
         }
         pause = match made {
-            Ok(path) => {
+            Ok(written) => {
                 let now = wall_micros() / 1_000_000;
                 shared.statistics.last_backup.store(now, Ordering::Relaxed);
-                let share = shared.store.layout().map(|it| format!(", of {}", it.share()));
-                let (path, share) = (path.display(), share.unwrap_or_default());
-                log::info!(target: "NodeSync", "Backup written: {path}{share}");
+                log::info!(target: "NodeSync", "Backup written: {written}");
                 plan.every
             }
             Err(error) => {
@@ -58,29 +59,84 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
     }
 }
 
-fn back_up(shared: &Shared, plan: &BackupPlan, waiter: &Arc<Waiter>) -> io::Result<PathBuf> {
-    // After a linearizable read, this node has all writes that were acknowledged before.
-    let deadline = shared.clock.now() + shared.config.request_timeout;
-    match shared.core.ask_and_wait(Request::Read, waiter, deadline) {
-        Answer::MayRead => {}
-        Answer::Unserved(reason) => return Err(io::Error::other(reason.to_string())),
-        _ => return Err(io::Error::other("no answer to a read")),
+/// Where the bytes of a backup come from.
+enum Source {
+    Cluster(ClusterBackup),
+    Snapshot(OutgoingSnapshot),
+}
+
+impl Source {
+    /// All groups if there are several and their level allows it; otherwise this node's snapshot.
+    fn open(shared: &Shared, waiter: &Arc<Waiter>) -> io::Result<Source> {
+        // After a linearizable read, this node has all writes that were acknowledged before.
+        let deadline = shared.clock.now() + shared.config.request_timeout;
+        match shared.core.ask_and_wait(Request::Read, waiter, deadline) {
+            Answer::MayRead => {}
+            Answer::Unserved(reason) => return Err(io::Error::other(reason.to_string())),
+            _ => return Err(io::Error::other("no answer to a read")),
+        }
+        if shared.store.layout_revision() > 0 {
+            let cluster = begin_cluster(shared);
+            if let Delivery::Ready(_) = next_delivery(shared, &cluster)? {
+                return Ok(Source::Cluster(cluster));
+            }
+        }
+        let mut target = SnapshotTarget::new(&shared.store, shared.clock.now());
+        loop {
+            if let Some(snapshot) = open(shared, &mut target)? {
+                return Ok(Source::Snapshot(snapshot));
+            }
+            if shared.stop.wait_for(LOOK_INTERVAL) {
+                return Err(stopping());
+            }
+        }
     }
-    let index = shared.store.applied();
-    let snapshot = loop {
-        if let Some(snapshot) = open(shared, index)? {
-            break snapshot;
+
+    /// The next piece; `None` after the last.
+    fn next(&mut self, shared: &Shared) -> io::Result<Option<Bytes>> {
+        match self {
+            Source::Snapshot(snapshot) => Ok(snapshot.next(0)?.map(|chunk| chunk.data)),
+            Source::Cluster(cluster) => match next_delivery(shared, cluster)? {
+                Delivery::Piece(piece) => Ok(Some(piece)),
+                _ => Ok(None),
+            },
         }
-        if shared.stop.wait_for(LOOK_INTERVAL) {
-            return Err(io::Error::other("the node is stopping"));
+    }
+}
+
+/// Waits for the next delivery. A failure is an error.
+fn next_delivery(shared: &Shared, cluster: &ClusterBackup) -> io::Result<Delivery> {
+    while !shared.stop.is_set() {
+        match cluster.next(LOOK_INTERVAL) {
+            Some(Delivery::Failed(reason)) => return Err(io::Error::other(reason)),
+            Some(delivery) => {
+                shared.groups.poke();
+                return Ok(delivery);
+            }
+            None => {}
         }
+    }
+    Err(stopping())
+}
+
+fn stopping() -> io::Error {
+    io::Error::other("the node is stopping")
+}
+
+/// Writes a backup. Returns its path and its scope, for the log.
+fn back_up(shared: &Shared, plan: &BackupPlan, waiter: &Arc<Waiter>) -> io::Result<String> {
+    let source = Source::open(shared, waiter)?;
+    let scope = match (&source, shared.store.layout()) {
+        (Source::Cluster(_), _) => ", of all groups".into(),
+        (Source::Snapshot(_), Some(layout)) => format!(", of {}", layout.share()),
+        (Source::Snapshot(_), None) => String::new(),
     };
     // The time comes first, so that the names sort by it.
     let time = UnixTime(wall_micros() / 1000).to_string().replace([' ', ':'], "-");
     let (disk, name) = (FileDisk::new(&plan.dir), time + &name_end(shared));
-    copy(shared, snapshot, &disk, &name)?;
+    copy(shared, source, &disk, &name)?;
     remove_oldest(shared, plan, &disk)?;
-    Ok(plan.dir.join(name))
+    Ok(format!("{}{scope}", plan.dir.join(name).display()))
 }
 
 /// The end of the names of this node's backups.
@@ -97,19 +153,15 @@ fn name_end(shared: &Shared) -> String {
     }
 }
 
-/// Copies the snapshot under another name, syncs and renames it: a file with `name` is whole.
-fn copy(
-    shared: &Shared,
-    mut snapshot: OutgoingSnapshot,
-    disk: &FileDisk,
-    name: &str,
-) -> io::Result<()> {
-    let part = format!("{name}.part");
+/// Copies the backup under another name, syncs and renames it: a file with `name` is whole.
+fn copy(shared: &Shared, mut source: Source, disk: &FileDisk, name: &str) -> io::Result<()> {
+    let (part, mut offset) = (format!("{name}.part"), 0);
     let copied = disk.begin(&part).and_then(|file| {
-        while let Some(piece) = snapshot.next(0)? {
-            disk.write_at(&file, piece.offset, &piece.data)?;
+        while let Some(piece) = source.next(shared)? {
+            disk.write_at(&file, offset, &piece)?;
+            offset += piece.len() as u64;
             if shared.stop.is_set() {
-                return Err(io::Error::other("the node is stopping"));
+                return Err(stopping());
             }
         }
         disk.sync(&file)?;

@@ -53,10 +53,11 @@ pub fn lastsave(_: Args<'_>, conn: &mut ConnState) -> Handled {
     now(Reply::Integer((conn.clock.0 / 1000) as i64))
 }
 
-/// `BACKUP [READ]`
+/// `BACKUP [CLUSTER|READ]`
 pub fn backup(args: Args<'_>, _: &mut ConnState) -> Handled {
     match args.count() {
         1 => ask(Question::Backup),
+        2 if args.is(1, "cluster") => ask(Question::BackupCluster),
         2 if args.is(1, "read") => ask(Question::BackupRead),
         _ => Err(syntax_error()),
     }

@@ -265,7 +265,11 @@ pub enum Question {
     /// applied when the client first asked; then an `Array`: its index, its term, its length in
     /// bytes.
     Backup,
-    /// BACKUP READ. The answer is the next piece of that snapshot; null behind the last one.
+    /// BACKUP CLUSTER. The answer is null until each group has a snapshot of one instant; then an
+    /// `Array` with the length of the file. With one group, or below level 8, it is that of BACKUP.
+    BackupCluster,
+    /// BACKUP READ. The answer is the next piece of the file, which is empty while another group
+    /// has not sent it; null after the last one.
     BackupRead,
     /// SYNC. The driver asks again and again. The answer is the next piece of an RDB file with the
     /// line of its length, null while none is ready, and `OK` after the last one.

@@ -40,6 +40,8 @@ pub(super) enum Purpose {
     Move(u64),
     Gossip(Talk),
     Relay(GroupId),
+    Backup(u64, GroupId),
+    Discovery,
     Transaction(TransactionCall),
 }
 

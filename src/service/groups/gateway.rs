@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::backup::Member;
 use super::calls::Context;
+use super::discovery::locate;
 use super::gossip::{Gossip, describe};
 use super::levels::is_allowed;
 use super::message::{Addressed, Body, Call, Description, Execute, Response, Setback};
@@ -43,6 +45,7 @@ pub(super) struct Gateway {
     scatter_reads: VecDeque<(Origin, ScatterRead)>,
     watchers: Watchers,
     parked: ParkedCalls<(Origin, Then)>,
+    pub backups: Member,
     last_ticket: Ticket,
     /// A feature level that this group has reached. Asking the node for it costs a lock.
     level: Level,
@@ -98,6 +101,10 @@ impl Gateway {
                 theirs.iter().for_each(|theirs| gossip.hear(cx, Description::clone(theirs)));
                 Some(description(cx, theirs.as_deref()))
             }
+            Call::Locate(theirs) => {
+                gossip.hear(cx, *theirs);
+                Some(locate(cx))
+            }
             Call::Admit(newcomer) => self.admit(cx, origin, newcomer),
             Call::Enter { id, told } if is_own => {
                 let request = Request::Write(GroupStep::Enter { id, told }.command());
@@ -144,6 +151,10 @@ impl Gateway {
             Call::Publish(publications) => {
                 publications.iter().for_each(|publication| cx.node.publish(publication));
                 Some(Body::Done(true))
+            }
+            Call::Backup(id, step) => {
+                let ticket = self.next_ticket();
+                self.backups.serve(cx, origin, ticket, id, step)
             }
             Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
             _ => Some(Body::Refused(NONSENSE.into())),
@@ -285,6 +296,9 @@ impl Gateway {
 
     /// Takes the shell's answer.
     pub fn answered(&mut self, cx: &mut Context<'_>, ticket: Ticket, answer: Answer) {
+        if let Some((origin, body)) = self.backups.answered(cx, ticket, &answer) {
+            return respond(cx, origin, body);
+        }
         let Some(Asked { origin, then, .. }) = self.asked.remove(&ticket) else { return };
         cx.hints.follow(cx.node.store());
         let body = match (then, answer) {
@@ -375,6 +389,7 @@ impl Gateway {
             };
             body.into_iter().for_each(|body| respond(cx, origin, body));
         }
+        self.backups.go_on(cx);
         self.filled(cx, &self.watchers.yielded(now));
         let overdue = self.watchers.overdue(now);
         // A node without a leader may have missed elements. The client's pop finds another member.
@@ -395,10 +410,16 @@ impl Gateway {
     pub fn next_at(&self) -> Option<Now> {
         let scatter_read = self.scatter_reads.front().map(|_| Now(0));
         let asked = self.asked.first_key_value().map(|(_, asked)| asked.deadline);
-        [scatter_read, asked, self.watchers.next_at(), self.parked.next_at()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            scatter_read,
+            asked,
+            self.watchers.next_at(),
+            self.parked.next_at(),
+            self.backups.next_at(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// True while a call waits for an element.

@@ -34,6 +34,8 @@ pub(super) struct Hints {
     heard: BTreeMap<GroupId, (Now, Description)>,
     /// Addresses, and the end of their time at the back.
     shunned: BTreeMap<String, Now>,
+    /// Where other nodes have heard the groups that are silent here.
+    suggested: BTreeMap<GroupId, Vec<String>>,
     waits_for: String,
     has_news: bool,
     /// A feature level that this node's group has reached.
@@ -104,6 +106,7 @@ impl Hints {
         {
             description.level = description.level.max(before.level);
         }
+        self.suggested.remove(&group);
         self.heard.insert(group, (now, description));
         self.gather();
     }
@@ -149,8 +152,16 @@ impl Hints {
         };
         let mut members: Vec<_> = known.members.iter().filter(|it| !it.1.is_empty()).collect();
         members.sort_by_key(rank);
-        let addresses = members.into_iter().map(|(_, address)| address.clone()).collect();
+        let mut addresses = self.suggested.get(&group).cloned().unwrap_or_default();
+        members.retain(|(_, address)| !addresses.contains(address));
+        addresses.extend(members.into_iter().map(|(_, address)| address.clone()));
         Some((known.founding.id, addresses))
+    }
+
+    /// Notes the addresses at which another node hears a group. They come first until it answers.
+    pub fn suggest(&mut self, group: GroupId, mut addresses: Vec<String>) {
+        addresses.sort_by_key(|address| self.shunned.contains_key(address));
+        self.suggested.insert(group, addresses);
     }
 
     /// Notes that the node at this address has failed a call.

@@ -4,12 +4,13 @@ use bytes::Bytes;
 
 use crate::codec::byte_form;
 use crate::service::speculation::Executed;
+use crate::store::Resolution;
 use crate::types::groups::{
-    ForeignId, Group, Owner, SlotMap, SlotRange, SlotSet, Testimony, TransactionId,
+    ForeignId, Group, Layout, Owner, SlotMap, SlotRange, SlotSet, Testimony, TransactionId,
 };
 use crate::types::{
-    Awaited, Failure, Index, Key, KeyState, Level, NodeId, Outcome, Publication, Rejected,
-    UnixTime, Unserved,
+    Awaited, Failure, GroupId, Index, Key, KeyState, Level, NodeId, Outcome, Publication, Rejected,
+    RequestId, UnixTime, Unserved,
 };
 
 /// A call, and the group that it is meant for.
@@ -52,6 +53,10 @@ pub enum Call {
     /// `Watch` of a client that has waited this long already, which decides its position.
     /// → `Done`, with false if the client need not pop before its next watch. From level 8 on
     WatchInQueue { wants: Vec<(Key, Awaited)>, millis: u64, waited_micros: u64 },
+    /// → `Backup`, or `Refused`. From level 8 on
+    Backup(BackupId, BackupStep),
+    /// → `Located`. It brings the caller's description. From level 8 on
+    Locate(Box<Description>),
     /// → `Executed`, or `Setback`. With `is_fresh` it waits for a ReadIndex. From level 8 on
     Execute { execute: Execute, is_fresh: bool },
     /// → `Done`, or `Setback`. After a ReadIndex these keys must have these states, and no lock but
@@ -130,6 +135,66 @@ pub enum Body {
     Unserved(Unserved),
     Executed(Box<Executed>),
     Setback(Setback),
+    Backup(BackupReply),
+    /// The addresses of the node's own group, and of the groups that it hears.
+    Located {
+        cluster: u64,
+        groups: Vec<(GroupId, Vec<String>)>,
+    },
+}
+
+/// Names one attempt of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupId {
+    /// The id of the log of the coordinator's group.
+    pub log: u64,
+    /// The coordinator, its boot, and its number for the attempt.
+    pub request: RequestId,
+}
+
+/// A group's part in a backup. All steps after `Hold` go to the member that has answered it.
+#[derive(Clone, Debug)]
+pub enum BackupStep {
+    /// → `Held`, or `Busy`. The leader holds back all writes, and the member takes a snapshot
+    Hold,
+    /// → `Released`, or `Lapsed` if the log has an entry between the hold and its release
+    Release,
+    /// → `Writing`. The member resolves its snapshot, and writes it to its disk
+    Write(Box<Resolution>),
+    /// → `Writing`, or `Written`. The coordinator is alive
+    Renew,
+    /// → `Piece`, from this offset on
+    Read(u64),
+    /// → `Released`. The member releases its group, and drops the snapshot
+    End,
+}
+
+/// The response to a [`BackupStep`].
+#[derive(Clone, Debug)]
+pub enum BackupReply {
+    Held(Box<Held>),
+    Busy,
+    Released,
+    Lapsed,
+    Writing,
+    /// The length of the snapshot.
+    Written(u64),
+    Piece(Bytes),
+    /// The member knows nothing of the attempt, or the step comes out of turn.
+    Unknown,
+}
+
+/// The state in which a group is held.
+#[derive(Clone, Debug)]
+pub struct Held {
+    /// The member that has the snapshot.
+    pub node: NodeId,
+    /// The index of the hold.
+    pub index: Index,
+    /// The group's layout.
+    pub layout: Layout,
+    /// Its commits that another group may not have finished.
+    pub committed: Vec<TransactionId>,
 }
 
 /// A group, as one of its nodes describes it.
@@ -172,6 +237,8 @@ byte_form!(enum Call {
     70 Execute { execute, is_fresh },
     71 Validate { holder, read_set },
     72 ReadPastLocks(commands),
+    90 Backup(id, step),
+    91 Locate(own),
 });
 byte_form!(struct Execute { holder, commands, time, copies });
 byte_form!(enum Setback { 0 Changed, 1 Overtaken, 2 Stuck, 3 Elsewhere, 4 Failed(failure) });
@@ -186,7 +253,17 @@ byte_form!(enum Body {
     6 Unserved(unserved),
     70 Executed(report),
     71 Setback(setback),
+    90 Backup(reply),
+    91 Located { cluster, groups },
 });
+byte_form!(struct BackupId { log, request });
+byte_form!(enum BackupStep {
+    0 Hold, 1 Release, 2 Write(resolution), 3 Renew, 4 Read(offset), 5 End,
+});
+byte_form!(enum BackupReply {
+    0 Held(held), 1 Busy, 2 Released, 3 Lapsed, 4 Writing, 5 Written(len), 6 Piece(bytes), 7 Unknown,
+});
+byte_form!(struct Held { node, index, layout, committed });
 byte_form!(struct Description {
     told, leader, away, level, time, room, keys, users_digest, waits_for,
 });

@@ -28,9 +28,13 @@
 //! | `watchers` | calls that wait for an element |
 //! | `gossip` | groups describe themselves to each other; a new group enters |
 //! | `mover` | a leader works on its group's order |
+//! | `backup` | a backup of all groups at one instant |
+//! | `discovery` | finds groups at new addresses |
 //! | `relay` | publications on their way to other groups |
 
+mod backup;
 mod calls;
+mod discovery;
 mod fan_out;
 mod gateway;
 mod gossip;
@@ -48,13 +52,17 @@ mod transactions;
 mod watchers;
 
 use std::mem;
+use std::sync::Arc;
 
+use self::backup::BackupCoordinator;
+pub use self::backup::{BackupReader, Delivery, SnapshotBytes};
 use self::calls::{Calls, Context, OWN, Purpose};
+use self::discovery::Discovery;
 use self::gateway::Gateway;
 use self::gossip::Gossip;
 use self::hints::Hints;
 pub use self::hints::Picture;
-pub use self::message::{Addressed, Body, Call, Description, Execute, Response, Setback};
+pub use self::message::{Addressed, BackupId, Body, Call, Description, Execute, Response, Setback};
 use self::mover::Mover;
 use self::node::Origin;
 pub use self::node::{Facts, GroupNode, GroupSettings, TransactionEnd, TransactionReport, Way};
@@ -67,7 +75,7 @@ use super::speculation::Speculation;
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::protocol::JobEnd;
-use crate::store::Store;
+use crate::store::{Snapshot, Store};
 use crate::types::{Key, Level, Publication};
 
 /// An event for [`Groups`].
@@ -94,6 +102,12 @@ pub enum GroupInput {
     Filled(Vec<Key>),
     /// A client of this node has published this.
     Published(Publication),
+    /// This reader wants a backup of all groups.
+    BackUp(Arc<dyn BackupReader>),
+    /// The result of [`GroupNode::take_snapshot`].
+    SnapshotTaken(BackupId, Box<Snapshot>),
+    /// The result of [`GroupNode::write_snapshot`], or the reason why there is none.
+    SnapshotWritten(BackupId, Result<Box<dyn SnapshotBytes>, String>),
 }
 
 /// One node's part among the groups of its cluster.
@@ -108,14 +122,28 @@ pub struct Groups {
     gossip: Gossip,
     mover: Mover,
     relay: Relay,
+    backups: BackupCoordinator,
+    discovery: Discovery,
 }
 
 impl Groups {
     /// Nothing is under way, and nothing is known beside the node's log.
     pub fn new(settings: GroupSettings) -> Groups {
         let (calls, hints, router, gateway, gossip, mover, relay) = Default::default();
-        let coordinator = Coordinator::default();
-        Groups { settings, calls, hints, router, coordinator, gateway, gossip, mover, relay }
+        let (coordinator, backups, discovery) = Default::default();
+        Groups {
+            settings,
+            calls,
+            hints,
+            router,
+            coordinator,
+            gateway,
+            gossip,
+            mover,
+            relay,
+            backups,
+            discovery,
+        }
     }
 
     /// Takes these inputs, and does all that is due. Call it again when there is an input, when the
@@ -125,8 +153,8 @@ impl Groups {
         node: &mut dyn GroupNode,
         inputs: impl IntoIterator<Item = GroupInput>,
     ) -> Option<Now> {
-        let Groups { settings, calls, hints, router, coordinator, gateway, gossip, mover, relay } =
-            self;
+        let Groups { settings, calls, hints, router, coordinator, gateway, .. } = self;
+        let Groups { gossip, mover, relay, backups, discovery, .. } = self;
         let mut answers = Answers::default();
         let cx = &mut Context { node, settings, calls, hints, answers: &mut answers };
         cx.hints.follow(cx.node.store());
@@ -150,9 +178,13 @@ impl Groups {
                 GroupInput::Speculated(ticket, it) => coordinator.speculated(ticket, it),
                 GroupInput::Filled(keys) => gateway.filled(cx, &keys),
                 GroupInput::Published(publication) => relay.add(cx, &publication),
+                GroupInput::BackUp(reader) => backups.begin(cx, reader),
+                GroupInput::SnapshotTaken(id, it) => gateway.backups.snapshot_taken(id, it),
+                GroupInput::SnapshotWritten(id, it) => gateway.backups.written(id, it),
             }
         }
         gateway.go_on(cx);
+        backups.begin_turn();
         // A call to this node itself may end at once, and its end may begin the next one.
         loop {
             cx.calls.go_on(cx.node.now(), cx.hints);
@@ -163,6 +195,8 @@ impl Groups {
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
                     Purpose::Relay(group) => relay.ended(group),
+                    Purpose::Backup(number, group) => backups.ended(cx, number, group, result),
+                    Purpose::Discovery => discovery::ended(cx, result),
                 }
             }
             router.go_on(cx, coordinator);
@@ -170,6 +204,8 @@ impl Groups {
             mover.go_on(cx);
             gossip.go_on(cx);
             relay.go_on(cx);
+            backups.go_on(cx);
+            discovery.go_on(cx);
             for (address, number, bytes) in mem::take(&mut cx.calls.outbox) {
                 match address.as_str() {
                     OWN => gateway.take(cx, gossip, Origin::Own(number), &bytes),
@@ -181,8 +217,8 @@ impl Groups {
             }
         }
         let times = [router.next_at(), gateway.next_at(), gossip.next_at(), mover.next_at()];
-        let next_at =
-            times.into_iter().chain([coordinator.next_at(), cx.calls.next_at()]).flatten().min();
+        let more = [coordinator.next_at(), backups.next_at(), discovery.next_at()];
+        let next_at = times.into_iter().chain(more).chain([cx.calls.next_at()]).flatten().min();
         answers.deliver();
         next_at
     }

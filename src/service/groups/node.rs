@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::message::BackupId;
 use crate::clock::Now;
 use crate::protocol::{Job, ServerInfo};
 use crate::replica::Replica;
 use crate::service::{Answer, Contender, Request, RequestHandle, Speculation, Ticket};
-use crate::store::Store;
+use crate::store::{Resolution, Snapshot, Store};
 use crate::types::groups::{Group, SlotRange};
 use crate::types::{Index, Key, Level, NodeId, Publication, Rejected, UnixTime, Version};
 
@@ -47,6 +48,8 @@ pub struct GroupSettings {
     pub portion_bytes: u64,
     /// The most bytes of a copy in one entry.
     pub chunk_bytes: usize,
+    /// The longest time for which a backup holds back the writes of a group.
+    pub hold_lease: Duration,
 }
 
 impl GroupSettings {
@@ -62,6 +65,7 @@ impl GroupSettings {
             portion_records: 10_000,
             portion_bytes: 4 << 20,
             chunk_bytes: 256 << 10,
+            hold_lease: Duration::from_millis(80),
         }
     }
 }
@@ -185,6 +189,12 @@ pub trait GroupNode {
 
     /// Tells the listeners of all members of this group.
     fn publish(&mut self, publication: &Publication);
+
+    /// Takes a snapshot before any later request is applied. It comes as an input.
+    fn take_snapshot(&mut self, id: BackupId);
+
+    /// Writes the [resolved](Snapshot::resolved) snapshot. The result comes as an input.
+    fn write_snapshot(&mut self, id: BackupId, snapshot: Box<Snapshot>, resolution: Resolution);
 
     /// Sends a call to the node at this address, at most once.
     fn call(&mut self, address: &str, number: u64, bytes: Bytes);

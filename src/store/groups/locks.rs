@@ -162,6 +162,18 @@ impl Locks {
         &queue[..queue.iter().position(|other| *other == id).unwrap_or(queue.len())]
     }
 
+    /// The transactions that hold locks, or wait for them.
+    pub fn open(&self) -> Vec<OpenTransaction> {
+        let open = |(id, holder): (&TransactionId, &Holder)| OpenTransaction {
+            id: *id,
+            decider: holder.decider,
+            peers: holder.prepared.as_ref().map(|it| it.peers.clone()).unwrap_or_default(),
+            is_prepared: holder.prepared.is_some(),
+            renewals: holder.renewals,
+        };
+        self.holders.iter().map(open).collect()
+    }
+
     /// True if a transaction holds locks here, or waits for them.
     pub fn is_open(&self, id: TransactionId) -> bool {
         self.holders.contains_key(&id)
@@ -277,14 +289,7 @@ impl Store {
 
     /// The transactions that hold locks, or wait for them.
     pub fn open_transactions(&self) -> Vec<OpenTransaction> {
-        let open = |(id, holder): (&TransactionId, &Holder)| OpenTransaction {
-            id: *id,
-            decider: holder.decider,
-            peers: holder.prepared.as_ref().map(|it| it.peers.clone()).unwrap_or_default(),
-            is_prepared: holder.prepared.is_some(),
-            renewals: holder.renewals,
-        };
-        self.hold_locks().holders.iter().map(open).collect()
+        self.hold_locks().open()
     }
 
     /// The commits of this group, each with the groups that may still ask for it.

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `verdict` | whether a command is done here |
 //! | `steps` | applies the steps of groups, and moves records when the layout changes |
+//! | `resolution` | ends the transactions and the move that a backup has caught half done |
 //! | `copy` | the records of a portion: at the source, as bytes, and at the destination |
 //! | `common` | the copy of the first group's users, libraries and eviction policies |
 //! | `foreign` | the requests of other groups, each done once |
@@ -20,6 +21,7 @@ mod common;
 mod copy;
 mod foreign;
 mod locks;
+mod resolution;
 mod steps;
 mod transactions;
 mod verdict;
@@ -36,6 +38,7 @@ pub use self::copy::{SlotCopy, put_record};
 use self::foreign::{ForeignRequests, KeptOutcomes};
 use self::locks::SharedLocks;
 pub use self::locks::{Locks, OpenTransaction};
+pub use self::resolution::Resolution;
 pub use self::verdict::{Verdict, serves_all, verdict, verdict_on_whole};
 use super::Store;
 use super::slot::slot_number;
@@ -94,6 +97,13 @@ pub(super) struct GroupsSnapshot {
 }
 
 impl GroupsSnapshot {
+    /// The state of a group that has done nothing yet.
+    pub fn new(layout: Layout, restored_empty: SlotSet) -> GroupsSnapshot {
+        let (arrivals, requests, arrived, locks) = Default::default();
+        let layout = Arc::new(layout);
+        GroupsSnapshot { layout, arrivals, requests, arrived, restored_empty, locks }
+    }
+
     pub fn layout(&self) -> &Layout {
         &self.layout
     }

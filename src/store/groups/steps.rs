@@ -130,6 +130,10 @@ impl Batch<'_> {
                 layout = self.learn(&layout, told)?;
                 Some(Outcome::Done)
             }
+            GroupStep::Relocate(number, group) => {
+                let known = layout.groups.get_mut(number).filter(|it| it.has_same_members(group));
+                known.map(|known| known.clone_from(group)).map(|()| Outcome::Done)
+            }
             GroupStep::Order(order) => Some(take_order(&mut layout, *order)),
             GroupStep::Cancel(reason) => Some(cancel(&mut layout, reason)),
             GroupStep::Accept => {

@@ -62,7 +62,9 @@
 //!
 //! Left out: compression.
 
+mod backup_file;
 mod records;
+mod reshard;
 mod section;
 
 use std::fmt;
@@ -72,7 +74,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use super::Stats;
-use super::groups::{GroupsSnapshot, Locks};
+use super::groups::{GroupsSnapshot, Locks, OpenTransaction};
 use super::ledger::Parts;
 use super::requests::AppliedRequests;
 use super::scripts::Scripts;
@@ -86,6 +88,7 @@ use crate::types::{
     Users,
 };
 
+pub use backup_file::{BackupFile, Manifest, ManifestEntry};
 use records::SlotsBuilder;
 use section::{SectionReader, SectionWriter, decode_whole};
 
@@ -153,6 +156,8 @@ pub struct Summary {
     pub layout: Option<Layout>,
     /// The slots that came back empty in a restore, and whose loss no operator has accepted.
     pub restored_empty: SlotSet,
+    /// The number of transactions across groups that await their decisions.
+    pub in_doubt: usize,
 }
 
 /// Why bytes hold no snapshot that this program can use.
@@ -206,6 +211,16 @@ impl Snapshot {
     /// The same state without [`Snapshot::restored_empty`].
     pub fn without_restored_empty(self) -> Snapshot {
         Snapshot { groups: self.groups.map(GroupsSnapshot::without_restored_empty), ..self }
+    }
+
+    /// The transactions across groups that hold locks, or wait for them.
+    pub fn open_transactions(&self) -> Vec<OpenTransaction> {
+        self.groups.as_ref().map(|groups| groups.locks.open()).unwrap_or_default()
+    }
+
+    /// The number of those that are prepared, and await their decisions.
+    pub fn in_doubt(&self) -> usize {
+        self.open_transactions().iter().filter(|open| open.is_prepared).count()
     }
 
     /// The feature level of the cluster.
@@ -333,11 +348,24 @@ impl Snapshot {
         input: &mut dyn Read,
         see: &mut dyn FnMut(&Record) -> bool,
     ) -> Result<Summary, SnapshotError> {
-        let snapshot = Snapshot::read_into(SlotsBuilder::that_shows(see), input)?;
-        let (written, layout) = (snapshot.written(), snapshot.layout().cloned());
-        let (stats, restored_empty) = (snapshot.stats(), snapshot.restored_empty());
-        let Snapshot { meta, founding, members, libraries, .. } = snapshot;
-        Ok(Summary { members, meta, founding, stats, written, libraries, layout, restored_empty })
+        Snapshot::read_into(SlotsBuilder::that_shows(see), input).map(Snapshot::summary)
+    }
+
+    fn summary(self) -> Summary {
+        let (written, layout, in_doubt) = (self.written(), self.layout().cloned(), self.in_doubt());
+        let (stats, restored_empty) = (self.stats(), self.restored_empty());
+        let Snapshot { meta, founding, members, libraries, .. } = self;
+        Summary {
+            members,
+            meta,
+            founding,
+            stats,
+            written,
+            libraries,
+            layout,
+            restored_empty,
+            in_doubt,
+        }
     }
 
     fn read_into(

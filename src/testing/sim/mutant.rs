@@ -76,6 +76,10 @@ pub enum Mutant {
     PreparedKeyMoves,
     /// A decider forgets a commit before the other groups have finished.
     DecisionForgotten,
+    /// A backup aborts prepared transactions, although their deciders have committed.
+    BackupCutsTransaction,
+    /// A backup goes on after the lease of a hold has lapsed.
+    LapseIgnored,
 }
 
 impl Mutant {

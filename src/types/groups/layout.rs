@@ -43,6 +43,11 @@ impl Group {
     pub fn replaces(&self, other: &Group) -> bool {
         self.founding.id != other.founding.id && self.founding.at_ms > other.founding.at_ms
     }
+
+    /// True if both have the same log and the same members, at any addresses.
+    pub fn has_same_members(&self, other: &Group) -> bool {
+        (self.founding, self.members_epoch) == (other.founding, other.members_epoch)
+    }
 }
 
 /// Whether a group may serve the slots that its log gives it.

@@ -71,6 +71,8 @@ pub enum GroupStep {
     Report(SlotSet),
     /// → what its action says
     Transaction(Box<TransactionStep>),
+    /// The members of a group have new addresses, and are the same otherwise. From level 8 on
+    Relocate(GroupId, Group),
 }
 
 byte_form!(struct ForeignId { group, request, floor });
@@ -93,4 +95,5 @@ byte_form!(enum GroupStep {
     14 Accept,
     15 Report(slots),
     20 Transaction(step),
+    40 Relocate(number, group),
 });

@@ -58,10 +58,15 @@ fn an_export_has_all_groups_or_fails() {
     groups.second.nodes[0].kill();
     let (code, _, lines) = run(&format!("export --from {first} {file}"));
     assert_eq!(code, Some(74), "{lines}");
-    assert!(lines.contains("lacks slots 8192-16383: no member of group 2"), "{lines}");
+    assert!(lines.contains("group 2 (slots: 8192-16383) does not answer"), "{lines}");
+    let (code, _, lines) = run(&format!("backup --from {first} {file}"));
+    assert!(code == Some(74) && lines.contains("With --single-group"), "{lines}");
     assert!(!path.exists());
     // The group that is left can still be backed up, and all that reads the file names the part.
-    for tool in [format!("backup --from {first} {file}"), format!("export --backup {file} -")] {
+    for tool in [
+        format!("backup --single-group --from {first} {file}"),
+        format!("export --backup {file} -"),
+    ] {
         let (code, _, lines) = run(&tool);
         assert_eq!(code, Some(0), "{lines}");
         assert!(lines.contains("It holds only group 1 of 2 (slots: 0-8191)."), "{lines}");
@@ -71,7 +76,8 @@ fn an_export_has_all_groups_or_fails() {
 #[test]
 fn slots_that_move_during_an_export_are_written_once() {
     let _shared = shared();
-    let groups = Groups::halved([1, 1], &[]);
+    // Below level 8 the export reads one group after the other.
+    let groups = Groups::halved([1, 1], &["--feature-level=7"]);
     let client = &mut groups.node(1).resp();
     let mut keys: BTreeSet<String> = fill(client, 300);
     // More than a pipe holds: the export waits within the first group until this test reads on.

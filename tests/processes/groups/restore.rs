@@ -21,7 +21,8 @@ fn a_restored_group_serves_only_the_slots_that_have_not_moved_since() {
     client.set(&key_in(LOWER, "first"), "value");
     let path = groups.first.scratch.path().join("backup");
     let file = path.to_str().unwrap();
-    let (code, _, lines) = run(&format!("backup --from {} {file}", groups.second.addresses()[0]));
+    let (code, _, lines) =
+        run(&format!("backup --single-group --from {} {file}", groups.second.addresses()[0]));
     assert_eq!(code, Some(0), "{lines}");
     groups.move_slots(moved_slots.clone(), 1);
     client.set(&moved, "new");
@@ -84,7 +85,8 @@ fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() 
     let file = |group: u32| scratch.path().join(group.to_string()).display().to_string();
     let back_up = |groups: &Groups, group| {
         let from = groups.node(group).port;
-        let (code, _, lines) = run(&format!("backup --from 127.0.0.1:{from} {}", file(group)));
+        let (code, _, lines) =
+            run(&format!("backup --single-group --from 127.0.0.1:{from} {}", file(group)));
         assert_eq!(code, Some(0), "{lines}");
         lines + &run(&format!("backup inspect {}", file(group))).1
     };

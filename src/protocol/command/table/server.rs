@@ -13,7 +13,7 @@ pub static SERVER: &[CommandSpec] = &[
         "Groups the commands about users and their rights."),
     spec("backup", -1, "admin noscript no_multi", NO_KEY, Session(admin::backup), "server",
         "Prepares a snapshot of the node's state, and returns it piece by piece.")
-        .shows(ShownKeys::All).syntax("[READ]"),
+        .shows(ShownKeys::All).syntax("[CLUSTER|READ]"),
     spec("bgsave", -1, "admin noscript", NO_KEY, Session(admin::bgsave), "server",
         "Has no effect: writes go to the log on disk as they come.").syntax("[SCHEDULE]"),
     spec("command", -1, "loading stale", NO_KEY, Catalog(cat::command), "server",

@@ -41,6 +41,7 @@ impl Federation {
             Self::hold_contest,
             Self::move_in_calm,
             Self::look_at_queues,
+            Self::back_up_in_calm,
             Self::close_bank,
             Self::agree,
         ];
@@ -221,6 +222,16 @@ impl Federation {
         let have_won = |cluster: &Federation| cluster.tellers.all.iter().all(|it| it.has_won);
         self.wait("no transfer starves", SERVICE_MAX, have_won);
         self.tellers.is_contest = false;
+    }
+
+    /// A backup of all groups succeeds.
+    fn back_up_in_calm(&mut self) {
+        if self.plan.backup_every > 0 {
+            self.wait("all backups end", RECOVERY_MAX, |it| it.backups.running.is_empty());
+            let before = self.backups.completed;
+            self.begin_backup();
+            self.wait("a backup succeeds", RECOVERY_MAX, |it| it.backups.completed > before);
+        }
     }
 
     /// A teller reads all books.

@@ -5,6 +5,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::plan::{ClusterPlan, for_scenario, held};
+use super::state::backups::Backups;
 use super::state::inspectors::Inspectors;
 use super::state::links::Links;
 use super::state::ownership::Ownership;
@@ -37,6 +38,7 @@ pub struct Federation {
     pub ownership: Ownership,
     pub transactions: Transactions,
     pub restores: Restores,
+    pub backups: Backups,
     pub inspectors: Inspectors,
     pub tellers: Tellers,
     /// The latest moment of the history, and the latest value that a client has written.
@@ -56,6 +58,7 @@ impl Federation {
         let mut plan = ClusterPlan::draw(&mut rng);
         if let Some(scenario) = options.scenario {
             plan.tellers = if scenario == Scenario::HotKey { 9 } else { 0 };
+            plan.backup_every = 0;
         }
         let mut cluster = Federation {
             now: BEGINNING,
@@ -68,6 +71,7 @@ impl Federation {
             ownership: Ownership::new(groups),
             transactions: Transactions::new(),
             restores: Restores::new(groups),
+            backups: Backups::default(),
             inspectors: Inspectors::new(groups),
             counters: (0, 1_000),
             calm: false,
@@ -123,6 +127,7 @@ impl Federation {
             self.now = until;
             self.notice_dead_ends();
             self.inspect();
+            self.run_backups();
             self.run_tellers();
         }
     }

@@ -14,7 +14,8 @@
 //! | `transactions` | the invariants of transactions across groups |
 //! | `levels` | groups at different feature levels |
 //! | `followers` | what readers of changes and caches learn of a move |
-//! | `operators` | orders, backups and restores |
+//! | `operators` | orders, and restores of single groups |
+//! | `backups` | backups of all groups, and what they must hold |
 //! | `strikes` | faults that know of groups |
 //! | `inspectors` | clients that know the right reply to commands on several slots |
 //! | `tellers` | the clients of the [bank](crate::testing::bank) |
@@ -32,6 +33,9 @@
 //!
 //! **At each restore.** With `--alone` the backup would own all slots, and have its group's keys.
 //! In its place, the group reports exactly the slots that it then gains without a copy.
+//!
+//! **At each backup of all groups.** It is one instant of the committed logs. It has every slot, no
+//! open transaction, and a constant sum in the bank. In calm one succeeds, and can be resharded.
 //!
 //! **At each reply.** DBSIZE, KEYS and SCAN find each key that never changes exactly once. A
 //! pipeline keeps its order and reads its own writes, in strong and in eventual sessions. A group
@@ -51,6 +55,7 @@
 //! RANDOMKEY, which no seed decides; a destination without memory; a restored copy that runs
 //! beside its original; a backup from before the last group had entered.
 
+mod backups;
 mod ending;
 mod federation;
 mod followers;

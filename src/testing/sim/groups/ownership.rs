@@ -61,6 +61,7 @@ impl Federation {
             self.fail("committed entries can be applied", error.to_string());
         }
         self.check_level_of_entry(place, entry);
+        self.backups.running.iter_mut().for_each(|it| it.commits.push((place, entry.index)));
         self.follow_accounts(place);
         let has_progress = self.follow_transactions(place, &steps, in_doubt);
         let (before, after) = before.zip(self.ownership.layout(place))?;

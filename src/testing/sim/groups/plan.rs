@@ -27,6 +27,8 @@ pub struct ClusterPlan {
     /// Links between two groups are cut.
     pub cut_every: u64,
     pub restore_every: u64,
+    /// A backup of all groups begins.
+    pub backup_every: u64,
     /// Leaders die at one of this many steps of moves; 0 for never.
     pub deadly_every: u64,
     /// True if a destination loses its quorum for an hour in calm.
@@ -56,6 +58,7 @@ impl ClusterPlan {
             break_every: any(rng, &[0, 1, 5, 50]),
             cut_every: any(rng, &[0, 10, 30, 100]),
             restore_every: any(rng, &[0, 0, 100]),
+            backup_every: any(rng, &[0, 0, 10, 30]),
             deadly_every: any(rng, &[0, 0, 5, 20]),
             has_outage: rng.chance(1, 4),
             has_flushes: rng.chance(1, 4),

@@ -8,7 +8,7 @@ use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
 use crate::commands::{Command, Expire, Foreign};
 use crate::service::groups::{Addressed, Body, Call, GroupInput, GroupNode, Response};
-use crate::service::{Request, Ticket};
+use crate::service::{Answer, Request, Ticket};
 use crate::store::Store;
 use crate::store::slot::slot_number;
 use crate::testing::sim::mutant::Mutant;
@@ -17,7 +17,7 @@ use crate::types::groups::{
     Action, Arriving, GroupStep, Layout, Leaving, Owner, SlotRange, Stage, Testimony, Title,
     TransactionId, TransactionStep,
 };
-use crate::types::{ExpireWhen, Expiry, GroupId, Outcome};
+use crate::types::{ExpireWhen, Expiry, GroupId, Index, Outcome};
 
 /// The time after which an impatient group takes its slots back, or aborts a transaction.
 const TIME_OUT: Duration = Duration::from_millis(200);
@@ -127,6 +127,25 @@ pub fn decide_alone(
             node.ask(Request::Write(command), Ticket::MAX, Now(u64::MAX));
         }
     }
+}
+
+/// Lets the mutant take the release of a backup's hold for the next entry after the hold.
+pub fn hide_lapse(
+    mutant: Option<Mutant>,
+    hold: &mut Option<Index>,
+    mut input: GroupInput,
+) -> GroupInput {
+    // The outcomes of all other writes of the thread are lists.
+    if let GroupInput::Answer(_, Answer::Outcomes(outcomes, index)) = &mut input
+        && mutant == Some(Mutant::LapseIgnored)
+        && outcomes[..] == [Outcome::Done]
+    {
+        match hold.take() {
+            Some(hold) => *index = hold + 1,
+            None => *hold = Some(*index),
+        }
+    }
+    input
 }
 
 /// Returns the input, unless it is a call that the mutant answers without its log.

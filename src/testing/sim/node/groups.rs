@@ -2,22 +2,24 @@
 //! [`Groups`](crate::service::groups::Groups). Its calls go into the world's outbox, and
 //! `groups/links.rs` carries them.
 
-use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, mem};
 
 use bytes::Bytes;
 
-use super::group_mutants::{decide_alone, spoil_call, spoil_request, take_back};
+use super::group_mutants::{decide_alone, hide_lapse, spoil_call, spoil_request, take_back};
 use super::sessions::server_info;
 use crate::clock::Now;
 use crate::protocol::{Job, ServerInfo};
-use crate::service::groups::{Facts, GroupInput, GroupNode, GroupSettings, Way};
+use crate::service::groups::{
+    BackupId, Facts, GroupInput, GroupNode, GroupSettings, SnapshotBytes, Way,
+};
 use crate::service::{
     Answer, Contender, ReplyTo, Request, RequestHandle, Scripts, Shell, Speculation, Ticket,
     WaitingPops,
 };
-use crate::store::Store;
+use crate::store::{Resolution, Snapshot, Store, Writer};
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{
     Address, FORWARDED, GroupInbox, GroupThread, Process, Sent, SimEvent,
@@ -33,6 +35,7 @@ struct Turn<'a> {
     scripts: &'a mut Scripts<usize>,
     pops: &'a mut WaitingPops<usize>,
     store: &'a Arc<Store>,
+    writer: &'a Writer,
     inbox: &'a Arc<GroupInbox>,
     server_info: &'a dyn Fn() -> Arc<ServerInfo>,
     address_of: &'a dyn Fn(NodeId) -> String,
@@ -48,6 +51,20 @@ struct Output {
     sent: Vec<Sent>,
     lines: Vec<String>,
     failure: Option<String>,
+}
+
+/// The snapshot of a backup. Like the real file, it does not outlive its process.
+#[derive(Debug)]
+struct SnapshotInMemory(Vec<u8>);
+
+impl SnapshotBytes for SnapshotInMemory {
+    fn total(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    fn read_at(&mut self, offset: u64, piece: &mut [u8]) -> io::Result<()> {
+        io::Read::read_exact(&mut &self.0[offset as usize..], piece)
+    }
 }
 
 impl GroupNode for Turn<'_> {
@@ -114,6 +131,19 @@ impl GroupNode for Turn<'_> {
 
     fn publish(&mut self, publication: &Publication) {
         self.output.sent.push(Sent::Publication(publication.clone()));
+    }
+
+    fn take_snapshot(&mut self, id: BackupId) {
+        self.inbox.push(GroupInput::SnapshotTaken(id, Box::new(self.writer.snapshot())));
+    }
+
+    fn write_snapshot(&mut self, id: BackupId, snapshot: Box<Snapshot>, mut decided: Resolution) {
+        if self.mutant == Some(Mutant::BackupCutsTransaction) {
+            decided.committed.clear();
+        }
+        let mut bytes = Vec::new();
+        snapshot.resolved(&decided).write(&mut bytes).expect("a vector takes all bytes");
+        self.inbox.push(GroupInput::SnapshotWritten(id, Ok(Box::new(SnapshotInMemory(bytes)))));
     }
 
     fn call(&mut self, address: &str, number: u64, bytes: Bytes) {
@@ -221,9 +251,17 @@ impl World {
         let (clock, mutant) = (UnixTime(self.wall(node) / 1_000), self.mutant);
         self.turn(node, |process, now| {
             let (seen, store) = (revisions(process), &process.writer.store());
-            let Process { shell, scripts, pops, groups, .. } = process;
-            let GroupThread { groups, inbox, due, seen: before, seen_since, spoilt_since, .. } =
-                groups.as_deref_mut()?;
+            let Process { shell, scripts, pops, groups, writer, .. } = process;
+            let GroupThread {
+                groups,
+                inbox,
+                due,
+                seen: before,
+                seen_since,
+                spoilt_since,
+                hold,
+                ..
+            } = groups.as_deref_mut()?;
             let mut waiting = Vec::new();
             if mem::replace(before, seen) != seen {
                 *seen_since = now;
@@ -236,6 +274,7 @@ impl World {
                 scripts,
                 pops: pops.get_mut(),
                 store,
+                writer,
                 inbox,
                 server_info,
                 address_of,
@@ -246,7 +285,7 @@ impl World {
             };
             take_back(mutant, turn, seen_since);
             decide_alone(mutant, turn, spoilt_since);
-            let spoil = |input| spoil_call(mutant, turn, input);
+            let spoil = |input| spoil_call(mutant, turn, hide_lapse(mutant, hold, input));
             let inputs: Vec<GroupInput> = inputs.into_iter().filter_map(spoil).collect();
             *due = groups.work(turn, inputs);
             Some((all, waiting))

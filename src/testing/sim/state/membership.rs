@@ -13,7 +13,7 @@ use crate::service::{Answer, ForwardedRequest, Forwarder, Inbox, ReplyTo, Ticket
 use crate::store::Snapshot;
 use crate::testing::sim::trace::mix_bytes;
 use crate::types::groups::{Layout, TransactionId};
-use crate::types::{Database, Entry, Publication, Term};
+use crate::types::{Database, Entry, Index, Publication, Term};
 
 /// The hash tags of all keys. Few slots then hold many keys, so each move concerns many clients.
 pub const TAGS: [&str; 6] = ["{a}", "{b}", "{c}", "{d}", "{e}", "{f}"];
@@ -73,13 +73,15 @@ pub struct GroupThread {
     pub seen_since: Now,
     /// The moment at which a mutant first saw each transaction.
     pub spoilt_since: BTreeMap<TransactionId, Now>,
+    /// For a mutant: the index of a backup's hold, until its release.
+    pub hold: Option<Index>,
 }
 
 impl GroupThread {
     /// A thread whose first turn is due at once.
     pub fn new(settings: GroupSettings) -> GroupThread {
         let (extends, groups) = (settings.extends.is_some(), Groups::new(settings));
-        let (inbox, turn_at, seen, seen_since, spoilt_since) = Default::default();
+        let (inbox, turn_at, seen, seen_since, spoilt_since, hold) = Default::default();
         GroupThread {
             groups,
             inbox,
@@ -89,6 +91,7 @@ impl GroupThread {
             seen,
             seen_since,
             spoilt_since,
+            hold,
         }
     }
 }

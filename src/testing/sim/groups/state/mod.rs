@@ -1,5 +1,6 @@
 //! The data that lies between the worlds. The files beside this folder act on it.
 
+pub mod backups;
 pub mod inspectors;
 pub mod links;
 pub mod ownership;

@@ -1,0 +1,392 @@
+//! The node that was asked for a backup. It works in rounds: the next one begins when all calls of
+//! the latest one have ended.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::cut::Cut;
+use super::member::HOLD_PATIENCE_LEASES;
+use crate::clock::Now;
+use crate::rng::Rng;
+use crate::service::groups::calls::{Context, Ended, OWN, Purpose};
+use crate::service::groups::message::{
+    Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held,
+};
+use crate::store::Manifest;
+use crate::types::groups::Title;
+use crate::types::{GroupId, Level, RequestId};
+
+/// A backup fails after this many attempts.
+const ATTEMPTS_MAX: u32 = 20;
+
+/// The pause between two questions to members that write their snapshots.
+const WRITING_PAUSE: Duration = Duration::from_millis(20);
+
+/// The number of no backup, for calls whose ends mean nothing.
+const NO_BACKUP: u64 = 0;
+
+/// Takes the file of a backup. No method waits.
+pub trait BackupReader: fmt::Debug + Send + Sync {
+    /// Takes the next delivery.
+    fn put(&self, delivery: Delivery);
+
+    /// True if it takes another piece now. When that changes, it lets
+    /// [`Groups`](crate::service::groups::Groups) work.
+    fn has_room(&self) -> bool;
+
+    /// True if it wants nothing any more.
+    fn has_left(&self) -> bool;
+}
+
+/// What a [`BackupReader`] gets.
+#[derive(Debug)]
+pub enum Delivery {
+    /// The file has this many bytes. Its pieces follow.
+    Ready(u64),
+    /// The next bytes of the file.
+    Piece(Bytes),
+    /// The file is complete.
+    End,
+    /// The node's own snapshot must do: there is no other group, or one is below feature level 8
+    /// and cannot be held. Nothing follows.
+    OwnGroupOnly,
+    /// The backup has failed for this reason. Nothing follows.
+    Failed(String),
+}
+
+/// The backups that this node coordinates.
+#[derive(Debug, Default)]
+pub(in crate::service::groups) struct BackupCoordinator {
+    backups: BTreeMap<u64, Backup>,
+    /// Backups and attempts take their numbers from here.
+    last_number: u64,
+}
+
+#[derive(Debug)]
+struct Backup {
+    reader: Arc<dyn BackupReader>,
+    number: u64,
+    /// Names the current attempt.
+    id: BackupId,
+    attempts: u32,
+    /// The round that is under way, or has just ended.
+    round: Round,
+    /// The number of its calls that have not ended.
+    calls: usize,
+    /// The first thing that has gone wrong in it.
+    trouble: Option<Trouble>,
+    /// The next round is due then.
+    resume_at: Now,
+    /// True once it has asked for a piece in this turn of the thread.
+    has_read: bool,
+    /// The members that have held their groups, until their snapshots are read.
+    members: BTreeMap<GroupId, HoldingMember>,
+}
+
+#[derive(Debug)]
+enum Round {
+    Pause,
+    /// A ReadIndex in each group, so that no client waits while a group is down.
+    Probe,
+    Hold,
+    Release,
+    Write(Manifest),
+    Read {
+        /// The snapshots that are left, the next one last.
+        rest: Vec<GroupId>,
+        offset: u64,
+        /// The members that wait for their turn then hear that the coordinator is alive.
+        renew_at: Now,
+    },
+}
+
+#[derive(Debug)]
+struct HoldingMember {
+    address: String,
+    held: Held,
+    /// The length of its snapshot, once that is written.
+    len: Option<u64>,
+}
+
+#[derive(Debug)]
+enum Trouble {
+    /// Another attempt may succeed.
+    Passing(String),
+    Final(Delivery),
+}
+
+impl BackupCoordinator {
+    /// Begins a backup.
+    pub fn begin(&mut self, cx: &Context<'_>, reader: Arc<dyn BackupReader>) {
+        self.last_number += 1;
+        let number = self.last_number;
+        let request = RequestId { node: cx.settings.id, boot: cx.settings.boot, seq: number };
+        let (id, round) = (BackupId { log: cx.own_log(), request }, Round::Pause);
+        let (attempts, calls, trouble, resume_at, has_read, members) = Default::default();
+        let backup = Backup {
+            reader,
+            number,
+            id,
+            attempts,
+            round,
+            calls,
+            trouble,
+            resume_at,
+            has_read,
+            members,
+        };
+        self.backups.insert(number, backup);
+    }
+
+    /// Allows each backup one more piece. This node's own member answers at once, and all of its
+    /// snapshot in one turn would hold up the forwarded commands.
+    pub fn begin_turn(&mut self) {
+        self.backups.values_mut().for_each(|backup| backup.has_read = false);
+    }
+
+    /// Begins the rounds that are due.
+    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+        let last_number = &mut self.last_number;
+        self.backups.retain(|_, backup| backup.calls > 0 || backup.go_on(cx, last_number));
+    }
+
+    /// Takes the end of a call to a group.
+    pub fn ended(&mut self, cx: &Context<'_>, number: u64, group: GroupId, ended: Ended) {
+        let Some(backup) = self.backups.get_mut(&number) else { return };
+        backup.calls -= 1;
+        if let Err(trouble) = backup.take(cx, group, ended) {
+            backup.trouble.get_or_insert(trouble);
+        }
+    }
+
+    /// The time at which [`BackupCoordinator::go_on`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        let idle = self.backups.values().filter(|backup| backup.calls == 0);
+        idle.map(|backup| if backup.has_read { Now(0) } else { backup.resume_at }).min()
+    }
+}
+
+impl Backup {
+    /// Begins the next round, if it is due. False once the backup is over.
+    fn go_on(&mut self, cx: &mut Context<'_>, last_number: &mut u64) -> bool {
+        if self.reader.has_left() {
+            self.end_attempt(cx);
+            return false;
+        }
+        let trouble = match self.trouble.take().map_or_else(|| self.next_round(cx), Err) {
+            Ok(()) => return true,
+            Err(trouble) => trouble,
+        };
+        let has_sent = matches!(self.round, Round::Read { .. });
+        self.end_attempt(cx);
+        self.attempts += 1;
+        let last = match trouble {
+            Trouble::Final(delivery) => delivery,
+            Trouble::Passing(reason) if has_sent => Delivery::Failed(reason),
+            Trouble::Passing(reason) if self.attempts >= ATTEMPTS_MAX => {
+                Delivery::Failed(format!("{reason}, in the last of {ATTEMPTS_MAX} attempts"))
+            }
+            Trouble::Passing(_) => {
+                *last_number += 1;
+                self.id.request.seq = *last_number;
+                // Clients get most of the time, and two coordinators do not meet again and again.
+                let (now, lease) = (cx.node.now(), cx.settings.hold_lease);
+                let mut rng = Rng::new(now.0 ^ self.id.log ^ u64::from(cx.settings.id.0));
+                let jitter = Duration::from_micros(rng.below(4 * lease.as_micros() as u64));
+                self.resume_at = now + lease + jitter;
+                return true;
+            }
+        };
+        self.reader.put(last);
+        false
+    }
+
+    fn next_round(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
+        let now = cx.node.now();
+        match &self.round {
+            Round::Read { .. } => return self.read(cx),
+            _ if now < self.resume_at => {}
+            Round::Pause => {
+                // No client should wait for a group that has left, or was replaced.
+                if cx.hints.layout().is_some_and(|layout| layout.title != Title::Valid) {
+                    let reason = "this node's group serves no slots: see `nodesync status`";
+                    return Err(Trouble::Final(Delivery::Failed(reason.into())));
+                }
+                // The probe finds out why a group has not told its level.
+                if let Err(trouble @ Trouble::Final(_)) = check_levels(cx) {
+                    return Err(trouble);
+                }
+                let call = Call::Read { commands: Bytes::new(), is_eventual: false };
+                self.call_groups(cx, Round::Probe, &call, cx.deadline());
+            }
+            Round::Probe => {
+                check_levels(cx)?;
+                let until = now + cx.settings.hold_lease * HOLD_PATIENCE_LEASES;
+                self.call_groups(cx, Round::Hold, &Call::Backup(self.id, BackupStep::Hold), until);
+            }
+            Round::Hold => {
+                self.round = Round::Release;
+                self.call_members(cx, |_| BackupStep::Release);
+            }
+            Round::Release => {
+                let all = self.members.iter().map(|(group, it)| (*group, &it.held)).collect();
+                let Cut { manifest, resolutions } = Cut::of(&all).map_err(Trouble::Passing)?;
+                self.round = Round::Write(manifest);
+                let write = |group| BackupStep::Write(Box::new(resolutions[&group].clone()));
+                self.call_members(cx, write);
+            }
+            Round::Write(_) if self.members.values().any(|it| it.len.is_none()) => {
+                self.resume_at = now + WRITING_PAUSE;
+                self.call_members(cx, |_| BackupStep::Renew);
+            }
+            Round::Write(manifest) => {
+                let mut manifest = manifest.clone();
+                for entry in &mut manifest.0 {
+                    entry.len = self.members[&entry.group].len.unwrap_or_default();
+                }
+                let head = manifest.head();
+                let snapshots: u64 = manifest.0.iter().map(|entry| entry.len).sum();
+                self.reader.put(Delivery::Ready(head.len() as u64 + snapshots));
+                self.reader.put(Delivery::Piece(head.into()));
+                let rest = manifest.0.iter().rev().map(|entry| entry.group).collect();
+                self.round = Round::Read { rest, offset: 0, renew_at: now };
+                return self.read(cx);
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks for the next piece, if the reader has room for it.
+    fn read(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
+        let Round::Read { rest, offset, renew_at } = &mut self.round else { return Ok(()) };
+        if rest.last().is_some_and(|group| self.members[group].len <= Some(*offset))
+            && let Some(member) = rest.pop().and_then(|group| self.members.remove(&group))
+        {
+            member.call(cx, self.id, BackupStep::End, NO_BACKUP);
+            *offset = 0;
+        }
+        let Some(group) = rest.last() else { return Err(Trouble::Final(Delivery::End)) };
+        let now = cx.node.now();
+        if *renew_at <= now {
+            *renew_at = now + cx.settings.request_timeout / 2;
+            self.resume_at = *renew_at;
+            self.call_members(cx, |_| BackupStep::Renew);
+        } else if self.reader.has_room() && !self.has_read {
+            (self.calls, self.has_read) = (1, true);
+            self.members[group].call(cx, self.id, BackupStep::Read(*offset), self.number);
+        }
+        Ok(())
+    }
+
+    /// Calls any member of each group.
+    fn call_groups(&mut self, cx: &mut Context<'_>, round: Round, call: &Call, until: Now) {
+        let groups = groups(cx);
+        (self.round, self.calls) = (round, groups.len());
+        for group in groups {
+            cx.call(group, call.clone(), Purpose::Backup(self.number, group), until);
+        }
+    }
+
+    fn call_members(&mut self, cx: &mut Context<'_>, step: impl Fn(GroupId) -> BackupStep) {
+        self.calls = self.members.len();
+        for (group, member) in &self.members {
+            member.call(cx, self.id, step(*group), self.number);
+        }
+    }
+
+    /// Lets the members release their groups, and drop their snapshots.
+    fn end_attempt(&mut self, cx: &mut Context<'_>) {
+        self.round = Round::Pause;
+        for member in std::mem::take(&mut self.members).into_values() {
+            member.call(cx, self.id, BackupStep::End, NO_BACKUP);
+        }
+    }
+
+    /// Takes the end of a call of this round.
+    fn take(&mut self, cx: &Context<'_>, group: GroupId, ended: Ended) -> Result<(), Trouble> {
+        let passing = |what: &str| Trouble::Passing(format!("group {group} {what}"));
+        let failed = |what: String| Trouble::Final(Delivery::Failed(what));
+        let reply = match (ended, &self.round) {
+            (Ok(Body::Backup(reply)), _) => reply,
+            (Ok(Body::Refused(reason)), _) => {
+                return Err(failed(format!("group {group} refuses: {reason}")));
+            }
+            (Ok(_), _) => return Ok(()),
+            // The call has waited out an election already.
+            (Err(_), Round::Probe) => {
+                let owners = cx.hints.layout().map(|it| it.owners.map(|it| it.group == group));
+                let slots = owners.unwrap_or_default();
+                return Err(failed(format!("group {group} (slots: {slots}) does not answer")));
+            }
+            (Err(_), _) => return Err(passing("has ceased to answer")),
+        };
+        match (reply, &mut self.round) {
+            (BackupReply::Held(held), _) => {
+                let address = address(cx, group, &held).ok_or_else(|| passing("has changed"))?;
+                self.members.insert(group, HoldingMember { address, held: *held, len: None });
+            }
+            (BackupReply::Written(len), _) => {
+                self.members.entry(group).and_modify(|member| member.len = Some(len));
+            }
+            (BackupReply::Piece(piece), Round::Read { offset, .. }) if !piece.is_empty() => {
+                *offset += piece.len() as u64;
+                self.reader.put(Delivery::Piece(piece));
+            }
+            (BackupReply::Released | BackupReply::Writing, _) => {}
+            (BackupReply::Lapsed, _) => {
+                let millis = cx.settings.hold_lease.as_millis();
+                return Err(passing(&format!(
+                    "has not held its writes, under a lease of {millis} ms"
+                )));
+            }
+            (BackupReply::Busy, _) => return Err(passing("is busy with other backups")),
+            (BackupReply::Unknown | BackupReply::Piece(_), _) => {
+                return Err(passing("has lost its snapshot"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl HoldingMember {
+    fn call(&self, cx: &mut Context<'_>, id: BackupId, step: BackupStep, number: u64) {
+        let layout = &self.held.layout;
+        let call =
+            Addressed { to: layout.id_of(layout.own).unwrap_or(0), call: Call::Backup(id, step) };
+        let purpose = Purpose::Backup(number, layout.own);
+        cx.call_at(vec![self.address.clone()], call, purpose, cx.deadline());
+    }
+}
+
+fn groups(cx: &Context<'_>) -> Vec<GroupId> {
+    cx.hints.layout().iter().flat_map(|layout| layout.groups.keys().copied()).collect()
+}
+
+/// Fails unless each group is known to have the feature level of long claims.
+fn check_levels(cx: &Context<'_>) -> Result<(), Trouble> {
+    // A restored group is at the first level until its leader has raised it.
+    let own = Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS);
+    let level = |group| if group == cx.hints.own() { own } else { cx.hints.level(group) };
+    let groups = groups(cx);
+    if groups.len() < 2 || groups.iter().filter_map(|it| level(*it)).any(|it| it < Level::BOUNDS) {
+        return Err(Trouble::Final(Delivery::OwnGroupOnly));
+    }
+    match groups.into_iter().find(|group| level(*group).is_none()) {
+        Some(group) => Err(Trouble::Passing(format!("group {group} has no feature level yet"))),
+        None => Ok(()),
+    }
+}
+
+/// The address of the member that has held a group.
+fn address(cx: &Context<'_>, group: GroupId, held: &Held) -> Option<String> {
+    if group == cx.hints.own() {
+        return Some(OWN.to_owned());
+    }
+    let members = &cx.hints.heard(group)?.1.told.group.members;
+    let (_, address) = members.iter().find(|(id, address)| *id == held.node && address != OWN)?;
+    Some(address.clone())
+}

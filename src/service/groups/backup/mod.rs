@@ -1,0 +1,26 @@
+//! A backup of all groups at one instant. `docs/internals/groups.md` has the protocol.
+//!
+//! ```text
+//!  probe ─▶ hold ─▶ release ─▶ write ─▶ read one snapshot after the other ─▶ end
+//!            └────────┴──────────┴─▶ end, and again after a pause
+//! ```
+//!
+//! The hold is a [long claim](crate::replica::raft::long_claims) of everything, and its release the
+//! end of that claim. No group is released before all are held. So if each release is the very next
+//! entry after its hold, all groups were in the states of their holds at one instant. That proof
+//! needs no clock: the lease only bounds the wait of clients if the coordinator dies.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `coordinator` | the node that was asked for the backup |
+//! | `cut` | whether the held states fit together, and how each is resolved |
+//! | `member` | the member of each group that holds it, and keeps its snapshot |
+
+mod coordinator;
+mod cut;
+mod member;
+
+pub(super) use coordinator::BackupCoordinator;
+pub use coordinator::{BackupReader, Delivery};
+pub(super) use member::Member;
+pub use member::SnapshotBytes;

@@ -1,0 +1,40 @@
+//! Ends the transactions and the move that a snapshot has caught half done, as the snapshots of the
+//! deciding groups say. It applies the very steps that the group's log would have brought.
+
+use crate::codec::byte_form;
+use crate::store::{Snapshot, Writer};
+use crate::types::Stamp;
+use crate::types::groups::{Action, GroupStep, Testimony, TransactionId, TransactionStep};
+
+/// What the other groups had decided at the instant of a backup.
+#[derive(Clone, Debug, Default)]
+pub struct Resolution {
+    /// The testimony of a group that had given slots to this one, which did not know it yet.
+    pub giver: Option<Testimony>,
+    /// The transactions that had committed, ascending. All others are aborted.
+    pub committed: Vec<TransactionId>,
+}
+
+byte_form!(struct Resolution { giver, committed });
+
+impl Snapshot {
+    /// The state without open transactions, and with the slots that the group was given. Its index
+    /// stays. It may visit every record, but copies only the slots that change.
+    pub fn resolved(self, resolution: &Resolution) -> Snapshot {
+        let finish = |id| {
+            let is_committed = resolution.committed.binary_search(&id).is_ok();
+            let step = TransactionStep { id, floor: 0, action: Action::Finish { is_committed } };
+            GroupStep::Transaction(Box::new(step))
+        };
+        let own = resolution.giver.clone().map(|told| GroupStep::Learn(Box::new(told)));
+        let steps = self.open_transactions().into_iter().map(|open| finish(open.id)).chain(own);
+        let commands: Vec<u8> = steps.flat_map(GroupStep::command).collect();
+        if commands.is_empty() {
+            return self;
+        }
+        let mut writer = Writer::new();
+        drop(writer.restore(self));
+        writer.run(Stamp::default(), &commands, false, None).expect("the steps are well formed");
+        writer.snapshot()
+    }
+}

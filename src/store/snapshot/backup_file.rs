@@ -1,0 +1,160 @@
+//! The file of a backup: one snapshot, or one of each group after a manifest.
+//!
+//! | a backup of several groups | |
+//! |---|---|
+//! | magic | that of a snapshot |
+//! | version u8 | 128, so that an older program calls the file newer, and not damaged |
+//! | manifest | a section of kind 13: the byte form of [`Manifest`] |
+//! | snapshots | in the order of the manifest, each [resolved](Snapshot::resolved) |
+
+use std::io::{Chain, Cursor, Read};
+
+use super::records::SlotsBuilder;
+use super::section::{SectionReader, SectionWriter, decode_whole};
+use super::{MAGIC, Snapshot, SnapshotError, Summary};
+use crate::codec::{ByteForm, byte_form};
+use crate::types::groups::{SLOTS, SlotSet};
+use crate::types::{GroupId, Index, Record};
+
+const FORMAT_OF_GROUPS: u8 = 128;
+const MANIFEST: u8 = 13;
+
+/// The list of the snapshots in a backup of several groups. The group that keeps the users and the
+/// libraries comes first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Manifest(pub Vec<ManifestEntry>);
+
+/// One group's snapshot in a [`Manifest`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ManifestEntry {
+    /// The group.
+    pub group: GroupId,
+    /// The last index of its log that the snapshot covers.
+    pub index: Index,
+    /// Its slots.
+    pub slots: SlotSet,
+    /// The length of the snapshot, in bytes.
+    pub len: u64,
+}
+
+byte_form!(Manifest(Vec<ManifestEntry>));
+byte_form!(struct ManifestEntry { group, index, slots, len });
+
+impl Manifest {
+    /// The bytes of the file before its first snapshot.
+    pub fn head(&self) -> Vec<u8> {
+        let mut head = [&MAGIC[..], &[FORMAT_OF_GROUPS]].concat();
+        let mut sink = SectionWriter { out: &mut head, offset: 0 };
+        sink.section(MANIFEST, &mut self.to_bytes().to_vec()).expect("a vector takes all bytes");
+        head
+    }
+
+    /// True if each slot is in exactly one snapshot.
+    pub fn is_whole(&self) -> bool {
+        let all = self.0.iter().fold(SlotSet::default(), |all, entry| all.or(&entry.slots));
+        let count: usize = self.0.iter().map(|entry| entry.slots.len()).sum();
+        all.len() == usize::from(SLOTS) && count == usize::from(SLOTS)
+    }
+}
+
+/// A backup that is being read. It is read once, from its beginning to its end.
+pub struct BackupFile<'a> {
+    input: Chain<Cursor<Vec<u8>>, &'a mut dyn Read>,
+    manifest: Option<Manifest>,
+    /// The offset of the first snapshot.
+    start: u64,
+}
+
+impl<'a> BackupFile<'a> {
+    /// Reads the manifest, if there is one.
+    pub fn open(input: &'a mut dyn Read) -> Result<BackupFile<'a>, SnapshotError> {
+        let mut head = Vec::new();
+        (&mut *input).take(MAGIC.len() as u64 + 1).read_to_end(&mut head)?;
+        if head.strip_prefix(&MAGIC) != Some(&[FORMAT_OF_GROUPS][..]) {
+            let input = Cursor::new(head).chain(input);
+            return Ok(BackupFile { input, manifest: None, start: 0 });
+        }
+        let end = head.len() as u64;
+        let mut source = SectionReader { input: &mut *input, start: 0, end, content: Vec::new() };
+        if source.section()? != MANIFEST {
+            return Err(source.corrupt("the manifest does not come first"));
+        }
+        let manifest = source.sound(decode_whole(&source.content, Manifest::take))?;
+        if !manifest.is_whole() {
+            return Err(source.corrupt("the manifest does not have each slot once"));
+        }
+        let start = source.end;
+        Ok(BackupFile { input: Cursor::default().chain(input), manifest: Some(manifest), start })
+    }
+
+    /// The manifest; `None` if the file is one snapshot.
+    pub fn manifest(&self) -> Option<&Manifest> {
+        self.manifest.as_ref()
+    }
+
+    /// Verifies all snapshots, and shows each record to `see`, like [`Snapshot::visit`].
+    pub fn visit(
+        self,
+        see: &mut dyn FnMut(&Record) -> bool,
+    ) -> Result<Vec<Summary>, SnapshotError> {
+        Ok(self.without_records(see)?.into_iter().map(Snapshot::summary).collect())
+    }
+
+    /// The snapshots without their records, which `see` gets instead.
+    pub(super) fn without_records(
+        self,
+        see: &mut dyn FnMut(&Record) -> bool,
+    ) -> Result<Vec<Snapshot>, SnapshotError> {
+        self.read_each(|_, input| Snapshot::read_into(SlotsBuilder::that_shows(&mut *see), input))
+    }
+
+    /// Verifies all snapshots, and returns that of `group`, if there is one. Without a group it
+    /// returns the only snapshot of a file that has no manifest.
+    pub fn read_group(self, group: Option<GroupId>) -> Result<Option<Snapshot>, SnapshotError> {
+        let has_manifest = self.manifest.is_some();
+        let snapshots = self.read_each(|listed, input| {
+            if listed.is_none() || listed == group {
+                return Snapshot::read(input);
+            }
+            Snapshot::read_into(SlotsBuilder::that_shows(&mut |_| true), input)
+        })?;
+        Ok(snapshots.into_iter().find(|snapshot| match group {
+            Some(group) => snapshot.layout().is_some_and(|layout| layout.own == group),
+            None => !has_manifest,
+        }))
+    }
+
+    /// Lets `read` read one snapshot after the other, and compares each with the manifest.
+    fn read_each(
+        mut self,
+        mut read: impl FnMut(Option<GroupId>, &mut dyn Read) -> Result<Snapshot, SnapshotError>,
+    ) -> Result<Vec<Snapshot>, SnapshotError> {
+        let Some(Manifest(entries)) = &self.manifest else {
+            return Ok(vec![read(None, &mut self.input)?]);
+        };
+        let (mut snapshots, mut start) = (Vec::new(), self.start);
+        for entry in entries {
+            let mut input = (&mut self.input).take(entry.len);
+            let snapshot = read(Some(entry.group), &mut input).map_err(|error| match error {
+                SnapshotError::Corrupt { offset, what } => {
+                    SnapshotError::Corrupt { offset: start + offset, what }
+                }
+                error => error,
+            })?;
+            let is_listed = snapshot.meta.index == entry.index
+                && input.limit() == 0
+                && snapshot.layout().is_some_and(|layout| {
+                    layout.own == entry.group && layout.held() == entry.slots
+                });
+            if !is_listed {
+                let what = "a snapshot differs from the manifest";
+                return Err(SnapshotError::Corrupt { offset: start, what });
+            }
+            snapshots.push(snapshot);
+            start += entry.len;
+        }
+        SectionReader { input: &mut self.input, start, end: start, content: Vec::new() }
+            .finish()?;
+        Ok(snapshots)
+    }
+}
