@@ -275,7 +275,7 @@ fn the_promises_hold_for_fresh_seeds() {
 }
 
 /// The paths between groups that a later change must not lose unnoticed.
-const GROUP_PATHS: [&str; 19] = [
+const GROUP_PATHS: [&str; 20] = [
     "cached keys moved",
     "calls that found their slot elsewhere",
     "calls that read",

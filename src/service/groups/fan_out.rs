@@ -168,7 +168,7 @@ impl SubRequest {
                 (owner, other_slots.iter().any(|slot| hints.owner(*slot) != owner))
             }
             Target::Keys { first_slot: None, .. } | Target::Merge => (hints.own(), false),
-            Target::FirstGroup => (GroupId::FIRST, false),
+            Target::FirstGroup => (hints.metadata_group(), false),
             Target::Slots(slots, _) => {
                 let nth = match self.decoded().without_database().1 {
                     Command::RandomKey(_) => seed as usize % slots.len().max(1),
