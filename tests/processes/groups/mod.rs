@@ -1,6 +1,7 @@
 //! Clusters of two groups, as plain clients and operators see them. A group has one node wherever
 //! replication is not the point, and checks share their clusters: processes are dear.
 
+mod across;
 mod backup;
 mod computed;
 mod export;
