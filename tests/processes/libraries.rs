@@ -3,14 +3,17 @@
 //! programs are in `libraries/`, and check their own results; `.ci/nightly` installs the libraries.
 //! Where one is missing, the test says so and leaves it out.
 //!
-//! All programs share one cluster and one kill. Each prints `running` after its first round, goes
-//! on when a byte comes on its standard input, and ends a few rounds behind the end of that input.
+//! All programs share one cluster and its faults: first one group, then two whose slots move. Each
+//! prints `running` after its first round, goes on when a byte comes on its standard input, and
+//! ends a few rounds after the end of that input. `NODESYNC_LIBRARY=celery` runs only the programs
+//! with that word in their names.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, Write};
 use std::process::{Command, Stdio};
 
-use crate::common::cluster::{Cluster, KillOnDrop};
+use crate::common::cluster::{Cluster, KillOnDrop, Node};
+use crate::common::groups::{Groups, UPPER};
 use crate::common::{SOON, busy, cache_python_modules, eventually};
 use crate::examples::can_load;
 
@@ -48,6 +51,12 @@ const STARTED_TOGETHER: usize = 4;
 /// Commands for each program that a node serves before the kill.
 const COMMANDS_BEFORE_KILL: usize = 50;
 
+/// Keys beside those of the programs, so that the leaders die in the middle of a move.
+const BALLAST_KEYS: usize = 1_000;
+
+/// Bytes a second: a move of a quarter of the ballast takes about a second.
+const RATE: &str = "30000";
+
 struct Program {
     name: &'static str,
     process: KillOnDrop,
@@ -71,10 +80,11 @@ impl Program {
         assert_eq!(line, "running\n", "{}", self.report());
     }
 
-    fn await_success(&mut self) {
+    /// Waits for its end. Returns its report if it has failed.
+    fn await_failure(&mut self) -> Option<String> {
         let what = format!("{} ends", self.name);
         let status = eventually(&what, SOON, || self.process.0.try_wait().unwrap());
-        assert!(status.success(), "{}", self.report());
+        (!status.success()).then(|| self.report())
     }
 
     fn report(&mut self) -> String {
@@ -85,36 +95,75 @@ impl Program {
     }
 }
 
-#[test]
-#[ignore = "long: .ci/nightly"]
-fn queues_locks_and_rate_limiters_survive_the_leader() {
-    let _busy = busy();
-    let present =
-        PROGRAMS.iter().filter(|(runtime, library, name)| can_load(runtime, library, name));
-    let mut cluster = Cluster::start(3, &[]);
-    let nodes = &cluster.addresses()[..2];
+/// Starts the programs with two nodes, and returns when they all work.
+fn start_programs(nodes: [&Node; 2]) -> Vec<Program> {
+    let wanted = std::env::var("NODESYNC_LIBRARY").unwrap_or_default();
+    let chosen: Vec<_> = PROGRAMS.iter().filter(|(.., name)| name.contains(&wanted)).collect();
+    assert!(!chosen.is_empty(), "no program has {wanted:?} in its name");
+    let present = chosen.iter().filter(|(runtime, library, name)| can_load(runtime, library, name));
+    let addresses = &nodes.map(|node| format!("127.0.0.1:{}", node.port));
     // A few at a time: on a busy machine, all together take longer to start than a library waits.
     let mut programs = Vec::new();
     for some in present.collect::<Vec<_>>().chunks(STARTED_TOGETHER) {
         let first = programs.len();
-        programs.extend(some.iter().map(|(runtime, _, name)| Program::start(runtime, name, nodes)));
+        programs
+            .extend(some.iter().map(|(runtime, _, name)| Program::start(runtime, name, addresses)));
         programs[first..].iter_mut().for_each(Program::await_first_round);
     }
 
-    let mut client = cluster.nodes[0].resp();
+    let mut client = nodes[0].resp();
     let mut served = || client.info("total_commands_processed").parse::<usize>().unwrap();
     let enough = served() + COMMANDS_BEFORE_KILL * programs.len();
     for program in &mut programs {
         program.process.0.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
     }
     eventually("the programs work", SOON, || (served() >= enough).then_some(()));
-    cluster.nodes[2].kill();
-    let next = cluster.nodes[1].port;
-    eventually("the next node leads", SOON, || {
-        (cluster.nodes[0].leader() == Some(next)).then_some(())
-    });
+    programs
+}
+
+/// Has the programs do their last rounds, and fails with the reports of all that fail.
+fn finish_programs(mut programs: Vec<Program>) {
     programs.iter_mut().for_each(|program| drop(program.process.0.stdin.take()));
-    programs.iter_mut().for_each(Program::await_success);
+    let failures: Vec<String> = programs.iter_mut().filter_map(Program::await_failure).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn queues_locks_and_rate_limiters_survive_the_leader() {
+    let _busy = busy();
+    let mut cluster = Cluster::start(3, &[]);
+    let programs = start_programs([&cluster.nodes[0], &cluster.nodes[1]]);
+    cluster.nodes[2].kill();
+    cluster.wait_until_led_by(cluster.nodes[1].port);
+    finish_programs(programs);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn queues_locks_and_rate_limiters_survive_moves_and_the_leaders_of_two_groups() {
+    let _busy = busy();
+    let mut groups = Groups::halved([3, 3], &[]);
+    let value = "v".repeat(100);
+    let set = |number| vec!["SET".into(), format!("ballast:{number}"), value.clone()];
+    groups.node(1).resp().pipeline(&(0..BALLAST_KEYS).map(set).collect::<Vec<_>>()).unwrap();
+    let programs = start_programs([groups.node(1), groups.node(2)]);
+
+    // The groups swap their halves, so every key moves, and each group has keys all the time.
+    for (slots, from, to) in [(4_096..=8_191, 1, 2), (UPPER, 2, 1), (0..=4_095, 1, 2)] {
+        groups.order(slots.clone(), to, &["RATE", RATE]);
+        eventually("a portion has moved", SOON, || (!groups.row(from).owns(&slots)).then_some(()));
+        groups.first.nodes[2].kill();
+        groups.second.nodes[2].kill();
+        for group in [&groups.first, &groups.second] {
+            group.wait_until_led_by(group.nodes[1].port);
+        }
+        // Nothing moves while a member of the source is away: it may hold eventual writes.
+        groups.start_all();
+        groups.wait_until_ready();
+        groups.wait_until_owned(slots, to);
+    }
+    finish_programs(programs);
 }
 
 #[test]
@@ -129,7 +178,7 @@ fn a_rails_cache_evicts_beside_the_jobs_of_sidekiq() {
     let mut program = Program::start("ruby", name, &cluster.addresses()[..2]);
     program.await_first_round();
     cluster.nodes[2].kill();
-    program.await_success();
+    finish_programs(vec![program]);
     let evicted: u64 = cluster.nodes[0].resp().info("evicted_keys").parse().unwrap();
     assert!(evicted > 300, "{evicted}");
 }
