@@ -138,7 +138,7 @@ impl Waiting {
 }
 
 /// The inbox of a loop, for requests that its clients share.
-struct SharedInbox(Arc<dyn Inbox>);
+pub struct SharedInbox(pub Arc<dyn Inbox>);
 
 impl Inbox for SharedInbox {
     fn put(&self, ticket: Ticket, answer: Answer) -> bool {

@@ -2,16 +2,13 @@
 //! them, and [`Groups`](super::groups::Groups) carries them out.
 
 use std::fmt;
-use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::completion::ReplyTo;
-use crate::clock::Now;
 use crate::codec::Reader;
 use crate::commands::{Command, Scan};
-use crate::protocol::{BlockingPop, Job};
+use crate::protocol::Job;
 use crate::store::slot::slot_number;
 use crate::store::{Verdict, slots_of_range, verdict};
 use crate::types::groups::{GroupStep, Layout, SlotRange, SlotSet};
@@ -36,20 +33,6 @@ pub enum ForwardedRequest {
     Rest(Vec<Outcome>, Index),
     /// Scripts → `Job`.
     Job(Box<Job>),
-    /// → `MayRead` if a key of the pop may have an element for it, or the outcome nil if none has
-    /// come in time.
-    Watch(Watch),
-}
-
-/// A client's wait for an element at another group, or a part of that wait.
-#[derive(Debug)]
-pub struct Watch {
-    /// The pop that waits.
-    pub pop: Arc<BlockingPop>,
-    /// The moment at which its client began to wait.
-    pub since: Now,
-    /// The length of this part.
-    pub time: Duration,
 }
 
 /// Takes requests to [`Groups`](super::groups::Groups), from any thread.

@@ -75,7 +75,7 @@ mod wait;
 mod wait_queues;
 mod write_chunks;
 
-pub use coalescer::{Coalescer, Requester, SharedAnswer};
+pub use coalescer::{Coalescer, Requester, SharedAnswer, SharedInbox};
 pub use completion::{
     Answer, Answers, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket, consequence,
     own_request,
@@ -94,7 +94,7 @@ pub use node_view::{
 pub use notifications::notify;
 pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;
-pub use pops::{BlockedId, PopState, Popped, Served, WaitingPops};
+pub use pops::{BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants};
 pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
 pub use sentinel::{MasterChange, MasterWatch, SentinelHosts};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};

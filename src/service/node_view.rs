@@ -173,8 +173,9 @@ pub trait BlockingPops {
     /// True if clients are blocked on any of these keys.
     fn has_blocked_clients(&self, keys: &[Key]) -> bool;
 
-    /// Adds the client to the queues of its keys. The node wakes it once it is served.
-    fn block_on_keys(&self, pop: &Arc<BlockingPop>) -> BlockedId;
+    /// Adds the client to the queues of its keys. The node wakes it once it is served. With
+    /// `must_ask` the client has not looked at them itself.
+    fn block_on_keys(&self, pop: &Arc<BlockingPop>, must_ask: bool) -> BlockedId;
 
     /// The state of the client's pop: see [`WaitingPops::state`](super::WaitingPops::state).
     fn pop_state(&self, id: BlockedId, is_over: bool) -> PopState;
@@ -188,9 +189,6 @@ pub trait WakeUps {
     /// Lets the next such event wake the client. Call it before each look at the state that the
     /// client waits for: an event after the look must not be missed.
     fn wake_at(&self, signal: &Signal);
-
-    /// Counts the client as blocked until [`WakeUps::end_wait`], while it waits for an answer.
-    fn block(&self);
 
     /// The client no longer waits for an event.
     fn end_wait(&self);

@@ -6,9 +6,13 @@
 //! node. The nodes take [turns](super::turns). If another node was faster all the same, the outcome
 //! is nil and the client keeps its position.
 //!
-//! Only one request at a time is under way: with a second one, a later client could get an element
-//! that the first request has missed. The next request serves the clients that come meanwhile, so
+//! Only one such batch at a time is under way: with a second one, a later client could get an
+//! element that the first one has missed. The next batch serves the clients that come meanwhile, so
 //! more clients make longer requests and not more of them.
+//!
+//! The queues are the same for keys of other groups, whose owners report their elements
+//! (`remote_keys`). A pop that this group's log would refuse is forwarded as a request of its own,
+//! so a lock or a dead group holds up no other pop. It reserves its keys instead (`reservations`).
 //!
 //! XREAD takes nothing away, so the node reads for its clients without the log.
 //!
@@ -17,6 +21,9 @@
 //! way to a client is. A pop that moves its element to another key loses nothing: the element
 //! stays there. Neither does XREADGROUP: the entries are pending for its consumer.
 
+mod remote_keys;
+mod reservations;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
@@ -24,14 +31,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::completion::Answer;
+use self::remote_keys::RemoteKeys;
+pub use self::remote_keys::{Counts, Wants};
+use self::reservations::Reservations;
+use super::completion::{Answer, Ticket};
+use super::forwarded::{ForwardedRequest, RoutedCommand};
+use super::shell::Request;
 use super::turns::{Contender, SHOWN_MAX, Turns};
-use super::wait_queues::{Demand, WaitQueues};
+use super::wait_queues::{Demand, WaitQueues, available};
 use crate::clock::Now;
 use crate::commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen, ZAdd};
 use crate::protocol::BlockingPop;
-use crate::store::PopAttempt;
-use crate::types::{Awaited, Database, Key, NodeId, Outcome, Rejected, Unserved};
+use crate::store::slot::slot_number;
+use crate::store::{PopAttempt, Store};
+use crate::types::{Awaited, Database, Key, NodeId, Outcome, Rejected, UnixTime, Unserved};
 use crate::values::{Entry, Kind, Score};
 
 /// The most clients that one request serves.
@@ -42,6 +55,13 @@ const REQUEST_BYTES: usize = 1 << 20;
 
 /// The pause after a request that was refused, for example because there was no leader.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// A client that has joined without a pop of its own gets one after this time. Only that finds a
+/// key of another type, or a group that is down.
+const FIRST_POP_AFTER: Duration = Duration::from_millis(50);
+
+/// The ticket of the batch for this group's log. Forwarded requests have higher ones.
+const BATCH: Ticket = 0;
 
 /// A node follows the turns for this long after its last client has ceased to wait. That client may
 /// be working on a job, and must not be first again when it comes back.
@@ -64,6 +84,9 @@ pub enum PopState {
     Nothing,
     /// A pop for it is under way. It stays in its queues until that has its outcome.
     UnderWay,
+    /// The same for a forwarded pop, which has a time-out of its own. Its answer wakes a client
+    /// whose time is over.
+    Forwarded,
     /// The client is served, and waits no more.
     Popped(Popped),
     /// There was an element for it, but its user has lost a right. The client has left its queues.
@@ -77,7 +100,14 @@ pub struct WaitingPops<L> {
     queues: WaitQueues<Position>,
     /// The keys that may have elements for their queues.
     ready_keys: BTreeSet<Key>,
-    under_way: UnderWay,
+    under_way: BTreeMap<Ticket, UnderWay>,
+    last_ticket: Ticket,
+    remote_keys: RemoteKeys,
+    reservations: Reservations,
+    /// The clients that have joined without a pop, each with the time of its first one.
+    first_pops: VecDeque<(Now, BlockedId)>,
+    /// True if the cluster had several groups at the latest look.
+    has_groups: bool,
     /// The clients that were served by a read or denied, and have not been woken.
     settled: Vec<BlockedId>,
     /// `None` while this node has had no waiting client for a long time.
@@ -87,7 +117,7 @@ pub struct WaitingPops<L> {
     /// Encoded commands that put elements back.
     returns: VecDeque<Bytes>,
     next_id: BlockedId,
-    /// There is no request for clients before this time.
+    /// There is no batch for clients before this time.
     pop_at: Now,
     /// No elements are put back before this time.
     return_at: Now,
@@ -99,22 +129,77 @@ struct BlockedClient<L> {
     pop: Arc<BlockingPop>,
     /// Set once the client is served or denied. Then it is in no queue any more.
     end: Option<PopState>,
+    since: Now,
+    /// The request that has its pop.
+    request: Option<Ticket>,
+    /// True until a pop has shown that its keys are empty.
+    must_ask: bool,
+    /// True once this group's log has refused its pop. On a hot key a batch may never pass.
+    must_forward: bool,
+    is_over: bool,
+    /// It loses its turns until this time, because its forwarded pop was refused.
+    rests_until: Now,
 }
 
-/// The request without an answer, with its commands in order. Elements are put back apart from
-/// pops: while memory is full, the log takes only pops.
-#[derive(Debug, Default)]
+impl<L> BlockedClient<L> {
+    /// True if it can take an element now.
+    fn is_ready(&self, now: Now) -> bool {
+        self.request.is_none() && self.rests_until <= now
+    }
+}
+
+/// A request without an answer, with its commands in order. Elements are put back apart from pops:
+/// while memory is full, the log takes only pops.
+#[derive(Debug)]
 enum UnderWay {
-    #[default]
-    Nothing,
     Returns(Vec<Bytes>),
     Pops(BTreeMap<BlockedId, Arc<BlockingPop>>),
+}
+
+/// What the node must do for its waiting clients.
+#[derive(Debug, Default)]
+#[must_use = "its clients wait"]
+pub struct PopWork {
+    /// For the shell. Each answer goes to [`WaitingPops::answered`] with its ticket.
+    pub requests: Vec<(Ticket, Request)>,
+    /// For the groups that own these keys.
+    pub wants: Vec<(Key, Wants)>,
+}
+
+/// The store and the time of one look at the keys.
+#[derive(Clone, Copy)]
+struct Look<'a> {
+    now: Now,
+    store: &'a Store,
+    clock: UnixTime,
+}
+
+impl Look<'_> {
+    fn read(&self, command: &Command<'_>) -> Outcome {
+        self.store.applied_view(self.clock).read(command)
+    }
+
+    /// True if this group's log would refuse an encoded command.
+    fn is_refused(&self, command: &[u8]) -> bool {
+        !self.store.serves(command) || self.store.is_blocked(command)
+    }
+
+    fn must_forward<L>(&self, client: &BlockedClient<L>) -> bool {
+        client.must_forward || client.must_ask || self.is_refused(&client.pop.command)
+    }
+
+    /// True if another group owns a key.
+    fn is_remote(&self, key: &Key) -> bool {
+        self.store.hold_layout().is_some_and(|layout| !layout.holds(slot_number(key)))
+    }
 }
 
 /// The clients that a look at the keys has chosen.
 #[derive(Default)]
 struct Chosen {
     pops: BTreeMap<BlockedId, Arc<BlockingPop>>,
+    /// Those of them that the batch cannot take.
+    forwarded: BTreeSet<BlockedId>,
     /// The length of the commands of `pops`.
     bytes: usize,
     readers: BTreeSet<BlockedId>,
@@ -151,7 +236,12 @@ impl<L> Default for WaitingPops<L> {
             clients: BTreeMap::new(),
             queues: WaitQueues::default(),
             ready_keys: BTreeSet::new(),
-            under_way: UnderWay::Nothing,
+            under_way: BTreeMap::new(),
+            last_ticket: BATCH,
+            remote_keys: RemoteKeys::default(),
+            reservations: Reservations::default(),
+            first_pops: VecDeque::new(),
+            has_groups: false,
             settled: Vec::new(),
             turns: None,
             idle_since: None,
@@ -165,15 +255,27 @@ impl<L> Default for WaitingPops<L> {
 
 impl<L> WaitingPops<L> {
     /// Puts a client at the end of the queues of all its keys. They may have elements already, so
-    /// the next request looks at them.
-    pub fn join(&mut self, way: L, pop: Arc<BlockingPop>) -> BlockedId {
+    /// the next request looks at them. With `must_ask` the client has not looked at them itself.
+    pub fn join(&mut self, now: Now, way: L, pop: Arc<BlockingPop>, must_ask: bool) -> BlockedId {
         let id = self.next_id;
         self.next_id += 1;
         for (key, awaited) in pop.wants() {
             self.queues.add(key, position(id, awaited), awaited);
             self.ready_keys.insert(key.clone());
         }
-        self.clients.insert(id, BlockedClient { way, pop, end: None });
+        let client = BlockedClient {
+            way,
+            pop,
+            end: None,
+            since: now,
+            request: None,
+            must_ask,
+            must_forward: false,
+            is_over: false,
+            rests_until: Now(0),
+        };
+        self.clients.insert(id, client);
+        self.first_pops.extend(must_ask.then_some((now + FIRST_POP_AFTER, id)));
         self.follow_turns();
         id
     }
@@ -208,14 +310,16 @@ impl<L> WaitingPops<L> {
 
     /// True if nobody waits, and nothing is left to be put back.
     pub fn is_empty(&self) -> bool {
-        self.clients.is_empty() && self.returns.is_empty() && !self.is_under_way()
+        self.clients.is_empty() && self.returns.is_empty() && self.under_way.is_empty()
     }
 
     /// True unless a request is under way, a client has not taken its element, or elements must be
     /// put back.
     pub fn is_idle(&self) -> bool {
         let is_served = |client: &BlockedClient<L>| client.end.is_some();
-        self.returns.is_empty() && !self.is_under_way() && !self.clients.values().any(is_served)
+        self.returns.is_empty()
+            && self.under_way.is_empty()
+            && !self.clients.values().any(is_served)
     }
 
     /// True if any client is blocked on one of these keys.
@@ -236,125 +340,242 @@ impl<L> WaitingPops<L> {
         self.ready_keys.extend(keys.cloned());
     }
 
-    /// Reports that the whole state was replaced.
+    /// Reports that the whole state was replaced, or that slots have come or gone.
     pub fn all_changed(&mut self) {
-        self.ready_keys = self.queues.by_key().keys().cloned().collect();
+        self.ready_keys.extend(self.queues.by_key().keys().cloned());
     }
 
-    /// The ways to all clients that wait.
-    pub fn ways(&self) -> impl Iterator<Item = &L> {
-        self.clients.values().map(|client| &client.way)
+    /// Takes the reports of other groups on their keys.
+    pub fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
+        for (key, counts) in reports {
+            if self.remote_keys.add_report(&key, counts) {
+                self.ready_keys.insert(key);
+            }
+        }
     }
 
-    fn is_under_way(&self) -> bool {
-        !matches!(self.under_way, UnderWay::Nothing)
+    fn has_batch(&self) -> bool {
+        self.under_way.contains_key(&BATCH)
     }
 
-    /// The time from which on [`WaitingPops::next_request`] may have one. `None` until something
+    /// The time from which on [`WaitingPops::next_work`] may have any. `None` until something
     /// happens.
     pub fn next_at(&self) -> Option<Now> {
-        let look_at = if self.ready_keys.is_empty() { self.queues.next_at() } else { Some(Now(0)) };
-        let pop_at = look_at.map(|at| at.max(self.pop_at));
-        let return_at = (!self.returns.is_empty()).then_some(self.return_at);
-        pop_at.into_iter().chain(return_at).min().filter(|_| !self.is_under_way())
-    }
-
-    /// The next request, as encoded commands. `read` executes a read of this node's store.
-    pub fn next_request(
-        &mut self,
-        now: Now,
-        read: impl Fn(&Command<'_>) -> Outcome,
-    ) -> Option<Bytes> {
-        if self.next_at().is_none_or(|at| now < at) {
+        // In one group all work waits for the batch.
+        if self.has_batch() && !self.has_groups {
             return None;
         }
-        if !self.returns.is_empty() && now >= self.return_at {
-            let (mut returns, mut bytes) = (Vec::new(), 0);
-            while bytes < REQUEST_BYTES
-                && let Some(command) = self.returns.pop_front()
-            {
-                bytes += command.len();
+        let times = [
+            (!self.ready_keys.is_empty()).then_some(Now(0)),
+            (!self.returns.is_empty() && !self.has_batch()).then_some(self.return_at),
+            self.reservations.due_at(),
+            self.first_pops.front().map(|(at, _)| *at),
+        ];
+        let yields = self.queues.yields().filter(|(key, _)| !self.reservations.is_deferred(key));
+        times.into_iter().flatten().chain(yields.map(|(_, until)| until)).min()
+    }
+
+    /// The work that is due, at a node with this store and this time on its wall clock.
+    pub fn next_work(&mut self, now: Now, store: &Store, clock: UnixTime) -> PopWork {
+        let (mut work, look) = (PopWork::default(), Look { now, store, clock });
+        if self.next_at().is_none_or(|at| now < at) {
+            return work;
+        }
+        self.has_groups = store.layout_revision() > 0;
+        if now >= self.return_at && !self.has_batch() {
+            self.ask_for_returns(look, &mut work);
+        }
+        if self.reservations.due_at().is_some_and(|at| at <= now) {
+            self.ready_keys.append(&mut self.reservations.take_deferred());
+        }
+        self.ready_keys.extend(self.queues.yielded_until(now).cloned());
+        let mut chosen = Chosen::default();
+        for key in mem::take(&mut self.ready_keys) {
+            self.look_at(key, look, &mut chosen, &mut work);
+        }
+        self.choose_first_pops(now, &mut chosen);
+        self.ask_for_pops(look, chosen, &mut work);
+        work
+    }
+
+    fn ask_for_returns(&mut self, look: Look<'_>, work: &mut PopWork) {
+        let (mut returns, mut bytes) = (Vec::new(), 0);
+        while bytes < REQUEST_BYTES
+            && let Some(command) = self.returns.pop_front()
+        {
+            bytes += command.len();
+            if look.is_refused(&command) {
+                self.forward(&command, UnderWay::Returns(vec![command.clone()]), work);
+            } else {
                 returns.push(command);
             }
-            let commands = returns.concat().into();
-            self.under_way = UnderWay::Returns(returns);
-            return Some(commands);
         }
-        self.next_pops(now, &read)
+        if !returns.is_empty() {
+            work.requests.push((BATCH, Request::Write(returns.concat().into())));
+            self.under_way.insert(BATCH, UnderWay::Returns(returns));
+        }
     }
 
-    fn next_pops(&mut self, now: Now, read: &dyn Fn(&Command<'_>) -> Outcome) -> Option<Bytes> {
-        let mut chosen = Chosen::default();
-        self.ready_keys.extend(self.queues.yielded_until(now).cloned());
-        for key in mem::take(&mut self.ready_keys) {
-            self.choose(&key, now, read, &mut chosen);
+    /// Makes a forwarded request for one encoded command.
+    fn forward(&mut self, command: &Bytes, under_way: UnderWay, work: &mut PopWork) -> Ticket {
+        self.last_ticket += 1;
+        let request = ForwardedRequest::Write(RoutedCommand::decode_all(command));
+        work.requests.push((self.last_ticket, Request::Forwarded(request)));
+        self.under_way.insert(self.last_ticket, under_way);
+        self.last_ticket
+    }
+
+    /// Hands out the elements of a key, or has its owner watch it.
+    fn look_at(&mut self, key: Key, look: Look<'_>, chosen: &mut Chosen, work: &mut PopWork) {
+        let (now, is_remote) = (look.now, look.is_remote(&key));
+        if let Some(until) = self.reservations.reserved_until(now, &key) {
+            return self.reservations.defer(key, Some(until));
         }
-        let Chosen { pops, readers, denied, unfinished, .. } = chosen;
-        self.ready_keys.extend(unfinished);
-        // The rights may have changed between two keys of a client: then its pop counts.
-        let denied = denied.into_iter().filter(|id| !pops.contains_key(id));
-        denied.for_each(|id| self.settle(id, PopState::Denied));
-        for id in readers {
-            // Its entries may have gone meanwhile.
-            let outcome = read(&self.clients[&id].pop.decoded());
-            if outcome != Outcome::Nil {
-                self.settle(id, PopState::Popped(Ok(outcome)));
+        if !is_remote && (self.has_batch() || now < self.pop_at) {
+            return self.reservations.defer(key, Some(self.pop_at).filter(|at| now < *at));
+        }
+        match self.remote_keys.take_report(&key).filter(|_| is_remote) {
+            Some(counts) => {
+                let counts: BTreeMap<_, _> = counts.into_iter().collect();
+                self.choose(&key, look, |awaited| counts.get(awaited).copied(), chosen);
+                // The report has ended the watch. The next one begins when the pops have ended.
+                chosen.unfinished.push(key);
+            }
+            None if is_remote => {
+                let wants = self.wants_at(now, &key);
+                work.wants.extend(self.remote_keys.set_wants(&key, wants));
+            }
+            None => {
+                // Its slot may just have come.
+                work.wants.extend(self.remote_keys.set_wants(&key, Vec::new()));
+                let read = |command: &Command<'_>| look.read(command);
+                self.choose(&key, look, |awaited| available(&key, awaited, &read), chosen);
             }
         }
-        if pops.is_empty() {
-            return None;
-        }
-        let commands: Vec<&[u8]> = pops.values().map(|pop| &pop.command[..]).collect();
-        let commands = commands.concat().into();
-        self.under_way = UnderWay::Pops(pops);
-        Some(commands)
     }
 
-    /// Chooses the clients that get the elements of a key.
+    /// What the clients that can take an element wait for at a key.
+    fn wants_at(&self, now: Now, key: &Key) -> Wants {
+        let mut wants = BTreeMap::new();
+        for ((_, id), awaited) in self.queues.by_key().get(key).into_iter().flatten() {
+            if !wants.contains_key(awaited) && self.clients[id].is_ready(now) {
+                wants.insert(awaited.clone(), self.clients[id].since);
+            }
+        }
+        wants.into_iter().collect()
+    }
+
+    /// Chooses the clients that get the elements of a key. `count` is as [`available`].
     fn choose(
         &mut self,
         key: &Key,
-        now: Now,
-        read: &dyn Fn(&Command<'_>) -> Outcome,
+        look: Look<'_>,
+        count: impl Fn(&Awaited) -> Option<u64>,
         chosen: &mut Chosen,
     ) {
-        let turns = self.turns.as_ref();
+        // The owner of a remote key has seen to the turns.
+        let (now, is_remote) = (look.now, look.is_remote(key));
+        let turns = self.turns.as_ref().filter(|_| !is_remote);
         let is_own = |contender| contender == Contender::Own;
         let rivals_ahead =
             |queue| turns.map(|it| it.rivals_ahead(queue, is_own)).unwrap_or_default();
         // The number of further clients to show, for each queue that has rivals.
         let mut to_show = BTreeMap::new();
-        let has_yielded = self.queues.hand_out(key, now, read, rivals_ahead, |(_, id), awaited| {
-            let pop = &self.clients[&id].pop;
-            if !pop.is_permitted() {
-                chosen.denied.insert(id);
-                return Demand::Skip;
-            }
-            if pop.only_reads() {
-                chosen.readers.insert(id);
-            } else if !chosen.add(id, pop) {
-                chosen.unfinished.push(key.clone());
-                return Demand::Stop;
-            } else if turns.is_some_and(|it| it.has_rivals(awaited.queue(key))) {
-                to_show.insert(awaited.clone(), SHOWN_MAX);
-            }
-            Demand::Take(pop.count)
-        });
+        let has_yielded =
+            self.queues.hand_out(key, now, count, rivals_ahead, |(_, id), awaited| {
+                let client = &self.clients[&id];
+                if !client.is_ready(now) {
+                    return Demand::Skip;
+                }
+                let (pop, is_forwarded) = (&client.pop, is_remote || look.must_forward(client));
+                if !pop.is_permitted() {
+                    chosen.denied.insert(id);
+                    return Demand::Skip;
+                }
+                if pop.only_reads() && !is_forwarded {
+                    chosen.readers.insert(id);
+                } else if !chosen.add(id, pop) {
+                    chosen.unfinished.push(key.clone());
+                    return Demand::Stop;
+                } else if is_forwarded {
+                    chosen.forwarded.insert(id);
+                } else if turns.is_some_and(|it| it.has_rivals(awaited.queue(key))) {
+                    to_show.insert(awaited.clone(), SHOWN_MAX);
+                }
+                Demand::Take(pop.count)
+            });
         // A further pop would take the element that is left to another node.
         if !has_yielded {
-            self.show(key, to_show, chosen);
+            self.show(key, look, to_show, chosen);
         }
     }
 
+    /// Chooses the clients whose first pop is due.
+    fn choose_first_pops(&mut self, now: Now, chosen: &mut Chosen) {
+        while let Some((_, id)) = self.first_pops.pop_front_if(|(at, _)| *at <= now) {
+            let needs_pop = |it: &&BlockedClient<L>| it.must_ask && it.request.is_none();
+            let Some(client) = self.clients.get(&id).filter(needs_pop) else { continue };
+            let is_reserved = |key| self.reservations.reserved_until(now, key).is_some();
+            if !client.pop.is_permitted() {
+                chosen.denied.insert(id);
+                continue;
+            }
+            // Earlier clients are being served, and it would overtake the next ones.
+            let is_early = !client.is_over && client.pop.keys.iter().any(is_reserved);
+            if !is_early && chosen.add(id, &client.pop) {
+                chosen.forwarded.insert(id);
+            } else {
+                self.first_pops.push_back((now + FIRST_POP_AFTER, id));
+            }
+        }
+    }
+
+    fn ask_for_pops(&mut self, look: Look<'_>, chosen: Chosen, work: &mut PopWork) {
+        let Chosen { mut pops, forwarded, readers, denied, unfinished, .. } = chosen;
+        self.ready_keys.extend(unfinished);
+        // The rights may have changed between two keys of a client: then its pop counts.
+        let denied = denied.into_iter().filter(|id| !pops.contains_key(id));
+        denied.for_each(|id| self.settle(id, PopState::Denied));
+        for id in readers.into_iter().filter(|id| !pops.contains_key(id)) {
+            // Its entries may have gone meanwhile.
+            let outcome = look.read(&self.clients[&id].pop.decoded());
+            if outcome != Outcome::Nil {
+                self.settle(id, PopState::Popped(Ok(outcome)));
+            }
+        }
+        for (id, pop) in pops.extract_if(.., |id, _| forwarded.contains(id)) {
+            self.reservations.reserve(look.now, &pop.keys);
+            let under_way = UnderWay::Pops([(id, Arc::clone(&pop))].into());
+            let ticket = self.forward(&pop.command, under_way, work);
+            self.clients.entry(id).and_modify(|client| client.request = Some(ticket));
+        }
+        if pops.is_empty() {
+            return;
+        }
+        for id in pops.keys() {
+            self.clients.entry(*id).and_modify(|client| client.request = Some(BATCH));
+        }
+        let commands: Vec<&[u8]> = pops.values().map(|pop| &pop.command[..]).collect();
+        work.requests.push((BATCH, Request::Write(commands.concat().into())));
+        self.under_way.insert(BATCH, UnderWay::Pops(pops));
+    }
+
     /// Adds pops for clients that will get nothing, so that the log shows them to the other nodes.
-    fn show(&self, key: &Key, mut to_show: BTreeMap<Awaited, usize>, chosen: &mut Chosen) {
+    fn show(
+        &self,
+        key: &Key,
+        look: Look<'_>,
+        mut to_show: BTreeMap<Awaited, usize>,
+        chosen: &mut Chosen,
+    ) {
         for ((_, id), awaited) in self.queues.by_key().get(key).into_iter().flatten() {
             if to_show.is_empty() {
                 return;
             }
-            let pop = &self.clients[id].pop;
+            let client @ BlockedClient { pop, .. } = &self.clients[id];
             let Some(left) = to_show.get_mut(awaited) else { continue };
-            if !chosen.pops.contains_key(id) && pop.is_permitted() {
+            let is_free = !chosen.pops.contains_key(id) && client.is_ready(look.now);
+            if is_free && pop.is_permitted() && !look.must_forward(client) {
                 *left = if chosen.add(*id, pop) { *left - 1 } else { 0 };
             }
             if *left == 0 {
@@ -366,13 +587,13 @@ impl<L> WaitingPops<L> {
     /// Ends the wait of a client without a pop.
     fn settle(&mut self, id: BlockedId, end: PopState) {
         let Some(client) = self.clients.get_mut(&id) else { return };
-        client.end = Some(end);
+        (client.end, client.must_ask) = (Some(end), false);
         let pop = Arc::clone(&client.pop);
         self.settled.push(id);
         self.leave_queues(id, &pop);
     }
 
-    /// The ways to the clients whose waits [`WaitingPops::next_request`] has ended without a pop.
+    /// The ways to the clients whose waits [`WaitingPops::next_work`] has ended without a pop.
     pub fn take_settled(&mut self) -> Vec<L>
     where
         L: Clone,
@@ -381,70 +602,94 @@ impl<L> WaitingPops<L> {
         settled.map(|client| client.way.clone()).collect()
     }
 
-    /// Takes the answer to the latest request.
-    pub fn answered(&mut self, now: Now, answer: Answer) -> Served<L>
+    /// Takes the answer to a request.
+    pub fn answered(&mut self, now: Now, ticket: Ticket, answer: Answer) -> Served<L>
     where
         L: Clone,
     {
         let mut served = Served { woken: Vec::new(), doubtful: 0 };
-        let pops = match mem::take(&mut self.under_way) {
-            UnderWay::Pops(pops) => pops,
-            UnderWay::Returns(returns) => {
-                match answer {
-                    Answer::Unserved(Unserved::Rejected(_)) => self.return_later(now, returns),
-                    // Another try might put them back twice.
-                    Answer::Unserved(Unserved::Unknown(_)) => served.doubtful = returns.len(),
-                    // Memory may have become full while the request was in the log.
-                    Answer::Outcomes(outcomes, _) => {
-                        let refused = returns.into_iter().zip(outcomes);
-                        let refused =
-                            refused.filter(|(_, outcome)| *outcome == Outcome::OUT_OF_MEMORY);
-                        self.return_later(now, refused.map(|(command, _)| command).collect());
-                    }
-                    _ => {}
-                }
+        if ticket == BATCH {
+            self.ready_keys.append(&mut self.reservations.take_deferred());
+        }
+        let pops = match self.under_way.remove(&ticket) {
+            Some(UnderWay::Pops(pops)) => pops,
+            Some(UnderWay::Returns(returns)) => {
+                served.doubtful = self.returned(now, returns, answer);
                 return served;
             }
-            UnderWay::Nothing => return served,
+            None => return served,
         };
+        if ticket != BATCH {
+            pops.values().for_each(|pop| self.reservations.release(&pop.keys));
+        }
         // Look at all these keys again: a client may have got its element from another one of its
         // keys, and then the next client can have this one.
         self.changed(pops.values().flat_map(|pop| &pop.keys));
         let outcomes: Vec<Popped> = match answer {
             Answer::Outcomes(outcomes, _) => outcomes.into_iter().map(Ok).collect(),
-            Answer::Unserved(unserved @ Unserved::Unknown(_)) => vec![Err(unserved); pops.len()],
-            // Only those who add to another key must give up.
-            Answer::Unserved(full @ Unserved::Rejected(Rejected::OutOfMemory)) => {
-                let grows = |pop: &Arc<BlockingPop>| Command::any_grows(&pop.command);
-                pops.values()
-                    .map(|pop| if grows(pop) { Err(full) } else { Ok(Outcome::Nil) })
-                    .collect()
-            }
-            // Certainly not done: everybody waits on.
-            _ => {
-                self.pop_at = now + RETRY_AFTER;
-                return served;
-            }
+            Answer::Unserved(unserved) => vec![Err(unserved); pops.len()],
+            _ => unreachable!("a write has outcomes, or is not served"),
         };
         let mut abandoned = Vec::new();
         for ((id, pop), popped) in pops.into_iter().zip(outcomes) {
-            // Another node was faster.
-            if popped == Ok(Outcome::Nil) {
+            let Some(client) = self.clients.get_mut(&id) else {
+                served.doubtful += usize::from(matches!(popped, Err(Unserved::Unknown(_))));
+                abandoned.extend(popped.ok().and_then(|outcome| put_back(&pop, &outcome)));
                 continue;
-            }
-            match (self.clients.get_mut(&id), popped) {
-                (Some(client), popped) => {
-                    client.end = Some(PopState::Popped(popped));
-                    served.woken.push(client.way.clone());
-                    self.leave_queues(id, &pop);
+            };
+            client.request = None;
+            let was_first = mem::take(&mut client.must_ask);
+            // Only those who add to another key must give up for want of memory.
+            let gives_up = |reason| {
+                was_first || reason == Rejected::OutOfMemory && Command::any_grows(&pop.command)
+            };
+            match popped {
+                // Another node was faster.
+                Ok(Outcome::Nil) => {}
+                Ok(Outcome::Elsewhere(_)) => client.must_forward = true,
+                // Certainly not done: the client waits on.
+                Err(Unserved::Rejected(reason)) if !gives_up(reason) && ticket != BATCH => {
+                    client.rests_until = now + RETRY_AFTER;
+                    for key in &pop.keys {
+                        self.reservations.defer(key.clone(), Some(client.rests_until));
+                    }
                 }
-                (None, Ok(outcome)) => abandoned.extend(put_back(&pop, &outcome)),
-                (None, Err(_)) => served.doubtful += 1,
+                Err(Unserved::Rejected(reason)) if !gives_up(reason) => {
+                    if reason != Rejected::OutOfMemory {
+                        self.pop_at = now + RETRY_AFTER;
+                    }
+                }
+                popped => client.end = Some(PopState::Popped(popped)),
+            }
+            if client.end.is_some() || client.is_over {
+                served.woken.push(client.way.clone());
+            }
+            if client.end.is_some() {
+                self.leave_queues(id, &pop);
             }
         }
         // The last one that was taken goes back first.
-        self.returns.extend(abandoned.into_iter().rev());
+        abandoned.into_iter().for_each(|command| self.returns.push_front(command));
         served
+    }
+
+    /// Takes the answer to commands that put elements back. Returns the number of those in doubt.
+    fn returned(&mut self, now: Now, returns: Vec<Bytes>, answer: Answer) -> usize {
+        match answer {
+            Answer::Unserved(Unserved::Rejected(_)) => self.return_later(now, returns),
+            // Another try might put them back twice.
+            Answer::Unserved(Unserved::Unknown(_)) => return returns.len(),
+            // Memory may have become full while the request was in the log, or a key locked.
+            Answer::Outcomes(outcomes, _) => {
+                let is_refused = |outcome: &Outcome| {
+                    *outcome == Outcome::OUT_OF_MEMORY || matches!(outcome, Outcome::Elsewhere(_))
+                };
+                let refused = returns.into_iter().zip(outcomes).filter(|(_, it)| is_refused(it));
+                self.return_later(now, refused.map(|(command, _)| command).collect());
+            }
+            _ => {}
+        }
+        0
     }
 
     /// Lets commands that would have put elements back, and were refused, try again.
@@ -457,7 +702,10 @@ impl<L> WaitingPops<L> {
 
     fn leave_queues(&mut self, id: BlockedId, pop: &BlockingPop) {
         for (key, awaited) in pop.wants() {
-            if self.queues.remove(key, position(id, awaited)) {
+            let was_last = self.queues.remove(key, position(id, awaited));
+            if self.remote_keys.is_watched(key) {
+                self.ready_keys.insert(key.clone());
+            } else if was_last {
                 self.ready_keys.remove(key);
             }
         }
@@ -470,10 +718,13 @@ impl<L> WaitingPops<L> {
             self.clients.remove(&id);
             return end;
         }
-        if let UnderWay::Pops(pops) = &self.under_way
-            && pops.contains_key(&id)
-        {
+        client.is_over = is_over;
+        if client.request == Some(BATCH) {
             return PopState::UnderWay;
+        }
+        // Nil would be wrong for a client whose keys were never seen empty.
+        if client.request.is_some() || client.must_ask {
+            return PopState::Forwarded;
         }
         if is_over && let Some(client) = self.clients.remove(&id) {
             self.leave_queues(id, &client.pop);
@@ -533,8 +784,8 @@ mod tests {
     use crate::commands::{End, FlushAll, LMove, Query, QueryCollection, Range};
     use crate::store::{Applied, Writer};
     use crate::types::{
-        Entry as LogEntry, NodeId, Payload, Proposal, ReplyFormat, RequestId, Stamp, UnixTime,
-        Unknown, Version,
+        Entry as LogEntry, NodeId, Payload, Proposal, ReplyFormat, RequestId, Stamp, Unknown,
+        Version,
     };
 
     /// A node with its store, and the clients that wait there.
@@ -578,7 +829,7 @@ mod tests {
         ) {
             let command = Command::PopFirst(PopFirst { kind, keys: words(names), end, count });
             let pop = Arc::new(BlockingPop::new(&command));
-            self.ids.insert(client, self.pops.join(client, pop));
+            self.ids.insert(client, self.pops.join(self.now, client, pop, false));
         }
 
         fn wait(&mut self, client: &'static str, names: &str) {
@@ -620,7 +871,10 @@ mod tests {
 
         fn request(&mut self) -> Option<Bytes> {
             let store = self.writer.store();
-            self.pops.next_request(self.now, |command| store.read(command))
+            match self.pops.next_work(self.now, &store, UnixTime(1_000)).requests.pop()? {
+                (BATCH, Request::Write(commands)) => Some(commands),
+                other => panic!("one group forwards nothing: {other:?}"),
+            }
         }
 
         /// Serves clients until there is no request. Returns them in order, with what they got.
@@ -628,7 +882,7 @@ mod tests {
             let mut served = Vec::new();
             while let Some(request) = self.request() {
                 let answer = Answer::Outcomes(self.apply(request), 1);
-                for client in self.pops.answered(self.now, answer).woken {
+                for client in self.pops.answered(self.now, BATCH, answer).woken {
                     served.push(format!("{client} {}", self.take(client)));
                 }
             }
@@ -663,7 +917,10 @@ mod tests {
         assert_eq!(node.request(), None);
         let outcomes = node.apply(request);
         assert_eq!(outcomes.len(), 2);
-        assert_eq!(node.pops.answered(node.now, Answer::Outcomes(outcomes, 1)).woken, ["c1", "c2"]);
+        assert_eq!(
+            node.pops.answered(node.now, BATCH, Answer::Outcomes(outcomes, 1)).woken,
+            ["c1", "c2"]
+        );
         assert_eq!([node.take("c1"), node.take("c2")], ["a: 1", "a: 2"]);
         assert_eq!(node.serve(), "c3 a: 3");
         assert_eq!(node.pops.state(node.ids["c3"], false), PopState::Nothing);
@@ -707,17 +964,19 @@ mod tests {
         let late = node.request().expect("both can be served");
         node.apply(encoded(&Command::FlushAll(FlushAll)));
         let outcomes = node.apply(late);
-        assert!(node.pops.answered(node.now, Answer::Outcomes(outcomes, 1)).woken.is_empty());
+        assert!(
+            node.pops.answered(node.now, BATCH, Answer::Outcomes(outcomes, 1)).woken.is_empty()
+        );
         assert_eq!(node.request(), None);
         node.push("a", "3");
         node.request().expect("one can be served");
         let refused = Answer::Unserved(Rejected::NoLeader.into());
-        assert!(node.pops.answered(node.now, refused).woken.is_empty());
+        assert!(node.pops.answered(node.now, BATCH, refused).woken.is_empty());
         assert_eq!(node.request(), None, "it would be refused again");
         node.now = node.pops.next_at().expect("there is a next time");
         node.request().expect("it is tried again");
         let lost = Answer::Unserved(Unknown::ResultLost.into());
-        assert_eq!(node.pops.answered(node.now, lost).woken, ["c1"]);
+        assert_eq!(node.pops.answered(node.now, BATCH, lost).woken, ["c1"]);
         assert!(node.take("c1").contains("ResultLost"));
         assert_eq!(node.serve(), "c2 a: 3");
     }
@@ -736,7 +995,9 @@ mod tests {
         ["c2", "c3", "c4"].into_iter().for_each(|client| node.leave(client));
         let outcomes = node.apply(request);
         assert_eq!(node.list("a"), "4");
-        assert!(node.pops.answered(node.now, Answer::Outcomes(outcomes, 1)).woken.is_empty());
+        assert!(
+            node.pops.answered(node.now, BATCH, Answer::Outcomes(outcomes, 1)).woken.is_empty()
+        );
         assert_eq!((node.serve(), node.list("a")), (String::new(), "1 2 3 4 5 6".into()));
         assert!(node.pops.is_empty());
     }
@@ -748,12 +1009,15 @@ mod tests {
         node.push("a", "1 2");
         let request = node.request().expect("it can be served");
         let outcomes = node.apply(request);
-        assert_eq!(node.pops.answered(node.now, Answer::Outcomes(outcomes, 1)).woken, ["c1"]);
+        assert_eq!(
+            node.pops.answered(node.now, BATCH, Answer::Outcomes(outcomes, 1)).woken,
+            ["c1"]
+        );
         // It has its element, but leaves before it takes it.
         node.leave("c1");
         node.request().expect("the element goes back");
         let full = || Answer::Unserved(Rejected::OutOfMemory.into());
-        assert!(node.pops.answered(node.now, full()).woken.is_empty());
+        assert!(node.pops.answered(node.now, BATCH, full()).woken.is_empty());
         node.wait("c2", "a");
         assert_eq!(node.serve(), "c2 a: 2");
         assert_eq!(
@@ -766,9 +1030,9 @@ mod tests {
         let from = (&b"a"[..], End::Left);
         let pop = Command::LMove(LMove { from, to: (b"b", End::Left) });
         let pop = BlockingPop::new(&pop);
-        let id = node.pops.join("move", Arc::new(pop));
+        let id = node.pops.join(node.now, "move", Arc::new(pop), false);
         node.request().expect("it can be served");
-        assert_eq!(node.pops.answered(node.now, full()).woken, ["move"]);
+        assert_eq!(node.pops.answered(node.now, BATCH, full()).woken, ["move"]);
         let refused = PopState::Popped(Err(Rejected::OutOfMemory.into()));
         assert_eq!(node.pops.state(id, false), refused);
     }
@@ -783,7 +1047,10 @@ mod tests {
         assert_eq!(node.pops.queues.by_key().len(), 1);
         let request = node.request().expect("it can be served");
         let outcomes = node.apply(request);
-        assert_eq!(node.pops.answered(node.now, Answer::Outcomes(outcomes, 1)).woken, ["c2"]);
+        assert_eq!(
+            node.pops.answered(node.now, BATCH, Answer::Outcomes(outcomes, 1)).woken,
+            ["c2"]
+        );
         assert!(matches!(node.pops.state(node.ids["c2"], true), PopState::Popped(Ok(_))));
         assert!(node.pops.is_empty());
     }
@@ -801,7 +1068,9 @@ mod tests {
         let mut served = Vec::new();
         while let Some(request) = node.request() {
             let outcomes = node.apply(request);
-            served.push(node.pops.answered(node.now, Answer::Outcomes(outcomes, 1)).woken.len());
+            served.push(
+                node.pops.answered(node.now, BATCH, Answer::Outcomes(outcomes, 1)).woken.len(),
+            );
         }
         assert_eq!(served, [1_000, 1_000, 500]);
     }

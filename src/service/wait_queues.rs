@@ -40,7 +40,12 @@ impl<P: Copy + Ord> WaitQueues<P> {
     pub fn remove(&mut self, key: &Key, position: P) -> bool {
         let Some(queue) = self.by_key.get_mut(key) else { return false };
         queue.remove(&position);
-        queue.is_empty() && self.by_key.remove(key).is_some()
+        let was_last = queue.is_empty();
+        if was_last {
+            self.by_key.remove(key);
+            self.yields.remove(key);
+        }
+        was_last
     }
 
     /// The queue of each key that has blocked clients.
@@ -48,21 +53,21 @@ impl<P: Copy + Ord> WaitQueues<P> {
         &self.by_key
     }
 
-    /// Offers the elements of a key to its clients, in their order. `read` executes a read of this
-    /// node's store. The clients of other nodes get their [turns](super::turns) in between, by
-    /// `rivals_ahead`. True if a client has got nothing because it was the turn of such a rival.
+    /// Offers the elements of a key to its clients, in their order. `count` is as [`available`].
+    /// The clients of other nodes get their [turns](super::turns) in between, by `rivals_ahead`.
+    /// True if a client has got nothing because it was the turn of such a rival.
     pub fn hand_out(
         &mut self,
         key: &Key,
         now: Now,
-        read: &dyn Fn(&Command<'_>) -> Outcome,
+        count: impl Fn(&Awaited) -> Option<u64>,
         rivals_ahead: impl Fn(u32) -> Vec<u64>,
         mut offer: impl FnMut(P, &Awaited) -> Demand,
     ) -> bool {
         // A rival that has not popped in its time may have left.
         let rivals_are_late = self.yields.get(key).is_some_and(|until| *until <= now);
         let supply_of = |awaited: &Awaited| {
-            let count = available(key, awaited, read)?;
+            let count = count(awaited)?;
             // XREAD takes nothing away, so it has no rivals.
             let is_contested =
                 count > 0 && !rivals_are_late && !matches!(awaited, Awaited::Behind(_));
@@ -100,9 +105,9 @@ impl<P: Copy + Ord> WaitQueues<P> {
         self.yields.iter().filter(move |(_, until)| **until <= now).map(|(key, _)| key)
     }
 
-    /// The earliest time at which the other nodes lose their turn at a key.
-    pub fn next_at(&self) -> Option<Now> {
-        self.yields.values().min().copied()
+    /// The keys whose elements are left to other nodes, and until when.
+    pub fn yields(&self) -> impl Iterator<Item = (&Key, Now)> {
+        self.yields.iter().map(|(key, until)| (key, *until))
     }
 }
 

@@ -35,8 +35,10 @@ const RELEASED: Level = Level(7);
 const UNRELEASED: &[&str] = &[
     // It never travels: a node refuses its own client with it.
     "OwnerNotUpgraded",
-    // `service/groups/router.rs` sends it only to a group of level 8.
-    "WatchInQueue",
+    // `service/groups/remote_waits.rs` sends it only to a group of level 8.
+    "AwaitElements",
+    // `service/groups/script_cache.rs` does the same.
+    "Scripts",
     // `node/state/core.rs` sends them only at level 8.
     "AccessHints",
     // They never travel: only a cluster of one group follows a source.

@@ -178,7 +178,7 @@ impl BlockingPops for FakeNode<'_> {
         false
     }
 
-    fn block_on_keys(&self, _: &Arc<BlockingPop>) -> BlockedId {
+    fn block_on_keys(&self, _: &Arc<BlockingPop>, _: bool) -> BlockedId {
         0
     }
 
@@ -191,8 +191,6 @@ impl BlockingPops for FakeNode<'_> {
 
 impl WakeUps for FakeNode<'_> {
     fn wake_at(&self, _: &Signal) {}
-
-    fn block(&self) {}
 
     fn end_wait(&self) {}
 

@@ -48,7 +48,7 @@ const RECORDED_VERSION: &str = "8.8";
 const RECORDED_ROUNDS: usize = 6;
 
 /// Redis looks this often for clients whose wait is over.
-const QUICK_TIMEOUTS: [&str; 2] = ["--hz", "500"];
+pub const QUICK_TIMEOUTS: [&str; 2] = ["--hz", "500"];
 
 /// A Redis of its own, or the reason why there is none.
 pub fn start_redis(options: &[&str]) -> Result<(KillOnDrop, Port), String> {

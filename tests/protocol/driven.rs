@@ -360,7 +360,7 @@ impl BlockingPops for FakeNode {
         false
     }
 
-    fn block_on_keys(&self, _: &Arc<BlockingPop>) -> BlockedId {
+    fn block_on_keys(&self, _: &Arc<BlockingPop>, _: bool) -> BlockedId {
         0
     }
 
@@ -377,8 +377,6 @@ impl WakeUps for FakeNode {
             self.note(Action::WaitForReplicas);
         }
     }
-
-    fn block(&self) {}
 
     fn end_wait(&self) {}
 

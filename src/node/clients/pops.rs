@@ -10,24 +10,24 @@
 //!    has applied all that was committed before. So `block_on_keys` queues the client, and its
 //!    loop forgets it.
 //! 2. The apply thread reports the keys of an `LPUSH` to `changed`. The thread `pop` proposes pops
-//!    for the clients in front, all in one request (`src/service/pops.rs:next_request`).
+//!    for the clients in front, all in one request (`src/service/pops.rs:next_work`).
 //! 3. The outcomes come back in that order, and `src/service/pops.rs:answered` wakes the clients.
 //!    If a client has left, `src/service/pops.rs:put_back` returns its element.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
 
 use super::registry::ConnectedClient;
 use crate::clock::{Clock, Now};
-use crate::commands::Command;
 use crate::protocol::BlockingPop;
-use crate::service::{Answer, BlockedId, Contender, Inbox, PopState, Served, Ticket, WaitingPops};
-use crate::store::Writer;
-use crate::types::{Key, NodeId, Outcome};
+use crate::service::{
+    Answer, BlockedId, Contender, Counts, Inbox, PopState, PopWork, Served, Ticket, WaitingPops,
+};
+use crate::store::{Store, Writer};
+use crate::types::{Key, NodeId, UnixTime};
 
 /// The waiting clients of a node.
 pub struct Pops {
@@ -40,9 +40,9 @@ pub struct Pops {
 }
 
 impl Inbox for Pops {
-    fn put(&self, _: Ticket, answer: Answer) -> bool {
+    fn put(&self, ticket: Ticket, answer: Answer) -> bool {
         let Served { woken, doubtful } =
-            self.with(|table| table.answered(self.clock.now(), answer));
+            self.with(|table| table.answered(self.clock.now(), ticket, answer));
         woken.iter().for_each(|client| client.wake());
         if doubtful > 0 {
             log::warn!(
@@ -55,6 +55,10 @@ impl Inbox for Pops {
     }
 
     fn wake(&self) {}
+
+    fn is_shared(&self) -> bool {
+        true
+    }
 }
 
 impl Pops {
@@ -92,19 +96,15 @@ impl Pops {
         }
     }
 
-    /// The pops to propose now, and the time of the thread's next work. Wakes the clients whose
-    /// waits are settled. See [`WaitingPops::next_request`].
-    pub fn next_request(
-        &self,
-        now: Now,
-        read: impl Fn(&Command<'_>) -> Outcome,
-    ) -> (Option<Bytes>, Option<Now>) {
+    /// The work that is due, and the time of the thread's next one. Wakes the clients whose waits
+    /// are settled. See [`WaitingPops::next_work`].
+    pub fn next_work(&self, now: Now, store: &Store, clock: UnixTime) -> (PopWork, Option<Now>) {
         let mut table = self.table.lock();
-        let request = table.next_request(now, read);
+        let work = table.next_work(now, store, clock);
         let (next_at, settled) = (table.next_at(), table.take_settled());
         drop(table);
         ConnectedClient::wake_all(settled.into_iter());
-        (request, next_at)
+        (work, next_at)
     }
 
     /// True if any client waits, or has waited lately. Only then must changes be reported.
@@ -144,10 +144,9 @@ impl Pops {
         self.with(WaitingPops::all_changed);
     }
 
-    /// Wakes all clients, because their keys may have gone to another group.
-    pub fn wake_clients(&self) {
-        let clients: Vec<_> = self.table.lock().ways().cloned().collect();
-        ConnectedClient::wake_all(clients.into_iter());
+    /// See [`WaitingPops::report_elements`].
+    pub fn report_elements(&self, reports: Vec<(Key, Counts)>) {
+        self.with(|table| table.report_elements(reports));
     }
 
     /// True if clients are blocked on any of these keys.
@@ -165,8 +164,11 @@ impl Pops {
         &self,
         client: &Arc<ConnectedClient>,
         pop: &Arc<BlockingPop>,
+        must_ask: bool,
     ) -> BlockedId {
-        self.with(|table| table.join(Arc::clone(client), Arc::clone(pop)))
+        self.with(|table| {
+            table.join(self.clock.now(), Arc::clone(client), Arc::clone(pop), must_ask)
+        })
     }
 
     /// See [`WaitingPops::state`].

@@ -153,9 +153,9 @@ impl BlockingPops for ClientView<'_> {
         self.shared.core.pops.has_blocked_clients(keys)
     }
 
-    fn block_on_keys(&self, pop: &Arc<BlockingPop>) -> BlockedId {
+    fn block_on_keys(&self, pop: &Arc<BlockingPop>, must_ask: bool) -> BlockedId {
         self.client.block();
-        self.shared.core.pops.block_on_keys(self.client, pop)
+        self.shared.core.pops.block_on_keys(self.client, pop, must_ask)
     }
 
     fn pop_state(&self, id: BlockedId, is_over: bool) -> PopState {
@@ -174,10 +174,6 @@ impl WakeUps for ClientView<'_> {
             self.client.block();
         }
         self.shared.core.waits.add(self.client, signal);
-    }
-
-    fn block(&self) {
-        self.client.block();
     }
 
     fn end_wait(&self) {

@@ -35,11 +35,11 @@ use crate::node::threading::stop::Fatal;
 use crate::protocol::{Job, ServerInfo};
 use crate::service::groups::{BackupId, Facts, GroupNode, GroupSettings, Groups, Way};
 use crate::service::{
-    Answer, Contender, Inbox, ReplyTo, Request, RequestHandle, Speculation, Ticket,
+    Answer, Contender, Counts, Inbox, ReplyTo, Request, RequestHandle, Speculation, Ticket,
 };
 use crate::store::{Resolution, Snapshot, Store};
 use crate::types::groups::SlotRange;
-use crate::types::{Index, Publication, Rejected, UnixTime, Version};
+use crate::types::{Index, Key, Publication, Rejected, UnixTime, Version};
 
 /// The token of the waker. No link has it.
 const WAKER: Token = Token(0);
@@ -180,6 +180,10 @@ impl GroupNode for Node<'_> {
 
     fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
         self.shared.core.pops.rivals_ahead(queue, is_in_queue)
+    }
+
+    fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
+        self.shared.core.pops.report_elements(reports);
     }
 
     fn publish(&mut self, publication: &Publication) {

@@ -39,8 +39,8 @@ impl LayoutNews {
         let before = self.layout.replace(Arc::clone(&layout));
         // Before its first layout a node has served all slots.
         let held = before.as_ref().map_or(SlotSet::new(true), |before| before.held());
-        if !held.without(&layout.held()).is_empty() {
-            shared.core.pops.wake_clients();
+        if held != layout.held() {
+            shared.core.pops.all_changed();
         }
         let known = std::mem::replace(&mut self.restored_empty, shared.store.restored_empty());
         let empty = self.restored_empty.without(&known);

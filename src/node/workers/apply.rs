@@ -247,6 +247,9 @@ impl Applier<'_> {
         if !filled.is_empty() && groups.wants_filled.load(Ordering::SeqCst) {
             groups.give(GroupInput::Filled(filled.to_vec()));
         }
+        if self.writer.has_cleared() && groups.wants_filled.load(Ordering::SeqCst) {
+            groups.give(GroupInput::Cleared);
+        }
         for publication in self.writer.published().iter().filter(|_| is_own) {
             pubsub::tell_other_groups(self.shared, publication);
         }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::clock::Now;
-use crate::commands::Command;
 use crate::node::state::shared::Shared;
-use crate::service::{Inbox, ReplyTo, Request};
+use crate::service::groups::GroupInput;
+use crate::service::{Inbox, PopWork, ReplyTo};
 
 /// Pops for waiting clients until the node ends.
 pub fn run(shared: &Shared) {
@@ -17,14 +17,18 @@ pub fn run(shared: &Shared) {
             pops.sleep(Some(until));
             continue;
         }
-        let clock = shared.core.time();
-        let read = |command: &Command<'_>| shared.store.applied_view(clock).read(command);
-        let (request, next_at) = pops.next_request(now, read);
-        if let Some(commands) = request {
-            let inbox = Arc::clone(pops) as Arc<dyn Inbox>;
-            // The request waits for a new leader as long as its clients do.
-            let reply_to = ReplyTo { inbox, ticket: 0, deadline: Now(u64::MAX) };
-            shared.core.ask(vec![(Request::Write(commands), reply_to)]);
+        let (work, next_at) = pops.next_work(now, &shared.store, shared.core.time());
+        let PopWork { requests, wants } = work;
+        if !wants.is_empty() {
+            shared.groups.give(GroupInput::Wants(wants));
+        }
+        if !requests.is_empty() {
+            let addressed = |(ticket, request)| {
+                let inbox = Arc::clone(pops) as Arc<dyn Inbox>;
+                // The request waits for a new leader as long as its clients do.
+                (request, ReplyTo { inbox, ticket, deadline: Now(u64::MAX) })
+            };
+            shared.core.ask(requests.into_iter().map(addressed).collect());
         }
         pops.sleep(next_at);
     }

@@ -91,6 +91,18 @@ impl Step {
         )
     }
 
+    /// The SHA-1 of each script that it names without its text, in lower case.
+    pub fn script_names(&self) -> impl Iterator<Item = Vec<u8>> {
+        let (called, asked) = match self {
+            Step::Run(call) if call.is_by_sha && !call.is_function => {
+                (Some(call.script()), &[][..])
+            }
+            Step::Exists(names) => (None, &names[..]),
+            _ => (None, &[][..]),
+        };
+        called.into_iter().chain(asked.iter().map(Vec::as_slice)).map(<[u8]>::to_ascii_lowercase)
+    }
+
     /// True if it can change the libraries.
     pub fn changes_libraries(&self) -> bool {
         matches!(self, Step::Library(_)) && !self.is_read_only()

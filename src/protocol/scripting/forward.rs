@@ -66,7 +66,8 @@ byte_form!(enum ForwardedStep {
 });
 
 impl Job {
-    fn forwarded_steps(&self) -> &[Step] {
+    /// The steps that travel.
+    pub fn forwarded_steps(&self) -> &[Step] {
         &self.steps[..if self.is_transaction { self.steps.len() } else { self.steps.len().min(1) }]
     }
 
@@ -195,6 +196,7 @@ impl Job {
             watched,
             consistency,
             tracks_keys: false,
+            has_searched: true,
             caller: Caller::of_identity(caller, server_info, state)?,
             forwarded: Some(id),
         })

@@ -24,6 +24,8 @@ pub struct Job {
     pub consistency: ReadConsistency,
     /// True if the client caches the keys that its scripts read.
     pub tracks_keys: bool,
+    /// True once the other groups were asked for the scripts that this one lacks.
+    pub has_searched: bool,
     /// The client.
     pub caller: Caller,
     /// Set if another node has forwarded it, with the name of the request if it may write.
@@ -61,7 +63,7 @@ pub enum JobEnd {
     Overdue,
     /// Its request was not served.
     Unserved(Unserved),
-    /// Nothing is done, because this group does not serve one of its keys.
+    /// Nothing is done, because this group does not serve one of its keys, or lacks a script.
     Elsewhere(Box<Job>),
     /// No group can do the transaction.
     Failed(Failure),

@@ -68,6 +68,7 @@ impl Session {
                 ReadConsistency::Strong
             },
             tracks_keys: self.run.tracks_keys,
+            has_searched: false,
             caller: Caller::new(&self.conn),
             forwarded: None,
         }

@@ -12,7 +12,6 @@ use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
 use crate::protocol::{BlockingPop, Reply, Unblocked};
 use crate::service::completion::ClientAnswer;
-use crate::service::forwarded::{ForwardedRequest, Watch};
 use crate::service::node_view::NodeView;
 use crate::service::pops::{BlockedId, PopState, Popped};
 use crate::service::shell::Request;
@@ -24,22 +23,16 @@ use crate::types::{Awaited, Failure, Key, Outcome};
 /// longer than this. Otherwise the element would have to go back. It is enough for a new leader.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// The longest watch at another group. Only between two of them does the node notice that its
-/// client has left or was unblocked, or that the keys have moved.
-const WATCH_MAX: Duration = Duration::from_millis(500);
-
 /// The memory of an entry in the queue of a key, approximately.
 const QUEUE_ENTRY_BYTES: usize = 200;
 
 /// A client's blocking pop.
 pub(super) struct Popping {
     pop: Arc<BlockingPop>,
-    /// The moment at which the command came.
-    since: Now,
     /// `None`: it waits for ever.
     deadline: Option<Now>,
     stage: Stage,
-    /// True once it has counted as blocked, in a queue or at another group.
+    /// True once it has counted as blocked.
     has_waited: bool,
     /// True until the first request of a consumer, which is due also without an element.
     must_ask: bool,
@@ -51,14 +44,8 @@ enum Stage {
     Look { is_sure: bool },
     /// A request is under way.
     Asked,
-    /// Another group owns the keys, and has no element.
+    /// It has found no element, and this node's store would not know better.
     Missed,
-    /// The next request waits for an element there.
-    Watch,
-    /// That request is under way.
-    Watching,
-    /// It has ended. A client that has left meanwhile must not pop.
-    Woken,
     /// The client is in the queues of its keys.
     Queued(BlockedId),
     /// Its time is over, but a pop for it is under way. It waits until this time.
@@ -68,13 +55,13 @@ enum Stage {
 impl Popping {
     pub fn new(
         pop: Arc<BlockingPop>,
-        since: Now,
+        now: Now,
         patience: Option<Duration>,
         is_strong: bool,
     ) -> Popping {
-        let deadline = patience.map(|patience| since + patience);
+        let deadline = patience.map(|patience| now + patience);
         let (stage, must_ask) = (Stage::Look { is_sure: !is_strong }, pop.is_of_consumer());
-        Popping { pop, since, deadline, stage, has_waited: false, must_ask }
+        Popping { pop, deadline, stage, has_waited: false, must_ask }
     }
 
     /// The memory of the pop, with its entries in queues.
@@ -98,17 +85,19 @@ impl SessionDriver {
                 if popping.pop.only_reads() && !needs_log(view, &popping.pop) =>
             {
                 let outcome = view.read(&popping.pop.decoded(), view.clock());
-                let mut popping = self.finish_unless_nil(view, popping, outcome)?;
-                popping.stage = Stage::Queued(view.block_on_keys(&popping.pop));
-                self.pop(view, popping)
+                let popping = self.finish_unless_nil(view, popping, outcome)?;
+                self.join_queues(view, popping, false)
+            }
+            // Its own pop could take an element that is on its way to an earlier client.
+            Stage::Look { .. } if !popping.must_ask && is_behind_others(view, &popping.pop) => {
+                self.join_queues(view, popping, true)
             }
             Stage::Look { is_sure } => {
                 let is_due = mem::take(&mut popping.must_ask) || needs_log(view, &popping.pop);
                 let request = if is_due || may_pop(view, &popping.pop) {
                     Request::Write(popping.pop.command.clone())
                 } else if is_sure {
-                    popping.stage = Stage::Queued(view.block_on_keys(&popping.pop));
-                    return self.pop(view, popping);
+                    return self.join_queues(view, popping, false);
                 } else {
                     // An element may be in the log that this node has not applied yet.
                     Request::Read
@@ -116,40 +105,36 @@ impl SessionDriver {
                 popping.stage = Stage::Asked;
                 self.ask(Activity::Pop(popping), request)
             }
-            // A client's own thread cannot see it hang up during the watch. This wait hands the
-            // client to a loop, which can: otherwise an element would go to a client that has left.
-            Stage::Missed => {
-                popping.stage = Stage::Watch;
-                self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(Some(view.now())))
-            }
-            Stage::Watch => {
-                let left = popping.deadline.map_or(WATCH_MAX, |at| at.since(waiting_time(view)));
-                if left.is_zero() || waiting_time(view) == Now(u64::MAX) {
-                    return self.end_without_element(view);
-                }
-                self.watch(view, popping, left.min(WATCH_MAX))
-            }
-            Stage::Woken => {
-                let is_over = waiting_time(view) >= popping.deadline.unwrap_or(Now(u64::MAX));
-                popping.stage = if is_over { Stage::Watch } else { Stage::Look { is_sure: false } };
-                self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(Some(view.now())))
-            }
-            Stage::Asked | Stage::Watching => {
+            Stage::Missed => self.join_queues(view, popping, false),
+            Stage::Asked => {
                 self.activity = Activity::Pop(popping);
                 None
             }
             Stage::Queued(id) => self.wait_in_queues(view, popping, id),
             Stage::Overdue(id, until) => match view.pop_state(id, true) {
                 PopState::Popped(popped) => self.end_pop(view, popped),
-                PopState::UnderWay if view.now() < until => {
+                PopState::Forwarded if waiting_time(view) < Now(u64::MAX) => {
+                    self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(None))
+                }
+                PopState::UnderWay | PopState::Forwarded if view.now() < until => {
                     self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(Some(until)))
                 }
-                PopState::UnderWay | PopState::Nothing | PopState::Denied => {
+                PopState::UnderWay | PopState::Forwarded | PopState::Nothing | PopState::Denied => {
                     view.leave_queues(id);
                     self.end_without_element(view)
                 }
             },
         }
+    }
+
+    fn join_queues(
+        &mut self,
+        view: &impl NodeView,
+        mut popping: Box<Popping>,
+        must_ask: bool,
+    ) -> Option<Next> {
+        popping.stage = Stage::Queued(view.block_on_keys(&popping.pop, must_ask));
+        self.pop(view, popping)
     }
 
     fn wait_in_queues(
@@ -163,18 +148,10 @@ impl SessionDriver {
             popping.stage = Stage::Overdue(id, view.now() + PATIENCE);
             return self.pop(view, popping);
         }
-        // The keys may have gone to another group: then the client leaves its queues.
-        let has_gone = is_elsewhere(view, &popping.pop);
-        match view.pop_state(id, has_gone) {
+        match view.pop_state(id, false) {
             PopState::Popped(popped) => return self.end_pop(view, popped),
             PopState::Denied => return self.look_again(view, popping),
-            PopState::Nothing if has_gone => return self.look_again(view, popping),
-            // The outcome wakes the client only if it is an element.
-            PopState::UnderWay if has_gone => {
-                let soon = Some(view.now() + Duration::from_millis(10));
-                return self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(soon));
-            }
-            PopState::Nothing | PopState::UnderWay => {}
+            PopState::Nothing | PopState::UnderWay | PopState::Forwarded => {}
         }
         let until = popping.deadline;
         self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(until))
@@ -184,23 +161,6 @@ impl SessionDriver {
     fn look_again(&mut self, view: &impl NodeView, mut popping: Box<Popping>) -> Option<Next> {
         (popping.stage, popping.has_waited) = (Stage::Look { is_sure: false }, true);
         self.pop(view, popping)
-    }
-
-    /// Lets the group that owns the keys watch them for this long.
-    fn watch(
-        &mut self,
-        view: &impl NodeView,
-        mut popping: Box<Popping>,
-        time: Duration,
-    ) -> Option<Next> {
-        // The client gets its earlier replies first.
-        if self.session.new_output() > 0 {
-            return self.sleep(Activity::Pop(popping), Next::Flush);
-        }
-        view.block();
-        (popping.stage, popping.has_waited) = (Stage::Watching, true);
-        let watch = Watch { pop: Arc::clone(&popping.pop), since: popping.since, time };
-        self.ask(Activity::Pop(popping), Request::Forwarded(ForwardedRequest::Watch(watch)))
     }
 
     /// Ends a blocking pop whose time is over.
@@ -224,20 +184,15 @@ impl SessionDriver {
         popping: Box<Popping>,
         answer: ClientAnswer<'_>,
     ) {
-        let may_have_element = matches!(answer, ClientAnswer::MayRead);
+        let has_popped = matches!(answer, ClientAnswer::Outcomes(..));
         let popped = match answer {
             ClientAnswer::Outcomes(mut outcomes, _) => outcomes.pop().unwrap_or(Outcome::Nil),
             ClientAnswer::Unserved(unserved) => Outcome::Failed(Failure::Unserved(unserved)),
             _ => Outcome::Nil,
         };
         if let Some(mut popping) = self.finish_unless_nil(view, popping, popped) {
-            popping.stage = match popping.stage {
-                Stage::Watching if may_have_element => Stage::Woken,
-                // A pop between two watches could take the element of an earlier client.
-                Stage::Watching => Stage::Missed,
-                _ if is_elsewhere(view, &popping.pop) => Stage::Missed,
-                _ => Stage::Look { is_sure: true },
-            };
+            let has_missed = has_popped && needs_log(view, &popping.pop);
+            popping.stage = if has_missed { Stage::Missed } else { Stage::Look { is_sure: true } };
             self.activity = Activity::Pop(popping);
         }
     }
@@ -295,6 +250,12 @@ fn is_elsewhere(view: &impl NodeView, pop: &BlockingPop) -> bool {
     let mut is_elsewhere = false;
     pop.decoded().for_each_key(&mut |key| is_elsewhere |= !layout.holds(slot_number(key)));
     is_elsewhere
+}
+
+/// True if the pop takes elements that other clients of this node wait for, and needs another
+/// group.
+fn is_behind_others(view: &impl NodeView, pop: &BlockingPop) -> bool {
+    !pop.only_reads() && is_elsewhere(view, pop) && view.has_blocked_clients(&pop.keys)
 }
 
 /// True if the pop is likely to get an element at once, or an error. False while other clients

@@ -41,8 +41,13 @@ impl SessionDriver {
         None
     }
 
-    /// Ends the client's job.
+    /// Ends the client's job, unless it has only fetched its scripts from other groups.
     pub(super) fn end_job(&mut self, view: &impl NodeView, end: JobEnd) {
+        if let JobEnd::Elsewhere(job) = end {
+            view.submit(*job);
+            self.activity = Activity::Script;
+            return;
+        }
         if let JobEnd::Done { read, .. } = &end
             && !read.is_empty()
         {

@@ -39,6 +39,8 @@ pub(super) enum Purpose {
     Route(u64),
     Move(u64),
     Gossip(Talk),
+    Wait(GroupId, u64),
+    Scripts(u64),
     Relay(GroupId),
     Backup(u64, GroupId),
     Discovery,
@@ -153,6 +155,8 @@ struct OpenCall {
     seq: Option<u64>,
     /// False if a second copy would be done a second time.
     may_repeat: bool,
+    /// True if it builds on earlier calls to its one member. Any failure ends it.
+    is_pinned: bool,
     patience: Duration,
     next_at: Now,
     deadline: Now,
@@ -193,11 +197,12 @@ impl Calls {
         let bytes = addressed.to_bytes();
         let (seq, wait_ms) = match addressed.call {
             Call::Write { id, .. } | Call::Job { id: Some(id), .. } => (Some(id.request.seq), 0),
-            Call::Watch { millis, .. } | Call::WatchInQueue { millis, .. } => (None, millis),
+            Call::Watch { millis, .. } => (None, millis),
             _ => (None, 0),
         };
         self.open_seqs.extend(seq);
         let micros = wait_ms * 1_000 + bytes.len() as u64 / BYTES_PER_MICRO;
+        let is_pinned = matches!(addressed.call, Call::AwaitElements { .. });
         let call = OpenCall {
             purpose,
             bytes,
@@ -205,7 +210,8 @@ impl Calls {
             sent: 0,
             unanswered: Vec::new(),
             seq,
-            may_repeat: !matches!(addressed.call, Call::Publish(_)),
+            may_repeat: !is_pinned && !matches!(addressed.call, Call::Publish(_)),
+            is_pinned,
             patience: PATIENCE + Duration::from_micros(micros),
             next_at: now,
             deadline,
@@ -307,6 +313,7 @@ impl Calls {
         }
         let has_asked_all = call.sent.is_multiple_of(call.addresses.len());
         let is_hopeless = match (call.unserved(), call.refused) {
+            _ if call.is_pinned => true,
             (Unserved::Unknown(_), _) => !call.may_repeat,
             // A lock ends by itself, so the call waits for as long as its client does.
             (_, Some((_, Rejected::Locked))) => false,

@@ -17,8 +17,9 @@ use super::message::{Addressed, Body, Call, Description, Execute, Response, Setb
 use super::node::Origin;
 use super::parked_calls::ParkedCalls;
 use super::scatter_read::ScatterRead;
+use super::script_cache;
 use super::transactions::participant;
-use super::watchers::{Watcher, Watchers};
+use super::watchers::Watchers;
 use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
 use crate::commands::{Command, Foreign};
@@ -27,7 +28,7 @@ use crate::service::write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};
 use crate::service::{Answer, Request, RequestHandle, Ticket};
 use crate::store::{AppliedSizes, Verdict, verdict};
 use crate::types::groups::{ForeignId, GROUPS_MAX, Group, GroupStep, SlotSet, TransactionId};
-use crate::types::{Awaited, Failure, GroupId, Key, KeyState, Level, Outcome, Rejected, Unknown};
+use crate::types::{Failure, GroupId, Key, KeyState, Level, Outcome, Rejected, Unknown};
 
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
 const READ_BYTES: usize = 4 << 20;
@@ -43,7 +44,7 @@ pub(super) struct Gateway {
     asked: BTreeMap<Ticket, Asked>,
     jobs: BTreeMap<Ticket, Origin>,
     scatter_reads: VecDeque<(Origin, ScatterRead)>,
-    watchers: Watchers,
+    pub watchers: Watchers,
     parked: ParkedCalls<(Origin, Then)>,
     pub backups: Member,
     last_ticket: Ticket,
@@ -68,6 +69,7 @@ enum Then {
     Execute(Execute),
     Validate(TransactionId, Vec<(Key, KeyState)>),
     ScatterRead(SlotSet, Bytes),
+    Scripts(Vec<Vec<u8>>),
     Describe,
     Done,
 }
@@ -142,11 +144,18 @@ impl Gateway {
             Call::Survey { slots, command } => {
                 self.ask(cx, origin, Request::Read, Then::ScatterRead(slots, command))
             }
+            Call::Scripts(names) => self.ask(cx, origin, Request::Read, Then::Scripts(names)),
             Call::Common => self.ask(cx, origin, Request::Read, Then::Describe),
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
-            Call::Watch { wants, millis } => self.watch(cx, origin, wants, millis, 0),
-            Call::WatchInQueue { wants, millis, waited_micros } => {
-                self.watch(cx, origin, wants, millis, waited_micros)
+            Call::Watch { wants, millis } => {
+                let until = cx.deadline().min(cx.node.now() + Duration::from_millis(millis));
+                self.watchers.add_once(cx.node, origin, wants, until);
+                None
+            }
+            Call::AwaitElements { is_first, changes } => {
+                let (answered, body) = self.watchers.change(cx.node, origin, is_first, changes)?;
+                respond(cx, answered, body);
+                None
             }
             Call::Publish(publications) => {
                 publications.iter().for_each(|publication| cx.node.publish(publication));
@@ -191,25 +200,6 @@ impl Gateway {
         let (commands, withheld) = Withheld::split(commands, &decoded, sizes);
         let request = Command::Foreign(Foreign { id, commands: &commands }).to_vec();
         self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld))
-    }
-
-    /// Lets a call wait for an element, unless its client should pop at once.
-    fn watch(
-        &mut self,
-        cx: &mut Context<'_>,
-        origin: Origin,
-        wants: Vec<(Key, Awaited)>,
-        millis: u64,
-        waited_micros: u64,
-    ) -> Option<Body> {
-        // Before the look at the keys, so that no element comes unnoticed in between.
-        cx.node.watch_filled();
-        let now = cx.node.now();
-        let until = cx.deadline().min(now + Duration::from_millis(millis));
-        let watcher = Watcher { origin, wants: wants.into_iter().collect(), until };
-        // The client may have begun to wait before this node started.
-        let position = (i128::from(now.0) - i128::from(waited_micros), self.next_ticket());
-        self.watchers.add(cx.node.store(), position, watcher).map(|_| Body::Done(true))
     }
 
     fn next_ticket(&mut self) -> Ticket {
@@ -355,19 +345,12 @@ impl Gateway {
                 return Some(validated.map_or_else(Body::Setback, |()| Body::Done(true)));
             }
             Then::Read(commands, reading) => return Some(read(cx, commands, *reading)),
+            Then::Scripts(names) => return Some(script_cache::texts(cx, names)),
             Then::Describe => return Some(description(cx, None)),
             Then::Done | Then::Outcomes(_) => return Some(Body::Done(true)),
         };
         self.parked.add(cx.node.now(), (origin, then), ahead, patience);
         None
-    }
-
-    /// Takes keys that may have got elements.
-    pub fn filled(&mut self, cx: &mut Context<'_>, keys: &[Key]) {
-        for key in keys {
-            let woken = self.watchers.filled(&*cx.node, key);
-            woken.into_iter().for_each(|origin| respond(cx, origin, Body::Done(true)));
-        }
     }
 
     /// Ends what is overdue, and gives one scatter read its turn.
@@ -390,11 +373,7 @@ impl Gateway {
             body.into_iter().for_each(|body| respond(cx, origin, body));
         }
         self.backups.go_on(cx);
-        self.filled(cx, &self.watchers.yielded(now));
-        let overdue = self.watchers.overdue(now);
-        // A node without a leader may have missed elements. The client's pop finds another member.
-        let may_have_missed = !overdue.is_empty() && cx.node.facts().leader.is_none();
-        overdue.into_iter().for_each(|origin| respond(cx, origin, Body::Done(may_have_missed)));
+        self.watchers.go_on(cx.node).into_iter().for_each(|(it, body)| respond(cx, it, body));
         if let Some((origin, mut read)) = self.scatter_reads.pop_front() {
             match read.go_on(cx.node.store()) {
                 Some((slots, outcome)) => {
@@ -420,11 +399,6 @@ impl Gateway {
         .into_iter()
         .flatten()
         .min()
-    }
-
-    /// True while a call waits for an element.
-    pub fn has_watchers(&self) -> bool {
-        self.watchers.next_at().is_some()
     }
 }
 
@@ -507,6 +481,7 @@ fn respond(cx: &mut Context<'_>, origin: Origin, body: Body) {
     };
     let is_settled = match &body {
         Body::Outcomes(outcomes) => !outcomes.iter().any(is_misrouted),
+        Body::Elements { elsewhere, .. } => elsewhere.is_empty(),
         Body::Job(_) | Body::Surveyed { .. } | Body::Setback(Setback::Elsewhere) => false,
         _ => true,
     };

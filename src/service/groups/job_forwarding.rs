@@ -5,12 +5,8 @@
 //!
 //! A job that changes the libraries of functions goes to the first group. Its client gets the reply
 //! only when all other groups have the new copy: then every node can call the new functions.
-//!
-//! The text of a script that another group has run also goes into this group's log before the
-//! reply. Clients such as ioredis send a text once for each connection, and its SHA-1 from then on.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -18,15 +14,10 @@ use super::calls::{Context, Ended, Purpose};
 use super::hints::Hints;
 use super::message::{Body, Call};
 use crate::clock::Now;
-use crate::commands::{Command, Scripted};
-use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply, Step};
-use crate::script;
+use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply};
 use crate::store::slot::slot_number;
 use crate::types::groups::GroupStep;
 use crate::types::{Failure, GroupId, Key, Level, Rejected, Unknown};
-
-/// The longest time for which a reply waits until this group has the text of its script.
-const CACHING_MAX: Duration = Duration::from_millis(500);
 
 /// A job on its way to another group, and the steps that follow its run there.
 #[derive(Debug)]
@@ -40,17 +31,6 @@ pub(super) struct JobForwarding {
     needs_transaction: bool,
     /// Set once the first group has done a change of the libraries.
     spreading: Option<Spreading>,
-    /// Set once another group has run scripts whose texts this group lacks.
-    caching: Option<Caching>,
-}
-
-/// The texts of scripts on their way into this group's log.
-#[derive(Debug)]
-struct Caching {
-    /// The replies of the job.
-    replies: Vec<Reply>,
-    /// The encoded commands that load the texts.
-    loads: Bytes,
 }
 
 /// Why a job has not left this node.
@@ -83,7 +63,6 @@ impl JobForwarding {
             asked: GroupId::FIRST,
             needs_transaction: false,
             spreading: None,
-            caching: None,
         }
     }
 
@@ -101,10 +80,7 @@ impl JobForwarding {
     /// True if the job must run as a transaction across groups: its keys are in several groups, or
     /// one of them is locked.
     pub fn is_transaction(&self, hints: &Hints) -> bool {
-        if self.spreading.is_some()
-            || self.caching.is_some()
-            || self.job.forwarded_changes_libraries()
-        {
+        if self.spreading.is_some() || self.job.forwarded_changes_libraries() {
             return false;
         }
         let owner = |key: Key| hints.owner(slot_number(&key));
@@ -123,10 +99,7 @@ impl JobForwarding {
     }
 
     /// The end of a job whose time is over.
-    pub fn overdue(&mut self) -> JobEnd {
-        if let Some(Caching { replies, .. }) = self.caching.take() {
-            return self.job.done_elsewhere(replies);
-        }
+    pub fn overdue(&self) -> JobEnd {
         JobEnd::Unserved(match self.spreading {
             Some(_) => Unknown::Partly.into(),
             None => Rejected::NoOwner.into(),
@@ -140,10 +113,6 @@ impl JobForwarding {
         purpose: Purpose,
         deadline: Now,
     ) -> Result<(), Unsent> {
-        if let Some(Caching { loads, .. }) = &self.caching {
-            cx.write(cx.hints.own(), loads.clone(), purpose, cx.node.now() + CACHING_MAX);
-            return Ok(());
-        }
         match &self.spreading {
             Some(Spreading { learn: Some(learn), groups, .. }) => {
                 cx.write(groups[0], learn.clone(), purpose, deadline);
@@ -180,32 +149,8 @@ impl JobForwarding {
         Ok(Call::Job { id, job })
     }
 
-    /// The encoded commands that load the texts which this group lacks, of the steps that another
-    /// group has answered with these replies.
-    fn loads(&self, cx: &Context<'_>, replies: &[Reply]) -> Bytes {
-        let mut loads = Vec::new();
-        for (step, reply) in self.job.steps.iter().zip(replies) {
-            let Step::Run(call) = step else { continue };
-            // Redis keeps a text that compiles, also if the script then fails.
-            let is_broken = matches!(reply, Reply::Error(it) if script::is_compile_error(it));
-            if call.is_by_sha || call.is_function || is_broken || self.asked == cx.hints.own() {
-                continue;
-            }
-            let (text, sha) = (call.script(), script::sha(call.script()));
-            if cx.node.store().script(&sha).is_none() {
-                Command::Scripted(Scripted::Load { sha: &sha, text, is_kept: false })
-                    .encode(&mut loads);
-            }
-        }
-        loads.into()
-    }
-
     /// Takes the end of its call. `None` if the job is not done, and must go again.
     pub fn ended(&mut self, cx: &Context<'_>, ended: Ended) -> Option<JobEnd> {
-        // The job is done, whatever has become of its texts: a client sends one again on NOSCRIPT.
-        if let Some(Caching { replies, .. }) = self.caching.take() {
-            return Some(self.job.done_elsewhere(replies));
-        }
         if let Some(spreading) = &mut self.spreading {
             let replies = spreading.ended(ended)?;
             return Some(self.job.done_elsewhere(replies));
@@ -221,14 +166,7 @@ impl JobForwarding {
                 self.spreading = Some(Spreading { replies, learn: None, groups: Vec::new() });
                 None
             }
-            Some(ForwardedEnd::Done(replies)) => {
-                let loads = self.loads(cx, &replies);
-                if loads.is_empty() {
-                    return Some(self.job.done_elsewhere(replies));
-                }
-                self.caching = Some(Caching { replies, loads });
-                None
-            }
+            Some(ForwardedEnd::Done(replies)) => Some(self.job.done_elsewhere(replies)),
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),
             Some(ForwardedEnd::Elsewhere(slot)) => {
                 let anchor = *self.anchor.get_or_insert(slot);

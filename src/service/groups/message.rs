@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::codec::byte_form;
+use crate::service::pops::Counts;
 use crate::service::speculation::Executed;
 use crate::store::Resolution;
 use crate::types::groups::{
@@ -12,6 +13,9 @@ use crate::types::{
     Awaited, Failure, GroupId, Index, Key, KeyState, Level, NodeId, Outcome, Publication, Rejected,
     RequestId, UnixTime, Unserved,
 };
+
+/// From this many bytes of keys on, a call for elements or its response takes no further one.
+pub(super) const WATCH_BYTES: usize = 256 << 10;
 
 /// A call, and the group that it is meant for.
 #[derive(Clone, Debug)]
@@ -36,7 +40,8 @@ pub enum Call {
     Survey { slots: SlotSet, command: Bytes },
     /// → `Job`. An encoded job; with an id if it may write
     Job { id: Option<ForeignId>, job: Bytes },
-    /// → `Done`, once one of the keys may have an element, or after this time
+    /// → `Done`, once one of the keys may have an element, or after this time. For a group
+    /// below level 8
     Watch { wants: Vec<(Key, Awaited)>, millis: u64 },
     /// → `Done`
     Publish(Vec<Publication>),
@@ -50,9 +55,11 @@ pub enum Call {
     Drain { freeze: Index, slots: SlotRange },
     /// → `Description` after a ReadIndex, with the first group's users and libraries
     Common,
-    /// `Watch` of a client that has waited this long already, which decides its position.
-    /// → `Done`, with false if the client need not pop before its next watch. From level 8 on
-    WatchInQueue { wants: Vec<(Key, Awaited)>, millis: u64, waited_micros: u64 },
+    /// → `Elements`, or `Done` if this member lacks the caller's wants. The changes are to those of
+    /// the earlier calls on this link, unless it `is_first`. From level 8 on
+    AwaitElements { is_first: bool, changes: Vec<WantsChange> },
+    /// → `Scripts`, after a ReadIndex. The texts with these SHA-1. From level 8 on
+    Scripts(Vec<Vec<u8>>),
     /// → `Backup`, or `Refused`. From level 8 on
     Backup(BackupId, BackupStep),
     /// → `Located`. It brings the caller's description. From level 8 on
@@ -65,6 +72,14 @@ pub enum Call {
     /// `Read` for an eventual session of another node: it waits for a ReadIndex, but for no lock.
     /// From level 8 on
     ReadPastLocks(Bytes),
+}
+
+/// What the clients of a node wait for at a key from now on.
+#[derive(Clone, Debug)]
+pub struct WantsChange {
+    pub key: Key,
+    /// Each with the microseconds for which its first client has waited. None end the watch.
+    pub wants: Vec<(Awaited, u64)>,
 }
 
 /// A transaction's commands for one group, to be executed on a stage.
@@ -135,6 +150,12 @@ pub enum Body {
     Unserved(Unserved),
     Executed(Box<Executed>),
     Setback(Setback),
+    /// The keys that have elements, and those that the group does not serve. Their watches end.
+    Elements {
+        filled: Vec<(Key, Counts)>,
+        elsewhere: Vec<Key>,
+    },
+    Scripts(Vec<Bytes>),
     Backup(BackupReply),
     /// The addresses of the node's own group, and of the groups that it hears.
     Located {
@@ -233,13 +254,15 @@ byte_form!(enum Call {
     8 Enter { id, told },
     9 Drain { freeze, slots },
     50 Common,
-    60 WatchInQueue { wants, millis, waited_micros },
     70 Execute { execute, is_fresh },
     71 Validate { holder, read_set },
     72 ReadPastLocks(commands),
+    80 AwaitElements { is_first, changes },
+    81 Scripts(names),
     90 Backup(id, step),
     91 Locate(own),
 });
+byte_form!(struct WantsChange { key, wants });
 byte_form!(struct Execute { holder, commands, time, copies });
 byte_form!(enum Setback { 0 Changed, 1 Overtaken, 2 Stuck, 3 Elsewhere, 4 Failed(failure) });
 byte_form!(struct Response { body, owners });
@@ -253,6 +276,8 @@ byte_form!(enum Body {
     6 Unserved(unserved),
     70 Executed(report),
     71 Setback(setback),
+    80 Elements { filled, elsewhere },
+    81 Scripts(texts),
     90 Backup(reply),
     91 Located { cluster, groups },
 });

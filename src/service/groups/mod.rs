@@ -20,12 +20,14 @@
 //! | `router` | the forwarded requests of this node's clients, joined into calls |
 //! | `fan_out` | the commands of one request, until each has its outcome |
 //! | `job_forwarding` | a script on its way to the owner of its keys |
+//! | `script_cache` | the texts of scripts on their way between groups |
 //! | `transactions` | commands and scripts whose keys are in several groups, or locked |
 //! | `levels` | what a group at a lower feature level may get |
 //! | `gateway` | serves calls |
 //! | `scatter_read` | a group's share of KEYS, SCAN, DBSIZE and RANDOMKEY |
 //! | `parked_calls` | calls that wait for the end of transactions |
-//! | `watchers` | calls that wait for an element |
+//! | `remote_waits` | the keys of other groups that this node's clients wait for |
+//! | `watchers` | the keys of this group that other groups' clients wait for |
 //! | `gossip` | groups describe themselves to each other; a new group enters |
 //! | `mover` | a leader works on its group's order |
 //! | `backup` | a backup of all groups at one instant |
@@ -46,8 +48,10 @@ mod mover;
 mod node;
 mod parked_calls;
 mod relay;
+mod remote_waits;
 mod router;
 mod scatter_read;
+mod script_cache;
 mod transactions;
 mod watchers;
 
@@ -67,10 +71,12 @@ use self::mover::Mover;
 use self::node::Origin;
 pub use self::node::{Facts, GroupNode, GroupSettings, TransactionEnd, TransactionReport, Way};
 use self::relay::Relay;
+use self::remote_waits::RemoteWaits;
 use self::router::Router;
 use self::transactions::Coordinator;
 use super::completion::{Answer, Answers, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
+use super::pops::Wants;
 use super::speculation::Speculation;
 use crate::clock::Now;
 use crate::codec::ByteForm;
@@ -100,6 +106,10 @@ pub enum GroupInput {
     Speculated(Ticket, Box<Speculation>),
     /// See [`GroupNode::watch_filled`].
     Filled(Vec<Key>),
+    /// The same after a flush, which names no keys.
+    Cleared,
+    /// See [`PopWork::wants`](super::PopWork::wants).
+    Wants(Vec<(Key, Wants)>),
     /// A client of this node has published this.
     Published(Publication),
     /// This reader wants a backup of all groups.
@@ -117,6 +127,7 @@ pub struct Groups {
     calls: Calls,
     hints: Hints,
     router: Router,
+    waits: RemoteWaits,
     coordinator: Coordinator,
     gateway: Gateway,
     gossip: Gossip,
@@ -136,6 +147,7 @@ impl Groups {
             calls,
             hints,
             router,
+            waits: RemoteWaits::default(),
             coordinator,
             gateway,
             gossip,
@@ -153,7 +165,7 @@ impl Groups {
         node: &mut dyn GroupNode,
         inputs: impl IntoIterator<Item = GroupInput>,
     ) -> Option<Now> {
-        let Groups { settings, calls, hints, router, coordinator, gateway, .. } = self;
+        let Groups { settings, calls, hints, router, waits, coordinator, gateway, .. } = self;
         let Groups { gossip, mover, relay, backups, discovery, .. } = self;
         let mut answers = Answers::default();
         let cx = &mut Context { node, settings, calls, hints, answers: &mut answers };
@@ -176,7 +188,9 @@ impl Groups {
                 GroupInput::Answer(ticket, answer) => gateway.answered(cx, ticket, answer),
                 GroupInput::JobEnded(ticket, end) => gateway.job_ended(cx, ticket, end),
                 GroupInput::Speculated(ticket, it) => coordinator.speculated(ticket, it),
-                GroupInput::Filled(keys) => gateway.filled(cx, &keys),
+                GroupInput::Filled(keys) => gateway.watchers.look_at(cx.node, &keys),
+                GroupInput::Cleared => gateway.watchers.look_at_all(cx.node),
+                GroupInput::Wants(changes) => waits.change(cx, changes),
                 GroupInput::Published(publication) => relay.add(cx, &publication),
                 GroupInput::BackUp(reader) => backups.begin(cx, reader),
                 GroupInput::SnapshotTaken(id, it) => gateway.backups.snapshot_taken(id, it),
@@ -191,6 +205,8 @@ impl Groups {
             for (purpose, result) in mem::take(&mut cx.calls.ended) {
                 match purpose {
                     Purpose::Route(number) => router.ended(cx, number, result),
+                    Purpose::Wait(group, number) => waits.ended(cx, group, number, result),
+                    Purpose::Scripts(number) => router.scripts.ended(cx, number, result),
                     Purpose::Move(round) => mover.ended(cx, round, result),
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
@@ -200,6 +216,7 @@ impl Groups {
                 }
             }
             router.go_on(cx, coordinator);
+            waits.go_on(cx);
             coordinator.go_on(cx);
             mover.go_on(cx);
             gossip.go_on(cx);
@@ -216,11 +233,23 @@ impl Groups {
                 break;
             }
         }
-        let times = [router.next_at(), gateway.next_at(), gossip.next_at(), mover.next_at()];
-        let more = [coordinator.next_at(), backups.next_at(), discovery.next_at()];
-        let next_at = times.into_iter().chain(more).chain([cx.calls.next_at()]).flatten().min();
         answers.deliver();
-        next_at
+        self.next_at()
+    }
+
+    fn next_at(&self) -> Option<Now> {
+        let times = [
+            self.calls.next_at(),
+            self.router.next_at(),
+            self.waits.next_at(),
+            self.coordinator.next_at(),
+            self.gateway.next_at(),
+            self.gossip.next_at(),
+            self.mover.next_at(),
+            self.backups.next_at(),
+            self.discovery.next_at(),
+        ];
+        times.into_iter().flatten().min()
     }
 
     /// The cluster as this node knows it, if that has changed since the last call.
@@ -235,7 +264,7 @@ impl Groups {
 
     /// True while a call waits for an element: see [`GroupNode::watch_filled`].
     pub fn has_watchers(&self) -> bool {
-        self.gateway.has_watchers()
+        !self.gateway.watchers.is_empty()
     }
 
     /// True if no forwarded request of this node's clients is under way.

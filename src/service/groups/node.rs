@@ -11,7 +11,7 @@ use super::message::BackupId;
 use crate::clock::Now;
 use crate::protocol::{Job, ServerInfo};
 use crate::replica::Replica;
-use crate::service::{Answer, Contender, Request, RequestHandle, Speculation, Ticket};
+use crate::service::{Answer, Contender, Counts, Request, RequestHandle, Speculation, Ticket};
 use crate::store::{Resolution, Snapshot, Store};
 use crate::types::groups::{Group, SlotRange};
 use crate::types::{Index, Key, Level, NodeId, Publication, Rejected, UnixTime, Version};
@@ -186,6 +186,9 @@ pub trait GroupNode {
 
     /// See [`WaitingPops::rivals_ahead`](crate::service::WaitingPops::rivals_ahead).
     fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64>;
+
+    /// See [`WaitingPops::report_elements`](crate::service::WaitingPops::report_elements).
+    fn report_elements(&mut self, reports: Vec<(Key, Counts)>);
 
     /// Tells the listeners of all members of this group.
     fn publish(&mut self, publication: &Publication);

@@ -11,17 +11,16 @@ use super::calls::{Context, Ended, Purpose};
 use super::fan_out::{FanOut, Order, Round, SubRequest};
 use super::job_forwarding::{JobForwarding, Unsent};
 use super::message::{Body, Call};
+use super::script_cache::{CacheChanges, ScriptCache};
 use super::transactions::Coordinator;
 use crate::clock::Now;
 use crate::commands::{Boundary, Command, Del, Set, When};
+use crate::protocol::JobEnd;
 use crate::rng::Rng;
-use crate::service::forwarded::{ForwardedRequest, RoutedCommand, Watch};
+use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::service::speculation::{Work, WorkEnd};
 use crate::service::{Answer, Answers, ReplyTo};
-use crate::store::slot::slot_number;
-use crate::types::{
-    Expiry, Failure, GroupId, Index, Level, Outcome, Rejected, Unknown, Unserved, Write,
-};
+use crate::types::{Expiry, Failure, GroupId, Index, Outcome, Rejected, Unknown, Unserved, Write};
 
 /// From this many bytes on, a call takes the commands of no further request.
 const CALL_BYTES: usize = 1 << 20;
@@ -33,9 +32,6 @@ const READ_BYTES: usize = 4 << 20;
 /// The longest pause before commands go again whose slot no group has served.
 const PAUSE_MAX: Duration = Duration::from_millis(16);
 
-/// A watch ends this long after its time, even if the other group is silent.
-const WATCH_SLACK: Duration = Duration::from_millis(100);
-
 /// The requests under way.
 #[derive(Debug, Default)]
 pub(super) struct Router {
@@ -46,6 +42,7 @@ pub(super) struct Router {
     calls: BTreeMap<u64, Vec<(u64, Vec<SubRequest>)>>,
     /// The sub-requests that the coordinator has, by request.
     transactions: BTreeMap<u64, Vec<SubRequest>>,
+    pub scripts: ScriptCache,
     last_number: u64,
 }
 
@@ -59,6 +56,7 @@ struct Underway {
     calls: usize,
     /// The number of rounds in a row without progress.
     setbacks: u32,
+    cache_changes: CacheChanges,
 }
 
 #[derive(Debug)]
@@ -67,11 +65,6 @@ enum Task {
     Job(JobForwarding),
     /// The coordinator has the job.
     Transaction,
-    Watch {
-        watch: Watch,
-        /// True if the called group says whether the client has anything to look for.
-        is_in_queue: bool,
-    },
 }
 
 /// The kind of request that the commands come from.
@@ -102,6 +95,7 @@ struct Gathered {
 impl Router {
     /// Takes a request. The next [`Router::go_on`] sends its first round.
     pub fn take(&mut self, cx: &mut Context<'_>, request: ForwardedRequest, reply_to: ReplyTo) {
+        let mut cache_changes = CacheChanges::default();
         let task = match request {
             ForwardedRequest::Write(commands) => {
                 Task::Commands(FanOut::of_commands(commands, Order::Kept), Form::Write(0))
@@ -118,16 +112,18 @@ impl Router {
                 Err(reason) => return cx.answers.push(reply_to, Answer::Unserved(reason.into())),
             },
             ForwardedRequest::Job(job) => {
+                let Some(job) = self.scripts.search(cx, job, &reply_to) else { return };
+                cache_changes = CacheChanges::of(cx, &job);
                 let mut job = JobForwarding::new(job);
                 match job.refusal(cx) {
                     Some(end) => return cx.answers.push(reply_to, Answer::Job(Box::new(end))),
                     None => Task::Job(job),
                 }
             }
-            ForwardedRequest::Watch(watch) => Task::Watch { watch, is_in_queue: false },
         };
         let (number, deadline) = (self.next_number(), cx.deadline());
-        self.requests.insert(number, Underway { reply_to, task, deadline, calls: 0, setbacks: 0 });
+        let request = Underway { reply_to, task, deadline, calls: 0, setbacks: 0, cache_changes };
+        self.requests.insert(number, request);
         self.agenda.insert((cx.node.now(), number));
     }
 
@@ -171,21 +167,8 @@ impl Router {
                 return match job.call(cx, purpose, deadline) {
                     Ok(()) => {}
                     Err(Unsent::LevelIsUnknown) => self.round_ended(cx, number),
-                    Err(Unsent::Refused(end)) => self.answer(cx, number, Answer::Job(end)),
+                    Err(Unsent::Refused(end)) => self.end_job(cx, number, *end),
                 };
-            }
-            Task::Watch { watch: Watch { pop, since, time }, is_in_queue } => {
-                let group = cx.hints.owner(pop.keys.first().map_or(0, |key| slot_number(key)));
-                let wants = pop.wants().map(|(key, awaited)| (key.clone(), awaited.clone()));
-                let (wants, millis) = (wants.collect(), time.as_millis() as u64 + 1);
-                let waited_micros = cx.node.now().since(*since).as_micros() as u64;
-                *is_in_queue = cx.hints.level(group) >= Some(Level::BOUNDS);
-                let call = if *is_in_queue {
-                    Call::WatchInQueue { wants, millis, waited_micros }
-                } else {
-                    Call::Watch { wants, millis }
-                };
-                return cx.call(group, call, purpose, cx.node.now() + *time + WATCH_SLACK);
             }
         };
         if let Some(parts) = fan_out.next_transaction(cx.hints) {
@@ -309,7 +292,7 @@ impl Router {
     /// Takes the end of a request's transaction.
     fn transaction_ended(&mut self, cx: &mut Context<'_>, number: u64, end: WorkEnd) {
         let outcomes = match end {
-            WorkEnd::Job(end) => return self.answer(cx, number, Answer::Job(Box::new(end))),
+            WorkEnd::Job(end) => return self.end_job(cx, number, end),
             WorkEnd::Outcomes(outcomes) => outcomes,
         };
         let parts = self.transactions.remove(&number).unwrap_or_default();
@@ -324,19 +307,13 @@ impl Router {
         }
     }
 
-    /// Takes the end of the call of a job or a watch, which has the number of its request.
+    /// Takes the end of the call of a job, which has the number of its request.
     fn own_call_ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
         let Some(request) = self.requests.get_mut(&number) else { return };
-        match &mut request.task {
-            Task::Job(job) => match job.ended(cx, ended) {
-                Some(end) => self.answer(cx, number, Answer::Job(Box::new(end))),
-                None => self.round_ended(cx, number),
-            },
-            Task::Watch { is_in_queue: true, .. } if matches!(ended, Ok(Body::Done(false))) => {
-                self.answer(cx, number, Answer::Outcomes(vec![Outcome::Nil], 0));
-            }
-            // Whatever has ended it, the client's next pop finds out.
-            _ => self.answer(cx, number, Answer::MayRead),
+        let Task::Job(job) = &mut request.task else { return };
+        match job.ended(cx, ended) {
+            Some(end) => self.end_job(cx, number, end),
+            None => self.round_ended(cx, number),
         }
     }
 
@@ -362,16 +339,16 @@ impl Router {
             }
             Task::Job(job) if is_overdue => {
                 let end = job.overdue();
-                return self.answer(cx, number, Answer::Job(Box::new(end)));
+                return self.end_job(cx, number, end);
             }
             _ => {}
         }
         self.agenda.insert((next_at, number));
     }
 
-    fn answer(&mut self, cx: &mut Context<'_>, number: u64, answer: Answer) {
-        if let Some(request) = self.requests.remove(&number) {
-            cx.answers.push(request.reply_to, answer);
+    fn end_job(&mut self, cx: &mut Context<'_>, number: u64, end: JobEnd) {
+        if let Some(Underway { reply_to, cache_changes, .. }) = self.requests.remove(&number) {
+            self.scripts.spread(cx, cache_changes, end, reply_to);
         }
     }
 
@@ -388,18 +365,17 @@ impl Router {
         self.agenda.first().map(|(at, _)| *at)
     }
 
-    /// True if no request is under way, except for those that only wait for an element.
+    /// True if no request is under way.
     pub fn is_idle(&self) -> bool {
-        self.requests.values().all(|request| matches!(request.task, Task::Watch { .. }))
+        self.requests.is_empty() && self.scripts.is_idle()
     }
 
     /// Answers all requests, because the node ends.
     pub fn refuse_all(&mut self, answers: &mut Answers) {
+        self.scripts.refuse_all(answers);
         for Underway { reply_to, task, .. } in mem::take(self).requests.into_values() {
             let unserved = match task {
-                Task::Commands(_, Form::Read { .. }) | Task::Watch { .. } => {
-                    Rejected::Stopping.into()
-                }
+                Task::Commands(_, Form::Read { .. }) => Rejected::Stopping.into(),
                 _ => Unknown::Stopped.into(),
             };
             answers.push(reply_to, Answer::Unserved(unserved));

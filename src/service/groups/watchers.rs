@@ -1,90 +1,253 @@
-//! Calls that wait until a key has an element. A client of another group's node that finds none
-//! makes such a call, and then pops again. No element is taken for it here, so a watch that is lost
-//! with its node loses nothing.
+//! Watches keys for the nodes of other groups whose clients wait for elements. `remote_waits` is
+//! the other end. A report ends the watch of its key, and the node then pops. No element is taken
+//! for it here, so a report that is lost loses nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::time::Duration;
 
-use super::node::{GroupNode, Origin};
+use super::message::{Body, WATCH_BYTES, WantsChange};
+use super::node::{GroupNode, Origin, Way};
 use crate::clock::Now;
 use crate::commands::Command;
-use crate::service::Ticket;
-use crate::service::turns::Contender;
+use crate::service::pops::Counts;
+use crate::service::turns::{Contender, YIELD_MAX};
 use crate::service::wait_queues::{Demand, WaitQueues, available};
-use crate::store::Store;
-use crate::types::{Awaited, Key};
+use crate::types::{Awaited, Key, Rejected};
 
-/// The position of a call in its queues: the moment at which its client began to wait, in
-/// microseconds of this node's clock. So a client keeps its position from one watch to the next.
-pub(super) type Position = (i128, Ticket);
+/// The longest time for which a call is held. Its response shows that this member is alive.
+pub(super) const HOLD: Duration = Duration::from_millis(500);
 
-/// The calls that wait.
-#[derive(Debug, Default)]
-pub(super) struct Watchers {
-    calls: BTreeMap<Position, Watcher>,
-    queues: WaitQueues<Position>,
-    timeouts: BTreeSet<(Now, Position)>,
+/// The wants of a node are kept for this long after a response.
+const KEPT: Duration = Duration::from_secs(2);
+
+/// The position of a want in its queue: the moment at which its first client began to wait, in
+/// microseconds of this node's clock, and a number of its own.
+type Position = (i128, u64);
+
+/// A node whose wants are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Caller {
+    Own,
+    /// A link delivers calls in order. Its end may lose some, so the next link begins anew.
+    Link(Way),
+    /// A program below level 8, whose wants last for one call.
+    Once(u64),
 }
 
-/// A call that waits.
-#[derive(Debug)]
-pub(super) struct Watcher {
-    pub origin: Origin,
-    pub wants: BTreeMap<Key, Awaited>,
-    pub until: Now,
+/// The wants of other nodes.
+#[derive(Debug, Default)]
+pub(super) struct Watchers {
+    watchers: BTreeMap<Caller, Watcher>,
+    queues: WaitQueues<Position>,
+    callers: BTreeMap<Position, Caller>,
+    /// The next moment of each watcher.
+    agenda: BTreeSet<(Now, Caller)>,
+    /// Keys whose elements were reported to some nodes only. Those may not pop after all.
+    rechecks: VecDeque<(Now, Key)>,
+    /// The store's revision of its layout at the latest look.
+    revision: u64,
+    last_number: u64,
+}
+
+#[derive(Debug, Default)]
+struct Watcher {
+    keys: BTreeMap<Key, Vec<Position>>,
+    /// Not sent yet. A key without counts is not served here.
+    reports: VecDeque<(Key, Counts)>,
+    held: Option<Origin>,
+    /// The end of the held call; without one, the end of the watcher.
+    until: Now,
 }
 
 impl Watchers {
-    /// Lets a call wait. Returns it instead if its client should pop at once.
-    pub fn add(&mut self, store: &Store, position: Position, watcher: Watcher) -> Option<Origin> {
-        let read = |command: &Command<'_>| store.read(command);
-        let is_worth_a_try = |(key, awaited): (&Key, _)| {
-            !store.serves_key(key) || available(key, awaited, &read).is_some_and(|it| it > 0)
+    /// Takes the changes of a node's wants, and holds the call. Returns a response that is due.
+    pub fn change(
+        &mut self,
+        node: &mut dyn GroupNode,
+        origin: Origin,
+        is_first: bool,
+        changes: Vec<WantsChange>,
+    ) -> Option<(Origin, Body)> {
+        let caller = match origin {
+            Origin::Own(_) => Caller::Own,
+            Origin::Link(way, _) => Caller::Link(way),
         };
-        if watcher.wants.iter().any(is_worth_a_try) {
-            return Some(watcher.origin);
+        // A member without a leader may miss elements.
+        if !node.is_leader() && node.facts().leader.is_none() {
+            return Some((origin, Body::Unserved(Rejected::NoLeader.into())));
         }
-        watcher.wants.iter().for_each(|(key, awaited)| self.queues.add(key, position, awaited));
-        self.timeouts.insert((watcher.until, position));
-        self.calls.insert(position, watcher);
-        None
+        let earlier = self.watchers.get_mut(&caller).and_then(|watcher| watcher.held.take());
+        if is_first {
+            self.remove(caller);
+        } else if !self.watchers.contains_key(&caller) {
+            return Some((origin, Body::Done(false)));
+        }
+        self.watchers.entry(caller).or_default().held = Some(origin);
+        self.schedule(caller, node.now() + HOLD);
+        self.watch(node, caller, changes);
+        earlier.map(|it| (it, Body::Elements { filled: Vec::new(), elsewhere: Vec::new() }))
     }
 
-    /// Ends as many calls for a key as it has elements, but leaves the members of this group their
-    /// turns.
-    pub fn filled(&mut self, node: &dyn GroupNode, key: &Key) -> Vec<Origin> {
-        let read = |command: &Command<'_>| node.store().read(command);
-        let is_caller = |contender| matches!(contender, Contender::Caller(..));
-        let rivals_ahead = |queue| node.rivals_ahead(queue, is_caller);
-        let mut woken = Vec::new();
-        self.queues.hand_out(key, node.now(), &read, rivals_ahead, |position, awaited| {
-            woken.push(position);
-            // XREAD takes nothing away. A call does not say how many elements its pop will take.
-            Demand::Take(u64::from(!matches!(awaited, Awaited::Behind(_))))
-        });
-        woken.into_iter().filter_map(|position| self.remove(position)).collect()
+    /// Holds the call of a program below level 8 until a key has an element, or until this time.
+    pub fn add_once(
+        &mut self,
+        node: &mut dyn GroupNode,
+        origin: Origin,
+        wants: Vec<(Key, Awaited)>,
+        until: Now,
+    ) {
+        self.last_number += 1;
+        let caller = Caller::Once(self.last_number);
+        self.watchers.entry(caller).or_default().held = Some(origin);
+        self.schedule(caller, until);
+        let mut by_key = BTreeMap::<Key, Vec<_>>::new();
+        wants.into_iter().for_each(|(key, it)| by_key.entry(key).or_default().push((it, 0)));
+        let changes = by_key.into_iter().map(|(key, wants)| WantsChange { key, wants });
+        self.watch(node, caller, changes.collect());
     }
 
-    /// The keys whose elements the members of this group have left for too long.
-    pub fn yielded(&self, now: Now) -> Vec<Key> {
-        self.queues.yielded_until(now).cloned().collect()
+    fn watch(&mut self, node: &mut dyn GroupNode, caller: Caller, changes: Vec<WantsChange>) {
+        // Before the look at the keys, so that no element comes unnoticed in between.
+        node.watch_filled();
+        for WantsChange { key, wants } in changes {
+            self.unwatch(caller, &key);
+            for (awaited, waited_micros) in wants {
+                self.last_number += 1;
+                // The client may have begun to wait before this node started.
+                let since = i128::from(node.now().0) - i128::from(waited_micros);
+                let position = (since, self.last_number);
+                self.queues.add(&key, position, &awaited);
+                self.callers.insert(position, caller);
+                self.watcher(caller).keys.entry(key.clone()).or_default().push(position);
+            }
+            self.look(node, &key);
+        }
+        if !self.watcher(caller).reports.is_empty() {
+            self.schedule(caller, Now(0));
+        }
     }
 
-    /// Ends the calls whose time is over.
-    pub fn overdue(&mut self, now: Now) -> Vec<Origin> {
-        let over: Vec<Position> =
-            self.timeouts.range(..=(now, (i128::MAX, Ticket::MAX))).map(|it| it.1).collect();
-        over.into_iter().filter_map(|position| self.remove(position)).collect()
+    fn watcher(&mut self, caller: Caller) -> &mut Watcher {
+        self.watchers.get_mut(&caller).expect("a watcher takes its wants along when it ends")
     }
 
-    fn remove(&mut self, position: Position) -> Option<Origin> {
-        let watcher = self.calls.remove(&position)?;
-        self.timeouts.remove(&(watcher.until, position));
-        watcher.wants.keys().for_each(|key| _ = self.queues.remove(key, position));
-        Some(watcher.origin)
+    fn unwatch(&mut self, caller: Caller, key: &Key) {
+        for position in self.watcher(caller).keys.remove(key).unwrap_or_default() {
+            self.queues.remove(key, position);
+            self.callers.remove(&position);
+        }
     }
 
-    /// The time at which the next call ends or a key is due; `None` if none waits.
+    fn schedule(&mut self, caller: Caller, until: Now) {
+        let before = mem::replace(&mut self.watcher(caller).until, until);
+        self.agenda.remove(&(before, caller));
+        self.agenda.insert((until, caller));
+    }
+
+    fn remove(&mut self, caller: Caller) {
+        let Some(watcher) = self.watchers.get(&caller) else { return };
+        self.agenda.remove(&(watcher.until, caller));
+        let keys: Vec<Key> = watcher.keys.keys().cloned().collect();
+        keys.iter().for_each(|key| self.unwatch(caller, key));
+        self.watchers.remove(&caller);
+    }
+
+    /// Reports a key to as many nodes as it has elements, but leaves the members of this group
+    /// their turns. All nodes hear of it if this group does not serve the key.
+    fn look(&mut self, node: &dyn GroupNode, key: &Key) {
+        let Some(queue) = self.queues.by_key().get(key) else { return };
+        let mut reports = BTreeMap::<Caller, Counts>::new();
+        if node.store().serves_key(key) {
+            let read = |command: &Command<'_>| node.store().read(command);
+            let count = |awaited: &Awaited| available(key, awaited, &read);
+            let is_caller = |contender| matches!(contender, Contender::Caller(..));
+            let rivals_ahead = |queue| node.rivals_ahead(queue, is_caller);
+            self.queues.hand_out(key, node.now(), count, rivals_ahead, |position, awaited| {
+                // Another thread may have applied a pop meanwhile.
+                let report = (awaited.clone(), count(awaited).unwrap_or(0).max(1));
+                reports.entry(self.callers[&position]).or_default().push(report);
+                // XREAD takes nothing away. A want does not say how many elements it will take.
+                Demand::Take(u64::from(!matches!(awaited, Awaited::Behind(_))))
+            });
+        } else {
+            reports.extend(queue.keys().map(|position| (self.callers[position], Vec::new())));
+        }
+        let has_reports = !reports.is_empty();
+        for (caller, counts) in reports {
+            self.unwatch(caller, key);
+            self.watcher(caller).reports.push_back((key.clone(), counts));
+            if self.watcher(caller).held.is_some() {
+                self.schedule(caller, Now(0));
+            }
+        }
+        if has_reports && self.queues.by_key().contains_key(key) {
+            self.rechecks.push_back((node.now() + YIELD_MAX, key.clone()));
+        }
+    }
+
+    /// Looks at keys that may have got elements.
+    pub fn look_at(&mut self, node: &dyn GroupNode, keys: &[Key]) {
+        keys.iter().for_each(|key| self.look(node, key));
+    }
+
+    /// Looks at all keys, because any may have changed.
+    pub fn look_at_all(&mut self, node: &dyn GroupNode) {
+        let keys: Vec<Key> = self.queues.by_key().keys().cloned().collect();
+        self.look_at(node, &keys);
+    }
+
+    /// Does all that is due, and returns the responses.
+    pub fn go_on(&mut self, node: &dyn GroupNode) -> Vec<(Origin, Body)> {
+        let (now, revision) = (node.now(), node.store().layout_revision());
+        // Slots may have left, or a snapshot has replaced the store.
+        if mem::replace(&mut self.revision, revision) != revision {
+            self.look_at_all(node);
+        }
+        let mut keys: Vec<Key> = self.queues.yielded_until(now).cloned().collect();
+        while let Some((_, key)) = self.rechecks.pop_front_if(|(at, _)| *at <= now) {
+            keys.push(key);
+        }
+        self.look_at(node, &keys);
+        let mut responses = Vec::new();
+        while let Some(&(_, caller)) = self.agenda.first().filter(|(at, _)| *at <= now) {
+            match (self.watcher(caller).held.take(), caller) {
+                (None, _) => self.remove(caller),
+                (Some(origin), Caller::Once(_)) => {
+                    responses.push((origin, Body::Done(true)));
+                    self.remove(caller);
+                }
+                (Some(origin), Caller::Own | Caller::Link(_)) => {
+                    responses.push((origin, self.watcher(caller).take_reports()));
+                    self.schedule(caller, now + KEPT);
+                }
+            }
+        }
+        responses
+    }
+
+    /// The time at which [`Watchers::go_on`] has work.
     pub fn next_at(&self) -> Option<Now> {
-        self.timeouts.first().map(|(at, _)| *at).into_iter().chain(self.queues.next_at()).min()
+        let times = [self.agenda.first().map(|it| it.0), self.rechecks.front().map(|it| it.0)];
+        times.into_iter().flatten().chain(self.queues.yields().map(|(_, until)| until)).min()
+    }
+
+    /// True if no node has any want here.
+    pub fn is_empty(&self) -> bool {
+        self.callers.is_empty()
+    }
+}
+
+impl Watcher {
+    /// The response with as many reports as fit.
+    fn take_reports(&mut self) -> Body {
+        let (mut filled, mut elsewhere, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while bytes < WATCH_BYTES
+            && let Some((key, counts)) = self.reports.pop_front()
+        {
+            bytes += key.len() + size_of_val(&counts[..]);
+            if counts.is_empty() { elsewhere.push(key) } else { filled.push((key, counts)) }
+        }
+        Body::Elements { filled, elsewhere }
     }
 }

@@ -143,14 +143,16 @@ impl Round {
     }
 
     fn run_steps(&mut self, engine: &mut Engine, job: &mut Job) -> Result<JobEnd, Interrupted> {
-        // Among groups a change of libraries is forwarded to the first one, then to all others.
         let scripts_max = self.with(|it| it.speculating.as_ref().map(|it| it.scripts_max));
-        if job.forwarded.is_none()
-            && scripts_max.is_none()
-            && job.steps.iter().any(Step::changes_libraries)
-            && self.node.store().layout_revision() > 0
-        {
-            return Err(Interrupted::Elsewhere(0));
+        let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
+        if has_groups && scripts_max.is_none() {
+            let needs_groups = |step| self.needs_groups(step, job.has_searched);
+            // A change of libraries is forwarded to the first group, then to all others.
+            if job.steps.iter().any(Step::changes_libraries)
+                || job.forwarded_steps().iter().any(needs_groups)
+            {
+                return Err(Interrupted::Elsewhere(0));
+            }
         }
         // A job that waits for its named keys need not begin.
         for step in &job.steps {
@@ -177,7 +179,8 @@ impl Round {
                     |most| at < most && is_script(at),
                 )
             };
-            if at > 0 && !job.is_transaction && !has_room() {
+            let must_be_first = || has_groups && self.needs_groups(&job.steps[at], false);
+            if at > 0 && !job.is_transaction && (!has_room() || must_be_first()) {
                 break;
             }
             match self.run_step(engine, job, at) {
@@ -198,6 +201,13 @@ impl Round {
         }
         let read = self.with(Workspace::take_read);
         Ok(JobEnd::Done { replies, rest: Vec::new(), read, shown: Vec::new() })
+    }
+
+    /// True if a step concerns the scripts of other groups: see `groups/script_cache.rs`.
+    fn needs_groups(&self, step: &Step, has_searched: bool) -> bool {
+        let is_unknown = |sha: Vec<u8>| self.with(|it| it.transaction.script(&sha)).is_none();
+        matches!(step, Step::Load(_) | Step::Flush)
+            || !has_searched && step.script_names().any(is_unknown)
     }
 
     fn run_step(

@@ -15,6 +15,7 @@ mod outage;
 mod pops;
 mod replies;
 mod restore;
+mod scripts;
 mod transactions;
 mod users;
 

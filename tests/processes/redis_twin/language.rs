@@ -39,6 +39,13 @@ impl Language {
         Language(choices)
     }
 
+    /// The same language without the choices that begin with one of these texts.
+    pub fn without(mut self, starts: &[&str]) -> Language {
+        let is_kept = |choice: &&str| !starts.iter().any(|start| choice.starts_with(start));
+        self.0.values_mut().for_each(|choices| choices.retain(is_kept));
+        self
+    }
+
     /// The names of the commands in a group.
     pub fn commands(&self, group: &str) -> BTreeSet<&'static str> {
         let names = self.0[group].iter().filter_map(|choice| choice.split(' ').next());

@@ -146,7 +146,7 @@ impl Federation {
             Ok(Call::Survey { .. }) => "calls that read all keys",
             Ok(Call::Job { .. }) => "calls with scripts",
             Ok(Call::Validate { .. }) => "calls that validate reads",
-            Ok(Call::Watch { .. } | Call::WatchInQueue { .. }) => "calls that wait for an element",
+            Ok(Call::Watch { .. } | Call::AwaitElements { .. }) => "calls that wait for an element",
             _ => return,
         });
     }

@@ -16,8 +16,8 @@ use crate::service::groups::{
     BackupId, Facts, GroupInput, GroupNode, GroupSettings, SnapshotBytes, Way,
 };
 use crate::service::{
-    Answer, Contender, ReplyTo, Request, RequestHandle, Scripts, Shell, Speculation, Ticket,
-    WaitingPops,
+    Answer, Contender, Counts, ReplyTo, Request, RequestHandle, Scripts, Shell, Speculation,
+    Ticket, WaitingPops,
 };
 use crate::store::{Resolution, Snapshot, Store, Writer};
 use crate::testing::sim::mutant::Mutant;
@@ -27,7 +27,7 @@ use crate::testing::sim::state::{
 use crate::testing::sim::words;
 use crate::testing::sim::world::World;
 use crate::types::groups::SlotRange;
-use crate::types::{Index, NodeId, Publication, Rejected, Term, UnixTime, Version};
+use crate::types::{Index, Key, NodeId, Publication, Rejected, Term, UnixTime, Version};
 
 /// The node during one turn, in which no time passes.
 struct Turn<'a> {
@@ -129,6 +129,10 @@ impl GroupNode for Turn<'_> {
         self.pops.rivals_ahead(queue, is_in_queue)
     }
 
+    fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
+        self.pops.report_elements(reports);
+    }
+
     fn publish(&mut self, publication: &Publication) {
         self.output.sent.push(Sent::Publication(publication.clone()));
     }
@@ -218,7 +222,7 @@ impl World {
         if thread.turn_at.take_if(|turn_at| *turn_at <= now).is_none() {
             return;
         }
-        let (output, waiting) = self.turn_for_groups(node).unwrap_or_default();
+        let output = self.turn_for_groups(node).unwrap_or_default();
         for line in output.lines {
             if line.starts_with("Transaction ") && line.contains("is aborted") {
                 self.coverage.groups.count("aborts reported in a node's log");
@@ -237,13 +241,11 @@ impl World {
         if let Some(reason) = output.failure {
             self.fail("a new group enters its cluster", reason);
         }
-        waiting.into_iter().for_each(|connection| self.has_turn_soon(connection));
         self.wake_loops(node);
     }
 
-    /// One turn of the thread. Also returns the connections blocked on keys, if the layout has
-    /// changed: their keys may have left.
-    fn turn_for_groups(&mut self, node: usize) -> Option<(Output, Vec<usize>)> {
+    /// One turn of the thread.
+    fn turn_for_groups(&mut self, node: usize) -> Option<Output> {
         let (group, first) = (self.membership.as_ref()?.place, self.nodes[0].id);
         let address_of = &|id: NodeId| Address { group, node: (id.0 - first.0) as usize }.text();
         let (id, limits) = (self.nodes[node].id, self.plan.limits.clone());
@@ -262,10 +264,10 @@ impl World {
                 hold,
                 ..
             } = groups.as_deref_mut()?;
-            let mut waiting = Vec::new();
             if mem::replace(before, seen) != seen {
                 *seen_since = now;
-                waiting.extend(pops.get_mut().ways());
+                // Slots may have come or gone.
+                pops.get_mut().all_changed();
             }
             let (inputs, mut all) = (mem::take(&mut *inbox.0.lock()), Output::default());
             let (scripts, output) = (scripts.get_mut(), &mut all);
@@ -288,7 +290,7 @@ impl World {
             let spoil = |input| spoil_call(mutant, turn, hide_lapse(mutant, hold, input));
             let inputs: Vec<GroupInput> = inputs.into_iter().filter_map(spoil).collect();
             *due = groups.work(turn, inputs);
-            Some((all, waiting))
+            Some(all)
         })?
     }
 

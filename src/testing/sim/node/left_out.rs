@@ -26,8 +26,6 @@ impl WakeUps for RecordingView<'_> {
         }
     }
 
-    fn block(&self) {}
-
     fn end_wait(&self) {}
 
     fn unblocked(&self) -> Option<Unblocked> {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Now;
-use crate::commands::Command;
-use crate::service::{Inbox, ReplyTo, Request, Served, other_proposer, own_request};
+use crate::service::groups::GroupInput;
+use crate::service::{PopWork, ReplyTo, Served, SharedInbox, other_proposer, own_request};
 use crate::testing::sim::state::{SimClient, SimEvent};
 use crate::testing::sim::world::World;
 use crate::types::{Entry, UnixTime};
@@ -18,20 +18,23 @@ impl World {
         let wall = UnixTime(self.wall(node) / 1_000);
         let has_asked = self.turn(node, |process, now| {
             process.pops_at = None;
-            let store = process.writer.store();
-            let read = |command: &Command<'_>| store.applied_view(wall).read(command);
-            if let Some(commands) = process.pops.borrow_mut().next_request(now, read) {
-                let inbox = Arc::clone(&process.pop_inbox) as Arc<dyn Inbox>;
-                let reply_to = ReplyTo { inbox, ticket: 0, deadline: Now(u64::MAX) };
-                process.shell.ask(now, Request::Write(commands), reply_to);
-                return true;
+            let PopWork { requests, wants } =
+                process.pops.borrow_mut().next_work(now, &process.writer.store(), wall);
+            if let Some(thread) = process.groups.as_ref().filter(|_| !wants.is_empty()) {
+                thread.inbox.push(GroupInput::Wants(wants));
             }
-            false
+            let has_asked = !requests.is_empty();
+            for (ticket, request) in requests {
+                let inbox = Arc::new(SharedInbox(Arc::clone(&process.pop_inbox) as _));
+                process.shell.ask(now, request, ReplyTo { inbox, ticket, deadline: Now(u64::MAX) });
+            }
+            has_asked
         });
         if has_asked == Some(true) && !self.calm && self.rng.chance(1, 4) {
             self.lose_waiting_client(node);
         }
         self.wake_pops(node);
+        self.wake_groups(node);
     }
 
     /// A node has applied an entry, whose pops may change the turns.
@@ -64,8 +67,9 @@ impl World {
         let now = self.local(node);
         let Some(process) = &mut self.nodes[node].process else { return };
         let mut served = process.pops.borrow_mut().take_settled();
-        for (_, answer) in std::mem::take(&mut *process.pop_inbox.0.lock()) {
-            let Served { woken, doubtful } = process.pops.borrow_mut().answered(now, answer);
+        for (ticket, answer) in std::mem::take(&mut *process.pop_inbox.0.lock()) {
+            let Served { woken, doubtful } =
+                process.pops.borrow_mut().answered(now, ticket, answer);
             served.extend(woken);
             self.coverage.popped += 1;
             if doubtful > 0 {

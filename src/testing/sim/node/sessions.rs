@@ -163,8 +163,8 @@ impl BlockingPops for RecordingView<'_> {
         self.process.pops.borrow().has_blocked_clients(keys)
     }
 
-    fn block_on_keys(&self, pop: &Arc<BlockingPop>) -> BlockedId {
-        self.process.pops.borrow_mut().join(self.connection, Arc::clone(pop))
+    fn block_on_keys(&self, pop: &Arc<BlockingPop>, must_ask: bool) -> BlockedId {
+        self.process.pops.borrow_mut().join(self.now, self.connection, Arc::clone(pop), must_ask)
     }
 
     fn pop_state(&self, id: BlockedId, is_over: bool) -> PopState {

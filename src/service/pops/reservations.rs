@@ -1,0 +1,69 @@
+//! The keys whose elements are not handed out now, because an earlier pop may need them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+use crate::clock::Now;
+use crate::types::Key;
+
+/// The longest time for which a forwarded pop keeps later clients from its keys. It may be waiting
+/// for a lock on only one of them, or for a group that is down.
+const RESERVATION_MAX: Duration = Duration::from_millis(250);
+
+/// The keys of forwarded pops, and the looks at keys that are put off.
+#[derive(Debug, Default)]
+pub(super) struct Reservations {
+    /// For each key: the number of its pops under way, and the end of their precedence.
+    reserved: BTreeMap<Key, (usize, Now)>,
+    deferred: BTreeSet<Key>,
+    due_at: Option<Now>,
+}
+
+impl Reservations {
+    /// Reserves the keys of a pop.
+    pub fn reserve(&mut self, now: Now, keys: &[Key]) {
+        for key in keys {
+            self.reserved.entry(key.clone()).or_insert((0, now + RESERVATION_MAX)).0 += 1;
+            self.defer(key.clone(), Some(now + RESERVATION_MAX));
+        }
+    }
+
+    /// Releases the keys of a pop that has its answer.
+    pub fn release(&mut self, keys: &[Key]) {
+        for key in keys {
+            let (pops, _) = self.reserved.get_mut(key).expect("the pop has reserved it");
+            *pops -= 1;
+            if *pops == 0 {
+                self.reserved.remove(key);
+            }
+        }
+    }
+
+    /// The end of a key's reservation, if it has one.
+    pub fn reserved_until(&self, now: Now, key: &Key) -> Option<Now> {
+        self.reserved.get(key).map(|(_, until)| *until).filter(|until| now < *until)
+    }
+
+    /// Puts off the look at a key, until this time at the latest.
+    pub fn defer(&mut self, key: Key, until: Option<Now>) {
+        self.deferred.insert(key);
+        self.due_at = self.due_at.into_iter().chain(until).min();
+    }
+
+    /// True if the look at a key is put off.
+    pub fn is_deferred(&self, key: &Key) -> bool {
+        self.deferred.contains(key)
+    }
+
+    /// The time at which a deferred key is due.
+    pub fn due_at(&self) -> Option<Now> {
+        self.due_at
+    }
+
+    /// Takes out all deferred keys.
+    pub fn take_deferred(&mut self) -> BTreeSet<Key> {
+        self.due_at = None;
+        mem::take(&mut self.deferred)
+    }
+}

@@ -1,0 +1,69 @@
+//! The groups' caches of scripts look like one.
+
+use nodesync::script::sha;
+
+use super::{Side, ask, assert_error, expect};
+use crate::common::client::Resp;
+use crate::common::groups::Groups;
+use crate::common::shared;
+
+/// A script that no group knows yet, and its SHA-1. It returns its key.
+fn new_script(name: &str) -> (String, String) {
+    let text = format!("redis.call('INCR',KEYS[1])return(KEYS[1])--{name}");
+    let sha = String::from_utf8_lossy(&sha(text.as_bytes())).into_owned();
+    (text, sha)
+}
+
+/// The replies to lines that are sent together.
+fn pipeline(client: &mut Resp, lines: &[&str]) -> String {
+    let requests: Vec<Vec<_>> = lines.iter().map(|line| line.split(' ').collect()).collect();
+    format!("{:?}", client.pipeline(&requests).unwrap())
+}
+
+#[test]
+fn scripts_are_known_in_all_groups_until_they_are_flushed() {
+    let _shared = shared();
+    let mut groups = Groups::halved([1, 1], &[]);
+    for side in Side::both(&groups) {
+        let (near, far) = (side.own("n"), side.foreign("n"));
+        let (here, there) = (&mut side.node.resp(), &mut side.other.resp());
+        // Only this group has seen each text when the other one needs it.
+        let mut evaluated = |name| {
+            let (text, sha) = new_script(&format!("{name}{near}"));
+            expect(here, &format!("EVAL {text} 1 {near}"), &format!("{near:?}"));
+            sha
+        };
+        let [alone, queued, crossing, second, asked] =
+            ["a", "b", "c", "d", "e"].map(&mut evaluated);
+        expect(there, &format!("EVALSHA {} 1 {far}", alone.to_uppercase()), &format!("{far:?}"));
+        for (sha, key) in [(&queued, &far), (&crossing, &near)] {
+            let lines =
+                ["MULTI", &format!("EXISTS {far}"), &format!("EVALSHA {sha} 1 {key}"), "EXEC"];
+            assert_eq!(pipeline(there, &lines), format!("[+OK, +QUEUED, +QUEUED, [:1, {key:?}]]"));
+        }
+        let lines = [&alone, &second].map(|sha| format!("EVALSHA {sha} 2 {far} {near}"));
+        assert_eq!(pipeline(there, &[&lines[0], &lines[1]]), format!("[{far:?}, {far:?}]"));
+        let exists = format!("SCRIPT EXISTS {asked} {}", "0".repeat(40));
+        expect(there, &exists, "[:1, :0]");
+
+        expect(there, "SCRIPT FLUSH", "+OK");
+        for client in [&mut *here, &mut *there] {
+            expect(client, &exists, "[:0, :0]");
+            assert_error(&ask(client, &format!("EVALSHA {alone} 1 {near}")), &["NOSCRIPT"]);
+        }
+        let (text, sha) = new_script("flushed");
+        let lines = ["MULTI", "SCRIPT FLUSH", &format!("SCRIPT LOAD {text}"), "EXEC"];
+        assert_eq!(pipeline(here, &lines), format!("[+OK, +QUEUED, +QUEUED, [+OK, {sha:?}]]"));
+        expect(there, &format!("SCRIPT EXISTS {sha}"), "[:1]");
+        assert_error(&ask(here, "SCRIPT LOAD broken("), &["compiling"]);
+    }
+
+    // A loaded script needs no other group any more.
+    let ((text, sha), key) = (new_script("loaded"), groups.key_of(1, "n"));
+    expect(&mut groups.node(2).resp(), &format!("SCRIPT LOAD {text}"), &format!("{sha:?}"));
+    groups.second.nodes[0].kill();
+    let client = &mut groups.node(1).resp();
+    expect(client, &format!("EVALSHA {sha} 1 {key}"), &format!("{key:?}"));
+    assert_error(&ask(client, "SCRIPT FLUSH"), &["UNKNOWN"]);
+    assert_error(&ask(client, &format!("EVALSHA {sha} 1 {key}")), &["NOSCRIPT"]);
+}
