@@ -355,6 +355,14 @@ fn each_scenario_has_its_result_for_further_seeds() {
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
+fn a_group_that_reports_no_element_is_found() {
+    let (scenario, mutant) = (Some(Scenario::WaitOrder), Some(Mutant::FilledUnseen));
+    let violation = run(0, &Options { scenario, mutant, ..Options::default() }).unwrap_err();
+    assert_eq!(violation.invariant, "a waiting client gets the element of another group");
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     let options = short(Duration::from_millis(500));
     let hashes = || -> Vec<_> {

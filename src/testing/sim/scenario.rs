@@ -45,4 +45,10 @@ pub enum Scenario {
     DeciderDown,
     /// Transfers from one account succeed while plain writes to it never pause.
     HotKey,
+    /// Clients that wait for another group's key are served in order, and idle ones make no calls.
+    WaitOrder,
+    /// Waits on keys of three groups survive broken links, a failover and moves.
+    WaitFailures,
+    /// A blocked pop on a key in doubt holds up no other client of its node.
+    WaitStuck,
 }

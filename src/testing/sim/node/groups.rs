@@ -299,7 +299,8 @@ impl World {
         let Some(Process { groups: Some(thread), writer, .. }) = &self.nodes[node].process else {
             return;
         };
-        if thread.groups.has_watchers() && !writer.filled().is_empty() {
+        let is_seen = self.mutant != Some(Mutant::FilledUnseen);
+        if is_seen && thread.groups.has_watchers() && !writer.filled().is_empty() {
             thread.inbox.push(GroupInput::Filled(writer.filled().to_vec()));
         }
     }

@@ -21,7 +21,7 @@ const MSET_OF_ALL: &str = "MSET k{a} 1 k{b} 1 k{c} 1";
 
 impl Federation {
     /// Kills a node, which stays down until [`Federation::revive`].
-    fn kill(&mut self, Address { group, node }: Address) {
+    pub(super) fn kill(&mut self, Address { group, node }: Address) {
         self.act(group, |world| {
             world.die(node, Death::Killed);
             world.note_loss(node, false);
@@ -29,7 +29,7 @@ impl Federation {
     }
 
     /// Starts the nodes of a group, and waits until they serve.
-    fn revive(&mut self, place: usize) {
+    pub(super) fn revive(&mut self, place: usize) {
         self.act(place, World::calm_down);
         let serves = |it: &Federation| it.worlds[place].all_serve_under_the_highest();
         self.wait("the highest node leads, all serve, all requests end", RECOVERY_MAX, serves);

@@ -6,10 +6,12 @@
 //! | `stage` | the groups A, B and C, and the means of the scripts |
 //! | `keys` | what happens to keys while their transaction is in doubt |
 //! | `failures` | deaths, outages, lost replies and restores |
+//! | `waits` | clients that wait for elements |
 
 mod failures;
 mod keys;
 mod stage;
+mod waits;
 
 use super::federation::Federation;
 use crate::testing::sim::report::Report;
@@ -39,6 +41,9 @@ impl Federation {
             Scenario::Deaths => self.kill_at_each_step(),
             Scenario::DeciderDown => self.take_quorum_of_decider(),
             Scenario::HotKey => self.compete_for_hot_key(),
+            Scenario::WaitOrder => self.wait_in_order(),
+            Scenario::WaitFailures => self.wait_through_failures(),
+            Scenario::WaitStuck => self.wait_beside_stuck_lock(),
         }
         self.calm_down();
         self.close_bank();
