@@ -100,8 +100,8 @@ pub use crate::commands::table::Reply;
 pub use admission::http::Visit;
 pub use command::Migration;
 pub use command::{
-    BlockingPop, ClientKind, HotKeysOptions, HotKeysQuestion, LibraryStep, Position, Question,
-    Queued, Reach, ScriptCall, Step, Unblocked, Victims,
+    BlockingPop, ClientKind, ClusterPosition, HotKeysOptions, HotKeysQuestion, LibraryStep,
+    Position, Question, Queued, Reach, ScriptCall, Step, Unblocked, Victims,
 };
 pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine, SlowCall};
 pub use connection::state::{Account, MoveNotice, Profile};

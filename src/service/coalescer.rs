@@ -72,6 +72,11 @@ impl SharedAnswer {
                     tell(requester.client, ClientAnswer::MayRead);
                 }
             }
+            Answer::Reply(reply) => {
+                if let [requester] = requesters[..] {
+                    tell(requester.client, ClientAnswer::Reply(reply));
+                }
+            }
             Answer::Job(end) => {
                 if let [requester] = requesters[..] {
                     tell(requester.client, ClientAnswer::Job(end));

@@ -32,7 +32,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::clock::Now;
-use crate::protocol::JobEnd;
+use crate::protocol::{JobEnd, Reply};
 use crate::store::{Applied, StateDigest};
 use crate::types::{Entry, Index, NodeId, Outcome, Payload, RequestId, Unserved};
 
@@ -52,6 +52,8 @@ pub enum Answer {
     MayRead,
     /// The end of a job that went to another group.
     Job(Box<JobEnd>),
+    /// The reply to a [`ListenRequest`](super::ListenRequest).
+    Reply(Box<Reply>),
     /// The request ends without a result.
     Unserved(Unserved),
 }
@@ -67,6 +69,9 @@ impl Answer {
             Answer::MayRead => ClientAnswer::MayRead,
             Answer::Job(end) => {
                 ClientAnswer::Job(Box::new(std::mem::replace(end, JobEnd::Overdue)))
+            }
+            Answer::Reply(reply) => {
+                ClientAnswer::Reply(std::mem::replace(reply, Box::new(Reply::Null)))
             }
             Answer::Unserved(unserved) => ClientAnswer::Unserved(*unserved),
         }
@@ -89,6 +94,8 @@ pub enum ClientAnswer<'a> {
     MayRead,
     /// See [`Answer::Job`].
     Job(Box<JobEnd>),
+    /// See [`Answer::Reply`].
+    Reply(Box<Reply>),
     /// See [`Answer::Unserved`].
     Unserved(Unserved),
 }

@@ -20,6 +20,7 @@
 //! }
 //! ```
 
+mod listening;
 mod popping;
 mod rdb;
 mod routing;
@@ -52,7 +53,6 @@ use crate::protocol::{
     Work,
 };
 use crate::store::{AppliedSizes, Store, Verdict, Walk, serves_all};
-use crate::types::glob::Glob;
 use crate::types::{Failure, Index, Key, MemberChange, NodeId, Outcome, Rejected, Unserved, Value};
 
 /// The most runs of local reads in one call. Each of them may walk the whole store.
@@ -96,6 +96,8 @@ pub struct SessionDriver {
     own_changes: Option<Vec<ChangeSource>>,
     /// True if a command that waits for the feature level has had a ReadIndex.
     has_read_index: bool,
+    /// The revision of the layout by which a slot-aware client is redirected.
+    redirects_revision: u64,
 }
 
 /// What a client does or waits for, one thing at a time. [`SessionDriver::go_on`] continues it,
@@ -137,6 +139,10 @@ enum Activity {
     Rdb(RdbTransfer),
     /// CHANGES.
     Follow(Box<Following>),
+    /// `CHANGES … CLUSTER` waits for the groups.
+    FollowCluster,
+    /// PUBSUB, SUBSCRIBE or CONFIG SET waits for the other groups.
+    AskGroups,
     /// MEMBER, until this time at the latest.
     ChangeMembers(MemberChange, Now),
     /// MIGRATE.
@@ -184,6 +190,7 @@ impl SessionDriver {
             uncached: Vec::new(),
             own_changes: None,
             has_read_index: false,
+            redirects_revision: 0,
         }
     }
 
@@ -358,6 +365,8 @@ impl SessionDriver {
             under_way @ (Activity::Write
             | Activity::Read
             | Activity::ForwardedJob
+            | Activity::FollowCluster
+            | Activity::AskGroups
             | Activity::AwaitLevel
             | Activity::ChangePolicy(_)
             | Activity::AwaitRdb(_)
@@ -516,14 +525,7 @@ impl SessionDriver {
                 let wait = Wait::new(now, &status, replicas, timeout_ms, self.request_timeout);
                 self.activity = Activity::Wait(wait);
             }
-            Question::Changes { database, since, pattern, in_commands, count, block_ms } => {
-                let patience = Duration::from_millis(block_ms).min(self.request_timeout);
-                let pattern = pattern.map(|pattern| Glob::new(&pattern));
-                let deadline = view.now() + patience;
-                let following =
-                    Following { database, since, count, pattern, in_commands, deadline };
-                self.activity = Activity::Follow(Box::new(following));
-            }
+            Question::Changes { .. } => return self.begin_changes(view, question),
             Question::Rdb { only_functions } => {
                 let transfer = RdbTransfer { only_functions, has_begun: false };
                 return self.ask(Activity::AwaitRdb(transfer), Request::Read);
@@ -554,12 +556,11 @@ impl SessionDriver {
             Question::Sentinel(asked) if asked.chooses_node() => {
                 return self.await_master(view, question);
             }
-            Question::Listen(listening, reply) => {
-                // A client that has stopped listening would take a late message for a reply.
-                view.listen(&listening, &mut |push| _ = self.session.push(push));
-                self.session.finish_ask(reply);
-            }
+            Question::Listen(listening, reply) => return self.listen(view, &listening, reply),
             question => {
+                if let Some(request) = self.for_all_groups(view, &question) {
+                    return self.ask_groups(Activity::AskGroups, request);
+                }
                 let reply = view.answer(self.session.profile(), &question);
                 if let (Question::Track(tracking), true) = (question, reply == Reply::OK) {
                     self.session.set_tracking(tracking);
@@ -598,6 +599,9 @@ impl SessionDriver {
         self.session.set_clock(view.clock());
         self.session.set_is_monitored(view.is_monitored());
         self.session.set_counts_keys(view.counts_keys());
+        if self.session.profile().is_slot_aware() {
+            self.note_foreign_slots(view);
+        }
         let before = self.session.refused_for_memory();
         let work = self.session.next();
         let refused = self.session.refused_for_memory() - before;
@@ -669,6 +673,8 @@ impl SessionDriver {
                 return self.activity = Activity::Refused(Box::new((activity, rest)));
             }
             (Activity::Pop(popping), answer) => self.take_pop(view, popping, answer),
+            (activity @ (Activity::FollowCluster | Activity::AskGroups), answer)
+            | (activity, answer @ ClientAnswer::Reply(_)) => self.take_reply(&activity, answer),
             (Activity::AwaitLevel, answer) => return self.take_read_index(view, &answer),
             (Activity::AwaitRdb(transfer), answer) => self.begin_rdb(transfer, &answer),
             (activity, ClientAnswer::Unserved(unserved)) => self.unserved(view, activity, unserved),

@@ -13,10 +13,13 @@ use super::subscriptions::matches;
 use crate::clock::Now;
 use crate::commands::Event;
 use crate::protocol::{Position, Reply};
-use crate::store::Change;
+use crate::store::{Change, Handover};
 use crate::types::glob::Glob;
-use crate::types::{Database, Index};
+use crate::types::{Database, GroupId, Index};
 use commands::Commands;
+
+/// The reply to CHANGES at a node without a feed.
+pub(super) const NO_FEED: &str = "ERR this node keeps no changes: start it with --feed-memory";
 
 /// The latest changes that a node has applied, up to a number of bytes.
 #[derive(Debug)]
@@ -24,6 +27,8 @@ pub struct Feed {
     bytes_max: usize,
     bytes: usize,
     changes: VecDeque<Change>,
+    /// The slots that have left among these changes, each with the index of its entry.
+    departures: VecDeque<(Index, Handover)>,
     /// The earliest position from which no change is missing.
     oldest: Index,
     /// The last applied entry.
@@ -49,8 +54,8 @@ pub struct Compacted {
 impl Feed {
     /// The feed of a node that has applied the log up to `applied`.
     pub fn new(bytes_max: usize, applied: Index) -> Feed {
-        let changes = VecDeque::new();
-        Feed { bytes_max, bytes: 0, changes, oldest: applied, latest: applied }
+        let (changes, departures) = Default::default();
+        Feed { bytes_max, bytes: 0, changes, departures, oldest: applied, latest: applied }
     }
 
     /// True if it keeps any changes.
@@ -63,12 +68,34 @@ impl Feed {
         self.bytes
     }
 
+    /// The earliest position from which no change is missing.
+    pub fn oldest(&self) -> Index {
+        self.oldest
+    }
+
+    /// The index of the latest entry that it has got.
+    pub fn latest(&self) -> Index {
+        self.latest
+    }
+
+    /// True if a client at this position has changes to read, or has missed some.
+    pub fn has_news(&self, since: Index) -> bool {
+        since < self.oldest || self.changes.back().is_some_and(|change| change.index > since)
+    }
+
+    /// The slots that have left this group after a position.
+    pub fn departures(&self, since: Index) -> Vec<Handover> {
+        let first = self.departures.partition_point(|(index, _)| *index <= since);
+        self.departures.range(first..).map(|(_, departure)| *departure).collect()
+    }
+
     /// Adds the changes of the next entry. Returns the old changes that no longer fit: the caller
     /// frees them later, because that may take a while and readers wait.
     pub fn add(&mut self, index: Index, changes: &[Change]) -> Vec<Change> {
         self.latest = index;
         self.bytes += changes.iter().map(Change::bytes).sum::<usize>();
         self.changes.extend(changes.iter().cloned());
+        self.departures.extend(changes.iter().filter_map(Change::departure).map(|it| (index, it)));
         let mut old = Vec::new();
         while self.bytes > self.bytes_max {
             let Some(change) = self.changes.pop_front() else { break };
@@ -81,6 +108,9 @@ impl Feed {
             let change = self.changes.pop_front().expect("there is a front");
             self.bytes -= change.bytes();
             old.push(change);
+        }
+        while self.departures.front().is_some_and(|(index, _)| *index <= self.oldest) {
+            self.departures.pop_front();
         }
         old
     }
@@ -129,6 +159,8 @@ pub struct Following {
     pub in_commands: bool,
     /// The time of the reply if there is no change until then.
     pub deadline: Now,
+    /// With `CLUSTER`: the group whose changes these are.
+    pub group: Option<GroupId>,
 }
 
 /// The result of one look at the feed.
@@ -151,13 +183,7 @@ impl Following {
                 return Followed::Done(Reply::error(format!("COMPACTED {oldest}")));
             }
         };
-        let (position, told) = match self.in_commands {
-            true => self.commands(next, &changes),
-            false => {
-                let wanted = changes.iter().filter(|change| self.wants(change));
-                (Position::behind(next), wanted.map(reply).collect())
-            }
-        };
+        let (position, told) = self.select(next, &changes);
         self.since = Some(position);
         if told.is_empty() && now < self.deadline {
             return if changes.is_empty() { Followed::Nothing } else { Followed::More };
@@ -169,10 +195,30 @@ impl Following {
         Followed::Done(Reply::Array(vec![position, Reply::Array(told)]))
     }
 
+    /// The wanted ones of the changes up to `next`, as the client gets them, and the position after
+    /// them.
+    pub fn select(&self, next: Index, changes: &[Change]) -> (Position, Vec<Reply>) {
+        if self.in_commands {
+            return self.commands(next, changes);
+        }
+        let wanted = changes.iter().filter(|change| self.wants(change));
+        (Position::behind(next), wanted.map(|change| reply(change, self.group)).collect())
+    }
+
+    /// True if the client needs commands for a flush of some slots. Redis has none, and FLUSHDB
+    /// would also remove what the other groups have written since their own flush.
+    pub fn has_no_commands(&self, change: &Change) -> bool {
+        self.in_commands && change.flushed_slots().is_some() && self.wants(change)
+    }
+
     /// True if the client wants to know of a change.
     fn wants(&self, change: &Change) -> bool {
         let (database, key) = Database::split(&change.key);
         match change.event {
+            // A group without slots has flushed nothing of the cluster.
+            _ if self.group.is_some() && change.flushed_slots().is_some_and(|it| it.is_empty()) => {
+                false
+            }
             // FLUSHALL and FLUSHDB remove the keys that this client follows, whatever its pattern.
             Event::Clear | Event::SlotsOut | Event::SlotsIn => true,
             _ if database != self.database => false,
@@ -203,7 +249,7 @@ impl Following {
             }
             let at = if number == since.changes { since.at } else { 0 };
             let rest = commands.repeat(change, at);
-            let [index, event, key] = head(change);
+            let [index, event, key] = head(change, self.group);
             told.push(Reply::Array(vec![index, event, key, commands.take()]));
             if let Some(at) = rest {
                 return (position(at), told);
@@ -213,10 +259,13 @@ impl Following {
     }
 }
 
-/// Index, event and key.
-fn head(change: &Change) -> [Reply; 3] {
+/// Index, event and key. The feed of a whole cluster also names the `group`.
+fn head(change: &Change, group: Option<GroupId>) -> [Reply; 3] {
     let key = match change.event.clears() {
-        true => Reply::Null,
+        true => {
+            let slots = group.and_then(|_| change.flushed_slots());
+            slots.map_or(Reply::Null, |slots| Reply::text(slots.to_string()))
+        }
         // Both forms of CHANGES have a key, and only one has a value.
         false if change.event.hands_over() => {
             change.text().cloned().map_or(Reply::Null, Reply::Bulk)
@@ -224,12 +273,16 @@ fn head(change: &Change) -> [Reply; 3] {
         false => Reply::Bulk(Database::client_key(change.key.clone())),
     };
     let event = Reply::text(change.event.name());
-    [Reply::Integer(change.index as i64), event, key]
+    let index = match group {
+        Some(group) => Reply::text(format!("{group}:{}", change.index)),
+        None => Reply::Integer(change.index as i64),
+    };
+    [index, event, key]
 }
 
 /// `[index, event, key, value, deadline]`
-fn reply(change: &Change) -> Reply {
-    let [index, event, key] = head(change);
+fn reply(change: &Change, group: Option<GroupId>) -> Reply {
+    let [index, event, key] = head(change, group);
     let value = change.text().map_or(Reply::Null, |text| Reply::Bulk(text.clone()));
     let deadline = change.deadline.map_or(Reply::Null, |at| Reply::Integer(at.0 as i64));
     Reply::Array(vec![index, event, key, value, deadline])
@@ -298,6 +351,7 @@ mod tests {
             pattern,
             in_commands,
             deadline: Now(5),
+            group: None,
         }
     }
 

@@ -1,18 +1,20 @@
 //! Requests that a node forwards to the groups that own their keys. The driver and the shell make
 //! them, and [`Groups`](super::groups::Groups) carries them out.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
 
 use super::completion::ReplyTo;
-use crate::codec::Reader;
+use crate::clock::Now;
+use crate::codec::{Reader, byte_form};
 use crate::commands::{Command, Scan};
-use crate::protocol::Job;
+use crate::protocol::{ClusterPosition, Job, Question, Reply};
 use crate::store::slot::slot_number;
 use crate::store::{Verdict, slots_of_range, verdict};
 use crate::types::groups::{GroupStep, Layout, SlotRange, SlotSet};
-use crate::types::{Index, Outcome, Write};
+use crate::types::{Database, Index, Outcome, TopicKind, Value, Write};
 
 /// A client's request that its own group may not serve. It always gets an
 /// [`Answer`](super::Answer), so it cannot be cancelled.
@@ -33,6 +35,90 @@ pub enum ForwardedRequest {
     Rest(Vec<Outcome>, Index),
     /// Scripts → `Job`.
     Job(Box<Job>),
+    /// A listener's request → `Reply`.
+    Listen(Box<ListenRequest>),
+}
+
+/// A request of a client that listens to the whole cluster.
+#[derive(Debug)]
+pub enum ListenRequest {
+    /// `CHANGES … CLUSTER`.
+    Changes {
+        /// The position to continue from; empty for the present one.
+        since: ClusterPosition,
+        /// The wanted changes.
+        query: ChangesQuery,
+        /// The time of the reply if there is no change until then.
+        until: Now,
+    },
+    /// This reply follows once the node gets the keyspace notifications of all groups.
+    Notifications(Reply),
+    /// PUBSUB.
+    Subscribers(SubscribersQuery),
+}
+
+/// The options of CHANGES that select changes.
+#[derive(Clone, Debug)]
+pub struct ChangesQuery {
+    /// The database whose changes the client sees.
+    pub database: Database,
+    /// The glob that keys must match.
+    pub pattern: Option<Value>,
+    /// True for commands that repeat the changes, instead of values.
+    pub in_commands: bool,
+    /// The number of changes to look through in each group.
+    pub count: u32,
+}
+
+/// The topics that a subcommand of PUBSUB asks about.
+#[expect(missing_docs, reason = "the fields are what their names say")]
+#[derive(Clone, Debug)]
+pub enum SubscribersQuery {
+    /// CHANNELS and SHARDCHANNELS.
+    Matching { is_sharded: bool, pattern: Option<Value> },
+    /// NUMSUB and SHARDNUMSUB.
+    Named { is_sharded: bool, names: Vec<Value> },
+    /// NUMPAT.
+    Patterns,
+}
+
+byte_form!(struct ChangesQuery { database, pattern, in_commands, count });
+byte_form!(enum SubscribersQuery {
+    0 Matching { is_sharded, pattern }, 1 Named { is_sharded, names }, 2 Patterns,
+});
+
+impl SubscribersQuery {
+    /// The query of a question, if that is one of PUBSUB.
+    pub fn of(question: &Question) -> Option<SubscribersQuery> {
+        Some(match question {
+            Question::ActiveChannels { kind, pattern } => SubscribersQuery::Matching {
+                is_sharded: *kind == TopicKind::Shard,
+                pattern: pattern.clone(),
+            },
+            Question::Listeners { kind, names } => SubscribersQuery::Named {
+                is_sharded: *kind == TopicKind::Shard,
+                names: names.clone(),
+            },
+            Question::Patterns => SubscribersQuery::Patterns,
+            _ => return None,
+        })
+    }
+
+    /// The reply for these numbers of subscribers.
+    pub fn reply(&self, counts: &BTreeMap<Value, u64>) -> Reply {
+        match self {
+            SubscribersQuery::Matching { .. } => {
+                Reply::Array(counts.keys().cloned().map(Reply::Bulk).collect())
+            }
+            SubscribersQuery::Named { names, .. } => {
+                let count =
+                    |name| Reply::Integer(counts.get(name).map_or(0, |it| it.cast_signed()));
+                let pairs = names.iter().flat_map(|name| [Reply::Bulk(name.clone()), count(name)]);
+                Reply::Array(pairs.collect())
+            }
+            SubscribersQuery::Patterns => Reply::Integer(counts.len() as i64),
+        }
+    }
 }
 
 /// Takes requests to [`Groups`](super::groups::Groups), from any thread.
@@ -76,6 +162,19 @@ impl RoutedCommand {
     /// Decodes a batch of commands.
     pub fn decode_all(batch: &Bytes) -> Vec<RoutedCommand> {
         with_bytes(batch).map(|(it, bytes)| Self::new(&it, batch.slice_ref(bytes))).collect()
+    }
+
+    /// Lets DBSIZE, KEYS and SCAN cover only these slots.
+    pub(super) fn limit_to(&mut self, own: &SlotSet) {
+        let is_listing = |(command, _): (Command<'_>, _)| {
+            let (_, command) = command.without_database();
+            matches!(command, Command::DbSize(_) | Command::Keys(_) | Command::Scan(_))
+        };
+        if let Target::Slots(slots, _) = &mut self.target
+            && with_bytes(&self.bytes).all(is_listing)
+        {
+            *slots = slots.and(own);
+        }
     }
 
     /// Decodes a batch that must be forwarded. `None` if the group with this layout serves all of

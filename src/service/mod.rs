@@ -84,14 +84,16 @@ pub use driver::{Next, SessionDriver, wrong_password_delay};
 pub use evictor::Evictor;
 pub use feed::{Compacted, Feed, Followed, Following, Page};
 pub use follow::{Follower, Need};
-pub use forwarded::{ForwardedRequest, Forwarder, RoutedCommand};
+pub use forwarded::{
+    ChangesQuery, ForwardedRequest, Forwarder, ListenRequest, RoutedCommand, SubscribersQuery,
+};
 pub use gathering::Gathering;
 pub use node_view::{
     Administration, AwaitedEntry, BlockingPops, KeyTracking, Kind, Monitoring, NodeCommands,
     NodeState, NodeView, Prefetching, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps,
     WorkPermit,
 };
-pub use notifications::notify;
+pub use notifications::{keyspace_topics, notify};
 pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;
 pub use pops::{BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants};

@@ -1,9 +1,32 @@
 //! Keyspace notifications: changes of keys as messages on channels, with the names and the order of
 //! Redis.
 
-use crate::protocol::EventClasses;
+use crate::protocol::{EventClasses, Listening};
 use crate::store::Change;
-use crate::types::{Database, Publication, Value};
+use crate::types::glob::Glob;
+use crate::types::{Database, Publication, TopicKind, Value};
+
+/// The beginning of all channels of notifications.
+const PREFIX: &[u8] = b"__key";
+
+/// The part of a change of subscriptions that concerns the notifications of other groups, if any.
+pub fn keyspace_topics(listening: &Listening) -> Option<Listening> {
+    let may_match = |(kind, name): &&(TopicKind, Value)| match kind {
+        TopicKind::Channel => name.starts_with(PREFIX),
+        TopicKind::Pattern => Glob::new(name).beginning().iter().zip(PREFIX).all(|(a, b)| a == b),
+        TopicKind::Shard | TopicKind::Commands => false,
+    };
+    // A slot-aware client subscribes at each group itself.
+    if listening.begins && (listening.is_unauthenticated || listening.is_slot_aware) {
+        return None;
+    }
+    let topics: Vec<_> = listening.topics.iter().filter(may_match).cloned().collect();
+    (!topics.is_empty()).then(|| Listening {
+        begins: listening.begins,
+        topics,
+        ..Listening::default()
+    })
+}
 
 /// Calls `say` with each message about a change, in Redis's order.
 pub fn notify(classes: EventClasses, change: &Change, mut say: impl FnMut(&Publication)) {

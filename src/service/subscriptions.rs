@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use super::forwarded::SubscribersQuery;
 use crate::protocol::{Listening, Push, Reply};
 use crate::types::glob::{Glob, Place};
 use crate::types::patterns::Patterns;
@@ -113,16 +114,24 @@ impl<L: Clone> Subscriptions<L> {
         &self.monitors
     }
 
-    /// The channels of this kind that match `pattern`: PUBSUB CHANNELS.
-    pub fn active(&self, kind: TopicKind, pattern: Option<&[u8]>) -> Vec<Value> {
-        let glob = pattern.map(Glob::new);
-        let is_wanted = |name: &&Value| glob.as_ref().is_none_or(|glob| matches(glob, name));
-        self.channels(kind).keys().filter(is_wanted).cloned().collect()
-    }
-
-    /// The number of clients that listen to a channel: PUBSUB NUMSUB.
-    pub fn listeners(&self, kind: TopicKind, name: &Value) -> usize {
-        self.channels(kind).get(name).map_or(0, BTreeMap::len)
+    /// The topics of a query that have subscribers, each with their number.
+    pub fn count(&self, query: &SubscribersQuery) -> BTreeMap<Value, u64> {
+        let channels = |is_sharded: &bool| if *is_sharded { &self.shard } else { &self.channels };
+        let count = |(name, all): (&Value, &Listeners<L>)| (name.clone(), all.len() as u64);
+        match query {
+            SubscribersQuery::Matching { is_sharded, pattern } => {
+                let glob = pattern.as_deref().map(Glob::new);
+                let is_wanted = |name: &Value| glob.as_ref().is_none_or(|glob| matches(glob, name));
+                channels(is_sharded).iter().filter(|(name, _)| is_wanted(name)).map(count).collect()
+            }
+            SubscribersQuery::Named { is_sharded, names } => {
+                let found = names.iter().filter_map(|it| channels(is_sharded).get_key_value(it));
+                found.map(count).collect()
+            }
+            SubscribersQuery::Patterns => {
+                self.patterns.iter().map(|(text, all)| (text.into(), all.len() as u64)).collect()
+            }
+        }
     }
 
     /// The numbers of distinct channels, patterns and shard channels.

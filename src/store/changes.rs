@@ -19,9 +19,12 @@
 //! changes take too much memory, they lose their values.
 
 use super::PopAttempt;
+use crate::codec::{ByteForm, byte_form};
 use crate::commands::Event;
-use crate::types::groups::{Owner, SlotRange};
-use crate::types::{Database, Index, Key, KeyType, Publication, Record, UnixTime, Value, Version};
+use crate::types::groups::{Owner, SlotRange, SlotSet};
+use crate::types::{
+    Database, GroupId, Index, Key, KeyType, Publication, Record, UnixTime, Value, Version,
+};
 use crate::values::{Kind, ObjectType};
 
 const STREAM: Option<KeyType> = Some(KeyType::Object(ObjectType::Collection(Kind::Stream)));
@@ -58,11 +61,33 @@ pub struct Change {
     pub value: Option<Value>,
     /// What was done to the elements of its object: encoded [`Edit`](crate::commands::Edit)s, or
     /// for [`Event::Module`] the commands of a [`Propagation`](crate::commands::Propagation).
+    /// For a move its [`Handover`], and for a flush of some slots their [`SlotSet`].
     pub edits: Option<Value>,
     /// The deadline that the key has now.
     pub deadline: Option<UnixTime>,
     /// True if the key did not exist before.
     pub is_new: bool,
+}
+
+/// Slots that leave a group or come to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Handover {
+    /// The slots.
+    pub slots: SlotRange,
+    /// Their epoch at the new owner.
+    pub epoch: u64,
+    /// The group whose copy of them has arrived, if one has.
+    pub from: Option<GroupId>,
+}
+
+byte_form!(struct Handover { slots, epoch, from });
+
+impl Handover {
+    /// True if this departure has happened before an arrival of one of its slots.
+    pub fn precedes(&self, arrival: &Handover) -> bool {
+        let (own, other) = (self.slots, arrival.slots);
+        own.first <= other.last && other.first <= own.last && self.epoch <= arrival.epoch
+    }
 }
 
 impl Change {
@@ -74,6 +99,35 @@ impl Change {
     /// The text that the key has now.
     pub fn text(&self) -> Option<&Value> {
         self.value.as_ref().filter(|value| value.object().is_none())
+    }
+
+    /// What was done to the elements of its object.
+    pub fn element_edits(&self) -> Option<&Value> {
+        self.edits.as_ref().filter(|_| !self.event.clears() && !self.event.hands_over())
+    }
+
+    /// The slots that it brings to the group.
+    pub fn arrival(&self) -> Option<Handover> {
+        self.annotation(self.event == Event::SlotsIn)
+    }
+
+    /// The slots that it takes from the group.
+    pub fn departure(&self) -> Option<Handover> {
+        self.annotation(self.event == Event::SlotsOut)
+    }
+
+    /// The slots that it has flushed, unless those are all.
+    pub fn flushed_slots(&self) -> Option<SlotSet> {
+        self.annotation(self.event.clears())
+    }
+
+    fn annotation<T: ByteForm>(&self, is_expected: bool) -> Option<T> {
+        T::from_bytes(self.edits.as_ref().filter(|_| is_expected)?).ok()
+    }
+
+    /// A copy for notifications. It keeps no record of the store alive.
+    pub fn without_value(&self) -> Change {
+        Change { is_new: self.is_new, ..Change::new(self.index, self.event, self.key[..].into()) }
     }
 
     /// True if it keeps an object, which may take long to free.
@@ -223,6 +277,13 @@ impl Changes {
     pub fn hide(&mut self, eventual: &Record) {
         if self.are_wanted && eventual.has_value() {
             self.hidden.push(eventual.share_key());
+        }
+    }
+
+    /// Says which slots the latest change concerns: see [`Change::edits`].
+    pub fn annotate(&mut self, slots: &impl ByteForm) {
+        if let Some(change) = self.list.last_mut().filter(|_| self.are_wanted) {
+            change.edits = Some(slots.to_bytes()[..].into());
         }
     }
 

@@ -15,6 +15,7 @@ use super::walk::Walk;
 use crate::commands::{
     Command, Edit, Event, Find, Headroom, Held, Keyspace, Propagation, Ran, Records, unless_expired,
 };
+use crate::types::groups::SlotSet;
 use crate::types::{
     Awaited, CHUNKED_LEN_MIN, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Version,
 };
@@ -179,6 +180,11 @@ impl Keyspace for Batch<'_> {
             (None, Some(database)) => _ = self.empty_slots(&[database], &[]),
         }
         self.notify(Modification::Flush(database));
+        let held = self.layout.as_ref().map(|layout| layout.held());
+        let part = held.filter(|held| *held != SlotSet::new(true));
+        if let (Some(changes), Some(part)) = (&mut self.changes, part) {
+            changes.annotate(&part);
+        }
     }
 
     fn swap(&mut self, one: Database, other: Database) -> Outcome {

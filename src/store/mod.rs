@@ -172,7 +172,7 @@ use ledger::Ledger;
 use scripts::Scripts;
 use slot::{SLOTS, Slot};
 
-pub use changes::Change;
+pub use changes::{Change, Handover};
 pub use digest::StateDigest;
 pub use eviction::{EvictingDatabase, PURGED_MAX};
 pub use garbage::Garbage;

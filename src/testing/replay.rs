@@ -18,7 +18,7 @@ use crate::types::{Database, ExpireWhen, Expiry, Record};
 pub fn repeat(change: &Change, apply: &mut dyn FnMut(Command<'_>)) -> Result<(), Malformed> {
     let key = &change.key[..];
     let expiry = change.deadline.map_or(Expiry::Never, Expiry::At);
-    match (&change.value, &change.edits) {
+    match (&change.value, change.element_edits()) {
         (_, Some(edits)) => {
             let mut reader = Reader::new(edits);
             while !reader.is_empty() {

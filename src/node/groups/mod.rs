@@ -32,14 +32,15 @@ use crate::node::state::queues::{ApplyJob, BackupSnapshot};
 use crate::node::state::script_thread::JobOwner;
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
-use crate::protocol::{Job, ServerInfo};
+use crate::protocol::{EventClasses, Job, ServerInfo};
 use crate::service::groups::{BackupId, Facts, GroupNode, GroupSettings, Groups, Way};
 use crate::service::{
-    Answer, Contender, Counts, Inbox, ReplyTo, Request, RequestHandle, Speculation, Ticket,
+    Answer, Contender, Counts, Feed, Inbox, ReplyTo, Request, RequestHandle, Speculation,
+    SubscribersQuery, Ticket,
 };
 use crate::store::{Resolution, Snapshot, Store};
 use crate::types::groups::SlotRange;
-use crate::types::{Index, Key, Publication, Rejected, UnixTime, Version};
+use crate::types::{Index, Key, Publication, Rejected, UnixTime, Value, Version};
 
 /// The token of the waker. No link has it.
 const WAKER: Token = Token(0);
@@ -89,6 +90,7 @@ fn serve(shared: &Arc<Shared>, mut poll: Poll, groups: &mut Groups) -> io::Resul
         thread.links.store(node.links.count(), Ordering::Relaxed);
         shared.scripts.call();
         thread.wants_filled.store(groups.has_watchers(), Ordering::SeqCst);
+        thread.wants_changes.store(groups.wants_changes(), Ordering::SeqCst);
         if let Some(picture) = groups.take_picture() {
             *thread.picture.lock() = Some(picture);
         }
@@ -188,6 +190,26 @@ impl GroupNode for Node<'_> {
 
     fn publish(&mut self, publication: &Publication) {
         pubsub::publish_in_group(self.shared, publication);
+    }
+
+    fn wanted_events(&self) -> EventClasses {
+        self.shared.pubsub.wanted_of_other_groups()
+    }
+
+    fn notify(&mut self, publication: &Publication) {
+        pubsub::deliver_notification(self.shared, publication);
+    }
+
+    fn watch_changes(&mut self) {
+        self.shared.groups.wants_changes.store(true, Ordering::SeqCst);
+    }
+
+    fn read_feed(&self, read: &mut dyn FnMut(&Feed)) {
+        read(&self.shared.feed.read());
+    }
+
+    fn subscribers(&self, query: &SubscribersQuery) -> Vec<(Value, u64)> {
+        self.shared.pubsub.subscribers(query).into_iter().collect()
     }
 
     fn take_snapshot(&mut self, id: BackupId) {

@@ -53,6 +53,8 @@ pub struct GroupsThread {
     pub mailbox: Arc<Mailbox<GroupsMail, Waker>>,
     /// True while a call waits for an element: then the apply thread reports filled keys.
     pub wants_filled: AtomicBool,
+    /// True while a listener needs this node's changes: then the apply thread reports them.
+    pub wants_changes: AtomicBool,
     /// False while the thread has forwarded requests of this node's clients.
     pub is_idle: AtomicBool,
     /// The number of open links.
@@ -66,7 +68,14 @@ impl GroupsThread {
     pub fn new(waker: Waker) -> GroupsThread {
         let mailbox = Arc::new(Mailbox::new(waker));
         let (wants_filled, links, picture) = Default::default();
-        GroupsThread { mailbox, wants_filled, is_idle: AtomicBool::new(true), links, picture }
+        GroupsThread {
+            mailbox,
+            wants_filled,
+            wants_changes: AtomicBool::new(false),
+            is_idle: AtomicBool::new(true),
+            links,
+            picture,
+        }
     }
 
     /// Gives the thread an input.

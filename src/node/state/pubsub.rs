@@ -35,7 +35,7 @@ use crate::clock::wall_micros;
 use crate::node::clients::pushes::Said;
 use crate::protocol::{EventClasses, MonitorLine, Push, Question, Reply};
 use crate::service::groups::GroupInput;
-use crate::service::notify;
+use crate::service::{SubscribersQuery, notify};
 use crate::store::Change;
 use crate::types::{NodeId, Publication, Relayed, SentinelChannel, Term};
 
@@ -56,20 +56,13 @@ pub fn show(shared: &Shared, address: impl Into<Option<SocketAddr>>, lines: &[Mo
 
 /// Answers PUBLISH and PUBSUB.
 pub fn answer(shared: &Shared, question: &Question) -> Reply {
-    let number = |count: usize| Reply::Integer(count as i64);
-    match question {
-        Question::Publish(publication) => number(publish(shared, publication)),
-        Question::ActiveChannels { kind, pattern } => {
-            let names = shared.pubsub.subscriptions.read().active(*kind, pattern.as_deref());
-            Reply::Array(names.into_iter().map(Reply::Bulk).collect())
+    match (question, SubscribersQuery::of(question)) {
+        (Question::Publish(it), _) => Reply::Integer(publish(shared, it) as i64),
+        // The table knows this number without a visit to each pattern.
+        (_, Some(SubscribersQuery::Patterns) | None) => {
+            Reply::Integer(shared.pubsub.counts()[1] as i64)
         }
-        Question::Listeners { kind, names } => {
-            let subscriptions = shared.pubsub.subscriptions.read();
-            let count = |name| number(subscriptions.listeners(*kind, name));
-            let pairs = names.iter().flat_map(|name| [Reply::Bulk(name.clone()), count(name)]);
-            Reply::Array(pairs.collect())
-        }
-        _ => number(shared.pubsub.counts()[1]),
+        (_, Some(query)) => query.reply(&shared.pubsub.subscribers(&query)),
     }
 }
 
@@ -145,6 +138,12 @@ pub fn tell_changes(shared: &Shared, changes: &[Change]) {
     for change in changes {
         notify(classes, change, |publication| _ = deliver(shared, publication));
     }
+}
+
+/// Delivers a keyspace notification of another group to the listeners on this node.
+pub fn deliver_notification(shared: &Shared, publication: &Publication) {
+    let table = &shared.pubsub.of_keyspace;
+    tell(shared, table, |subscriptions, tell| subscriptions.publish(publication, tell));
 }
 
 /// Delivers a message to the listeners on this node. Returns their number.

@@ -1,5 +1,6 @@
 //! The table of this node's subscribers. `pubsub.rs` sends messages to them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
@@ -7,8 +8,10 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::node::clients::registry::ConnectedClient;
 use crate::protocol::{EventClasses, Listening, Reply, ShardNode};
-use crate::service::{Heard, Listeners, MasterWatch, SentinelHosts, Subscriptions};
-use crate::types::Publication;
+use crate::service::{
+    Heard, Listeners, MasterWatch, SentinelHosts, SubscribersQuery, Subscriptions, keyspace_topics,
+};
+use crate::types::{Publication, Value};
 
 pub(super) type ClientSubscriptions = Subscriptions<Arc<ConnectedClient>>;
 pub(super) type ClientListeners = Listeners<Arc<ConnectedClient>>;
@@ -27,6 +30,10 @@ pub struct PubSub {
     pub(super) subscriptions: RwLock<ClientSubscriptions>,
     /// The subscriptions of unauthenticated clients. Only the events of Sentinel reach this table.
     pub(super) unauthenticated: RwLock<ClientSubscriptions>,
+    /// The subscriptions that also get the keyspace notifications of other groups.
+    pub(super) of_keyspace: RwLock<ClientSubscriptions>,
+    /// True while there are any. Each turn of the thread `groups` reads it.
+    has_keyspace_listeners: AtomicBool,
     /// The master that the listeners of Sentinel's events know.
     pub announced: Mutex<AnnouncedMaster>,
     /// The hosts that use Sentinel.
@@ -56,6 +63,11 @@ impl PubSub {
         if listening.is_unauthenticated || !listening.begins {
             self.unauthenticated.write().change(client.id, client, listening);
         }
+        if let Some(listening) = keyspace_topics(listening) {
+            let mut table = self.of_keyspace.write();
+            table.change(client.id, client, &listening);
+            self.has_keyspace_listeners.store(table.counts() != [0; 3], Ordering::Relaxed);
+        }
         if !listening.is_unauthenticated {
             let mut subscriptions = self.subscriptions.write();
             subscriptions.change(client.id, client, listening);
@@ -71,6 +83,17 @@ impl PubSub {
     /// The numbers of distinct channels, patterns and shard channels with listeners.
     pub fn counts(&self) -> [usize; 3] {
         self.subscriptions.read().counts()
+    }
+
+    /// See [`Subscriptions::count`].
+    pub fn subscribers(&self, query: &SubscribersQuery) -> BTreeMap<Value, u64> {
+        self.subscriptions.read().count(query)
+    }
+
+    /// The classes of notifications for which this node asks the other groups.
+    pub fn wanted_of_other_groups(&self) -> EventClasses {
+        let is_heard = self.has_keyspace_listeners.load(Ordering::Relaxed);
+        EventClasses::from_bits(if is_heard { self.events.load(Ordering::Relaxed) } else { 0 })
     }
 
     /// CONFIG SET notify-keyspace-events.

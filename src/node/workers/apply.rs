@@ -195,14 +195,15 @@ impl Applier<'_> {
 
     /// Lets the writer note the changes that anybody wants now.
     fn subscribe(&mut self) -> Subscribers {
-        let Shared { core, pubsub, config, store, .. } = self.shared;
+        let Shared { core, pubsub, config, store, groups, .. } = self.shared;
         let wanted = Subscribers {
             notifications: pubsub.wants_changes(),
             feed: config.feed_bytes_max > 0,
             caches: core.caches.are_used(),
             blocked_clients: core.pops.are_there(),
         };
-        self.writer.want_changes(wanted.notifications || wanted.feed || wanted.caches);
+        let is_heard = wanted.notifications || groups.wants_changes.load(Ordering::SeqCst);
+        self.writer.want_changes(is_heard || wanted.feed || wanted.caches);
         // Another group's watch may begin while the entry is applied.
         self.writer.want_filled(wanted.blocked_clients || store.layout_revision() > 0);
         wanted
@@ -249,6 +250,12 @@ impl Applier<'_> {
         }
         if self.writer.has_cleared() && groups.wants_filled.load(Ordering::SeqCst) {
             groups.give(GroupInput::Cleared);
+        }
+        // A reader sets this flag and then looks at the feed, which has these changes already.
+        let changes = self.writer.changes();
+        if !changes.is_empty() && groups.wants_changes.load(Ordering::SeqCst) {
+            let changes = changes.iter().map(Change::without_value).collect();
+            groups.give(GroupInput::Changed(self.writer.applied().index, changes));
         }
         for publication in self.writer.published().iter().filter(|_| is_own) {
             pubsub::tell_other_groups(self.shared, publication);

@@ -45,7 +45,7 @@ pub(super) use databases::{destination, existing, named as database_named};
 pub(super) use lines::{help, tail_of};
 pub(super) use migrate::secrets_from;
 pub(super) use monitor::shown;
-pub use position::Position;
+pub use position::{ClusterPosition, Position};
 pub(super) use pubsub::check_listener;
 pub use question::Migration;
 pub use question::{ClientKind, HotKeysOptions, HotKeysQuestion, Question, Unblocked, Victims};

@@ -1,9 +1,11 @@
 //! The position of a client that reads CHANGES.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::codec::{ByteForm, Malformed, Reader};
 use crate::commands::table::parse_u64;
-use crate::types::Index;
+use crate::types::{GroupId, Index};
 
 /// The client knows all changes up to an index, and perhaps a part of what follows. As text it is
 /// `412`, or `412-3-500` within an entry.
@@ -40,6 +42,44 @@ impl fmt::Display for Position {
             Position { index, changes: 0, at: 0 } => write!(f, "{index}"),
             Position { index, changes, at } => write!(f, "{index}-{changes}-{at}"),
         }
+    }
+}
+
+impl ByteForm for Position {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.index, (self.changes as u64, self.at)).put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Position, Malformed> {
+        let (index, (changes, at)): (Index, (u64, u64)) = ByteForm::take(reader)?;
+        Ok(Position { index, changes: changes.try_into().map_err(|_| Malformed("position"))?, at })
+    }
+}
+
+/// The position of a client in the feed of each group. As text it is `1:412,2:97`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterPosition(pub BTreeMap<GroupId, Position>);
+
+impl ClusterPosition {
+    /// Reads the text form, which names each group at most once.
+    pub fn parse(text: &[u8]) -> Option<ClusterPosition> {
+        let mut positions = BTreeMap::new();
+        for part in text.split(|byte| *byte == b',') {
+            let colon = part.iter().position(|byte| *byte == b':')?;
+            let group = GroupId(parse_u64(&part[..colon])?.try_into().ok()?);
+            let position = Position::parse(&part[colon + 1..])?;
+            if positions.insert(group, position).is_some() {
+                return None;
+            }
+        }
+        Some(ClusterPosition(positions))
+    }
+}
+
+impl fmt::Display for ClusterPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parts: Vec<String> = self.0.iter().map(|(group, at)| format!("{group}:{at}")).collect();
+        f.write_str(&parts.join(","))
     }
 }
 

@@ -5,7 +5,7 @@
 
 use crate::commands::table::{Args, Reply, check_len, misused, parse_u64, syntax_error};
 use crate::protocol::command::connection::{ask, parse_timeout};
-use crate::protocol::command::position::Position;
+use crate::protocol::command::position::{ClusterPosition, Position};
 use crate::protocol::command::question::Question;
 use crate::protocol::command::sentinel::check_open_topics;
 use crate::protocol::command::spec::{CommandSpec, Handled};
@@ -86,7 +86,8 @@ fn begin(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static s
         replies.push(confirm(word, Reply::Bulk(name), conn.topics.count(kind)));
     }
     conn.note_topics();
-    answer(Listening { begins: true, topics, ends_tracking: false, is_unauthenticated }, replies)
+    let (begins, ends_tracking, is_slot_aware) = (true, false, conn.profile.is_slot_aware());
+    answer(Listening { begins, topics, ends_tracking, is_unauthenticated, is_slot_aware }, replies)
 }
 
 /// Unsubscribes from all that `args` name, or from everything of this kind.
@@ -118,7 +119,7 @@ fn answer(listening: Listening, replies: Vec<Reply>) -> Handled {
     ask(Question::Listen(listening, Reply::Several(replies)))
 }
 
-/// `CHANGES SINCE index|$ [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS]`
+/// `CHANGES SINCE index|$ [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS] [CLUSTER]`
 pub fn changes(args: Args<'_>, conn: &mut ConnState) -> Handled {
     /// Redis returns all entries of a stream by default. Reading this many changes takes less than
     /// a millisecond.
@@ -129,10 +130,11 @@ pub fn changes(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if !args.is(1, "since") {
         return Err(syntax_error());
     }
-    let mut index = 3;
+    let (mut index, mut is_cluster) = (3, false);
     while index < args.count() {
-        if args.is(index, "commands") {
-            in_commands = true;
+        if args.is(index, "commands") || args.is(index, "cluster") {
+            in_commands |= args.is(index, "commands");
+            is_cluster |= args.is(index, "cluster");
             index += 1;
             continue;
         }
@@ -153,18 +155,23 @@ pub fn changes(args: Args<'_>, conn: &mut ConnState) -> Handled {
         }
         index += 2;
     }
-    let since = match args.at(2) {
-        b"$" => None,
+    // Only commands come in parts.
+    let is_known = |since: &Position| in_commands || *since == Position::behind(since.index);
+    let (since, cluster) = match args.at(2) {
+        b"$" => (None, is_cluster.then(ClusterPosition::default)),
+        text if is_cluster => {
+            let since = ClusterPosition::parse(text).filter(|it| it.0.values().all(is_known));
+            let invalid =
+                "ERR invalid position: it is a text such as 1:412,2:97 from CHANGES, or $";
+            (None, Some(since.ok_or(Reply::error(invalid))?))
+        }
         text => {
-            // Only commands come in parts.
-            let known = |since: &Position| in_commands || *since == Position::behind(since.index);
-            let since = Position::parse(text).filter(known);
-            let invalid = || Reply::error("ERR invalid index: it is a number from CHANGES, or $");
-            Some(since.ok_or_else(invalid)?)
+            let invalid = "ERR invalid index: it is a number from CHANGES, or $";
+            (Some(Position::parse(text).filter(is_known).ok_or(Reply::error(invalid))?), None)
         }
     };
     let database = conn.profile.database;
-    ask(Question::Changes { database, since, pattern, in_commands, count, block_ms })
+    ask(Question::Changes { database, since, cluster, pattern, in_commands, count, block_ms })
 }
 
 /// `PUBLISH channel message`

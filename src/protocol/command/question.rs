@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::commands::table::Reply;
 use crate::protocol::command::blocking_pop::BlockingPop;
-use crate::protocol::command::position::Position;
+use crate::protocol::command::position::{ClusterPosition, Position};
 use crate::protocol::connection::topics::Listening;
 use crate::protocol::connection::tracking::Tracking;
 use crate::protocol::server::parameters::Changes;
@@ -175,6 +175,8 @@ pub enum Question {
         database: Database,
         /// The position to continue from. `None` for the present one.
         since: Option<Position>,
+        /// With `CLUSTER`: the positions of all groups instead; empty for the present ones.
+        cluster: Option<ClusterPosition>,
         /// The glob that keys must match.
         pattern: Option<Value>,
         /// True for commands that repeat the changes, instead of values.

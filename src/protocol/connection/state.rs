@@ -15,6 +15,7 @@ use crate::protocol::framing::push::CHANNEL;
 use crate::protocol::framing::resp::Bounds;
 use crate::protocol::server::access::{Access, Reason, Refusal};
 use crate::protocol::server::info::ServerInfo;
+use crate::types::groups::SlotSet;
 use crate::types::{Consistency, Database, EndpointKind, Level, TopicKind, UnixTime, User, Users};
 
 /// The message that a client wants before its node stops: see CLIENT MAINT_NOTIFICATIONS.
@@ -107,6 +108,13 @@ impl fmt::Debug for Account {
 }
 
 impl Profile {
+    /// True if the connection's name says that it belongs to a client of Redis Cluster, which asks
+    /// each group for its share. Nothing else can tell: ioredis and node-redis send CLUSTER SLOTS on
+    /// a connection of its own, and tools that are plain clients send it too.
+    pub fn is_slot_aware(&self) -> bool {
+        self.name.starts_with("slot-aware")
+    }
+
     /// True if a change of the users ends the connection: its user was deleted or disabled, or has
     /// lost the right to a channel that the connection may listen to.
     pub fn is_ended_by(&self, users: &Users) -> bool {
@@ -180,6 +188,8 @@ pub struct ConnState {
     pub refused_for_memory: u64,
     /// True if this node knows that the cluster follows a source.
     pub is_following: bool,
+    /// The slots for which the client gets MOVED, if it is slot-aware.
+    pub foreign_slots: Option<SlotSet>,
     /// The cluster's feature level.
     pub level: Level,
     /// True while a new cluster waits for its first feature level.
@@ -226,6 +236,7 @@ impl ConnState {
             is_monitored: false,
             memory_is_full: false,
             is_following: false,
+            foreign_slots: None,
             level: Level::NEWEST,
             awaits_level: false,
             clock: UnixTime::default(),
@@ -355,7 +366,7 @@ impl ConnState {
         if ends_tracking {
             self.set_tracking(None);
         }
-        Listening { begins: false, topics, ends_tracking, is_unauthenticated: false }
+        Listening { begins: false, topics, ends_tracking, ..Listening::default() }
     }
 
     /// Sets the tracking options of the client.

@@ -28,6 +28,8 @@ pub struct Listening {
     /// True if the client subscribes without authentication. It then gets only the events of
     /// Sentinel, whatever its patterns match.
     pub is_unauthenticated: bool,
+    /// See [`Profile::is_slot_aware`](crate::protocol::Profile::is_slot_aware).
+    pub is_slot_aware: bool,
 }
 
 impl Topics {

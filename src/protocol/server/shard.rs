@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use crate::commands::table::Reply;
 use crate::types::groups::{SLOTS, SlotRange, SlotSet};
-use crate::types::{GroupId, NodeId};
+use crate::types::{GroupId, NodeId, Rejected};
 
 /// A question about the shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub enum ShardQuestion {
     OwnName,
     /// CLUSTER MYSHARDID.
     ShardName,
+    /// The error that sends a client to the master of this slot.
+    Moved(u16),
 }
 
 /// The state of a node, as CLUSTER SHARDS calls it.
@@ -101,6 +103,7 @@ impl Topology {
                 Reply::Verbatim(nodes.map(|(shard, node)| self.line(shard, node)).collect())
             }
             ShardQuestion::Slots => self.slots(),
+            ShardQuestion::Moved(slot) => self.moved(slot),
             ShardQuestion::Shards => Reply::Array(shards.map(|it| self.describe(it)).collect()),
             ShardQuestion::OwnName => Reply::text(self.name(self.own_group, Some(self.own))),
             ShardQuestion::ShardName => Reply::text(self.name(self.own_group, None)),
@@ -109,6 +112,16 @@ impl Topology {
 
     fn name(&self, group: GroupId, node: Option<NodeId>) -> String {
         node_name(&self.cluster, group, node)
+    }
+
+    fn moved(&self, slot: u16) -> Reply {
+        let shard = self.shards.iter().find(|shard| shard.slots.get(slot));
+        match shard.and_then(|shard| shard.nodes.iter().find(|node| node.id == shard.master)) {
+            Some(ShardNode { host, port, .. }) => {
+                Reply::error(format!("MOVED {slot} {host}:{port}"))
+            }
+            None => Reply::Unserved(Rejected::NoOwner.into()),
+        }
     }
 
     fn info(&self) -> String {

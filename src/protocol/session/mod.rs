@@ -35,6 +35,7 @@
 mod counting;
 mod finish;
 mod first_lines;
+mod redirect;
 mod requests;
 mod run;
 mod scripts;
@@ -67,6 +68,7 @@ use crate::protocol::session::first_lines::{FirstLines, Speaker};
 use crate::protocol::session::run::{Route, Run};
 use crate::protocol::session::transaction::Transaction;
 use crate::protocol::session::work::Work;
+use crate::types::groups::SlotSet;
 use crate::types::{Consistency, Level, NodeId, Outcome, Rejected, UnixTime, Value};
 
 /// One client connection. The module's text shows the loop that drives it.
@@ -414,6 +416,11 @@ impl Session {
         self.conn.is_following = is_following;
     }
 
+    /// Sets the slots for which a slot-aware client gets MOVED.
+    pub fn set_foreign_slots(&mut self, slots: SlotSet) {
+        self.conn.foreign_slots = Some(slots);
+    }
+
     /// Sets the time of the node's clock, from which the expiry of an eventual write counts.
     pub fn set_clock(&mut self, clock: UnixTime) {
         self.conn.clock = clock;
@@ -526,6 +533,11 @@ impl Session {
         if self.words.is_empty() {
             self.consume(len);
             return Taken::Done;
+        }
+        if self.conn.foreign_slots.is_some()
+            && let Some(slot) = self.moved_slot()
+        {
+            return self.redirect(len, slot);
         }
         self.execute(len)
     }

@@ -7,6 +7,8 @@ use super::{Activity, Next, SessionDriver};
 use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::service::node_view::NodeView;
 use crate::service::shell::Request;
+use crate::store::Store;
+use crate::types::groups::SlotSet;
 use crate::types::{Key, Outcome};
 
 impl SessionDriver {
@@ -40,6 +42,21 @@ impl SessionDriver {
         Request::Forwarded(forwarded)
     }
 
+    /// Tells the session of a slot-aware client for which slots it answers MOVED.
+    #[cold]
+    pub(super) fn note_foreign_slots(&mut self, view: &impl NodeView) {
+        let Some(store) = view.store() else { return };
+        let revision = store.layout_revision();
+        if std::mem::replace(&mut self.redirects_revision, revision) != revision
+            && let Some(layout) = store.layout()
+        {
+            // The source of arriving slots may send clients here already: they must not go back.
+            let arriving = layout.arriving.map(|it| SlotSet::of(it.slots)).unwrap_or_default();
+            let foreign = SlotSet::new(true).without(&layout.held().or(&arriving));
+            self.session.set_foreign_slots(foreign);
+        }
+    }
+
     /// The encoded reads under way.
     pub(super) fn reads(&self) -> Cow<'_, [u8]> {
         match self.session.unlogged_read_under_way() {
@@ -52,7 +69,12 @@ impl SessionDriver {
     fn forwarded_read(&mut self, view: &impl NodeView, is_eventual: bool) -> ForwardedRequest {
         self.track(view);
         self.activity = Activity::Read;
-        let commands = RoutedCommand::decode_all(&self.session.reads_for_other_group().into());
+        let mut commands = RoutedCommand::decode_all(&self.session.reads_for_other_group().into());
+        // A slot-aware client asks each group, and adds up their replies.
+        let store = view.store().filter(|_| self.profile().is_slot_aware());
+        if let Some(own) = store.and_then(Store::layout).map(|layout| layout.held()) {
+            commands.iter_mut().for_each(|command| command.limit_to(&own));
+        }
         ForwardedRequest::Read { commands, is_eventual }
     }
 

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use super::listening::OTHER_RIGHTS;
 use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
 use crate::protocol::{Migration, Question, Reply, Unblocked, Work};
 use crate::service::completion::ClientAnswer;
-use crate::service::feed::{Followed, Following};
+use crate::service::feed::{Followed, Following, NO_FEED};
 use crate::service::node_view::{NodeView, Signal};
 use crate::service::sentinel::ELECTION_PATIENCE;
 use crate::service::shell::Request;
@@ -60,10 +61,8 @@ impl SessionDriver {
         // Check the rights after the page is read: so no page holds changes from after a loss of
         // rights.
         let reply = match page {
-            _ if self.session.has_other_rights() => {
-                Reply::error("NOPERM the rights of this user have changed: ask again")
-            }
-            None => Reply::error("ERR this node keeps no changes: start it with --feed-memory"),
+            _ if self.session.has_other_rights() => Reply::error(OTHER_RIGHTS),
+            None => Reply::error(NO_FEED),
             Some(page) => match following.take(waiting_time(view), page) {
                 Followed::Done(reply) => reply,
                 Followed::More => {

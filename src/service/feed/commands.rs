@@ -42,7 +42,7 @@ impl Commands {
     pub fn repeat(&mut self, change: &Change, at: u64) -> Option<u64> {
         let key = &Database::client_key(change.key.clone());
         let from = usize::try_from(at).unwrap_or(usize::MAX);
-        if let Some(edits) = &change.edits {
+        if let Some(edits) = change.element_edits() {
             return self.edit(change.event, key, edits, from);
         }
         let deadline =

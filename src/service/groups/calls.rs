@@ -10,13 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::hints::Hints;
+use super::listen_calls::ListenCall;
 use super::message::{Addressed, Body, Call, Response};
 use super::node::{GroupNode, GroupSettings};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::service::Answers;
 use crate::types::groups::ForeignId;
-use crate::types::{GroupId, Rejected, RequestId, Unknown, Unserved};
+use crate::types::{GroupId, Index, Rejected, RequestId, Unknown, Unserved};
 
 /// The address of this node itself.
 pub(super) const OWN: &str = "";
@@ -42,6 +43,7 @@ pub(super) enum Purpose {
     Wait(GroupId, u64),
     Scripts(u64),
     Relay(GroupId),
+    Listen(ListenPurpose),
     Backup(u64, GroupId),
     Discovery,
     Transaction(TransactionCall),
@@ -54,6 +56,20 @@ pub(super) enum TransactionCall {
     Steps(u64),
     /// A request of the attempt with this number to this group.
     Branch(u64, GroupId),
+}
+
+/// The purpose of a call for listeners.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ListenPurpose {
+    /// A page of this group for the reader with this number.
+    Page(u64, GroupId),
+    /// The wait for this group's next change after this index.
+    Change(GroupId, Index),
+    /// The call with this number for this group's events.
+    Events(GroupId, u64),
+    Lease,
+    /// A node's share of the PUBSUB with this number.
+    Subscribers(u64),
 }
 
 /// The purpose of a call of the gossip.
@@ -95,6 +111,12 @@ impl Context<'_> {
         until: Now,
     ) {
         self.calls.begin(self.node.now(), (addresses, &call), purpose, until);
+    }
+
+    /// Makes a call that the group may hold back until it has news.
+    pub fn listen(&mut self, group: GroupId, call: ListenCall, purpose: ListenPurpose) {
+        let deadline = self.deadline() + Duration::from_millis(call.wait_ms());
+        self.call(group, Call::Listen(call), Purpose::Listen(purpose), deadline);
     }
 
     /// Lets a group's log do encoded commands, once.
@@ -198,6 +220,7 @@ impl Calls {
         let (seq, wait_ms) = match addressed.call {
             Call::Write { id, .. } | Call::Job { id: Some(id), .. } => (Some(id.request.seq), 0),
             Call::Watch { millis, .. } => (None, millis),
+            Call::Listen(ref call) => (None, call.wait_ms()),
             _ => (None, 0),
         };
         self.open_seqs.extend(seq);

@@ -13,6 +13,9 @@ use super::calls::Context;
 use super::discovery::locate;
 use super::gossip::{Gossip, describe};
 use super::levels::is_allowed;
+use super::library_repeats::LibraryRepeats;
+use super::listen_calls::ListenCall;
+use super::listen_source::ListenSource;
 use super::message::{Addressed, Body, Call, Description, Execute, Response, Setback};
 use super::node::Origin;
 use super::parked_calls::ParkedCalls;
@@ -47,6 +50,8 @@ pub(super) struct Gateway {
     pub watchers: Watchers,
     parked: ParkedCalls<(Origin, Then)>,
     pub backups: Member,
+    pub listeners: ListenSource,
+    library_repeats: LibraryRepeats,
     last_ticket: Ticket,
     /// A feature level that this group has reached. Asking the node for it costs a lock.
     level: Level,
@@ -71,6 +76,7 @@ enum Then {
     ScatterRead(SlotSet, Bytes),
     Scripts(Vec<Vec<u8>>),
     Describe,
+    Listen(ListenCall),
     Done,
 }
 
@@ -112,6 +118,8 @@ impl Gateway {
                 let request = Request::Write(GroupStep::Enter { id, told }.command());
                 self.ask(cx, origin, request, Then::Done)
             }
+            // `CHANGES … CLUSTER` also works before a second group brings a layout.
+            Call::Listen(_) if is_own => self.serve(cx, origin, call),
             // This node has not applied its layout yet, or its address was another group's.
             _ if to == 0 || to != cx.own_log() => Some(Body::Unserved(Rejected::Loading.into())),
             call => self.serve(cx, origin, call),
@@ -156,6 +164,10 @@ impl Gateway {
                 let (answered, body) = self.watchers.change(cx.node, origin, is_first, changes)?;
                 respond(cx, answered, body);
                 None
+            }
+            Call::Listen(call) => {
+                let body = self.listeners.admit(cx, &call);
+                body.or_else(|| self.ask(cx, origin, Request::Read, Then::Listen(call)))
             }
             Call::Publish(publications) => {
                 publications.iter().for_each(|publication| cx.node.publish(publication));
@@ -269,6 +281,7 @@ impl Gateway {
         };
         let ticket = self.next_ticket();
         self.jobs.insert(ticket, origin);
+        self.library_repeats.begin(ticket, id, &job);
         cx.node.submit(ticket, job);
         None
     }
@@ -277,10 +290,13 @@ impl Gateway {
     pub fn job_ended(&mut self, cx: &mut Context<'_>, ticket: Ticket, end: JobEnd) {
         let Some(origin) = self.jobs.remove(&ticket) else { return };
         let body = match end {
-            JobEnd::Forwarded(end) => Body::Job(end),
+            JobEnd::Forwarded(end) => {
+                Body::Job(self.library_repeats.end(cx.node.now(), ticket, end))
+            }
             JobEnd::Unserved(unserved) => Body::Unserved(unserved),
             _ => Body::Unserved(Rejected::Busy.into()),
         };
+        self.library_repeats.forget(ticket);
         respond(cx, origin, body);
     }
 
@@ -300,6 +316,7 @@ impl Gateway {
                 }
                 _ => Body::Unserved(Unknown::Forgotten.into()),
             },
+            (Then::Listen(call), _) => return self.listeners.add(cx, origin, call),
             (then, _) => {
                 let Some(body) = self.proceed(cx, origin, then, false) else { return };
                 body
@@ -347,7 +364,7 @@ impl Gateway {
             Then::Read(commands, reading) => return Some(read(cx, commands, *reading)),
             Then::Scripts(names) => return Some(script_cache::texts(cx, names)),
             Then::Describe => return Some(description(cx, None)),
-            Then::Done | Then::Outcomes(_) => return Some(Body::Done(true)),
+            Then::Done | Then::Outcomes(_) | Then::Listen(_) => return Some(Body::Done(true)),
         };
         self.parked.add(cx.node.now(), (origin, then), ahead, patience);
         None
@@ -374,6 +391,7 @@ impl Gateway {
         }
         self.backups.go_on(cx);
         self.watchers.go_on(cx.node).into_iter().for_each(|(it, body)| respond(cx, it, body));
+        self.listeners.go_on(cx).into_iter().for_each(|(it, body)| respond(cx, it, body));
         if let Some((origin, mut read)) = self.scatter_reads.pop_front() {
             match read.go_on(cx.node.store()) {
                 Some((slots, outcome)) => {
@@ -395,6 +413,7 @@ impl Gateway {
             self.watchers.next_at(),
             self.parked.next_at(),
             self.backups.next_at(),
+            self.listeners.next_at(),
         ]
         .into_iter()
         .flatten()

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::listen_calls::{ListenCall, ListenReply};
 use crate::codec::byte_form;
 use crate::service::pops::Counts;
 use crate::service::speculation::Executed;
@@ -45,6 +46,8 @@ pub enum Call {
     Watch { wants: Vec<(Key, Awaited)>, millis: u64 },
     /// → `Done`
     Publish(Vec<Publication>),
+    /// For a listener at the calling node. From level 8 on
+    Listen(ListenCall),
     /// → `Description`. It brings the caller's own, unless its group is new
     Describe(Option<Box<Description>>),
     /// → `Description`, or `Refused`. A new group asks the first one for its number
@@ -156,6 +159,7 @@ pub enum Body {
         elsewhere: Vec<Key>,
     },
     Scripts(Vec<Bytes>),
+    Listened(ListenReply),
     Backup(BackupReply),
     /// The addresses of the node's own group, and of the groups that it hears.
     Located {
@@ -259,6 +263,7 @@ byte_form!(enum Call {
     72 ReadPastLocks(commands),
     80 AwaitElements { is_first, changes },
     81 Scripts(names),
+    85 Listen(call),
     90 Backup(id, step),
     91 Locate(own),
 });
@@ -278,6 +283,7 @@ byte_form!(enum Body {
     71 Setback(setback),
     80 Elements { filled, elsewhere },
     81 Scripts(texts),
+    85 Listened(reply),
     90 Backup(reply),
     91 Located { cluster, groups },
 });

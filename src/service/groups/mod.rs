@@ -32,6 +32,9 @@
 //! | `mover` | a leader works on its group's order |
 //! | `backup` | a backup of all groups at one instant |
 //! | `discovery` | finds groups at new addresses |
+//! | `listening` | this node's listeners hear the other groups |
+//! | `listen_calls`, `listen_source` | their calls, and the member that serves them |
+//! | `library_repeats` | a change of libraries that a cluster client sends to every group |
 //! | `relay` | publications on their way to other groups |
 
 mod backup;
@@ -43,6 +46,10 @@ mod gossip;
 mod hints;
 mod job_forwarding;
 mod levels;
+mod library_repeats;
+mod listen_calls;
+mod listen_source;
+mod listening;
 mod message;
 mod mover;
 mod node;
@@ -66,6 +73,8 @@ use self::gateway::Gateway;
 use self::gossip::Gossip;
 use self::hints::Hints;
 pub use self::hints::Picture;
+pub use self::listen_calls::{GroupPage, ListenCall, ListenReply};
+use self::listening::ClusterListeners;
 pub use self::message::{Addressed, BackupId, Body, Call, Description, Execute, Response, Setback};
 use self::mover::Mover;
 use self::node::Origin;
@@ -81,8 +90,8 @@ use super::speculation::Speculation;
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::protocol::JobEnd;
-use crate::store::{Snapshot, Store};
-use crate::types::{Key, Level, Publication};
+use crate::store::{Change, Snapshot, Store};
+use crate::types::{Index, Key, Level, Publication};
 
 /// An event for [`Groups`].
 #[derive(Debug)]
@@ -110,6 +119,8 @@ pub enum GroupInput {
     Cleared,
     /// See [`PopWork::wants`](super::PopWork::wants).
     Wants(Vec<(Key, Wants)>),
+    /// The changes of this entry without their values: see [`GroupNode::watch_changes`].
+    Changed(Index, Vec<Change>),
     /// A client of this node has published this.
     Published(Publication),
     /// This reader wants a backup of all groups.
@@ -133,6 +144,7 @@ pub struct Groups {
     gossip: Gossip,
     mover: Mover,
     relay: Relay,
+    listeners: ClusterListeners,
     backups: BackupCoordinator,
     discovery: Discovery,
 }
@@ -153,6 +165,7 @@ impl Groups {
             gossip,
             mover,
             relay,
+            listeners: ClusterListeners::default(),
             backups,
             discovery,
         }
@@ -160,6 +173,7 @@ impl Groups {
 
     /// Takes these inputs, and does all that is due. Call it again when there is an input, when the
     /// store's layout or locks have changed, and at the time that it returns.
+    #[expect(clippy::too_many_lines, reason = "two flat matches")]
     pub fn work(
         &mut self,
         node: &mut dyn GroupNode,
@@ -167,6 +181,7 @@ impl Groups {
     ) -> Option<Now> {
         let Groups { settings, calls, hints, router, waits, coordinator, gateway, .. } = self;
         let Groups { gossip, mover, relay, backups, discovery, .. } = self;
+        let listeners = &mut self.listeners;
         let mut answers = Answers::default();
         let cx = &mut Context { node, settings, calls, hints, answers: &mut answers };
         cx.hints.follow(cx.node.store());
@@ -176,6 +191,9 @@ impl Groups {
         for input in inputs {
             let now = cx.node.now();
             match input {
+                GroupInput::Forwarded(ForwardedRequest::Listen(request), reply_to) => {
+                    listeners.take(cx, *request, reply_to);
+                }
                 GroupInput::Forwarded(request, reply_to) => router.take(cx, request, reply_to),
                 GroupInput::Call { way, number, bytes } => {
                     gateway.take(cx, gossip, Origin::Link(way, number), &bytes);
@@ -191,6 +209,7 @@ impl Groups {
                 GroupInput::Filled(keys) => gateway.watchers.look_at(cx.node, &keys),
                 GroupInput::Cleared => gateway.watchers.look_at_all(cx.node),
                 GroupInput::Wants(changes) => waits.change(cx, changes),
+                GroupInput::Changed(index, it) => gateway.listeners.changed(index, &it),
                 GroupInput::Published(publication) => relay.add(cx, &publication),
                 GroupInput::BackUp(reader) => backups.begin(cx, reader),
                 GroupInput::SnapshotTaken(id, it) => gateway.backups.snapshot_taken(id, it),
@@ -210,6 +229,7 @@ impl Groups {
                     Purpose::Move(round) => mover.ended(cx, round, result),
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
+                    Purpose::Listen(purpose) => listeners.ended(cx, purpose, result),
                     Purpose::Relay(group) => relay.ended(group),
                     Purpose::Backup(number, group) => backups.ended(cx, number, group, result),
                     Purpose::Discovery => discovery::ended(cx, result),
@@ -221,6 +241,7 @@ impl Groups {
             mover.go_on(cx);
             gossip.go_on(cx);
             relay.go_on(cx);
+            listeners.go_on(cx);
             backups.go_on(cx);
             discovery.go_on(cx);
             for (address, number, bytes) in mem::take(&mut cx.calls.outbox) {
@@ -246,6 +267,7 @@ impl Groups {
             self.gateway.next_at(),
             self.gossip.next_at(),
             self.mover.next_at(),
+            self.listeners.next_at(),
             self.backups.next_at(),
             self.discovery.next_at(),
         ];
@@ -267,6 +289,11 @@ impl Groups {
         !self.gateway.watchers.is_empty()
     }
 
+    /// True while a listener needs this node's changes: see [`GroupNode::watch_changes`].
+    pub fn wants_changes(&self) -> bool {
+        self.gateway.listeners.wants_changes()
+    }
+
     /// True if no forwarded request of this node's clients is under way.
     pub fn is_idle(&self) -> bool {
         self.router.is_idle()
@@ -276,6 +303,7 @@ impl Groups {
     pub fn refuse_all(&mut self) {
         let mut answers = Answers::default();
         self.router.refuse_all(&mut answers);
+        self.listeners.refuse_all(&mut answers);
         answers.deliver();
     }
 }

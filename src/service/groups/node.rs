@@ -9,12 +9,14 @@ use bytes::Bytes;
 
 use super::message::BackupId;
 use crate::clock::Now;
-use crate::protocol::{Job, ServerInfo};
+use crate::protocol::{EventClasses, Job, ServerInfo};
 use crate::replica::Replica;
-use crate::service::{Answer, Contender, Counts, Request, RequestHandle, Speculation, Ticket};
+use crate::service::{
+    Answer, Contender, Counts, Feed, Request, RequestHandle, Speculation, SubscribersQuery, Ticket,
+};
 use crate::store::{Resolution, Snapshot, Store};
 use crate::types::groups::{Group, SlotRange};
-use crate::types::{Index, Key, Level, NodeId, Publication, Rejected, UnixTime, Version};
+use crate::types::{Index, Key, Level, NodeId, Publication, Rejected, UnixTime, Value, Version};
 
 /// Names the link by which a call has come.
 pub type Way = u64;
@@ -192,6 +194,23 @@ pub trait GroupNode {
 
     /// Tells the listeners of all members of this group.
     fn publish(&mut self, publication: &Publication);
+
+    /// The classes of keyspace notifications that this node's clients want of other groups; none
+    /// while no client listens.
+    fn wanted_events(&self) -> EventClasses;
+
+    /// Gives another group's keyspace notification to those clients.
+    fn notify(&mut self, publication: &Publication);
+
+    /// From now on, and while [`Groups::wants_changes`](super::Groups::wants_changes), the changes
+    /// of each entry come as an input, after the feed has them.
+    fn watch_changes(&mut self);
+
+    /// Calls `read` with the node's feed.
+    fn read_feed(&self, read: &mut dyn FnMut(&Feed));
+
+    /// See [`Subscriptions::count`](crate::service::Subscriptions::count).
+    fn subscribers(&self, query: &SubscribersQuery) -> Vec<(Value, u64)>;
 
     /// Takes a snapshot before any later request is applied. It comes as an input.
     fn take_snapshot(&mut self, id: BackupId);

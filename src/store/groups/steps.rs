@@ -9,7 +9,7 @@ use crate::codec::{ByteForm, Malformed, Reader};
 use crate::commands::{Command, Event, Keyspace, Scripted};
 use crate::store::Store;
 use crate::store::apply::Batch;
-use crate::store::changes::Modification;
+use crate::store::changes::{Handover, Modification};
 use crate::store::pop_attempts::PopAttempt;
 use crate::store::slot::slot_number;
 use crate::types::groups::{
@@ -320,6 +320,10 @@ impl Batch<'_> {
             for slots in slots.ranges() {
                 let owner = next.owners.get(slots.first);
                 self.notify(Modification::Slots { event, slots, owner });
+                if let Some(changes) = &mut self.changes {
+                    let from = given.map(|(arriving, _)| arriving.from);
+                    changes.annotate(&Handover { slots, epoch: owner.epoch, from });
+                }
             }
         }
     }

@@ -3,6 +3,7 @@
 
 mod across;
 mod backup;
+mod cluster_clients;
 mod computed;
 mod export;
 mod keyspace;
@@ -18,6 +19,7 @@ mod restore;
 mod scripts;
 mod transactions;
 mod users;
+mod whole_cluster;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -11,15 +11,15 @@ use bytes::Bytes;
 use super::group_mutants::{decide_alone, hide_lapse, spoil_call, spoil_request, take_back};
 use super::sessions::server_info;
 use crate::clock::Now;
-use crate::protocol::{Job, ServerInfo};
+use crate::protocol::{EventClasses, Job, ServerInfo};
 use crate::service::groups::{
     BackupId, Facts, GroupInput, GroupNode, GroupSettings, SnapshotBytes, Way,
 };
 use crate::service::{
-    Answer, Contender, Counts, ReplyTo, Request, RequestHandle, Scripts, Shell, Speculation,
-    Ticket, WaitingPops,
+    Answer, Contender, Counts, Feed, ReplyTo, Request, RequestHandle, Scripts, Shell, Speculation,
+    SubscribersQuery, Ticket, WaitingPops,
 };
-use crate::store::{Resolution, Snapshot, Store, Writer};
+use crate::store::{Change, Resolution, Snapshot, Store, Writer};
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{
     Address, FORWARDED, GroupInbox, GroupThread, Process, Sent, SimEvent,
@@ -27,7 +27,7 @@ use crate::testing::sim::state::{
 use crate::testing::sim::words;
 use crate::testing::sim::world::World;
 use crate::types::groups::SlotRange;
-use crate::types::{Index, Key, NodeId, Publication, Rejected, Term, UnixTime, Version};
+use crate::types::{Index, Key, NodeId, Publication, Rejected, Term, UnixTime, Value, Version};
 
 /// The node during one turn, in which no time passes.
 struct Turn<'a> {
@@ -36,6 +36,8 @@ struct Turn<'a> {
     pops: &'a mut WaitingPops<usize>,
     store: &'a Arc<Store>,
     writer: &'a Writer,
+    feed: &'a Feed,
+    wanted_events: EventClasses,
     inbox: &'a Arc<GroupInbox>,
     server_info: &'a dyn Fn() -> Arc<ServerInfo>,
     address_of: &'a dyn Fn(NodeId) -> String,
@@ -50,6 +52,7 @@ struct Turn<'a> {
 struct Output {
     sent: Vec<Sent>,
     lines: Vec<String>,
+    notifications: Vec<Publication>,
     failure: Option<String>,
 }
 
@@ -135,6 +138,25 @@ impl GroupNode for Turn<'_> {
 
     fn publish(&mut self, publication: &Publication) {
         self.output.sent.push(Sent::Publication(publication.clone()));
+    }
+
+    fn wanted_events(&self) -> EventClasses {
+        self.wanted_events
+    }
+
+    fn notify(&mut self, publication: &Publication) {
+        self.output.notifications.push(publication.clone());
+    }
+
+    fn watch_changes(&mut self) {}
+
+    fn read_feed(&self, read: &mut dyn FnMut(&Feed)) {
+        read(self.feed);
+    }
+
+    /// No simulated client calls PUBSUB.
+    fn subscribers(&self, _: &SubscribersQuery) -> Vec<(Value, u64)> {
+        Vec::new()
     }
 
     fn take_snapshot(&mut self, id: BackupId) {
@@ -253,7 +275,7 @@ impl World {
         let (clock, mutant) = (UnixTime(self.wall(node) / 1_000), self.mutant);
         self.turn(node, |process, now| {
             let (seen, store) = (revisions(process), &process.writer.store());
-            let Process { shell, scripts, pops, groups, writer, .. } = process;
+            let Process { shell, scripts, pops, groups, writer, feed, .. } = process;
             let GroupThread {
                 groups,
                 inbox,
@@ -262,6 +284,8 @@ impl World {
                 seen_since,
                 spoilt_since,
                 hold,
+                wanted_events,
+                notifications,
                 ..
             } = groups.as_deref_mut()?;
             if mem::replace(before, seen) != seen {
@@ -277,6 +301,8 @@ impl World {
                 pops: pops.get_mut(),
                 store,
                 writer,
+                feed,
+                wanted_events: *wanted_events,
                 inbox,
                 server_info,
                 address_of,
@@ -290,6 +316,7 @@ impl World {
             let spoil = |input| spoil_call(mutant, turn, hide_lapse(mutant, hold, input));
             let inputs: Vec<GroupInput> = inputs.into_iter().filter_map(spoil).collect();
             *due = groups.work(turn, inputs);
+            notifications.append(&mut all.notifications);
             Some(all)
         })?
     }
@@ -302,6 +329,10 @@ impl World {
         let is_seen = self.mutant != Some(Mutant::FilledUnseen);
         if is_seen && thread.groups.has_watchers() && !writer.filled().is_empty() {
             thread.inbox.push(GroupInput::Filled(writer.filled().to_vec()));
+        }
+        if thread.groups.wants_changes() && !writer.changes().is_empty() {
+            let changes = writer.changes().iter().map(Change::without_value).collect();
+            thread.inbox.push(GroupInput::Changed(writer.applied().index, changes));
         }
     }
 }

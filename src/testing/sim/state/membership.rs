@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::clock::Now;
+use crate::protocol::EventClasses;
 use crate::service::groups::{GroupInput, GroupSettings, Groups, Way};
 use crate::service::{Answer, ForwardedRequest, Forwarder, Inbox, ReplyTo, Ticket};
 use crate::store::Snapshot;
@@ -75,6 +76,10 @@ pub struct GroupThread {
     pub spoilt_since: BTreeMap<TransactionId, Now>,
     /// For a mutant: the index of a backup's hold, until its release.
     pub hold: Option<Index>,
+    /// The keyspace notifications that a client of its node listens to, …
+    pub wanted_events: EventClasses,
+    /// … and those that have come since the latest look.
+    pub notifications: Vec<Publication>,
 }
 
 impl GroupThread {
@@ -92,6 +97,8 @@ impl GroupThread {
             seen_since,
             spoilt_since,
             hold,
+            wanted_events: EventClasses::default(),
+            notifications: Vec::new(),
         }
     }
 }

@@ -1,0 +1,40 @@
+//! MOVED, by which a slot-aware client learns that slots have moved. No other client gets it.
+
+use super::{Session, Taken};
+use crate::commands::table::{Args, ReplyShape};
+use crate::protocol::admission::{Call, admit};
+use crate::protocol::command::{Question, Response};
+use crate::protocol::server::shard::ShardQuestion;
+use crate::types::groups::key_slot;
+
+impl Session {
+    /// The slot of the keys of the request in `words`, if the client should ask another group.
+    #[cold]
+    pub(super) fn moved_slot(&self) -> Option<u16> {
+        // A transaction and its watches belong to this connection.
+        let is_bound = self.transaction.is_open() || self.transaction.watches();
+        if is_bound || !self.conn.profile.is_slot_aware() {
+            return None;
+        }
+        let Call { spec, args, .. } =
+            admit(&self.conn, Args::new(self.input.unread(), &self.words)).ok()?;
+        // Every node has all shard channels.
+        if spec.names_channels() || spec.name == "watch" {
+            return None;
+        }
+        let mut slots = spec.key_words(args, args.count()).map(|(at, _)| key_slot(args.at(at)));
+        let first = slots.next()?;
+        // Keys of several slots have no single owner, so this node forwards the command.
+        let is_foreign = self.conn.foreign_slots.as_ref()?.get(first);
+        (is_foreign && slots.all(|slot| slot == first)).then_some(first)
+    }
+
+    /// Answers the first request in the input with MOVED.
+    pub(super) fn redirect(&mut self, len: usize, slot: u16) -> Taken {
+        if !self.run.is_empty() {
+            return Taken::NotYet;
+        }
+        let moved = Response::Ask(Question::Shard(ShardQuestion::Moved(slot)), ReplyShape::Plain);
+        self.reply_now(len, None, Ok(moved))
+    }
+}
