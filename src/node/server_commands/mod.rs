@@ -112,6 +112,10 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
         Question::Links { peer, are_cut } => cut_links(shared, *peer, *are_cut),
         Question::Members => members::list(shared, |id| host_and_port(shared, id)),
         Question::Groups => groups::list(shared),
+        Question::SlotMemory(slots) => {
+            let memory = shared.store.memory_by_slot(*slots).into_iter();
+            Reply::Array(memory.map(|bytes| Reply::Integer(bytes.cast_signed())).collect())
+        }
         Question::Founders => members::founders(shared),
         question => describe(shared, question).unwrap_or_else(|| {
             debug_assert!(false, "the driver answers this itself");

@@ -13,6 +13,7 @@ use crate::protocol::connection::tracking::Tracking;
 use crate::protocol::server::parameters::Changes;
 use crate::protocol::server::sentinel::SentinelQuestion;
 use crate::protocol::server::shard::ShardQuestion;
+use crate::types::groups::SlotRange;
 use crate::types::{Database, MemberChange, NodeId, Publication, TopicKind, Value};
 
 /// A subcommand of HOTKEYS.
@@ -132,6 +133,8 @@ pub enum Question {
     Follow(Bytes),
     /// SLOTS LIST. The answer is an `Array` with a `Map` for each group.
     Groups,
+    /// SLOTS MEMORY. The answer is an `Array` with the bytes of the first of these slots.
+    SlotMemory(SlotRange),
     /// SLOTS MOVE and CANCEL: an encoded [`GroupStep`](crate::types::groups::GroupStep) for the
     /// groups that it concerns. The answer is `OK` or an error.
     MoveSlots(Bytes),

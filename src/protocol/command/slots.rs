@@ -16,10 +16,18 @@ pub fn list(_: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::Groups)
 }
 
+/// `SLOTS MEMORY slots`
+pub fn memory(args: Args<'_>, _: &mut ConnState) -> Handled {
+    ask(Question::SlotMemory(range(args.at(2))?))
+}
+
+fn range(word: &[u8]) -> Result<SlotRange, Reply> {
+    String::from_utf8_lossy(word).parse().map_err(|why| Reply::error(format!("ERR {why}")))
+}
+
 /// `SLOTS MOVE slots group [RATE bytes]`: returns once each owner has the order in its log.
 pub fn order(args: Args<'_>, _: &mut ConnState) -> Handled {
-    let slots = String::from_utf8_lossy(args.at(2)).parse::<SlotRange>();
-    let slots = slots.map_err(|why| Reply::error(format!("ERR {why}")))?;
+    let slots = range(args.at(2))?;
     let to = parse_u64(args.at(3)).and_then(|number| u32::try_from(number).ok());
     let to = GroupId(to.ok_or_else(|| Reply::error("ERR invalid group: see SLOTS LIST"))?);
     let rate = match args.count() {

@@ -23,6 +23,9 @@ use crate::types::{Database, Record, UnixTime, Version};
 /// The length of the pieces in which a snapshot holds a copy.
 const PIECE_LEN: usize = 256 << 10;
 
+/// The most records of a slot that are weighed at a time. Other clients wait meanwhile.
+const MEASURED_MAX: usize = 10_000;
+
 /// The records of some slots of all databases. It shares them with the store, which therefore
 /// changes none of them in place.
 #[derive(Clone, Debug, Default)]
@@ -208,6 +211,29 @@ impl Store {
             (map.len() + delta.map_or(0, Map::len)) as u64
         };
         slots.slots().map(move |slot| databases.iter().map(|it| len(*it, slot)).sum())
+    }
+
+    /// About the memory of the keys in the first of these slots, at least in one. It visits a
+    /// bounded number of records, and estimates a larger slot from a sample.
+    pub fn memory_by_slot(&self, slots: SlotRange) -> Vec<u64> {
+        let (databases, mut visited, mut memory) = (self.used_databases(), 0, Vec::new());
+        for slot in slots.slots() {
+            let mut bytes = 0;
+            for database in &databases {
+                let slot = self.slots[slots_of(*database).start + usize::from(slot)].read();
+                let (map, delta) = slot.base.maps();
+                let len = map.len() + delta.map_or(0, Map::len);
+                let sample = slot.base.iter().take(MEASURED_MAX).filter(|it| it.has_value());
+                let sum: u64 = sample.map(weight).sum();
+                bytes += sum * len.max(MEASURED_MAX) as u64 / MEASURED_MAX as u64;
+                visited += 1 + len.min(MEASURED_MAX);
+            }
+            memory.push(bytes);
+            if visited >= MEASURED_MAX {
+                break;
+            }
+        }
+        memory
     }
 
     /// The number of keys that DBSIZE counts in a slot of a database.

@@ -3,7 +3,9 @@
 //! The cluster does a move by itself, and the tool only watches it: `nodes` finds a node that
 //! answers, and `progress` tells from its answers how far the move has come.
 
+mod balance;
 mod nodes;
+mod plan;
 mod progress;
 
 use std::io::{IsTerminal, Write, stderr, stdout};
@@ -17,11 +19,16 @@ use super::status::{GroupReport, group_table, ranges};
 use super::table::terminal_width;
 use crate::config::{ByteSize, ConnectionArgs, NodeList};
 use crate::types::groups::{SlotRange, SlotSet};
+use balance::PlanArgs;
 use nodes::Nodes;
+use plan::PlannedMove;
 use progress::{Move, Progress};
 
 /// The time between two looks at a move.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The usual longest time from the end of a plan's move to the order of its next one.
+const BETWEEN_MOVES_MAX: Duration = Duration::from_millis(500);
 
 /// Begins a terminal's line anew.
 const CLEAR_LINE: &str = "\r\x1b[K";
@@ -32,6 +39,7 @@ const CLEAR_LINE: &str = "\r\x1b[K";
 #[command(after_help = "Examples:
   nodesync slots                     asks 127.0.0.1:5000
   nodesync slots move 0-8191 --to 2 --rate 10mb
+  nodesync slots balance --dry-run
   nodesync slots cancel --node 5001
 
 Exit codes: 0 done; 1 refused by the cluster, or the move has ended early; 2 usage; 74 no node is
@@ -69,6 +77,17 @@ enum Action {
         #[arg(long)]
         no_wait: bool,
     },
+    /// Spreads the slots so that all groups hold about the same memory; shows its plan first
+    Balance(PlanArgs),
+    /// Moves all slots of groups to the other ones; shows its plan first
+    Drain {
+        /// The groups that give their slots away
+        #[arg(required = true, value_name = "GROUP")]
+        groups: Vec<u32>,
+
+        #[command(flatten)]
+        plan: PlanArgs,
+    },
     /// Cancels all moves; slots that have moved stay where they are
     Cancel,
     /// Clears the warning about slots that came back empty when a group was restored
@@ -89,7 +108,14 @@ fn act(args: &SlotsArgs) -> Result<String, ToolError> {
     let groups = nodes.groups()?;
     match args.action.clone().unwrap_or(Action::List) {
         Action::List => Ok(group_table(&groups, terminal_width())),
+        Action::Balance(plan) => balance::run(&mut nodes, &groups, &[], &plan, &carry_out),
+        Action::Drain { groups: drained, plan } => {
+            balance::run(&mut nodes, &groups, &drained, &plan, &carry_out)
+        }
         Action::Cancel => {
+            nodes.call(&["SLOTS", "CANCEL"])?;
+            // A plan may have been between two of its moves. It ends when the next one is cancelled.
+            thread::sleep(BETWEEN_MOVES_MAX);
             nodes.call(&["SLOTS", "CANCEL"])?;
             Ok("no slots move any more; those that have moved stay where they are\n".into())
         }
@@ -98,10 +124,8 @@ fn act(args: &SlotsArgs) -> Result<String, ToolError> {
             Ok("slots that came back empty are no longer reported\n".into())
         }
         Action::Move { slots, to, rate, no_wait } => {
-            let [range, group] = [slots.to_string(), to.to_string()];
-            let rate = rate.map_or(0, |rate| rate.0).to_string();
             let cancel = format!("`nodesync slots cancel --node {address}` ends it");
-            nodes.call(&["SLOTS", "MOVE", &range, &group, "RATE", &rate])?;
+            order(&mut nodes, slots, to, rate.map_or(0, |rate| rate.0))?;
             if no_wait {
                 return Ok(format!("slots {slots} move to group {to}; {cancel}\n"));
             }
@@ -114,6 +138,17 @@ fn act(args: &SlotsArgs) -> Result<String, ToolError> {
             Ok(format!("group {to} owns slots {slots}\n"))
         }
     }
+}
+
+/// Orders a move of a plan, and waits for its end.
+fn carry_out(nodes: &mut Nodes, planned: PlannedMove, rate: usize) -> Result<(), ToolError> {
+    order(nodes, planned.slots, planned.to, rate)?;
+    watch(nodes, planned.slots, planned.to)
+}
+
+fn order(nodes: &mut Nodes, slots: SlotRange, to: u32, rate: usize) -> Result<(), ToolError> {
+    let [slots, to, rate] = [slots.to_string(), to.to_string(), rate.to_string()];
+    nodes.call(&["SLOTS", "MOVE", &slots, &to, "RATE", &rate]).map(drop)
 }
 
 /// Shows the progress of a move until its end.

@@ -60,9 +60,13 @@ impl Nodes {
 
     /// A group as its leader describes it; `None` if that node does not answer.
     pub fn ask_leader(&mut self, group: &GroupReport) -> Option<GroupReport> {
+        parse(&self.call_leader(group, &LIST)?).into_iter().find(|own| own.number == group.number)
+    }
+
+    /// Sends a request to the leader of a group, once; `None` if that node does not answer.
+    pub fn call_leader(&mut self, group: &GroupReport, words: &[&str]) -> Option<Reply> {
         let (_, address) = group.members.iter().find(|(id, _)| Some(*id) == group.leader)?;
-        let reply = self.call_at(address, &LIST).ok()?;
-        parse(&reply).into_iter().find(|own| own.number == group.number)
+        self.call_at(address, words).ok()
     }
 
     /// Sends a request until a node answers it. Each request of SLOTS may be repeated.

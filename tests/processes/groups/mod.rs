@@ -3,6 +3,7 @@
 
 mod across;
 mod backup;
+mod balance;
 mod cluster_clients;
 mod computed;
 mod export;

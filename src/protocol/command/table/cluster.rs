@@ -69,6 +69,9 @@ pub static SLOTS: &[CommandSpec] = &[
         "Returns helpful text about the different subcommands."),
     spec("slots|list", 2, ABOUT, NO_KEY, Session(slots::list), "cluster",
         "Returns the groups with their slots, members and moves."),
+    spec("slots|memory", 3, ADMIN, NO_KEY, Session(slots::memory), "cluster",
+        "Returns the bytes that this node holds in each of the first slots of a range.")
+        .syntax("slots"),
     spec("slots|move", -4, ADMIN, NO_KEY, Session(slots::order), "cluster",
         "Begins to move a range of slots to a group.").syntax("slots group [RATE bytes]"),
 ];
