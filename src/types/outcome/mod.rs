@@ -192,7 +192,7 @@ pub enum Failure {
     /// A rule does not fit the user, who may have changed since the client asked.
     #[error("the user was not changed: {0}")]
     Rule(RuleError),
-    /// A command that is one moment names keys of two groups.
+    /// An atomic command names keys of two groups that cannot share a transaction.
     #[error(
         "Keys in request belong to different groups, and the command must be atomic: give \
          them the same hash tag, as in {{user1}}:name"

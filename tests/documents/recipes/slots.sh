@@ -10,11 +10,11 @@ put b 2
 healthy 6
 recipe sharding 'nodesync slots move' >owners
 prints 8192-16383 cat owners
-prints CROSSSLOT nodesync cli MSET a 3 b 4
-has b 2
+prints OK nodesync cli MSET a 3 b 4
+has b 4
 
 recipe sharding 'nodesync 5010' &
 nodesync 5011 127.0.0.1:5010 127.0.0.1:5012 --extend 127.0.0.1:5000 &
 nodesync 5012 127.0.0.1:5010 127.0.0.1:5011 --extend 127.0.0.1:5000 &
-has a 1 5010
+has a 3 5010
 healthy 9

@@ -1,6 +1,6 @@
 //! SORT, places, HyperLogLogs and ranges of keys, where the keys belong to two groups.
 
-use super::{Side, ask, assert_error, expect, fill};
+use super::{Side, ask, expect, fill};
 use crate::common::client::Reply;
 use crate::common::groups::Groups;
 use crate::common::shared;
@@ -15,8 +15,12 @@ fn formulas_and_ranges_work_at_both_groups() {
             keys_with_one_tag_work_together(&side, &tag);
         }
         let (client, own, foreign) = (&mut side.node.resp(), side.own("a"), side.foreign("a"));
-        assert_error(&ask(client, &format!("PFCOUNT {own} {foreign}")), &["CROSSSLOT"]);
-        assert_error(&ask(client, &format!("SORT {own} STORE {foreign}")), &["CROSSSLOT"]);
+        expect(client, &format!("PFADD {own} a b"), ":1");
+        expect(client, &format!("PFADD {foreign} b c"), ":1");
+        expect(client, &format!("PFCOUNT {own} {foreign}"), ":3");
+        expect(client, &format!("PFMERGE {foreign} {own}"), "+OK");
+        expect(client, &format!("PFCOUNT {foreign}"), ":3");
+        patterns_name_keys_of_both_groups(&side);
         expect(client, "FLUSHALL", "+OK");
     }
 }
@@ -54,11 +58,19 @@ fn keys_with_one_tag_work_together(side: &Side<'_>, tag: &str) {
     ] {
         expect(client, &tagged(line), &tagged(reply));
     }
-    for line in ["SORT @ids BY w*", "SORT @ids GET *@ STORE @sorted"] {
-        assert_error(&ask(client, &tagged(line)), &["CROSSSLOT", "hash tag of the sorted key"]);
-    }
     let script = "return redis.call('SORT', KEYS[1], 'BY', ARGV[1])";
-    let mut by = |pattern| client.call(&["EVAL", script, "1", &tagged("@ids"), &tagged(pattern)]);
-    assert_eq!(format!("{:?}", by("@w*").unwrap()), r#"["2", "1"]"#);
-    assert_error(&by("w*").unwrap(), &["CROSSSLOT"]);
+    let sorted = client.call(&["EVAL", script, "1", &tagged("@ids"), &tagged("@w*")]);
+    assert_eq!(format!("{:?}", sorted.unwrap()), r#"["2", "1"]"#);
+}
+
+fn patterns_name_keys_of_both_groups(side: &Side<'_>) {
+    let (client, near, far) = (&mut side.node.resp(), side.own("w"), side.foreign("w"));
+    let (ids, sorted) = (side.own("ids"), side.foreign("sorted"));
+    expect(client, &format!("MSET {near} 9 {far} 8"), "+OK");
+    expect(client, &format!("RPUSH {ids} {near} {far}"), ":2");
+    expect(client, &format!("SORT {ids} BY * GET * STORE {sorted}"), ":2");
+    expect(client, &format!("LRANGE {sorted} 0 -1"), r#"["8", "9"]"#);
+    let script = "return redis.call('SORT', KEYS[1], 'BY', '*')";
+    let reply = client.call(&["EVAL", script, "1", &ids]).unwrap();
+    assert_eq!(reply.items().iter().map(Reply::text).collect::<Vec<_>>(), [far, near]);
 }

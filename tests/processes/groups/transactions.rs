@@ -1,4 +1,4 @@
-//! Commands that must be one moment: they work within one group, and are refused across two.
+//! Commands that must be atomic: they work alike within one group and across two.
 
 use nodesync::script::sha;
 
@@ -7,23 +7,23 @@ use crate::common::client::{Reply, Resp};
 use crate::common::groups::{Groups, LOWER, key_in};
 use crate::common::shared;
 
-/// The refusal has the reason and the remedy.
-const CROSSED: &[&str] = &["CROSSSLOT", "group", "hash tag"];
-
 /// Sets each of its keys, and each of its arguments as a key that it has not declared.
 const SET_ALL: &str = "for _, key in ipairs(KEYS) do redis.call('SET', key, 'script') end \
     for _, key in ipairs(ARGV) do redis.call('SET', key, 'script') end return 1";
 
 #[test]
-fn transactions_and_scripts_work_in_one_group_and_are_refused_across_two() {
+fn transactions_and_scripts_work_in_one_group_and_across_two() {
     let _shared = shared();
     let groups = Groups::halved([1, 1], &[]);
     for side in Side::both(&groups) {
         let client = &mut side.node.resp();
-        keys_of_one_group_work_together(client, &side.own("a"), &side.own("b"));
-        keys_of_one_group_work_together(client, &side.foreign("a"), &side.foreign("b"));
-        keys_of_two_groups_are_refused(client, &side.own("c"), &side.foreign("c"));
-        keys_of_two_groups_are_refused(client, &side.foreign("d"), &side.own("d"));
+        for one in [side.own("a"), side.foreign("a")] {
+            for two in [side.own("b"), side.foreign("b")] {
+                keys_work_together(client, &one, &two);
+                values_travel(client, &one, &two);
+            }
+            commands_on_all_keys_are_refused(client, &one);
+        }
         a_loaded_script_runs_on_keys_of_both_groups(&side);
         a_script_that_has_run_in_the_other_group_is_known_in_this_one(&side);
         a_foreign_key_is_watched(&side);
@@ -38,7 +38,7 @@ fn transaction(client: &mut Resp, lines: &[&str]) -> Reply {
     ask(client, "EXEC")
 }
 
-fn keys_of_one_group_work_together(client: &mut Resp, one: &str, two: &str) {
+fn keys_work_together(client: &mut Resp, one: &str, two: &str) {
     assert_ne!(slot_of(one), slot_of(two));
     expect(client, &format!("MSET {one} 1 {two} 2"), "+OK");
     let replies = transaction(client, &[&format!("INCR {one}"), &format!("GET {two}")]);
@@ -54,37 +54,40 @@ fn keys_of_one_group_work_together(client: &mut Resp, one: &str, two: &str) {
     }
 }
 
-fn keys_of_two_groups_are_refused(client: &mut Resp, one: &str, two: &str) {
-    client.set(one, "old");
-    for line in [
-        format!("MSET {one} new {two} new"),
-        format!("MSETNX {two} new {one} new"),
-        format!("RENAME {one} {two}"),
-        format!("COPY {one} {two}"),
-        format!("BITOP NOT {two} {one}"),
-        format!("SMOVE {one} {two} member"),
-        format!("SUNION {one} {two}"),
-        format!("BLPOP {two} {one} 0"),
+/// Commands that compute one key from others.
+fn values_travel(client: &mut Resp, one: &str, two: &str) {
+    for (line, reply) in [
+        ("SET @1 a EX 1000", "+OK"),
+        ("MSETNX @2 new @1 new", ":0"),
+        ("COPY @1 @2", ":1"),
+        ("PERSIST @2", ":1"),
+        ("BITOP XOR @2 @1 @2", ":1"),
+        ("BITCOUNT @2", ":0"),
+        ("DEL @1 @2", ":2"),
+        ("SADD @1 a b", ":2"),
+        ("SMOVE @1 @2 a", ":1"),
+        ("SUNIONSTORE @2 @1 @2", ":2"),
+        ("SINTER @1 @2", r#"["b"]"#),
+        ("EXISTS @1 @2", ":2"),
+        ("UNLINK @1 @2", ":2"),
+        ("RPUSH @1 a b", ":2"),
+        ("LMOVE @1 @2 LEFT RIGHT", r#""a""#),
+        ("LMPOP 2 @2 @1 LEFT", r#"["@2", ["a"]]"#),
+        ("DEL @1 @2", ":1"),
     ] {
-        assert_error(&ask(client, &line), CROSSED);
+        let named = |text: &str| text.replace("@1", one).replace("@2", two);
+        expect(client, &named(line), &named(reply));
     }
-    let [set_one, set_two] = [one, two].map(|key| format!("SET {key} new"));
-    assert_error(&transaction(client, &[&set_one, &set_two]), CROSSED);
-    assert_error(&transaction(client, &[&set_one, &format!("DEL {one} {two}")]), CROSSED);
-    assert_error(&transaction(client, &[&set_one, "FLUSHALL"]), &["CROSSSLOT"]);
-    let script = format!("EVAL return(redis.call('SET',ARGV[1],'new')) 0 {two}");
-    assert_error(&transaction(client, &[&set_one, &script]), CROSSED);
-    // The script has set its first key when it meets the second one.
-    for declared in ["2", "1", "0"] {
-        assert_error(&client.call(&["EVAL", SET_ALL, declared, one, two]).unwrap(), CROSSED);
-    }
+}
+
+fn commands_on_all_keys_are_refused(client: &mut Resp, key: &str) {
+    client.set(key, "old");
+    assert_error(&transaction(client, &[&format!("SET {key} new"), "FLUSHALL"]), &["CROSSSLOT"]);
     for all in ["'DBSIZE'", "'KEYS', '*'", "'KEYRANGE', '-', '+'", "'FLUSHALL'"] {
         let script = format!("return redis.call({all})");
         assert_error(&client.call(&["EVAL", &script, "0"]).unwrap(), &["CROSSSLOT"]);
     }
-    let careless = "redis.call('SET', KEYS[1], 'new') redis.pcall('GET', ARGV[1]) return 1";
-    assert_error(&client.call(&["EVAL", careless, "1", one, two]).unwrap(), CROSSED);
-    expect(client, &format!("MGET {one} {two}"), r#"["old", nil]"#);
+    expect(client, &format!("GET {key}"), r#""old""#);
 }
 
 /// A client library loads a script once, and expects it wherever its next connection leads.
@@ -123,8 +126,12 @@ fn a_foreign_key_is_watched(side: &Side<'_>) {
     expect(client, &watch, "+OK");
     expect(&mut side.other.resp(), &increment, ":3");
     assert_eq!(transaction(client, &[&increment]), Reply::Nil);
+    let own = format!("INCR {}", side.own("watched"));
     expect(client, &watch, "+OK");
-    assert_error(&transaction(client, &[&format!("INCR {}", side.own("watched"))]), CROSSED);
+    expect(&mut side.other.resp(), &increment, ":4");
+    assert_eq!(transaction(client, &[&own]), Reply::Nil);
+    expect(client, &watch, "+OK");
+    assert_eq!(format!("{:?}", transaction(client, &[&own])), "[:1]");
 }
 
 #[test]
