@@ -50,7 +50,7 @@ const KEY_BYTES: usize = 200;
 pub enum Abort {
     /// The log has changed a key of the read set, or is changing it.
     Conflict,
-    /// The command needs all keys, and this group has no slot or a frozen one.
+    /// The command may need any key, and another group has some, or a slot is frozen.
     Elsewhere,
 }
 
@@ -179,6 +179,10 @@ impl OptimisticTransaction {
             Verdict::Elsewhere => return Err(Abort::Elsewhere),
             _ if matches!(command, Command::SwapDb(_)) => {
                 return Ok(Outcome::Failed(Failure::SwapInScript));
+            }
+            // The patterns of a SORT may name the keys of any group.
+            Verdict::Refused(failure) if failure.needs_transaction() => {
+                return Err(Abort::Elsewhere);
             }
             Verdict::Refused(failure) => return Ok(Outcome::Failed(failure)),
             Verdict::Here => {}

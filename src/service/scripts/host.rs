@@ -16,6 +16,7 @@ use crate::service::completion::Ticket;
 use crate::service::speculation::Branches;
 use crate::store::slot::slot_number;
 use crate::store::{Abort, OptimisticTransaction, Savepoint, Store};
+use crate::types::groups::SlotSet;
 use crate::types::{Key, KeyState, Outcome, Publication, Rejected, UnixTime, Version};
 
 /// The memory limit of a script is at least that of its keys and writes, …
@@ -289,8 +290,12 @@ impl Workspace {
         }
         let outcome = self.transaction.run(command).map_err(|abort| match abort {
             Abort::Conflict => Interrupted::Conflict,
-            // If any group has all slots, it has the first.
-            Abort::Elsewhere => Interrupted::Elsewhere(0),
+            // The command needs all slots, so any that this group lacks shows the way.
+            Abort::Elsewhere => {
+                let held = self.node.store().layout().map(|layout| layout.held());
+                let lacking = held.and_then(|it| SlotSet::new(true).without(&it).slots().next());
+                Interrupted::Elsewhere(lacking.unwrap_or(0))
+            }
         })?;
         // A node that lags may not know yet of REPLICAOF NO ONE, or of the end of a full copy.
         if [Rejected::ReadOnly, Rejected::Copying].into_iter().any(|it| outcome == it.into()) {
