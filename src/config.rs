@@ -58,7 +58,7 @@ pub struct NodeArgs {
     #[arg(conflicts_with_all = Place::PEERS, help_heading = heading::CLUSTER)]
     pub join: Option<PeerAddress>,
 
-    /// Add a new Raft group (shard), without slots, to the cluster of this node, or find that cluster
+    /// Add a new Raft group (shard), without slots, to this node's cluster, or find that cluster
     #[arg(long, env = "NODESYNC_EXTEND", value_name = "HOST:PORT", help_heading = heading::CLUSTER)]
     pub extend: Option<PeerAddress>,
 

@@ -60,7 +60,8 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "admin",
-        "types clock replica store values wal config client node commands protocol psync rdb script",
+        "types clock replica store values wal config client node commands protocol psync rdb \
+         script",
     ),
     ("command_line", "admin config tools"),
     ("main", "admin config node tools command_line platform"),

@@ -138,6 +138,7 @@ mod prefetch;
 mod ranges;
 mod read;
 mod requests;
+mod resolution;
 mod scratch;
 mod scripts;
 mod sizes;
@@ -176,12 +177,11 @@ pub use changes::{Change, Handover};
 pub use digest::StateDigest;
 pub use eviction::{EvictingDatabase, PURGED_MAX};
 pub use garbage::Garbage;
-pub use groups::{
-    Locks, OpenTransaction, Resolution, SlotCopy, Verdict, put_record, serves_all, verdict,
-};
+pub use groups::{Locks, OpenTransaction, SlotCopy, Verdict, put_record, serves_all, verdict};
 pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint};
 pub use pop_attempts::{Found, PopAttempt};
 pub use requests::{Admission, AppliedRequests};
+pub use resolution::Resolution;
 pub use scratch::Scratch;
 pub use sizes::AppliedSizes;
 pub use snapshot::{BackupFile, Manifest, ManifestEntry, Snapshot, SnapshotError, Summary};

@@ -266,6 +266,12 @@ fn groups_and_slots() {
 
 #[test]
 #[ignore = "long: .ci/nightly"]
+fn restore_to_two_groups() {
+    run_on_loopback("cluster_backup.sh");
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
 fn export_and_import() {
     run_on_loopback("transfer.sh");
 }

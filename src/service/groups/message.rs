@@ -292,7 +292,8 @@ byte_form!(enum BackupStep {
     0 Hold, 1 Release, 2 Write(resolution), 3 Renew, 4 Read(offset), 5 End,
 });
 byte_form!(enum BackupReply {
-    0 Held(held), 1 Busy, 2 Released, 3 Lapsed, 4 Writing, 5 Written(len), 6 Piece(bytes), 7 Unknown,
+    0 Held(held), 1 Busy, 2 Released, 3 Lapsed, 4 Writing, 5 Written(len), 6 Piece(bytes),
+    7 Unknown,
 });
 byte_form!(struct Held { node, index, layout, committed });
 byte_form!(struct Description {

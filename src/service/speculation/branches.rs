@@ -5,7 +5,7 @@
 //! earlier writes to them. So a call is named by its bytes and by the latest of those writes, and
 //! its outcome holds in every later run that makes the same call.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ pub struct Branches {
     clock: UnixTime,
     calls: Vec<Call>,
     /// The position of each call, by its command and the latest writes to its keys.
-    positions: HashMap<(Bytes, Vec<usize>), usize>,
+    positions: BTreeMap<(Bytes, Vec<usize>), usize>,
     states: BTreeMap<Key, Vec<KeyState>>,
     times: BTreeMap<GroupId, UnixTime>,
     /// The encoded commands that rebuild some keys. They only improve the guesses.

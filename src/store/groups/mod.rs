@@ -6,7 +6,6 @@
 //! |---|---|
 //! | `verdict` | whether a command is done here |
 //! | `steps` | applies the steps of groups, and moves records when the layout changes |
-//! | `resolution` | ends the transactions and the move that a backup has caught half done |
 //! | `copy` | the records of a portion: at the source, as bytes, and at the destination |
 //! | `common` | the copy of the first group's users, libraries and eviction policies |
 //! | `foreign` | the requests of other groups, each done once |
@@ -21,7 +20,6 @@ mod common;
 mod copy;
 mod foreign;
 mod locks;
-mod resolution;
 mod steps;
 mod transactions;
 mod verdict;
@@ -38,7 +36,6 @@ pub use self::copy::{SlotCopy, put_record};
 use self::foreign::{ForeignRequests, KeptOutcomes};
 use self::locks::SharedLocks;
 pub use self::locks::{Locks, OpenTransaction};
-pub use self::resolution::Resolution;
 pub use self::verdict::{Verdict, serves_all, verdict, verdict_on_whole};
 use super::Store;
 use super::slot::slot_number;

@@ -2,7 +2,7 @@
 //! each other. So a request waits while its node has an attempt on one of its keys, and all that
 //! have waited for a key then run as one transaction.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
@@ -177,7 +177,7 @@ impl Batch {
 pub(super) struct Queue {
     waiting: VecDeque<Batch>,
     /// The number of attempts on each key.
-    busy: HashMap<Key, usize>,
+    busy: BTreeMap<Key, usize>,
     has_news: bool,
     next_at: Option<Now>,
 }
@@ -213,7 +213,7 @@ impl Queue {
         if !mem::take(&mut self.has_news) && self.next_at.is_none_or(|at| now < at) {
             return Vec::new();
         }
-        let (mut ready, mut by_key) = (Vec::<Batch>::new(), HashMap::<Key, usize>::new());
+        let (mut ready, mut by_key) = (Vec::<Batch>::new(), BTreeMap::<Key, usize>::new());
         for batch in mem::take(&mut self.waiting) {
             let is_busy = batch.keys.iter().any(|key| self.busy.contains_key(key));
             let is_patient = now < batch.due_at + WAIT_MAX;

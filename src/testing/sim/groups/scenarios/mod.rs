@@ -1,5 +1,5 @@
-//! The scripts of each [`Scenario`]. No fault strikes and no client works unless the script says so,
-//! but the seed still draws all delays, and all invariants are checked.
+//! The scripts of each [`Scenario`]. No fault strikes and no client works unless the script says
+//! so, but the seed still draws all delays, and all invariants are checked.
 //!
 //! | file | content |
 //! |---|---|

@@ -1,8 +1,9 @@
 //! Ends the transactions and the move that a snapshot has caught half done, as the snapshots of the
 //! deciding groups say. It applies the very steps that the group's log would have brought.
 
+use super::snapshot::Snapshot;
+use super::writer::Writer;
 use crate::codec::byte_form;
-use crate::store::{Snapshot, Writer};
 use crate::types::Stamp;
 use crate::types::groups::{Action, GroupStep, Testimony, TransactionId, TransactionStep};
 
