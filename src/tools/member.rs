@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 
 use super::exit::{IO, ToolError, USAGE, VIOLATION};
+use super::status::{ClusterView, Report, ask_all_groups};
 use crate::client::{Connection, Options, Reply};
 use crate::config::ConnectionArgs;
 
@@ -25,6 +26,8 @@ const PAUSE: Duration = Duration::from_millis(200);
   nodesync member promote 5003                 waits until it is a voter
   nodesync member remove 5003 --node 5001
 
+A change concerns the group of the asked node.
+
 Exit codes: 0 done; 1 refused by the cluster; 2 usage; 74 no node is reachable")]
 pub struct MemberArgs {
     #[command(subcommand)]
@@ -36,7 +39,7 @@ pub struct MemberArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Lists id, role and address of each member
+    /// Lists id, role and address of each member, of all groups
     List,
     /// Explains how to add a member
     Add,
@@ -100,13 +103,22 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
     };
     let failed = |error| (IO, format!("{address}: {error}"));
     let mut node = Connection::connect(address, options).map_err(failed)?;
+    if matches!(args.action, Action::List) && group_among_several(&mut node).is_some() {
+        let view = ClusterView::of_all_groups(&ask_all_groups(&[address.into()], options, &[]));
+        if view.groups.is_empty() {
+            return Err((IO, view.concerns.join("\n")));
+        }
+        return Ok(table_of_groups(&view));
+    }
     if let Action::Replace { id } | Action::Remove { id } | Action::Move { id, .. } = &args.action {
         // The cluster takes an order that it has followed already, for clients that repeat it.
         let members = node.call(&["MEMBER", "LIST"]).map_err(failed)?;
         let own = Reply::Integer((*id).into());
         let is_it = |row: &Reply| matches!(row, Reply::Array(cells) if cells.first() == Some(&own));
         if matches!(&members, Reply::Array(rows) if !rows.iter().any(is_it)) {
-            return Err((VIOLATION, format!("{id} is no member")));
+            let hint = group_among_several(&mut node)
+                .map(|group| format!(" of group {group}: name a node of its group with --node"));
+            return Err((VIOLATION, format!("{id} is no member{}", hint.unwrap_or_default())));
         }
     }
     let words: Vec<&str> = ["MEMBER"].into_iter().chain(words.iter().map(String::as_str)).collect();
@@ -128,6 +140,13 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
             _ => return Ok(done + &unreachable(&args.action, options)),
         }
     }
+}
+
+/// The node's group, if its cluster has several. `None` too for a user who may not call INFO.
+fn group_among_several(node: &mut Connection) -> Option<u32> {
+    let Reply::Bulk(text) = node.call(&["INFO", "groups"]).ok()? else { return None };
+    let report = Report::parse(&String::from_utf8_lossy(&text));
+    (report.groups.len() > 1).then(|| report.group())
 }
 
 /// A warning if a member was moved to an address where nobody answers.
@@ -153,6 +172,19 @@ fn table(rows: &[Reply]) -> String {
         {
             text.push_str(&format!("{:<8}{:<9}{}\n", cell(id), cell(role), cell(address)));
         }
+    }
+    text
+}
+
+/// A line for each member of each group. The group comes last, so that scripts find the other
+/// columns in their places.
+fn table_of_groups(view: &ClusterView) -> String {
+    let width = view.members.iter().map(|it| it.address.len()).fold("ADDRESS".len(), usize::max);
+    let mut text = format!("{:<7} {:<9}{:<width$}  GROUP\n", "ID", "ROLE", "ADDRESS");
+    for member in &view.members {
+        let role = member.vote().map_or("unknown", |votes| if votes { "voter" } else { "learner" });
+        let (id, address, group) = (member.id, &member.address, member.group.unwrap_or_default());
+        text.push_str(&format!("{id:<7} {role:<9}{address:<width$}  {group}\n"));
     }
     text
 }

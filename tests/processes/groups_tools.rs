@@ -81,12 +81,13 @@ fn a_move_shows_everywhere_and_outlives_its_tool() {
     let groups = groups_with_a_long_value();
     let (first, second) = (groups.node(1), groups.node(2));
     let watcher = Watcher::start(first.port, "move 0-99 --to 2 --rate 1");
-    watcher.wait_for("0 of 100 slots moved");
+    // 50,000 bytes at one a second.
+    watcher.wait_for("0 of 100 slots moved, 1b/s, 13h 5");
     kill_process(Pid::from_child(&watcher.process.0), Signal::INT).unwrap();
     watcher.ends_with(130, "the move goes on; `nodesync slots cancel --node ");
 
     let port = first.port;
-    let row = format!("\n1 serving 0-16383 2 {port} 127.0.0.1:{port} 0-99 to group 2\n");
+    let row = format!("\n1 serving 0-16383 2 {port} 127.0.0.1:{port} 0-99 to group 2, 1b/s, 13h ");
     eventually("the other group hears of the move", SOON, || {
         squeezed(&slots(second, "").1).contains(&row).then_some(())
     });
@@ -102,10 +103,15 @@ fn a_move_shows_everywhere_and_outlives_its_tool() {
     for json in [status, get(port, "/api/status", "").1] {
         let group = &serde_json::from_str::<Value>(&json).unwrap()["groups"][0];
         assert_eq!((&group["moving"], &group["to"]), (&json!([[0, 99]]), &json!(2)), "{json}");
+        assert!(group["bytes_per_second"] == 1 && group["seconds_left"].is_u64(), "{json}");
     }
     assert_has(&text(second, &["INFO", "groups"]), &["group_id:2\r", ",moving=0-99,to=2,"]);
+    eventually("the other group hears the rate", SOON, || {
+        text(second, &["INFO", "groups"]).contains(",bytes_per_second=1,").then_some(())
+    });
     let metrics = get(port, "/metrics", "").1;
     assert_has(&metrics, &["\nnodesync_slots_moving 100\n", "\nnodesync_groups_known 2\n"]);
+    assert_has(&metrics, &["\nnodesync_move_bytes_per_second 1\n"]);
 }
 
 #[test]

@@ -659,6 +659,7 @@ impl FakeNode {
             Question::Kill { is_one: false, .. } | Question::Unblock(..) => Reply::Integer(1),
             Question::SlowLogLen | Question::ResetLatency { .. } => Reply::Integer(0),
             Question::SlowLog { .. }
+            | Question::SlowTransactions(_)
             | Question::LatencyLatest
             | Question::LatencyHistory { .. } => Reply::Array(Vec::new()),
             Question::LatencyHistogram { .. } | Question::MemoryStats => Reply::Map(Vec::new()),

@@ -33,7 +33,9 @@ use crate::node::state::script_thread::JobOwner;
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::protocol::{EventClasses, Job, ServerInfo};
-use crate::service::groups::{BackupId, Facts, GroupNode, GroupSettings, Groups, Way};
+use crate::service::groups::{
+    BackupId, Facts, GroupNode, GroupSettings, Groups, TransactionReport, Way,
+};
 use crate::service::{
     Answer, Contender, Counts, Feed, Inbox, ReplyTo, Request, RequestHandle, Speculation,
     SubscribersQuery, Ticket,
@@ -173,6 +175,10 @@ impl GroupNode for Node<'_> {
 
     fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>) {
         self.shared.scripts.speculate(ticket, speculation);
+    }
+
+    fn note_transaction(&mut self, report: &TransactionReport<'_>) {
+        self.shared.statistics.transactions.record(report, &self.shared.server_info.config);
     }
 
     fn watch_filled(&mut self) {

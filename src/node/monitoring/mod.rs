@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `statistics` | calls, errors and latency of each command |
 //! | `hot_keys` | HOTKEYS |
+//! | `transactions` | transactions across groups: their sums, and their keys |
 //! | `samples` | figures that need regular samples |
 //! | `stages` | the duration of each stage of strong writes |
 //! | `timeline` | when the latest entries have passed each stage |
@@ -16,4 +17,5 @@ pub mod samples;
 pub mod stages;
 pub mod statistics;
 pub mod timeline;
+pub mod transactions;
 pub mod watchers;

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use super::hot_keys::HotKeys;
 use super::timeline::Stops;
+use super::transactions::Transactions;
 use crate::clock::wall_micros;
 use crate::node::clients::registry::ConnectedClient;
 use crate::protocol::{Answered, CallCount, Parameters, Profile, Reply, SlowCall};
@@ -52,6 +53,8 @@ pub struct Statistics {
     pub last_backup: AtomicU64,
     /// The counts of HOTKEYS.
     pub hot_keys: HotKeys,
+    /// The transactions across groups.
+    pub transactions: Transactions,
 }
 
 /// The calls of one command.
@@ -172,6 +175,7 @@ impl Statistics {
         self.hits.store(0, Ordering::Relaxed);
         self.misses.store(0, Ordering::Relaxed);
         *self.rate.lock() = Rate::default();
+        self.transactions.reset_sums();
     }
 
     /// Measures the commands per second, if at least a second has passed. Called at each heartbeat.
@@ -242,6 +246,7 @@ impl Statistics {
     /// SLOWLOG RESET
     pub fn reset_slow(&self) -> Reply {
         self.slow.lock().entries.clear();
+        self.transactions.reset_log();
         Reply::OK
     }
 

@@ -95,6 +95,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
             Reply::OK
         }
         Question::SlowLog { count, stages } => statistics.slow(*count, *stages),
+        Question::SlowTransactions(count) => statistics.transactions.log(*count),
         Question::SlowLogLen => statistics.slow_len(),
         Question::ResetSlowLog => statistics.reset_slow(),
         Question::LatencyHistogram { names } => statistics.histograms(names),

@@ -47,6 +47,7 @@ use crate::clock::wall_micros;
 use crate::node::clients::lingering::close_gently;
 use crate::node::clients::strangers::{Place, Stranger};
 use crate::node::monitoring::watchers::Connection;
+use crate::node::server_commands::info::groups::{GroupView, groups};
 use crate::node::server_commands::info::host_and_port;
 use crate::node::state::shared::Shared;
 use crate::protocol::Visit;
@@ -264,7 +265,7 @@ fn allow(origin: &str) -> String {
     )
 }
 
-/// The origin of the requesting page, if that is a page of a member.
+/// The origin of the requesting page, if that is a page of a member of any group.
 fn allowed_origin(shared: &Shared, request: &Request) -> Option<String> {
     let origin = request.origin.as_ref()?;
     let address = origin
@@ -273,5 +274,6 @@ fn allowed_origin(shared: &Shared, request: &Request) -> Option<String> {
         .replace("localhost:", "127.0.0.1:");
     let members = shared.core.members();
     let is_member = members.ids().any(|id| host_and_port(shared, id) == address);
-    is_member.then(|| origin.clone())
+    let has_it = |group: &GroupView| group.members.iter().any(|(_, own)| *own == address);
+    (is_member || groups(shared).iter().any(has_it)).then(|| origin.clone())
 }

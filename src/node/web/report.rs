@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::request::Request;
 use super::{Response, lab};
 use crate::clock::wall_micros;
-use crate::node::server_commands::info::groups::{GroupView, groups};
+use crate::node::server_commands::info::groups::{GroupView, doubts, groups};
 use crate::node::server_commands::info::host_and_port;
 use crate::node::state::shared::Shared;
 use crate::types::groups::SlotSet;
@@ -61,9 +61,12 @@ fn group(group: GroupView) -> Value {
         "keys": group.keys,
         "leader": group.leader.map(|leader| leader.0),
         "members": group.members.iter().map(member).collect::<Vec<_>>(),
+        "away": group.away.iter().map(|id| id.0).collect::<Vec<_>>(),
         "moving": ranges(moving.unwrap_or_default()),
         "to": to.map(|to| to.0),
         "note": group.note,
+        "bytes_per_second": group.progress.map(|progress| progress.bytes_per_second),
+        "seconds_left": group.progress.map(|progress| progress.seconds_left),
     })
 }
 
@@ -124,6 +127,9 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "stages": serde_json::Map::from_iter(stages),
         "lab": lab::token(shared, request),
         "peers": peers,
+        "transactions": shared.statistics.transactions.sums().across_groups,
+        "locked_keys": shared.store.locked_keys(),
+        "transactions_in_doubt": doubts(shared).len(),
         "restored_empty": ranges(shared.store.restored_empty()),
         "groups": groups(shared).into_iter().map(group).collect::<Vec<_>>(),
     })

@@ -178,6 +178,11 @@ pub fn slowlog_stages(args: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::SlowLog { count: slow_count(args)?, stages: true })
 }
 
+/// `SLOWLOG TRANSACTIONS [count]`
+pub fn slowlog_transactions(args: Args<'_>, _: &mut ConnState) -> Handled {
+    ask(Question::SlowTransactions(slow_count(args)?))
+}
+
 fn slow_count(args: Args<'_>) -> Result<usize, Reply> {
     let count = match args.count() {
         2 => 10,

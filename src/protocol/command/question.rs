@@ -289,6 +289,8 @@ pub enum Question {
         /// True for the time of each stage instead of the client.
         stages: bool,
     },
+    /// SLOWLOG TRANSACTIONS. The answer is an `Array` of at most this many maps, the latest first.
+    SlowTransactions(usize),
     /// SLOWLOG LEN.
     SlowLogLen,
     /// SLOWLOG RESET.

@@ -9,12 +9,6 @@ use crate::protocol::connection::calls::{Calls, KeyUse, SlowCall};
 use crate::protocol::framing::resp::{Bounds, Parser};
 use crate::protocol::framing::{Protocol, inline, line};
 
-/// The most arguments of a slow command that are kept, as in Redis.
-const SLOW_ARGS_MAX: usize = 32;
-
-/// The most bytes that are kept of each argument.
-const SLOW_ARG_BYTES_MAX: usize = 128;
-
 /// A longer key is counted under its first bytes. This bounds the memory of the node's tables.
 const NAME_BYTES_MAX: usize = 1 << 10;
 
@@ -72,9 +66,7 @@ pub(super) fn slow_calls(
 ) -> Vec<SlowCall> {
     let mut calls = std::collections::VecDeque::new();
     for_each_request(bytes, protocol, |request| {
-        if let Some(args) = excerpt(request) {
-            calls.push_back(SlowCall { args, took });
-        }
+        calls.extend(excerpt(request, took));
         if calls.len() > count {
             calls.pop_front();
         }
@@ -117,26 +109,11 @@ pub(super) fn for_each_request(
 }
 
 /// The words of a slow command as Redis keeps them. `None` for a command with a password.
-fn excerpt(args: Args<'_>) -> Option<Vec<Vec<u8>>> {
+fn excerpt(args: Args<'_>, took: Duration) -> Option<SlowCall> {
     if ["auth", "hello", "acl", "config"].iter().any(|name| args.is(0, name))
         || command::secrets_from(args).is_some()
     {
         return None;
     }
-    let shown = if args.count() > SLOW_ARGS_MAX { SLOW_ARGS_MAX - 1 } else { args.count() };
-    let mut words: Vec<Vec<u8>> = args.rest(0).take(shown).map(cut).collect();
-    if shown < args.count() {
-        words.push(format!("... ({} more arguments)", args.count() - shown).into());
-    }
-    Some(words)
-}
-
-fn cut(word: &[u8]) -> Vec<u8> {
-    let Some((shown, rest)) = word.split_at_checked(SLOW_ARG_BYTES_MAX) else {
-        return word.to_vec();
-    };
-    match rest.len() {
-        0 => word.to_vec(),
-        more => [shown, format!("... ({more} more bytes)").as_bytes()].concat(),
-    }
+    Some(SlowCall::new(args.rest(0), args.count(), took))
 }

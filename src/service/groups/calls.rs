@@ -39,6 +39,7 @@ const REFUSALS_MAX: Duration = Duration::from_secs(1);
 pub(super) enum Purpose {
     Route(u64),
     Move(u64),
+    MoveProgress(GroupId),
     Gossip(Talk),
     Wait(GroupId, u64),
     Scripts(u64),

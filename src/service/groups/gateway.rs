@@ -177,6 +177,7 @@ impl Gateway {
                 let ticket = self.next_ticket();
                 self.backups.serve(cx, origin, ticket, id, step)
             }
+            Call::MoveProgress => Some(Body::MoveProgress(cx.hints.meter.progress(cx.node.now()))),
             Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
             _ => Some(Body::Refused(NONSENSE.into())),
         }

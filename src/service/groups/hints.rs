@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::message::Description;
+use super::message::{Description, MoveProgress};
+use super::move_meter::MoveMeter;
 use crate::clock::Now;
 use crate::store::Store;
 use crate::types::groups::{Layout, Owner, SlotMap};
@@ -23,6 +24,8 @@ pub struct Picture {
     pub others: BTreeMap<GroupId, (Now, Description)>,
     /// See [`Description::waits_for`].
     pub waits_for: String,
+    /// The moves whose leaders have reported a rate, by their sources.
+    pub moves: BTreeMap<GroupId, MoveProgress>,
 }
 
 /// The node's layout, and what other nodes have told it.
@@ -37,6 +40,9 @@ pub(super) struct Hints {
     /// Where other nodes have heard the groups that are silent here.
     suggested: BTreeMap<GroupId, Vec<String>>,
     waits_for: String,
+    moves: BTreeMap<GroupId, MoveProgress>,
+    /// The move that this node leads.
+    pub meter: MoveMeter,
     has_news: bool,
     /// A feature level that this node's group has reached.
     pub own_level: Level,
@@ -184,9 +190,24 @@ impl Hints {
         is_news
     }
 
+    /// Notes what a source's leader has reported of its move.
+    pub fn set_move(&mut self, source: GroupId, progress: Option<MoveProgress>) {
+        let before = match progress {
+            Some(progress) => self.moves.insert(source, progress),
+            None => self.moves.remove(&source),
+        };
+        self.has_news |= before != progress;
+    }
+
+    /// Forgets the reports of all groups but these sources.
+    pub fn keep_moves(&mut self, is_source: impl Fn(GroupId) -> bool) {
+        self.has_news |= self.moves.extract_if(.., |group, _| !is_source(*group)).count() > 0;
+    }
+
     /// See [`Groups::take_picture`](super::Groups::take_picture).
     pub fn take_picture(&mut self) -> Option<Picture> {
         let owners = self.owners.as_ref().filter(|_| std::mem::take(&mut self.has_news))?.clone();
-        Some(Picture { owners, others: self.heard.clone(), waits_for: self.waits_for.clone() })
+        let (others, moves) = (self.heard.clone(), self.moves.clone());
+        Some(Picture { owners, others, waits_for: self.waits_for.clone(), moves })
     }
 }

@@ -75,6 +75,8 @@ pub enum Call {
     /// `Read` for an eventual session of another node: it waits for a ReadIndex, but for no lock.
     /// From level 8 on
     ReadPastLocks(Bytes),
+    /// → `MoveProgress`, which only the leader has. From level 8 on
+    MoveProgress,
 }
 
 /// What the clients of a node wait for at a key from now on.
@@ -161,11 +163,22 @@ pub enum Body {
     Scripts(Vec<Bytes>),
     Listened(ListenReply),
     Backup(BackupReply),
+    /// `None` while no copy is under way.
+    MoveProgress(Option<MoveProgress>),
     /// The addresses of the node's own group, and of the groups that it hears.
     Located {
         cluster: u64,
         groups: Vec<(GroupId, Vec<String>)>,
     },
+}
+
+/// The speed of a group's move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MoveProgress {
+    /// The mean rate of the copy.
+    pub bytes_per_second: u64,
+    /// An estimate, at that rate.
+    pub seconds_left: u64,
 }
 
 /// Names one attempt of a backup.
@@ -266,6 +279,7 @@ byte_form!(enum Call {
     85 Listen(call),
     90 Backup(id, step),
     91 Locate(own),
+    110 MoveProgress,
 });
 byte_form!(struct WantsChange { key, wants });
 byte_form!(struct Execute { holder, commands, time, copies });
@@ -286,7 +300,9 @@ byte_form!(enum Body {
     85 Listened(reply),
     90 Backup(reply),
     91 Located { cluster, groups },
+    110 MoveProgress(progress),
 });
+byte_form!(struct MoveProgress { bytes_per_second, seconds_left });
 byte_form!(struct BackupId { log, request });
 byte_form!(enum BackupStep {
     0 Hold, 1 Release, 2 Write(resolution), 3 Renew, 4 Read(offset), 5 End,

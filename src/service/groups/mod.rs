@@ -30,6 +30,7 @@
 //! | `watchers` | the keys of this group that other groups' clients wait for |
 //! | `gossip` | groups describe themselves to each other; a new group enters |
 //! | `mover` | a leader works on its group's order |
+//! | `move_meter`, `move_poll` | the rate of a move and its time left, at the leader and elsewhere |
 //! | `backup` | a backup of all groups at one instant |
 //! | `discovery` | finds groups at new addresses |
 //! | `listening` | this node's listeners hear the other groups |
@@ -51,6 +52,8 @@ mod listen_calls;
 mod listen_source;
 mod listening;
 mod message;
+mod move_meter;
+mod move_poll;
 mod mover;
 mod node;
 mod parked_calls;
@@ -75,7 +78,8 @@ use self::hints::Hints;
 pub use self::hints::Picture;
 pub use self::listen_calls::{GroupPage, ListenCall, ListenReply};
 use self::listening::ClusterListeners;
-pub use self::message::{Addressed, BackupId, Body, Call, Description, Execute, Response, Setback};
+pub use self::message::{Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Setback};
+use self::move_poll::MovePoll;
 use self::mover::Mover;
 use self::node::Origin;
 pub use self::node::{Facts, GroupNode, GroupSettings, TransactionEnd, TransactionReport, Way};
@@ -143,6 +147,7 @@ pub struct Groups {
     gateway: Gateway,
     gossip: Gossip,
     mover: Mover,
+    move_poll: MovePoll,
     relay: Relay,
     listeners: ClusterListeners,
     backups: BackupCoordinator,
@@ -164,6 +169,7 @@ impl Groups {
             gateway,
             gossip,
             mover,
+            move_poll: MovePoll::default(),
             relay,
             listeners: ClusterListeners::default(),
             backups,
@@ -227,6 +233,7 @@ impl Groups {
                     Purpose::Wait(group, number) => waits.ended(cx, group, number, result),
                     Purpose::Scripts(number) => router.scripts.ended(cx, number, result),
                     Purpose::Move(round) => mover.ended(cx, round, result),
+                    Purpose::MoveProgress(group) => move_poll::ended(cx, group, result),
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
                     Purpose::Listen(purpose) => listeners.ended(cx, purpose, result),
@@ -239,6 +246,7 @@ impl Groups {
             waits.go_on(cx);
             coordinator.go_on(cx);
             mover.go_on(cx);
+            self.move_poll.go_on(cx);
             gossip.go_on(cx);
             relay.go_on(cx);
             listeners.go_on(cx);

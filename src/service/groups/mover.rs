@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use super::calls::{Context, Ended, OWN, Purpose};
 use super::message::{Addressed, Body, Call, Description};
+use super::move_meter::MoveMeter;
 use crate::clock::Now;
 use crate::store::{SlotCopy, Store, put_record};
 use crate::types::groups::{GroupStep, Layout, Leaving, Order, SlotRange, Stage, Title};
@@ -129,6 +130,7 @@ impl Mover {
         let Some(layout) = layout.cloned().filter(|_| cx.node.is_leader()) else {
             *self = Mover { round: self.round + 1, ..Mover::default() };
             cx.hints.set_waits_for("");
+            cx.hints.meter = MoveMeter::default();
             return;
         };
         if self.patience_ends().is_some_and(|at| at <= now) {
@@ -194,6 +196,7 @@ impl Mover {
         if cx.hints.set_waits_for(waits_for) {
             cx.node.log(format!("The move of slots waits for {waits_for}"));
         }
+        cx.hints.meter = MoveMeter::default();
         let pause = (PAUSE_MIN * 2u32.pow(self.failures.min(10))).min(PAUSE_MAX);
         (self.resume_at, self.failures) = (cx.node.now() + pause, self.failures + 1);
         match std::mem::take(&mut self.work) {
@@ -226,6 +229,7 @@ impl Mover {
                     let reason = format!("a value in slots {slots} has more than 4 GB");
                     return self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
                 };
+                cx.hints.meter.add_chunk(now, bytes.len(), order.rate);
                 if own.phase == Phase::Copy && order.rate > 0 {
                     self.resume_at =
                         now + Duration::from_micros(bytes.len() as u64 * 1_000_000 / order.rate);
@@ -324,7 +328,13 @@ impl Mover {
         let slots = portion(store, rest, records_max);
         let records: u64 = layout.ordered().ranges().flat_map(|it| store.records_in(it)).sum();
         // The mean hides a large key. A portion that does not fit would be copied again for ever.
-        let needed = (mean * records).max(store.copy_slots(slots).memory());
+        let memory = store.copy_slots(slots).memory();
+        let needed = (mean * records).max(memory);
+        // The later portions get their share of the memory that this one leaves.
+        let own: u64 = store.records_in(slots).sum();
+        let others = (stats.keys + stats.tombstones).saturating_sub(own).max(1);
+        let later = stats.memory().saturating_sub(memory) / others * records.saturating_sub(own);
+        cx.hints.meter.begin_portion(memory, later);
         let offset = cx.settings.clock_offset_max.as_millis() as u64;
         let [before, after] = [before, cx.node.clock()].map(|time| time.max(store.time()).0);
         let step = if theirs.room < needed {

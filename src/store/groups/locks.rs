@@ -18,7 +18,7 @@ use crate::commands::{Command, Exec};
 use crate::store::Store;
 use crate::store::slot::slot_number;
 use crate::types::groups::{Participant, SlotRange, TransactionId};
-use crate::types::{Key, Record, UnixTime, Version};
+use crate::types::{GroupId, Key, Record, UnixTime, Version};
 
 /// About the memory of a locked key beside its name.
 const KEY_BYTES: usize = 128;
@@ -285,6 +285,13 @@ impl Store {
     /// The number of locked keys.
     pub fn locked_keys(&self) -> usize {
         self.groups.locks.if_any().map_or(0, |locks| locks.queues.len())
+    }
+
+    /// The decider of each transaction that was prepared before this time, and is not finished.
+    pub fn deciders_awaited_since(&self, time: UnixTime) -> Vec<GroupId> {
+        let Some(locks) = self.groups.locks.if_any() else { return Vec::new() };
+        let is_old = |holder: &&Holder| holder.prepared.as_ref().is_some_and(|it| it.time < time);
+        locks.holders.values().filter(is_old).map(|holder| holder.decider.group).collect()
     }
 
     /// The transactions that hold locks, or wait for them.

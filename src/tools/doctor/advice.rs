@@ -37,7 +37,8 @@ pub struct Finding {
     pub text: String,
 }
 
-fn finding(is_well: bool, subject: impl Into<String>, text: String, remedy: &str) -> Finding {
+/// A finding, which names the remedy unless it is well.
+pub fn finding(is_well: bool, subject: impl Into<String>, text: String, remedy: &str) -> Finding {
     let text = if is_well { text } else { format!("{text}: {remedy}") };
     Finding { is_well, subject: subject.into(), text }
 }

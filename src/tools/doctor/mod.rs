@@ -2,10 +2,12 @@
 //! needs care.
 //!
 //! `machine` looks at the disk, its space, and the limit on open files; `network` at the time to
-//! the other members and at their clocks; `advice` makes findings of the figures. Left out: what
-//! the nodes say of themselves, which `nodesync status` shows.
+//! the other members and at their clocks; `advice` makes findings of the figures, and `groups`
+//! of the differences between groups. Left out: what single nodes say of themselves, which
+//! `nodesync status` shows.
 
 mod advice;
+mod groups;
 mod machine;
 mod network;
 
@@ -16,8 +18,10 @@ use crate::config::{ConnectionArgs, NodeList, remedy};
 use crate::tools::disk::sync_times;
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE};
 use crate::tools::paint;
+use crate::tools::status::{ClusterView, ask_all_groups};
 use crate::tools::table::{Column, table};
 use advice::Finding;
+use network::Visit;
 
 /// Number of syncs; a slow disk needs some seconds for them.
 const SYNCS: usize = 300;
@@ -56,7 +60,9 @@ fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, ToolError> {
     let mut syncs = sync_times(&args.dir, SYNCS).map_err(failed)?;
     syncs.sort();
     let space = machine::space(&args.dir).map_err(failed)?;
-    let mut members = network::visit(&info.addresses, &info.options);
+    let answers = ask_all_groups(&info.addresses, &info.options, &[]);
+    let view = ClusterView::of_all_groups(&answers);
+    let mut members = network::visit(answers, &info.options);
     if info.is_default {
         // The machine may have no node yet. One that denies access is there, and is reported.
         members.retain(|visit| visit.found.as_ref().err().is_none_or(|it| remedy(it).is_some()));
@@ -69,7 +75,12 @@ fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, ToolError> {
         advice::clock_step(step),
     ];
     findings.extend(members.iter().flat_map(advice::member));
+    // Elections stay within a group, so the way to other groups needs no longer time-outs.
+    let group_of = |visit: &Visit| visit.found.as_ref().ok().map(|(report, _)| report.group());
+    let asked_group = members.iter().find_map(group_of);
+    members.retain(|visit| group_of(visit) == asked_group);
     findings.extend(advice::time_outs(&members, &syncs));
+    findings.extend(groups::findings(&view));
     Ok(findings)
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::client::{Connection, Error, Options, Reply};
-use crate::tools::status::{Report, ask};
+use crate::tools::status::{Answer, Report};
 
 /// The questions to each member. The quickest answer tells most about its clock.
 const PINGS: usize = 100;
@@ -27,10 +27,9 @@ pub struct Network {
     pub clock_offset: (Duration, Duration),
 }
 
-/// Visits all members of the cluster, one after the other.
-pub fn visit(nodes: &[String], options: &Options) -> Vec<Visit> {
-    let answers = ask(nodes, options, &[]).into_iter();
-    let visits = answers.map(|(address, answer)| {
+/// Visits the members that have answered, one after the other.
+pub fn visit(answers: Vec<Answer>, options: &Options) -> Vec<Visit> {
+    let visits = answers.into_iter().map(|(address, answer)| {
         let found = answer.and_then(|report| {
             let network = measure(&address, options).map_err(|error| error.to_string())?;
             Ok((report, network))

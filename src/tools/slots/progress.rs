@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::tools::status::GroupReport;
+use crate::tools::status::{GroupReport, speed};
 use crate::types::groups::{SlotRange, SlotSet};
 
 /// An order has ended once its serving source has lacked it for this long. A node lists a group as
@@ -57,6 +57,7 @@ impl Move {
             };
             return Progress::Ended { left, reason };
         }
+        let speed = speed(sources.clone());
         let obstacles = sources.filter_map(|source| match source.number {
             number if !source.is_serving() => Some(format!("; group {number} is {}", source.state)),
             number if has_order(source) && !source.note.is_empty() => {
@@ -65,7 +66,7 @@ impl Move {
             _ => None,
         });
         let (all, obstacles) = (self.slots.len(), obstacles.collect::<String>());
-        Progress::UnderWay(format!("{} of {all} slots moved{obstacles}", all - left.len()))
+        Progress::UnderWay(format!("{} of {all} slots moved{speed}{obstacles}", all - left.len()))
     }
 }
 

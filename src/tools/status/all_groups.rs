@@ -37,6 +37,7 @@ impl ClusterView {
         if let Some(own) = told.and_then(|it| it.groups.iter().find(|it| it.number == number)) {
             (group.moving, group.to, group.note) = (own.moving.clone(), own.to, own.note.clone());
             (group.state, group.leader) = (own.state.clone(), own.leader);
+            (group.bytes_per_second, group.seconds_left) = (own.bytes_per_second, own.seconds_left);
         }
         self.concerns.extend(view.concerns.iter().map(|text| format!("group {number}: {text}")));
         let mut health = match view.health {
@@ -52,7 +53,7 @@ impl ClusterView {
         }
         // Below feature level 8 a member may have forgotten them in a restart.
         let reports = view.members.iter().filter_map(|member| member.report.as_ref());
-        let empty = reports.map(|report| slots(report.text("slots_restored_empty_ranges")));
+        let empty = reports.clone().map(|report| slots(report.text("slots_restored_empty_ranges")));
         group.restored_empty = empty.fold(SlotSet::default(), |all, empty| all.or(&empty));
         if !group.restored_empty.is_empty() {
             self.concerns.push(format!(
@@ -63,11 +64,24 @@ impl ClusterView {
             ));
             health = health.max(Health::Degraded);
         }
+        // A member that lags still has transactions that the others have finished.
+        if let Some(latest) = reports.max_by_key(|report| report.number("raft_applied_index")) {
+            group.in_doubt = latest.number("transactions_in_doubt").unwrap_or(0);
+            let deciders = latest.text("awaited_deciders").split(' ').flat_map(str::parse::<u32>);
+            group.awaited_deciders = deciders.collect();
+        }
+        if let Some(doubt) = group.doubt() {
+            self.concerns.push(doubt);
+            health = health.max(Health::Degraded);
+        }
         self.health = self.health.max(health);
         if self.groups.is_empty() && view.health != Health::Unreachable {
             (self.id, self.leader) = (view.id, view.leader);
         }
-        let members = view.members.into_iter();
+        // If none of its members answers, only the other groups can name them.
+        let listed = group.members.iter().filter(|_| view.members.is_empty());
+        let listed: Vec<Member> = listed.map(|(id, address)| Member::new(*id, address)).collect();
+        let members = view.members.into_iter().chain(listed);
         self.members.extend(members.map(|member| Member { group: Some(number), ..member }));
         self.groups.push(group);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::tools::table::{Column, fitting_table};
+use crate::tools::table::{Column, fitting_table, size, span};
 use crate::types::groups::SlotSet;
 
 const COLUMNS: [Column; 7] = [
@@ -39,6 +39,14 @@ pub struct GroupReport {
     pub to: Option<u32>,
     /// What the move waits for, or why the latest one has ended early.
     pub note: String,
+    /// The rate of the move, while its copy is under way.
+    pub bytes_per_second: Option<u64>,
+    /// The time that the move still needs at that rate.
+    pub seconds_left: Option<u64>,
+    /// The number of its transactions in doubt. Only its own members know them.
+    pub in_doubt: u64,
+    /// The groups whose decisions these wait for.
+    pub awaited_deciders: Vec<u32>,
     /// The slots that its restored backup lacked. Only its own members know them.
     pub restored_empty: SlotSet,
 }
@@ -62,6 +70,10 @@ impl GroupReport {
             moving: slots(text("moving")),
             to: text("to").parse().ok(),
             note: text("note").into(),
+            bytes_per_second: text("bytes_per_second").parse().ok(),
+            seconds_left: text("seconds_left").parse().ok(),
+            in_doubt: 0,
+            awaited_deciders: Vec::new(),
             restored_empty: SlotSet::default(),
         }
     }
@@ -71,17 +83,32 @@ impl GroupReport {
         self.state == "serving"
     }
 
+    /// Its transactions in doubt as a sentence, if it has any.
+    pub fn doubt(&self) -> Option<String> {
+        let (number, deciders) = (self.number, self.awaited_deciders.iter().map(u32::to_string));
+        let subject = match self.in_doubt {
+            0 => return None,
+            1 => "1 transaction is".into(),
+            count => format!("{count} transactions are"),
+        };
+        let deciders = deciders.collect::<Vec<_>>().join(" and group ");
+        Some(format!(
+            "group {number}: {subject} in doubt, with keys locked until group {deciders} decides"
+        ))
+    }
+
     pub(super) fn has_member_at(&self, address: &str) -> bool {
         self.members.iter().any(|(_, own)| own == address)
     }
 
     fn row(&self) -> Vec<String> {
         let members: Vec<&str> = self.members.iter().map(|(_, address)| address.as_str()).collect();
+        let (moving, speed) = (ranges(&self.moving), speed([self]));
         let order = match (self.to, self.note.as_str()) {
             (None, "") => "-".into(),
             (None, note) => format!("ended: {note}"),
-            (Some(to), "") => format!("{} to group {to}", ranges(&self.moving)),
-            (Some(to), note) => format!("{} to group {to}, {note}", ranges(&self.moving)),
+            (Some(to), "") => format!("{moving} to group {to}{speed}"),
+            (Some(to), note) => format!("{moving} to group {to}{speed}, {note}"),
         };
         vec![
             self.number.to_string(),
@@ -93,6 +120,18 @@ impl GroupReport {
             order,
         ]
     }
+}
+
+/// The joint speed of the moves of these sources, as the end of a phrase: `, 2.0mb/s, 40s left`.
+/// Empty unless all of them copy, because the time of the others is unknown.
+pub fn speed<'a>(sources: impl IntoIterator<Item = &'a GroupReport>) -> String {
+    let each = sources.into_iter().map(|source| source.bytes_per_second.zip(source.seconds_left));
+    let each: Vec<(u64, u64)> = each.collect::<Option<_>>().unwrap_or_default();
+    let Some(seconds) = each.iter().map(|(_, seconds)| *seconds).max() else {
+        return String::new();
+    };
+    let rate = size(each.iter().map(|(rate, _)| rate).sum());
+    format!(", {rate}/s, {} left", span(seconds.saturating_mul(1000)))
 }
 
 /// Reads ranges of slots with blanks between them.

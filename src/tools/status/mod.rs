@@ -22,7 +22,7 @@ use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
 use crate::tools::table::terminal_width;
 pub use ask::{Answer, Report, ask, ask_all_groups};
-pub use groups::{GroupReport, group_table, ranges};
+pub use groups::{GroupReport, group_table, ranges, speed};
 pub use page::member_table;
 pub use view::{ClusterView, Health, Member};
 

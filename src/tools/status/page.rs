@@ -72,7 +72,7 @@ fn row(member: &Member) -> Vec<String> {
         member.id.to_string(),
         member.address.clone(),
         member.role().into(),
-        (if member.is_voter { "yes" } else { "no" }).into(),
+        member.vote().map_or("-", |is_voter| if is_voter { "yes" } else { "no" }).into(),
         text("raft_current_term"),
         text("raft_applied_index"),
         or_dash(member.lag.map(|lag| lag.to_string())),
@@ -117,6 +117,9 @@ fn json_group(group: &GroupReport) -> String {
         "moving": ranges(&group.moving),
         "to": group.to,
         "note": group.note,
+        "bytes_per_second": group.bytes_per_second,
+        "seconds_left": group.seconds_left,
+        "transactions_in_doubt": group.in_doubt,
         "restored_empty": ranges(&group.restored_empty),
     });
     group.to_string()
@@ -138,7 +141,7 @@ fn json_member(member: &Member) -> String {
     let fields = [
         format!("\"id\": {}, \"address\": {}", member.id, quoted(&member.address)),
         format!("\"answers\": {}, \"heard\": {}", report.is_some(), member.is_heard),
-        format!("\"voter\": {}", member.is_voter),
+        format!("\"voter\": {}", member.vote().map_or("null".into(), |it| it.to_string())),
         text("role", "raft_role"),
         field("term", "raft_current_term"),
         field("applied_index", "raft_applied_index"),

@@ -141,7 +141,10 @@ impl ClusterView {
             0 => leader,
             count => format!("{count} groups"),
         };
-        format!("{}: cluster {} {}, {end}", self.health.as_str(), self.name, self.id)
+        // The id is that of the first group, which may be down.
+        let is_unknown = !self.groups.is_empty() && self.id == "none";
+        let id = if is_unknown { String::new() } else { format!(" {}", self.id) };
+        format!("{}: cluster {}{id}, {end}", self.health.as_str(), self.name)
     }
 
     /// What needs care: a line each, or several in a terminal of `width` columns.
@@ -209,24 +212,14 @@ fn unreachable(answers: &[Answer]) -> ClusterView {
 /// Adds what a node says of itself and of the others.
 fn add(members: &mut BTreeMap<u32, Member>, address: &str, report: &Report) {
     let Some(id) = report.id() else { return };
-    let member = |id, address: &str| Member {
-        group: None,
-        id,
-        address: address.into(),
-        report: None,
-        is_voter: false,
-        is_heard: false,
-        heard_ms: None,
-        lag: None,
-    };
-    let own = members.entry(id).or_insert_with(|| member(id, address));
+    let own = members.entry(id).or_insert_with(|| Member::new(id, address));
     own.report = Some(report.clone());
     own.is_voter = report.text("raft_voter") == "yes";
     own.lag = report.number("raft_lag_entries");
     let leads = report.text("raft_role") == "leader";
     let last = report.number("raft_last_index").unwrap_or(0);
     for peer in &report.peers {
-        let other = members.entry(peer.id).or_insert_with(|| member(peer.id, &peer.address));
+        let other = members.entry(peer.id).or_insert_with(|| Member::new(peer.id, &peer.address));
         // The asked address may be a name that only this machine knows.
         other.address.clone_from(&peer.address);
         other.is_heard |= peer.is_alive;
@@ -241,6 +234,25 @@ fn add(members: &mut BTreeMap<u32, Member>, address: &str, report: &Report) {
 }
 
 impl Member {
+    /// A member of which only id and address are known.
+    pub(super) fn new(id: u32, address: &str) -> Member {
+        Member {
+            group: None,
+            id,
+            address: address.into(),
+            report: None,
+            is_voter: false,
+            is_heard: false,
+            heard_ms: None,
+            lag: None,
+        }
+    }
+
+    /// Whether it may vote; `None` if no member of its group has answered.
+    pub fn vote(&self) -> Option<bool> {
+        (self.report.is_some() || self.heard_ms.is_some()).then_some(self.is_voter)
+    }
+
     /// Its role in its own words; of a node that does not answer, what the others know.
     pub fn role(&self) -> &str {
         match &self.report {

@@ -109,6 +109,7 @@ fn reports(view: &ClusterView) -> Reports {
 #[derive(Default)]
 struct Curves {
     commands: VecDeque<Option<f64>>,
+    transactions: VecDeque<Option<f64>>,
     latency: VecDeque<Option<f64>>,
     sync: VecDeque<Option<f64>>,
     quorum: VecDeque<Option<f64>>,
@@ -130,13 +131,17 @@ fn page(
     }
     let all = |name| pairs.values().map(|pair| pair.rate(name)).fold(Rate::default(), Rate::and);
     let total = commands.values().copied().fold(Rate::default(), Rate::and);
-    let curves = [
+    let transactions = pairs.values().map(Pair::transactions).fold(0.0, |sum, it| sum + it);
+    let mut shown = vec![
         ("commands a second", &mut curves.commands, Some(total.count), count as fn(f64) -> String),
         ("mean latency", &mut curves.latency, total.mean(), time),
         ("disk sync", &mut curves.sync, all("stage_sync").mean(), time),
         ("time to quorum", &mut curves.quorum, all("stage_quorum").mean(), time),
-    ]
-    .map(|(name, values, value, unit)| {
+    ];
+    if !view.groups.is_empty() {
+        shown.insert(1, ("across groups", &mut curves.transactions, Some(transactions), count));
+    }
+    let curves = shown.into_iter().map(|(name, values, value, unit)| {
         values.push_back(value);
         values.drain(..values.len().saturating_sub(CURVE_LEN));
         format!("{name:<17}  {:>7}  {}\n", value.map_or("-".into(), unit), curve(values))
@@ -150,7 +155,7 @@ fn page(
     format!(
         "{}\n\n{}\n{}\n{}{}",
         view.headline(),
-        curves.concat(),
+        curves.collect::<String>(),
         member_table(view, &MEMBER_COLUMNS, members, &LEAST, width),
         if rows.is_empty() { String::new() } else { table(&COMMAND_COLUMNS, &rows) + "\n" },
         view.concern_lines(width),

@@ -57,6 +57,12 @@ impl<'a> Pair<'a> {
         Rate { count: part("calls"), micros: part("usec"), failed: part("failed_calls") }
     }
 
+    /// The transactions across groups that the node has coordinated, per second.
+    pub fn transactions(&self) -> f64 {
+        let sum = |report: &Report| report.number("transactions_across_groups").unwrap_or(0);
+        sum(self.now).saturating_sub(sum(self.before)) as f64 / self.seconds
+    }
+
     /// The names of the commands that the node has counted, and their rates.
     pub fn commands(&self) -> impl Iterator<Item = (&'a str, Rate)> {
         let pair = *self;

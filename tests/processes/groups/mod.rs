@@ -21,6 +21,7 @@ mod scripts;
 mod transactions;
 mod users;
 mod whole_cluster;
+mod views;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

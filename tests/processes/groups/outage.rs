@@ -39,7 +39,7 @@ fn page_and_metrics_name_a_dead_group_and_the_other_keys_stay_visible() {
     page.shows("#tree", &format!("key:\n{}+ keys", own_keys - 1));
     page.shows("#skipped", "Group 2 does not answer: its keys are not shown.");
     groups.second.start_all();
-    page.shows("#health", "works alone");
+    page.shows("#health", "All 2 nodes of 2 groups work.");
     page.choose("#reload");
     page.shows("#found", "51 keys");
     assert_eq!(page.run("document.querySelector('#skipped').hidden"), true);

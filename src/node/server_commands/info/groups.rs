@@ -1,5 +1,6 @@
 //! The groups of the cluster, as this node knows them: SLOTS LIST, and a section of INFO.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::line;
@@ -7,11 +8,16 @@ use crate::node::groups::facts;
 use crate::node::state::shared::Shared;
 use crate::protocol::Reply;
 use crate::replica::Status;
+use crate::service::groups::MoveProgress;
 use crate::types::groups::{Group, Layout, Owner, SlotRange, SlotSet, Title};
-use crate::types::{GroupId, Index, NodeId};
+use crate::types::{GroupId, Index, NodeId, UnixTime};
 
 /// A group that has not described itself for this long counts as silent.
 const SILENCE: Duration = Duration::from_secs(2);
+
+/// A prepared transaction counts as in doubt after this many milliseconds. The death of its
+/// coordinator, or of a leader, delays its end by less.
+const DOUBT_MS: u64 = 2_000;
 
 /// One group.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +40,8 @@ pub struct GroupView {
     pub away: Vec<NodeId>,
     /// The slots that it has yet to give away, and their destination.
     pub moving: Option<(SlotSet, GroupId)>,
+    /// The rate of that move and its time left, while its copy is under way.
+    pub progress: Option<MoveProgress>,
     /// What that move waits for, or why the latest one has ended early.
     pub note: String,
 }
@@ -78,7 +86,15 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
         let view = if number == layout.own { own.clone() } else { other(number, group) };
         let owned = owners.runs().filter(|(_, owner)| owner.group == number);
         let epoch = owned.map(|(_, owner)| owner.epoch).max().unwrap_or(0);
-        GroupView { number, slots: owners.map(|owner| owner.group == number), epoch, ..view }
+        let progress = picture.as_ref().and_then(|it| it.moves.get(&number).copied());
+        let progress = progress.filter(|_| view.moving.is_some() && view.state == "serving");
+        GroupView {
+            number,
+            progress,
+            slots: owners.map(|owner| owner.group == number),
+            epoch,
+            ..view
+        }
     };
     layout.groups.iter().map(view).collect()
 }
@@ -104,10 +120,17 @@ fn state(title: &Title, leader: Option<NodeId>) -> &'static str {
     }
 }
 
+/// The decider of each transaction that is in doubt in this node's group.
+pub fn doubts(shared: &Shared) -> Vec<GroupId> {
+    let now = shared.store.time().max(shared.core.time());
+    shared.store.deciders_awaited_since(UnixTime(now.0.saturating_sub(DOUBT_MS)))
+}
+
 /// SLOTS LIST
 pub fn list(shared: &Shared) -> Reply {
     let texts = |texts: Vec<String>| Reply::Array(texts.into_iter().map(Reply::text).collect());
     let ranges = |slots: &SlotSet| texts(slots.ranges().map(|it| it.to_string()).collect());
+    let figure = |it: Option<u64>| it.map_or(Reply::Null, |it| Reply::Integer(it.cast_signed()));
     let row = |group: GroupView| {
         let members = group.members.iter().map(|(id, address)| format!("{id}={address}"));
         let (moving, to) = group.moving.unzip();
@@ -121,6 +144,8 @@ pub fn list(shared: &Shared) -> Reply {
             ("moving", ranges(&moving.unwrap_or_default())),
             ("to", to.map_or(Reply::Null, |to| Reply::Integer(to.0.into()))),
             ("note", Reply::text(group.note)),
+            ("bytes_per_second", figure(group.progress.map(|it| it.bytes_per_second))),
+            ("seconds_left", figure(group.progress.map(|it| it.seconds_left))),
         ];
         Reply::fields(fields)
     };
@@ -136,6 +161,10 @@ pub fn section(shared: &Shared, _: &Status, out: &mut String) {
     line(out, "groups_serving", groups.iter().filter(|group| group.state == "serving").count());
     line(out, "slots_owned", own.slots.len());
     line(out, "slots_moving", own.moving.map_or(0, |(slots, _)| slots.len()));
+    line(out, "move_bytes_per_second", own.progress.map_or(0, |it| it.bytes_per_second));
+    line(out, "move_seconds_left", own.progress.map_or(-1, |it| it.seconds_left.cast_signed()));
+    transactions(shared, out);
+    let figure = |figure: Option<u64>| figure.map_or("none".into(), |figure| figure.to_string());
     // Clients split such a line at each `,` and `=`. So no value has one, and lists have blanks.
     let ranges = |slots: &SlotSet| slots.ranges().map(|it| it.to_string()).collect::<Vec<_>>();
     let empty = shared.store.restored_empty();
@@ -153,8 +182,25 @@ pub fn section(shared: &Shared, _: &Status, out: &mut String) {
             ("moving", ranges(&moving.unwrap_or_default()).join(" ")),
             ("to", to.map_or("none".into(), |to| to.to_string())),
             ("note", group.note.replace([',', '='], "")),
+            ("bytes_per_second", figure(group.progress.map(|it| it.bytes_per_second))),
+            ("seconds_left", figure(group.progress.map(|it| it.seconds_left))),
         ];
         let fields = fields.map(|(name, value)| format!("{name}={value}"));
         line(out, &format!("group{}", group.number), fields.join(","));
     }
+}
+
+/// The lines on transactions. They name no key: INFO needs fewer rights than SLOWLOG.
+fn transactions(shared: &Shared, out: &mut String) {
+    let sums = shared.statistics.transactions.sums();
+    line(out, "transactions_across_groups", sums.across_groups);
+    line(out, "transactions_failed", sums.failed);
+    line(out, "transaction_conflicts", sums.conflicts);
+    line(out, "transaction_usec", sums.micros);
+    line(out, "lock_waits", sums.lock_waits);
+    line(out, "locked_keys", shared.store.locked_keys());
+    let doubts = doubts(shared);
+    line(out, "transactions_in_doubt", doubts.len());
+    let deciders = BTreeSet::from_iter(doubts).into_iter().map(|group| group.to_string());
+    line(out, "awaited_deciders", deciders.collect::<Vec<_>>().join(" "));
 }

@@ -1,7 +1,7 @@
 // ---------------------------------------------------------------------------------------------------- Activity
 //
-// What the clients of this node do: slow commands, hot keys, connections and channels. Each panel asks by itself, so
-// a user with the right to one of them sees that one.
+// What the clients of this node do: slow commands, hot keys, connections, channels and transactions. Each panel asks by
+// itself, so a user with the right to one of them sees that one.
 
 const ACTIVITY_ROWS = 100;
 /** A measurement of hot keys ends by itself, because it slows down the node. */
@@ -15,6 +15,19 @@ async function slowCommands(content, tools) {
   for (const [, at, us, words, address, name] of entries) {
     const line = words.join(" "), command = line.length > 100 ? beginning(line, 100) + encode("…") : line;
     addRow(body, [clock(at * 1000), duration(us), command, name || address]);
+  }
+}
+
+async function crossingTransactions(content) {
+  byId("transactions-card").hidden = byId("groups").hidden;
+  if (byId("groups").hidden) return "There is one group.";
+  const entries = await session.call("SLOWLOG", "TRANSACTIONS", ACTIVITY_ROWS);
+  if (entries.length === 0) return "No transaction of this node has crossed groups.";
+  const body = addTable(content, ["#At", "#Took", "Keys", "#Groups", "#Attempts", "Result"]);
+  for (const entry of entries) {
+    const line = entry.get("keys").join(" "), keys = line.length > 100 ? beginning(line, 100) + encode("…") : line;
+    const counts = ["groups", "attempts"].map(name => number(entry.get(name)));
+    addRow(body, [clock(entry.get("time") * 1000), duration(entry.get("usec")), keys, ...counts, entry.get("result")]);
   }
 }
 
@@ -75,7 +88,10 @@ function panelButton(tools, text, action, attributes) {
 }
 
 /** The panels. Each fills its content and its tools, or returns a sentence if it has nothing to show. */
-const PANELS = { slow: slowCommands, hot: hotKeys, connected: connectedClients, channels: activeChannels };
+const PANELS = {
+  slow: slowCommands, hot: hotKeys, connected: connectedClients, channels: activeChannels,
+  transactions: crossingTransactions,
+};
 
 /** The panels to which the user has no right. Each further question would add to ACL LOG. */
 const deniedPanels = new Set();

@@ -54,11 +54,6 @@ function replace(element, content) {
 
 const counted = (amount, one, many = `${one}s`) => `${number(amount)} ${amount === 1 ? one : many}`;
 
-function timeSpan(ms) {
-  const [unit, name] = [[864e5, "d"], [36e5, "h"], [6e4, "min"]].find(([unit]) => ms >= 2 * unit) ?? [1e3, "s"];
-  return `${number(ms / unit)} ${name}`;
-}
-
 /** The time of `performance.now()` at which a TTL in milliseconds ends. Null for the replies that mean no TTL. */
 const expiryOf = ttl_ms => (ttl_ms !== null && ttl_ms >= 0 ? performance.now() + ttl_ms : null);
 

@@ -100,4 +100,8 @@ pub static SLOWLOG: &[CommandSpec] = &[
     spec("slowlog|stages", -2, "admin loading stale", NO_KEY, Session(admin::slowlog_stages),
         "server", "Returns where the latest slow writes have waited: queue, log, quorum, apply.")
         .syntax("[count]"),
+    spec("slowlog|transactions", -2, "admin loading stale", NO_KEY,
+        Session(admin::slowlog_transactions), "server",
+        "Returns the slow and the latest transactions across groups, with their keys.")
+        .syntax("[count]"),
 ];
