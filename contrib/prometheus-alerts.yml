@@ -72,6 +72,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.raft_group }}group {{ . }}: {{ end }}{{ $value }} slots came back empty from a backup: see nodesync status"
+      # The minimum: a member that lags still has transactions that the others have finished.
+      - alert: NodeSyncTransactionsInDoubt
+        expr: >
+          min by (cluster, raft_group) (
+            nodesync_transactions_in_doubt * ignoring (raft_group) group_left (raft_group) instance:nodesync_group:info
+          ) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}group {{ $labels.raft_group }} keeps keys locked for transactions in doubt: see nodesync status"
       - alert: NodeSyncManyElections
         expr: >
           sum by (cluster, raft_group) (

@@ -181,3 +181,23 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "no majority of the members is alive, strong commands are refused"
+
+  # Group 3 waits for a decision. In group 2 only a member that lags has such a transaction.
+  - interval: 30s
+    input_series:
+      - {series: 'nodesync_group_info{instance="a1", raft_group="2"}', values: "1x10"}
+      - {series: 'nodesync_groups_known{instance="a1"}', values: "2x10"}
+      - {series: 'nodesync_transactions_in_doubt{instance="a1"}', values: "1x10"}
+      - {series: 'nodesync_group_info{instance="a2", raft_group="2"}', values: "1x10"}
+      - {series: 'nodesync_groups_known{instance="a2"}', values: "2x10"}
+      - {series: 'nodesync_transactions_in_doubt{instance="a2"}', values: "0x10"}
+      - {series: 'nodesync_group_info{instance="b1", raft_group="3"}', values: "1x10"}
+      - {series: 'nodesync_groups_known{instance="b1"}', values: "2x10"}
+      - {series: 'nodesync_transactions_in_doubt{instance="b1"}', values: "0 4x9"}
+    alert_rule_test:
+      - {alertname: NodeSyncTransactionsInDoubt, eval_time: 30s}
+      - alertname: NodeSyncTransactionsInDoubt
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, raft_group: "3"}
+            exp_annotations: {summary: "group 3 keeps keys locked for transactions in doubt: see nodesync status"}

@@ -31,6 +31,16 @@ exposure() {
     return 1
 }
 
+# The program must accept the command of each container in a compose file.
+command_lines() {
+    local lines words
+    lines=$(sed -n 's/^ *command: \[\(.*\)\]$/\1/p' "$1" | tr -d '",')
+    [ -n "$lines" ] || return
+    while read -ra words; do
+        "$program" config check --dir "$scratch/data" "${words[@]}" >/dev/null || return
+    done <<<"$lines"
+}
+
 # The program and its manual need not be installed here.
 unit=$scratch/nodesync.service
 sed -e 's|^ExecStart=[^ ]*|ExecStart=/bin/true|' -e '/^Documentation=/d' nodesync.service >"$unit"
@@ -38,10 +48,16 @@ sed -e 's|^ExecStart=[^ ]*|ExecStart=/bin/true|' -e '/^Documentation=/d' nodesyn
 check systemd-analyze "systemd unit" systemd-analyze verify "$unit"
 check systemd-analyze "exposure of the unit: at most 1.5 of 10" exposure "$unit"
 check "${program:-nodesync}" "settings file" "$program" config check --config nodesync.toml
+check "${program:-nodesync}" "command lines of two groups" command_lines compose-groups.yaml
 NODESYNC_PASSWORD=secret check docker-compose "compose file" \
     docker-compose --file compose.yaml config --quiet
+NODESYNC_PASSWORD=secret check docker-compose "compose file of two groups" \
+    docker-compose --file compose-groups.yaml config --quiet
 check kubernetes-validate "Kubernetes objects" \
     kubernetes-validate --kubernetes-version 1.31 --strict kubernetes.yaml
+./kubernetes-group.sh nodesync-b >"$scratch/group.yaml"
+check kubernetes-validate "Kubernetes objects of a further group" \
+    kubernetes-validate --kubernetes-version 1.31 --strict "$scratch/group.yaml"
 check promtool "alert rules" promtool test rules alerts.test.yml
 check hadolint "Dockerfile" hadolint Dockerfile
 check shellcheck "scripts" shellcheck --severity=warning ./*.sh debian/*

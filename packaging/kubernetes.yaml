@@ -4,6 +4,7 @@
 #   kubectl apply --filename packaging/kubernetes.yaml
 #
 # Clients use nodesync-clients:5000. A pod's number is the id of its node.
+# kubernetes-group.sh makes further groups from this file.
 
 # The names of the pods. They are valid before a pod is ready: founders have to meet first.
 apiVersion: v1
@@ -84,13 +85,13 @@ spec:
           args:
             - |
               # Nodes 1 to 3 found the cluster. Those that are added later join it.
-              id=${POD_NAME##*-}
-              set -- --id "$id" --advertise "$POD_NAME.nodesync.$POD_NAMESPACE.svc" 5000
+              group=${POD_NAME%-*} id=${POD_NAME##*-}
+              set -- --id "$id" --advertise "$POD_NAME.$group.$POD_NAMESPACE.svc" 5000
               if [ "$id" -gt 3 ]; then
-                  exec nodesync "$@" --join nodesync-clients:5000
+                  exec nodesync "$@" --join "$group-clients:5000"
               fi
               for peer in 1 2 3; do
-                  [ "$peer" = "$id" ] || set -- "$@" "$peer=nodesync-$peer.nodesync:5000"
+                  [ "$peer" = "$id" ] || set -- "$@" "$peer=$group-$peer.$group:5000"
               done
               exec nodesync "$@"
           env:
