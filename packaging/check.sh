@@ -55,7 +55,7 @@ NODESYNC_PASSWORD=secret check docker-compose "compose file of two groups" \
     docker-compose --file compose-groups.yaml config --quiet
 check kubernetes-validate "Kubernetes objects" \
     kubernetes-validate --kubernetes-version 1.31 --strict kubernetes.yaml
-./kubernetes-group.sh nodesync-b >"$scratch/group.yaml"
+bash "$PWD/kubernetes-group.sh" nodesync-b >"$scratch/group.yaml"
 check kubernetes-validate "Kubernetes objects of a further group" \
     kubernetes-validate --kubernetes-version 1.31 --strict "$scratch/group.yaml"
 check promtool "alert rules" promtool test rules alerts.test.yml

@@ -103,13 +103,6 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
     };
     let failed = |error| (IO, format!("{address}: {error}"));
     let mut node = Connection::connect(address, options).map_err(failed)?;
-    if matches!(args.action, Action::List) && group_among_several(&mut node).is_some() {
-        let view = ClusterView::of_all_groups(&ask_all_groups(&[address.into()], options, &[]));
-        if view.groups.is_empty() {
-            return Err((IO, view.concerns.join("\n")));
-        }
-        return Ok(table_of_groups(&view));
-    }
     if let Action::Replace { id } | Action::Remove { id } | Action::Move { id, .. } = &args.action {
         // The cluster takes an order that it has followed already, for clients that repeat it.
         let members = node.call(&["MEMBER", "LIST"]).map_err(failed)?;
@@ -135,6 +128,9 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
             }
             Reply::Error(text) => {
                 return Err((VIOLATION, text.trim_start_matches("ERR ").to_owned()));
+            }
+            Reply::Array(_) if group_among_several(&mut node).is_some() => {
+                return table_of_groups(address, options);
             }
             Reply::Array(rows) => return Ok(table(&rows)),
             _ => return Ok(done + &unreachable(&args.action, options)),
@@ -178,7 +174,11 @@ fn table(rows: &[Reply]) -> String {
 
 /// A line for each member of each group. The group comes last, so that scripts find the other
 /// columns in their places.
-fn table_of_groups(view: &ClusterView) -> String {
+fn table_of_groups(address: &str, options: &Options) -> Result<String, ToolError> {
+    let view = ClusterView::of_all_groups(&ask_all_groups(&[address.into()], options, &[]));
+    if view.groups.is_empty() {
+        return Err((IO, view.concerns.join("\n")));
+    }
     let width = view.members.iter().map(|it| it.address.len()).fold("ADDRESS".len(), usize::max);
     let mut text = format!("{:<7} {:<9}{:<width$}  GROUP\n", "ID", "ROLE", "ADDRESS");
     for member in &view.members {
@@ -186,7 +186,7 @@ fn table_of_groups(view: &ClusterView) -> String {
         let (id, address, group) = (member.id, &member.address, member.group.unwrap_or_default());
         text.push_str(&format!("{id:<7} {role:<9}{address:<width$}  {group}\n"));
     }
-    text
+    Ok(text)
 }
 
 #[cfg(test)]

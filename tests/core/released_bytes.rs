@@ -41,6 +41,8 @@ const UNRELEASED: &[&str] = &[
     "Scripts",
     // `node/state/core.rs` sends them only at level 8.
     "AccessHints",
+    // `service/groups/move_poll.rs` asks only a group of level 8.
+    "MoveProgress",
     // They never travel: only a cluster of one group follows a source.
     "Copying",
     "ReadOnly",

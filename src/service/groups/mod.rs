@@ -30,7 +30,7 @@
 //! | `watchers` | the keys of this group that other groups' clients wait for |
 //! | `gossip` | groups describe themselves to each other; a new group enters |
 //! | `mover` | a leader works on its group's order |
-//! | `move_meter`, `move_poll` | the rate of a move and its time left, at the leader and elsewhere |
+//! | `move_meter`, `move_poll` | rate and time left of a move, at its leader and elsewhere |
 //! | `backup` | a backup of all groups at one instant |
 //! | `discovery` | finds groups at new addresses |
 //! | `listening` | this node's listeners hear the other groups |

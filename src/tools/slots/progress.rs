@@ -9,6 +9,10 @@ use crate::types::groups::{SlotRange, SlotSet};
 /// silent after two seconds without news, so by then the list is newer than the order.
 const DOUBT: Duration = Duration::from_millis(2500);
 
+/// Rate and time left stay in the line for this long, unless slots arrive. They differ at each
+/// look, and a log would get a line each time.
+const SPEED_KEPT: Duration = Duration::from_secs(5);
+
 /// The state of a move.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Progress {
@@ -26,12 +30,14 @@ pub struct Move {
     to: u32,
     /// The time since which each list has shown a source without the order.
     doubted_since: Option<Instant>,
+    /// The speed in the line, its time, and the number of slots that were left then.
+    speed: Option<(String, Instant, usize)>,
 }
 
 impl Move {
     /// A move of slots to a group.
     pub fn new(slots: SlotRange, to: u32) -> Move {
-        Move { slots: SlotSet::of(slots), to, doubted_since: None }
+        Move { slots: SlotSet::of(slots), to, doubted_since: None, speed: None }
     }
 
     /// Judges the latest list of the groups.
@@ -66,7 +72,16 @@ impl Move {
             _ => None,
         });
         let (all, obstacles) = (self.slots.len(), obstacles.collect::<String>());
+        let speed = self.steady(speed, now, left.len());
         Progress::UnderWay(format!("{} of {all} slots moved{speed}{obstacles}", all - left.len()))
+    }
+
+    /// The speed to show in place of the latest one.
+    fn steady(&mut self, latest: String, now: Instant, left: usize) -> String {
+        self.speed.take_if(|(shown, at, before)| {
+            shown.is_empty() || latest.is_empty() || *before != left || now >= *at + SPEED_KEPT
+        });
+        self.speed.get_or_insert((latest, now, left)).0.clone()
     }
 }
 
