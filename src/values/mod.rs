@@ -12,6 +12,7 @@
 //! | `pages` | both, for reading |
 //! | `list`, `names`, `sorted_set` | the operations of lists; of hashes and sets; of sorted sets |
 //! | `deadlines` | the deadlines of the fields of a hash |
+//! | `diff` | patches from one version of a collection to another |
 //! | `stream` | streams |
 //! | `touch`, `prefetch` | bytes into the cache; the pages of several collections |
 //! | `form`, `builder` | the byte form; a collection from entries in any order |
@@ -43,6 +44,7 @@ mod arguments;
 mod builder;
 mod chunks;
 mod deadlines;
+mod diff;
 mod form;
 pub mod geo;
 pub mod hyperloglog;
@@ -67,6 +69,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 pub use builder::CollectionBuilder;
 pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use deadlines::DEADLINE_MAX;
+pub use diff::Diff;
 pub use object::Listed;
 pub use page::Entry;
 pub use pages::{Backward, Forward};

@@ -17,9 +17,9 @@ use super::calls::{Context, Ended, OWN, Purpose};
 use super::message::{Addressed, Body, Call, Description};
 use super::move_meter::MoveMeter;
 use crate::clock::Now;
-use crate::store::{SlotCopy, Store, put_record};
+use crate::store::{CopyStream, Store};
 use crate::types::groups::{GroupStep, Layout, Leaving, Order, SlotRange, Stage, Title};
-use crate::types::{Index, Level, Outcome, Record, UnixTime};
+use crate::types::{Index, Level, Outcome, UnixTime};
 
 /// While slots are frozen, the attempt ends after this long without progress.
 const FROZEN_PATIENCE: Duration = Duration::from_secs(1);
@@ -35,6 +35,13 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The most slots of a portion: few clients wait for it, even if it has hardly any keys.
 const PORTION_SLOTS: usize = 1_024;
+
+/// A pass whose patches fill more chunks than this has taken long, and has left many changes. So
+/// another one brings those before the slots are frozen, …
+const LONG_PASS_CHUNKS: usize = 4;
+
+/// … but clients may write faster than the copy goes.
+const PASSES_MAX: u32 = 5;
 
 /// A leader's work on its group's order.
 #[derive(Debug, Default)]
@@ -73,9 +80,9 @@ struct Attempt {
     /// The feature level of the destination before `begin`.
     level: Level,
     phase: Phase,
-    /// The records that the destination has once it has all of the stream.
-    copy: SlotCopy,
-    stream: Stream,
+    stream: CopyStream,
+    /// The number of the stream's passes so far.
+    passes: u32,
     /// The moment of the latest progress since `freeze` was proposed.
     frozen_at: Option<Now>,
 }
@@ -92,34 +99,6 @@ enum Phase {
     LastChanges,
     Ready,
     Give,
-}
-
-/// Records on their way into chunks.
-#[derive(Debug, Default)]
-struct Stream {
-    records: std::vec::IntoIter<Record>,
-    encoded: Bytes,
-    /// The number of bytes that were taken.
-    offset: u64,
-}
-
-impl Stream {
-    /// The next bytes, none at the end; `None` for a record that has no byte form.
-    fn take(&mut self, len_max: usize) -> Option<Bytes> {
-        if self.encoded.is_empty() {
-            let mut encoded = Vec::new();
-            while encoded.len() < len_max
-                && let Some(record) = self.records.next()
-            {
-                put_record(&record, &mut encoded).then_some(())?;
-            }
-            self.encoded = encoded.into();
-        }
-        // The few bytes beyond the limit are not worth an entry of their own.
-        let len = if self.encoded.len() < 2 * len_max { self.encoded.len() } else { len_max };
-        self.offset += len as u64;
-        Some(self.encoded.split_to(len))
-    }
 }
 
 impl Mover {
@@ -224,7 +203,7 @@ impl Mover {
                 GroupStep::Offer { from, id: cx.own_log(), attempt, slots, epoch: to.epoch }
             }
             Phase::Copy | Phase::LastChanges => {
-                let offset = own.stream.offset;
+                let offset = own.stream.offset();
                 let Some(bytes) = own.stream.take(cx.settings.chunk_bytes) else {
                     let reason = format!("a value in slots {slots} has more than 4 GB");
                     return self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
@@ -241,7 +220,8 @@ impl Mover {
                     return self.propose(cx, Work::Attempt(own), GroupStep::Freeze(attempt));
                 } else {
                     own.phase = Phase::Ready;
-                    let (digest, latest) = (own.copy.digest(time), cx.node.store().latest());
+                    let (digest, latest) =
+                        (own.stream.copy().digest(time), cx.node.store().latest());
                     GroupStep::Ready { from, attempt, digest, latest, time }
                 }
             }
@@ -291,9 +271,9 @@ impl Mover {
                 self.begin(cx, &theirs, before);
             }
             (&mut Work::Begin(level), _, Some(Outcome::Integer(name))) => {
-                let (copy, stream, frozen_at) = Default::default();
+                let (stream, passes, frozen_at) = Default::default();
                 let (name, phase) = (name.cast_unsigned(), Phase::Offer);
-                let attempt = Attempt { name, level, phase, copy, stream, frozen_at };
+                let attempt = Attempt { name, level, phase, stream, passes, frozen_at };
                 self.work = Work::Attempt(Box::new(attempt));
             }
             (Work::Attempt(attempt), ended, outcome) => {
@@ -326,8 +306,10 @@ impl Mover {
         let mean = stats.memory() / (stats.keys + stats.tombstones).max(1);
         let records_max = cx.settings.portion_records.min(cx.settings.portion_bytes / mean.max(1));
         let slots = portion(store, rest, records_max);
+        // The mean hides a large key. Its slot moves alone, so that no other one is frozen with it.
+        let slots = store.copy_slots(slots).first_slots(slots, cx.settings.portion_bytes);
         let records: u64 = layout.ordered().ranges().flat_map(|it| store.records_in(it)).sum();
-        // The mean hides a large key. A portion that does not fit would be copied again for ever.
+        // A portion that does not fit would be copied again for ever.
         let memory = store.copy_slots(slots).memory();
         let needed = (mean * records).max(memory);
         // The later portions get their share of the memory that this one leaves.
@@ -374,6 +356,10 @@ impl Attempt {
                 self.renew(cx, slots, cx.node.store().time())?;
                 Phase::Copy
             }
+            (Phase::Copy, _, Some(Outcome::Done), _) if self.needs_another_pass(cx) => {
+                self.renew(cx, slots, cx.node.store().time())?;
+                Phase::Copy
+            }
             (phase @ (Phase::Copy | Phase::LastChanges), _, Some(Outcome::Done), _) => phase,
             (Phase::Freeze, _, Some(Outcome::Integer(_)), _) => Phase::Freeze,
             (Phase::Drain(so_far), Ok(Body::Done(has_drained)), ..) => {
@@ -399,6 +385,11 @@ impl Attempt {
         Ok(())
     }
 
+    fn needs_another_pass(&self, cx: &Context<'_>) -> bool {
+        let was_long = self.stream.patch_bytes() > LONG_PASS_CHUNKS * cx.settings.chunk_bytes;
+        self.stream.has_ended() && was_long && self.passes < PASSES_MAX
+    }
+
     /// Lets the stream bring the destination's copy up to the store. An error says what is missing.
     fn renew(
         &mut self,
@@ -412,8 +403,8 @@ impl Attempt {
         if self.level < cx.node.facts().level {
             return Err("the destination to reach the feature level of this group");
         }
-        self.stream.records = copy.changes_since(&self.copy, time).into_iter();
-        self.copy = copy;
+        self.stream.renew(copy, time, self.level >= Level::BOUNDS);
+        self.passes += 1;
         Ok(())
     }
 }

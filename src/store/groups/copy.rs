@@ -4,6 +4,9 @@
 //! earlier one of its key, and a tombstone removes it. The source cuts the stream into entries
 //! anywhere, so no value is too long for an entry.
 //!
+//! From level 8 on, the highest bit of a length marks a patch for an earlier record: key, optional
+//! deadline, and steps of a [`Diff`](crate::values::Diff).
+//!
 //! The destination gives each record the version of the entry that completes it. So versions of two
 //! groups are never compared: a record is above every floor that the destination had then, the
 //! clocks of its stampers have seen it, and WATCH finds the key changed.
@@ -12,11 +15,11 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::{Malformed, Reader};
+use crate::codec::{ByteForm, Malformed, Reader};
 use crate::store::Store;
 use crate::store::digest::digest_at;
 use crate::store::map::Map;
-use crate::store::slot::{slot_of, slots_of};
+use crate::store::slot::{SLOTS, slot_of, slots_of};
 use crate::types::groups::SlotRange;
 use crate::types::{Database, Record, UnixTime, Version};
 
@@ -26,13 +29,16 @@ const PIECE_LEN: usize = 256 << 10;
 /// The most records of a slot that are weighed at a time. Other clients wait meanwhile.
 const MEASURED_MAX: usize = 10_000;
 
+/// Stands in the length of a patch.
+pub(super) const PATCH: u64 = 1 << 63;
+
 /// The records of some slots of all databases. It shares them with the store, which therefore
 /// changes none of them in place.
 #[derive(Clone, Debug, Default)]
-pub struct SlotCopy(BTreeMap<usize, Map>);
+pub struct SlotCopy(pub(super) BTreeMap<usize, Map>);
 
 impl SlotCopy {
-    fn get(&self, key: &[u8]) -> Option<&Record> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Record> {
         self.0.get(&slot_of(key))?.get(key).filter(|record| record.has_value())
     }
 
@@ -66,6 +72,22 @@ impl SlotCopy {
         self.records().map(weight).sum()
     }
 
+    /// The first of these slots that take no more memory than this together, or the first one.
+    pub fn first_slots(&self, slots: SlotRange, bytes_max: u64) -> SlotRange {
+        let mut weights = BTreeMap::<u16, u64>::new();
+        for (place, map) in &self.0 {
+            *weights.entry((place % SLOTS) as u16).or_default() +=
+                map.iter().map(weight).sum::<u64>();
+        }
+        let mut bytes = 0;
+        let too_heavy = weights.into_iter().find(|(_, weight)| {
+            bytes += weight;
+            bytes > bytes_max
+        });
+        let last = too_heavy.map_or(slots.last, |(slot, _)| slot.saturating_sub(1));
+        SlotRange { last: last.max(slots.first), ..slots }
+    }
+
     /// The records of each slot of the store.
     pub(super) fn into_maps(self) -> BTreeMap<usize, Map> {
         self.0
@@ -79,7 +101,7 @@ fn weight(record: &Record) -> u64 {
 
 /// Appends a record to a stream. False if it is too long for its byte form.
 #[must_use]
-pub fn put_record(record: &Record, stream: &mut Vec<u8>) -> bool {
+pub(super) fn put_record(record: &Record, stream: &mut Vec<u8>) -> bool {
     let fits = u32::try_from(record.encoded_len()).is_ok();
     if fits {
         stream.put_u64_le(record.encoded_len() as u64);
@@ -119,17 +141,35 @@ impl Arrived {
         let mut unread = &joined[..];
         self.needed = loop {
             let Some((len, rest)) = unread.split_first_chunk() else { break 0 };
-            let len = u32::try_from(u64::from_le_bytes(*len)).map_err(|_| Malformed("record"))?;
+            let head = u64::from_le_bytes(*len);
+            let len = u32::try_from(head & !PATCH).map_err(|_| Malformed("record"))?;
             let Some((record, rest)) = rest.split_at_checked(len as usize) else {
                 break size_of::<u64>() + len as usize;
             };
-            let record = Record::decode(&mut Reader::new(record))?;
+            let mut reader = Reader::new(record);
+            let record = if head & PATCH == 0 {
+                Record::decode(&mut reader)?
+            } else {
+                self.patched(&mut reader)?
+            };
             let version = version.unwrap_or(record.version());
             self.put(record.stamped(version));
             unread = rest;
         };
         (self.rest, self.rest_len) = (vec![Bytes::copy_from_slice(unread)], unread.len());
         Ok(())
+    }
+
+    /// Takes a record out of the copy, and returns it with this patch.
+    fn patched(&mut self, patch: &mut Reader<'_>) -> Result<Record, Malformed> {
+        let (key, deadline) = (patch.bytes("key")?, ByteForm::take(patch)?);
+        let old = self.copy.get(key).and_then(|old| Some((old.version(), old.collection()?)));
+        let (version, collection) = old.ok_or(Malformed("key of a patch"))?;
+        let mut collection = collection.to_owned();
+        // Without the old record no page is shared, so the patch changes them in place.
+        self.put(Record::new(version, key, None));
+        collection.patch(patch.rest())?;
+        Ok(Record::of_collection(version, key, collection, deadline))
     }
 
     fn put(&mut self, record: Record) {

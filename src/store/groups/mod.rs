@@ -18,6 +18,7 @@
 
 mod common;
 mod copy;
+mod copy_stream;
 mod foreign;
 mod locks;
 mod steps;
@@ -32,7 +33,8 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::copy::Arrived;
-pub use self::copy::{SlotCopy, put_record};
+pub use self::copy::SlotCopy;
+pub use self::copy_stream::CopyStream;
 use self::foreign::{ForeignRequests, KeptOutcomes};
 use self::locks::SharedLocks;
 pub use self::locks::{Locks, OpenTransaction};

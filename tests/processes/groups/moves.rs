@@ -1,6 +1,7 @@
 //! A move changes no key: values of all types and sizes, deadlines, and eventual writes stay.
 
 use super::{Side, ask, expect, slot_of};
+use crate::changes::changes;
 use crate::common::client::{Reply, Resp};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared};
@@ -87,4 +88,37 @@ fn eventual_sessions_read_their_writes_in_both_groups_and_over_a_move() {
     }
     let (strong, last) = (&mut groups.node(2).resp(), Some(written.to_string()));
     eventually("the last write is in the log", SOON, || (strong.get(&key) == last).then_some(()));
+}
+
+#[test]
+fn a_large_hash_under_writes_moves_alone_and_its_fields_travel_once() {
+    const FIELDS: usize = 100_000;
+    const CHUNK_BYTES: usize = 256 << 10;
+    let _shared = shared();
+    let groups = Groups::start([1, 1], &["--feed-memory", "1mb"]);
+    let (client, key) = (&mut groups.node(1).resp(), key_in(100..=100, "hash"));
+    // So many small keys hide the hash in the mean.
+    super::fill(client, 5_000);
+    let value = "v".repeat(100);
+    for first in (0..FIELDS).step_by(5_000) {
+        let fields = (first..first + 5_000).flat_map(|it| [it.to_string(), value.clone()]);
+        let words: Vec<String> = ["HSET".into(), key.clone()].into_iter().chain(fields).collect();
+        assert_eq!(client.call(&words).unwrap(), Reply::Integer(5_000));
+    }
+    let destination = &mut groups.node(2).resp();
+    let (before, _) = changes(destination, "$", &[]);
+    groups.order(100..=110, 2, &[]);
+    let mut writes = 0;
+    while !groups.row(2).owns(&(100..=110)) {
+        writes += 1;
+        expect(client, &format!("HINCRBY {key} writes 1"), &format!(":{writes}"));
+    }
+    expect(destination, &format!("HLEN {key}"), &format!(":{}", FIELDS + 1));
+
+    let (_, found) = changes(destination, &before, &["MATCH", "none", "COUNT", "10000"]);
+    let mark = found.iter().find(|change| change[2].text().starts_with("100 "));
+    let index = mark.unwrap_or_else(|| panic!("not alone: {found:?}"))[0].number().unwrap();
+    // The destination has one entry for each chunk, and a few for the other steps.
+    let entries = index as usize - before.parse::<usize>().unwrap();
+    assert!(entries < 2 * FIELDS * value.len() / CHUNK_BYTES, "{entries} entries");
 }

@@ -107,10 +107,10 @@ fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() 
         let (code, page, lines) = for_node(&["restore", &file(group)], node);
         assert!(code == Some(0) && page.contains(&format!("group {group} of 2")), "{page}{lines}");
     }
-    groups.start_all();
-    groups.wait_until_ready();
     let first = groups.first.addresses().remove(0);
-    let assert_reported = |groups: &Groups| {
+    let start_and_assert_reported = |groups: &mut Groups| {
+        groups.start_all();
+        groups.wait_until_ready();
         let concern = "- group 2: slots 8000-8191 came back empty";
         let code = eventually("status names the slots", SOON, || {
             let (code, page, _) = run(&format!("status {first}"));
@@ -120,7 +120,7 @@ fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() 
         let metrics = get(groups.node(2).port, "/metrics", "").1;
         assert!(metrics.contains("nodesync_slots_restored_empty 192\n"), "{metrics}");
     };
-    assert_reported(&groups);
+    start_and_assert_reported(&mut groups);
     wait_for_line(groups.node(2), "Slots 8000-8191 came back empty");
     expect(&mut groups.node(1).resp(), &format!("EXISTS {lost} {kept}"), ":1");
 
@@ -131,9 +131,7 @@ fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() 
     });
     assert!(said.contains("lost        slots 8000-8191 came"), "{said}");
     groups.second.nodes[0].stop();
-    groups.start_all();
-    groups.wait_until_ready();
-    assert_reported(&groups);
+    start_and_assert_reported(&mut groups);
 
     let backup = file(2);
     for command in [&["recover", "--yes"][..], &["restore", &backup]] {
@@ -145,9 +143,7 @@ fn backups_name_their_slots_and_a_restored_cluster_those_that_came_back_empty() 
         let (code, page, lines) = for_node(command, node);
         let is_named = page.contains(&format!("{loss} `nodesync status` names them"));
         assert!(code == Some(0) && is_named, "{page}{lines}");
-        groups.start_all();
-        groups.wait_until_ready();
-        assert_reported(&groups);
+        start_and_assert_reported(&mut groups);
     }
     assert_restores_that_end_the_report_say_so(&backup, loss);
     assert_eq!(run(&format!("slots accept --at {first}")).0, Some(0));

@@ -1,0 +1,219 @@
+//! The source's side of a copy: the bytes that bring the destination up to a [`SlotCopy`].
+//!
+//! A collection that is longer than a chunk travels as its first entry and patches. So neither side
+//! works on all of it at once, and a later pass brings only the entries that have changed.
+
+use bytes::{BufMut, Bytes};
+
+use super::copy::{PATCH, SlotCopy, put_record};
+use crate::codec::{ByteForm, put_bytes};
+use crate::types::{Record, UnixTime, Version};
+use crate::values::Diff;
+
+/// Records on their way into chunks.
+#[derive(Debug, Default)]
+pub struct CopyStream {
+    /// The records that the destination has once it has all of the stream, as of this time.
+    copy: SlotCopy,
+    time: UnixTime,
+    /// The records of this pass, each with the version of it that the destination has.
+    records: std::vec::IntoIter<(Record, Option<Record>)>,
+    /// The record whose patches are under way.
+    patched: Option<(Record, Diff)>,
+    may_patch: bool,
+    patch_bytes: usize,
+    encoded: Bytes,
+    offset: u64,
+}
+
+impl CopyStream {
+    /// Begins a pass that brings the destination up to this copy, as far as it matters at `time`.
+    /// The previous pass must have ended. Only a destination at level 8 takes patches.
+    pub fn renew(&mut self, copy: SlotCopy, time: UnixTime, may_patch: bool) {
+        let with_base = |record: Record| {
+            // A record that had expired was never sent.
+            let base = self.copy.get(record.key()).filter(|sent| sent.is_live(self.time));
+            (record, base.cloned())
+        };
+        let records = copy.changes_since(&self.copy, time).into_iter().map(with_base);
+        self.records = records.collect::<Vec<_>>().into_iter();
+        (self.copy, self.time, self.may_patch, self.patch_bytes) = (copy, time, may_patch, 0);
+    }
+
+    /// The copy of the latest pass.
+    pub fn copy(&self) -> &SlotCopy {
+        &self.copy
+    }
+
+    /// The number of bytes that were taken.
+    pub fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// True once all bytes of the pass were taken.
+    pub fn has_ended(&self) -> bool {
+        self.encoded.is_empty() && self.patched.is_none() && self.records.len() == 0
+    }
+
+    /// The bytes of the patches of this pass.
+    pub fn patch_bytes(&self) -> usize {
+        self.patch_bytes
+    }
+
+    /// The next bytes, none at the end; `None` for a record that has no byte form.
+    pub fn take(&mut self, len_max: usize) -> Option<Bytes> {
+        if self.encoded.is_empty() {
+            let mut encoded = Vec::new();
+            while encoded.len() < len_max {
+                if let Some(patched) = self.patched.take() {
+                    self.put_patch(patched, &mut encoded, len_max);
+                } else if let Some((record, base)) = self.records.next() {
+                    self.begin(record, base.as_ref(), &mut encoded, len_max).then_some(())?;
+                } else {
+                    break;
+                }
+            }
+            self.encoded = encoded.into();
+        }
+        // The few bytes beyond the limit are not worth an entry of their own.
+        let len = if self.encoded.len() < 2 * len_max { self.encoded.len() } else { len_max };
+        self.offset += len as u64;
+        Some(self.encoded.split_to(len))
+    }
+
+    /// Appends a record, or begins its patches. False if it is too long for its byte form, which a
+    /// snapshot of the destination needs also for a record that has come in patches.
+    fn begin(
+        &mut self,
+        record: Record,
+        base: Option<&Record>,
+        out: &mut Vec<u8>,
+        len_max: usize,
+    ) -> bool {
+        let is_long = (len_max..=u32::MAX as usize).contains(&record.encoded_len());
+        let Some(new) = record.collection().filter(|_| self.may_patch && is_long) else {
+            return put_record(&record, out);
+        };
+        if let Some(diff) = base.and_then(|base| Diff::between(base.collection()?, new)) {
+            self.patched = Some((record, diff));
+            return true;
+        }
+        let Some((seed, diff)) = Diff::from_first_entry(new) else {
+            return put_record(&record, out);
+        };
+        let seed = Record::of_collection(Version::default(), record.key(), seed, None);
+        self.patched = Some((record, diff));
+        put_record(&seed, out)
+    }
+
+    fn put_patch(&mut self, patched: (Record, Diff), out: &mut Vec<u8>, len_max: usize) {
+        let ((record, mut diff), mut patch) = (patched, Vec::new());
+        put_bytes(&mut patch, record.key());
+        record.deadline().put(&mut patch);
+        if !diff.write(&mut patch, len_max - out.len()) {
+            self.patched = Some((record, diff));
+        }
+        self.patch_bytes += patch.len();
+        out.put_u64_le(PATCH | patch.len() as u64);
+        out.put_slice(&patch);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::rng::Rng;
+    use crate::store::groups::copy::Arrived;
+    use crate::store::slot::slot_of;
+    use crate::values::{Collection, Entry, Kind, Score};
+
+    const CHUNK: usize = 4 << 10;
+    const ENTRIES: u64 = 20_000;
+
+    fn copy_of(collection: &Collection, deadline: Option<u64>) -> SlotCopy {
+        let (collection, deadline) = (collection.clone(), deadline.map(UnixTime));
+        let record = Record::of_collection(Version(1), b"key", collection, deadline);
+        SlotCopy(BTreeMap::from([(slot_of(b"key"), [record].into_iter().collect())]))
+    }
+
+    fn add(collection: &mut Collection, number: u64, value: u64) {
+        let (name, count) = (format!("name-{number}").into_bytes(), collection.as_ref().count());
+        match collection.as_ref().kind() {
+            Kind::List => collection.insert(if value % 2 == 0 { 0 } else { count }, &name),
+            Kind::Set => _ = collection.put(Entry::one(&name)),
+            Kind::SortedSet => _ = collection.set_score(&name, Score::new(value as f64).unwrap()),
+            _ => {
+                collection.put(Entry::two(&name, &value.to_le_bytes()));
+                collection.set_deadline(&name, (value % 3 == 0).then_some(1_000 + value));
+            }
+        }
+    }
+
+    fn remove(collection: &mut Collection, number: u64) {
+        let (name, count) = (format!("name-{number}").into_bytes(), collection.as_ref().count());
+        match collection.as_ref().kind() {
+            Kind::List if number % 2 == 0 => collection.remove_range(0..1),
+            Kind::List => collection.remove_range(count - 1..count),
+            Kind::SortedSet => _ = collection.remove_member(&name),
+            _ => _ = collection.remove(&name),
+        }
+    }
+
+    /// Sends a pass at this time, and checks the result. Returns the number of its bytes.
+    fn pass(stream: &mut CopyStream, arrived: &mut Arrived, copy: SlotCopy, time: u64) -> u64 {
+        let (time, before) = (UnixTime(time), stream.offset());
+        stream.renew(copy.clone(), time, true);
+        for number in 0_u32.. {
+            let chunk = stream.take(CHUNK).unwrap();
+            if chunk.is_empty() {
+                break;
+            }
+            arrived.take(&chunk, Some(Version(2))).unwrap();
+            assert!(arrived.is_whole(), "no entry may have to decode more than its own bytes");
+            // The destination restarts from a snapshot.
+            if number.is_power_of_two() {
+                let mut restored = Arrived::default();
+                arrived.pieces().for_each(|piece| restored.take(&piece, None).unwrap());
+                assert_eq!(restored.memory(), arrived.memory());
+                *arrived = restored;
+            }
+        }
+        assert_eq!(arrived.copy.digest(time), copy.digest(time));
+        stream.offset() - before
+    }
+
+    #[test]
+    fn a_large_collection_comes_in_parts_and_then_only_its_changes() {
+        for kind in Kind::PLAIN {
+            let (mut rng, mut collection) = (Rng::new(1), Collection::new(kind));
+            (0..ENTRIES).for_each(|number| add(&mut collection, number, number));
+            let (stream, arrived) = &mut (CopyStream::default(), Arrived::default());
+            // A key that has expired is not sent, so no patch may build on it.
+            assert_eq!(pass(stream, arrived, copy_of(&collection, Some(1)), 2), 0);
+            assert!(pass(stream, arrived, copy_of(&collection, None), 2) > 10 * ENTRIES);
+            for writes in [0, 1, 50, 1_000] {
+                for _ in 0..writes {
+                    add(&mut collection, rng.below(2 * ENTRIES), rng.below(100));
+                    remove(&mut collection, rng.below(ENTRIES));
+                }
+                let bytes = pass(stream, arrived, copy_of(&collection, Some(9 + writes)), 2);
+                assert!(bytes < 4_000 + 80 * writes, "{kind:?}: {bytes} for {writes} writes");
+            }
+            // Another value has taken the key, and has no entry in common.
+            let mut other = Collection::new(kind);
+            (2 * ENTRIES..2 * ENTRIES + 1_000).for_each(|number| add(&mut other, number, 1));
+            pass(stream, arrived, copy_of(&other, None), 2);
+        }
+    }
+
+    #[test]
+    fn a_patch_that_does_not_fit_is_refused() {
+        let mut hash = Collection::new(Kind::Hash);
+        add(&mut hash, 0, 1);
+        for steps in [&b"\x00\x09"[..], b"\x05\x01a\x00", b"\x02\x01a\x00", b"\x01\x06name-0\x00"] {
+            assert!(hash.clone().patch(steps).is_err(), "{steps:?}");
+        }
+    }
+}
