@@ -8,6 +8,7 @@ use super::plan::{ClusterPlan, for_scenario, held};
 use super::state::backups::Backups;
 use super::state::inspectors::Inspectors;
 use super::state::links::Links;
+use super::state::listeners::Listeners;
 use super::state::ownership::Ownership;
 use super::state::restores::Restores;
 use super::state::tellers::Tellers;
@@ -41,6 +42,7 @@ pub struct Federation {
     pub backups: Backups,
     pub inspectors: Inspectors,
     pub tellers: Tellers,
+    pub listeners: Listeners,
     /// The latest moment of the history, and the latest value that a client has written.
     pub counters: (u64, u64),
     /// No fault strikes any more, and no order comes unasked.
@@ -73,6 +75,7 @@ impl Federation {
             restores: Restores::new(groups),
             backups: Backups::default(),
             inspectors: Inspectors::new(groups),
+            listeners: Listeners::new(seed, seed % 2 == 1 && options.scenario.is_none()),
             counters: (0, 1_000),
             calm: false,
             steps: 0,
@@ -129,6 +132,7 @@ impl Federation {
             self.inspect();
             self.run_backups();
             self.run_tellers();
+            self.run_listeners();
         }
     }
 

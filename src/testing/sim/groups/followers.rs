@@ -12,6 +12,7 @@ impl Federation {
     /// A group has applied an entry, which has led from the layout `before` to the one `after`.
     pub fn follow(&mut self, place: usize, entry: &Entry, before: &Layout, after: &Layout) {
         let changes = self.ownership.states[place].changes().to_vec();
+        self.note_changes(place, after.own, &changes);
         let cache = &mut self.ownership.caches[place];
         let is_held = |key: &Key| after.holds(slot_number(key));
         let has_left = !std::ptr::eq(before, after) && !cache.keys.iter().all(is_held);

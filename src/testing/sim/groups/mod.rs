@@ -14,6 +14,7 @@
 //! | `transactions` | the invariants of transactions across groups |
 //! | `levels` | groups at different feature levels |
 //! | `followers` | what readers of changes and caches learn of a move |
+//! | `listeners` | readers of the whole cluster's changes and notifications |
 //! | `operators` | orders, and restores of single groups |
 //! | `backups` | backups of all groups, and what they must hold |
 //! | `strikes` | faults that know of groups |
@@ -40,6 +41,7 @@
 //! **At each reply.** DBSIZE, KEYS and SCAN find each key that never changes exactly once. A
 //! pipeline keeps its order and reads its own writes, in strong and in eventual sessions. A group
 //! hears a publication at most once. CHANGES tells each change and mark once, and in order.
+//! With `CLUSTER` it keeps each key's order across moves. No notification comes twice.
 //! The money of the bank adds up, and each of its items is in one place.
 //!
 //! **In calm.** Every order completes, and every slot is served. A dead destination locks no slot
@@ -62,6 +64,7 @@ mod followers;
 mod inspectors;
 mod levels;
 mod links;
+mod listeners;
 mod operators;
 mod ownership;
 mod plan;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
 use crate::commands::{Command, Expire, Foreign};
-use crate::service::groups::{Addressed, Body, Call, GroupInput, GroupNode, Response};
+use crate::service::groups::{Addressed, Body, Call, GroupInput, GroupNode, ListenReply, Response};
 use crate::service::{Answer, Request, Ticket};
 use crate::store::Store;
 use crate::store::slot::slot_number;
@@ -144,6 +144,19 @@ pub fn hide_lapse(
             Some(hold) => *index = hold + 1,
             None => *hold = Some(*index),
         }
+    }
+    input
+}
+
+/// Lets the mutant overlook the slots that a page of another group's changes brings.
+pub fn hide_arrivals(mutant: Option<Mutant>, mut input: GroupInput) -> GroupInput {
+    if mutant == Some(Mutant::ArrivalNotAwaited)
+        && let GroupInput::Response(_, bytes) = &mut input
+        && let Ok(mut response) = Response::from_bytes(bytes)
+        && let Body::Listened(ListenReply::Page(page)) = &mut response.body
+    {
+        page.arrivals.clear();
+        *bytes = response.to_bytes();
     }
     input
 }

@@ -8,7 +8,9 @@ use std::{io, mem};
 
 use bytes::Bytes;
 
-use super::group_mutants::{decide_alone, hide_lapse, spoil_call, spoil_request, take_back};
+use super::group_mutants::{
+    decide_alone, hide_arrivals, hide_lapse, spoil_call, spoil_request, take_back,
+};
 use super::sessions::server_info;
 use crate::clock::Now;
 use crate::protocol::{EventClasses, Job, ServerInfo};
@@ -313,8 +315,9 @@ impl World {
             };
             take_back(mutant, turn, seen_since);
             decide_alone(mutant, turn, spoilt_since);
+            let inputs = inputs.into_iter().map(|input| hide_arrivals(mutant, input));
             let spoil = |input| spoil_call(mutant, turn, hide_lapse(mutant, hold, input));
-            let inputs: Vec<GroupInput> = inputs.into_iter().filter_map(spoil).collect();
+            let inputs: Vec<GroupInput> = inputs.filter_map(spoil).collect();
             *due = groups.work(turn, inputs);
             notifications.append(&mut all.notifications);
             Some(all)

@@ -3,6 +3,7 @@
 pub mod backups;
 pub mod inspectors;
 pub mod links;
+pub mod listeners;
 pub mod ownership;
 pub mod restores;
 pub mod tellers;
