@@ -177,9 +177,7 @@ pub use changes::{Change, Handover};
 pub use digest::StateDigest;
 pub use eviction::{EvictingDatabase, PURGED_MAX};
 pub use garbage::Garbage;
-pub use groups::{
-    CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict,
-};
+pub use groups::{CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict};
 pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint};
 pub use pop_attempts::{Found, PopAttempt};
 pub use requests::{Admission, AppliedRequests};

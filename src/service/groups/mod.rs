@@ -78,7 +78,9 @@ use self::hints::Hints;
 pub use self::hints::Picture;
 pub use self::listen_calls::{GroupPage, ListenCall, ListenReply};
 use self::listening::ClusterListeners;
-pub use self::message::{Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Setback};
+pub use self::message::{
+    Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Setback,
+};
 use self::move_poll::MovePoll;
 use self::mover::Mover;
 use self::node::Origin;

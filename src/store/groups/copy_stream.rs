@@ -141,12 +141,12 @@ mod tests {
     fn add(collection: &mut Collection, number: u64, value: u64) {
         let (name, count) = (format!("name-{number}").into_bytes(), collection.as_ref().count());
         match collection.as_ref().kind() {
-            Kind::List => collection.insert(if value % 2 == 0 { 0 } else { count }, &name),
+            Kind::List => collection.insert(if value.is_multiple_of(2) { 0 } else { count }, &name),
             Kind::Set => _ = collection.put(Entry::one(&name)),
             Kind::SortedSet => _ = collection.set_score(&name, Score::new(value as f64).unwrap()),
             _ => {
                 collection.put(Entry::two(&name, &value.to_le_bytes()));
-                collection.set_deadline(&name, (value % 3 == 0).then_some(1_000 + value));
+                collection.set_deadline(&name, (value.is_multiple_of(3)).then_some(1_000 + value));
             }
         }
     }
@@ -154,7 +154,7 @@ mod tests {
     fn remove(collection: &mut Collection, number: u64) {
         let (name, count) = (format!("name-{number}").into_bytes(), collection.as_ref().count());
         match collection.as_ref().kind() {
-            Kind::List if number % 2 == 0 => collection.remove_range(0..1),
+            Kind::List if number.is_multiple_of(2) => collection.remove_range(0..1),
             Kind::List => collection.remove_range(count - 1..count),
             Kind::SortedSet => _ = collection.remove_member(&name),
             _ => _ = collection.remove(&name),

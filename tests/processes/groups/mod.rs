@@ -20,8 +20,8 @@ mod restore;
 mod scripts;
 mod transactions;
 mod users;
-mod whole_cluster;
 mod views;
+mod whole_cluster;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
