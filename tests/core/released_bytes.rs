@@ -43,6 +43,23 @@ const UNRELEASED: &[&str] = &[
     "AccessHints",
     // `service/groups/move_poll.rs` asks only a group of level 8.
     "MoveProgress",
+    // `service/groups/transactions/` calls only groups of level 8, and they respond so.
+    "Execute",
+    "Validate",
+    "Executed",
+    "Setback",
+    "TransactionTooLarge",
+    // `service/groups/router.rs` sends it only to a group of level 8.
+    "ReadPastLocks",
+    // `service/groups/gateway.rs` sends it only if all groups have level 8.
+    "Locked",
+    // `listening/` and `backup/` of `service/groups/` call only groups of level 8.
+    "Listen",
+    "Backup",
+    // The responses to calls that no release makes.
+    "Listened",
+    "Located",
+    "Elements",
     // They never travel: only a cluster of one group follows a source.
     "Copying",
     "ReadOnly",

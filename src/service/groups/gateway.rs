@@ -386,7 +386,7 @@ impl Gateway {
             let body = match then {
                 _ if have_ended => self.proceed(cx, origin, then, true),
                 Then::Execute(_) => Some(Body::Setback(Setback::Stuck)),
-                _ => Some(Body::Unserved(Rejected::Locked.into())),
+                _ => Some(Body::Unserved(refusal_for_lock(cx).into())),
             };
             body.into_iter().for_each(|body| respond(cx, origin, body));
         }
@@ -492,6 +492,13 @@ fn fitting(cx: &Context<'_>, mut outcomes: Vec<Outcome>) -> Vec<Outcome> {
         }
     }
     outcomes
+}
+
+/// The caller may be in a group below the level of transactions, and cannot read `Locked` then.
+fn refusal_for_lock(cx: &Context<'_>) -> Rejected {
+    let mut groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
+    let is_known_to_all = groups.all(|group| cx.hints.has_transactions(*group) == Some(true));
+    if is_known_to_all { Rejected::Locked } else { Rejected::Busy }
 }
 
 fn respond(cx: &mut Context<'_>, origin: Origin, body: Body) {
