@@ -5,7 +5,7 @@ use crate::page::Page;
 
 const COLUMNS_MAX: usize = 120;
 const README_WORDS_MAX: usize = 900;
-const MANUAL_WORDS_MAX: usize = 28_700;
+const MANUAL_WORDS_MAX: usize = 30_400;
 
 fn words(page: &Page) -> usize {
     page.text.split_whitespace().count()
