@@ -109,8 +109,8 @@ impl fmt::Debug for Account {
 
 impl Profile {
     /// True if the connection's name says that it belongs to a client of Redis Cluster, which asks
-    /// each group for its share. Nothing else can tell: ioredis and node-redis send CLUSTER SLOTS on
-    /// a connection of its own, and tools that are plain clients send it too.
+    /// each group for its share. Nothing else can tell: ioredis and node-redis send CLUSTER SLOTS
+    /// on a connection of its own, and tools that are plain clients send it too.
     pub fn is_slot_aware(&self) -> bool {
         self.name.starts_with("slot-aware")
     }

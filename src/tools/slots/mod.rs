@@ -114,7 +114,7 @@ fn act(args: &SlotsArgs) -> Result<String, ToolError> {
         }
         Action::Cancel => {
             nodes.call(&["SLOTS", "CANCEL"])?;
-            // A plan may have been between two of its moves. It ends when the next one is cancelled.
+            // A plan may have been between two moves. It ends when the next one is cancelled.
             thread::sleep(BETWEEN_MOVES_MAX);
             nodes.call(&["SLOTS", "CANCEL"])?;
             Ok("no slots move any more; those that have moved stay where they are\n".into())

@@ -19,7 +19,8 @@ pub static PUBSUB: &[CommandSpec] = &[
     spec("changes", -3, "readonly blocking", NO_KEY, Session(ps::changes), "pubsub",
         "Returns the changes of keys after an index of the log.")
         .shows(ShownKeys::Matching(Begin::Behind(MATCH)))
-        .syntax("SINCE index [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS] [CLUSTER]"),
+        .syntax("SINCE index [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS] \
+            [CLUSTER]"),
     spec("psubscribe", -2, LISTEN, NO_KEY, Session(ps::psubscribe), "pubsub",
         "Listens for messages published to channels that match one or more patterns.")
         .channels(Channels::Patterns).syntax("pattern..."),
