@@ -72,9 +72,13 @@ impl Recovery {
         }
         let deadline = now + PATIENCE;
         for OpenTransaction { id, decider, peers, .. } in open {
-            let (question, asked) = match layout.retired.contains(&decider.log) {
-                true => (Question::Survivors, remaining(layout, peers.iter().chain([&decider]))),
-                false => (Question::Decider, vec![decider]),
+            // A restored group does not list its own former log as retired.
+            let is_own_former_log =
+                decider.group == layout.own && layout.id_of(layout.own) != Some(decider.log);
+            let (question, asked) = if is_own_former_log || layout.retired.contains(&decider.log) {
+                (Question::Survivors, remaining(layout, peers.iter().chain([&decider])))
+            } else {
+                (Question::Decider, vec![decider])
             };
             self.ask(
                 steps,
