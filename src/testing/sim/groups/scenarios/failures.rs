@@ -67,18 +67,21 @@ impl Federation {
     }
 
     pub(super) fn take_quorum_of_decider(&mut self) {
-        let pending = self.prepare(follower(A), MSET);
+        self.prepare(follower(A), MSET);
         self.take_quorum(A);
+        // A living coordinator would find that its `commit` was never sent, and abort.
+        self.kill(follower(A));
         let locked = self.send_lines(follower(B), "GET k{b}");
+        let forwarded = self.send_lines(follower(C), "GET k{b}");
         self.pass(SECOND);
         self.expect(B, "SET other{b} 1", "OK");
         self.expect(C, "RENAME other{b} other{c}; MGET other{b} other{c}", r#"[nil, "1"]"#);
         self.expect(B, "MSET other{b} 2 other{c} 2", "OK");
         self.expect(B, "WITH eventual GET k{b}", "nil");
         self.demand(HOLDS, "a strong read waits", self.replies_so_far(&locked).is_none());
+        self.demand(HOLDS, "a forwarded read waits", self.replies_so_far(&forwarded).is_none());
         self.demand(OCCURS, "B is still in doubt", !self.in_doubt(B).is_empty());
         self.revive(A);
-        self.reply(&pending);
         self.wait("all locks end", SERVICE_MAX, Federation::are_unlocked);
         let reply = self.reply(&locked);
         self.demand(HOLDS, &format!("{reply} is a value"), ["nil", r#""1""#].contains(&&*reply));
@@ -188,9 +191,10 @@ impl Federation {
 
     /// The `finish` for B is on its way for seconds, while C asks B and the restored decider.
     pub(super) fn restore_decider_before_late_finish(&mut self) {
-        self.restore_decider(&[(B, 4 * SECOND), (C, SECOND / 2)]);
+        self.restore_decider(&[(B, 6 * SECOND), (C, SECOND / 2)]);
         self.lose_messages(A, C);
-        self.pass(3 * SECOND);
+        // C believes the restored copy only after three seconds of silence.
+        self.pass(5 * SECOND);
         self.demand_path("decisions asked for");
         self.end_doubt();
         let [one, other] = ["k{b}", "k{c}"].map(|key| self.ownership.value(key));
