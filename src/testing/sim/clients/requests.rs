@@ -315,13 +315,16 @@ impl World {
         let is_exec = sent.is_transaction() && !sent.is_watched;
         let may_lack_transactions = self.membership.as_ref().is_some_and(|it| it.has_old_groups);
         let has_two_slots = may_lack_transactions && sent.key == PAIR;
-        let is_divided = has_two_slots && sent.action == Action::Get;
+        let has_seen_restore = self.membership.as_ref().is_some_and(|it| it.has_seen_restore);
+        let reads_pair = sent.key == PAIR && sent.action == Action::Get;
+        let may_be_divided = reads_pair && (may_lack_transactions || has_seen_restore);
         let error = match reply {
             Ok(Seen::Nil) if is_exec && std::mem::take(has_left_watch) => {
                 return Some(RequestState::NotDone);
             }
-            // Below the feature level of transactions, an MGET of two groups is not atomic.
-            Ok(Seen::List(both)) if is_divided && both.first() != both.last() => {
+            // Below the feature level of transactions, an MGET of two groups is not atomic. And
+            // a group that is restored takes its half back in time.
+            Ok(Seen::List(both)) if may_be_divided && both.first() != both.last() => {
                 return Some(RequestState::NotDone);
             }
             Ok(reply) => {
@@ -340,7 +343,7 @@ impl World {
             _ if error.contains("until all nodes are upgraded") => Some(RequestState::NotDone),
             // No client has loaded the library yet.
             _ if error == "ERR Function not found" => Some(RequestState::NotDone),
-            "CROSSSLOT" if has_two_slots && !is_divided => Some(RequestState::NotDone),
+            "CROSSSLOT" if has_two_slots && !reads_pair => Some(RequestState::NotDone),
             // A WATCH that was left over may guard a key of another group.
             "CROSSSLOT" if may_lack_transactions && is_exec && std::mem::take(has_left_watch) => {
                 Some(RequestState::NotDone)

@@ -85,7 +85,22 @@ impl Federation {
         self.wait("all locks end", SERVICE_MAX, Federation::are_unlocked);
         let reply = self.reply(&locked);
         self.demand(HOLDS, &format!("{reply} is a value"), ["nil", r#""1""#].contains(&&*reply));
-        self.expect(C, "MGET k{a} k{b}", &self.count_of_commits());
+        self.expect(C, "MGET k{a} k{b}", &format!("[{reply}, {reply}]"));
+        self.outlive_quorum_of_decider(&reply);
+    }
+
+    /// The coordinator survives, and its reply says what has become of the former values.
+    fn outlive_quorum_of_decider(&mut self, former: &str) {
+        let pending = self.prepare(follower(A), "MSET k{a} 2 k{b} 2");
+        self.take_quorum(A);
+        self.pass(SECOND);
+        self.revive(A);
+        self.wait("all locks end", SERVICE_MAX, Federation::are_unlocked);
+        let reply = self.reply(&pending);
+        let is_known = reply == "OK" || reply.starts_with("CLUSTERDOWN");
+        self.demand(HOLDS, &format!("{reply} is a certain result"), is_known);
+        let value = if reply == "OK" { r#""2""# } else { former };
+        self.expect(C, "MGET k{a} k{b}", &format!("[{value}, {value}]"));
     }
 
     pub(super) fn lose_reply_of_commit(&mut self) {
