@@ -275,7 +275,7 @@ fn the_promises_hold_for_fresh_seeds() {
 }
 
 /// The paths between groups that a later change must not lose unnoticed.
-const GROUP_PATHS: [&str; 20] = [
+const GROUP_PATHS: [&str; 22] = [
     "cached keys moved",
     "calls that found their slot elsewhere",
     "calls that read",
@@ -285,6 +285,8 @@ const GROUP_PATHS: [&str; 20] = [
     "calls with scripts",
     "entries of a group below another one's level",
     "groups restored",
+    "groups removed",
+    "metadata handed over",
     "hours without a quorum",
     "backups of all groups",
     "links broken",

@@ -16,6 +16,7 @@ use crate::clock::wall_micros;
 use crate::config::Config;
 use crate::replica::{HardState, WalRecord};
 use crate::store::{Resolution, Snapshot};
+use crate::types::groups::Layout;
 use crate::types::{Founding, Index, Level, counted};
 use crate::wal::{DataDir, FileDisk, Identity, Snapshots, Wal, WalOptions};
 
@@ -73,6 +74,11 @@ fn fill(
         true => (Level::BOUNDS, snapshot),
         false => (Level::FIRST, snapshot.without_restored_empty()),
     };
+    let has_removals = snapshot.layout().is_some_and(Layout::has_removals);
+    let level = if has_removals { Level::BOUNDS } else { level };
+    if level > config.level_max {
+        return Err(Failure::usage("its cluster has removed a group, which needs feature level 8"));
+    }
     let snapshot = snapshot.refounded(founding, index);
     let meta = snapshot.meta();
     // The state belongs to this term, so the term has begun. The node itself has made no promise
@@ -99,6 +105,13 @@ pub fn among_groups(config: &Config, snapshot: Snapshot, is_alone: bool) -> (Sna
     let Some((own, share)) = snapshot.layout().map(|layout| (layout.own, layout.share())) else {
         return (snapshot, String::new());
     };
+    // No other group would confirm it. Under the old cluster's name it would compete for the slots
+    // with groups that have come since.
+    if snapshot.layout().is_some_and(|layout| layout.groups.len() == 1) {
+        let loss = loss(config, &snapshot, true);
+        let role = format!("\nIt is a cluster of one group: start it without --extend.{loss}");
+        return (snapshot.resolved(&Resolution::default()).alone(), role);
+    }
     let held = format!("\nIt holds only {share}.");
     let loss = loss(config, &snapshot, is_alone);
     if is_alone {

@@ -904,7 +904,7 @@ fn is_too_early(view: &impl NodeView, work: &Work) -> bool {
             let missing = index.saturating_sub(view.store().map_or(0, Store::applied));
             index < Index::MAX && !(1..=FOUNDING_ENTRIES).contains(&missing)
         }),
-        // A new group waits for its first layout. That brings the users of the first group, which
+        // A new group waits for its first layout. That brings the cluster's users, which
         // would replace any that it had logged itself.
         Work::Ask(Question::ChangeUsers(_) | Question::ChangePolicy { .. }) => {
             view.awaited() == Some(1)

@@ -14,7 +14,7 @@ use crate::protocol::{ClusterPosition, Job, Question, Reply};
 use crate::store::slot::slot_number;
 use crate::store::{Verdict, slots_of_range, verdict};
 use crate::types::groups::{GroupStep, Layout, SlotRange, SlotSet};
-use crate::types::{Database, Index, Outcome, TopicKind, Value, Write};
+use crate::types::{Database, GroupId, Index, Outcome, TopicKind, Value, Write};
 
 /// A client's request that its own group may not serve. It always gets an
 /// [`Answer`](super::Answer), so it cannot be cancelled.
@@ -148,8 +148,10 @@ pub(super) enum Target {
     },
     /// The owners of these slots, one after the other. The outcome is that of no slots.
     Slots(SlotSet, Outcome),
-    /// The first group, which keeps the users and the eviction policies.
-    FirstGroup,
+    /// The group that keeps the users and the eviction policies.
+    MetadataGroup,
+    /// The group that is to leave the cluster.
+    Leaver(GroupId),
     /// This group: an undrained eventual write, which later commands must see. It has no outcome.
     Merge,
 }
@@ -202,7 +204,7 @@ impl Target {
         let all_slots = |outcome| Target::Slots(SlotSet::of(SlotRange::ALL), outcome);
         match command.without_database().1 {
             Command::Merge(_) => Target::Merge,
-            Command::ChangeUser(_) | Command::SetEvictionPolicy(_) => Target::FirstGroup,
+            Command::ChangeUser(_) | Command::SetEvictionPolicy(_) => Target::MetadataGroup,
             Command::DbSize(_) => all_slots(Outcome::Integer(0)),
             Command::Keys(_) => all_slots(Outcome::Names(Vec::new())),
             Command::RandomKey(_) => all_slots(Outcome::Nil),
@@ -218,6 +220,7 @@ impl Target {
             Command::FlushAll(_) | Command::FlushDb(_) => all_slots(Outcome::Done),
             Command::Group(group) => match *group.step {
                 GroupStep::Order(order) => Target::Slots(SlotSet::of(order.slots), Outcome::Done),
+                GroupStep::Leave(group) => Target::Leaver(group),
                 _ => all_slots(Outcome::Done),
             },
             _ => {

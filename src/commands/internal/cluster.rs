@@ -144,6 +144,12 @@ impl<'a> Operation<'a> for Group {
     fn properties(&self) -> Properties {
         let level = match *self.step {
             GroupStep::Accept | GroupStep::Report(_) | GroupStep::Relocate(..) => Level::BOUNDS,
+            GroupStep::Leave(_) => Level::BOUNDS,
+            GroupStep::Enter { ref told, .. } | GroupStep::Learn(ref told)
+                if told.layout.has_removals() =>
+            {
+                Level::BOUNDS
+            }
             GroupStep::Transaction(_) => Level::TRANSACTIONS,
             _ => Level::GROUPS,
         };

@@ -60,8 +60,11 @@ impl LayoutNews {
 
 fn report(before: Option<&Layout>, layout: &Layout) {
     let (own, groups, slots) = (layout.own, layout.groups.len(), layout.held().len());
-    if before.is_none_or(|before| before.groups.len() != groups) {
+    if layout.title != Title::Removed && before.is_none_or(|it| it.groups.len() != groups) {
         log::info!(target: "NodeSync", "This is group {own} of {groups}, with {slots} slots");
+    }
+    if let Some(before) = before {
+        report_removals(before, layout);
     }
     for (number, group) in &layout.groups {
         let known = before.and_then(|before| before.groups.get(number));
@@ -94,6 +97,20 @@ fn report(before: Option<&Layout>, layout: &Layout) {
             target: "FAILURE",
             "A restored copy has taken the place of group {own}: stop this node"
         ),
+        (before, Title::Removed) if before != Some(&Title::Removed) => log::warn!(
+            target: "NodeSync",
+            "Group {own} is removed: this node only forwards commands, and can be stopped once \
+             `nodesync slots remove {own}` has ended"
+        ),
         _ => {}
+    }
+}
+
+fn report_removals(before: &Layout, layout: &Layout) {
+    for group in before.remaining().filter(|it| *it != layout.own && layout.is_removed(*it)) {
+        log::info!(target: "NodeSync", "Group {group} is removed");
+    }
+    if layout.keeps_metadata() && !before.keeps_metadata() {
+        log::info!(target: "NodeSync", "This group now keeps the cluster's users and functions");
     }
 }

@@ -21,6 +21,11 @@ pub fn memory(args: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::SlotMemory(range(args.at(2))?))
 }
 
+fn group(word: &[u8]) -> Result<GroupId, Reply> {
+    let number = parse_u64(word).and_then(|number| u32::try_from(number).ok());
+    number.map(GroupId).ok_or_else(|| Reply::error("ERR invalid group: see SLOTS LIST"))
+}
+
 fn range(word: &[u8]) -> Result<SlotRange, Reply> {
     String::from_utf8_lossy(word).parse().map_err(|why| Reply::error(format!("ERR {why}")))
 }
@@ -28,8 +33,7 @@ fn range(word: &[u8]) -> Result<SlotRange, Reply> {
 /// `SLOTS MOVE slots group [RATE bytes]`: returns once each owner has the order in its log.
 pub fn order(args: Args<'_>, _: &mut ConnState) -> Handled {
     let slots = range(args.at(2))?;
-    let to = parse_u64(args.at(3)).and_then(|number| u32::try_from(number).ok());
-    let to = GroupId(to.ok_or_else(|| Reply::error("ERR invalid group: see SLOTS LIST"))?);
+    let to = group(args.at(3))?;
     let rate = match args.count() {
         4 => Some(0),
         6 if args.is(4, "rate") => parse_u64(args.at(5)),
@@ -46,8 +50,17 @@ pub fn cancel(_: Args<'_>, _: &mut ConnState) -> Handled {
 
 /// `SLOTS ACCEPT`: all groups stop reporting the slots that a restore has left empty.
 pub fn accept(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    match conn.standing(&Command::Group(Group { step: Box::new(GroupStep::Accept) })) {
-        Standing::Known => ask(Question::MoveSlots(GroupStep::Accept.command())),
+    ask_if_allowed(GroupStep::Accept, conn)
+}
+
+/// `SLOTS REMOVE group`: returns once the group's own log says that it has left.
+pub fn remove(args: Args<'_>, conn: &mut ConnState) -> Handled {
+    ask_if_allowed(GroupStep::Leave(group(args.at(2))?), conn)
+}
+
+fn ask_if_allowed(step: GroupStep, conn: &ConnState) -> Handled {
+    match conn.standing(&Command::Group(Group { step: Box::new(step.clone()) })) {
+        Standing::Known => ask(Question::MoveSlots(step.command())),
         Standing::Awaited => Err(level_is_unknown()),
         Standing::Refused => Err(not_allowed_yet()),
     }

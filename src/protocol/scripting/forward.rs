@@ -103,7 +103,7 @@ impl Job {
         !self.forwarded_steps().iter().all(Step::is_read_only)
     }
 
-    /// True if a travelling step can change the libraries, which only the first group may.
+    /// True if a travelling step can change the libraries, which only the metadata group may.
     pub fn forwarded_changes_libraries(&self) -> bool {
         self.forwarded_steps().iter().any(Step::changes_libraries)
     }

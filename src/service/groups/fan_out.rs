@@ -168,7 +168,8 @@ impl SubRequest {
                 (owner, other_slots.iter().any(|slot| hints.owner(*slot) != owner))
             }
             Target::Keys { first_slot: None, .. } | Target::Merge => (hints.own(), false),
-            Target::FirstGroup => (hints.metadata_group(), false),
+            Target::MetadataGroup => (hints.metadata_group(), false),
+            Target::Leaver(group) => (*group, false),
             Target::Slots(slots, _) => {
                 let nth = match self.decoded().without_database().1 {
                     Command::RandomKey(_) => seed as usize % slots.len().max(1),
@@ -247,7 +248,9 @@ impl FanOut {
                     return;
                 }
             }
-            Target::Keys { .. } | Target::FirstGroup => self.outcomes.push(None),
+            Target::Keys { .. } | Target::MetadataGroup | Target::Leaver(_) => {
+                self.outcomes.push(None)
+            }
         }
         self.pending.push_back(SubRequest::new(position, command, Vec::new()));
     }
@@ -351,6 +354,12 @@ impl FanOut {
     fn take_pending(&mut self, hints: &Hints, seed: u64) -> Round {
         let (mut round, mut last) = (Round::new(), None);
         while let Some(mut part) = self.pending.pop_front() {
+            if let Target::Leaver(group) = part.command.target
+                && let Some(outcome) = hints.outcome_of_removal(group)
+            {
+                self.add(&part, outcome);
+                continue;
+            }
             let (group, is_crossed) = part.destination(hints, seed);
             let is_in_order = self.order == Order::ByKey
                 || last.is_none_or(|last| last == part.position)

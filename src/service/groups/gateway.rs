@@ -30,8 +30,10 @@ use crate::protocol::{Job, JobEnd};
 use crate::service::write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};
 use crate::service::{Answer, Request, RequestHandle, Ticket};
 use crate::store::{AppliedSizes, Verdict, verdict};
-use crate::types::groups::{ForeignId, GROUPS_MAX, Group, GroupStep, SlotSet, TransactionId};
-use crate::types::{Failure, GroupId, Key, KeyState, Level, Outcome, Rejected, Unknown};
+use crate::types::groups::{
+    ForeignId, GROUPS_MAX, Group, GroupStep, SlotSet, Title, TransactionId,
+};
+use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown};
 
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
 const READ_BYTES: usize = 4 << 20;
@@ -233,7 +235,7 @@ impl Gateway {
         None
     }
 
-    /// Gives a new group its number, if this is the first group. Any other one only describes
+    /// Gives a new group its number, if this is the metadata group. Any other one only describes
     /// itself, which shows the newcomer the way.
     fn admit(&mut self, cx: &mut Context<'_>, origin: Origin, newcomer: Group) -> Option<Body> {
         let (facts, layout) = (cx.node.facts(), cx.hints.layout());
@@ -245,13 +247,15 @@ impl Gateway {
             return Some(Body::Refused("that node is a member of this very group".into()));
         }
         match layout {
-            Some(it)
-                if it.own != GroupId::FIRST || it.for_newcomer(newcomer.founding.id).is_some() =>
-            {
+            Some(it) if !it.keeps_metadata() || it.for_newcomer(newcomer.founding.id).is_some() => {
                 Some(description(cx, None))
             }
             Some(layout) if layout.retired.contains(&newcomer.founding.id) => {
-                Some(Body::Refused("a restored copy has taken the place of that group".into()))
+                Some(Body::Refused("that group was removed, or replaced by a restored copy".into()))
+            }
+            // A restored group may not know all numbers that were given.
+            Some(layout) if layout.title != Title::Valid => {
+                Some(Body::Unserved(Rejected::Loading.into()))
             }
             Some(layout) if layout.groups.len() >= GROUPS_MAX => {
                 Some(Body::Refused(format!("the cluster has {GROUPS_MAX} groups, the most")))

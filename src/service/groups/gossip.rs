@@ -3,8 +3,8 @@
 //! does not say yet proposes it. That is how a destination learns of `give`, a source of `own`, all
 //! groups of users and libraries, and a restored group whether its slots are still its own.
 //!
-//! A new group has no layout. Its leader asks the first group for a number, and proposes the layout
-//! that comes back.
+//! A new group has no layout. Its leader asks the metadata group for a number, and proposes the
+//! layout that comes back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,21 +56,24 @@ struct Entry {
     /// The time of the next call; `None` while one is under way, or nothing is to be done.
     call_at: Option<Now>,
     is_calling: bool,
-    /// The members of the first group, once they are known.
-    first: Vec<String>,
+    /// The members of the metadata group, once they are known.
+    metadata_members: Vec<String>,
 }
 
 /// This node's description of its group for a group that has described itself as `theirs`; `None`
-/// without a layout. The first group adds its users, libraries and policies unless the other group
-/// has them.
+/// without a layout. The metadata group adds its users, libraries and policies unless the other
+/// group has them. Any group adds its copy for one that has missed a removal.
 pub(super) fn describe(cx: &Context<'_>, theirs: Option<&Description>) -> Option<Description> {
     let users_digest = theirs.map(|theirs| theirs.users_digest);
     let level = theirs.map_or(Level::FIRST, |theirs| theirs.level);
     let (store, facts) = (cx.node.store(), cx.node.facts());
     // The index first: the layout must be at least as new.
     let (applied, layout) = (store.applied(), Layout::clone(&*store.layout()?));
+    // No group below this level reads such a layout, so the copy may be whole.
+    let level = if layout.has_removals() { level.max(Level::BOUNDS) } else { level };
     let (common, own_digest) = (store.common(level), store.common_digest(level));
-    let is_wanted = layout.own == GroupId::FIRST && users_digest != Some(own_digest);
+    let is_wanted = layout.keeps_metadata() && users_digest != Some(own_digest)
+        || theirs.is_some_and(|theirs| theirs.told.layout.lacks_removals_of(&layout));
     // Users of a later index would let an older copy replace a newer one.
     let users = (is_wanted && store.applied() == applied).then(|| common.encode());
     let group = facts.group.filter(|group| Some(group.founding.id) == layout.id_of(layout.own))?;
@@ -109,6 +112,7 @@ impl Gossip {
         let revisions =
             (store.layout_revision(), store.users().revision(), store.policies().digest());
         let has_news = std::mem::replace(&mut self.told, revisions) != revisions;
+        self.partners.retain(|group, _| !layout.is_removed(*group));
         for group in layout.groups.keys().copied().filter(|group| *group != layout.own) {
             let partner = self.partners.entry(group).or_default();
             if has_news && cx.node.is_leader() {
@@ -153,7 +157,9 @@ impl Gossip {
         for group in self.unread.extract_if(.., is_free).collect::<Vec<_>>() {
             let Some((_, heard)) = cx.hints.heard(group) else { continue };
             let mut told = heard.told.clone();
-            if heard.users_digest == cx.node.store().common_digest(Level::NEWEST) {
+            // With a removal even an equal copy counts: its version may be newer.
+            let is_equal = heard.users_digest == cx.node.store().common_digest(Level::NEWEST);
+            if is_equal && !layout.lacks_removals_of(&told.layout) {
                 told.users = None;
             }
             told.users = told.users.and_then(|common| new_part(cx, common));
@@ -180,7 +186,7 @@ impl Gossip {
         if cx.node.store().stats().keys > 0 && cx.node.store().layout().is_none() {
             return cx.node.fail("this group has keys: only a new group extends a cluster".into());
         }
-        let addresses = self.entry.first.iter().chain([seed]).cloned().collect();
+        let addresses = self.entry.metadata_members.iter().chain([seed]).cloned().collect();
         (self.entry.is_calling, self.entry.call_at) = (true, None);
         let call = Addressed { to: 0, call: Call::Admit(own) };
         cx.call_at(addresses, call, Purpose::Gossip(Talk::Enter), cx.deadline());
@@ -215,11 +221,16 @@ impl Gossip {
                 ));
             }
         };
-        let first = told.layout.groups.get(&GroupId::FIRST).into_iter().flat_map(|it| &it.members);
-        self.entry.first = first.map(|(_, address)| address.clone()).collect();
+        let keeper = told.layout.groups.get(&told.layout.metadata_group());
+        let members = keeper.into_iter().flat_map(|it| &it.members);
+        self.entry.metadata_members = members.map(|(_, address)| address.clone()).collect();
         // With the users, or the group would serve clients by the wrong rights.
-        let has_users = told.layout.own == GroupId::FIRST && told.users.is_some();
+        let has_users = told.layout.keeps_metadata() && told.users.is_some();
         let facts = cx.node.facts();
+        if told.layout.has_removals() && facts.level < Level::BOUNDS {
+            let line = "Waiting for feature level 8: the cluster has removed a group";
+            return cx.node.log(line.into());
+        }
         let id = facts.group.map_or(0, |own| own.founding.id);
         told.users = told.users.map(|common| Store::downgrade_common(common, facts.level));
         if has_users && told.layout.for_newcomer(id).is_some() {
@@ -236,8 +247,8 @@ impl Gossip {
     }
 }
 
-/// The part of the first group's users and libraries that this group's log may hold, unless the
-/// store has that part already. A group that is too old for libraries still needs the users.
+/// The part of the metadata that this group's log may hold, unless the store has that part already.
+/// A group that is too old for libraries still needs the users.
 fn new_part(cx: &Context<'_>, common: Bytes) -> Option<Bytes> {
     // A restored group has no level yet, and must not drop the libraries of its backup for that.
     let level = Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS)?;

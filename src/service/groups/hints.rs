@@ -10,7 +10,7 @@ use super::move_meter::MoveMeter;
 use crate::clock::Now;
 use crate::store::Store;
 use crate::types::groups::{Layout, Owner, SlotMap};
-use crate::types::{GroupId, Level, NodeId};
+use crate::types::{Failure, GroupId, Level, NodeId, Outcome, Rejected};
 
 /// A member that has failed a call is asked last for this long.
 const SHUN: Duration = Duration::from_secs(3);
@@ -53,6 +53,10 @@ impl Hints {
     pub fn follow(&mut self, store: &Store) {
         if self.revision != store.layout_revision() {
             (self.revision, self.layout) = (store.layout_revision(), store.layout());
+            if let Some(layout) = &self.layout {
+                self.heard.retain(|group, _| !layout.is_removed(*group));
+                self.suggested.retain(|group, _| !layout.is_removed(*group));
+            }
             self.gather();
         }
     }
@@ -70,6 +74,28 @@ impl Hints {
     /// The group to ask for a change of users, libraries or eviction policies.
     pub fn metadata_group(&self) -> GroupId {
         self.layout.as_ref().map_or(GroupId::FIRST, |layout| layout.metadata_group())
+    }
+
+    /// The group that takes a transaction's effects without keys: this one, unless it is removed.
+    pub fn home(&self) -> GroupId {
+        let is_removed = self.layout.as_ref().is_some_and(|layout| layout.is_removed(layout.own));
+        if is_removed { self.metadata_group() } else { self.own() }
+    }
+
+    /// The outcome of a request to remove a group, if that group must not get the request.
+    pub fn outcome_of_removal(&self, group: GroupId) -> Option<Outcome> {
+        let layout = self.layout.as_ref()?;
+        if layout.is_removed(group) {
+            return Some(Outcome::Done);
+        }
+        // A group below the level could read no layout of the others any more.
+        let failure = match layout.remaining().map(|it| self.level(it)).min().flatten() {
+            _ if !layout.groups.contains_key(&group) => Failure::NoSuchGroup,
+            None => Failure::Unserved(Rejected::NoOwner.into()),
+            Some(level) if level < Level::BOUNDS => Failure::OwnerNotUpgraded,
+            Some(_) => return None,
+        };
+        Some(Outcome::Failed(failure))
     }
 
     /// The group to ask for a slot.

@@ -3,8 +3,8 @@
 //!
 //! If that group cannot do it alone, the job becomes a transaction across groups.
 //!
-//! A job that changes the libraries of functions goes to the first group. Its client gets the reply
-//! only when all other groups have the new copy: then every node can call the new functions.
+//! A job that changes the libraries of functions goes to the metadata group. Its client gets the
+//! reply only when all other groups have the new copy: then every node can call the new functions.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use super::message::{Body, Call};
 use crate::clock::Now;
 use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply};
 use crate::store::slot::slot_number;
-use crate::types::groups::GroupStep;
+use crate::types::groups::{GroupStep, METADATA_SLOT, Testimony};
 use crate::types::{Failure, GroupId, Key, Level, Rejected, Unknown};
 
 /// A job on its way to another group, and the steps that follow its run there.
@@ -29,7 +29,7 @@ pub(super) struct JobForwarding {
     asked: GroupId,
     /// True once the owner of its first key has found that it cannot do the job alone, or not now.
     needs_transaction: bool,
-    /// Set once the first group has done a change of the libraries.
+    /// Set once the metadata group has done a change of the libraries.
     spreading: Option<Spreading>,
 }
 
@@ -42,12 +42,12 @@ pub(super) enum Unsent {
     Refused(Box<JobEnd>),
 }
 
-/// The first group's libraries on their way to the other groups.
+/// The changed libraries on their way to the other groups.
 #[derive(Debug)]
 struct Spreading {
     /// The replies of the job.
     replies: Vec<Reply>,
-    /// The command by which a group takes its copy, once the first group has described itself.
+    /// The command by which a group takes its copy, once the metadata group has described itself.
     learn: Option<Bytes>,
     /// The groups that have not taken it yet.
     groups: Vec<GroupId>,
@@ -117,7 +117,7 @@ impl JobForwarding {
             Some(Spreading { learn: Some(learn), groups, .. }) => {
                 cx.write(groups[0], learn.clone(), purpose, deadline);
             }
-            Some(_) => cx.call(GroupId::FIRST, Call::Common, purpose, deadline),
+            Some(_) => cx.call(cx.hints.metadata_group(), Call::Common, purpose, deadline),
             None => {
                 let call = self.forwarded(cx)?;
                 cx.call(self.asked, call, purpose, deadline);
@@ -129,7 +129,7 @@ impl JobForwarding {
     /// Chooses the group to ask, and returns the call for it.
     fn forwarded(&mut self, cx: &mut Context<'_>) -> Result<Call, Unsent> {
         self.asked = match self.job.forwarded_changes_libraries() {
-            true => GroupId::FIRST,
+            true => cx.hints.metadata_group(),
             false => self.anchor.map_or(cx.hints.own(), |slot| cx.hints.owner(slot)),
         };
         let needed = self.job.forwarded_level();
@@ -152,7 +152,7 @@ impl JobForwarding {
     /// Takes the end of its call. `None` if the job is not done, and must go again.
     pub fn ended(&mut self, cx: &Context<'_>, ended: Ended) -> Option<JobEnd> {
         if let Some(spreading) = &mut self.spreading {
-            let replies = spreading.ended(ended)?;
+            let replies = spreading.ended(cx.hints, ended)?;
             return Some(self.job.done_elsewhere(replies));
         }
         let changes_libraries = self.job.forwarded_changes_libraries();
@@ -168,6 +168,8 @@ impl JobForwarding {
             }
             Some(ForwardedEnd::Done(replies)) => Some(self.job.done_elsewhere(replies)),
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),
+            // The role is on its way to the next group.
+            Some(ForwardedEnd::Elsewhere(METADATA_SLOT)) => None,
             Some(ForwardedEnd::Elsewhere(slot)) => {
                 let anchor = *self.anchor.get_or_insert(slot);
                 let owners = [anchor, slot].map(|slot| cx.hints.owner(slot));
@@ -189,12 +191,20 @@ impl JobForwarding {
 impl Spreading {
     /// Takes the end of a call. Returns the replies once all groups have the copy. After any other
     /// end the same call goes again, which does no harm.
-    fn ended(&mut self, ended: Ended) -> Option<Vec<Reply>> {
+    fn ended(&mut self, hints: &Hints, ended: Ended) -> Option<Vec<Reply>> {
         match ended {
-            Ok(Body::Description(first)) if first.told.users.is_some() => {
-                let groups = first.told.layout.groups.keys().copied();
-                self.groups = groups.filter(|group| *group != GroupId::FIRST).collect();
-                self.learn = Some(GroupStep::Learn(Box::new(first.told)).command());
+            // Only the group with the role is sure to have the change. Others send no copy here.
+            Ok(Body::Description(keeper)) if keeper.told.users.is_some() => {
+                let Testimony { layout, .. } = &keeper.told;
+                self.groups = layout.remaining().filter(|group| *group != layout.own).collect();
+                // The client's next call runs at this node.
+                self.groups.extend(Some(hints.own()).filter(|own| layout.is_removed(*own)));
+                self.learn = Some(GroupStep::Learn(Box::new(keeper.told)).command());
+            }
+            // That group has left meanwhile, and may be stopped.
+            Err(_) if self.groups.first().is_some_and(|it| hints.log_of(*it).is_none()) => {
+                let has_left = |it: &GroupId| hints.layout().is_some_and(|own| own.is_removed(*it));
+                self.groups.retain(|group| *group == hints.own() || !has_left(group));
             }
             Ok(Body::Outcomes(_)) if !self.groups.is_empty() => _ = self.groups.remove(0),
             _ => return None,

@@ -174,6 +174,10 @@ fn changes(
     query: &ChangesQuery,
     applied: Index,
 ) -> Option<Body> {
+    // The caller has yet to learn of the removal. It would take this log for that of a new group.
+    if cx.node.store().layout().is_some_and(|layout| layout.is_removed(layout.own)) {
+        return Some(Body::Unserved(Rejected::NoOwner.into()));
+    }
     let (index, mut is_on, mut found) = (since.map(|since| since.index), true, None);
     cx.node.read_feed(&mut |feed| {
         is_on = feed.is_on();

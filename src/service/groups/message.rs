@@ -50,13 +50,13 @@ pub enum Call {
     Listen(ListenCall),
     /// → `Description`. It brings the caller's own, unless its group is new
     Describe(Option<Box<Description>>),
-    /// → `Description`, or `Refused`. A new group asks the first one for its number
+    /// → `Description`, or `Refused`. A new group asks the metadata group for its number
     Admit(Group),
     /// → `Done`. A new group, whose log has this id, takes its layout. Only from the node itself
     Enter { id: u64, told: Box<Testimony> },
     /// → `Done`, with true once this very member has drained the slots of this `freeze`
     Drain { freeze: Index, slots: SlotRange },
-    /// → `Description` after a ReadIndex, with the first group's users and libraries
+    /// → `Description` after a ReadIndex, with the metadata if this group keeps it
     Common,
     /// → `Elements`, or `Done` if this member lacks the caller's wants. The changes are to those of
     /// the earlier calls on this link, unless it `is_first`. From level 8 on

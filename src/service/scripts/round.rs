@@ -20,6 +20,7 @@ use crate::protocol::{
 };
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint};
+use crate::types::groups::METADATA_SLOT;
 use crate::types::{Key, KeyState, Level, Rejected};
 
 /// A round takes no further script after this time, …
@@ -147,12 +148,18 @@ impl Round {
         let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
         if has_groups && scripts_max.is_none() {
             let needs_groups = |step| self.needs_groups(step, job.has_searched);
-            // A change of libraries is forwarded to the first group, then to all others.
+            // A change of libraries is forwarded to the metadata group, then to all others.
             if job.steps.iter().any(Step::changes_libraries)
                 || job.forwarded_steps().iter().any(needs_groups)
             {
                 return Err(Interrupted::Elsewhere(0));
             }
+        }
+        if job.forwarded.is_some()
+            && job.steps.iter().any(Step::changes_libraries)
+            && self.node.store().layout().is_some_and(|layout| !layout.keeps_metadata())
+        {
+            return Err(Interrupted::Elsewhere(METADATA_SLOT));
         }
         // A job that waits for its named keys need not begin.
         for step in &job.steps {

@@ -1,5 +1,5 @@
 //! What all groups have in common: users, libraries of functions and eviction policies. They
-//! change in the first group's log, and the other groups take a copy.
+//! change in the log of the metadata group, and the other groups take a copy.
 //!
 //! Without libraries the byte form is that of the users, or no bytes if none was ever changed.
 //! Otherwise [`MARK`] and the libraries come before that. If there are policies, [`POLICIES_MARK`]
@@ -13,7 +13,7 @@ use crate::codec::{ByteForm, Malformed, Reader};
 use crate::store::Store;
 use crate::types::groups::{Layout, Testimony};
 use crate::types::libraries::Libraries;
-use crate::types::{EvictionPolicies, GroupId, Level, Users};
+use crate::types::{EvictionPolicies, Level, Users};
 
 /// The byte form of users begins with a count that never gets this high.
 const MARK: [u8; 8] = [u8::MAX; 8];
@@ -71,8 +71,9 @@ impl Store {
     /// True if a testimony has policies, and is as old as the copy that this layout has. That copy
     /// may have come without them, before this group reached their level.
     pub fn completes_common(layout: &Layout, told: &Testimony) -> bool {
-        told.layout.own == GroupId::FIRST
-            && (told.group.founding.at_ms, told.applied) == layout.users_from
+        told.layout.keeps_metadata()
+            && !layout.keeps_metadata()
+            && told.metadata_version() == layout.metadata_version()
             && told.users.as_ref().is_some_and(|copy| copy.starts_with(&POLICIES_MARK))
     }
 

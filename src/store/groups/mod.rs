@@ -7,7 +7,7 @@
 //! | `verdict` | whether a command is done here |
 //! | `steps` | applies the steps of groups, and moves records when the layout changes |
 //! | `copy` | the records of a portion: at the source, as bytes, and at the destination |
-//! | `common` | the copy of the first group's users, libraries and eviction policies |
+//! | `common` | the copy of the metadata: users, libraries and eviction policies |
 //! | `foreign` | the requests of other groups, each done once |
 //! | `locks` | the keys that transactions have locked, and their decisions |
 //! | `transactions` | applies the steps of transactions across groups |

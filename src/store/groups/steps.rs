@@ -134,6 +134,7 @@ impl Batch<'_> {
                 let known = layout.groups.get_mut(number).filter(|it| it.has_same_members(group));
                 known.map(|known| known.clone_from(group)).map(|()| Outcome::Done)
             }
+            GroupStep::Leave(number) => (*number == layout.own).then(|| self.leave(&mut layout)),
             GroupStep::Order(order) => Some(take_order(&mut layout, *order)),
             GroupStep::Cancel(reason) => Some(cancel(&mut layout, reason)),
             GroupStep::Accept => {
@@ -166,11 +167,41 @@ impl Batch<'_> {
 
     fn learn(&mut self, layout: &Layout, told: &Testimony) -> Result<Layout, Malformed> {
         let next = layout.after(told);
-        let is_news = next.users_from > layout.users_from || Store::completes_common(layout, told);
+        let is_news = next.metadata_version() > layout.metadata_version()
+            || Store::completes_common(layout, told);
         if let Some(users) = told.users.as_ref().filter(|_| is_news) {
             self.store.take_common(users)?;
         }
         Ok(next)
+    }
+
+    /// Removes this group, unless another one may still need its log. From then on its title admits
+    /// no move and no transaction, so it never decides anything again.
+    fn leave(&self, layout: &mut Layout) -> Outcome {
+        let own = layout.own;
+        let has_transactions =
+            !self.store.open_transactions().is_empty() || !self.store.decisions().is_empty();
+        let refusal = match layout.title {
+            Title::Removed => return Outcome::Done,
+            Title::Unconfirmed(_) | Title::Replaced => {
+                format!("TRYAGAIN group {own} waits for the others after a restore")
+            }
+            _ if !layout.held().is_empty() => {
+                format!("ERR group {own} owns slots: `nodesync slots drain {own}` moves them")
+            }
+            // The destination has not logged `own` yet, or the source may still give.
+            _ if layout.leaving.is_some() || layout.arriving.is_some() => {
+                format!("TRYAGAIN group {own} still takes part in a move")
+            }
+            _ if has_transactions => {
+                format!("TRYAGAIN another group has not finished a transaction with group {own}")
+            }
+            Title::Valid => {
+                layout.leave(self.store.applied() + 1);
+                return Outcome::Done;
+            }
+        };
+        Outcome::Error(refusal.as_bytes().into())
     }
 
     fn step_of_source(&self, layout: &mut Layout, step: &GroupStep) -> Option<Outcome> {

@@ -3,8 +3,8 @@
 
 use crate::commands::{Command, Scripted};
 use crate::store::slot::slot_number;
+use crate::types::Failure;
 use crate::types::groups::{Layout, SlotRange, Title};
-use crate::types::{Failure, GroupId};
 
 /// What a group does with a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,13 @@ pub fn verdict_on_whole(layout: &Layout, command: &Command<'_>) -> Verdict {
 
 fn judge(layout: &Layout, command: &Command<'_>, may_be_divided: bool) -> Verdict {
     match command {
-        Command::ChangeUser(_) | Command::SetEvictionPolicy(_) if layout.own != GroupId::FIRST => {
+        Command::ChangeUser(_) | Command::SetEvictionPolicy(_) if !layout.keeps_metadata() => {
+            return Verdict::Elsewhere;
+        }
+        // The group has left since the change was run, and the next one may have its last copy.
+        Command::Scripted(Scripted::Effects { libraries: Some(libraries), .. })
+            if layout.title == Title::Removed && !libraries.changes.is_empty() =>
+        {
             return Verdict::Elsewhere;
         }
         // Each of its commands has a verdict of its own.

@@ -80,6 +80,8 @@ pub enum Mutant {
     BackupCutsTransaction,
     /// A backup goes on after the lease of a hold has lapsed.
     LapseIgnored,
+    /// The group that takes over the role of a removed one keeps its own, older users.
+    MetadataLeftBehind,
     /// A reader of all groups gets the changes after an arrival before those of the former owner.
     ArrivalNotAwaited,
 }

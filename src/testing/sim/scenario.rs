@@ -45,6 +45,10 @@ pub enum Scenario {
     DeciderDown,
     /// Transfers from one account succeed while plain writes to it never pause.
     HotKey,
+    /// A decider leaves only after the other groups have finished, and is not missed afterwards.
+    RemovedDecider,
+    /// Groups that are restored from before a removal learn of it, the removed one too.
+    RestoredBeforeRemoval,
     /// Clients that wait for another group's key are served in order, and idle ones make no calls.
     WaitOrder,
     /// Waits on keys of three groups survive broken links, a failover and moves.

@@ -77,7 +77,9 @@ pub fn run(
         mover(nodes, *planned, args.rate.map_or(0, |rate| rate.0)).map_err(progress)?;
         show(&format!("group {} owns slots {}\n", planned.to, planned.slots))?;
     }
-    let is_drained = |group| format!("group {group} owns no slots\n");
+    let is_drained = |group| {
+        format!("group {group} owns no slots; `nodesync slots remove {group}` removes it\n")
+    };
     Ok(match drained {
         [] => "the groups are as balanced as their slots allow\n".into(),
         _ => drained.iter().map(is_drained).collect(),

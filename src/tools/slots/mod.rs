@@ -7,6 +7,7 @@ mod balance;
 mod nodes;
 mod plan;
 mod progress;
+mod removal;
 
 use std::io::{IsTerminal, Write, stderr, stdout};
 use std::thread;
@@ -88,6 +89,11 @@ enum Action {
         #[command(flatten)]
         plan: PlanArgs,
     },
+    /// Removes a drained group for good, and waits until its nodes can be stopped
+    Remove {
+        /// The group, which must own no slots
+        group: u32,
+    },
     /// Cancels all moves; slots that have moved stay where they are
     Cancel,
     /// Clears the warning about slots that came back empty when a group was restored
@@ -111,6 +117,10 @@ fn act(args: &SlotsArgs) -> Result<String, ToolError> {
         Action::Balance(plan) => balance::run(&mut nodes, &groups, &[], &plan, &carry_out),
         Action::Drain { groups: drained, plan } => {
             balance::run(&mut nodes, &groups, &drained, &plan, &carry_out)
+        }
+        Action::Remove { group } => {
+            let mut line = ProgressLine::default();
+            removal::run(&mut nodes, group, &mut |text| line.show(text))
         }
         Action::Cancel => {
             nodes.call(&["SLOTS", "CANCEL"])?;

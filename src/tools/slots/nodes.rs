@@ -60,7 +60,12 @@ impl Nodes {
 
     /// A group as its leader describes it; `None` if that node does not answer.
     pub fn ask_leader(&mut self, group: &GroupReport) -> Option<GroupReport> {
-        parse(&self.call_leader(group, &LIST)?).into_iter().find(|own| own.number == group.number)
+        self.list_at_leader(group)?.into_iter().find(|own| own.number == group.number)
+    }
+
+    /// All groups, as the leader of this one lists them; `None` if that node has no list.
+    pub fn list_at_leader(&mut self, group: &GroupReport) -> Option<Vec<GroupReport>> {
+        Some(parse(&self.call_leader(group, &LIST)?)).filter(|groups| !groups.is_empty())
     }
 
     /// Sends a request to the leader of a group, once; `None` if that node does not answer.

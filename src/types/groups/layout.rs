@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{GROUPS_MAX, SlotMap, SlotRange, SlotSet};
-use crate::codec::byte_form;
+use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::types::{Founding, GroupId, Index, NodeId, UnixTime, Version};
 
 /// The group that owns a slot.
@@ -59,6 +59,8 @@ pub enum Title {
     Unconfirmed(Vec<GroupId>),
     /// A restored copy of it has taken its place.
     Replaced,
+    /// It has left the cluster for good. Its nodes only forward.
+    Removed,
 }
 
 /// An operator's wish that a group gives slots away. The group moves them in portions.
@@ -127,7 +129,7 @@ pub struct Layout {
     pub own: GroupId,
     /// Whether it may serve.
     pub title: Title,
-    /// All groups, this one too.
+    /// All groups that are not removed, and this one in any case.
     pub groups: BTreeMap<GroupId, Group>,
     /// The owner of each slot.
     pub owners: SlotMap<Owner>,
@@ -144,11 +146,15 @@ pub struct Layout {
     pub arriving: Option<Arriving>,
     /// The latest attempt that each group has offered.
     pub offered: BTreeMap<GroupId, Index>,
-    /// The source of this group's copy of the users: the time of the first group's founding, and
-    /// an index of its log.
+    /// The age of this group's copy of the metadata: the time of its source's founding, and an
+    /// index of that log.
     pub users_from: (u64, Index),
-    /// The ids of the latest logs that restored copies have replaced, the oldest first.
+    /// The ids of the latest logs that were replaced by restored copies or removed, oldest first.
     pub retired: Vec<u64>,
+    /// The highest number of a removed group; 0 if none is removed.
+    pub last_removed: GroupId,
+    /// The group from whose log this group's copy of the metadata stems.
+    pub users_source: GroupId,
 }
 
 /// What a node says of its group's applied log.
@@ -160,23 +166,72 @@ pub struct Testimony {
     pub applied: Index,
     /// The group with its present members.
     pub group: Group,
-    /// From the first group to one whose copy differs: the encoded users and libraries as of
-    /// `applied`: see `store/groups/common.rs`.
+    /// The encoded metadata as of `applied`: see `store/groups/common.rs`. From the metadata group
+    /// to one whose copy differs, and from any group to one that has missed a removal.
     pub users: Option<Bytes>,
 }
 
 byte_form!(struct Owner { group, epoch });
 byte_form!(struct Group { founding, members_epoch, members });
-byte_form!(enum Title { 0 Valid, 1 Unconfirmed(by), 2 Replaced });
+byte_form!(enum Title { 0 Valid, 1 Unconfirmed(by), 2 Replaced, 3 Removed });
 byte_form!(struct Order { slots, to, rate });
 byte_form!(struct Leaving { attempt, slots, to, stage });
 byte_form!(enum Stage { 0 Copying, 1 Frozen { index, time }, 2 Given });
 byte_form!(struct Arriving { from, attempt, slots, epoch, since, ready });
 byte_form!(struct Testimony { layout, applied, group, users });
-byte_form!(struct Layout {
-    cluster, own, title, groups, owners, order, order_from, failure, leaving, arriving, offered,
-    users_from, retired,
-});
+
+/// Stands in the place of the title's tag, before the fields that only removals need. So a layout
+/// without removals has the bytes that a program below feature level 8 reads.
+const REMOVALS: u8 = 100;
+
+impl ByteForm for Layout {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.cluster, self.own).put(out);
+        if self.has_removals() {
+            (REMOVALS, (self.last_removed, self.users_source)).put(out);
+        }
+        self.title.put(out);
+        self.groups.put(out);
+        self.owners.put(out);
+        (self.order, self.order_from).put(out);
+        self.failure.put(out);
+        (self.leaving, self.arriving).put(out);
+        self.offered.put(out);
+        self.users_from.put(out);
+        self.retired.put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Layout, Malformed> {
+        let (cluster, own) = ByteForm::take(reader)?;
+        let has_removals = reader.rest().first() == Some(&REMOVALS);
+        let none = (REMOVALS, (GroupId(0), GroupId::FIRST));
+        let (_, (last_removed, users_source)) =
+            if has_removals { ByteForm::take(reader)? } else { none };
+        let (title, (groups, owners)) = ByteForm::take(reader)?;
+        let ((order, order_from), failure) = ByteForm::take(reader)?;
+        let ((leaving, arriving), (offered, (users_from, retired))) = ByteForm::take(reader)?;
+        let layout = Layout {
+            cluster,
+            own,
+            title,
+            groups,
+            owners,
+            order,
+            order_from,
+            failure,
+            leaving,
+            arriving,
+            offered,
+            users_from,
+            retired,
+            last_removed,
+            users_source,
+        };
+        let is_sound = layout.has_removals() == has_removals
+            && (layout.title != Title::Removed || own <= last_removed && has_removals);
+        is_sound.then_some(layout).ok_or(Malformed("removals of a layout"))
+    }
+}
 
 impl Layout {
     /// The layout of a cluster's first group, which owns all slots.
@@ -208,6 +263,8 @@ impl Layout {
             offered,
             users_from,
             retired: Vec::new(),
+            last_removed: GroupId(0),
+            users_source: GroupId::FIRST,
         }
     }
 
@@ -217,8 +274,8 @@ impl Layout {
         // A group's request may come again after the group was restored. It would get a second
         // number, which no node answers to, and no restored group could be confirmed any more.
         let is_known = self.number_of(id).is_some() || self.retired.contains(&id);
-        if !is_known && self.groups.len() < GROUPS_MAX {
-            let last = self.groups.keys().next_back().map_or(0, |last| last.0);
+        if !is_known && self.groups.len() < GROUPS_MAX && self.keeps_metadata() {
+            let last = self.groups.keys().fold(self.last_removed, |last, it| last.max(*it)).0;
             self.groups.insert(GroupId(last + 1), newcomer);
         }
     }
@@ -226,28 +283,21 @@ impl Layout {
     /// The layout of a new group whose log has this id, if this one has admitted it.
     pub fn for_newcomer(&self, id: u64) -> Option<Layout> {
         let own = self.number_of(id).filter(|own| *own != self.own)?;
-        Some(Layout::new(self.cluster, own, self.groups.clone(), self.owners.clone()))
+        let layout = Layout::new(self.cluster, own, self.groups.clone(), self.owners.clone());
+        Some(Layout { last_removed: self.last_removed, ..layout })
     }
 
-    fn number_of(&self, id: u64) -> Option<GroupId> {
+    pub(super) fn number_of(&self, id: u64) -> Option<GroupId> {
         self.groups.iter().find(|(_, group)| group.founding.id == id).map(|(number, _)| *number)
     }
 
     /// The layout of a group that is restored with this founding.
     pub fn restored(mut self, founding: Founding) -> Layout {
         self.groups.insert(self.own, Group { founding, members_epoch: 0, members: Vec::new() });
-        Layout { title: Title::Unconfirmed(Vec::new()), order: None, ..self }
-    }
-
-    /// The group whose log has the users, the libraries and the eviction policies, and which gives
-    /// new groups their numbers. Ask this, and never assume [`GroupId::FIRST`].
-    pub fn metadata_group(&self) -> GroupId {
-        GroupId::FIRST
-    }
-
-    /// True if this group is the [`Layout::metadata_group`], and may change the metadata.
-    pub fn keeps_metadata(&self) -> bool {
-        self.metadata_group() == self.own
+        if self.title != Title::Removed {
+            self.title = Title::Unconfirmed(Vec::new());
+        }
+        Layout { order: None, ..self }
     }
 
     /// The id of a group's log.
@@ -295,31 +345,34 @@ impl Layout {
         rest.map(SlotSet::of).unwrap_or_default().and(&self.held())
     }
 
-    /// True if the testimony comes from another group of this cluster, and no restored copy of that
-    /// group is known.
+    /// True if the testimony comes from another group of this cluster, and neither a restored copy
+    /// nor the removal of that group is known.
     pub fn believes(&self, told: &Testimony) -> bool {
         let is_current = |known: &Group| {
             known.founding.id == told.group.founding.id || told.group.replaces(known)
         };
         told.layout.cluster == self.cluster
             && told.layout.own != self.own
+            && !self.is_removed(told.layout.own)
             && self.groups.get(&told.layout.own).is_none_or(is_current)
     }
 
     /// The layout after a testimony. A testimony may be old, and may come any number of times.
     pub fn after(&self, told: &Testimony) -> Layout {
         let mut next = self.clone();
-        if !self.believes(told) {
+        let (teller, theirs) = (told.layout.own, &told.layout);
+        // This group may be the next to keep the metadata, so it takes no removal without a copy.
+        let has_removals = self.lacks_removals_of(theirs);
+        if !self.believes(told) || has_removals && told.users.is_none() {
             return next;
         }
-        let (teller, theirs) = (told.layout.own, &told.layout);
         let known = self.groups.get(&teller);
         let is_restored = known.is_some_and(|known| told.group.replaces(known));
         if is_restored {
             next.retired.extend(self.id_of(teller));
             next.retired.drain(..next.retired.len().saturating_sub(GROUPS_MAX));
         }
-        for (number, group) in &theirs.groups {
+        for (number, group) in theirs.groups.iter().filter(|(it, _)| !self.is_removed(**it)) {
             next.groups.entry(*number).or_insert_with(|| group.clone());
         }
         if is_restored || known.is_none_or(|known| told.group.members_epoch > known.members_epoch) {
@@ -327,15 +380,23 @@ impl Layout {
         }
         // Hearsay about third groups stays out: it may come from a log that a restore has undone.
         // A restored group takes it, because any later epoch means that it must not serve.
-        let counts = |owner: Owner| {
-            self.title != Title::Valid || owner.group == teller || owner.group == self.own
+        // It also counts with a removal: the removed group no longer says where its slots went.
+        let counts = |ours: Owner, told: Owner| {
+            matches!(self.title, Title::Unconfirmed(_) | Title::Replaced)
+                || [teller, self.own].contains(&told.group)
+                || has_removals && (ours.group != self.own || theirs.is_removed(self.own))
         };
-        let later = |ours: Owner, told| if counts(told) { ours.later(told) } else { ours };
+        let later = |ours: Owner, told| if counts(ours, told) { ours.later(told) } else { ours };
         next.owners = self.owners.zip(&theirs.owners, later);
         next.settle_moves(told, is_restored);
+        if has_removals {
+            next.take_removals(theirs);
+        }
         next.judge_title(told);
-        if teller == GroupId::FIRST && told.users.is_some() {
-            next.users_from = self.users_from.max((told.group.founding.at_ms, told.applied));
+        let has_copy = told.users.is_some() && (theirs.keeps_metadata() || has_removals);
+        if has_copy && !(self.keeps_metadata() && next.keeps_metadata()) {
+            (next.users_source, next.users_from) =
+                self.metadata_version().max(told.metadata_version());
         }
         next
     }
@@ -371,7 +432,7 @@ impl Layout {
     fn judge_title(&mut self, told: &Testimony) {
         let entries = self.groups.get(&self.own).zip(told.layout.groups.get(&self.own));
         let Some((own, seen)) = entries else { return };
-        if seen.replaces(own) {
+        if seen.replaces(own) && self.title != Title::Removed {
             self.title = Title::Replaced;
         }
         // The teller has logged this founding. So it takes nothing from the former log any more,
@@ -380,9 +441,12 @@ impl Layout {
             && seen.founding.id == own.founding.id
         {
             by.extend(Some(told.layout.own).filter(|teller| !by.contains(teller)));
-            if self.groups.keys().all(|group| *group == self.own || by.contains(group)) {
-                self.title = Title::Valid;
-            }
+        }
+        // A removal may have ended the wait for the last group.
+        if let Title::Unconfirmed(by) = &self.title
+            && self.groups.keys().all(|group| *group == self.own || by.contains(group))
+        {
+            self.title = Title::Valid;
         }
     }
 }

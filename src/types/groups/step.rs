@@ -33,7 +33,7 @@ pub struct Receipt {
 #[expect(missing_docs, reason = "the fields are what their names say")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupStep {
-    /// The first group gives a new one its number.
+    /// The metadata group gives a new one its number.
     Admit { own: Group, newcomer: Group },
     /// A new group, whose log has this id, becomes a part of the cluster. It must have no keys.
     Enter { id: u64, told: Box<Testimony> },
@@ -73,6 +73,9 @@ pub enum GroupStep {
     Transaction(Box<TransactionStep>),
     /// The members of a group have new addresses, and are the same otherwise. From level 8 on
     Relocate(GroupId, Group),
+    /// → `Done`, or an `Error` that says why the group is still needed. The group with this number
+    /// leaves the cluster. From level 8 on
+    Leave(GroupId),
 }
 
 byte_form!(struct ForeignId { group, request, floor });
@@ -96,4 +99,5 @@ byte_form!(enum GroupStep {
     15 Report(slots),
     20 Transaction(step),
     40 Relocate(number, group),
+    50 Leave(number),
 });

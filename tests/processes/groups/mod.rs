@@ -15,6 +15,7 @@ mod moves;
 mod operators;
 mod outage;
 mod pops;
+mod removal;
 mod replies;
 mod restore;
 mod scripts;

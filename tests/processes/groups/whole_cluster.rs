@@ -4,6 +4,7 @@ use super::{Side, ask, assert_error, expect, slot_of};
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::Cluster;
 use crate::common::groups::Groups;
+use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
 
 #[test]
@@ -132,6 +133,35 @@ fn the_feed_of_a_cluster_keeps_the_order_of_a_key_that_moves() {
     let (position, _) = changes(client, "$", "BLOCK 1");
     client.set("key", "value");
     assert_eq!(changes(client, &position, "").1[0].items()[3], *"value");
+}
+
+#[test]
+fn only_a_reader_that_lags_behind_the_drain_of_a_removed_group_has_a_gap() {
+    let _shared = shared();
+    let mut groups = Groups::halved([1, 1], &["--feed-memory", "1mb"]);
+    let client = &mut groups.node(1).resp();
+    let (early, _) = changes(client, "$", "");
+    let key = groups.key_of(2, "counter");
+    expect(client, &format!("INCR {key}"), ":1");
+    groups.move_slots(8_192..=16_383, 1);
+    let (late, _) = changes(client, "$", "");
+    let (code, _, said) = run(&format!("slots remove 2 --node {}", groups.node(1).port));
+    assert_eq!(code, Some(0), "{said}");
+    groups.second.nodes[0].kill();
+    expect(client, &format!("INCR {key}"), ":2");
+    assert_eq!(changes(client, &late, "MATCH counter*").1[0].items()[3], *"2");
+    // The pages before the first arrival are whole.
+    let mut position = early;
+    eventually("the reader is told of its gap", SOON, || {
+        let reply = ask(client, &format!("CHANGES SINCE {position} CLUSTER MATCH counter*"));
+        if reply.error().is_some() {
+            assert_error(&reply, &["COMPACTED 1:"]);
+            return Some(());
+        }
+        assert!(reply.items()[1].items().is_empty(), "{reply:?}");
+        position = reply.items()[0].text();
+        None
+    });
 }
 
 fn a_flush_names_its_slots(client: &mut Resp, position: &str) {

@@ -24,7 +24,7 @@ const DOUBT_MS: u64 = 2_000;
 pub struct GroupView {
     pub number: GroupId,
     pub is_own: bool,
-    /// `serving`, `silent`, `leaderless`, `unconfirmed` or `replaced`.
+    /// `serving`, `silent`, `leaderless`, `unconfirmed`, `replaced` or `removed`.
     pub state: &'static str,
     pub slots: SlotSet,
     /// The latest epoch of its slots.
@@ -117,6 +117,7 @@ fn state(title: &Title, leader: Option<NodeId>) -> &'static str {
         Title::Valid => "leaderless",
         Title::Unconfirmed(_) => "unconfirmed",
         Title::Replaced => "replaced",
+        Title::Removed => "removed",
     }
 }
 

@@ -49,7 +49,7 @@ fn own_shard(shared: &Shared, status: &Status, group: &GroupView, groups: &[Grou
     let master = master(shared, status, &nodes, groups);
     // The terms of different groups cannot be compared, but the epochs of their slots can.
     let epoch = if groups.len() == 1 { status.term } else { group.epoch };
-    let is_ok = status.quorum && matches!(group.state, "serving" | "leaderless");
+    let is_ok = status.quorum && matches!(group.state, "serving" | "leaderless" | "removed");
     Shard { group: group.number, slots: group.slots.clone(), master, epoch, is_ok, nodes }
 }
 

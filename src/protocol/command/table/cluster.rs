@@ -74,6 +74,8 @@ pub static SLOTS: &[CommandSpec] = &[
         .syntax("slots"),
     spec("slots|move", -4, ADMIN, NO_KEY, Session(slots::order), "cluster",
         "Begins to move a range of slots to a group.").syntax("slots group [RATE bytes]"),
+    spec("slots|remove", 3, ADMIN, NO_KEY, Session(slots::remove), "cluster",
+        "Removes a group without slots from the cluster, for good.").syntax("group"),
 ];
 
 #[rustfmt::skip]

@@ -35,7 +35,7 @@ impl Cut {
         // While the role moves, no group has it. The latest copy is as good then.
         entries.sort_by_key(|entry| {
             let layout = &all[&entry.group].layout;
-            std::cmp::Reverse((layout.keeps_metadata(), layout.users_from))
+            std::cmp::Reverse((layout.keeps_metadata(), layout.metadata_version()))
         });
         let manifest = Manifest(entries);
         if !manifest.is_whole() {

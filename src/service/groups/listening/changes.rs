@@ -3,7 +3,8 @@
 //!
 //! A reader asks all groups for a page, in *rounds*. Each page keeps the order of its log. **The
 //! changes of a key also keep their order across a move:** a page that begins with the arrival of
-//! slots is held back until the reader has passed their departure from the former owner.
+//! slots is held back until the reader has passed their departure from the former owner. If
+//! that group has been removed, nobody can tell what the reader has missed: it gets `COMPACTED`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -174,7 +175,7 @@ impl ChangeReaders {
 
 /// The groups of the cluster, also if it has only one.
 fn groups(cx: &Context<'_>) -> Vec<GroupId> {
-    cx.hints.layout().map_or(vec![GroupId::FIRST], |layout| layout.groups.keys().copied().collect())
+    cx.hints.layout().map_or(vec![GroupId::FIRST], |layout| layout.remaining().collect())
 }
 
 impl Reader {
@@ -234,6 +235,14 @@ impl Reader {
         pages: BTreeMap<GroupId, GroupPage>,
         unserved: Option<Rejected>,
     ) -> Next {
+        let is_removed = |group| cx.hints.layout().is_some_and(|layout| layout.is_removed(group));
+        for (group, page) in &pages {
+            if let Some(first) = page.first
+                && page.arrivals.iter().filter_map(|arrival| arrival.from).any(is_removed)
+            {
+                return Next::Reply(self.compacted(*group, first));
+            }
+        }
         let arrivals = pages.values().flat_map(|page| &page.arrivals).copied().collect();
         let seen = mem::replace(&mut self.arrivals, arrivals);
         let must_recheck = self.arrivals.iter().any(|arrival| !seen.contains(arrival));

@@ -264,7 +264,7 @@ impl Attempt {
             let keys: Vec<Key> = keys.filter(is_new).cloned().collect();
             return self.merge(cx, &keys, false);
         }
-        let mut all = branches.finish(own);
+        let mut all = branches.finish(cx.hints.home());
         self.note_keys();
         if all.values().any(|branch| branch.effects.len() > OptimisticTransaction::BYTES_MAX) {
             return Err(Setback::Failed(Failure::TransactionTooLarge));

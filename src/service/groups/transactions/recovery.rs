@@ -72,10 +72,7 @@ impl Recovery {
         }
         let deadline = now + PATIENCE;
         for OpenTransaction { id, decider, peers, .. } in open {
-            // A restored group does not list its own former log as retired.
-            let is_own_former_log =
-                decider.group == layout.own && layout.id_of(layout.own) != Some(decider.log);
-            let (question, asked) = if is_own_former_log || layout.retired.contains(&decider.log) {
+            let (question, asked) = if layout.has_lost_log(decider) {
                 (Question::Survivors, remaining(layout, peers.iter().chain([&decider])))
             } else {
                 (Question::Decider, vec![decider])
@@ -177,8 +174,5 @@ fn remaining<'p>(
     layout: &Layout,
     groups: impl IntoIterator<Item = &'p Participant>,
 ) -> Vec<Participant> {
-    let has_left = |it: &Participant| {
-        layout.retired.contains(&it.log) && !layout.groups.contains_key(&it.group)
-    };
-    groups.into_iter().copied().filter(|it| !has_left(it)).collect()
+    groups.into_iter().copied().filter(|it| !layout.is_removed(it.group)).collect()
 }

@@ -39,7 +39,11 @@ impl Federation {
 
     /// Asks any node for a backup.
     pub fn begin_backup(&mut self) {
-        let (at, deliveries) = (self.any_node(), Arc::<Deliveries>::default());
+        let (mut at, deliveries) = (self.any_node(), Arc::<Deliveries>::default());
+        // A node of a removed group refuses.
+        while self.calm && !self.remaining().contains(&at.group) {
+            at = self.any_node();
+        }
         self.note(at.group, || format!("BACKUP at #{}", at.node));
         let input = GroupInput::BackUp(Arc::clone(&deliveries) as _);
         self.backups.running.push(RunningBackup {

@@ -38,6 +38,7 @@ impl Federation {
         let steps = self.steps;
         let scenes = [
             Self::calm_down,
+            Self::remove_in_calm,
             Self::hold_contest,
             Self::move_in_calm,
             Self::look_at_queues,
@@ -133,6 +134,7 @@ impl Federation {
     fn move_in_calm(&mut self) {
         let order = self.draw_order();
         let destination = self.ownership.layouts().find(|(_, it)| it.own == order.to);
+        let destination = destination.filter(|(place, _)| self.remaining().contains(place));
         let Some((place, _)) = destination else { return };
         let has_all = |cluster: &Federation| {
             let served = cluster.ownership.layout(place).map(|it| it.served()).unwrap_or_default();
@@ -154,7 +156,7 @@ impl Federation {
     }
 
     /// True if the time of a log is ahead of all sound clocks. Its group rightly refuses moves.
-    fn has_log_ahead(&self) -> bool {
+    pub fn has_log_ahead(&self) -> bool {
         let world = &self.worlds[0];
         let wall = world.wall(0).saturating_add_signed(SKEW_MICROS - world.nodes[0].skew_micros);
         self.ownership.states.iter().any(|state| state.store().time().0 > wall / 1_000 + 100)
@@ -226,7 +228,8 @@ impl Federation {
 
     /// A backup of all groups succeeds.
     fn back_up_in_calm(&mut self) {
-        if self.plan.backup_every > 0 {
+        // The last group of a cluster writes its own snapshot.
+        if self.plan.backup_every > 0 && self.remaining().len() > 1 {
             self.wait("all backups end", RECOVERY_MAX, |it| it.backups.running.is_empty());
             let before = self.backups.completed;
             self.begin_backup();

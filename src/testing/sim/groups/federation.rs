@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::mem;
 use std::time::Duration;
 
-use super::plan::{ClusterPlan, for_scenario, held};
+use super::plan::{ClusterPlan, for_scenario, has_removals, held};
 use super::state::backups::Backups;
 use super::state::inspectors::Inspectors;
 use super::state::links::Links;
 use super::state::listeners::Listeners;
 use super::state::ownership::Ownership;
+use super::state::removals::Removals;
 use super::state::restores::Restores;
 use super::state::tellers::Tellers;
 use super::state::transactions::Transactions;
@@ -39,6 +40,7 @@ pub struct Federation {
     pub ownership: Ownership,
     pub transactions: Transactions,
     pub restores: Restores,
+    pub removals: Removals,
     pub backups: Backups,
     pub inspectors: Inspectors,
     pub tellers: Tellers,
@@ -73,6 +75,10 @@ impl Federation {
             ownership: Ownership::new(groups),
             transactions: Transactions::new(),
             restores: Restores::new(groups),
+            removals: Removals {
+                are_wanted: has_removals(seed) && options.scenario.is_none(),
+                ..Removals::default()
+            },
             backups: Backups::default(),
             inspectors: Inspectors::new(groups),
             listeners: Listeners::new(seed, seed % 2 == 1 && options.scenario.is_none()),

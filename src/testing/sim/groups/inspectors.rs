@@ -159,7 +159,7 @@ impl Federation {
     }
 
     /// The inspector of a group connects to any of its nodes, and sends a pipeline.
-    fn begin_task(&mut self, place: usize, purpose: Purpose) {
+    pub fn begin_task(&mut self, place: usize, purpose: Purpose) {
         self.inspectors.tasks += 1;
         let commands = self.commands_for(&purpose);
         let bytes: Vec<u8> = commands.iter().flat_map(|(line, _)| encoded(line)).collect();

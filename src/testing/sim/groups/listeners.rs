@@ -104,6 +104,8 @@ impl Federation {
     }
 
     fn take_changes(&mut self, reply: &Reply) -> Result<(), String> {
+        let layouts = self.ownership.layouts().map(|(_, layout)| layout);
+        let removed: Vec<_> = layouts.filter(|it| it.is_removed(it.own)).map(|it| it.own).collect();
         let listeners = &mut self.listeners;
         let Reply::Array(items) = reply else {
             if matches!(reply, Reply::Error(error) if error.starts_with("COMPACTED")) {
@@ -119,9 +121,12 @@ impl Federation {
             position.0.get(group).is_some_and(|known| *index <= known.index)
         };
         if listeners.position.0.is_empty() {
+            let is_unnamed = |group: &GroupId| !position.0.contains_key(group);
+            let removed: Vec<GroupId> = removed.into_iter().filter(is_unnamed).collect();
             // `$` skips the beginning of each key's changes, with BLOCK also some of those told.
             for unread in listeners.unread.values_mut() {
-                while unread.pop_front_if(|change| is_known(change)).is_some() {}
+                let is_past = |it: &mut (GroupId, u64)| is_known(it) || removed.contains(&it.0);
+                while unread.pop_front_if(is_past).is_some() {}
             }
         } else {
             for change in changes {

@@ -16,6 +16,7 @@
 //! | `followers` | what readers of changes and caches learn of a move |
 //! | `listeners` | readers of the whole cluster's changes and notifications |
 //! | `operators` | orders, and restores of single groups |
+//! | `removals` | drains and removals of groups, and their invariants |
 //! | `backups` | backups of all groups, and what they must hold |
 //! | `strikes` | faults that know of groups |
 //! | `inspectors` | clients that know the right reply to commands on several slots |
@@ -34,6 +35,10 @@
 //!
 //! **At each restore.** With `--alone` the backup would own all slots, and have its group's keys.
 //! In its place, the group reports exactly the slots that it then gains without a copy.
+//!
+//! **At each removal.** No other group needs a decision of the group. It owns no slot in any layout
+//! that has removed it, and never comes back. One group at a time keeps the metadata, and the next
+//! one begins with its latest state.
 //!
 //! **At each backup of all groups.** It is one instant of the committed logs. It has every slot, no
 //! open transaction, and a constant sum in the bank. In calm one succeeds, and can be resharded.
@@ -68,6 +73,7 @@ mod listeners;
 mod operators;
 mod ownership;
 mod plan;
+mod removals;
 mod scenarios;
 mod state;
 mod strikes;

@@ -25,16 +25,27 @@ impl Federation {
             let source = self.holder(order.slots.first);
             // A group that has an order refuses another one.
             let is_busy = source.is_none_or(|layout| layout.order.is_some());
+            let leaver = self.removals.leaver.and_then(|place| self.ownership.layout(place));
+            // An order may still bring slots to a group that is about to leave, but seldom.
+            let is_busy = is_busy
+                || leaver.is_some_and(|it| order.to == it.own || it.holds(order.slots.first));
             if self.rng.chance(1, 60) {
                 self.give_order(at, GroupStep::Cancel("cancelled".into()));
             } else if !is_busy || self.rng.chance(1, 20) {
                 self.give_order(at, GroupStep::Order(order));
             }
         }
+        self.work_on_removal();
         let Address { group, .. } = self.any_node();
         // An old backup has missed more moves.
         let every = if self.restores.backups[group].is_some() { 150 } else { 10 };
-        if self.plan.restore_every > 0 && self.one_in(every) && self.all_have_entered() {
+        // The last group of a cluster is restored as a new cluster.
+        let has_others = self.ownership.layout(group).is_some_and(|it| it.groups.len() > 1);
+        if self.plan.restore_every > 0
+            && self.one_in(every)
+            && self.all_have_entered()
+            && has_others
+        {
             self.restores.backups[group] = Some(self.ownership.states[group].snapshot());
         }
         if self.one_in(self.plan.restore_every) && self.restores.former.len() < RESTORES_MAX {
@@ -42,10 +53,12 @@ impl Federation {
         }
     }
 
-    /// True if every group knows all groups.
+    /// True if every group knows all groups, or their removals.
     pub fn all_have_entered(&self) -> bool {
         let groups = self.worlds.len();
-        self.ownership.layouts().filter(|(_, it)| it.groups.len() == groups).count() == groups
+        let last = GroupId(groups as u32);
+        let knows_all = |it: &Layout| it.groups.contains_key(&last) || it.is_removed(last);
+        self.ownership.layouts().filter(|(_, it)| knows_all(it)).count() == groups
     }
 
     /// The layout of the group that holds a slot.
@@ -101,7 +114,8 @@ impl Federation {
             forfeit = forfeit.without(&other.held().without(&leaving));
         }
         self.restores.forfeits.push((self.counters.0, forfeit));
-        self.restores.has_lost_users |= place == 0;
+        let keeper = self.ownership.layouts().map(|(_, it)| it.metadata_group()).max();
+        self.restores.has_lost_users |= Some(layout.own) <= keeper;
         self.inspectors.begin_anew(place);
         self.tellers.begin_anew(place);
 

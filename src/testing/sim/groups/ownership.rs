@@ -76,6 +76,7 @@ impl Federation {
         step.into_iter().for_each(|step| self.check_locks_at_move(place, step));
         self.note(place, || format!("LAYOUT at {}: {}", entry.index, words(&after)));
         self.check_owners(place, &after);
+        self.check_removals(place, &before, &after);
         self.check_restored_empty(place, &before, &were_empty);
         if let Some((given, versions)) = portion.filter(|_| step == Some("portions given")) {
             self.ownership.handed_on[place].extend(versions);
@@ -200,10 +201,11 @@ impl Federation {
 /// A layout in one line.
 pub fn words(layout: &Layout) -> String {
     let Layout { own, title, order, leaving, arriving, failure, .. } = layout;
+    let groups: Vec<u32> = layout.remaining().map(|group| group.0).collect();
     let owner = |(slots, Owner { group, epoch })| format!("{slots}:{group}@{epoch}");
     let owners: Vec<String> = layout.owners.runs().map(owner).collect();
     format!(
-        "group {own} {title:?} {order:?} {leaving:?} {arriving:?} {failure} {}",
+        "group {own} of {groups:?} {title:?} {order:?} {leaving:?} {arriving:?} {failure} {}",
         owners.join(" ")
     )
 }

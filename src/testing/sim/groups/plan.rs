@@ -164,3 +164,9 @@ pub fn held(seed: u64, place: usize) -> Option<(Level, Now)> {
     let levels = [Level::GROUPS, Level::STREAMS, Level::NEWEST];
     Some((levels[rng.below(levels.len() as u64) as usize], BEGINNING + half))
 }
+
+/// True if groups are drained and removed in the run of this seed. No such seed has a group that is
+/// [`held`].
+pub fn has_removals(seed: u64) -> bool {
+    seed % 8 == 3
+}

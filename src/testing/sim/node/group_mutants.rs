@@ -17,7 +17,7 @@ use crate::types::groups::{
     Action, Arriving, GroupStep, Layout, Leaving, Owner, SlotRange, Stage, Testimony, Title,
     TransactionId, TransactionStep,
 };
-use crate::types::{ExpireWhen, Expiry, GroupId, Index, Outcome};
+use crate::types::{ExpireWhen, Expiry, GroupId, Index, Level, Outcome};
 
 /// The time after which an impatient group takes its slots back, or aborts a transaction.
 const TIME_OUT: Duration = Duration::from_millis(200);
@@ -32,14 +32,15 @@ pub fn spoil_request(mutant: Option<Mutant>, store: &Store, request: Request) ->
     let Ok(Command::Group(group)) = Command::decode(&mut Reader::new(commands)) else {
         return request;
     };
-    let Some(spoilt) = store.layout().and_then(|it| spoil_step(mutant, &it, *group.step)) else {
+    let Some(spoilt) = store.layout().and_then(|it| spoil_step(mutant, store, &it, *group.step))
+    else {
         return request;
     };
     Request::Write(Command::Foreign(Foreign { id, commands: &spoilt }).to_vec().into())
 }
 
 /// The encoded commands that a mutant proposes instead of a step.
-fn spoil_step(mutant: Mutant, layout: &Layout, step: GroupStep) -> Option<Vec<u8>> {
+fn spoil_step(mutant: Mutant, store: &Store, layout: &Layout, step: GroupStep) -> Option<Vec<u8>> {
     let has_given = layout.held().len() < SlotRange::ALL.slots().len();
     let behind = match (mutant, &step) {
         (Mutant::OwnBeforeGive, GroupStep::Ready { .. }) => {
@@ -64,6 +65,13 @@ fn spoil_step(mutant: Mutant, layout: &Layout, step: GroupStep) -> Option<Vec<u8
             let mut told = told.clone();
             told.layout.owners = layout.owners.clone();
             return Some(GroupStep::Learn(told).command().to_vec());
+        }
+        (Mutant::MetadataLeftBehind, GroupStep::Learn(told))
+            if layout.lacks_removals_of(&told.layout) =>
+        {
+            let users = Some(store.common(Level::NEWEST).encode());
+            let told = Testimony { users, ..Testimony::clone(told) };
+            return Some(GroupStep::Learn(Box::new(told)).command().to_vec());
         }
         _ => return None,
     };

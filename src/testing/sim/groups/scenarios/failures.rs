@@ -128,7 +128,7 @@ impl Federation {
     }
 
     /// Breaks the links between two groups, and drops the messages on them.
-    fn lose_messages(&mut self, one: usize, other: usize) {
+    pub(super) fn lose_messages(&mut self, one: usize, other: usize) {
         let links = &mut self.links;
         links.under_way.retain(|_, message| {
             let ends = message.link.map(|(way, _)| links.all[way].ends.map(|end| end.0.group));
@@ -158,7 +158,7 @@ impl Federation {
         self.expect(B, "GET k{b}", r#""1""#);
     }
 
-    fn back_up(&mut self, place: usize) {
+    pub(super) fn back_up(&mut self, place: usize) {
         self.restores.backups[place] = Some(self.ownership.states[place].snapshot());
     }
 

@@ -6,10 +6,12 @@
 //! | `stage` | the groups A, B and C, and the means of the scripts |
 //! | `keys` | what happens to keys while their transaction is in doubt |
 //! | `failures` | deaths, outages, lost replies and restores |
+//! | `removals` | groups that leave |
 //! | `waits` | clients that wait for elements |
 
 mod failures;
 mod keys;
+mod removals;
 mod stage;
 mod waits;
 
@@ -41,6 +43,8 @@ impl Federation {
             Scenario::Deaths => self.kill_at_each_step(),
             Scenario::DeciderDown => self.take_quorum_of_decider(),
             Scenario::HotKey => self.compete_for_hot_key(),
+            Scenario::RemovedDecider => self.remove_decider(),
+            Scenario::RestoredBeforeRemoval => self.restore_from_before_removal(),
             Scenario::WaitOrder => self.wait_in_order(),
             Scenario::WaitFailures => self.wait_through_failures(),
             Scenario::WaitStuck => self.wait_beside_stuck_lock(),

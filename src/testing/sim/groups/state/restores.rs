@@ -18,7 +18,7 @@ pub struct Restores {
     pub forfeits: Vec<(u64, SlotSet)>,
     /// The worlds that were replaced. Their clients' requests are still part of the history.
     pub former: Vec<World>,
-    /// True once the first group, which holds the users, was restored.
+    /// True once a group was restored that keeps the users, or has kept them.
     pub has_lost_users: bool,
 }
 

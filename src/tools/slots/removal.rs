@@ -1,0 +1,32 @@
+//! `nodesync slots remove`: lets a group leave, and waits until its nodes may be stopped.
+
+use std::thread;
+
+use super::PAUSE;
+use super::nodes::Nodes;
+use crate::tools::exit::ToolError;
+use crate::tools::status::GroupReport;
+
+/// Removes a group. `show` takes the lines that say what the tool waits for.
+pub fn run(
+    nodes: &mut Nodes,
+    group: u32,
+    show: &mut dyn FnMut(String),
+) -> Result<String, ToolError> {
+    nodes.call(&["SLOTS", "REMOVE", &group.to_string()])?;
+    // At first only its own log has the removal, and perhaps the latest users. One further log
+    // would do, but that one may be restored from a backup.
+    loop {
+        let groups = nodes.groups()?;
+        let stays = |other: &&GroupReport| other.number != group && other.state != "removed";
+        let is_unaware = |other: &&GroupReport| {
+            let listed = nodes.list_at_leader(other);
+            listed.is_none_or(|listed| listed.iter().any(|it| it.number == group))
+        };
+        let Some(unaware) = groups.iter().filter(stays).find(is_unaware) else {
+            return Ok(format!("group {group} is removed: its nodes can be stopped\n"));
+        };
+        show(format!("group {group} must run until group {} knows of its removal", unaware.number));
+        thread::sleep(PAUSE);
+    }
+}

@@ -1,0 +1,158 @@
+//! Groups leave the cluster, also the first one.
+
+use std::fs;
+
+use super::{ask, assert_error, assert_filled, expect, fill, wait_for_line};
+use crate::backup::for_node;
+use crate::common::client::Resp;
+use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::{ALL, Groups, extension_of, rows};
+use crate::common::tool::run;
+use crate::common::{SOON, eventually, shared};
+
+/// Runs `nodesync slots`, which must succeed.
+#[track_caller]
+fn slots(node: &Node, words: &str) -> String {
+    let (code, out, said) = run(&format!("slots {words} --node {}", node.port));
+    assert_eq!(code, Some(0), "{out}{said}");
+    out
+}
+
+/// Waits until a node lists these groups in these states, such as `1 removed, 2 serving`.
+#[track_caller]
+fn wait_for_groups(node: &Node, expected: &str) {
+    eventually(expected, SOON, || {
+        let rows = rows(&mut Resp::connect_as(node.port, None).ok()?);
+        let rows: Vec<_> = rows.iter().map(|row| format!("{} {}", row.group, row.state)).collect();
+        (rows.join(", ") == expected).then_some(())
+    });
+}
+
+/// Starts a group of one node with `--extend`.
+fn extend(cluster: &Cluster) -> Cluster {
+    let mut group = extension_of(cluster, 1, &[]);
+    group.start_all();
+    group
+}
+
+#[track_caller]
+fn load_function(client: &mut Resp, name: &str) {
+    let code =
+        format!("#!lua name={name}\nredis.register_function('{name}', function() return 1 end)");
+    assert_eq!(client.call(&["FUNCTION", "LOAD", &code]).unwrap().text(), name);
+}
+
+#[test]
+fn the_first_group_leaves_and_the_next_one_takes_over() {
+    let _shared = shared();
+    let Groups { mut first, second } = Groups::halved([1, 1], &[]);
+    let (old, new) = (&mut first.nodes[0].resp(), &mut second.nodes[0].resp());
+    let keys = fill(old, 100);
+    assert_error(&ask(new, "SLOTS REMOVE 1"), &["ERR group 1 owns slots"]);
+    assert_error(&ask(new, "SLOTS REMOVE 3"), &["no such group"]);
+    slots(&first.nodes[0], "drain 1");
+    load_function(old, "before");
+    expect(old, "ACL SETUSER before on", "+OK");
+    assert!(slots(&first.nodes[0], "remove 1").contains("its nodes can be stopped"));
+    wait_for_groups(&second.nodes[0], "2 serving");
+    wait_for_groups(&first.nodes[0], "1 removed, 2 serving");
+    let nodes = ask(new, "CLUSTER NODES").text();
+    assert!(nodes.lines().count() == 1 && nodes.contains(" 0-16383"), "{nodes}");
+    expect(new, "SLOTS REMOVE 1", "+OK");
+    assert_error(&ask(new, "SLOTS MOVE 0 1"), &["no such group"]);
+
+    // A node of the removed group forwards, also after a restart, and shows a new group the way.
+    first.nodes[0].kill();
+    first.start_all();
+    first.wait_until_ready();
+    wait_for_line(&first.nodes[0], "Group 1 is removed");
+    let old = &mut first.nodes[0].resp();
+    wait_for_groups(&first.nodes[0], "1 removed, 2 serving");
+    load_function(old, "after");
+    expect(old, "ACL SETUSER after on", "+OK");
+    let mut third = extend(&first);
+    wait_for_groups(&third.nodes[0], "2 serving, 3 serving");
+    wait_for_groups(&second.nodes[0], "2 serving, 3 serving");
+    slots(&second.nodes[0], "balance");
+    wait_for_groups(&first.nodes[0], "1 removed, 2 serving, 3 serving");
+    assert_filled(old, &keys);
+    expect(
+        old,
+        "EVAL \"redis.call('SET','a',1) return redis.call('PUBLISH',redis.call('INCR','b'),1)\" 0",
+        ":0",
+    );
+    let listener = &mut second.nodes[0].resp();
+    ask(listener, "SUBSCRIBE news");
+    ask(old, "PUBLISH news hello");
+    assert_eq!(listener.receive().unwrap().items()[2].text(), "hello");
+    first.nodes[0].kill();
+    let newest = &mut third.nodes[0].resp();
+    expect(newest, "FCALL before 0", ":1");
+    expect(newest, "FCALL after 0", ":1");
+    expect(newest, "ACL DELUSER before after", ":2");
+
+    // The highest number is not used again either.
+    slots(&second.nodes[0], "drain 3");
+    slots(&second.nodes[0], "remove 3");
+    third.nodes[0].kill();
+    expect(new, "SWAPDB 1 2", "+OK");
+    let fourth = extend(&second);
+    wait_for_groups(&fourth.nodes[0], "2 serving, 4 serving");
+    assert_filled(&mut fourth.nodes[0].resp(), &keys);
+}
+
+#[test]
+fn backups_bring_no_removed_group_back() {
+    let _shared = shared();
+    let Groups { mut first, mut second } = Groups::halved([1, 1], &[]);
+    let third = extend(&first);
+    for group in [&first, &second, &third] {
+        wait_for_groups(&group.nodes[0], "1 serving, 2 serving, 3 serving");
+    }
+    let keys = fill(&mut first.nodes[0].resp(), 100);
+    let scratch = tempfile::tempdir().unwrap();
+    let back_up = |name: &str, flag: &str, group: &Cluster| {
+        let file = scratch.path().join(name).display().to_string();
+        let (code, _, said) = run(&format!("backup {flag} --from {} {file}", group.addresses()[0]));
+        assert_eq!(code, Some(0), "{said}");
+        file
+    };
+    let restore = |words: &[&str], group: &mut Cluster| {
+        group.nodes[0].kill();
+        let _ = fs::remove_dir_all(&group.nodes[0].dir);
+        let (code, page, said) = for_node(&[&["restore"], words].concat(), &group.nodes[0]);
+        assert_eq!(code, Some(0), "{page}{said}");
+        group.start_all();
+    };
+    let old =
+        [&first, &second].map(|it| back_up(&it.nodes[0].port.to_string(), "--single-group", it));
+    slots(&third.nodes[0], "move 0-8191 --to 3");
+    slots(&third.nodes[0], "remove 1");
+    first.nodes[0].kill();
+
+    // Group 2 knows only the stopped group as the owner of half of the slots, and of the users.
+    restore(&[&old[1]], &mut second);
+    wait_for_groups(&second.nodes[0], "2 serving, 3 serving");
+    assert_filled(&mut second.nodes[0].resp(), &keys);
+    expect(&mut second.nodes[0].resp(), "ACL SETUSER kept on", "+OK");
+    restore(&[&old[0]], &mut first);
+    wait_for_groups(&first.nodes[0], "1 removed, 2 serving, 3 serving");
+    assert!(rows(&mut first.nodes[0].resp())[0].slots.is_empty());
+    wait_for_groups(&third.nodes[0], "2 serving, 3 serving");
+
+    let whole = back_up("whole", "", &third);
+    slots(&third.nodes[0], "drain 3");
+    slots(&third.nodes[0], "remove 3");
+    let last = back_up("last", "", &second);
+    for words in [&[&whole, "--groups", "1"][..], &[&last]] {
+        let mut copy = Cluster::new(1, &[]);
+        let (code, page, said) = for_node(&[&["restore"], words].concat(), &copy.nodes[0]);
+        assert_eq!(code, Some(0), "{page}{said}");
+        copy.start_all();
+        copy.wait_until_ready();
+        let client = &mut copy.nodes[0].resp();
+        assert!(matches!(&rows(client)[..], [only] if only.group == 1 && only.owns(&ALL)));
+        assert_filled(client, &keys);
+        expect(client, "ACL DELUSER kept", ":1");
+    }
+}
