@@ -61,7 +61,7 @@ impl LayoutNews {
 fn report(before: Option<&Layout>, layout: &Layout) {
     let (own, groups, slots) = (layout.own, layout.groups.len(), layout.held().len());
     if layout.title != Title::Removed && before.is_none_or(|it| it.groups.len() != groups) {
-        log::info!(target: "NodeSync", "This is group {own} of {groups}, with {slots} slots");
+        log::info!(target: "NodeSync", "This is {}, with {slots} slots", layout.own_in_words());
     }
     if let Some(before) = before {
         report_removals(before, layout);

@@ -307,10 +307,9 @@ impl Mover {
         let records_max = cx.settings.portion_records.min(cx.settings.portion_bytes / mean.max(1));
         let slots = portion(store, rest, records_max);
         // The mean hides a large key. Its slot moves alone, so that no other one is frozen with it.
-        let slots = store.copy_slots(slots).first_slots(slots, cx.settings.portion_bytes);
+        let (slots, memory) = store.copy_slots(slots).first_slots(slots, cx.settings.portion_bytes);
         let records: u64 = layout.ordered().ranges().flat_map(|it| store.records_in(it)).sum();
         // A portion that does not fit would be copied again for ever.
-        let memory = store.copy_slots(slots).memory();
         let needed = (mean * records).max(memory);
         // The later portions get their share of the memory that this one leaves.
         let own: u64 = store.records_in(slots).sum();

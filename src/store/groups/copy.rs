@@ -73,19 +73,21 @@ impl SlotCopy {
     }
 
     /// The first of these slots that take no more memory than this together, or the first one.
-    pub fn first_slots(&self, slots: SlotRange, bytes_max: u64) -> SlotRange {
+    /// Also returns their memory.
+    pub fn first_slots(&self, slots: SlotRange, bytes_max: u64) -> (SlotRange, u64) {
         let mut weights = BTreeMap::<u16, u64>::new();
         for (place, map) in &self.0 {
             *weights.entry((place % SLOTS) as u16).or_default() +=
                 map.iter().map(weight).sum::<u64>();
         }
         let mut bytes = 0;
-        let too_heavy = weights.into_iter().find(|(_, weight)| {
-            bytes += weight;
+        let too_heavy = weights.iter().find(|(_, weight)| {
+            bytes += *weight;
             bytes > bytes_max
         });
         let last = too_heavy.map_or(slots.last, |(slot, _)| slot.saturating_sub(1));
-        SlotRange { last: last.max(slots.first), ..slots }
+        let last = last.max(slots.first);
+        (SlotRange { last, ..slots }, weights.range(..=last).map(|(_, weight)| weight).sum())
     }
 
     /// The records of each slot of the store.

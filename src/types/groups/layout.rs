@@ -315,9 +315,15 @@ impl Layout {
         self.owners.map(|owner| owner.group == self.own)
     }
 
+    /// This group, for people: `group 2 of 3`. After a removal numbers no longer count the groups.
+    pub fn own_in_words(&self) -> String {
+        let of = if self.has_removals() { ", one of" } else { " of" };
+        format!("group {}{of} {}", self.own, self.groups.len())
+    }
+
     /// This group and its slots, for people: `group 2 of 3 (slots: 0-99,512)`.
     pub fn share(&self) -> String {
-        format!("group {} of {} (slots: {})", self.own, self.groups.len(), self.held())
+        format!("{} (slots: {})", self.own_in_words(), self.held())
     }
 
     /// The slots that wait for the decision of a move.

@@ -76,11 +76,9 @@ fn the_first_group_leaves_and_the_next_one_takes_over() {
     slots(&second.nodes[0], "balance");
     wait_for_groups(&first.nodes[0], "1 removed, 2 serving, 3 serving");
     assert_filled(old, &keys);
-    expect(
-        old,
-        "EVAL \"redis.call('SET','a',1) return redis.call('PUBLISH',redis.call('INCR','b'),1)\" 0",
-        ":0",
-    );
+    // The two slots are at different groups, and the publication belongs to neither.
+    let script = "redis.call('SET','{a}',1) return redis.call('PUBLISH',redis.call('INCR','{b}'),1)";
+    expect(old, &format!("EVAL \"{script}\" 0"), ":0");
     let listener = &mut second.nodes[0].resp();
     ask(listener, "SUBSCRIBE news");
     ask(old, "PUBLISH news hello");
@@ -118,8 +116,7 @@ fn backups_bring_no_removed_group_back() {
         file
     };
     let restore = |words: &[&str], group: &mut Cluster| {
-        group.nodes[0].kill();
-        let _ = fs::remove_dir_all(&group.nodes[0].dir);
+        fs::remove_dir_all(&group.nodes[0].dir).unwrap();
         let (code, page, said) = for_node(&[&["restore"], words].concat(), &group.nodes[0]);
         assert_eq!(code, Some(0), "{page}{said}");
         group.start_all();
@@ -131,6 +128,7 @@ fn backups_bring_no_removed_group_back() {
     first.nodes[0].kill();
 
     // Group 2 knows only the stopped group as the owner of half of the slots, and of the users.
+    second.nodes[0].kill();
     restore(&[&old[1]], &mut second);
     wait_for_groups(&second.nodes[0], "2 serving, 3 serving");
     assert_filled(&mut second.nodes[0].resp(), &keys);
