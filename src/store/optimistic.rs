@@ -362,10 +362,15 @@ impl OptimisticTransaction {
     /// True if a key is as WATCH has found it. Then the transaction depends on that.
     pub fn watch(&mut self, key: &Key, state: KeyState) -> bool {
         let is_written = self.has_cleared(Database::of(key)) || self.write_set.contains(key);
+        // WATCH may have looked at another group. Later checks compare with this log's versions.
+        let noted = match state {
+            KeyState::Absent(seen) => KeyState::Absent(seen.min(self.store.latest())),
+            state => state,
+        };
         let holds =
             !is_written && self.store.is_unchanged(key, state) && !self.store.has_moved(key, state);
         if holds {
-            self.note_state(key, state);
+            self.note_state(key, noted);
         }
         holds
     }

@@ -288,4 +288,10 @@ impl Store {
     pub fn has_moved(&self, key: &[u8], state: KeyState) -> bool {
         matches!(state, KeyState::Absent(seen) if seen < self.arrival(key).watched_from)
     }
+
+    /// True if a key has gone and returned since this very group has found it so. Unlike
+    /// [`Store::has_moved`] it ignores the source's versions, which may be ahead of this log's.
+    pub fn has_returned(&self, key: &[u8], state: KeyState) -> bool {
+        matches!(state, KeyState::Absent(seen) if seen < self.arrival(key).since)
+    }
 }

@@ -112,7 +112,7 @@ pub(in crate::service::groups) fn validate(
     let is_free = read_set.iter().all(|(key, _)| locks.ahead_of(holder, key).is_empty());
     drop(locks);
     let holds = |(key, state): &(Key, KeyState)| {
-        store.is_unchanged(key, *state) && !store.has_moved(key, *state)
+        store.is_unchanged(key, *state) && !store.has_returned(key, *state)
     };
     (is_free && read_set.iter().all(holds)).then_some(()).ok_or(Setback::Changed)
 }
