@@ -26,6 +26,12 @@ impl Batch<'_> {
         let (TransactionStep { id, floor, action }, locks) = (step, &self.store.groups.locks);
         let name = ForeignId { group: id.log, request: id.request, floor: *floor };
         Ok(match action {
+            // The layout could never tell that this decider's log is lost.
+            Action::Lock { decider, .. } | Action::Prepare { decider, .. }
+                if !self.knows(*decider) =>
+            {
+                Outcome::Nil
+            }
             Action::Lock { decider, keys } => self.lock(name, *id, *decider, keys),
             Action::Renew => locks.change(|locks| {
                 let renewed = locks.holders.get_mut(id).map(|holder| holder.renewals += 1);
@@ -79,6 +85,10 @@ impl Batch<'_> {
         })
     }
 
+    fn knows(&self, participant: Participant) -> bool {
+        self.layout.as_ref().is_some_and(|layout| layout.has_log(participant))
+    }
+
     fn is_decider(&self, log: u64) -> bool {
         self.layout.as_ref().is_some_and(|layout| layout.id_of(layout.own) == Some(log))
     }
@@ -124,7 +134,7 @@ impl Batch<'_> {
     fn check(&self, name: ForeignId, id: TransactionId, branch: &Branch) -> Result<(), Outcome> {
         let keys = || branch.read_set.iter().map(|(key, _)| key);
         let holds = |(key, state): &(Key, KeyState)| {
-            state.holds(self.raw(key).as_ref(), self.now()) && !self.store.has_moved(key, *state)
+            state.holds(self.raw(key).as_ref(), self.now()) && !self.store.has_returned(key, *state)
         };
         let is_free = |locks: &Locks| keys().all(|key| locks.ahead_of(id, key).is_empty());
         let may_run = self.is_admitted((name, id), keys()) && is_free(&self.store.hold_locks());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{GROUPS_MAX, SlotMap, SlotRange, SlotSet};
+use super::{GROUPS_MAX, Participant, SlotMap, SlotRange, SlotSet};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::types::{Founding, GroupId, Index, NodeId, UnixTime, Version};
 
@@ -303,6 +303,11 @@ impl Layout {
     /// The id of a group's log.
     pub fn id_of(&self, group: GroupId) -> Option<u64> {
         self.groups.get(&group).map(|group| group.founding.id)
+    }
+
+    /// True if this is the present log of its group. A restore or a removal ends that for good.
+    pub fn has_log(&self, Participant { group, log }: Participant) -> bool {
+        self.id_of(group) == Some(log)
     }
 
     /// True if this group has the records of the slot.

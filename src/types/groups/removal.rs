@@ -6,8 +6,8 @@
 //! A removal is never undone, so hearsay about it counts. It travels with all that the removed
 //! group could have told: the owners of the slots, the other groups, and the metadata.
 
+use super::GROUPS_MAX;
 use super::layout::{Layout, Testimony, Title};
-use super::{GROUPS_MAX, Participant};
 use crate::types::{GroupId, Index};
 
 /// Dates a copy of the metadata: the group that has kept it, the time of that group's founding, and
@@ -26,14 +26,6 @@ impl Layout {
             return self.title == Title::Removed;
         }
         (GroupId::FIRST..=self.last_removed).contains(&group) && !self.groups.contains_key(&group)
-    }
-
-    /// True if a restore has replaced this log, or its group is removed. A removed group has
-    /// committed nothing that another group has yet to finish.
-    pub fn has_lost_log(&self, Participant { group, log }: Participant) -> bool {
-        // A restored group does not list its own former log as retired.
-        let is_former = group == self.own && self.id_of(group) != Some(log);
-        is_former || self.retired.contains(&log) || self.is_removed(group)
     }
 
     /// The groups of the cluster, ascending. A removed group is missing also in its own layout.

@@ -72,10 +72,10 @@ impl Recovery {
         }
         let deadline = now + PATIENCE;
         for OpenTransaction { id, decider, peers, .. } in open {
-            let (question, asked) = if layout.has_lost_log(decider) {
-                (Question::Survivors, remaining(layout, peers.iter().chain([&decider])))
-            } else {
+            let (question, asked) = if layout.has_log(decider) {
                 (Question::Decider, vec![decider])
+            } else {
+                (Question::Survivors, remaining(layout, peers.iter().chain([&decider])))
             };
             self.ask(
                 steps,
