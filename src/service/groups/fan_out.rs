@@ -297,13 +297,24 @@ impl FanOut {
     }
 
     /// Takes the outcomes of the first of a transaction's sub-requests. False if it has timed out.
-    pub fn take_transaction(&mut self, parts: Vec<SubRequest>, outcomes: Vec<Outcome>) -> bool {
+    pub fn take_transaction(
+        &mut self,
+        hints: &Hints,
+        parts: Vec<SubRequest>,
+        outcomes: Vec<Outcome>,
+    ) -> bool {
         let is_served = !matches!(outcomes[0], Outcome::Failed(Failure::Unserved(_)));
         let mut outcomes = outcomes.into_iter();
         for part in parts {
             match outcomes.next() {
                 Some(Outcome::Failed(Failure::Unserved(unserved))) => {
                     self.add_unserved(&part, unserved)
+                }
+                // This node has only now heard that a group is too old. A plain call may do.
+                Some(Outcome::Failed(Failure::SeveralGroups))
+                    if !part.may_be_transaction(hints) =>
+                {
+                    self.pending.push_back(part);
                 }
                 Some(outcome) => self.add(&part, outcome),
                 None => {

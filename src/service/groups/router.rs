@@ -301,7 +301,7 @@ impl Router {
             && let Task::Commands(fan_out, _) = &mut request.task
         {
             // After a time-out the later commands of the pipeline must not each have their own.
-            if fan_out.take_transaction(parts, outcomes) {
+            if fan_out.take_transaction(cx.hints, parts, outcomes) {
                 (request.deadline, request.setbacks) = (cx.deadline(), 0);
             }
             self.round_ended(cx, number);
