@@ -118,6 +118,14 @@ impl ChangeReaders {
         if reader.pages.len() < reader.asked {
             return;
         }
+        // A node that lagged has asked too few groups, or has taken its own for the first one.
+        if !reader.pages.keys().copied().eq(groups(cx)) {
+            reader.pages.clear();
+            if reader.since.0.is_empty() {
+                reader.position.0.clear();
+            }
+            return self.begin_round(cx, number);
+        }
         match reader.end_round(cx) {
             Next::Reply(reply) => self.answer(cx, number, reply),
             Next::Round => self.begin_round(cx, number),
