@@ -70,6 +70,7 @@ impl Discovery {
         let others = layout.groups.keys().filter(knows_call).filter(|it| is_audible(cx, **it));
         let others =
             others.filter_map(|it| cx.hints.members(cx.node.now(), *it)?.1.into_iter().next());
+        // The node of --extend may be too old for the call. It then refuses it.
         let all = cx.settings.extends.clone().into_iter().chain(members).chain(others);
         let all: Vec<String> = all.filter(|address| address != OWN).collect();
         if let Some(place) = self.questions.checked_rem(all.len()) {

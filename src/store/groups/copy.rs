@@ -67,13 +67,8 @@ impl SlotCopy {
         live.map(|record| digest_at(record, Version::default())).fold(0, u64::wrapping_add)
     }
 
-    /// About the memory that it takes at a destination, in bytes.
-    pub fn memory(&self) -> u64 {
-        self.records().map(weight).sum()
-    }
-
     /// The first of these slots that take no more memory than this together, or the first one.
-    /// Also returns their memory.
+    /// Also returns about the bytes that they take at a destination.
     pub fn first_slots(&self, slots: SlotRange, bytes_max: u64) -> (SlotRange, u64) {
         let mut weights = BTreeMap::<u16, u64>::new();
         for (place, map) in &self.0 {

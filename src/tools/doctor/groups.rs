@@ -35,6 +35,7 @@ fn group(view: &ClusterView, group: &GroupReport) -> Finding {
         "serving" => None,
         "unconfirmed" => Some("it was restored, and serves once all other groups have answered"),
         "replaced" => Some("a restored copy has its place; stop these nodes"),
+        "removed" => Some("it has left the cluster; stop these nodes"),
         _ if slots == 0 => Some("backups of the cluster fail; start its nodes"),
         _ => Some("commands for its slots and backups of the cluster fail; start its nodes"),
     };
