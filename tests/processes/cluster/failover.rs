@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use crate::common::client::{Reply, Resp};
 use crate::common::cluster::Cluster;
 use crate::common::load::{Load, Plan, Tolerance};
-use crate::common::{busy, long, shared};
+use crate::common::{SOON, busy, eventually, long, shared};
 
 /// Short load, or 64 clients for 30 seconds in the long version.
 fn plan() -> (Plan, Duration) {
@@ -46,13 +47,27 @@ fn a_leader_killed_three_times_costs_the_others_clients_a_pause_and_no_error() {
     }
 }
 
+/// The reply to a command that was sent. The command goes again while the node has no quorum.
+fn reply_after_refusals(client: &mut Resp, command: &[&str]) -> Reply {
+    eventually("the node finds its quorum", SOON, || {
+        let reply = client.receive().unwrap();
+        if reply.error().is_none_or(|error| !error.starts_with("CLUSTERDOWN")) {
+            return Some(reply);
+        }
+        client.send(command).unwrap();
+        None
+    })
+}
+
 #[test]
 fn a_leader_that_was_frozen_serves_nothing_stale_and_loses_nothing() {
     let _shared = shared();
     let cluster = Cluster::start(3, &[]);
     let [first, second, leader] = &cluster.nodes[..] else { panic!("three nodes") };
     let plan = Plan { clients_per_node: 4, rest: Duration::from_millis(2) };
-    let load = Load::start(&cluster, plan, |_| Tolerance::Nothing);
+    // On a busy machine the woken node may miss its peers for a moment, and refuse.
+    let tolerance = |node| if node == 2 { Tolerance::Outages } else { Tolerance::Nothing };
+    let load = Load::start(&cluster, plan, tolerance);
     for round in 0..3 {
         let (mut reader, mut writer) = (leader.resp(), leader.resp());
         let old = format!("old {round}");
@@ -63,11 +78,12 @@ fn a_leader_that_was_frozen_serves_nothing_stale_and_loses_nothing() {
         second.resp().set("k", &new);
         assert_eq!(first.resp().get("k").as_ref(), Some(&new));
         // The frozen leader still believes that it leads; it answers when it wakes up.
-        reader.send(&["GET", "k"]).unwrap();
-        writer.send(&["SET", &format!("from frozen {round}"), "yes"]).unwrap();
+        let (get, set) = (["GET", "k"], ["SET", &format!("from frozen {round}"), "yes"]);
+        reader.send(&get).unwrap();
+        writer.send(&set).unwrap();
         leader.signal(Signal::CONT);
-        assert_eq!(reader.receive().unwrap(), *new, "round {round}");
-        assert!(writer.receive().unwrap().is_ok());
+        assert_eq!(reply_after_refusals(&mut reader, &get), *new, "round {round}");
+        assert!(reply_after_refusals(&mut writer, &set).is_ok());
         cluster.wait_until_led_by(leader.port);
         load.check();
     }

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{ask, assert_error, assert_filled, expect, fill, wait_for_line};
 use crate::backup::for_node;
-use crate::common::client::Resp;
+use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{ALL, Groups, extension_of, rows};
 use crate::common::tool::run;
@@ -77,8 +77,9 @@ fn the_first_group_leaves_and_the_next_one_takes_over() {
     wait_for_groups(&first.nodes[0], "1 removed, 2 serving, 3 serving");
     assert_filled(old, &keys);
     // The two slots are at different groups, and the publication belongs to neither.
-    let script = "redis.call('SET','{a}',1) return redis.call('PUBLISH',redis.call('INCR','{b}'),1)";
-    expect(old, &format!("EVAL \"{script}\" 0"), ":0");
+    let script =
+        "redis.call('SET','{a}',redis.call('INCR','{b}')) return redis.call('PUBLISH',1,1)";
+    assert_eq!(old.call(&["EVAL", script, "0"]).unwrap(), Reply::Integer(0));
     let listener = &mut second.nodes[0].resp();
     ask(listener, "SUBSCRIBE news");
     ask(old, "PUBLISH news hello");
