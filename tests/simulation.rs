@@ -252,9 +252,20 @@ fn the_promises_hold_for_further_seeds() {
 #[ignore = "long: .ci/run"]
 fn seeds_that_have_failed_pass() {
     let of_one = [1_000_255, 316_373_766, 2_779_471_550].map(|seed| (1, seed));
-    let of_two = [9, 23, 2_000_207, 1_568_632_428, 1_568_633_017, 1_837_026_142, 2_621_228_288]
-        .map(|seed| (2, seed));
-    let of_three = [5_017_600, 1_440_705_779, 1_440_709_392].map(|seed| (3, seed));
+    let of_two = [
+        9,
+        23,
+        2_000_207,
+        3_001_247,
+        3_001_257,
+        1_568_632_428,
+        1_568_633_017,
+        1_837_026_142,
+        2_621_228_288,
+    ]
+    .map(|seed| (2, seed));
+    let of_three =
+        [176, 286, 3_002_653, 5_017_600, 1_440_705_779, 1_440_709_392].map(|seed| (3, seed));
     for (groups, seed) in of_one.into_iter().chain(of_two).chain(of_three) {
         run_seeds(seed, &of_groups(groups, Options::default()), |it| it == seed);
     }

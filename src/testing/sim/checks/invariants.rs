@@ -258,6 +258,12 @@ impl World {
     fn check_bounds(&mut self, node: usize, status: &Status) {
         /// Longer than any item.
         const ONE: usize = 4_096;
+        /// Longer than the average entry.
+        const ENTRY: u64 = 256;
+        // The log grows while a snapshot is written, and the clients of a contest never pause.
+        let written = self.storage(node).and_then(|it| Some(it.snapshots.front()?.meta().index));
+        let behind = written.map_or(0, |index| status.last.saturating_sub(index));
+        self.oracle.behind_snapshot_max = self.oracle.behind_snapshot_max.max(behind);
         let settings = &self.plan.settings;
         // Each peer may hand over all eventual writes that it holds.
         let backlog_max = (settings.backlog_bytes_max + ONE) * self.nodes.len();
@@ -274,7 +280,8 @@ impl World {
         let waiting = settings.unwritten_bytes_max as u64;
         // No snapshot covers entries that are not committed, and each node may have proposed some.
         let uncommitted = (settings.pending_bytes_max.min(1 << 15) * self.nodes.len()) as u64;
-        let disk_max = snapshots + segments + log + hard_states + waiting + uncommitted;
+        let meanwhile = ENTRY * self.oracle.behind_snapshot_max;
+        let disk_max = snapshots + segments + log + hard_states + waiting + uncommitted + meanwhile;
         // A single request is taken, however long it is.
         let (requests, bytes) = status.pending;
         // So is an eviction, beside any others.

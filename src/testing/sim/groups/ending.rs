@@ -23,7 +23,7 @@ const ENTRY: Duration = Duration::from_secs(2);
 /// The time for which a destination has no quorum.
 const OUTAGE: Duration = Duration::from_secs(3_600);
 
-/// An operator repeats an order, and a client a look at a queue, at most this often.
+/// An operator repeats an order or a backup, and a client a look at a queue, at most this often.
 const ATTEMPTS: usize = 5;
 
 impl Federation {
@@ -230,10 +230,19 @@ impl Federation {
     fn back_up_in_calm(&mut self) {
         // The last group of a cluster writes its own snapshot.
         if self.plan.backup_every > 0 && self.remaining().len() > 1 {
-            self.wait("all backups end", RECOVERY_MAX, |it| it.backups.running.is_empty());
+            let have_ended = |cluster: &Federation| cluster.backups.running.is_empty();
+            self.wait("all backups end", RECOVERY_MAX, have_ended);
             let before = self.backups.completed;
-            self.begin_backup();
-            self.wait("a backup succeeds", RECOVERY_MAX, |it| it.backups.completed > before);
+            let has_succeeded = |cluster: &Federation| cluster.backups.completed > before;
+            // A cut between groups may outlast the trouble, and news of an upgrade takes a moment.
+            for _ in 0..ATTEMPTS {
+                self.begin_backup();
+                self.wait("all backups end", RECOVERY_MAX, have_ended);
+                if self.run_until(Duration::from_secs(1), has_succeeded) {
+                    break;
+                }
+            }
+            self.wait("a backup succeeds", Duration::ZERO, has_succeeded);
         }
     }
 

@@ -5,7 +5,7 @@ use super::federation::Federation;
 use crate::commands::{Command, Foreign, Scripted};
 use crate::store::SlotCopy;
 use crate::types::groups::{GroupStep, SlotRange};
-use crate::types::{Entry, Level, Members, Payload, UnixTime};
+use crate::types::{Entry, Level, Members, Payload, Rejected, UnixTime, Unserved};
 
 const INVARIANT: &str = "a group gets nothing above its feature level";
 
@@ -50,6 +50,19 @@ impl Federation {
         if needed > level {
             let how = format!("group {place} at level {level}: {} needs {needed}", entry.index);
             self.fail(INVARIANT, how);
+        }
+    }
+
+    /// Another group has refused a call of this one. A released node cannot decode `Locked`.
+    pub fn check_level_of_refusal(&mut self, place: usize, why: Unserved) {
+        if self.lower_level(place).is_none() {
+            return;
+        }
+        if why == Rejected::Locked.into() {
+            self.fail(INVARIANT, format!("group {place} is refused with {why:?}"));
+        }
+        if why == Rejected::Busy.into() {
+            self.coverage.count("calls of an older group that were put off");
         }
     }
 

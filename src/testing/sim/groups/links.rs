@@ -34,7 +34,7 @@ impl Federation {
                 self.put_on_link(way, 1, GroupInput::Call { way: way as u64, number, bytes });
             }
             Sent::Response(way, number, bytes) => {
-                self.count_response(&bytes);
+                self.check_response(way as usize, &bytes);
                 self.put_on_link(way as usize, 0, GroupInput::Response(number, bytes));
             }
             Sent::Publication(publication) => self.hear(from.group, &publication),
@@ -151,11 +151,15 @@ impl Federation {
         });
     }
 
-    fn count_response(&mut self, bytes: &[u8]) {
-        if let Ok(Response { body: Body::Outcomes(outcomes), .. }) = Response::from_bytes(bytes)
-            && outcomes.iter().any(|outcome| matches!(outcome, Outcome::Elsewhere(_)))
-        {
-            self.coverage.count("calls that found their slot elsewhere");
+    fn check_response(&mut self, way: usize, bytes: &[u8]) {
+        match Response::from_bytes(bytes).map(|response| response.body) {
+            Ok(Body::Outcomes(all)) if all.iter().any(|it| matches!(it, Outcome::Elsewhere(_))) => {
+                self.coverage.count("calls that found their slot elsewhere");
+            }
+            Ok(Body::Unserved(why)) => {
+                self.check_level_of_refusal(self.links.all[way].ends[0].0.group, why);
+            }
+            _ => {}
         }
     }
 }

@@ -121,15 +121,18 @@ impl Federation {
     /// A group has finished a transaction that it had prepared.
     fn check_finish(&mut self, place: usize, open: &OpenTransaction, is_committed: bool) {
         let (log, has_decider) = (self.log_of(place), self.place_of(open.decider).is_some());
+        let logs: Vec<u64> = (0..self.worlds.len()).map(|place| self.log_of(place)).collect();
         let progress = self.transactions.entry(open.id).or_default();
+        // A restore may have undone a group's part, and its knowledge of the decision.
+        progress.finishes.retain(|(log, _)| logs.contains(log));
         // A backup may bring back a transaction whose decision was rightly forgotten.
         let is_from_backup = !progress.prepared_in.contains(&log);
         let may_miss_commit = is_from_backup || !has_decider;
         let is_decided = is_committed == progress.is_committed || !is_committed && may_miss_commit;
         if !is_from_backup {
-            progress.finishes.push(is_committed);
+            progress.finishes.push((log, is_committed));
         }
-        if !is_decided || progress.finishes.windows(2).any(|pair| pair[0] != pair[1]) {
+        if !is_decided || progress.finishes.windows(2).any(|pair| pair[0].1 != pair[1].1) {
             let how = format!("group {place} finishes {open:?} with {is_committed}: {progress:?}");
             self.fail(ALL_OR_NONE, how);
         }

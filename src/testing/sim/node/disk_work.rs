@@ -24,7 +24,7 @@ const SPARE_RETRY: Duration = Duration::from_secs(1);
 const CHUNK_BYTES: u64 = 700;
 
 impl World {
-    fn storage(&mut self, node: usize) -> Option<&mut Storage> {
+    pub fn storage(&mut self, node: usize) -> Option<&mut Storage> {
         self.nodes[node].process.as_mut().map(|process| &mut process.storage)
     }
 

@@ -54,6 +54,8 @@ pub struct Oracle {
     pub snapshot_bytes: u64,
     /// The most snapshots that a node has got between two syncs of its log.
     pub waiting_snapshots_max: u64,
+    /// The most entries that a log has held behind a snapshot that was being written.
+    pub behind_snapshot_max: u64,
     /// For each key of a cache: the version of each write, by its index.
     pub cached: BTreeMap<Key, BTreeMap<Index, Version>>,
 }
@@ -76,6 +78,7 @@ impl Oracle {
             restored: 0,
             snapshot_bytes: 0,
             waiting_snapshots_max: 0,
+            behind_snapshot_max: 0,
             cached: BTreeMap::new(),
         }
     }

@@ -174,9 +174,14 @@ impl Federation {
         // A client of the older group waits for a lock as any other does.
         let pending = self.send_lines(follower(C), "MSET k{b} 2 k{c} 2");
         self.run_to("C commits", |cluster| cluster.commits() == 2);
-        self.cut(B, C, WHILE);
+        self.cut(B, C, 10 * WHILE);
         self.expect_reply(&pending, "OK");
         self.demand(OCCURS, "B is in doubt", !self.in_doubt(B).is_empty());
+        let pending = self.send_lines(follower(A), "KEYS k*");
+        let reply = self.reply(&pending);
+        self.demand(HOLDS, &format!("{reply} is a refusal"), reply.ends_with("was not done"));
+        self.pass(WHILE);
+        self.demand_path("calls of an older group that were put off");
         self.expect(A, "GET k{b}", r#""2""#);
         self.act(A, World::calm_down);
         self.wait("all groups reach the newest level", RECOVERY_MAX, |it| {

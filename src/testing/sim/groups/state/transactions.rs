@@ -14,6 +14,6 @@ pub struct Progress {
     pub prepared_in: Vec<u64>,
     /// True once the decider's log has committed it.
     pub is_committed: bool,
-    /// For each of these logs that has finished it: true if it has done the writes.
-    pub finishes: Vec<bool>,
+    /// Each of these logs that has finished it, with true if it has done the writes.
+    pub finishes: Vec<(u64, bool)>,
 }
