@@ -7,10 +7,10 @@
 #   benches/publish.sh --write      writes the results of the last whole run again, without measuring
 #   benches/publish.sh [--quick] TABLE ...
 #                                   prints these tables alone, and leaves the documents as they are:
-#                                   collections memory scripts streams ranges modes groups tls fronts
+#                                   collections memory scripts streams ranges modes groups transactions tls fronts
 #
 # The first failure ends the run, and both documents stay as they were. The results are in target/publish.
-# Needs redis-server, redis-cli, redis-benchmark, etcd, openssl and python3:
+# Needs the BullMQ of `.ci/install --libraries`, redis-server, redis-cli, redis-benchmark, etcd, openssl and python3:
 # apt-get install redis-server redis-tools etcd-server openssl python3. RIVAL_SERVERS: see benches/rivals.sh.
 set -euo pipefail
 
@@ -18,14 +18,14 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 out=$root/target/publish
 quick='' write='' some=''
-tables=(failures modes groups tls rivals costs collections memory scripts streams ranges data fronts)
+tables=(failures modes groups transactions tls rivals costs collections memory scripts streams ranges data fronts)
 usage() { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' benches/publish.sh && exit 2; }
 case ${1:-} in
     --quick) quick=1 out+=-quick && shift ;;
     --write) write=1 && shift ;;
 esac
 for name in "$@"; do
-    [[ -z $write && $name =~ ^(collections|memory|scripts|streams|ranges|modes|groups|tls|fronts)$ ]] || usage
+    [[ -z $write && $name =~ ^(collections|memory|scripts|streams|ranges|modes|groups|transactions|tls|fronts)$ ]] || usage
 done
 if [ $# -gt 0 ]; then some=1 out+=-some tables=("$@"); fi
 die() {
@@ -101,6 +101,7 @@ measure() {
         failures) part "$1" benches/limits.sh kill freeze restart ;;
         modes) part "$1" modes ;;
         groups) part "$1" benches/groups.sh "$ROUNDS" ;;
+        transactions) part "$1" benches/transactions.sh "$ROUNDS" ;;
         tls) part "$1" benches/tls.sh "$ROUNDS" ;;
         rivals) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} --report "$out" ;;
         costs) ;; # The run of the rivals has written it.
