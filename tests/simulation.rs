@@ -401,6 +401,7 @@ fn broken_by(mutant: Mutant, seed: u64) -> Option<&'static str> {
         Mutant::AbortByTimeOut => Some(Scenario::Snapshots),
         Mutant::ReadPastLock => Some(Scenario::DeciderDown),
         Mutant::PreparedKeyMoves => Some(Scenario::Move),
+        Mutant::MetadataLeftBehind => Some(Scenario::RemovedDecider),
         _ => None,
     };
     let (mutant, trace) = (Some(mutant), TraceDetail::Last(0));

@@ -28,7 +28,8 @@ impl Federation {
             return;
         }
         let mut others = self.remaining();
-        self.removals.leaver.take_if(|leaver| !others.contains(leaver));
+        // A restore may have hidden for a moment that the only other group has left.
+        self.removals.leaver.take_if(|leaver| others.len() < 2 || !others.contains(leaver));
         if self.removals.leaver.is_none() && others.len() > 1 && !self.calm {
             // Mostly the group with the metadata.
             let nth = self.rng.below(2) * self.rng.below(others.len() as u64);
