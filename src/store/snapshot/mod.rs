@@ -299,7 +299,7 @@ impl Snapshot {
         }
         // Each slot's map is released as soon as it is written: from then on the store changes it
         // in place again.
-        for slot in slots.into_values().flatten() {
+        for slot in slots.into_values().flatten().filter(|slot| !slot.is_empty()) {
             for record in records::by_key(&slot) {
                 records::put(record, &mut content, &mut |full| sink.section(RECORDS, full))?;
             }
