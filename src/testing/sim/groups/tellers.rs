@@ -16,6 +16,9 @@ const PATIENCE: Duration = Duration::from_secs(4);
 
 const CHANGES_ARE_COMMITTED: &str = "the changes show all that has committed, and nothing else";
 
+/// More bytes than the pending writes of all tellers take.
+const SCRIPT_ROOM: usize = 4_096;
+
 impl Federation {
     /// Idle tellers may begin a pipeline.
     pub fn run_tellers(&mut self) {
@@ -46,6 +49,12 @@ impl Federation {
     /// upgrade a node may not have heard of it.
     pub fn may_lack_transactions(&self) -> bool {
         self.worlds.iter().any(|world| world.plan.held.is_some())
+    }
+
+    /// True if `--max-pending` has no room for a script's entry beside another write. Writers that
+    /// never pause would keep it out, and no lock would be to blame.
+    fn is_short_of_room(&self) -> bool {
+        self.worlds.iter().any(|world| world.plan.settings.pending_bytes_max < SCRIPT_ROOM)
     }
 
     fn begin_pipeline(&mut self, teller: usize) {
@@ -194,6 +203,9 @@ impl Federation {
         // The other groups of a transaction may not have finished it when its reply comes. A call
         // at that very moment must see it all the same.
         let any = self.rng.below(tellers.all.len() as u64) as usize;
+        if self.calm && self.is_short_of_room() {
+            return;
+        }
         if self.calm || self.rng.chance(1, 2) {
             self.begin_pipeline(if self.calm { number } else { any });
         }
