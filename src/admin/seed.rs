@@ -70,15 +70,13 @@ fn fill(
     };
     let (mut log, _) = Wal::open(Arc::clone(&disk), options).map_err(Failure::log(dir))?;
     let index = index_ahead(&snapshot, founding.at_ms);
-    let (level, snapshot) = match keeps_restored_empty(config, &snapshot) {
-        true => (Level::BOUNDS, snapshot),
-        false => (Level::FIRST, snapshot.without_restored_empty()),
-    };
     let has_removals = snapshot.layout().is_some_and(Layout::has_removals);
-    let level = if has_removals { Level::BOUNDS } else { level };
-    if level > config.level_max {
+    if has_removals && config.level_max < Level::BOUNDS {
         return Err(Failure::usage("its cluster has removed a group, which needs feature level 8"));
     }
+    let keeps_empty = keeps_restored_empty(config, &snapshot);
+    let level = if has_removals || keeps_empty { Level::BOUNDS } else { Level::FIRST };
+    let snapshot = if keeps_empty { snapshot } else { snapshot.without_restored_empty() };
     let snapshot = snapshot.refounded(founding, index);
     let meta = snapshot.meta();
     // The state belongs to this term, so the term has begun. The node itself has made no promise

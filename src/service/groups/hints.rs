@@ -9,7 +9,7 @@ use super::message::{Description, MoveProgress};
 use super::move_meter::MoveMeter;
 use crate::clock::Now;
 use crate::store::Store;
-use crate::types::groups::{Layout, Owner, SlotMap};
+use crate::types::groups::{Layout, Owner, SlotMap, Title};
 use crate::types::{Failure, GroupId, Level, NodeId, Outcome, Rejected};
 
 /// A member that has failed a call is asked last for this long.
@@ -78,7 +78,7 @@ impl Hints {
 
     /// The group that takes a transaction's effects without keys: this one, unless it is removed.
     pub fn home(&self) -> GroupId {
-        let is_removed = self.layout.as_ref().is_some_and(|layout| layout.is_removed(layout.own));
+        let is_removed = self.layout.as_ref().is_some_and(|layout| layout.title == Title::Removed);
         if is_removed { self.metadata_group() } else { self.own() }
     }
 

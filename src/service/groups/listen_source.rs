@@ -16,6 +16,7 @@ use crate::service::forwarded::ChangesQuery;
 use crate::service::notifications::notify;
 use crate::store::Change;
 use crate::types::glob::Glob;
+use crate::types::groups::Title;
 use crate::types::{Failure, Index, Rejected};
 
 /// Events are kept for this long after the latest call for them.
@@ -175,7 +176,7 @@ fn changes(
     applied: Index,
 ) -> Option<Body> {
     // The caller has yet to learn of the removal. It would take this log for that of a new group.
-    if cx.node.store().layout().is_some_and(|layout| layout.is_removed(layout.own)) {
+    if cx.node.store().layout().is_some_and(|layout| layout.title == Title::Removed) {
         return Some(Body::Unserved(Rejected::NoOwner.into()));
     }
     let (index, mut is_on, mut found) = (since.map(|since| since.index), true, None);

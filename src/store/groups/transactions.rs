@@ -90,7 +90,7 @@ impl Batch<'_> {
     }
 
     fn is_decider(&self, log: u64) -> bool {
-        self.layout.as_ref().is_some_and(|layout| layout.id_of(layout.own) == Some(log))
+        self.layout.as_ref().is_some_and(|it| it.has_log(Participant { group: it.own, log }))
     }
 
     /// True if a transaction may take or use the locks of these keys.

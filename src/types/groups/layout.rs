@@ -310,6 +310,12 @@ impl Layout {
         self.id_of(group) == Some(log)
     }
 
+    /// Adds logs to [`Layout::retired`], which keeps the latest ones.
+    pub(super) fn retire(&mut self, logs: impl IntoIterator<Item = u64>) {
+        self.retired.extend(logs);
+        self.retired.drain(..self.retired.len().saturating_sub(GROUPS_MAX));
+    }
+
     /// True if this group has the records of the slot.
     pub fn holds(&self, slot: u16) -> bool {
         self.owners.get(slot).group == self.own
@@ -380,8 +386,7 @@ impl Layout {
         let known = self.groups.get(&teller);
         let is_restored = known.is_some_and(|known| told.group.replaces(known));
         if is_restored {
-            next.retired.extend(self.id_of(teller));
-            next.retired.drain(..next.retired.len().saturating_sub(GROUPS_MAX));
+            next.retire(self.id_of(teller));
         }
         for (number, group) in theirs.groups.iter().filter(|(it, _)| !self.is_removed(**it)) {
             next.groups.entry(*number).or_insert_with(|| group.clone());

@@ -6,7 +6,6 @@
 //! A removal is never undone, so hearsay about it counts. It travels with all that the removed
 //! group could have told: the owners of the slots, the other groups, and the metadata.
 
-use super::GROUPS_MAX;
 use super::layout::{Layout, Testimony, Title};
 use crate::types::{GroupId, Index};
 
@@ -74,10 +73,9 @@ impl Layout {
         // role.
         for log in theirs.retired.iter().copied().chain(logs) {
             if self.number_of(log).is_none() && !self.retired.contains(&log) {
-                self.retired.push(log);
+                self.retire([log]);
             }
         }
-        self.retired.drain(..self.retired.len().saturating_sub(GROUPS_MAX));
         self.last_removed = self.last_removed.max(theirs.last_removed);
         // This log stems from a backup that is older than the removal.
         if theirs.is_removed(own) {

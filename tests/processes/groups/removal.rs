@@ -20,7 +20,7 @@ fn slots(node: &Node, words: &str) -> String {
 
 /// Waits until a node lists these groups in these states, such as `1 removed, 2 serving`.
 #[track_caller]
-fn wait_for_groups(node: &Node, expected: &str) {
+fn wait_for_states(node: &Node, expected: &str) {
     eventually(expected, SOON, || {
         let rows = rows(&mut Resp::connect_as(node.port, None).ok()?);
         let rows: Vec<_> = rows.iter().map(|row| format!("{} {}", row.group, row.state)).collect();
@@ -54,8 +54,8 @@ fn the_first_group_leaves_and_the_next_one_takes_over() {
     load_function(old, "before");
     expect(old, "ACL SETUSER before on", "+OK");
     assert!(slots(&first.nodes[0], "remove 1").contains("its nodes can be stopped"));
-    wait_for_groups(&second.nodes[0], "2 serving");
-    wait_for_groups(&first.nodes[0], "1 removed, 2 serving");
+    wait_for_states(&second.nodes[0], "2 serving");
+    wait_for_states(&first.nodes[0], "1 removed, 2 serving");
     let nodes = ask(new, "CLUSTER NODES").text();
     assert!(nodes.lines().count() == 1 && nodes.contains(" 0-16383"), "{nodes}");
     expect(new, "SLOTS REMOVE 1", "+OK");
@@ -67,14 +67,14 @@ fn the_first_group_leaves_and_the_next_one_takes_over() {
     first.wait_until_ready();
     wait_for_line(&first.nodes[0], "Group 1 is removed");
     let old = &mut first.nodes[0].resp();
-    wait_for_groups(&first.nodes[0], "1 removed, 2 serving");
+    wait_for_states(&first.nodes[0], "1 removed, 2 serving");
     load_function(old, "after");
     expect(old, "ACL SETUSER after on", "+OK");
     let mut third = extend(&first);
-    wait_for_groups(&third.nodes[0], "2 serving, 3 serving");
-    wait_for_groups(&second.nodes[0], "2 serving, 3 serving");
+    wait_for_states(&third.nodes[0], "2 serving, 3 serving");
+    wait_for_states(&second.nodes[0], "2 serving, 3 serving");
     slots(&second.nodes[0], "balance");
-    wait_for_groups(&first.nodes[0], "1 removed, 2 serving, 3 serving");
+    wait_for_states(&first.nodes[0], "1 removed, 2 serving, 3 serving");
     assert_filled(old, &keys);
     // The two slots are at different groups, and the publication belongs to neither.
     let script =
@@ -96,7 +96,7 @@ fn the_first_group_leaves_and_the_next_one_takes_over() {
     third.nodes[0].kill();
     expect(new, "SWAPDB 1 2", "+OK");
     let fourth = extend(&second);
-    wait_for_groups(&fourth.nodes[0], "2 serving, 4 serving");
+    wait_for_states(&fourth.nodes[0], "2 serving, 4 serving");
     assert_filled(&mut fourth.nodes[0].resp(), &keys);
 }
 
@@ -106,7 +106,7 @@ fn backups_bring_no_removed_group_back() {
     let Groups { mut first, mut second } = Groups::halved([1, 1], &[]);
     let third = extend(&first);
     for group in [&first, &second, &third] {
-        wait_for_groups(&group.nodes[0], "1 serving, 2 serving, 3 serving");
+        wait_for_states(&group.nodes[0], "1 serving, 2 serving, 3 serving");
     }
     let keys = fill(&mut first.nodes[0].resp(), 100);
     let scratch = tempfile::tempdir().unwrap();
@@ -131,13 +131,13 @@ fn backups_bring_no_removed_group_back() {
     // Group 2 knows only the stopped group as the owner of half of the slots, and of the users.
     second.nodes[0].kill();
     restore(&[&old[1]], &mut second);
-    wait_for_groups(&second.nodes[0], "2 serving, 3 serving");
+    wait_for_states(&second.nodes[0], "2 serving, 3 serving");
     assert_filled(&mut second.nodes[0].resp(), &keys);
     expect(&mut second.nodes[0].resp(), "ACL SETUSER kept on", "+OK");
     restore(&[&old[0]], &mut first);
-    wait_for_groups(&first.nodes[0], "1 removed, 2 serving, 3 serving");
+    wait_for_states(&first.nodes[0], "1 removed, 2 serving, 3 serving");
     assert!(rows(&mut first.nodes[0].resp())[0].slots.is_empty());
-    wait_for_groups(&third.nodes[0], "2 serving, 3 serving");
+    wait_for_states(&third.nodes[0], "2 serving, 3 serving");
 
     let whole = back_up("whole", "", &third);
     slots(&third.nodes[0], "drain 3");

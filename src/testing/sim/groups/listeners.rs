@@ -12,6 +12,7 @@ use crate::service::groups::GroupInput;
 use crate::service::{Answer, ChangesQuery, ForwardedRequest, ListenRequest, ReplyTo, notify};
 use crate::store::Change;
 use crate::testing::sim::state::GroupInbox;
+use crate::types::groups::Title;
 use crate::types::{Database, GroupId, Publication};
 
 const IN_ORDER: &str = "the cluster's feed has each key's changes once, and in order";
@@ -104,8 +105,6 @@ impl Federation {
     }
 
     fn take_changes(&mut self, reply: &Reply) -> Result<(), String> {
-        let layouts = self.ownership.layouts().map(|(_, layout)| layout);
-        let removed: Vec<_> = layouts.filter(|it| it.is_removed(it.own)).map(|it| it.own).collect();
         let listeners = &mut self.listeners;
         let Reply::Array(items) = reply else {
             if matches!(reply, Reply::Error(error) if error.starts_with("COMPACTED")) {
@@ -121,8 +120,9 @@ impl Federation {
             position.0.get(group).is_some_and(|known| *index <= known.index)
         };
         if listeners.position.0.is_empty() {
-            let is_unnamed = |group: &GroupId| !position.0.contains_key(group);
-            let removed: Vec<GroupId> = removed.into_iter().filter(is_unnamed).collect();
+            let layouts = self.ownership.layouts().filter(|(_, it)| it.title == Title::Removed);
+            let removed: Vec<GroupId> =
+                layouts.map(|(_, it)| it.own).filter(|it| !position.0.contains_key(it)).collect();
             // `$` skips the beginning of each key's changes, with BLOCK also some of those told.
             for unread in listeners.unread.values_mut() {
                 let is_past = |it: &mut (GroupId, u64)| is_known(it) || removed.contains(&it.0);
