@@ -447,10 +447,7 @@ impl SessionDriver {
                     return Some(Next::Yield);
                 }
             }
-            Work::Script { .. } => {
-                view.submit(self.session.take_job());
-                self.activity = Activity::Script;
-            }
+            Work::Script { .. } => return self.begin_job(view),
             Work::Ask(question) => return self.answer(view, question),
             Work::AwaitLevel => return self.await_level(view),
         }

@@ -93,10 +93,13 @@ fn serve(shared: &Arc<Shared>, mut poll: Poll, groups: &mut Groups) -> io::Resul
         shared.scripts.call();
         thread.wants_filled.store(groups.has_watchers(), Ordering::SeqCst);
         thread.wants_changes.store(groups.wants_changes(), Ordering::SeqCst);
+        thread.wants_locks.store(groups.watches_locks(), Ordering::SeqCst);
+        // The apply thread may have changed the locks just before it could see that flag.
+        let has_work = node.links.have_work() || groups.lags(&shared.store);
         if let Some(picture) = groups.take_picture() {
             *thread.picture.lock() = Some(picture);
         }
-        let timeout = if node.links.have_work() || !thread.mailbox.may_sleep() {
+        let timeout = if has_work || !thread.mailbox.may_sleep() {
             Some(Duration::ZERO)
         } else {
             thread.is_idle.store(groups.is_idle(), Ordering::Relaxed);

@@ -2,6 +2,7 @@
 //! it, and so do the thread `groups` and the node's own log.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::node::state::shared::Shared;
 use crate::types::Term;
@@ -26,7 +27,9 @@ impl LayoutNews {
         }
         // Calls may wait for a lock, and a new lock needs a watch on its coordinator.
         let locks_revision = shared.store.locks_revision();
-        if std::mem::replace(&mut self.locks_revision, locks_revision) != locks_revision {
+        if std::mem::replace(&mut self.locks_revision, locks_revision) != locks_revision
+            && shared.groups.wants_locks.load(Ordering::SeqCst)
+        {
             shared.groups.poke();
         }
         // A new term may mean that this node leads now, and has a move to end.

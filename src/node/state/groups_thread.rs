@@ -55,6 +55,8 @@ pub struct GroupsThread {
     pub wants_filled: AtomicBool,
     /// True while a listener needs this node's changes: then the apply thread reports them.
     pub wants_changes: AtomicBool,
+    /// True while the apply thread must report that the locks have changed.
+    pub wants_locks: AtomicBool,
     /// False while the thread has forwarded requests of this node's clients.
     pub is_idle: AtomicBool,
     /// The number of open links.
@@ -72,6 +74,7 @@ impl GroupsThread {
             mailbox,
             wants_filled,
             wants_changes: AtomicBool::new(false),
+            wants_locks: AtomicBool::new(true),
             is_idle: AtomicBool::new(true),
             links,
             picture,

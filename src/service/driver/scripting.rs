@@ -3,7 +3,7 @@
 
 use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
-use crate::protocol::{JobEnd, RunKeys, ScriptCall, Work};
+use crate::protocol::{Job, JobEnd, RunKeys, ScriptCall, Work};
 use crate::script;
 use crate::service::node_view::NodeView;
 use crate::service::{ForwardedRequest, Request};
@@ -23,6 +23,22 @@ impl SessionDriver {
         Some(until)
     }
 
+    /// Gives the client's job to the node's scripts, unless it names a key of another group.
+    pub(super) fn begin_job(&mut self, view: &impl NodeView) -> Option<Next> {
+        let job = self.session.take_job();
+        let store = view.store().filter(|store| store.layout_revision() > 0);
+        if store.is_some_and(|it| !job.forwarded_keys().iter().all(|key| it.serves_key(key))) {
+            return self.forward_job(Box::new(job));
+        }
+        view.submit(job);
+        self.activity = Activity::Script;
+        None
+    }
+
+    fn forward_job(&mut self, job: Box<Job>) -> Option<Next> {
+        self.ask(Activity::ForwardedJob, Request::Forwarded(ForwardedRequest::Job(job)))
+    }
+
     /// Waits for the end of the client's job. Returns the client's next need until it has come.
     pub(super) fn await_job(&mut self, view: &impl NodeView) -> Option<Next> {
         let Some(end) = view.job_end() else {
@@ -30,8 +46,7 @@ impl SessionDriver {
             return self.sleep(Activity::Script, Next::Wait(view.now() + self.request_timeout));
         };
         if let JobEnd::Elsewhere(job) = end {
-            let request = Request::Forwarded(ForwardedRequest::Job(job));
-            return self.ask(Activity::ForwardedJob, request);
+            return self.forward_job(job);
         }
         if matches!(end, JobEnd::Unserved(why) if self.must_rediscover(view, why)) {
             self.activity = Activity::Disconnect;

@@ -408,6 +408,11 @@ impl Gateway {
         }
     }
 
+    /// True while a call waits for the end of a transaction.
+    pub fn has_parked_calls(&self) -> bool {
+        !self.parked.is_empty()
+    }
+
     /// The time at which [`Gateway::go_on`] has work.
     pub fn next_at(&self) -> Option<Now> {
         let scatter_read = self.scatter_reads.front().map(|_| Now(0));

@@ -180,7 +180,7 @@ impl Groups {
     }
 
     /// Takes these inputs, and does all that is due. Call it again when there is an input, when the
-    /// store's layout or locks have changed, and at the time that it returns.
+    /// store's layout has changed, when it [lags](Groups::lags), and at the time that it returns.
     #[expect(clippy::too_many_lines, reason = "two flat matches")]
     pub fn work(
         &mut self,
@@ -289,9 +289,15 @@ impl Groups {
         self.hints.take_picture()
     }
 
-    /// True if the locks of the store have changed since the latest [`Groups::work`].
+    /// True while a change of the store's locks is work: a call waits for a lock, or no look at the
+    /// locks is planned.
+    pub fn watches_locks(&self) -> bool {
+        self.gateway.has_parked_calls() || !self.coordinator.will_look_at_locks()
+    }
+
+    /// True if there has been such a change since the latest [`Groups::work`].
     pub fn lags(&self, store: &Store) -> bool {
-        self.coordinator.lags(store.locks_revision())
+        self.watches_locks() && self.coordinator.lags(store.locks_revision())
     }
 
     /// True while a call waits for an element: see [`GroupNode::watch_filled`].

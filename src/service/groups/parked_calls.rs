@@ -36,6 +36,11 @@ impl<T> ParkedCalls<T> {
         self.revision = None;
     }
 
+    /// True if no call waits.
+    pub fn is_empty(&self) -> bool {
+        self.calls.is_empty()
+    }
+
     /// Takes the calls whose wait is over, each with true if its transactions have ended.
     pub fn take_due(&mut self, now: Now, store: &Store) -> Vec<(T, bool)> {
         if self.calls.is_empty() {

@@ -11,18 +11,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::stage::{BranchStage, Effect};
 use crate::codec::byte_form;
-use crate::commands::{Command, Query};
+use crate::commands::{COMMAND_WORK_MAX, Command, Estimate, MSetEx, Query, Set, When};
 use crate::protocol::Reply;
 use crate::store::slot::slot_number;
-use crate::store::{OptimisticTransaction, Scratch, Store};
-use crate::types::groups::{Branch, Owner, SlotMap};
-use crate::types::{GroupId, Key, KeyState, Outcome, UnixTime};
+use crate::store::{AppliedSizes, OptimisticTransaction, Scratch, Store};
+use crate::types::groups::{Branch, Owner, SlotMap, TransactionId};
+use crate::types::{Expiry, GroupId, Key, KeyState, Outcome, UnixTime};
 
 /// The most bytes of the commands and outcomes of all runs.
 const BYTES_MAX: usize = 4 * OptimisticTransaction::BYTES_MAX;
 /// About the memory of a call beside its command and its outcome.
 const CALL_BYTES: usize = 256;
+/// The state that every key is in.
+const ANY_STATE: KeyState = KeyState::Until(UnixTime(u64::MAX));
 
 /// A group's report on the commands that it has executed on a stage.
 #[derive(Clone, Debug)]
@@ -37,19 +40,7 @@ pub struct Executed {
     pub copies: Vec<(Key, Bytes)>,
 }
 
-/// What the log needs to repeat a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// Nothing: it has changed no key.
-    None,
-    /// The command itself.
-    Same,
-    /// This form of it, in which its time and its conditions are fixed.
-    Rewritten(Bytes),
-}
-
 byte_form!(struct Executed { time, results, read_set, copies });
-byte_form!(enum Effect { 0 None, 1 Same, 2 Rewritten(command) });
 
 /// A key has changed between two reports.
 #[derive(Debug)]
@@ -62,10 +53,19 @@ struct Call {
     result: Option<(Outcome, Effect)>,
 }
 
+impl Call {
+    /// True if a stage must execute it: for its outcome, or for its writes.
+    fn is_needed(&self) -> bool {
+        self.result.as_ref().is_none_or(|(_, effect)| *effect != Effect::None)
+    }
+}
+
 /// The calls of one attempt of a transaction.
 pub struct Branches {
     pub(super) store: Arc<Store>,
     owners: SlotMap<Owner>,
+    /// The coordinator's group and the transaction, once it may find outcomes itself.
+    local: Option<(GroupId, TransactionId)>,
     clock: UnixTime,
     calls: Vec<Call>,
     /// The position of each call, by its command and the latest writes to its keys.
@@ -89,15 +89,28 @@ pub(super) struct Run {
     /// Makes the guesses: the outcomes that the commands would have if their keys were missing.
     pub scratch: Scratch,
     has_guessed: bool,
+    /// `None` once a call on the coordinator's group has got a guess, which later ones may need.
+    local: Option<LocalRun>,
     /// Its encoded commands that concern no key. They go into the log of this node's group.
     pub keyless: Vec<u8>,
     allows_oom: bool,
 }
 
+/// The calls of a run that the coordinator has executed itself.
+#[derive(Default)]
+struct LocalRun {
+    stage: Option<BranchStage>,
+    /// The number of the run's calls that the stage is past, …
+    calls: usize,
+    /// … and their work.
+    work: u64,
+}
+
 impl Run {
     fn new(clock: UnixTime) -> Run {
         let (called, keys, has_guessed, keyless, allows_oom) = Default::default();
-        Run { called, keys, scratch: Scratch::new(clock), has_guessed, keyless, allows_oom }
+        let (scratch, local) = (Scratch::new(clock), Some(LocalRun::default()));
+        Run { called, keys, scratch, has_guessed, local, keyless, allows_oom }
     }
 }
 
@@ -105,8 +118,26 @@ impl Branches {
     /// No calls yet, of an attempt that goes by these owners.
     pub fn new(store: Arc<Store>, owners: SlotMap<Owner>, clock: UnixTime) -> Branches {
         let (calls, positions, states, times, copies, bytes, time) = Default::default();
-        let run = Run::new(clock);
-        Branches { store, owners, clock, calls, positions, states, times, copies, bytes, time, run }
+        Branches {
+            store,
+            owners,
+            local: None,
+            clock,
+            calls,
+            positions,
+            states,
+            times,
+            copies,
+            bytes,
+            time,
+            run: Run::new(clock),
+        }
+    }
+
+    /// From now on the runs of transaction `id` execute their calls on the coordinator's group, and
+    /// ask no other group for the outcome of a blind write.
+    pub fn execute_locally(&mut self, own: GroupId, id: TransactionId) {
+        self.local = Some((own, id));
     }
 
     /// Forgets the latest run, but not the outcomes.
@@ -146,6 +177,13 @@ impl Branches {
             None => _ = self.run.keys.insert(key.into(), latest),
         });
 
+        match self.local.filter(|_| self.calls[position].result.is_none()) {
+            Some((own, id)) if own == group => {
+                self.run.local = self.run.local.take().and_then(|it| self.catch_up(it, own, id));
+            }
+            Some(_) => self.take_blind_write(position, command),
+            None => {}
+        }
         if let Some((outcome, _)) = &self.calls[position].result {
             if is_write && !self.copies.is_empty() {
                 self.run.scratch.run(&self.store, command);
@@ -154,6 +192,65 @@ impl Branches {
         }
         self.run.has_guessed = true;
         if is_watch { Outcome::Done } else { self.run.scratch.run(&self.store, command) }
+    }
+
+    /// Gives a call its result if that does not depend on its keys. `prepare` still locks them.
+    fn take_blind_write(&mut self, position: usize, command: &Command<'_>) {
+        let outcome = match command {
+            Command::Set(set) if *set == Set::new(set.key, set.value) => Outcome::Done,
+            Command::MSetEx(MSetEx { when: When::Always, expiry: Expiry::Never, .. }) => {
+                Outcome::Integer(1)
+            }
+            _ => return,
+        };
+        command.for_each_key(&mut |key| {
+            self.states.entry(key.into()).or_insert_with(|| vec![ANY_STATE]);
+        });
+        self.calls[position].result = Some((outcome, Effect::Same));
+    }
+
+    /// Executes the run's latest call on this node's store, after the writes before it. `None` if
+    /// the group must be asked, which waits for locks and reports failures.
+    fn catch_up(
+        &mut self,
+        mut local: LocalRun,
+        own: GroupId,
+        id: TransactionId,
+    ) -> Option<LocalRun> {
+        // The session may have seen eventual writes, which must enter the log first.
+        if self.store.overlaid() > 0 {
+            return None;
+        }
+        let store = &self.store;
+        let time = self.time_of(own).unwrap_or(self.clock.max(store.time()));
+        let stage = local.stage.get_or_insert_with(|| BranchStage::at(store, time));
+        let (states, mut latest) = (stage.read_set().len(), None);
+        for &position in &self.run.called[local.calls..] {
+            let Call { group, command: encoded, .. } = &self.calls[position];
+            if *group != own || !self.calls[position].is_needed() {
+                continue;
+            }
+            let (command, mut is_free) = (Command::decode_all(encoded).next()?.ok()?, true);
+            command.for_each_key(&mut |key| {
+                is_free &= store.serves_key(key) && store.hold_locks().ahead_of(id, key).is_empty();
+            });
+            if command.may_take_long() {
+                local.work += Estimate::best_case(AppliedSizes(Some(store))).all(encoded).work;
+            }
+            if !is_free || local.work > COMMAND_WORK_MAX {
+                return None;
+            }
+            latest = Some((position, stage.execute(command, encoded).ok()?));
+        }
+        local.calls = self.run.called.len();
+        for (key, state) in &stage.read_set()[states..] {
+            add_state(self.states.entry(key.clone()).or_default(), *state).ok()?;
+        }
+        let (position, result) = latest?;
+        self.bytes += result.0.weight();
+        self.calls[position].result = Some(result);
+        self.times.insert(own, time);
+        Some(local)
     }
 
     /// Adds encoded commands of scripts that concern no key.
@@ -192,10 +289,9 @@ impl Branches {
     pub fn wanted(&self) -> BTreeMap<GroupId, Vec<usize>> {
         let (mut wanted, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for &position in &self.run.called {
-            let Call { group, result, .. } = &self.calls[position];
-            let is_needed = result.as_ref().is_none_or(|(_, effect)| *effect != Effect::None);
-            if is_needed && seen.insert(position) {
-                wanted.entry(*group).or_default().push(position);
+            let call = &self.calls[position];
+            if call.is_needed() && seen.insert(position) {
+                wanted.entry(call.group).or_default().push(position);
             }
         }
         wanted.retain(|_, calls| calls.iter().any(|it| self.calls[*it].result.is_none()));

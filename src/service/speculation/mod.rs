@@ -3,22 +3,26 @@
 //! A run never waits for another group. A command whose outcome is not known yet gets a guess, and
 //! the run goes on. Then the groups execute all commands that it has called, and it begins again.
 //! So a MULTI needs one round trip, and a script one for each outcome on which its further calls
-//! depend. Only a run without a guess counts.
+//! depend. Only a run without a guess counts. Commands on keys of the coordinator's own group need
+//! no guess as a rule: they run on its store at once. Neither does a plain SET or MSET.
 //!
 //! | file | idea |
 //! |---|---|
 //! | `branches` | the commands for each group, and the outcomes that are known |
 //! | `crossing` | a command or a MULTI whose keys are in several groups |
+//! | `stage` | a member executes the commands for its group |
 
 mod branches;
 mod crossing;
+mod stage;
 
 use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use self::branches::{Branches, Effect, Executed};
+pub use self::branches::{Branches, Executed};
+pub use self::stage::{BranchStage, StageError};
 use crate::commands::Command;
 use crate::protocol::{Job, JobEnd};
 use crate::types::Outcome;

@@ -28,13 +28,19 @@ use crate::service::groups::node::TransactionEnd;
 use crate::service::speculation::{Branches, Speculation, Work, WorkEnd};
 use crate::store::OptimisticTransaction;
 use crate::types::groups::{Action, Branch, Participant, TransactionId};
-use crate::types::{Failure, GroupId, Key, Outcome, Unknown, Unserved};
+use crate::types::{Failure, GroupId, Key, Outcome, Rejected, Unknown, Unserved};
 
 /// The time between two signs of life to the groups that hold locks.
 pub(super) const RENEWAL: Duration = Duration::from_millis(120);
 /// The longest wait for a group while other requests share the attempt, and for the outcome of
 /// `commit`. It is enough to ask a second member.
 const PATIENCE: Duration = Duration::from_millis(750);
+/// `finish` waits this long for the entry of this node's next transaction. An entry of its own would
+/// hold that one up for a sync, and cost a third more.
+const FINISH_WAIT: Duration = Duration::from_millis(2);
+/// The same for `forget`, which nobody waits for.
+const FORGET_WAIT: Duration = Duration::from_millis(50);
+const COMMITTED: Action = Action::Finish { is_committed: true };
 /// The most scripts of one pipeline in a transaction.
 const SCRIPTS_MAX: usize = 64;
 /// From this run on the guesses are made with copies of the keys, as for a loop that pops until its
@@ -152,6 +158,15 @@ impl Attempt {
             _ => None,
         };
         match (mem::replace(&mut self.phase, Phase::Over), setback) {
+            // It has shared the entry of a step that adds data.
+            (phase @ Phase::Finish { .. }, Some(setback))
+                if setback == Setback::of(Rejected::OutOfMemory.into()) =>
+            {
+                for Participant { group, .. } in self.prepared.clone() {
+                    self.step(steps, group, COMMITTED, cx.deadline());
+                }
+                self.enter(phase)
+            }
             (Phase::Finish { is_answered }, _) => {
                 // Otherwise the leaders that keep the decision finish the transaction.
                 if setback.is_none() {
@@ -236,6 +251,12 @@ impl Attempt {
             return Err(Setback::Changed);
         }
         self.runs += 1;
+        let (own, id, has_failed) = (cx.hints.own(), self.id, self.batch.conflicts > 0);
+        let branches = &mut self.speculation().branches;
+        // After a conflict this node may lag, or a key may be locked. Only asking waits for that.
+        if participant(cx, own).is_ok() && (!has_failed || branches.time_of(own).is_some()) {
+            branches.execute_locally(own, id);
+        }
         if let Some(speculation) = self.speculation.take_if(|it| !it.run_without_scripts()) {
             self.calls += 1;
             cx.node.speculate(self.id.request.seq, speculation);
@@ -333,7 +354,14 @@ impl Attempt {
         let is_answered = self.prepared.iter().all(|it| it.group != cx.hints.own());
         self.decider.iter().for_each(|decider| _ = self.holders.remove(&decider.group));
         for group in mem::take(&mut self.holders) {
-            self.step(steps, group, Action::Finish { is_committed: true }, cx.deadline());
+            if is_answered && self.batch.conflicts == 0 {
+                self.calls += 1;
+                let (asker, at) =
+                    (Asker::Attempt(self.id.request.seq), cx.node.now() + FINISH_WAIT);
+                steps.add_later(group, (self.id, COMMITTED), asker, (at, cx.deadline()));
+            } else {
+                self.step(steps, group, COMMITTED, cx.deadline());
+            }
         }
         self.phase = if self.calls == 0 { Phase::Over } else { Phase::Finish { is_answered } };
         is_answered.then_some(Conclusion::Done(TransactionEnd::Committed))
@@ -343,7 +371,8 @@ impl Attempt {
         // A group keeps the decision for its peers, and the decider for all.
         let peers = self.prepared.iter().filter(|_| self.prepared.len() > 1);
         for Participant { group, .. } in peers.chain(&self.decider) {
-            steps.add_later(cx.node.now(), *group, self.id, Action::Forget);
+            let times = (cx.node.now() + FORGET_WAIT, cx.deadline());
+            steps.add_later(*group, (self.id, Action::Forget), Asker::Nobody, times);
         }
     }
 

@@ -102,6 +102,9 @@ impl Coordinator {
         let now = cx.node.now();
         self.advance(cx);
         for batch in self.queue.take_ready(now) {
+            if batch.keys.iter().any(|key| self.is_finishing(key)) {
+                self.steps.hurry();
+            }
             self.last_number += 1;
             let (node, boot, seq) = (cx.settings.id, cx.settings.boot, self.last_number);
             let id = TransactionId { log: cx.own_log(), request: RequestId { node, boot, seq } };
@@ -168,6 +171,11 @@ impl Coordinator {
             overdue.fail(cx, setback.when_overdue(), &mut self.ended);
         }
         self.queue.push_front(batch);
+    }
+
+    /// True if its recovery looks at the store's locks soon, also without news.
+    pub fn will_look_at_locks(&self) -> bool {
+        self.recovery.next_at().is_some()
     }
 
     /// True if the store's locks have changed since the latest [`Coordinator::go_on`].

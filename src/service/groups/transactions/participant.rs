@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::commands::{COMMAND_WORK_MAX, Command, Dump, Estimate, Event, Exec, Exists, Put};
+use crate::commands::{COMMAND_WORK_MAX, Command, Dump, Estimate, Event, Put};
 use crate::service::forwarded::with_bytes;
 use crate::service::groups::message::{Execute, Setback};
-use crate::service::speculation::{Effect, Executed};
-use crate::store::{AppliedSizes, OptimisticTransaction, Store};
+use crate::service::speculation::{BranchStage, Executed, StageError};
+use crate::store::{AppliedSizes, Store};
 use crate::types::groups::TransactionId;
 use crate::types::{Failure, Key, KeyState, Outcome, UnixTime};
 
@@ -52,42 +52,14 @@ pub(in crate::service::groups) fn execute(
         return Err(Setback::Failed(Failure::TooMuchWork));
     }
     let time = time.unwrap_or(clock.max(store.time()));
-    let (mut transaction, mut results) =
-        (OptimisticTransaction::at(Arc::clone(store), time), Vec::new());
-    for (command, encoded) in with_bytes(commands) {
-        let before = transaction.savepoint();
-        let outcome = run(&mut transaction, command)?;
-        if transaction.bytes() > OptimisticTransaction::BYTES_MAX {
-            return Err(Setback::Failed(Failure::TransactionTooLarge));
-        }
-        let effect = match transaction.written_since(before) {
-            [] => Effect::None,
-            written if written == encoded => Effect::Same,
-            written => Effect::Rewritten(Bytes::copy_from_slice(written)),
-        };
-        results.push((outcome, effect));
-    }
-    let (read_set, copies) = (transaction.read_set().to_vec(), copy(store, &copies.0, copies.1));
+    let mut stage = BranchStage::at(store, time);
+    let results = with_bytes(commands).map(|(command, encoded)| stage.execute(command, encoded));
+    let results = results.collect::<Result<_, _>>().map_err(|error| match error {
+        StageError::Changed => Setback::Changed,
+        StageError::Failed(failure) => Setback::Failed(failure),
+    })?;
+    let (read_set, copies) = (stage.read_set().to_vec(), copy(store, &copies.0, copies.1));
     Ok(Executed { time, results, read_set, copies })
-}
-
-fn run(transaction: &mut OptimisticTransaction, command: Command<'_>) -> Result<Outcome, Setback> {
-    match command {
-        // An EXEC without commands asks whether its keys are as WATCH has found them.
-        Command::Exec(Exec { watched, commands: [] }) => {
-            let keys = watched.iter().map(|(key, _)| *key).collect();
-            run(transaction, Exists { keys }.into())?;
-            let holds =
-                watched.iter().all(|(key, state)| transaction.watch(&Key::from(*key), *state));
-            Ok(if holds { Outcome::Done } else { Outcome::Nil })
-        }
-        // These would change more than the stage.
-        Command::Exec(_) | Command::Scripted(_) | Command::Foreign(_) | Command::Follow(_) => {
-            Err(Setback::Failed(Failure::SeveralGroups))
-        }
-        _ if !command.is_on_keys() => Err(Setback::Failed(Failure::SeveralGroups)),
-        command => transaction.run(command).map_err(|_| Setback::Changed),
-    }
 }
 
 /// The encoded commands that rebuild these keys, as far as they fit into `bytes_max`.

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::time::Duration;
 
 use crate::clock::Now;
 use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
@@ -13,8 +12,6 @@ use crate::types::{GroupId, Outcome, Unknown, Unserved};
 
 /// From this many bytes on, a call takes no further step.
 const CALL_BYTES: usize = 1 << 20;
-/// A step that is not urgent waits this long for the entry of another one.
-const COMPANY_WAIT: Duration = Duration::from_millis(50);
 
 /// Who waits for the outcome of a step.
 #[derive(Clone, Copy, Debug)]
@@ -70,12 +67,23 @@ impl Steps {
         self.push(group, TransactionStep { id, floor: 0, action }, Asker::Recovery(id), deadline);
     }
 
-    /// Adds a step that is not urgent, and may get lost.
-    pub fn add_later(&mut self, now: Now, group: GroupId, id: TransactionId, action: Action) {
+    /// Adds a step that waits until `at` for the entry of another one.
+    pub fn add_later(
+        &mut self,
+        group: GroupId,
+        (id, action): (TransactionId, Action),
+        asker: Asker,
+        (at, deadline): (Now, Now),
+    ) {
         let step = TransactionStep { id, floor: self.floor(id), action };
-        let (_, call) =
-            self.later.entry(group).or_insert((now + COMPANY_WAIT, Gathered::default()));
-        call.add(step, Asker::Nobody);
+        let (earliest, call) = self.later.entry(group).or_insert((at, Gathered::default()));
+        *earliest = at.min(*earliest);
+        call.add(step, asker, deadline);
+    }
+
+    /// Lets the next [`Steps::send`] send the steps that wait.
+    pub fn hurry(&mut self) {
+        self.later.values_mut().for_each(|(at, _)| *at = Now(0));
     }
 
     fn floor(&self, id: TransactionId) -> u64 {
@@ -87,16 +95,14 @@ impl Steps {
         if calls.last().is_none_or(|call| call.commands.len() >= CALL_BYTES) {
             calls.push(self.later.remove(&group).map(|(_, call)| call).unwrap_or_default());
         }
-        let call = calls.last_mut().expect("it was added above");
-        call.add(step, asker);
-        call.deadline = call.deadline.max(deadline);
+        calls.last_mut().expect("it was added above").add(step, asker, deadline);
     }
 
     /// Sends the steps that are due.
     pub fn send(&mut self, cx: &mut Context<'_>) {
-        let (now, deadline) = (cx.node.now(), cx.deadline());
+        let now = cx.node.now();
         for (group, (_, call)) in self.later.extract_if(.., |_, (at, _)| *at <= now) {
-            self.gathered.entry((group, false)).or_default().push(Gathered { deadline, ..call });
+            self.gathered.entry((group, false)).or_default().push(call);
         }
         for ((group, _), calls) in mem::take(&mut self.gathered) {
             for Gathered { commands, askers, deadline } in calls {
@@ -126,8 +132,9 @@ impl Steps {
 }
 
 impl Gathered {
-    fn add(&mut self, step: TransactionStep, asker: Asker) {
+    fn add(&mut self, step: TransactionStep, asker: Asker, deadline: Now) {
         self.commands.extend_from_slice(&GroupStep::Transaction(Box::new(step)).command());
         self.askers.push(asker);
+        self.deadline = self.deadline.max(deadline);
     }
 }

@@ -1,0 +1,89 @@
+//! A transaction's commands for one group on a stage, at a member of that group. They leave nothing
+//! behind in its store.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::codec::byte_form;
+use crate::commands::{Command, Exec, Exists};
+use crate::store::{OptimisticTransaction, Store};
+use crate::types::{Failure, Key, KeyState, Outcome, UnixTime};
+
+/// What the log needs to repeat a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Nothing: it has changed no key.
+    None,
+    /// The command itself.
+    Same,
+    /// This form of it, in which its time and its conditions are fixed.
+    Rewritten(Bytes),
+}
+
+byte_form!(enum Effect { 0 None, 1 Same, 2 Rewritten(command) });
+
+/// Why a [`BranchStage`] is of no further use.
+#[derive(Debug)]
+pub enum StageError {
+    /// The log has changed one of its keys.
+    Changed,
+    /// No attempt can do the command.
+    Failed(Failure),
+}
+
+/// The commands so far, and the states in which they have found their keys.
+pub struct BranchStage(OptimisticTransaction);
+
+impl BranchStage {
+    /// An empty stage. The same commands at the same `time` have the same outcomes.
+    pub fn at(store: &Arc<Store>, time: UnixTime) -> BranchStage {
+        BranchStage(OptimisticTransaction::at(Arc::clone(store), time))
+    }
+
+    /// Executes a command, whose byte form is `encoded`.
+    ///
+    /// # Errors
+    /// The command has no outcome.
+    pub fn execute(
+        &mut self,
+        command: Command<'_>,
+        encoded: &[u8],
+    ) -> Result<(Outcome, Effect), StageError> {
+        let before = self.0.savepoint();
+        let outcome = self.run(command)?;
+        if self.0.bytes() > OptimisticTransaction::BYTES_MAX {
+            return Err(StageError::Failed(Failure::TransactionTooLarge));
+        }
+        let effect = match self.0.written_since(before) {
+            [] => Effect::None,
+            written if written == encoded => Effect::Same,
+            written => Effect::Rewritten(Bytes::copy_from_slice(written)),
+        };
+        Ok((outcome, effect))
+    }
+
+    fn run(&mut self, command: Command<'_>) -> Result<Outcome, StageError> {
+        match command {
+            // An EXEC without commands asks whether its keys are as WATCH has found them.
+            Command::Exec(Exec { watched, commands: [] }) => {
+                let keys = watched.iter().map(|(key, _)| *key).collect();
+                self.run(Exists { keys }.into())?;
+                let holds =
+                    watched.iter().all(|(key, state)| self.0.watch(&Key::from(*key), *state));
+                Ok(if holds { Outcome::Done } else { Outcome::Nil })
+            }
+            // These would change more than the stage.
+            Command::Exec(_) | Command::Scripted(_) | Command::Foreign(_) | Command::Follow(_) => {
+                Err(StageError::Failed(Failure::SeveralGroups))
+            }
+            _ if !command.is_on_keys() => Err(StageError::Failed(Failure::SeveralGroups)),
+            command => self.0.run(command).map_err(|_| StageError::Changed),
+        }
+    }
+
+    /// The states, in the order in which the commands have found them.
+    pub fn read_set(&self) -> &[(Key, KeyState)] {
+        self.0.read_set()
+    }
+}
