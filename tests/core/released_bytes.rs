@@ -37,8 +37,9 @@ const UNRELEASED: &[&str] = &[
     "OwnerNotUpgraded",
     // `service/groups/remote_waits.rs` sends it only to a group of level 8.
     "AwaitElements",
-    // `service/groups/script_cache.rs` does the same.
+    // `script_cache.rs` and `relay.rs` of `service/groups/` do the same.
     "Scripts",
+    "Deliver",
     // `node/state/core.rs` sends them only at level 8.
     "AccessHints",
     // `service/groups/move_poll.rs` asks only a group of level 8.

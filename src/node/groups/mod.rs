@@ -201,6 +201,10 @@ impl GroupNode for Node<'_> {
         pubsub::publish_in_group(self.shared, publication);
     }
 
+    fn deliver(&mut self, publication: &Publication) {
+        pubsub::deliver(self.shared, publication);
+    }
+
     fn wanted_events(&self) -> EventClasses {
         self.shared.pubsub.wanted_of_other_groups()
     }

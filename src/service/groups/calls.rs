@@ -43,7 +43,7 @@ pub(super) enum Purpose {
     Gossip(Talk),
     Wait(GroupId, u64),
     Scripts(u64),
-    Relay(GroupId),
+    Relay(u64),
     Listen(ListenPurpose),
     Backup(u64, GroupId),
     Discovery,
@@ -227,6 +227,7 @@ impl Calls {
         self.open_seqs.extend(seq);
         let micros = wait_ms * 1_000 + bytes.len() as u64 / BYTES_PER_MICRO;
         let is_pinned = matches!(addressed.call, Call::AwaitElements { .. });
+        let is_publication = matches!(addressed.call, Call::Publish(_) | Call::Deliver(_));
         let call = OpenCall {
             purpose,
             bytes,
@@ -234,7 +235,7 @@ impl Calls {
             sent: 0,
             unanswered: Vec::new(),
             seq,
-            may_repeat: !is_pinned && !matches!(addressed.call, Call::Publish(_)),
+            may_repeat: !is_pinned && !is_publication,
             is_pinned,
             patience: PATIENCE + Duration::from_micros(micros),
             next_at: now,

@@ -175,6 +175,10 @@ impl Gateway {
                 publications.iter().for_each(|publication| cx.node.publish(publication));
                 Some(Body::Done(true))
             }
+            Call::Deliver(publications) => {
+                publications.iter().for_each(|publication| cx.node.deliver(publication));
+                Some(Body::Done(true))
+            }
             Call::Backup(id, step) => {
                 let ticket = self.next_ticket();
                 self.backups.serve(cx, origin, ticket, id, step)

@@ -44,8 +44,10 @@ pub enum Call {
     /// → `Done`, once one of the keys may have an element, or after this time. For a group
     /// below level 8
     Watch { wants: Vec<(Key, Awaited)>, millis: u64 },
-    /// → `Done`
+    /// → `Done`. For the listeners of all members of a group below level 8
     Publish(Vec<Publication>),
+    /// → `Done`. For the listeners of this very member. From level 8 on
+    Deliver(Vec<Publication>),
     /// For a listener at the calling node. From level 8 on
     Listen(ListenCall),
     /// → `Description`. It brings the caller's own, unless its group is new
@@ -277,6 +279,7 @@ byte_form!(enum Call {
     80 AwaitElements { is_first, changes },
     81 Scripts(names),
     85 Listen(call),
+    86 Deliver(publications),
     90 Backup(id, step),
     91 Locate(own),
     110 MoveProgress,

@@ -218,7 +218,7 @@ impl Groups {
                 GroupInput::Cleared => gateway.watchers.look_at_all(cx.node),
                 GroupInput::Wants(changes) => waits.change(cx, changes),
                 GroupInput::Changed(index, it) => gateway.listeners.changed(index, &it),
-                GroupInput::Published(publication) => relay.add(cx, &publication),
+                GroupInput::Published(publication) => relay.add(publication),
                 GroupInput::BackUp(reader) => backups.begin(cx, reader),
                 GroupInput::SnapshotTaken(id, it) => gateway.backups.snapshot_taken(id, it),
                 GroupInput::SnapshotWritten(id, it) => gateway.backups.written(id, it),
@@ -239,7 +239,7 @@ impl Groups {
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
                     Purpose::Listen(purpose) => listeners.ended(cx, purpose, result),
-                    Purpose::Relay(group) => relay.ended(group),
+                    Purpose::Relay(number) => relay.ended(number),
                     Purpose::Backup(number, group) => backups.ended(cx, number, group, result),
                     Purpose::Discovery => discovery::ended(cx, result),
                 }

@@ -195,6 +195,9 @@ pub trait GroupNode {
     /// Tells the listeners of all members of this group.
     fn publish(&mut self, publication: &Publication);
 
+    /// Tells the listeners of this node.
+    fn deliver(&mut self, publication: &Publication);
+
     /// The classes of keyspace notifications that this node's clients want of other groups; none
     /// while no client listens.
     fn wanted_events(&self) -> EventClasses;

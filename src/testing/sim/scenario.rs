@@ -55,4 +55,6 @@ pub enum Scenario {
     WaitFailures,
     /// A blocked pop on a key in doubt holds up no other client of its node.
     WaitStuck,
+    /// A publication reaches the other members of a group whose leader has just died.
+    Publication,
 }

@@ -299,6 +299,7 @@ pub fn sent(sent: &Sent) -> String {
             format!("responds to {number} on link {way}: {body:?}")
         }
         Sent::Publication(publication) => format!("publishes {publication:?}"),
+        Sent::Delivery(publication) => format!("delivers {publication:?}"),
     };
     words.truncate(words.floor_char_boundary(200));
     words

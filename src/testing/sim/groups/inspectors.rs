@@ -12,7 +12,7 @@ use crate::service::groups::GroupInput;
 use crate::testing::linearizability::Seen;
 use crate::testing::sim::clients::requests::parse;
 use crate::testing::sim::node::sessions::encoded;
-use crate::testing::sim::state::{CONSTANTS, TAGS, constants};
+use crate::testing::sim::state::{Address, CONSTANTS, TAGS, constants};
 use crate::types::Publication;
 
 /// The deadline of the constants, in milliseconds since 1970: years after the end of any run.
@@ -57,21 +57,23 @@ impl Federation {
             }
         }
         if !self.calm && self.rng.chance(1, 5) {
-            let (at, message) = (self.any_node(), self.now.0.to_string());
-            let publication = Publication {
-                channel: b"c"[..].into(),
-                message: message.as_bytes().into(),
-                is_sharded: false,
-            };
-            self.act(at.group, |it| it.tell_groups(at.node, GroupInput::Published(publication)));
+            let at = self.any_node();
+            self.publish(at, self.now.0.to_string().as_bytes());
         }
     }
 
-    /// A publication of another group reaches the listeners of this one.
-    pub fn hear(&mut self, place: usize, publication: &Publication) {
+    /// A client publishes a message that no other one does.
+    pub fn publish(&mut self, at: Address, message: &[u8]) {
+        let publication =
+            Publication { channel: b"c"[..].into(), message: message.into(), is_sharded: false };
+        self.act(at.group, |it| it.tell_groups(at.node, GroupInput::Published(publication)));
+    }
+
+    /// A publication of another group reaches the listeners of a node.
+    pub fn hear(&mut self, at: Address, publication: &Publication) {
         self.coverage.count("publications relayed");
-        if !self.inspectors.heard.insert((place, publication.message.to_vec())) {
-            self.fail("a group hears a publication once", format!("{place}: {publication:?}"));
+        if !self.inspectors.heard.insert((at, publication.message.to_vec())) {
+            self.fail("a node hears a publication once", format!("{at:?}: {publication:?}"));
         }
     }
 

@@ -37,7 +37,11 @@ impl Federation {
                 self.check_response(way as usize, &bytes);
                 self.put_on_link(way as usize, 0, GroupInput::Response(number, bytes));
             }
-            Sent::Publication(publication) => self.hear(from.group, &publication),
+            Sent::Publication(publication) => {
+                let nodes = 0..self.worlds[from.group].nodes.len();
+                nodes.for_each(|node| self.hear(Address { node, ..from }, &publication));
+            }
+            Sent::Delivery(publication) => self.hear(from, &publication),
         }
     }
 

@@ -44,7 +44,7 @@
 //! open transaction, and a constant sum in the bank. In calm one succeeds, and can be resharded.
 //!
 //! **At each reply.** DBSIZE, KEYS and SCAN find each key that never changes exactly once. A
-//! pipeline keeps its order and reads its own writes, in strong and in eventual sessions. A group
+//! pipeline keeps its order and reads its own writes, in strong and in eventual sessions. A node
 //! hears a publication at most once. CHANGES tells each change and mark once, and in order.
 //! With `CLUSTER` it keeps each key's order across moves. No notification comes twice.
 //! The money of the bank adds up, and each of its items is in one place.

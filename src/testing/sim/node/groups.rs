@@ -142,6 +142,10 @@ impl GroupNode for Turn<'_> {
         self.output.sent.push(Sent::Publication(publication.clone()));
     }
 
+    fn deliver(&mut self, publication: &Publication) {
+        self.output.sent.push(Sent::Delivery(publication.clone()));
+    }
+
     fn wanted_events(&self) -> EventClasses {
         self.wanted_events
     }

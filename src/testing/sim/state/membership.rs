@@ -55,6 +55,8 @@ pub enum Sent {
     Response(Way, u64, Bytes),
     /// For the listeners of the node's own group.
     Publication(Publication),
+    /// For the listeners of the node itself.
+    Delivery(Publication),
 }
 
 /// The thread of a process that works for its groups.

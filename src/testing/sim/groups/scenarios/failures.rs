@@ -53,17 +53,27 @@ impl Federation {
                     self.demand(HOLDS, &format!("{reply} is a result"), reply.starts_with('['));
                 }
                 self.revive(victim.group);
-                self.expect(C, "MGET k{a} k{b}", &self.count_of_commits());
+                let counters = match self.commits() {
+                    0 => "[nil, nil]".to_owned(),
+                    count => format!(r#"["{count}", "{count}"]"#),
+                };
+                self.expect(C, "MGET k{a} k{b}", &counters);
             }
         }
     }
 
-    /// The reply of MGET for two counters that each committed transaction has raised.
-    fn count_of_commits(&self) -> String {
-        match self.commits() {
-            0 => "[nil, nil]".to_owned(),
-            count => format!(r#"["{count}", "{count}"]"#),
+    pub(super) fn publish_past_dead_leader(&mut self) {
+        // A has a link to each member of B then, and does not see at once that one of them ends.
+        self.publish(follower(A), b"first");
+        self.pass(SECOND);
+        self.kill(Address { group: B, node: LEADER });
+        self.publish(follower(A), b"second");
+        self.pass(SECOND);
+        for node in 0..LEADER {
+            let heard = (Address { group: B, node }, b"second".to_vec());
+            self.demand(HOLDS, "a living member hears", self.inspectors.heard.contains(&heard));
         }
+        self.revive(B);
     }
 
     pub(super) fn take_quorum_of_decider(&mut self) {

@@ -48,6 +48,7 @@ impl Federation {
             Scenario::WaitOrder => self.wait_in_order(),
             Scenario::WaitFailures => self.wait_through_failures(),
             Scenario::WaitStuck => self.wait_beside_stuck_lock(),
+            Scenario::Publication => self.publish_past_dead_leader(),
         }
         self.calm_down();
         self.close_bank();

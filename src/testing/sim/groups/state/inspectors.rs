@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::clock::Now;
 use crate::testing::linearizability::Seen;
+use crate::testing::sim::state::Address;
 
 /// The inspectors of all groups, and the facts that they share.
 #[derive(Debug, Default)]
@@ -15,8 +16,8 @@ pub struct Inspectors {
     pub tasks: u64,
     /// The users whose creation was acknowledged.
     pub users: Vec<String>,
-    /// The messages that each group has heard.
-    pub heard: BTreeSet<(usize, Vec<u8>)>,
+    /// The messages that each node has heard.
+    pub heard: BTreeSet<(Address, Vec<u8>)>,
 }
 
 /// The inspector of one group.
