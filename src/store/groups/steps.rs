@@ -16,7 +16,7 @@ use crate::types::groups::{
     Arriving, ForeignId, GroupStep, Layout, Leaving, Order, Owner, Receipt, SlotRange, SlotSet,
     Stage, Testimony, Title,
 };
-use crate::types::{Failure, Level, Outcome, Record, Value};
+use crate::types::{Failure, Level, Outcome, Record, Rejected, Value};
 
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
@@ -35,6 +35,14 @@ impl Batch<'_> {
             (Verdict::Here, _) => None,
             // As for a changed key: the scripts run again, and find out.
             (_, Command::Scripted(Scripted::Effects { .. })) => Some(Outcome::Nil),
+            // A restored group is at the first level until its leader has raised it.
+            (Verdict::Refused(failure), _)
+                if failure.needs_transaction()
+                    && self.level < Level::GROUPS
+                    && !self.is_foreign =>
+            {
+                Some(Rejected::NoOwner.into())
+            }
             // The caller may be too old for transactions, and would ask again for ever.
             (Verdict::Refused(failure), _) if self.is_foreign || !needs_transaction => {
                 self.has_refused |= needs_transaction;
