@@ -210,6 +210,8 @@ impl Gossip {
         (self.entry.is_calling, self.entry.call_at) = (false, Some(cx.node.now() + INTERVAL / 5));
         let seed = cx.settings.extends.as_deref().unwrap_or_default();
         let mut told = match ended {
+            // Another leader has brought the group in meanwhile. It may even have left again.
+            _ if cx.hints.layout().is_some() => return,
             Ok(Body::Description(description)) => description.told,
             Ok(Body::Refused(reason)) => return cx.node.fail(format!("{seed} refuses: {reason}")),
             Ok(_) => return,
