@@ -16,9 +16,6 @@ const PATIENCE: Duration = Duration::from_secs(4);
 
 const CHANGES_ARE_COMMITTED: &str = "the changes show all that has committed, and nothing else";
 
-/// More bytes than the pending writes of all tellers take.
-const SCRIPT_ROOM: usize = 4_096;
-
 impl Federation {
     /// Idle tellers may begin a pipeline.
     pub fn run_tellers(&mut self) {
@@ -49,12 +46,6 @@ impl Federation {
     /// upgrade a node may not have heard of it.
     pub fn may_lack_transactions(&self) -> bool {
         self.worlds.iter().any(|world| world.plan.held.is_some())
-    }
-
-    /// True if `--max-pending` has no room for a script's entry beside another write. Writers that
-    /// never pause would keep it out, and no lock would be to blame.
-    fn is_short_of_room(&self) -> bool {
-        self.worlds.iter().any(|world| world.plan.settings.pending_bytes_max < SCRIPT_ROOM)
     }
 
     fn begin_pipeline(&mut self, teller: usize) {
@@ -175,6 +166,8 @@ impl Federation {
             self.tellers.all[number].must_reconnect = true;
             return self.tellers.bank.refuse(request);
         }
+        let is_busy = |reply: &Reply| reply.as_ref().is_err_and(|it| it.contains("in flight"));
+        self.tellers.is_overloaded |= self.tellers.is_contest && replies.iter().any(is_busy);
         match self.tellers.bank.end(request, replies, returned) {
             Ok(End::Done(_)) => self.note_done(number, request, replies),
             Ok(End::Refused) if replies.last() == Some(&Ok(Seen::Nil)) => {
@@ -203,7 +196,7 @@ impl Federation {
         // The other groups of a transaction may not have finished it when its reply comes. A call
         // at that very moment must see it all the same.
         let any = self.rng.below(tellers.all.len() as u64) as usize;
-        if self.calm && self.is_short_of_room() {
+        if self.tellers.is_overloaded {
             return;
         }
         if self.calm || self.rng.chance(1, 2) {

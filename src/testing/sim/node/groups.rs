@@ -52,6 +52,7 @@ struct Turn<'a> {
 /// All that leaves a turn, beside the decisions of the shell.
 #[derive(Default)]
 struct Output {
+    asked: Vec<RequestHandle>,
     sent: Vec<Sent>,
     lines: Vec<String>,
     notifications: Vec<Publication>,
@@ -103,10 +104,18 @@ impl GroupNode for Turn<'_> {
 
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle {
         let reply_to = ReplyTo { inbox: Arc::clone(self.inbox) as _, ticket, deadline };
-        self.shell.ask(self.now, spoil_request(self.mutant, self.store, request), reply_to)
+        let request = spoil_request(self.mutant, self.store, request);
+        let handle = self.shell.ask(self.now, request, reply_to);
+        self.output.asked.push(handle);
+        handle
     }
 
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer> {
+        // A real node has carried out a request before it can cancel it, and has any refusal on its
+        // way. Here that happens when the turn ends.
+        if self.output.asked.contains(&handle) {
+            return None;
+        }
         self.shell.cancel(self.now, handle)
     }
 

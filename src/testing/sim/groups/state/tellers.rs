@@ -14,6 +14,9 @@ pub struct Tellers {
     pub all: Vec<Teller>,
     /// True while they compete for the hot account without a pause.
     pub is_contest: bool,
+    /// True once `--max-pending` has refused a teller in the contest. Writers that never pause
+    /// could keep a long entry out, and no lock would be to blame. So they pause from then on.
+    pub is_overloaded: bool,
     /// The final reads that are not done yet, each with its book.
     pub final_reads: VecDeque<(usize, Job)>,
     /// The latest value of each account, as the changes of the committed entries tell it.
@@ -42,8 +45,8 @@ impl Tellers {
     pub fn new(count: usize, groups: usize) -> Tellers {
         let all =
             (0..count).map(|nth| Teller { group: nth % groups, ..Teller::default() }).collect();
-        let (is_contest, final_reads, changed) = Default::default();
-        Tellers { bank: Bank::new("", TAGS), all, is_contest, final_reads, changed }
+        let (is_contest, is_overloaded, final_reads, changed) = Default::default();
+        Tellers { bank: Bank::new("", TAGS), all, is_contest, is_overloaded, final_reads, changed }
     }
 
     /// A group is restored, so the books may lack writes from now on.
