@@ -104,6 +104,9 @@ fn script(name: &str, requests: usize, rng: &mut Rng) -> Vec<(Vec<u8>, Vec<u8>)>
 fn expect(stream: &mut TcpStream, right: &[u8], who: &str) {
     let mut got = vec![0; right.len()];
     stream.read_exact(&mut got).unwrap_or_else(|error| panic!("{who}: {error}"));
+    if got == right {
+        return;
+    }
     let at = got.iter().zip(right).position(|(got, right)| got != right).unwrap_or(got.len());
     let (got, right) = (got[at..].escape_ascii(), right[at..].escape_ascii());
     let (got, right) = (got.take(200).collect::<Vec<_>>(), right.take(200).collect::<Vec<_>>());
@@ -265,18 +268,20 @@ fn a_loop_holds_back_clients_that_do_not_read_and_serves_the_others_and_loses_no
 
     // A hog that has closed its half gets all replies, however late. Of the other hogs one half
     // reads a little and closes, the other half just closes.
-    let right = bulk(&value).repeat(GETS);
-    let mut patient = 0;
-    for (number, mut hog) in hogs.into_iter().enumerate() {
-        if number % 8 == 0 {
-            expect(&mut hog, &right, "a hog");
-            expect_end(&mut hog, "a hog");
-            patient += 1;
-        } else if number % 4 == 1 {
-            expect(&mut hog, &right[..3 * VALUE], "a hog that goes");
+    let right = &bulk(&value).repeat(GETS);
+    // All at once: on a busy machine the last one would wait for longer than `WRITE_TIMEOUT`.
+    std::thread::scope(|scope| {
+        for (number, mut hog) in hogs.into_iter().enumerate() {
+            scope.spawn(move || {
+                if number % 8 == 0 {
+                    expect(&mut hog, right, "a hog");
+                    expect_end(&mut hog, "a hog");
+                } else if number % 4 == 1 {
+                    expect(&mut hog, &right[..3 * VALUE], "a hog that goes");
+                }
+            });
         }
-    }
-    assert!(patient > 0);
+    });
     drop(polite);
     wait_until_all_have_gone(shared);
     node.stop().unwrap();
