@@ -261,14 +261,15 @@ fn seeds_that_have_failed_pass() {
         3_001_257,
         6_001_587,
         6_001_988,
+        6_003_696,
         1_568_632_428,
         1_568_633_017,
         1_837_026_142,
         2_621_228_288,
     ]
     .map(|seed| (2, seed));
-    let of_three =
-        [176, 286, 3_002_653, 5_017_600, 1_440_705_779, 1_440_709_392].map(|seed| (3, seed));
+    let of_three = [176, 286, 3_002_653, 5_017_600, 6_002_615, 1_440_705_779, 1_440_709_392]
+        .map(|seed| (3, seed));
     for (groups, seed) in of_one.into_iter().chain(of_two).chain(of_three) {
         run_seeds(seed, &of_groups(groups, Options::default()), |it| it == seed);
     }

@@ -91,7 +91,7 @@ pub(super) struct Run {
     has_guessed: bool,
     /// `None` once a call on the coordinator's group has got a guess, which later ones may need.
     local: Option<LocalRun>,
-    /// Its encoded commands that concern no key. They go into the log of this node's group.
+    /// Its encoded commands that concern no key.
     pub keyless: Vec<u8>,
     allows_oom: bool,
 }
@@ -340,8 +340,8 @@ impl Branches {
         Ok(())
     }
 
-    /// The branch of each group, after a run without a guess. `own` is this node's group.
-    pub fn finish(&mut self, own: GroupId) -> BTreeMap<GroupId, Branch> {
+    /// The branch of each group, after a run without a guess. Effects without keys go to `home`.
+    pub fn finish(&mut self, home: GroupId) -> BTreeMap<GroupId, Branch> {
         let mut effects = BTreeMap::<GroupId, Vec<u8>>::new();
         for Call { group, command, result } in self.run.called.iter().map(|it| &self.calls[*it]) {
             let effect = match result {
@@ -352,7 +352,7 @@ impl Branches {
             effects.entry(*group).or_default().extend_from_slice(effect);
         }
         if !self.run.keyless.is_empty() {
-            effects.entry(own).or_default().append(&mut self.run.keyless);
+            effects.entry(home).or_default().append(&mut self.run.keyless);
         }
         let allows_oom = self.run.allows_oom;
         let branch =

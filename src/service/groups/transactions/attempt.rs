@@ -35,8 +35,8 @@ pub(super) const RENEWAL: Duration = Duration::from_millis(120);
 /// The longest wait for a group while other requests share the attempt, and for the outcome of
 /// `commit`. It is enough to ask a second member.
 const PATIENCE: Duration = Duration::from_millis(750);
-/// `finish` waits this long for the entry of this node's next transaction. An entry of its own would
-/// hold that one up for a sync, and cost a third more.
+/// `finish` waits this long for the entry of this node's next transaction, which an entry of its
+/// own would hold up for a sync.
 const FINISH_WAIT: Duration = Duration::from_millis(2);
 /// The same for `forget`, which nobody waits for.
 const FORGET_WAIT: Duration = Duration::from_millis(50);
@@ -285,7 +285,10 @@ impl Attempt {
             let keys: Vec<Key> = keys.filter(is_new).cloned().collect();
             return self.merge(cx, &keys, false);
         }
-        let mut all = branches.finish(cx.hints.home());
+        // During an upgrade this node's group may take no part. The owner of any key stands in.
+        let stand_in = branches.keys().next().map(|key| branches.owner(key));
+        let stand_in = stand_in.filter(|_| cx.hints.has_transactions(own) == Some(false));
+        let mut all = branches.finish(stand_in.unwrap_or(cx.hints.home()));
         self.note_keys();
         if all.values().any(|branch| branch.effects.len() > OptimisticTransaction::BYTES_MAX) {
             return Err(Setback::Failed(Failure::TransactionTooLarge));

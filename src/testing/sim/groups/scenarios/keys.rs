@@ -82,7 +82,12 @@ impl Federation {
         self.expect(A, "MSET k{a} 2 k{b} 2", "OOM");
         self.expect(C, "MGET k{a} k{b}", r#"["1", "1"]"#);
         // A deletion frees memory, so it is allowed.
-        self.expect(A, "DEL k{a} k{b}", "2");
+        let deletion = self.send_lines(follower(A), "DEL k{a} k{b}");
+        self.run_to("A replies", |it| it.replies_so_far(&deletion).is_some());
+        // Its `finish` waits for this entry, which B refuses.
+        self.expect(A, "MSET other{a} 2 other{b} 2", "OOM");
+        self.expect_reply(&deletion, "2");
+        self.wait("a lock ends without a recovery", WHILE / 4, Federation::are_unlocked);
         self.bound_memory(0);
     }
 
