@@ -144,8 +144,6 @@ fn only_a_reader_that_lags_behind_the_drain_of_a_removed_group_has_a_gap() {
     let key = groups.key_of(2, "counter");
     expect(client, &format!("INCR {key}"), ":1");
     groups.move_slots(8_192..=16_383, 1);
-    // Only a read of all slots shows that the last of them has arrived in group 1's own log.
-    expect(client, "DBSIZE", ":1");
     let (late, _) = changes(client, "$", "");
     let (code, _, said) = run(&format!("slots remove 2 --node {}", groups.node(1).port));
     assert_eq!(code, Some(0), "{said}");

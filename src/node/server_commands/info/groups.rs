@@ -9,7 +9,7 @@ use crate::node::state::shared::Shared;
 use crate::protocol::Reply;
 use crate::replica::Status;
 use crate::service::groups::MoveProgress;
-use crate::types::groups::{Group, Layout, Owner, SlotRange, SlotSet, Title};
+use crate::types::groups::{Group, Layout, SlotRange, SlotSet, Title};
 use crate::types::{GroupId, Index, NodeId, UnixTime};
 
 /// A group that has not described itself for this long counts as silent.
@@ -66,7 +66,14 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
     };
     let picture = shared.groups.picture.lock().clone();
     let told = picture.as_ref().map_or(&layout.owners, |picture| &picture.owners);
-    let owners = layout.owners.zip(told, Owner::later);
+    // The source gives slots before this group owns them. Tools wait for the latter.
+    let owners =
+        layout.owners.zip(
+            told,
+            |logged, told| {
+                if told.group == layout.own { logged } else { logged.later(told) }
+            },
+        );
     own.follow(&layout, picture.as_ref().map_or("", |picture| &picture.waits_for));
     let other = |number: GroupId, group: &Group| {
         let members = group.members.clone();
