@@ -126,6 +126,18 @@ impl Page {
         self.until(&format!("document.querySelector({selector}).innerText.includes({text})"));
     }
 
+    /// Waits until the search for keys has ended with this result. A scan pauses after some keys or
+    /// some time, so this presses "Scan more".
+    #[track_caller]
+    pub fn scans_to(&mut self, found: &str) {
+        self.until(&format!(
+            "{{ const button = document.querySelector('#scan-on');
+                if (!button.hidden && button.innerText == 'Scan more') button.click();
+                button.hidden && document.querySelector('#found').innerText == {} }}",
+            json!(found)
+        ));
+    }
+
     /// Reloads the page, and waits for the new document.
     #[track_caller]
     pub fn reload(&mut self) {

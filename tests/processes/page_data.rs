@@ -454,12 +454,7 @@ impl Visit {
         self.page.run("location.hash = '#/keys?db=2'");
         self.page.shows("#found", "keys so far, of 7,001");
         self.page.shows("#tree", "+ keys");
-        // Press "Scan more" until the scan is over.
-        self.page.until(
-            "{ const button = document.querySelector('#scan-on');
-               if (!button.hidden && button.innerText == 'Scan more') button.click();
-               button.hidden }",
-        );
+        self.page.scans_to("7,001 keys");
         self.page.shows("#tree", "many:\n7,000 keys");
         // Only the lookup can have found it: the scan has paused after its first reply.
         self.search(&needle);

@@ -132,11 +132,17 @@ impl Hints {
     /// Takes in the description of another group.
     pub fn hear(&mut self, now: Now, mut description: Description) {
         let group = description.told.layout.own;
-        // The level of a log never falls, but the member that has answered may lag.
         if let Some((_, before)) = self.heard(group)
             && before.told.group.founding.id == description.told.group.founding.id
         {
+            // The level of a log never falls, but the member that has answered may lag.
             description.level = description.level.max(before.level);
+            // Calls and responses take different links, so a description from before an election
+            // may arrive after one that names the winner.
+            let made_at = |it: &Description| (it.time, it.told.applied);
+            if made_at(&description) < made_at(before) {
+                description.leader = description.leader.or(before.leader);
+            }
         }
         self.suggested.remove(&group);
         self.heard.insert(group, (now, description));
@@ -235,5 +241,46 @@ impl Hints {
         let owners = self.owners.as_ref().filter(|_| std::mem::take(&mut self.has_news))?.clone();
         let (others, moves) = (self.heard.clone(), self.moves.clone());
         Some(Picture { owners, others, waits_for: self.waits_for.clone(), moves })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::groups::{Group, Testimony};
+    use crate::types::{Founding, UnixTime};
+
+    fn description(time_ms: u64, leader: Option<NodeId>) -> Description {
+        let founding = Founding { id: 1, at_ms: 0 };
+        let group = Group { founding, members_epoch: 0, members: Vec::new() };
+        Description {
+            told: Testimony {
+                layout: Layout::first(group.clone()),
+                applied: 1,
+                group,
+                users: None,
+            },
+            leader,
+            away: Vec::new(),
+            level: Level::NEWEST,
+            time: UnixTime(time_ms),
+            room: 0,
+            keys: 0,
+            users_digest: 0,
+            waits_for: String::new(),
+        }
+    }
+
+    #[test]
+    fn only_a_later_description_makes_a_group_leaderless() {
+        let mut hints = Hints::default();
+        let mut leader_after = |time_ms, leader| {
+            hints.hear(Now(0), description(time_ms, leader));
+            hints.heard(GroupId::FIRST).unwrap().1.leader
+        };
+        assert_eq!(leader_after(20, Some(NodeId(7))), Some(NodeId(7)));
+        assert_eq!(leader_after(10, None), Some(NodeId(7)));
+        // A member whose clock is behind is believed the second time.
+        assert_eq!(leader_after(11, None), None);
     }
 }

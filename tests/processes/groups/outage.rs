@@ -35,13 +35,13 @@ fn page_and_metrics_name_a_dead_group_and_the_other_keys_stay_visible() {
     assert_eq!(page.run("document.querySelector('#health').dataset.level"), "bad");
     page.run("location.hash = '#/keys'");
     page.shows("#tree", "visible");
-    page.shows("#found", &format!("{own_keys} keys in the other groups"));
+    page.scans_to(&format!("{own_keys} keys in the other groups"));
     page.shows("#tree", &format!("key:\n{}+ keys", own_keys - 1));
     page.shows("#skipped", "Group 2 does not answer: its keys are not shown.");
     groups.second.start_all();
     page.shows("#health", "All 2 nodes of 2 groups work.");
     page.choose("#reload");
-    page.shows("#found", "51 keys");
+    page.scans_to("51 keys");
     assert_eq!(page.run("document.querySelector('#skipped').hidden"), true);
     page.shows("#tree", "key:\n50 keys");
     // The filter by type and the key of a URL reach the other group.
