@@ -50,8 +50,9 @@ const UNRELEASED: &[&str] = &[
     "Executed",
     "Setback",
     "TransactionTooLarge",
-    // `service/groups/router.rs` sends it only to a group of level 8.
+    // `service/groups/router.rs` sends them only to its own node, or to a group of level 8.
     "ReadPastLocks",
+    "ScatterReadPastLocks",
     // `service/groups/gateway.rs` sends it only if all groups have level 8.
     "Locked",
     // `listening/` and `backup/` of `service/groups/` call only groups of level 8.

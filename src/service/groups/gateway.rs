@@ -75,7 +75,7 @@ enum Then {
     Read(Bytes, Reading),
     Execute(Execute),
     Validate(TransactionId, Vec<(Key, KeyState)>),
-    ScatterRead(SlotSet, Bytes),
+    ScatterRead(SlotSet, Bytes, Reading),
     Scripts(Vec<Vec<u8>>),
     Describe,
     Listen(ListenCall),
@@ -152,7 +152,12 @@ impl Gateway {
                 self.ask(cx, origin, Request::Read, Then::Validate(holder, read_set))
             }
             Call::Survey { slots, command } => {
-                self.ask(cx, origin, Request::Read, Then::ScatterRead(slots, command))
+                let then = Then::ScatterRead(slots, command, Reading::Strong);
+                self.ask(cx, origin, Request::Read, then)
+            }
+            Call::ScatterReadPastLocks { slots, command } => {
+                let then = Then::ScatterRead(slots, command, Reading::PastLocks);
+                self.ask(cx, origin, Request::Read, then)
             }
             Call::Scripts(names) => self.ask(cx, origin, Request::Read, Then::Scripts(names)),
             Call::Common => self.ask(cx, origin, Request::Read, Then::Describe),
@@ -350,11 +355,11 @@ impl Gateway {
                 Ok(ahead) if !has_waited => (ahead, LOCK_PATIENCE),
                 ahead => return Some(Body::Setback(ahead.err().unwrap_or(Setback::Overtaken))),
             },
-            Then::ScatterRead(slots, command) => {
+            Then::ScatterRead(slots, command, reading) => {
                 // A prepared transaction may be committed, and its client may have the reply.
                 let prepared = store.open_transactions().into_iter().filter(|it| it.is_prepared);
                 let ahead: Vec<_> = prepared.map(|it| it.id).collect();
-                if has_waited || ahead.is_empty() {
+                if has_waited || ahead.is_empty() || *reading != Reading::Strong {
                     let command = Command::decode(&mut Reader::new(command)).ok();
                     let Some(read) =
                         command.and_then(|it| ScatterRead::new(store, slots, &it, clock))

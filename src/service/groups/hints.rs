@@ -76,10 +76,15 @@ impl Hints {
         self.layout.as_ref().map_or(GroupId::FIRST, |layout| layout.metadata_group())
     }
 
-    /// The group that takes a transaction's effects without keys: this one, unless it is removed.
-    pub fn home(&self) -> GroupId {
+    /// The group that takes a transaction's effects without keys: this one, if it can take part.
+    pub fn home(&self, any_participant: Option<GroupId>) -> GroupId {
         let is_removed = self.layout.as_ref().is_some_and(|layout| layout.title == Title::Removed);
-        if is_removed { self.metadata_group() } else { self.own() }
+        match any_participant {
+            // During an upgrade this group may be older than the owners of the keys.
+            Some(group) if self.has_transactions(self.own()) == Some(false) => group,
+            _ if is_removed => self.metadata_group(),
+            _ => self.own(),
+        }
     }
 
     /// The outcome of a request to remove a group, if that group must not get the request.

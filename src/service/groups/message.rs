@@ -77,6 +77,8 @@ pub enum Call {
     /// `Read` for an eventual session of another node: it waits for a ReadIndex, but for no lock.
     /// From level 8 on
     ReadPastLocks(Bytes),
+    /// `Survey` for an eventual session: it waits for no lock. From level 8 on
+    ScatterReadPastLocks { slots: SlotSet, command: Bytes },
     /// → `MoveProgress`, which only the leader has. From level 8 on
     MoveProgress,
 }
@@ -276,6 +278,7 @@ byte_form!(enum Call {
     70 Execute { execute, is_fresh },
     71 Validate { holder, read_set },
     72 ReadPastLocks(commands),
+    73 ScatterReadPastLocks { slots, command },
     80 AwaitElements { is_first, changes },
     81 Scripts(names),
     85 Listen(call),

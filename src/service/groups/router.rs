@@ -196,6 +196,10 @@ impl Router {
         gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
     ) {
         let deadline = self.requests[&number].deadline;
+        let is_finishing = |part: &SubRequest| match part.slots() {
+            Some(_) => coordinator.is_finishing_any(),
+            None => part.any_key(|key| coordinator.is_finishing(key)),
+        };
         for (group, parts) in round {
             let has_transactions = cx.hints.has_transactions(group) == Some(true);
             let is_own = group == cx.hints.own();
@@ -205,10 +209,7 @@ impl Router {
                 Form::Read { is_eventual: true } if is_own => Mode::EventualRead,
                 // The session must see its own transaction, so it waits for the end of that one.
                 Form::Read { is_eventual: true }
-                    if has_transactions
-                        && !parts
-                            .iter()
-                            .any(|part| part.any_key(|key| coordinator.is_finishing(key))) =>
+                    if has_transactions && !parts.iter().any(is_finishing) =>
                 {
                     Mode::ReadPastLocks
                 }
@@ -242,7 +243,10 @@ impl Router {
         let (number, commands) = (self.next_number(), Bytes::from(commands));
         let call = match (mode, first[0].slots()) {
             (Mode::Write, _) => Call::Write { id: cx.next_id(), commands },
-            (_, Some(slots)) => Call::Survey { slots: slots.clone(), command: commands },
+            (Mode::Read, Some(slots)) => Call::Survey { slots: slots.clone(), command: commands },
+            (_, Some(slots)) => {
+                Call::ScatterReadPastLocks { slots: slots.clone(), command: commands }
+            }
             (Mode::ReadPastLocks, None) => Call::ReadPastLocks(commands),
             (_, None) => Call::Read { commands, is_eventual: mode == Mode::EventualRead },
         };
@@ -293,6 +297,11 @@ impl Router {
     /// Takes the end of a request's transaction.
     fn transaction_ended(&mut self, cx: &mut Context<'_>, number: u64, end: WorkEnd) {
         let outcomes = match end {
+            WorkEnd::Job(JobEnd::Elsewhere(job)) => {
+                let Some(request) = self.requests.get_mut(&number) else { return };
+                request.task = Task::Job(JobForwarding::new(job));
+                return self.round_ended(cx, number);
+            }
             WorkEnd::Job(end) => return self.end_job(cx, number, end),
             WorkEnd::Outcomes(outcomes) => outcomes,
         };

@@ -28,7 +28,7 @@ use crate::service::groups::node::TransactionEnd;
 use crate::service::speculation::{Branches, Speculation, Work, WorkEnd};
 use crate::store::OptimisticTransaction;
 use crate::types::groups::{Action, Branch, Participant, TransactionId};
-use crate::types::{Failure, GroupId, Key, Outcome, Rejected, Unknown, Unserved};
+use crate::types::{Failure, GroupId, Key, Outcome, Unknown, Unserved};
 
 /// The time between two signs of life to the groups that hold locks.
 pub(super) const RENEWAL: Duration = Duration::from_millis(120);
@@ -158,15 +158,6 @@ impl Attempt {
             _ => None,
         };
         match (mem::replace(&mut self.phase, Phase::Over), setback) {
-            // It has shared the entry of a step that adds data.
-            (phase @ Phase::Finish { .. }, Some(setback))
-                if setback == Setback::of(Rejected::OutOfMemory.into()) =>
-            {
-                for Participant { group, .. } in self.prepared.clone() {
-                    self.step(steps, group, COMMITTED, cx.deadline());
-                }
-                self.enter(phase)
-            }
             (Phase::Finish { is_answered }, _) => {
                 // Otherwise the leaders that keep the decision finish the transaction.
                 if setback.is_none() {
@@ -285,10 +276,8 @@ impl Attempt {
             let keys: Vec<Key> = keys.filter(is_new).cloned().collect();
             return self.merge(cx, &keys, false);
         }
-        // During an upgrade this node's group may take no part. The owner of any key stands in.
-        let stand_in = branches.keys().next().map(|key| branches.owner(key));
-        let stand_in = stand_in.filter(|_| cx.hints.has_transactions(own) == Some(false));
-        let mut all = branches.finish(stand_in.unwrap_or(cx.hints.home()));
+        let any_owner = branches.keys().next().map(|key| branches.owner(key));
+        let mut all = branches.finish(cx.hints.home(any_owner));
         self.note_keys();
         if all.values().any(|branch| branch.effects.len() > OptimisticTransaction::BYTES_MAX) {
             return Err(Setback::Failed(Failure::TransactionTooLarge));
@@ -492,11 +481,6 @@ impl Attempt {
         self.note_keys();
         self.batch.works = mem::take(&mut self.speculation().works);
         mem::take(&mut self.batch)
-    }
-
-    /// True if it is committed, and the group that owns this key of it may not have finished.
-    pub fn is_finishing(&self, key: &[u8]) -> bool {
-        matches!(self.phase, Phase::Finish { .. }) && self.batch.keys.contains(key)
     }
 
     /// True if it has nothing more to do.

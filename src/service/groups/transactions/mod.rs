@@ -5,11 +5,13 @@
 //! |---|---|
 //! | `queue` | the requests that wait; those that need the same key become one batch |
 //! | `attempt` | one attempt of a batch, from its locks to `finish` |
+//! | `key_counts` | the keys that attempts have in a phase |
 //! | `steps` | the steps of all transactions for one group share an entry |
 //! | `participant` | a member executes and validates a branch, outside of the log |
 //! | `recovery` | a leader ends the transactions whose coordinators are silent |
 
 mod attempt;
+mod key_counts;
 pub(super) mod participant;
 mod queue;
 mod recovery;
@@ -18,6 +20,7 @@ mod steps;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::attempt::{Attempt, Conclusion};
+use self::key_counts::KeyCounts;
 use self::queue::{Batch, Queue};
 use self::recovery::Recovery;
 use self::steps::{Asker, Steps};
@@ -36,6 +39,8 @@ pub(super) struct Coordinator {
     attempts: BTreeMap<u64, Attempt>,
     /// The attempts whose calls have all ended.
     due: BTreeSet<u64>,
+    /// The keys of the attempts that are answered, and wait for `finish`.
+    finishing: KeyCounts,
     /// When the attempts that hold locks are looked at next.
     renew_at: Option<Now>,
     last_number: u64,
@@ -63,7 +68,12 @@ impl Coordinator {
 
     /// True if this node has answered a write to a key that its owner may not have done yet.
     pub fn is_finishing(&self, key: &[u8]) -> bool {
-        self.attempts.values().any(|attempt| attempt.is_finishing(key))
+        self.finishing.contains(key)
+    }
+
+    /// True if [`Coordinator::is_finishing`] holds for any key.
+    pub fn is_finishing_any(&self) -> bool {
+        !self.finishing.is_empty()
     }
 
     /// Takes a transaction back from the thread that runs scripts.
@@ -130,8 +140,12 @@ impl Coordinator {
                 self.queue.release(std::mem::take(&mut attempt.batch.reserved));
             }
             match conclusion {
+                None if attempt.is_over() => self.finishing.remove(&attempt.batch.keys),
                 None => {}
                 Some(Conclusion::Done(end)) => {
+                    if !attempt.is_over() {
+                        self.finishing.add(&attempt.batch.keys);
+                    }
                     attempt.batch.report(cx, end);
                     self.ended.extend(attempt.take_ends());
                 }
@@ -161,6 +175,9 @@ impl Coordinator {
             // One request may be the cause, and must not take the others along.
             Setback::Failed(_) | Setback::Stuck if !batch.is_alone => {
                 return batch.split().into_iter().for_each(|alone| self.queue.push(alone));
+            }
+            Setback::Failed(Failure::SeveralGroups) if batch.is_job_of_one_old_group(cx.hints) => {
+                return batch.hand_back(&mut self.ended);
             }
             Setback::Failed(failure) if !may_pass => {
                 return batch.fail(cx, failure, &mut self.ended);

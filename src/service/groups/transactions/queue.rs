@@ -6,9 +6,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
+use super::key_counts::KeyCounts;
 use crate::clock::Now;
 use crate::commands::Command;
+use crate::protocol::JobEnd;
 use crate::service::groups::calls::Context;
+use crate::service::groups::hints::Hints;
 use crate::service::groups::message::Setback;
 use crate::service::groups::node::{TransactionEnd, TransactionReport};
 use crate::service::speculation::{Work, WorkEnd};
@@ -139,6 +142,23 @@ impl Batch {
         overdue
     }
 
+    /// True if it is one job, whose keys have moved to one group that seems to lack transactions.
+    pub fn is_job_of_one_old_group(&self, hints: &Hints) -> bool {
+        let mut owners = self.keys.iter().map(|key| hints.owner(slot_number(key)));
+        let old = owners.next().filter(|group| hints.has_transactions(*group) == Some(false));
+        matches!(self.works[..], [Work::Job(_)])
+            && old.is_some_and(|old| owners.all(|it| it == old))
+    }
+
+    /// Returns its jobs to the router, which forwards them.
+    pub fn hand_back(self, ended: &mut Vec<(u64, WorkEnd)>) {
+        for ((request, _), work) in self.requests.into_iter().zip(self.works) {
+            if let Work::Job(job) = work {
+                ended.push((request, WorkEnd::Job(JobEnd::Elsewhere(job))));
+            }
+        }
+    }
+
     /// Ends all its requests with a failure.
     pub fn fail(self, cx: &mut Context<'_>, failure: Failure, ended: &mut Vec<(u64, WorkEnd)>) {
         let is_unknown = matches!(failure, Failure::Unserved(Unserved::Unknown(_)));
@@ -176,8 +196,8 @@ impl Batch {
 #[derive(Default)]
 pub(super) struct Queue {
     waiting: VecDeque<Batch>,
-    /// The number of attempts on each key.
-    busy: BTreeMap<Key, usize>,
+    /// The keys that attempts have reserved.
+    busy: KeyCounts,
     has_news: bool,
     next_at: Option<Now>,
 }
@@ -198,13 +218,7 @@ impl Queue {
 
     /// Notes that the attempt which has reserved these keys is decided.
     pub fn release(&mut self, keys: Vec<Key>) {
-        for key in keys {
-            let count = self.busy.get_mut(&key).expect("a reserved key is busy");
-            *count -= 1;
-            if *count == 0 {
-                self.busy.remove(&key);
-            }
-        }
+        self.busy.remove(&keys);
         self.has_news |= !self.waiting.is_empty();
     }
 
@@ -215,7 +229,7 @@ impl Queue {
         }
         let (mut ready, mut by_key) = (Vec::<Batch>::new(), BTreeMap::<Key, usize>::new());
         for batch in mem::take(&mut self.waiting) {
-            let is_busy = batch.keys.iter().any(|key| self.busy.contains_key(key));
+            let is_busy = batch.keys.iter().any(|key| self.busy.contains(key));
             let is_patient = now < batch.due_at + WAIT_MAX;
             if now < batch.due_at || !batch.is_alone && is_busy && is_patient {
                 self.waiting.push_back(batch);
@@ -241,7 +255,7 @@ impl Queue {
         }
         for batch in ready.iter_mut().filter(|batch| !batch.is_alone) {
             batch.reserved = batch.keys.iter().cloned().collect();
-            batch.keys.iter().for_each(|key| *self.busy.entry(key.clone()).or_default() += 1);
+            self.busy.add(&batch.keys);
         }
         let next =
             |batch: &Batch| if now < batch.due_at { batch.due_at } else { batch.due_at + WAIT_MAX };

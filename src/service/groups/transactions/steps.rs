@@ -8,7 +8,7 @@ use crate::clock::Now;
 use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::service::groups::message::Body;
 use crate::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
-use crate::types::{GroupId, Outcome, Unknown, Unserved};
+use crate::types::{GroupId, Outcome, Rejected, Unknown, Unserved};
 
 /// From this many bytes on, a call takes no further step.
 const CALL_BYTES: usize = 1 << 20;
@@ -22,11 +22,13 @@ pub(super) enum Asker {
 }
 
 /// The steps of one call.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Gathered {
     commands: Vec<u8>,
     askers: Vec<Asker>,
     deadline: Now,
+    /// A copy of its first steps, if these add no data and the others do.
+    piggybacked: Option<Box<Gathered>>,
 }
 
 /// The steps that have no outcome yet.
@@ -39,7 +41,8 @@ pub(super) struct Steps {
     gathered: BTreeMap<(GroupId, bool), Vec<Gathered>>,
     /// The steps that are not urgent, and the time at which they go alone.
     later: BTreeMap<GroupId, (Now, Gathered)>,
-    calls: BTreeMap<u64, Vec<Asker>>,
+    /// The calls under way, without their commands.
+    calls: BTreeMap<u64, (GroupId, Gathered)>,
     last_number: u64,
 }
 
@@ -93,7 +96,9 @@ impl Steps {
     fn push(&mut self, group: GroupId, step: TransactionStep, asker: Asker, deadline: Now) {
         let calls = self.gathered.entry((group, step.grows())).or_default();
         if calls.last().is_none_or(|call| call.commands.len() >= CALL_BYTES) {
-            calls.push(self.later.remove(&group).map(|(_, call)| call).unwrap_or_default());
+            let waiting = self.later.remove(&group).map(|(_, call)| call);
+            let piggybacked = waiting.as_ref().filter(|_| step.grows()).cloned().map(Box::new);
+            calls.push(Gathered { piggybacked, ..waiting.unwrap_or_default() });
         }
         calls.last_mut().expect("it was added above").add(step, asker, deadline);
     }
@@ -105,11 +110,11 @@ impl Steps {
             self.gathered.entry((group, false)).or_default().push(call);
         }
         for ((group, _), calls) in mem::take(&mut self.gathered) {
-            for Gathered { commands, askers, deadline } in calls {
+            for mut call in calls {
                 self.last_number += 1;
-                self.calls.insert(self.last_number, askers);
                 let purpose = Purpose::Transaction(TransactionCall::Steps(self.last_number));
-                cx.write(group, commands.into(), purpose, deadline);
+                cx.write(group, mem::take(&mut call.commands).into(), purpose, call.deadline);
+                self.calls.insert(self.last_number, (group, call));
             }
         }
     }
@@ -121,13 +126,20 @@ impl Steps {
             Ok(_) => (Vec::new(), Unknown::Forgotten.into()),
             Err(unserved) => (Vec::new(), unserved),
         };
-        let (askers, mut outcomes) = (self.calls.remove(&number), outcomes.into_iter());
-        askers.into_iter().flatten().map(|asker| (asker, outcomes.next().ok_or(unserved))).collect()
+        let Some((group, mut call)) = self.calls.remove(&number) else { return Vec::new() };
+        // The leader has refused them only for their company, so they go again alone.
+        if let Some(again) = call.piggybacked.filter(|_| unserved == Rejected::OutOfMemory.into()) {
+            call.askers.drain(..again.askers.len());
+            self.gathered.entry((group, false)).or_default().push(*again);
+        }
+        let mut outcomes = outcomes.into_iter();
+        call.askers.into_iter().map(|asker| (asker, outcomes.next().ok_or(unserved))).collect()
     }
 
     /// The time at which [`Steps::send`] has work.
     pub fn next_at(&self) -> Option<Now> {
-        self.later.values().map(|(at, _)| *at).min()
+        let at_once = (!self.gathered.is_empty()).then_some(Now(0));
+        at_once.or_else(|| self.later.values().map(|(at, _)| *at).min())
     }
 }
 

@@ -122,7 +122,10 @@ impl Federation {
         self.demand_path("eventual writes to a locked key");
         self.demand(HOLDS, "the write is held back", self.ownership.value("k{b}").is_none());
         self.expect(B, "WITH eventual GET k{b}", r#""7""#);
+        let strong = self.send_lines(follower(C), "KEYS other{b}");
+        self.expect(C, "WITH eventual KEYS other{b}", "[]");
         self.end_doubt();
+        self.expect_reply(&strong, r#"["other{b}"]"#);
         self.expect(C, "MGET k{a} k{b} other{b}", r#"["1", "7", "1"]"#);
     }
 
@@ -188,13 +191,31 @@ impl Federation {
         self.pass(WHILE);
         self.demand_path("calls of an older group that were put off");
         self.expect(A, "GET k{b}", r#""2""#);
+        self.cut(A, C, RECOVERY_MAX + SERVICE_MAX);
         self.act(A, World::calm_down);
         self.wait("all groups reach the newest level", RECOVERY_MAX, |it| {
             it.level(A) == Level::NEWEST
         });
-        self.settle();
+        self.follow_key_to_group_that_seems_old();
         self.pass(WHILE);
         [A, B, C].into_iter().for_each(|coordinator| self.expect(coordinator, MSET, "OK"));
+    }
+
+    /// C has not heard of the upgrade of A. A frozen slot makes a script of C a transaction, and
+    /// then goes to A.
+    fn follow_key_to_group_that_seems_old(&mut self) {
+        self.pass(2 * WHILE);
+        self.order_tag(B, B, A);
+        self.run_to("B freezes", |it| it.ownership.layout(B).is_some_and(|b| b.frozen().is_some()));
+        self.cut(A, B, WHILE / 4);
+        let script = self.send_lines(follower(C), "EVAL return(redis.call('GET',KEYS[1])) 1 k{b}");
+        self.wait("a slot migration completes", SERVICE_MAX, |it| it.serves_tag(A, B));
+        self.pass(WHILE / 4);
+        self.links.cuts.clear();
+        self.lose_messages(A, C);
+        self.expect_reply(&script, r#""2""#);
+        self.settle();
+        self.move_tag_of_b(A, B);
     }
 
     pub(super) fn compete_for_hot_key(&mut self) {

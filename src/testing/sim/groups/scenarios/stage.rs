@@ -66,6 +66,12 @@ impl Federation {
         self.give_order(follower(from), GroupStep::Order(order));
     }
 
+    pub(super) fn move_tag_of_b(&mut self, from: usize, to: usize) {
+        self.order_tag(B, from, to);
+        self.wait("a slot migration completes", SERVICE_MAX, |it| it.serves_tag(to, B));
+        self.settle();
+    }
+
     pub(super) fn serves_tag(&self, place: usize, tag: usize) -> bool {
         self.ownership.layout(place).is_some_and(|it| it.serves(slot_number(TAGS[tag].as_bytes())))
     }
@@ -107,8 +113,14 @@ impl Federation {
     pub(super) fn send_lines(&mut self, Address { group, node }: Address, lines: &str) -> Pending {
         self.note(group, || format!("CLIENT at #{node}: {lines}"));
         let client = self.worlds[group].add_reader(node);
+        self.send_more(&Pending { group, client, commands: 0 }, lines)
+    }
+
+    /// A client sends further commands on its connection.
+    pub(super) fn send_more(&mut self, earlier: &Pending, lines: &str) -> Pending {
+        let Pending { group, client, commands } = *earlier;
         self.act(group, |world| lines.split("; ").for_each(|line| world.send_line(client, line)));
-        Pending { group, client, commands: lines.split("; ").count() }
+        Pending { group, client, commands: commands + lines.split("; ").count() }
     }
 
     /// All replies of a client, if they have come.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::stage::{A, B, C, HOLDS, OCCURS, Pending, follower};
-use crate::testing::sim::checks::ending::SERVICE_MAX;
 use crate::testing::sim::groups::federation::Federation;
 use crate::testing::sim::state::Address;
 
@@ -72,12 +71,6 @@ impl Federation {
         self.expect(B, "RPUSH from{b} job", "1");
         self.expect_reply(&mover, r#""job""#);
         self.expect(B, "EXISTS q{a} q{b} q{c} from{b} to{a}", "1");
-    }
-
-    fn move_tag_of_b(&mut self, from: usize, to: usize) {
-        self.order_tag(B, from, to);
-        self.wait("a slot migration completes", SERVICE_MAX, |it| it.serves_tag(to, B));
-        self.settle();
     }
 
     pub(super) fn wait_beside_stuck_lock(&mut self) {
