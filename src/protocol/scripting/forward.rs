@@ -73,19 +73,28 @@ impl Job {
 
     /// The stored names of the keys that the travelling steps name or watch.
     pub fn forwarded_keys(&self) -> Vec<Key> {
-        let mut keys: Vec<Key> = self.watched.iter().map(|(key, _)| key.clone()).collect();
+        let mut keys = Vec::new();
+        self.for_each_forwarded_key(|key| keys.push(key.into()));
+        keys
+    }
+
+    /// Visits the [`Job::forwarded_keys`], and allocates none of them.
+    pub fn for_each_forwarded_key(&self, mut visit: impl FnMut(&[u8])) {
+        self.watched.iter().for_each(|(key, _)| visit(key));
+        let mut name = Vec::new();
         for step in self.forwarded_steps() {
             match step {
                 Step::Run(call) => {
-                    keys.extend(call.keys().map(|key| call.database.qualify(key).into()))
+                    for key in call.keys() {
+                        name.clear();
+                        call.database.qualify_into(key, &mut name);
+                        visit(&name);
+                    }
                 }
-                Step::Store(queued) => {
-                    queued.command().for_each_key(&mut |key| keys.push(key.into()))
-                }
+                Step::Store(queued) => queued.command().for_each_key(&mut |key| visit(key)),
                 _ => {}
             }
         }
-        keys
     }
 
     /// About the bytes of the travelling steps.

@@ -26,8 +26,12 @@ impl SessionDriver {
     /// Gives the client's job to the node's scripts, unless it names a key of another group.
     pub(super) fn begin_job(&mut self, view: &impl NodeView) -> Option<Next> {
         let job = self.session.take_job();
-        let store = view.store().filter(|store| store.layout_revision() > 0);
-        if store.is_some_and(|it| !job.forwarded_keys().iter().all(|key| it.serves_key(key))) {
+        // The thread for scripts checks this too, but the way there and back costs two wake-ups.
+        let mut is_served = true;
+        if let Some(store) = view.store().filter(|store| store.layout_revision() > 0) {
+            job.for_each_forwarded_key(|key| is_served = is_served && store.serves_key(key));
+        }
+        if !is_served {
             return self.forward_job(Box::new(job));
         }
         view.submit(job);
