@@ -192,7 +192,7 @@ impl<'a> Batch<'a> {
             return Err(Malformed("transaction within a transaction"));
         }
         let is_changed = |(key, state): &(&[u8], KeyState)| {
-            !self.is_unchanged(key, *state) || self.store.has_moved(key, *state)
+            !self.is_unchanged(key, self.store.watched_state(key, *state, self.level))
         };
         if watched.iter().any(is_changed) {
             return Ok(Outcome::Nil);

@@ -39,7 +39,7 @@ use crate::commands::{
 };
 use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
 use crate::types::{
-    Database, Expiry, Failure, Key, KeyState, Outcome, Record, UnixTime, Value, Version,
+    Database, Expiry, Failure, Key, KeyState, Level, Outcome, Record, UnixTime, Value, Version,
 };
 
 /// About the memory of a touched key beside its name: its state and its place in the stage.
@@ -360,15 +360,15 @@ impl OptimisticTransaction {
     }
 
     /// True if a key is as WATCH has found it. Then the transaction depends on that.
-    pub fn watch(&mut self, key: &Key, state: KeyState) -> bool {
+    pub fn watch(&mut self, key: &Key, state: KeyState, level: Level) -> bool {
         let is_written = self.has_cleared(Database::of(key)) || self.write_set.contains(key);
         // WATCH may have looked at another group. Later checks compare with this log's versions.
         let noted = match state {
-            KeyState::Absent(seen) => KeyState::Absent(seen.min(self.store.latest())),
+            KeyState::Absent(seen) => KeyState::Absent(self.store.local_version(key, seen)),
             state => state,
         };
-        let holds =
-            !is_written && self.store.is_unchanged(key, state) && !self.store.has_moved(key, state);
+        let holds = !is_written
+            && self.store.is_unchanged(key, self.store.watched_state(key, state, level));
         if holds {
             self.note_state(key, noted);
         }

@@ -402,7 +402,7 @@ impl Attempt {
         if self.level < cx.node.facts().level {
             return Err("the destination to reach the feature level of this group");
         }
-        self.stream.renew(copy, time, self.level >= Level::BOUNDS);
+        self.stream.renew(copy, time, self.level);
         self.passes += 1;
         Ok(())
     }

@@ -17,7 +17,7 @@ use crate::service::speculation::Branches;
 use crate::store::slot::slot_number;
 use crate::store::{Abort, OptimisticTransaction, Savepoint, Store};
 use crate::types::groups::SlotSet;
-use crate::types::{Key, KeyState, Outcome, Publication, Rejected, UnixTime, Version};
+use crate::types::{Key, KeyState, Level, Outcome, Publication, Rejected, UnixTime, Version};
 
 /// The memory limit of a script is at least that of its keys and writes, …
 pub(super) const MEMORY_LIMIT_MIN: usize = OptimisticTransaction::BYTES_MAX;
@@ -234,10 +234,10 @@ impl Workspace {
     }
 
     /// True if a key is as WATCH has found it. Then the job depends on that.
-    pub fn watch(&mut self, key: &Key, state: KeyState) -> bool {
+    pub fn watch(&mut self, key: &Key, state: KeyState, level: Level) -> bool {
         match self.branches() {
             Some(branches) => branches.watch(key, state),
-            None => self.transaction.watch(key, state),
+            None => self.transaction.watch(key, state, level),
         }
     }
 

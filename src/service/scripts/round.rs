@@ -173,7 +173,8 @@ impl Round {
             }
         }
         job.watched.iter().try_for_each(|(key, _)| self.with(|it| it.check_served(key)))?;
-        if !self.with(|it| job.watched.iter().all(|(key, state)| it.watch(key, *state))) {
+        let level = job.caller.level;
+        if !self.with(|it| job.watched.iter().all(|(key, state)| it.watch(key, *state, level))) {
             return Ok(JobEnd::Discarded);
         }
         let mut replies = Vec::with_capacity(job.steps.len());

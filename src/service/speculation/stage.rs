@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::codec::byte_form;
 use crate::commands::{Command, Exec, Exists};
 use crate::store::{OptimisticTransaction, Store};
-use crate::types::{Failure, Key, KeyState, Outcome, UnixTime};
+use crate::types::{Failure, Key, KeyState, Level, Outcome, UnixTime};
 
 /// What the log needs to repeat a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,8 +69,9 @@ impl BranchStage {
             Command::Exec(Exec { watched, commands: [] }) => {
                 let keys = watched.iter().map(|(key, _)| *key).collect();
                 self.run(Exists { keys }.into())?;
-                let holds =
-                    watched.iter().all(|(key, state)| self.0.watch(&Key::from(*key), *state));
+                let holds = watched.iter().all(|(key, state)| {
+                    self.0.watch(&Key::from(*key), *state, Level::TRANSACTIONS)
+                });
                 Ok(if holds { Outcome::Done } else { Outcome::Nil })
             }
             // These would change more than the stage.

@@ -1,11 +1,12 @@
 //! The records of a portion of slots on their way to another group.
 //!
 //! The copy is one stream of bytes: records, each behind its length u64. A later record replaces an
-//! earlier one of its key, and a tombstone removes it. The source cuts the stream into entries
-//! anywhere, so no value is too long for an entry.
+//! earlier one of its key, and a tombstone of version 0 removes it. The source cuts the stream into
+//! entries anywhere, so no value is too long for an entry.
 //!
 //! From level 8 on, the highest bit of a length marks a patch for an earlier record: key, optional
-//! deadline, and steps of a [`Diff`](crate::values::Diff).
+//! deadline, and steps of a [`Diff`](crate::values::Diff). Tombstones with a version then travel
+//! too, and stay: without them WATCH could not tell whether an absent key has come and gone.
 //!
 //! The destination gives each record the version of the entry that completes it. So versions of two
 //! groups are never compared: a record is above every floor that the destination had then, the
@@ -59,6 +60,21 @@ impl SlotCopy {
         // The order of a map is random, and a simulated run must repeat itself.
         changes.sort_unstable_by(|a, b| a.key().cmp(b.key()));
         changes
+    }
+
+    /// A tombstone for each key that is deleted or has expired at `time`, by key. Leaves out the
+    /// tombstones that `earlier` has too.
+    pub(super) fn tombstones_since(&self, earlier: &SlotCopy, time: UnixTime) -> Vec<Record> {
+        let is_sent = |record: &Record| {
+            let sent = earlier.0.get(&slot_of(record.key())).and_then(|it| it.get(record.key()));
+            sent.is_some_and(|sent| !sent.has_value())
+        };
+        let dead =
+            self.0.values().flat_map(Map::iter).filter(|it| !it.is_live(time) && !is_sent(it));
+        let mut tombstones: Vec<_> =
+            dead.map(|it| Record::new(it.version(), it.key(), None)).collect();
+        tombstones.sort_unstable_by(|a, b| a.key().cmp(b.key()));
+        tombstones
     }
 
     /// The digest of the keys that exist at `time`, whatever their versions.
@@ -149,8 +165,12 @@ impl Arrived {
             } else {
                 self.patched(&mut reader)?
             };
-            let version = version.unwrap_or(record.version());
-            self.put(record.stamped(version));
+            if record.has_value() || record.version() != Version::default() {
+                let version = version.unwrap_or(record.version());
+                self.put(record.stamped(version));
+            } else {
+                self.remove(record.key());
+            }
             unread = rest;
         };
         (self.rest, self.rest_len) = (vec![Bytes::copy_from_slice(unread)], unread.len());
@@ -164,19 +184,19 @@ impl Arrived {
         let (version, collection) = old.ok_or(Malformed("key of a patch"))?;
         let mut collection = collection.to_owned();
         // Without the old record no page is shared, so the patch changes them in place.
-        self.put(Record::new(version, key, None));
+        self.remove(key);
         collection.patch(patch.rest())?;
         Ok(Record::of_collection(version, key, collection, deadline))
     }
 
     fn put(&mut self, record: Record) {
-        let map = self.copy.0.entry(slot_of(record.key())).or_default();
-        let old = if record.has_value() {
-            self.copy_bytes += weight(&record);
-            map.put(record)
-        } else {
-            map.remove(record.key())
-        };
+        self.copy_bytes += weight(&record);
+        let old = self.copy.0.entry(slot_of(record.key())).or_default().put(record);
+        self.copy_bytes -= old.as_ref().map_or(0, weight);
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        let old = self.copy.0.get_mut(&slot_of(key)).and_then(|map| map.remove(key));
         self.copy_bytes -= old.as_ref().map_or(0, weight);
     }
 
@@ -192,7 +212,9 @@ impl Arrived {
 
     /// A stream that brings the same state. Equal states have equal pieces.
     pub fn pieces(&self) -> impl Iterator<Item = Vec<u8>> {
-        let records = self.copy.changes_since(&SlotCopy::default(), UnixTime::default());
+        let (nothing, time) = (SlotCopy::default(), UnixTime::default());
+        let mut records = self.copy.changes_since(&nothing, time);
+        records.extend(self.copy.tombstones_since(&nothing, time));
         let (mut records, mut rest) = (records.into_iter(), Some(&self.rest));
         let (mut stream, mut at) = (Vec::new(), 0);
         std::iter::from_fn(move || {

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes};
 
 use super::copy::{PATCH, SlotCopy, put_record};
 use crate::codec::{ByteForm, put_bytes};
-use crate::types::{Record, UnixTime, Version};
+use crate::types::{Level, Record, UnixTime, Version};
 use crate::values::Diff;
 
 /// Records on their way into chunks.
@@ -28,15 +28,20 @@ pub struct CopyStream {
 
 impl CopyStream {
     /// Begins a pass that brings the destination up to this copy, as far as it matters at `time`.
-    /// The previous pass must have ended. Only a destination at level 8 takes patches.
-    pub fn renew(&mut self, copy: SlotCopy, time: UnixTime, may_patch: bool) {
+    /// The previous pass must have ended. Only a destination at level 8 takes patches and
+    /// tombstones.
+    pub fn renew(&mut self, copy: SlotCopy, time: UnixTime, destination: Level) {
+        let may_patch = destination >= Level::BOUNDS;
         let with_base = |record: Record| {
             // A record that had expired was never sent.
             let base = self.copy.get(record.key()).filter(|sent| sent.is_live(self.time));
             (record, base.cloned())
         };
-        let records = copy.changes_since(&self.copy, time).into_iter().map(with_base);
-        self.records = records.collect::<Vec<_>>().into_iter();
+        let mut records = copy.changes_since(&self.copy, time);
+        if destination >= Level::TRANSACTIONS {
+            records.extend(copy.tombstones_since(&self.copy, time));
+        }
+        self.records = records.into_iter().map(with_base).collect::<Vec<_>>().into_iter();
         (self.copy, self.time, self.may_patch, self.patch_bytes) = (copy, time, may_patch, 0);
     }
 
@@ -164,7 +169,7 @@ mod tests {
     /// Sends a pass at this time, and checks the result. Returns the number of its bytes.
     fn pass(stream: &mut CopyStream, arrived: &mut Arrived, copy: SlotCopy, time: u64) -> u64 {
         let (time, before) = (UnixTime(time), stream.offset());
-        stream.renew(copy.clone(), time, true);
+        stream.renew(copy.clone(), time, Level::NEWEST);
         for number in 0_u32.. {
             let chunk = stream.take(CHUNK).unwrap();
             if chunk.is_empty() {
@@ -190,8 +195,9 @@ mod tests {
             let (mut rng, mut collection) = (Rng::new(1), Collection::new(kind));
             (0..ENTRIES).for_each(|number| add(&mut collection, number, number));
             let (stream, arrived) = &mut (CopyStream::default(), Arrived::default());
-            // A key that has expired is not sent, so no patch may build on it.
-            assert_eq!(pass(stream, arrived, copy_of(&collection, Some(1)), 2), 0);
+            // A key that has expired comes as a tombstone, so no patch may build on it.
+            assert!(pass(stream, arrived, copy_of(&collection, Some(1)), 2) < 40);
+            assert_eq!(arrived.copy.tombstones_since(&SlotCopy::default(), UnixTime(0)).len(), 1);
             assert!(pass(stream, arrived, copy_of(&collection, None), 2) > 10 * ENTRIES);
             for writes in [0, 1, 50, 1_000] {
                 for _ in 0..writes {

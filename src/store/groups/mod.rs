@@ -44,7 +44,7 @@ use super::slot::slot_number;
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::commands::Command;
 use crate::types::groups::{ForeignId, Layout, SlotMap, SlotSet};
-use crate::types::{Founding, KeyState, Outcome, Record, Version};
+use crate::types::{Founding, KeyState, Level, Outcome, Record, Version};
 
 /// The part of a store that concerns groups.
 #[derive(Default)]
@@ -283,14 +283,27 @@ impl Store {
         }
     }
 
-    /// True if a key has moved since WATCH has found it so. Tombstones do not move, so nothing
-    /// would tell whether an absent key has come and gone. A present one has a new version.
-    pub fn has_moved(&self, key: &[u8], state: KeyState) -> bool {
-        matches!(state, KeyState::Absent(seen) if seen < self.arrival(key).watched_from)
+    /// The state that a key must be in here, if WATCH has found it in `state` at any group. A
+    /// present key that has moved since has a new version, and counts as changed.
+    pub(super) fn watched_state(&self, key: &[u8], state: KeyState, level: Level) -> KeyState {
+        match state {
+            KeyState::Absent(seen) if seen >= self.arrival(key).watched_from => state,
+            // Versions of two groups cannot be compared, so any tombstone counts as a change.
+            KeyState::Absent(_) if level >= Level::TRANSACTIONS => {
+                KeyState::Absent(Version::default())
+            }
+            // The tombstones have stayed behind. Version 0 matches no record.
+            KeyState::Absent(_) => KeyState::Present(Version::default()),
+            _ => state,
+        }
     }
 
-    /// True if a key has gone and returned since this very group has found it so. Unlike
-    /// [`Store::has_moved`] it ignores the source's versions, which may be ahead of this log's.
+    /// The version of this log that stands for one which WATCH has seen at any group.
+    pub(super) fn local_version(&self, key: &[u8], seen: Version) -> Version {
+        seen.min(self.latest()).max(self.arrival(key).since)
+    }
+
+    /// True if a key has gone and returned since this very group has found it absent.
     pub fn has_returned(&self, key: &[u8], state: KeyState) -> bool {
         matches!(state, KeyState::Absent(seen) if seen < self.arrival(key).since)
     }

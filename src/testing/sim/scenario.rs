@@ -9,6 +9,8 @@ use clap::ValueEnum;
 pub enum Scenario {
     /// A slot with a key in doubt moves only after the decision, and with its write.
     Move,
+    /// A WATCH of an absent key holds across a move, unless the key has come and gone.
+    WatchAcrossMove,
     /// A transaction in doubt survives in snapshots that are sent and that are recovered.
     Snapshots,
     /// A group that is restored with a transaction in doubt learns its decision.

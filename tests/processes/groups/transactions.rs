@@ -135,27 +135,27 @@ fn a_foreign_key_is_watched(side: &Side<'_>) {
 }
 
 #[test]
-fn a_watched_key_that_moves_counts_as_changed() {
+fn a_watched_key_that_moves_counts_as_changed_unless_it_stays_absent() {
     let _shared = shared();
     let groups = Groups::start([1, 1], &[]);
     let mut clients = [1, 2].map(|group| groups.node(group).resp());
     let writer = &mut groups.node(1).resp();
     let key = key_in(LOWER, "watched");
-    let (set, delete) = (format!("SET {key} 1"), format!("DEL {key}"));
-    // A key that is there; one that is missing; one that comes and goes in the other group.
-    let cases = [(&set, vec![]), (&delete, vec![]), (&delete, vec![&set, &delete])];
-    for (before, between) in cases {
-        for moves in [&[2][..], &[1], &[2, 1]] {
-            ask(writer, before);
-            clients.iter_mut().for_each(|client| expect(client, &format!("WATCH {key}"), "+OK"));
-            for to in moves {
-                groups.move_slots(slot_of(&key), *to);
-                between.iter().for_each(|line| _ = ask(writer, line));
-            }
-            for client in &mut clients {
-                let reply = transaction(client, &[&format!("GET {key}")]);
-                assert_eq!(reply, Reply::Nil, "{before}, moves to {moves:?}, {between:?}");
-            }
+    let absent = format!("{{{key}}}absent");
+    // arq takes a failed EXEC for a duplicate job, and drops it.
+    for to in [2, 1] {
+        clients.iter_mut().for_each(|client| expect(client, &format!("WATCH {absent}"), "+OK"));
+        groups.move_slots(slot_of(&key), to);
+        for client in &mut clients {
+            assert_eq!(format!("{:?}", transaction(client, &["SET queue job"])), "[+OK]");
+        }
+    }
+    writer.set(&key, "1");
+    for moves in [&[2][..], &[1], &[2, 1]] {
+        clients.iter_mut().for_each(|client| expect(client, &format!("WATCH {key}"), "+OK"));
+        moves.iter().for_each(|to| groups.move_slots(slot_of(&key), *to));
+        for client in &mut clients {
+            assert_eq!(transaction(client, &[&format!("GET {key}")]), Reply::Nil, "{moves:?}");
         }
     }
 }

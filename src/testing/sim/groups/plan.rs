@@ -111,12 +111,16 @@ impl ClusterPlan {
 /// The plan of a group in a scenario: three sound nodes without clients. Only short delays remain
 /// of the plan that the seed has drawn.
 pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
-    let settings = Settings {
+    let mut settings = Settings {
         snapshot_log_bytes: if scenario == Scenario::Snapshots { 10_000 } else { 1 << 20 },
         log_retain_bytes: 0,
         memory_reserve_min: 0,
         ..Settings::new(NodeId(0), Vec::new())
     };
+    // A checkpoint would drop the tombstones that the scenario is about.
+    if scenario == Scenario::WatchAcrossMove {
+        settings.checkpoint_interval = Duration::from_secs(60);
+    }
     let travel = Travel {
         delay_spread_micros: drawn.travel.delay_spread_micros.min(500),
         spikes: 0,

@@ -29,6 +29,31 @@ impl Federation {
         self.expect(C, "MGET k{a} k{b}", r#"["1", "1"]"#);
     }
 
+    pub(super) fn watch_across_moves(&mut self) {
+        // One entry of a log, a script's run, and a transaction across groups each check a WATCH.
+        let bodies = ["SET k{b} 1", "EVAL return(redis.call('SET',KEYS[1],1)) 1 k{b}", MSET];
+        let cases = [("absent", "[OK]"), ("early", "nil"), ("late", "nil"), ("expired", "nil")];
+        for (from, to) in [(B, C), (C, B)] {
+            let (key, mut watchers) = (|name: &str| format!("{name}{to}{{b}}"), Vec::new());
+            for (name, reply) in cases {
+                for (body, place) in bodies.into_iter().flat_map(|it| [(it, from), (it, to)]) {
+                    let watcher = self.send_lines(follower(place), &format!("WATCH {}", key(name)));
+                    self.expect_reply(&watcher, "OK");
+                    watchers.push((watcher, body, reply));
+                }
+            }
+            let come_and_go = |name| format!("SET {0} 1; DEL {0}", key(name));
+            self.expect(A, &format!("SET {} 1 PX 1", key("expired")), "OK");
+            self.expect(A, &come_and_go("early"), "1");
+            self.move_tag_of_b(from, to);
+            self.expect(A, &come_and_go("late"), "1");
+            for (watcher, body, reply) in watchers {
+                let pending = self.send_more(&watcher, &format!("MULTI; {body}; EXEC"));
+                self.expect_reply(&pending, reply);
+            }
+        }
+    }
+
     pub(super) fn expire_in_doubt(&mut self) {
         self.expect(B, "SET appended{b} old PX 400; SET kept{b} old PX 400", "OK");
         let lines = "MULTI; SET k{a} 1; APPEND appended{b} +; PERSIST kept{b}; EXEC";

@@ -25,6 +25,7 @@ impl Federation {
         self.set_stage();
         match scenario {
             Scenario::Move => self.move_in_doubt(),
+            Scenario::WatchAcrossMove => self.watch_across_moves(),
             Scenario::Snapshots => self.take_snapshots_in_doubt(),
             Scenario::RestoredParticipant => self.restore_participant(),
             Scenario::RestoredDeciderAndCommit => self.restore_decider_after_one_finish(),
