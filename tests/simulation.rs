@@ -373,6 +373,13 @@ fn each_scenario_has_its_result_for_further_seeds() {
 
 #[test]
 #[ignore = "long: .ci/run"]
+fn a_node_keeps_its_turn_while_another_one_pops() {
+    let options = Options { scenario: Some(Scenario::WaitOrder), ..Options::default() };
+    run_seeds(15, &options, |seed| seed == 15);
+}
+
+#[test]
+#[ignore = "long: .ci/run"]
 fn a_group_that_reports_no_element_is_found() {
     let (scenario, mutant) = (Some(Scenario::WaitOrder), Some(Mutant::FilledUnseen));
     let violation = run(0, &Options { scenario, mutant, ..Options::default() }).unwrap_err();

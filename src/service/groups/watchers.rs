@@ -13,7 +13,7 @@ use crate::commands::Command;
 use crate::service::pops::Counts;
 use crate::service::turns::{Contender, YIELD_MAX};
 use crate::service::wait_queues::{Demand, WaitQueues, available};
-use crate::types::{Awaited, Key, Rejected};
+use crate::types::{Awaited, Key, Rejected, Version};
 
 /// The longest time for which a call is held. Its response shows that this member is alive.
 pub(super) const HOLD: Duration = Duration::from_millis(500);
@@ -45,6 +45,7 @@ pub(super) struct Watchers {
     agenda: BTreeSet<(Now, Caller)>,
     /// Keys whose elements were reported to some nodes only. Those may not pop after all.
     rechecks: VecDeque<(Now, Key)>,
+    reservations: BTreeMap<Key, Reservation>,
     /// The store's revision of its layout at the latest look.
     revision: u64,
     last_number: u64,
@@ -57,6 +58,16 @@ struct Watcher {
     reports: VecDeque<(Key, Counts)>,
     held: Option<Origin>,
     /// The end of the held call; without one, the end of the watcher.
+    until: Now,
+}
+
+/// All elements of a key are reported. A further node would pop in vain, and be out of the queue
+/// meanwhile.
+#[derive(Debug)]
+struct Reservation {
+    /// The key's version then. Any push or pop ends the reservation.
+    version: Version,
+    callers: Vec<Caller>,
     until: Now,
 }
 
@@ -112,6 +123,10 @@ impl Watchers {
         node.watch_filled();
         for WantsChange { key, wants } in changes {
             self.unwatch(caller, &key);
+            // A node that asks again is done with its report.
+            if self.reservations.get(&key).is_some_and(|it| it.callers.contains(&caller)) {
+                self.reservations.remove(&key);
+            }
             for (awaited, waited_micros) in wants {
                 self.last_number += 1;
                 // The client may have begun to wait before this node started.
@@ -158,9 +173,12 @@ impl Watchers {
     fn look(&mut self, node: &dyn GroupNode, key: &Key) {
         let Some(queue) = self.queues.by_key().get(key) else { return };
         let mut reports = BTreeMap::<Caller, Counts>::new();
+        let version = node.store().version(key);
+        let was_reserved = self.reservations.get(key).is_some_and(|it| it.version == version);
         if node.store().serves_key(key) {
             let read = |command: &Command<'_>| node.store().read(command);
-            let count = |awaited: &Awaited| available(key, awaited, &read);
+            let count =
+                |awaited: &Awaited| available(key, awaited, &read).filter(|_| !was_reserved);
             let is_caller = |contender| matches!(contender, Contender::Caller(..));
             let rivals_ahead = |queue| node.rivals_ahead(queue, is_caller);
             self.queues.hand_out(key, node.now(), count, rivals_ahead, |position, awaited| {
@@ -173,7 +191,14 @@ impl Watchers {
         } else {
             reports.extend(queue.keys().map(|position| (self.callers[position], Vec::new())));
         }
-        let has_reports = !reports.is_empty();
+        let (has_reports, until) = (!reports.is_empty(), node.now() + YIELD_MAX);
+        let is_reserved = reports.values().flatten().any(|(awaited, count)| {
+            matches!(awaited, Awaited::Elements(_)) && *count <= reports.len() as u64
+        });
+        if is_reserved {
+            let callers = reports.keys().copied().collect();
+            self.reservations.insert(key.clone(), Reservation { version, callers, until });
+        }
         for (caller, counts) in reports {
             self.unwatch(caller, key);
             self.watcher(caller).reports.push_back((key.clone(), counts));
@@ -181,8 +206,8 @@ impl Watchers {
                 self.schedule(caller, Now(0));
             }
         }
-        if has_reports && self.queues.by_key().contains_key(key) {
-            self.rechecks.push_back((node.now() + YIELD_MAX, key.clone()));
+        if is_reserved || has_reports && self.queues.by_key().contains_key(key) {
+            self.rechecks.push_back((until, key.clone()));
         }
     }
 
@@ -206,6 +231,9 @@ impl Watchers {
         }
         let mut keys: Vec<Key> = self.queues.yielded_until(now).cloned().collect();
         while let Some((_, key)) = self.rechecks.pop_front_if(|(at, _)| *at <= now) {
+            if self.reservations.get(&key).is_some_and(|it| it.until <= now) {
+                self.reservations.remove(&key);
+            }
             keys.push(key);
         }
         self.look_at(node, &keys);
