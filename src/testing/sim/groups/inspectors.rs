@@ -24,6 +24,9 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// The first words of errors that say nothing about the keys.
 const UNSERVED: [&str; 6] = ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "UNKNOWN"];
 
+/// Begins a command of an eventual session.
+const EVENTUAL: &str = "WITH eventual ";
+
 fn value(text: impl Into<String>) -> Seen {
     Seen::Value(text.into().into_bytes())
 }
@@ -124,7 +127,7 @@ impl Federation {
         // An eventual write that comes too late is lost, in one group as well.
         let is_promised = self.worlds.iter().all(|world| !world.tombstones_end_early());
         let is_eventual = self.rng.chance(1, 2) && is_promised && !self.options.strong_only;
-        let mode = if is_eventual { "WITH eventual " } else { "" };
+        let mode = if is_eventual { EVENTUAL } else { "" };
         let number = |number| Exactly(Seen::Integer(number));
         // The checks of a world know an eventual write by its value, so no two are equal.
         let [x, y] = [0, 5].map(|more| more - 10 * self.inspectors.tasks.cast_signed());
@@ -183,6 +186,7 @@ impl Federation {
     fn look_for_replies(&mut self, place: usize, task: Task) {
         let Some(client) = self.inspectors.all[place].client else { return };
         let client = &self.worlds[place].load.clients[client];
+        let is_removed = self.worlds[place].is_removed(client.node);
         let (mut rest, mut last) = (&client.replies[..], Seen::Nil);
         for (command, expected) in &task.commands {
             let Some((reply, len)) = parse(rest) else {
@@ -195,6 +199,9 @@ impl Federation {
                 Err(error) if error.contains("CROSSSLOT") && self.may_lack_transactions() => return,
                 // The later replies depend on a command that may not be done.
                 Err(error) if is_unserved(&error) => return,
+                // A node that has not heard of its removal takes eventual writes to slots that have
+                // left without its drain. They are lost with it.
+                Ok(_) if is_removed && command.starts_with(EVENTUAL) => return,
                 reply => {
                     let how = format!("group {place}, {command}: {reply:?}, not {expected:?}");
                     return self.fail("a multi-key read gets the right reply", how);

@@ -158,7 +158,7 @@ impl Federation {
     pub fn check_drained(&mut self, place: usize, slots: SlotRange) {
         let (world, store) = (&self.worlds[place], self.ownership.states[place].store());
         // A member that an operator removes takes its writes along, in one group as well.
-        let is_removed = |node: &usize| world.oracle.members.get(world.nodes[*node].id).is_none();
+        let is_removed = |node: &usize| world.is_removed(*node);
         let removed: Vec<&Versions> = (0..world.nodes.len())
             .filter(is_removed)
             .flat_map(|node| [&world.promises.memory[node], &world.promises.disk[node]])

@@ -48,6 +48,11 @@ impl World {
         }
     }
 
+    /// True if the committed list of members lacks this node, which may not know that.
+    pub fn is_removed(&self, node: usize) -> bool {
+        self.oracle.members.get(self.nodes[node].id).is_none()
+    }
+
     /// Asks a node for a change of the members.
     fn change_members(&mut self) {
         let asked = self.rng.below(self.nodes.len() as u64) as usize;
