@@ -439,8 +439,8 @@ impl Replica {
         } else if let Some(reason) = self.memory_refusal(&commands) {
             Some(reason)
         } else if !self.pending.is_empty()
-            // A single request always fits, however large it is.
-            && self.pending.bytes() + commands.len() > self.settings.pending_bytes_max
+            // Its own length does not count: a stream of short requests would starve a long one.
+            && self.pending.bytes() >= self.settings.pending_bytes_max
             // The pending writes may be waiting for this very eviction.
             && !Command::is_eviction(&commands)
         {

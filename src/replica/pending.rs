@@ -84,6 +84,11 @@ impl PendingProposals {
         self.bytes
     }
 
+    /// The bytes of the longest pending request. Visits all of them.
+    pub fn longest_bytes(&self) -> usize {
+        self.proposals.values().map(|pending| pending.commands.len()).max().unwrap_or(0)
+    }
+
     /// The number of pending requests.
     pub fn len(&self) -> usize {
         self.proposals.len()

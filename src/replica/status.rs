@@ -180,6 +180,11 @@ impl Replica {
         }
     }
 
+    /// The most bytes by which the pending requests may exceed their bound: those of one request.
+    pub fn longest_pending_bytes(&self) -> usize {
+        self.pending.longest_bytes()
+    }
+
     /// Its leader, while it hears both the leader and a majority. Sentinel names it as the master.
     pub fn live_leader(&self) -> Option<NodeId> {
         let hears = |id| self.peers.get(id).is_some_and(|peer| peer.liveness == Liveness::Alive);

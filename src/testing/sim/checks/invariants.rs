@@ -282,11 +282,13 @@ impl World {
         let uncommitted = (settings.pending_bytes_max.min(1 << 15) * self.nodes.len()) as u64;
         let meanwhile = ENTRY * self.oracle.behind_snapshot_max;
         let disk_max = snapshots + segments + log + hard_states + waiting + uncommitted + meanwhile;
-        // A single request is taken, however long it is.
+        // Below the bound one more request is taken, however long it is.
         let (requests, bytes) = status.pending;
+        let process = self.nodes[node].process.as_ref();
+        let longest = || process.map_or(0, |it| it.shell.replica().longest_pending_bytes());
         // So is an eviction, beside any others.
         let pending_max = settings.pending_bytes_max + if self.plan.evicts { ONE } else { 0 };
-        let broken = if requests > 1 && bytes > pending_max {
+        let broken = if bytes > pending_max && bytes > pending_max + longest() {
             Some(format!("{bytes} bytes pending in {requests} requests"))
         } else if status.unwritten > settings.unwritten_bytes_max + self.plan.append_bytes_max + ONE
         {

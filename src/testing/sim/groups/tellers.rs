@@ -9,7 +9,7 @@ use crate::testing::linearizability::Seen;
 use crate::testing::serializability::End;
 use crate::testing::sim::clients::requests::{encode, parse};
 use crate::testing::sim::state::{MIXED, TAGS, tagged};
-use crate::types::Key;
+use crate::types::{Key, Rejected};
 
 /// A teller hangs up after this time without all replies.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -166,7 +166,9 @@ impl Federation {
             self.tellers.all[number].must_reconnect = true;
             return self.tellers.bank.refuse(request);
         }
-        let is_busy = |reply: &Reply| reply.as_ref().is_err_and(|it| it.contains("in flight"));
+        let is_busy = |reply: &Reply| {
+            reply.as_ref().is_err_and(|it| it.contains(&Rejected::Busy.to_string()))
+        };
         self.tellers.is_overloaded |= self.tellers.is_contest && replies.iter().any(is_busy);
         match self.tellers.bank.end(request, replies, returned) {
             Ok(End::Done(_)) => self.note_done(number, request, replies),

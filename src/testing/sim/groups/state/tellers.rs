@@ -15,7 +15,7 @@ pub struct Tellers {
     /// True while they compete for the hot account without a pause.
     pub is_contest: bool,
     /// True once `--max-pending` has refused a teller in the contest. Writers that never pause
-    /// could keep a long entry out, and no lock would be to blame. So they pause from then on.
+    /// could keep the node at that limit, and no lock would be to blame. So they pause then.
     pub is_overloaded: bool,
     /// The final reads that are not done yet, each with its book.
     pub final_reads: VecDeque<(usize, Job)>,
