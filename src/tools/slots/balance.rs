@@ -73,7 +73,8 @@ pub fn run(
         std::process::exit(INTERRUPTED.into());
     });
     for (done, planned) in moves.iter().enumerate() {
-        let progress = |(code, text)| (code, format!("{text}; {done} of {} done", moves.len()));
+        let progress =
+            |(code, text)| (code, format!("{text}; {done} of {} moves done", moves.len()));
         mover(nodes, *planned, args.rate.map_or(0, |rate| rate.0)).map_err(progress)?;
         show(&format!("group {} owns slots {}\n", planned.to, planned.slots))?;
     }

@@ -29,7 +29,10 @@ use progress::{Move, Progress};
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The usual longest time from the end of a plan's move to the order of its next one.
-const BETWEEN_MOVES_MAX: Duration = Duration::from_millis(500);
+const BETWEEN_MOVES_MAX: Duration = Duration::from_secs(1);
+
+/// The time between two cancellations. A move of few keys takes about as long.
+const CANCEL_PAUSE: Duration = Duration::from_millis(10);
 
 /// Begins a terminal's line anew.
 const CLEAR_LINE: &str = "\r\x1b[K";
@@ -123,10 +126,7 @@ fn act(args: &SlotsArgs) -> Result<String, ToolError> {
             removal::run(&mut nodes, group, &mut |text| line.show(text))
         }
         Action::Cancel => {
-            nodes.call(&["SLOTS", "CANCEL"])?;
-            // A plan may have been between two moves. It ends when the next one is cancelled.
-            thread::sleep(BETWEEN_MOVES_MAX);
-            nodes.call(&["SLOTS", "CANCEL"])?;
+            cancel(&mut nodes, groups)?;
             Ok("no slots move any more; those that have moved stay where they are\n".into())
         }
         Action::Accept => {
@@ -148,6 +148,21 @@ fn act(args: &SlotsArgs) -> Result<String, ToolError> {
             Ok(format!("group {to} owns slots {slots}\n"))
         }
     }
+}
+
+/// Cancels moves until the slots have come to rest. A plan ends only when one of its moves is
+/// cancelled, and it may be between two of them.
+fn cancel(nodes: &mut Nodes, mut groups: Vec<GroupReport>) -> Result<(), ToolError> {
+    let mut moved_at = Instant::now();
+    while moved_at.elapsed() < BETWEEN_MOVES_MAX {
+        nodes.call(&["SLOTS", "CANCEL"])?;
+        thread::sleep(CANCEL_PAUSE);
+        let before = std::mem::replace(&mut groups, nodes.groups()?);
+        if before.iter().map(|it| &it.slots).ne(groups.iter().map(|it| &it.slots)) {
+            moved_at = Instant::now();
+        }
+    }
+    Ok(())
 }
 
 /// Orders a move of a plan, and waits for its end.

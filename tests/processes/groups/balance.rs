@@ -46,3 +46,19 @@ fn slots_are_spread_by_memory_and_drained() {
     assert_eq!((groups.row(1).keys, groups.row(2).keys), (0, 221));
     assert_filled(&mut client, &keys);
 }
+
+#[test]
+fn no_slot_moves_after_a_plan_of_short_moves_is_cancelled() {
+    let _shared = shared();
+    let groups = Groups::start([1, 1], &[]);
+    let slots = |words: &str| run(&format!("slots {words} --node {}", groups.node(1).port));
+    // Each of these is a move of the plan, which spends most of its time between two moves.
+    (0..40).step_by(2).for_each(|slot| groups.move_slots(slot..=slot, 2));
+    let left = thread::scope(|scope| {
+        scope.spawn(|| slots("drain 2"));
+        eventually("the plan begins", SOON, || (!groups.row(2).owns(&(0..=0))).then_some(()));
+        assert_eq!(slots("cancel").0, Some(0));
+        groups.row(2).slots
+    });
+    assert_eq!(groups.row(2).slots, left);
+}
