@@ -100,7 +100,7 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     let opened = SnapshotStream::open(info.first_reachable(), &info.options, scope);
     let mut stream = opened.map_err(|mut failure| {
         if failure.text.starts_with(NO_CLUSTER_BACKUP) {
-            failure.text += ". With --single-group this node's group is backed up alone.";
+            failure.text += ". While another group is down, --single-group backs up this node's.";
         }
         failure
     })?;

@@ -144,7 +144,9 @@ pub fn loss(config: &Config, snapshot: &Snapshot, is_alone: bool) -> String {
 pub fn next_steps(config: &Config, founding: Founding) -> String {
     let peers: Vec<String> = config.peers.iter().map(|peer| peer.address()).collect();
     let (dir, port) = (Path::display(&config.dir), config.port);
-    let start = format!("{dir} now founds cluster {founding}.\nNext: start node {port} as usual.");
+    // The directory does not keep this flag.
+    let how = if config.extend.is_some() { "with the same --extend" } else { "as usual" };
+    let start = format!("{dir} now founds cluster {founding}.\nNext: start node {port} {how}.");
     if peers.is_empty() {
         return start;
     }

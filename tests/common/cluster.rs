@@ -130,7 +130,7 @@ impl Node {
     }
 
     /// The node's answer to `/readyz`; empty if it gives none.
-    fn readiness(&self) -> String {
+    pub fn readiness(&self) -> String {
         let mut answer = String::new();
         if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) {
             let request = b"GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n";

@@ -33,7 +33,8 @@ pub fn differing_peers(shared: &Shared) -> Option<String> {
     }
     let list = |ids: &[NodeId]| ids.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
     Some(format!(
-        "Started as one of {}, but the members are {}: these count. `nodesync member` changes them",
+        "Started as one of {}, but the members are {}: these count. `nodesync member` changes \
+         them. Name a peer whose port is not its id as ID=HOST:PORT",
         list(&asked),
         list(&members)
     ))

@@ -3,6 +3,7 @@
 use super::Response;
 use crate::node::state::shared::Shared;
 use crate::replica::RoleName;
+use crate::types::groups::Title;
 
 /// `/livez`: always 200, because a node that answers is alive.
 pub fn live() -> Response {
@@ -16,8 +17,10 @@ pub fn live() -> Response {
 /// balancer would drop every node, and with them the commands that still work.
 pub fn ready(shared: &Shared, is_verbose: bool) -> Response {
     let status = shared.core.status();
+    // The nodes of a removed group still forward commands, but are about to be stopped.
+    let is_removed = shared.store.layout().is_some_and(|layout| layout.title == Title::Removed);
     let checks = [
-        ("is a member", status.role != RoleName::Joining),
+        ("is a member", status.role != RoleName::Joining && !is_removed),
         ("a majority is alive", status.quorum),
         ("there is a leader", status.leader.is_some()),
         ("has caught up", shared.has_caught_up(&status) && shared.store.users().are_known()),

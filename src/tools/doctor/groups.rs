@@ -33,9 +33,7 @@ fn group(view: &ClusterView, group: &GroupReport) -> Finding {
         "serving" if alive == 0 => Some("the other groups reach it, but this machine does not"),
         "serving" if alive < all => Some("it gives no slots away until all are back"),
         "serving" => None,
-        "unconfirmed" => Some("it was restored, and serves once all other groups have answered"),
-        "replaced" => Some("a restored copy has its place; stop these nodes"),
-        "removed" => Some("it has left the cluster; stop these nodes"),
+        _ if let Some(remedy) = group.remedy() => Some(remedy),
         _ if slots == 0 => Some("backups of the cluster fail; start its nodes"),
         _ => Some("commands for its slots and backups of the cluster fail; start its nodes"),
     };

@@ -13,7 +13,14 @@ pub fn run(
     group: u32,
     show: &mut dyn FnMut(String),
 ) -> Result<String, ToolError> {
-    nodes.call(&["SLOTS", "REMOVE", &group.to_string()])?;
+    if let Err((code, text)) = nodes.call(&["SLOTS", "REMOVE", &group.to_string()]) {
+        // Only its own log can decide that it leaves.
+        let is_down = |it: &GroupReport| it.number == group && !it.is_serving();
+        let down = nodes.groups().ok().and_then(|groups| groups.into_iter().find(is_down));
+        let state =
+            down.map(|it| format!("group {group} is {}, and must serve to leave: ", it.state));
+        return Err((code, state.unwrap_or_default() + &text));
+    }
     // At first only its own log has the removal, and perhaps the latest users. One further log
     // would do, but that one may be restored from a backup.
     loop {

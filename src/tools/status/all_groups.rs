@@ -48,7 +48,8 @@ impl ClusterView {
             health => health.min(Health::NoMajority),
         };
         if !group.is_serving() {
-            self.concerns.push(format!("group {number} is {}", group.state));
+            let remedy = group.remedy().map(|remedy| format!(": {remedy}")).unwrap_or_default();
+            self.concerns.push(format!("group {number} is {}{remedy}", group.state));
             health = health.max(Health::Degraded);
         }
         // Below feature level 8 a member may have forgotten them in a restart.

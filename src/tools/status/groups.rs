@@ -83,6 +83,19 @@ impl GroupReport {
         self.state == "serving"
     }
 
+    /// What an operator should know or do, if its own log keeps it from serving.
+    pub fn remedy(&self) -> Option<&'static str> {
+        match self.state.as_str() {
+            "unconfirmed" => Some(
+                "it was restored, and serves once all other groups have answered; at new \
+                 addresses, all groups but the first need --extend",
+            ),
+            "replaced" => Some("a restored copy has its place; stop these nodes"),
+            "removed" => Some("it has left the cluster; stop these nodes, and ask another one"),
+            _ => None,
+        }
+    }
+
     /// Its transactions in doubt as a sentence, if it has any.
     pub fn doubt(&self) -> Option<String> {
         let (number, deciders) = (self.number, self.awaited_deciders.iter().map(u32::to_string));

@@ -41,7 +41,8 @@ pub fn welcome(own: &Credentials, hello: &[u8], nonce: Nonce) -> Result<Vec<u8>,
     let name = body.bytes("name")?;
     if name != own.cluster.as_bytes() {
         let (name, own) = (printable(name), own.cluster.escape_debug());
-        let reason = format!("it belongs to cluster \"{name}\", this node to \"{own}\"");
+        // Both ends log this.
+        let reason = format!("the caller has --cluster \"{name}\", the called node \"{own}\"");
         return Err(HandshakeError::Unsuitable(reason));
     }
     let proof = mac(own.own_secret(), ACCEPTOR, [hello, &nonce]).finalize().into_bytes();

@@ -60,7 +60,7 @@ fn an_export_has_all_groups_or_fails() {
     assert_eq!(code, Some(74), "{lines}");
     assert!(lines.contains("group 2 (slots: 8192-16383) does not answer"), "{lines}");
     let (code, _, lines) = run(&format!("backup --from {first} {file}"));
-    assert!(code == Some(74) && lines.contains("With --single-group"), "{lines}");
+    assert!(code == Some(74) && lines.contains("--single-group backs up"), "{lines}");
     assert!(!path.exists());
     // The group that is left can still be backed up, and all that reads the file names the part.
     for tool in [

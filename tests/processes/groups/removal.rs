@@ -64,8 +64,13 @@ fn the_first_group_leaves_and_the_next_one_takes_over() {
     // A node of the removed group forwards, also after a restart, and shows a new group the way.
     first.nodes[0].kill();
     first.start_all();
-    first.wait_until_ready();
     wait_for_line(&first.nodes[0], "Group 1 is removed");
+    eventually("only its removal keeps it from being ready", SOON, || {
+        let readiness = first.nodes[0].readiness();
+        readiness.ends_with("\r\n[-] is a member\nnot ready\n").then_some(())
+    });
+    let (_, status, _) = run(&format!("status --node {}", first.nodes[0].port));
+    assert!(status.contains("group 1 is removed: it has left the cluster; stop"), "{status}");
     let old = &mut first.nodes[0].resp();
     wait_for_states(&first.nodes[0], "1 removed, 2 serving");
     load_function(old, "after");
@@ -95,9 +100,13 @@ fn the_first_group_leaves_and_the_next_one_takes_over() {
     slots(&second.nodes[0], "remove 3");
     third.nodes[0].kill();
     expect(new, "SWAPDB 1 2", "+OK");
-    let fourth = extend(&second);
+    let mut fourth = extend(&second);
     wait_for_states(&fourth.nodes[0], "2 serving, 4 serving");
     assert_filled(&mut fourth.nodes[0].resp(), &keys);
+    fourth.nodes[0].kill();
+    wait_for_states(&second.nodes[0], "2 serving, 4 silent");
+    let (code, _, said) = run(&format!("slots remove 4 --node {}", second.nodes[0].port));
+    assert!(code != Some(0) && said.contains("group 4 is silent, and must serve"), "{said}");
 }
 
 #[test]
