@@ -31,31 +31,32 @@ struct Contact {
     /// The time at which the peer last connected to this node.
     dialled: Now,
     suspected: bool,
-    /// The address that the peer advertises.
-    advertised: Option<PeerAddress>,
 }
 
 /// The time at which each peer was last heard, written by readers and read by the detector.
 pub struct Contacts {
     table: Mutex<HashMap<NodeId, Contact>>,
+    /// Apart from the table: a peer's handshake may come before the roster has entered it there.
+    advertised: Mutex<HashMap<NodeId, Option<PeerAddress>>>,
     signs: Sender<Sign>,
 }
 
 impl Contacts {
     /// A table without peers.
     pub fn new(signs: Sender<Sign>) -> Contacts {
-        Contacts { table: Mutex::default(), signs }
+        Contacts { table: Mutex::default(), advertised: Mutex::default(), signs }
     }
 
     /// Replaces the peers in the table. A new one counts as heard now.
     pub fn follow(&self, now: Now, peers: &[NodeId]) {
         let mut table = self.table.lock();
-        table.retain(|peer, _| peers.contains(peer));
+        let gone: HashMap<_, _> = table.extract_if(|peer, _| !peers.contains(peer)).collect();
         for peer in peers {
-            let contact =
-                Contact { heard: now, dialled: Now(0), suspected: false, advertised: None };
+            let contact = Contact { heard: now, dialled: Now(0), suspected: false };
             table.entry(*peer).or_insert(contact);
         }
+        drop(table);
+        self.advertised.lock().retain(|peer, _| !gone.contains_key(peer));
     }
 
     /// True if this node talks to the peer.
@@ -98,14 +99,12 @@ impl Contacts {
 
     /// Records the address that the peer advertises, if any.
     pub fn advertises(&self, peer: NodeId, address: Option<PeerAddress>) {
-        if let Some(contact) = self.table.lock().get_mut(&peer) {
-            contact.advertised = address;
-        }
+        self.advertised.lock().insert(peer, address);
     }
 
     /// The address that the peer advertises.
     pub fn advertised(&self, peer: NodeId) -> Option<PeerAddress> {
-        self.table.lock().get(&peer)?.advertised.clone()
+        self.advertised.lock().get(&peer)?.clone()
     }
 
     /// Sends a sign to the detector.
@@ -129,5 +128,23 @@ impl Contacts {
         if let Some(contact) = self.table.lock().get_mut(&peer) {
             contact.suspected = suspected;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_comes_before_the_roster_stays_until_its_peer_leaves() {
+        let (contacts, peer) = (Contacts::new(crossbeam_channel::bounded(1).0), NodeId(2));
+        let address: PeerAddress = "gate.example:7000".parse().unwrap();
+        contacts.advertises(peer, Some(address.clone()));
+        assert!(!contacts.knows(peer));
+        contacts.follow(Now(0), &[]);
+        contacts.follow(Now(0), &[peer]);
+        assert_eq!(contacts.advertised(peer), Some(address));
+        contacts.follow(Now(0), &[]);
+        assert_eq!(contacts.advertised(peer), None);
     }
 }
