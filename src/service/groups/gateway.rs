@@ -357,9 +357,11 @@ impl Gateway {
             },
             Then::ScatterRead(slots, command, reading) => {
                 // A prepared transaction may be committed, and its client may have the reply.
-                let prepared = store.open_transactions().into_iter().filter(|it| it.is_prepared);
-                let ahead: Vec<_> = prepared.map(|it| it.id).collect();
-                if has_waited || ahead.is_empty() || *reading != Reading::Strong {
+                let may_wait = !has_waited && *reading == Reading::Strong;
+                let open = if may_wait { store.open_transactions() } else { Vec::new() };
+                let ahead: Vec<_> =
+                    open.iter().filter(|it| it.is_prepared).map(|it| it.id).collect();
+                if ahead.is_empty() {
                     let command = Command::decode(&mut Reader::new(command)).ok();
                     let Some(read) =
                         command.and_then(|it| ScatterRead::new(store, slots, &it, clock))

@@ -40,7 +40,12 @@ pub struct SlotCopy(pub(super) BTreeMap<usize, Map>);
 
 impl SlotCopy {
     pub(super) fn get(&self, key: &[u8]) -> Option<&Record> {
-        self.0.get(&slot_of(key))?.get(key).filter(|record| record.has_value())
+        self.raw(key).filter(|record| record.has_value())
+    }
+
+    /// The record of a key, a tombstone too.
+    fn raw(&self, key: &[u8]) -> Option<&Record> {
+        self.0.get(&slot_of(key))?.get(key)
     }
 
     fn records(&self) -> impl Iterator<Item = &Record> {
@@ -65,10 +70,7 @@ impl SlotCopy {
     /// A tombstone for each key that is deleted or has expired at `time`, by key. Leaves out the
     /// tombstones that `earlier` has too.
     pub(super) fn tombstones_since(&self, earlier: &SlotCopy, time: UnixTime) -> Vec<Record> {
-        let is_sent = |record: &Record| {
-            let sent = earlier.0.get(&slot_of(record.key())).and_then(|it| it.get(record.key()));
-            sent.is_some_and(|sent| !sent.has_value())
-        };
+        let is_sent = |record: &Record| earlier.raw(record.key()).is_some_and(|it| !it.has_value());
         let dead =
             self.0.values().flat_map(Map::iter).filter(|it| !it.is_live(time) && !is_sent(it));
         let mut tombstones: Vec<_> =

@@ -33,7 +33,7 @@ impl CopyStream {
     pub fn renew(&mut self, copy: SlotCopy, time: UnixTime, destination: Level) {
         let may_patch = destination >= Level::BOUNDS;
         let with_base = |record: Record| {
-            // A record that had expired was never sent.
+            // A record that had expired has left no value at the destination.
             let base = self.copy.get(record.key()).filter(|sent| sent.is_live(self.time));
             (record, base.cloned())
         };
@@ -196,7 +196,8 @@ mod tests {
             (0..ENTRIES).for_each(|number| add(&mut collection, number, number));
             let (stream, arrived) = &mut (CopyStream::default(), Arrived::default());
             // A key that has expired comes as a tombstone, so no patch may build on it.
-            assert!(pass(stream, arrived, copy_of(&collection, Some(1)), 2) < 40);
+            let tombstone = size_of::<u64>() + Record::new(Version(1), b"key", None).encoded_len();
+            assert_eq!(pass(stream, arrived, copy_of(&collection, Some(1)), 2), tombstone as u64);
             assert_eq!(arrived.copy.tombstones_since(&SlotCopy::default(), UnixTime(0)).len(), 1);
             assert!(pass(stream, arrived, copy_of(&collection, None), 2) > 10 * ENTRIES);
             for writes in [0, 1, 50, 1_000] {

@@ -45,7 +45,7 @@ impl Federation {
             let come_and_go = |name| format!("SET {0} 1; DEL {0}", key(name));
             self.expect(A, &format!("SET {} 1 PX 1", key("expired")), "OK");
             self.expect(A, &come_and_go("early"), "1");
-            self.move_tag_of_b(from, to);
+            self.move_tag(B, from, to);
             self.expect(A, &come_and_go("late"), "1");
             for (watcher, body, reply) in watchers {
                 let pending = self.send_more(&watcher, &format!("MULTI; {body}; EXEC"));
@@ -240,7 +240,7 @@ impl Federation {
         self.lose_messages(A, C);
         self.expect_reply(&script, r#""2""#);
         self.settle();
-        self.move_tag_of_b(A, B);
+        self.move_tag(B, A, B);
     }
 
     pub(super) fn compete_for_hot_key(&mut self) {

@@ -50,9 +50,7 @@ impl Federation {
             [A, B, C].into_iter().all(|place| cluster.level(place) == known(place))
         });
         for place in [B, C] {
-            self.order_tag(place, A, place);
-            self.wait("a slot migration completes", SERVICE_MAX, |it| it.serves_tag(place, place));
-            self.settle();
+            self.move_tag(place, A, place);
         }
         // One round of gossip tells every node of the levels and the owners.
         self.pass(Duration::from_millis(600));
@@ -66,9 +64,10 @@ impl Federation {
         self.give_order(follower(from), GroupStep::Order(order));
     }
 
-    pub(super) fn move_tag_of_b(&mut self, from: usize, to: usize) {
-        self.order_tag(B, from, to);
-        self.wait("a slot migration completes", SERVICE_MAX, |it| it.serves_tag(to, B));
+    /// Moves a tag's slot, and waits for the end.
+    pub(super) fn move_tag(&mut self, tag: usize, from: usize, to: usize) {
+        self.order_tag(tag, from, to);
+        self.wait("a slot migration completes", SERVICE_MAX, |it| it.serves_tag(to, tag));
         self.settle();
     }
 

@@ -59,8 +59,8 @@ impl Federation {
                 1 => self.break_links_to(B),
                 3 => self.kill(Address { group: B, node: 2 }),
                 // The key comes to the workers' own group, and leaves it.
-                4 => self.move_tag_of_b(B, A),
-                5 => self.move_tag_of_b(A, C),
+                4 => self.move_tag(B, B, A),
+                5 => self.move_tag(B, A, C),
                 _ => {}
             }
             self.hand_over(key, worker, 2 * SECOND);
