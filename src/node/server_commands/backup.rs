@@ -2,7 +2,13 @@
 //! the node's own snapshots, taken for this client if the latest one is too old. After its removal
 //! it stays readable until the client has gone.
 //!
+//! BACKUP returns null while the node writes the snapshot, then its index, term and length. Each
+//! BACKUP READ returns the next chunk, and null after the last. The snapshot has all that the node
+//! had applied at the first BACKUP, so send a strong read such as DBSIZE before. A fifth client at
+//! a time gets TRYAGAIN.
+//!
 //! BACKUP CLUSTER reads a file with the snapshots of all groups instead (`service/groups/backup`).
+//! It returns the file's length alone. A chunk is empty until its group has sent it.
 
 use std::io::{self, ErrorKind};
 use std::mem;
