@@ -101,7 +101,7 @@ pub use admission::http::Visit;
 pub use command::Migration;
 pub use command::{
     BlockingPop, ClientKind, ClusterPosition, HotKeysOptions, HotKeysQuestion, LibraryStep,
-    Position, Question, Queued, Reach, ScriptCall, Step, Unblocked, Victims,
+    MODULES, Position, Question, Queued, Reach, ScriptCall, Step, Unblocked, Victims,
 };
 pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine, SlowCall};
 pub use connection::state::{Account, MoveNotice, Profile};

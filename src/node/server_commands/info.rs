@@ -12,7 +12,7 @@ use crate::clock::wall_micros;
 use crate::node::process::logging::dropped_lines;
 use crate::node::state::shared::Shared;
 use crate::platform::own_process::{processor_seconds, resident_bytes};
-use crate::protocol::{REDIS_VERSION, Reason, Reply};
+use crate::protocol::{MODULES, REDIS_VERSION, Reason, Reply};
 use crate::replica::{PeerStatus, RoleName, Status};
 use crate::types::{
     COMMIT, Database, Index, Level, LinkStatus, NodeId, Progress, Source, VERSION, join_host_port,
@@ -151,7 +151,7 @@ pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
         ("Stats", stats),
         ("Replication", replication),
         ("CPU", cpu),
-        ("Modules", |_, _, _| {}),
+        ("Modules", |_, _, out| MODULES.iter().for_each(|it| line(out, "module", it.info()))),
         ("Commandstats", command_stats),
         ("Errorstats", error_stats),
         ("Latencystats", latency_stats),

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::commands::table::{Args, Begin, FindKeys, KeySpec, Reply, Usage, syntax_error};
+use crate::protocol::command::modules;
 use crate::protocol::command::spec::CommandSpec;
 use crate::protocol::command::syntax::arguments;
 
@@ -80,7 +81,7 @@ pub fn command_list(args: Args<'_>, table: Table) -> Answer {
         let is = |category: &str| filter.eq_ignore_ascii_case(&category.as_bytes()[1..]);
         names(&|spec| categories(spec).into_iter().any(is))
     } else if args.is(3, "module") {
-        names(&|_| false) // there are no modules
+        names(&|spec| modules::belongs_to(spec, filter))
     } else {
         Err(syntax_error())
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::commands::table::{
     Args, Reply, ReplyShape, excerpt, integer, syntax_error, users_are_unknown, wrong_count,
 };
+use crate::protocol::command::modules;
 use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::{Handled, Response};
 use crate::protocol::connection::state::{Account, ConnState, MoveNotice, Replies};
@@ -249,7 +250,7 @@ fn hello_reply(conn: &ConnState) -> Reply {
         ("id", Reply::Integer(id)),
         ("mode", Reply::text("standalone")),
         ("role", Reply::text("master")),
-        ("modules", Reply::Array(Vec::new())),
+        ("modules", modules::described()),
     ])
 }
 

@@ -41,6 +41,7 @@ const GROUPS: &[&[CommandSpec]] = &[
     subcommands::HOTKEYS,
     subcommands::LATENCY,
     subcommands::MEMORY,
+    subcommands::MODULE,
     subcommands::SLOWLOG,
     transactions::TRANSACTIONS,
 ];

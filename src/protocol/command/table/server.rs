@@ -37,6 +37,8 @@ pub static SERVER: &[CommandSpec] = &[
         .syntax("[VERSION version]"),
     spec("memory", -2, "", NO_KEY, Catalog(cat::help), "server",
         "Groups the commands about memory."),
+    spec("module", -2, "", NO_KEY, Catalog(cat::help), "server",
+        "Groups the commands about modules."),
     spec("monitor", 1, ADMIN, NO_KEY, Session(admin::monitor), "server",
         "Shows the commands that the clients of this node call.").shows(ShownKeys::All),
     spec("replicaof", -3, "admin noscript stale", NO_KEY, Session(replicaof::replicaof), "server",

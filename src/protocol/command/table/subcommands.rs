@@ -1,9 +1,9 @@
-//! Rows of the families COMMAND, CONFIG, HOTKEYS, LATENCY, MEMORY and SLOWLOG.
+//! Rows of the families COMMAND, CONFIG, HOTKEYS, LATENCY, MEMORY, MODULE and SLOWLOG.
 
 use super::{ABOUT, ADMIN, NO_KEY};
 use crate::commands::table::{ShownKeys, spec};
 use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{admin, catalog as cat, hot_keys};
+use crate::protocol::command::{admin, catalog as cat, hot_keys, modules};
 use Handler::{Catalog, Session};
 
 const HELP: &str = "Returns helpful text about the different subcommands.";
@@ -86,6 +86,21 @@ pub static MEMORY: &[CommandSpec] = &[
         "Has no effect: the allocator gives memory back by itself."),
     spec("memory|stats", 2, "", NO_KEY, Session(admin::memory_stats), "server",
         "Returns details about memory usage."),
+];
+
+const BUILT_IN: &str = "Is refused: all modules are built in.";
+
+#[rustfmt::skip]
+pub static MODULE: &[CommandSpec] = &[
+    spec("module|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "server", HELP),
+    spec("module|list", 2, "admin noscript", NO_KEY, Session(modules::list), "server",
+        "Returns the modules of Redis whose commands are built in."),
+    spec("module|load", -3, "admin noscript", NO_KEY, Session(modules::refuse), "server", BUILT_IN)
+        .syntax("path [arg...]"),
+    spec("module|loadex", -3, "admin noscript", NO_KEY, Session(modules::refuse), "server",
+        BUILT_IN).syntax("path [arg...]"),
+    spec("module|unload", 3, "admin noscript", NO_KEY, Session(modules::refuse), "server", BUILT_IN)
+        .syntax("name"),
 ];
 
 #[rustfmt::skip]

@@ -1,0 +1,61 @@
+//! The modules of Redis whose commands are built in. Libraries look for them in MODULE LIST, HELLO
+//! and INFO before they use a type.
+
+use super::spec::{CommandSpec, Handled, Response};
+use crate::commands::table::{Args, Reply};
+use crate::protocol::connection::state::ConnState;
+
+/// A module of Redis.
+pub struct Module {
+    name: &'static str,
+    /// The version whose replies we give, in Redis's notation: 20803 is 2.8.3.
+    version: i64,
+    /// The names of its commands begin with one of these.
+    prefixes: &'static [&'static str],
+}
+
+/// All modules. Libraries ask for 2.6 before they use JSON.MERGE, and for 2.4 before t-digests.
+pub static MODULES: [Module; 2] = [
+    Module { name: "ReJSON", version: 20803, prefixes: &["json."] },
+    Module { name: "bf", version: 20802, prefixes: &["bf.", "cf.", "cms.", "topk.", "tdigest."] },
+];
+
+impl Module {
+    /// Its line in INFO, after `module:`.
+    pub fn info(&self) -> String {
+        let Module { name, version, .. } = self;
+        format!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]")
+    }
+}
+
+/// True if a command belongs to the module with this name, in upper or lower case.
+pub(super) fn belongs_to(spec: &CommandSpec, name: &[u8]) -> bool {
+    let named = MODULES.iter().filter(|module| name.eq_ignore_ascii_case(module.name.as_bytes()));
+    named.flat_map(|module| module.prefixes).any(|prefix| spec.name.starts_with(prefix))
+}
+
+/// The reply to MODULE LIST, which HELLO includes.
+pub(super) fn described() -> Reply {
+    let describe = |module: &Module| {
+        Reply::fields([
+            ("name", Reply::text(module.name)),
+            ("ver", Reply::Integer(module.version)),
+            // The built-in modules of Redis 8 have no path either.
+            ("path", Reply::text("")),
+            ("args", Reply::Array(Vec::new())),
+        ])
+    };
+    Reply::Array(MODULES.iter().map(describe).collect())
+}
+
+/// `MODULE LIST`
+pub fn list(_: Args<'_>, _: &mut ConnState) -> Handled {
+    Ok(Response::plain(described()))
+}
+
+/// `MODULE LOAD`, `LOADEX` and `UNLOAD`
+pub fn refuse(_: Args<'_>, _: &mut ConnState) -> Handled {
+    Err(Reply::error(
+        "ERR NodeSync loads and unloads no modules: those of MODULE LIST are built in",
+    ))
+}
