@@ -119,7 +119,7 @@ pub use scripting::values::result_bytes;
 pub use server::access::{Access, Reason};
 pub use server::event_classes::EventClasses;
 pub use server::info::{Awaited, Limits, Password, REDIS_VERSION, ServerInfo};
-pub use server::parameters::{Changes, Parameters};
+pub use server::parameters::{BesidePolicy, Changes, Parameters};
 pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};
 pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
 pub use session::Session;

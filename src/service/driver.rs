@@ -49,8 +49,8 @@ use super::write_chunks::{CHUNK_WORK_MAX, WriteChunks, work_done};
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::protocol::{
-    Changes, Listening, Migration, MoveNotice, Output, Profile, Push, Question, Reply, Session,
-    Work,
+    BesidePolicy, Changes, Listening, Migration, MoveNotice, Output, Profile, Push, Question,
+    Reply, Session, Work,
 };
 use crate::store::{AppliedSizes, Store, Verdict, Walk, serves_all};
 use crate::types::{Failure, Index, Key, MemberChange, NodeId, Outcome, Rejected, Unserved, Value};
@@ -121,8 +121,8 @@ enum Activity {
     Walk(Box<Walk>, u64, u64),
     /// This many changes of users, of the source, or of an order to move slots are in logs.
     Administer(usize),
-    /// The eviction policy of a CONFIG SET is on its way through the log. These changes follow.
-    ChangePolicy(Changes),
+    /// The eviction policy of a CONFIG SET is on its way through the log.
+    ChangePolicy(Box<BesidePolicy>),
     /// BLPOP and its relatives.
     Pop(Box<Popping>),
     /// The node has the client's scripts.
@@ -536,6 +536,7 @@ impl SessionDriver {
                 return self.ask(Activity::Administer(changes), Request::Write(commands));
             }
             Question::ChangePolicy { command, others } => {
+                self.configure(view, &others.before);
                 return self.ask(Activity::ChangePolicy(others), Request::Write(command));
             }
             Question::MoveSlots(_) if layout_revision(view) == 0 => {
@@ -679,11 +680,7 @@ impl SessionDriver {
                 self.session.finish_ask(administered(outcomes));
             }
             (Activity::ChangePolicy(others), ClientAnswer::Outcomes(outcomes, _)) => {
-                let mut reply = administered(outcomes);
-                if reply == Reply::OK {
-                    reply = view.answer(self.session.profile(), &Question::Configure(others));
-                }
-                self.session.finish_ask(reply);
+                self.end_policy_change(view, &others, administered(outcomes));
             }
             (Activity::Read, ClientAnswer::Outcomes(outcomes, _)) => self.finish_reads(outcomes),
             (_, ClientAnswer::Job(end)) => return self.end_job(view, *end),
@@ -864,6 +861,26 @@ impl SessionDriver {
         }
     }
 
+    /// Changes settings of this node.
+    fn configure(&self, view: &impl NodeView, changes: &Changes) -> Reply {
+        if changes.is_empty() {
+            return Reply::OK;
+        }
+        view.answer(self.session.profile(), &Question::Configure(changes.clone()))
+    }
+
+    /// Ends a CONFIG SET whose policy has got this `reply` from the log.
+    fn end_policy_change(&mut self, view: &impl NodeView, others: &BesidePolicy, mut reply: Reply) {
+        if reply == Reply::OK {
+            reply = self.configure(view, &others.after);
+        }
+        // A policy with an unknown outcome may still arrive, and needs the higher bound then.
+        if !matches!(reply, Reply::Unserved(Unserved::Unknown(_))) && reply != Reply::OK {
+            self.configure(view, &others.undo);
+        }
+        self.session.finish_ask(reply);
+    }
+
     /// Ends an activity whose request was not served.
     fn unserved(&mut self, view: &impl NodeView, activity: Activity, unserved: Unserved) {
         if unserved == Rejected::OutOfMemory.into() {
@@ -878,8 +895,9 @@ impl SessionDriver {
         match activity {
             Activity::Read => self.session.finish_read(Err(unserved)),
             Activity::Stamp(_) => self.session.finish_stamp(Err(unserved), None),
-            Activity::Administer(_) | Activity::ChangePolicy(_) => {
-                self.session.finish_ask(Reply::Unserved(unserved));
+            Activity::Administer(_) => self.session.finish_ask(Reply::Unserved(unserved)),
+            Activity::ChangePolicy(others) => {
+                self.end_policy_change(view, &others, Reply::Unserved(unserved));
             }
             _ => self.session.finish_write(Err(unserved), view.leader()),
         }

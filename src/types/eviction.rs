@@ -229,13 +229,15 @@ impl SharedPolicies {
 
     /// Replaces the policies.
     pub fn set(&self, policies: Option<EvictionPolicies>) {
+        // Lock first: a thread that has seen a new policy by `of` must see it by `get` too.
+        let mut held = self.0.policies.write();
         let all = policies.clone().unwrap_or_default().0;
         for (shared, policy) in self.0.by_database.iter().zip(all) {
             shared.store(policy.0, Ordering::Relaxed);
         }
         self.0.any_evicts.store(all.iter().any(|it| it.evicts()), Ordering::Relaxed);
         self.0.any_tracks_access.store(all.iter().any(|it| it.tracks_access()), Ordering::Relaxed);
-        *self.0.policies.write() = policies;
+        *held = policies;
     }
 
     /// The policy of a database.

@@ -158,9 +158,10 @@ fn a_full_node_refuses_writes_once_nothing_is_left_to_evict() {
     for at in 0..10 {
         assert!(ask(&mut client, &format!("SET volatile-{at} {value} EX 1000")).is_ok());
     }
-    let mut set = |at: &usize| ask(&mut client, &format!("SET kept-{at} {value}"));
-    let kept = (0..60).take_while(|at| set(at).is_ok()).count();
-    assert!(kept < 60 && set(&kept).error().unwrap().starts_with("OOM"), "{kept}");
+    // Judge the first refusal: a snapshot may free enough of the log for a second attempt.
+    let set = |at: usize| (at, ask(&mut client, &format!("SET kept-{at} {value}")));
+    let (kept, refusal) = (0..60).map(set).find(|(_, reply)| !reply.is_ok()).expect("a refusal");
+    assert!(refusal.error().is_some_and(|text| text.starts_with("OOM")), "{kept}: {refusal:?}");
     assert_eq!(ask(&mut client, "KEYS kept-*").items().len(), kept);
     assert_eq!(number(&mut client, "evicted_keys"), 10);
     // A value that can never fit evicts nothing.
@@ -168,6 +169,31 @@ fn a_full_node_refuses_writes_once_nothing_is_left_to_evict() {
     let reply = client.call(&["SET", "huge", &"v".repeat(3 << 20)]).unwrap();
     assert!(reply.error().is_some_and(|text| text.starts_with("OOM")), "{reply:?}");
     assert_eq!(number(&mut client, "evicted_keys"), 10);
+}
+
+#[test]
+fn a_policy_that_comes_with_a_higher_bound_evicts_nothing_for_the_old_one() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, &[]);
+    // The leader applies the policy before this follower has its answer.
+    let [mut client, mut leader] = [0, 2].map(|at| cluster.nodes[at].resp());
+    fill(&mut client, "key-", 100, |_| 10_000);
+    // The evictor seldom looks at the very moment between the two changes.
+    for _ in 0..300 {
+        configure(&mut leader, "maxmemory-policy noeviction");
+        configure(&mut client, "maxmemory 500kb");
+        assert_eq!(number(&mut leader, "evicted_keys"), 0);
+        let is_full = || (leader.info("maxmemory_reached") == "yes").then_some(());
+        eventually("the leader hears of the low bound", SOON, is_full);
+        configure(&mut client, "maxmemory 64mb maxmemory-policy allkeys-lru");
+    }
+    assert_eq!(ask(&mut client, "KEYS key-*").items().len(), 100);
+    // A refused policy takes the higher bound back.
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    let is_refused = |reply: Reply| reply.error().is_some_and(|text| text.contains("quorum not"));
+    eventually("the quorum is lost", SOON, || is_refused(ask(&mut client, "DEL a")).then_some(()));
+    assert!(is_refused(ask(&mut client, "CONFIG SET maxmemory 0 maxmemory-policy allkeys-lfu")));
+    assert_eq!(number(&mut client, "maxmemory"), 64 << 20);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! leader makes by itself, and those that clients have requested. It also starts the follow thread.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 
@@ -44,7 +45,11 @@ pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
 fn evict(shared: &Shared, evictor: &mut Evictor) -> Sweep {
     let Shared { core, store, .. } = shared;
     let may_evict = store.policies().any_evicts() && core.leader() == Some(shared.id);
+    let policies = store.policies().get();
     // Measure now: writes that have waited for the latest eviction need not wait for a heartbeat.
     let pressure = may_evict.then(|| core.memory_pressure(shared.measure_store())).flatten();
-    evictor.next(core.level(), pressure, store)
+    let step = evictor.next(core.level(), pressure, store);
+    // One CONFIG SET may raise the bound and widen the policy. Victims that the new policy has
+    // chosen for the old bound must stay.
+    if store.policies().get() == policies { step } else { Sweep::Sleep(Duration::ZERO) }
 }

@@ -135,7 +135,7 @@ fn policy_error(reason: impl std::fmt::Display) -> Reply {
     ))
 }
 
-/// Lets the node put the eviction policy into the log, and then make the `others` changes.
+/// Lets the node put the eviction policy into the log, and make the `others` changes.
 fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> Handled {
     let change: PolicyChange = String::from_utf8_lossy(value).parse().map_err(policy_error)?;
     change.check_databases(conn.server_info.limits.databases).map_err(policy_error)?;
@@ -146,7 +146,10 @@ fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> Handled {
         Standing::Known if evicts && others.iter().any(|(name, _)| *name == "maxclients") => {
             Err(policy_error("it holds for the whole cluster: set it apart from maxclients"))
         }
-        Standing::Known => ask(Question::ChangePolicy { command: command.to_vec().into(), others }),
+        Standing::Known => {
+            let others = Box::new(conn.server_info.config.beside_policy(others));
+            ask(Question::ChangePolicy { command: command.to_vec().into(), others })
+        }
         Standing::Awaited => Err(level_is_unknown()),
         Standing::Refused if evicts => {
             Err(policy_error("no eviction until all nodes are upgraded: see feature_level in INFO"))

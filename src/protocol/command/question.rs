@@ -10,7 +10,7 @@ use crate::protocol::command::blocking_pop::BlockingPop;
 use crate::protocol::command::position::{ClusterPosition, Position};
 use crate::protocol::connection::topics::Listening;
 use crate::protocol::connection::tracking::Tracking;
-use crate::protocol::server::parameters::Changes;
+use crate::protocol::server::parameters::{BesidePolicy, Changes};
 use crate::protocol::server::sentinel::SentinelQuestion;
 use crate::protocol::server::shard::ShardQuestion;
 use crate::types::groups::SlotRange;
@@ -261,8 +261,8 @@ pub enum Question {
     ChangePolicy {
         /// The encoded [`SetEvictionPolicy`](crate::commands::SetEvictionPolicy) for the log.
         command: Bytes,
-        /// The other changes, which the node makes once the log has the policy.
-        others: Changes,
+        /// The other changes, which are the node's own.
+        others: Box<BesidePolicy>,
     },
     /// CONFIG RESETSTAT.
     ResetStatistics,

@@ -153,6 +153,17 @@ impl Default for Shared {
 /// Changes by CONFIG SET: known names with values in their canonical form.
 pub type Changes = Vec<(&'static str, String)>;
 
+/// The changes of a CONFIG SET beside `maxmemory-policy`, which takes a round trip through the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BesidePolicy {
+    /// The node makes these before it proposes the policy.
+    pub before: Changes,
+    /// These take `before` back if the policy is refused.
+    pub undo: Changes,
+    /// The node makes these once the log has the policy.
+    pub after: Changes,
+}
+
 impl Parameters {
     /// The settings with which the node was `started`, with names in lower case, and those of
     /// Redis.
@@ -214,6 +225,19 @@ impl Parameters {
     /// The value of a setting; empty if there is none.
     pub fn get(&self, name: &str) -> String {
         self.0.values.lock().get(name).cloned().unwrap_or_default()
+    }
+
+    /// Orders the `changes` beside a new policy, so that no key is evicted between the two steps
+    /// that the old settings and the new ones would both keep.
+    pub(in crate::protocol) fn beside_policy(&self, changes: Changes) -> BesidePolicy {
+        let bound = |value: &str| value.parse().ok().filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
+        let former = self.get("maxmemory");
+        // The new policy must not meet a lower old bound, nor the old policy a lower new bound.
+        let raises =
+            |(name, value): &(&str, String)| *name == "maxmemory" && bound(value) > bound(&former);
+        let (before, after): (Changes, Changes) = changes.into_iter().partition(raises);
+        let undo = before.iter().map(|(name, _)| (*name, former.clone())).collect();
+        BesidePolicy { before, undo, after }
     }
 
     /// If a command that `took` this long belongs into SLOWLOG: the number of commands that SLOWLOG
