@@ -14,7 +14,7 @@ use bytes::BufMut;
 use super::steps;
 
 /// The bytes of a chunk. Output refers to pieces of this size instead of copying them.
-const CHUNK_LEN: usize = 16 << 10;
+pub const CHUNK_LEN: usize = 16 << 10;
 
 /// The chunks of a group.
 const GROUP_LEN: usize = 64;

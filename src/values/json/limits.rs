@@ -1,0 +1,71 @@
+//! The limits of documents and paths.
+//!
+//! Replicas must refuse the same writes, so **these figures are frozen for feature level 8**, and
+//! so is every place that spends steps.
+
+use crate::values::steps;
+
+/// The most arrays and objects inside one another. It also bounds each recursion over a value.
+pub const DEPTH_MAX: usize = 128;
+
+/// The longest encoding of a document. Its text is at most six times as long, and so fits a reply.
+pub const DOCUMENT_LEN_MAX: usize = 64 << 20;
+
+/// The longest name of a member. A change hashes the names of its neighbours.
+pub const NAME_LEN_MAX: usize = 64 << 10;
+
+/// The longest text that a command prints, like the longest string.
+pub const TEXT_LEN_MAX: usize = 512 << 20;
+
+/// The most steps of one command: some three seconds. A step visits a value, or reads 64 bytes.
+pub const STEPS_MAX: u64 = 64 << 20;
+
+/// The steps for keeping a match. They bound the memory of a search.
+pub const MATCH_STEPS: u64 = 16;
+
+/// The steps for a change, which descends into a tree and hashes its neighbours.
+pub const CHANGE_STEPS: u64 = 48;
+
+/// The limit that a command would pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages say it")]
+pub enum Limit {
+    #[error("recursion limit exceeded")]
+    Depth,
+    #[error("the document would take more than 64 MB")]
+    Document,
+    #[error("the name of a member is longer than 64 KB")]
+    Name,
+    #[error("the text would take more than 512 MB")]
+    Text,
+    #[error("the path takes too much work in this document")]
+    Steps,
+    #[error("the regular expression is too large")]
+    Regex,
+}
+
+/// The work of one command so far. It counts steps instead of time, so all replicas stop alike.
+#[derive(Debug, Default)]
+pub struct Budget {
+    spent: u64,
+}
+
+impl Budget {
+    /// Takes steps, before their work is done.
+    #[inline]
+    pub fn spend(&mut self, steps: u64) -> Result<(), Limit> {
+        self.spent = self.spent.saturating_add(steps);
+        if self.spent > STEPS_MAX { Err(Limit::Steps) } else { Ok(()) }
+    }
+
+    /// Takes the steps for reading `len` bytes.
+    pub fn spend_bytes(&mut self, len: usize) -> Result<(), Limit> {
+        steps::count_bytes(len);
+        self.spend(1 + len as u64 / 64)
+    }
+
+    /// The steps that were taken.
+    pub fn spent(&self) -> u64 {
+        self.spent.min(STEPS_MAX)
+    }
+}

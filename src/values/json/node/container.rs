@@ -1,0 +1,345 @@
+//! A large array or object, in the trees that collections use.
+//!
+//! An array's entry is its element. An object's entry is a sequence number, which keeps the order
+//! of the members, and then the name and the value. A second tree leads from names to these
+//! numbers. A child that is large itself stands in a slot, and its entry has the slot's number.
+//!
+//! The digest is a sum over all pairs of neighbours, as that of a list is. So it covers the order,
+//! and a change alters two of its terms.
+
+use std::ops::Range;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::slots::Slots;
+use super::{FLAT_LEN_MAX, JsonRef, Node};
+use crate::values::json::flat::{self, Flat, JsonType, UNUSED_TAG};
+use crate::values::page::{Entries, Entry, Width, put_field, take_field};
+use crate::values::pages::{Forward, Pages};
+use crate::values::steps;
+use crate::values::tree::{Found, Order, Tree};
+
+/// The memory of a container beside its children: its fields, its roots and its list of slots.
+const OVERHEAD_BYTES: usize = 384;
+
+/// The memory of a member beside its name and its value: two sequence numbers, and four lengths.
+const MEMBER_BYTES: usize = 20;
+
+/// The memory of a slot and of the entry that refers to it.
+const SLOT_BYTES: usize = 32;
+
+/// Stands for the neighbour before the first child, and after the last one.
+const END_DIGEST: u64 = 0;
+
+/// An array or an object whose encoding is not flat.
+#[derive(Clone, Debug)]
+pub struct Container {
+    entries: Tree,
+    /// The names of an object, each with its sequence number.
+    index: Option<Tree>,
+    next_sequence: u64,
+    slots: Slots,
+    totals: Totals,
+}
+
+/// The sums over all children.
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    encoded_len: usize,
+    memory: usize,
+    digest: u64,
+}
+
+impl Totals {
+    /// The totals of one child. Its digest is its own, not that of a pair.
+    fn of(name: Option<&[u8]>, value: JsonRef<'_>) -> Totals {
+        let (len, digest) = (value.encoded_len(), value.digest());
+        // Pages are about four fifths full.
+        let memory =
+            if len > FLAT_LEN_MAX { value.memory() + SLOT_BYTES } else { len + len / 4 + 1 };
+        let Some(name) = name else { return Totals { encoded_len: len, memory, digest } };
+        steps::count_bytes(name.len());
+        Totals {
+            encoded_len: Entry::one(name).packed_len(Width::One) + len,
+            memory: memory + (MEMBER_BYTES + 2 * name.len()) * 5 / 4,
+            digest: xxh3_64_with_seed(name, digest),
+        }
+    }
+
+    /// Adds a child between the neighbours with these digests.
+    fn add(&mut self, child: Totals, neighbours: [u64; 2]) {
+        self.encoded_len += child.encoded_len;
+        self.memory += child.memory;
+        self.digest = self.digest.wrapping_add(digest_between(child.digest, neighbours));
+    }
+
+    fn subtract(&mut self, child: Totals, neighbours: [u64; 2]) {
+        self.encoded_len -= child.encoded_len;
+        self.memory -= child.memory;
+        self.digest = self.digest.wrapping_sub(digest_between(child.digest, neighbours));
+    }
+}
+
+/// What the digest of a container gains if a child comes between two neighbours.
+fn digest_between(child: u64, [before, after]: [u64; 2]) -> u64 {
+    let pair = |left: u64, right: u64| xxh3_64_with_seed(&right.to_le_bytes(), left);
+    pair(before, child).wrapping_add(pair(child, after)).wrapping_sub(pair(before, after))
+}
+
+/// The slot to which the value of an entry refers, unless the value is flat.
+fn slot_of(value: &[u8]) -> Option<u32> {
+    match *value {
+        [UNUSED_TAG, a, b, c, d] => Some(u32::from_le_bytes([a, b, c, d])),
+        _ => None,
+    }
+}
+
+/// Appends the value of the entry for a node.
+fn put_node(out: &mut Vec<u8>, node: Node, slots: &mut Slots) {
+    match node {
+        Node::Flat(bytes) => out.extend_from_slice(&bytes),
+        large => {
+            out.push(UNUSED_TAG);
+            out.extend_from_slice(&slots.insert(large).to_le_bytes());
+        }
+    }
+}
+
+/// Appends the value of the entry for an encoded child, and returns the child's totals.
+fn put_child(out: &mut Vec<u8>, name: Option<&[u8]>, value: Flat<'_>, slots: &mut Slots) -> Totals {
+    name.inspect(|name| put_field(out, name));
+    if value.bytes().len() <= FLAT_LEN_MAX {
+        out.extend_from_slice(value.bytes());
+        return Totals::of(name, value.into());
+    }
+    let node = Node::of(value);
+    let totals = Totals::of(name, node.as_ref());
+    put_node(out, node, slots);
+    totals
+}
+
+impl Container {
+    /// The container with this encoding.
+    pub fn of(value: Flat<'_>) -> Container {
+        let is_object = value.json_type() == JsonType::Object;
+        let (mut slots, mut totals) = (Slots::default(), Totals::default());
+        // The entries are packed into one buffer first, because a tree is built from borrowed ones.
+        let (mut packed, mut field, mut before) = (Vec::new(), Vec::new(), END_DIGEST);
+        for ((name, child), sequence) in value.children().zip(0_u64..) {
+            field.clear();
+            let child = put_child(&mut field, is_object.then_some(name), child, &mut slots);
+            totals.add(child, [before, END_DIGEST]);
+            before = child.digest;
+            if is_object {
+                put_field(&mut packed, &sequence.to_be_bytes());
+            }
+            put_field(&mut packed, &field);
+        }
+        let (entries, index) = build_trees(&packed, is_object);
+        Container { entries, index, next_sequence: value.count() as u64, slots, totals }
+    }
+
+    pub fn is_object(&self) -> bool {
+        self.index.is_some()
+    }
+
+    pub fn count(&self) -> usize {
+        self.entries.count()
+    }
+
+    fn header(&self) -> ([u8; flat::LONG_HEADER_LEN], usize) {
+        flat::container_header(self.is_object(), self.totals.encoded_len, self.count())
+    }
+
+    pub fn encoded_len(&self) -> usize {
+        self.header().1 + self.totals.encoded_len
+    }
+
+    pub fn memory(&self) -> usize {
+        OVERHEAD_BYTES + self.totals.memory
+    }
+
+    pub fn digest(&self) -> u64 {
+        xxh3_64_with_seed(&self.header().0, self.totals.digest)
+    }
+
+    pub fn encode(&self, put: &mut dyn FnMut(&[u8])) {
+        let (header, len) = self.header();
+        put(&header[..len]);
+        for entry in Pages::Tree(&self.entries).from(0) {
+            let (field, (_, value)) = (self.field(entry), self.split(entry));
+            match slot_of(value) {
+                // A name and a flat value are packed as in the encoding.
+                None => put(field),
+                Some(slot) => {
+                    put(&field[..field.len() - value.len()]);
+                    self.slots.get(slot).as_ref().encode(put);
+                }
+            }
+        }
+    }
+
+    /// The field of an entry that has the child.
+    fn field<'e>(&self, entry: Entry<'e>) -> &'e [u8] {
+        if self.is_object() { entry.second } else { entry.first }
+    }
+
+    /// The name in an entry, and the bytes of its value.
+    fn split<'e>(&self, entry: Entry<'e>) -> (Option<&'e [u8]>, &'e [u8]) {
+        let mut value = self.field(entry);
+        (self.is_object().then(|| take_field(&mut value)).flatten(), value)
+    }
+
+    fn child<'c>(&'c self, entry: Entry<'c>) -> (Option<&'c [u8]>, JsonRef<'c>) {
+        let (name, value) = self.split(entry);
+        let in_slot = |slot| self.slots.get(slot).as_ref();
+        (name, slot_of(value).map_or_else(|| Flat::trusted(value).into(), in_slot))
+    }
+
+    fn totals_of(&self, entry: Entry<'_>) -> Totals {
+        let (name, value) = self.child(entry);
+        Totals::of(name, value)
+    }
+
+    pub fn children_from(&self, position: usize) -> ContainerChildren<'_> {
+        ContainerChildren { container: self, entries: Pages::Tree(&self.entries).from(position) }
+    }
+
+    /// The position and the value of the member with this name.
+    pub fn member(&self, name: &[u8]) -> Option<(usize, JsonRef<'_>)> {
+        let sequence = Pages::Tree(self.index.as_ref()?).find(name)?.entry.second;
+        let mark = Order::Bytes.mark(Entry::one(sequence));
+        let Found { page, before, .. } = self.entries.around(mark, sequence);
+        let (number, _, entry) = page.find(Width::Two, |entry| entry.first == sequence)?;
+        Some((before + number, self.child(entry).1))
+    }
+
+    /// The digest of the child before `position`, and the entries from there on.
+    fn neighbourhood(&self, position: usize) -> (u64, Forward<'_>) {
+        let mut entries = Pages::Tree(&self.entries).from(position.saturating_sub(1));
+        let before = if position > 0 { self.next_digest(&mut entries) } else { END_DIGEST };
+        (before, entries)
+    }
+
+    fn next_digest(&self, entries: &mut Forward<'_>) -> u64 {
+        entries.next().map_or(END_DIGEST, |entry| self.totals_of(entry).digest)
+    }
+
+    /// Lets `change` change the child at this position.
+    pub fn change(&mut self, position: usize, change: &mut dyn FnMut(&mut Node)) {
+        let (before, mut entries) = self.neighbourhood(position);
+        let entry = entries.next().expect("a plan names only children that exist");
+        let neighbours = [before, self.next_digest(&mut entries)];
+        let (old, (name, value)) = (self.totals_of(entry), self.split(entry));
+        let (name, slot) = (name.map(<[u8]>::to_vec), slot_of(value));
+        let sequence = name.as_ref().map(|_| entry.first.to_vec());
+        let mut node = match slot {
+            Some(slot) => self.slots.remove(slot),
+            None => Node::Flat(value.into()),
+        };
+        change(&mut node);
+        self.totals.subtract(old, neighbours);
+        self.totals.add(Totals::of(name.as_deref(), node.as_ref()), neighbours);
+        let mut field = Vec::new();
+        name.inspect(|name| put_field(&mut field, name));
+        let value_at = field.len();
+        put_node(&mut field, node, &mut self.slots);
+        // A child that stays large gets its slot back, so its entry stays as it is.
+        if slot.is_some() && slot == slot_of(&field[value_at..]) {
+            return;
+        }
+        let (width, Found { page, before, path }) =
+            (self.entries.width(), self.entries.at(position));
+        let place = page.place(position - before, width)..page.place(position - before + 1, width);
+        let entry = sequence.as_ref().map_or(Entry::one(&field), |it| Entry::two(it, &field));
+        self.entries.splice(&path, place, 1, Some(entry));
+        self.entries.spread_if_long();
+    }
+
+    /// Inserts children before a position. Members must go to the end, and have new names.
+    pub fn insert<'v>(
+        &mut self,
+        position: usize,
+        children: &mut dyn Iterator<Item = (&'v [u8], Flat<'v>)>,
+    ) {
+        let (mut before, mut entries) = self.neighbourhood(position);
+        let (after, mut field) = (self.next_digest(&mut entries), Vec::new());
+        for ((name, value), position) in children.zip(position..) {
+            field.clear();
+            let name = self.is_object().then_some(name);
+            let child = put_child(&mut field, name, value, &mut self.slots);
+            self.totals.add(child, [before, after]);
+            before = child.digest;
+            if let Some((index, name)) = self.index.as_mut().zip(name) {
+                let sequence = self.next_sequence.to_be_bytes();
+                self.next_sequence += 1;
+                index.insert_in_order(Entry::two(name, &sequence), None);
+                index.spread_if_long();
+                self.entries.insert(position, Entry::two(&sequence, &field));
+            } else {
+                self.entries.insert(position, Entry::one(&field));
+            }
+            self.entries.spread_if_long();
+        }
+    }
+
+    /// Removes the children at these positions.
+    pub fn remove(&mut self, positions: Range<usize>) {
+        if positions.is_empty() {
+            return;
+        }
+        let (before, mut entries) = self.neighbourhood(positions.start);
+        let (mut totals, mut slots, mut names) = (self.totals, Vec::new(), Vec::new());
+        let mut next = entries.next().map(|entry| (entry, self.totals_of(entry)));
+        for _ in positions.clone() {
+            let (entry, child) = next.expect("a plan names only children that exist");
+            next = entries.next().map(|entry| (entry, self.totals_of(entry)));
+            totals.subtract(child, [before, next.map_or(END_DIGEST, |(_, after)| after.digest)]);
+            let (name, value) = self.split(entry);
+            slots.extend(slot_of(value));
+            names.extend(name.map(<[u8]>::to_vec));
+        }
+        self.totals = totals;
+        self.entries.remove(positions.start, positions.len(), &mut |_| {});
+        slots.into_iter().for_each(|slot| _ = self.slots.remove(slot));
+        let Some(index) = &mut self.index else { return };
+        for name in names {
+            let spot = Pages::Tree(index).find(&name).expect("the index has each name");
+            let (path, place) = (spot.path, spot.place);
+            index.splice(&path, place, 1, None);
+        }
+    }
+}
+
+/// The tree of packed entries, and the index if they are members.
+#[inline(never)] // keeps the frames of the recursion small
+fn build_trees(packed: &[u8], is_object: bool) -> (Tree, Option<Tree>) {
+    if !is_object {
+        return (
+            Tree::build(&mut Entries::new(packed, Width::One), Width::One, Order::Place),
+            None,
+        );
+    }
+    let members = Entries::new(packed, Width::Two);
+    let mut names = members.clone().map(|Entry { first: sequence, second: mut member }| {
+        Entry::two(take_field(&mut member).unwrap_or_default(), sequence)
+    });
+    let index = Tree::build(&mut names, Width::Two, Order::Place).by_hash();
+    (Tree::build(&mut members.clone(), Width::Two, Order::Bytes), Some(index))
+}
+
+/// The children of a large container, each with its name.
+#[derive(Clone, Debug)]
+pub struct ContainerChildren<'a> {
+    container: &'a Container,
+    entries: Forward<'a>,
+}
+
+impl<'a> Iterator for ContainerChildren<'a> {
+    type Item = (&'a [u8], JsonRef<'a>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (name, value) = self.container.child(self.entries.next()?);
+        Some((name.unwrap_or_default(), value))
+    }
+}
