@@ -90,6 +90,17 @@ impl<'a> BorrowedForm<'a> for &'a [u8] {
     }
 }
 
+/// Bytes that a parser has computed. Those of the log are borrowed.
+impl<'a> BorrowedForm<'a> for std::borrow::Cow<'a, [u8]> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_bytes(out, self);
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        <&[u8]>::decode(reader).map(Self::Borrowed)
+    }
+}
+
 impl<'a, T: BorrowedForm<'a>> BorrowedForm<'a> for Option<T> {
     fn encode(&self, out: &mut Vec<u8>) {
         self.is_some().put(out);

@@ -31,6 +31,7 @@ mod geo;
 mod hashes;
 mod hyperloglog;
 mod internal;
+mod json;
 mod keys;
 mod lists;
 mod operation;
@@ -63,6 +64,9 @@ families! {
     internal { Exec<'a>, Watch<'a>, Scripted<'a>, Merge, DeleteExpired<'a>, ChangeMembers,
         ChangeUser<'a>, Foreign<'a>, Group, Evict<'a>, SetEvictionPolicy, Follow<'a>, Boundary,
         Put<'a> };
+    json { JsonSet<'a>, JsonMSet<'a>, JsonDel<'a>, JsonClear<'a>, JsonNumOp<'a>, JsonStrAppend<'a>,
+        JsonToggle<'a>, JsonArrInsert<'a>, JsonArrPop<'a>, JsonArrTrim<'a>, JsonArrIndex<'a>,
+        JsonGet<'a>, JsonMGet<'a>, JsonInspect<'a> };
     keys { Exists<'a>, Type<'a>, Del<'a>, Move<'a>, Expire<'a>, Ttl<'a>, Restore<'a>,
         DbSize, RandomKey, Keys<'a>, Scan<'a>, KeyRange<'a>, InDatabase<'a>, FlushAll, FlushDb,
         SwapDb, ObjectFreq<'a> }

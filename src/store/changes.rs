@@ -244,8 +244,8 @@ impl Changes {
             Event::MoveTo => self.push(Event::MoveFrom, key),
             Event::SwapTo => self.push(Event::SwapFrom, key),
             Event::Evicted => self.push(event, key),
-            // Its last entry has gone.
-            Event::Collection(..) => {
+            // Its last entry has gone, or the root of its document.
+            Event::Collection(..) | Event::Module(_) => {
                 self.push(event, key.clone());
                 self.push(Event::Delete, key);
             }

@@ -53,7 +53,7 @@ pub fn repeat(change: &Change, apply: &mut dyn FnMut(Command<'_>)) -> Result<(),
                 }));
             }
             // It was the last element: the deletion of the key follows.
-            Event::Collection(..) => {}
+            Event::Collection(..) | Event::Module(_) => {}
             _ => apply(Command::Del(Del { keys: vec![key] })),
         },
     }

@@ -39,6 +39,11 @@ impl<'p> Propagation<'p> {
         self.event
     }
 
+    /// False if nobody reads the arguments of its commands.
+    pub fn has_reader(&self) -> bool {
+        self.commands.is_some()
+    }
+
     /// Reports a change with this event. The command `name`, with the key and these arguments, must
     /// do the same to an equal value.
     pub fn command(&mut self, event: &'static str, name: &str, arguments: &[impl AsRef<[u8]>]) {

@@ -107,14 +107,8 @@ impl<'a> Operation<'a> for MGet<'a> {
     }
 
     fn split(&self, part: Part<'_>) -> Option<Outcome> {
-        let outcomes: Vec<_> =
-            self.keys.iter().map(|key| part(MGet { keys: vec![key] }.into())).collect();
-        let mut values = Vec::with_capacity(outcomes.len());
-        for outcome in outcomes {
-            let Outcome::Values(value) = outcome else { return Some(outcome) };
-            values.extend(value);
-        }
-        Some(Outcome::Values(values))
+        let of_key = |key| part(MGet { keys: vec![key] }.into());
+        Some(Outcome::joined_values(self.keys.iter().copied().map(of_key).collect()))
     }
 }
 

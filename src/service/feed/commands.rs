@@ -69,7 +69,7 @@ impl Commands {
                 None => self.write(key, value, from),
             },
             // It was the last element: the deletion of the key follows.
-            (Event::Collection(..), None) => None,
+            (Event::Collection(..) | Event::Module(_), None) => None,
             (_, None) => self.add("DEL", key, []),
         };
         match deadline {

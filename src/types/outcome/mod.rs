@@ -67,6 +67,16 @@ impl Outcome {
         Outcome::Integer(number as i64)
     }
 
+    /// The `Values` of all these outcomes in one, or the first outcome of another type.
+    pub fn joined_values(outcomes: Vec<Outcome>) -> Outcome {
+        let mut values = Vec::with_capacity(outcomes.len());
+        for outcome in outcomes {
+            let Outcome::Values(more) = outcome else { return outcome };
+            values.extend(more);
+        }
+        Outcome::Values(values)
+    }
+
     /// A copy of some bytes.
     pub fn string(bytes: &[u8]) -> Outcome {
         Outcome::Value(Value::from(bytes))

@@ -1,0 +1,130 @@
+//! JSON.DEL, JSON.FORGET and JSON.CLEAR.
+
+use super::edit::*;
+use super::target::*;
+use crate::commands::prelude::*;
+use crate::values::json::{Change, Flat, Json, JsonRef, JsonType, Scalar};
+
+const DELETED: &[KeySpec] = &[key(1, "RW delete")];
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[Row] = &[
+    row("json.del", -2, "write", DELETED, del,
+        "Deletes the JSON values at a path. Deletes the key if the path is the root.")
+        .syntax("key [path]"),
+    row("json.forget", -2, "write", DELETED, del, "Deletes the JSON values at a path.")
+        .syntax("key [path]"),
+    row("json.clear", -2, "write", CHANGED, clear,
+        "Empties the arrays and objects at a path, and sets its numbers to 0.")
+        .syntax("key [path]"),
+];
+
+fn del(args: Args<'_>) -> Parsed<'_> {
+    plain(JsonDel { target: Target::parse(args, 1)? })
+}
+
+fn clear(args: Args<'_>) -> Parsed<'_> {
+    plain(JsonClear { target: Target::parse(args, 1)? })
+}
+
+/// Makes the change that `change_of` chooses for each match. Returns their number, in which a
+/// match inside another one does not count; `None` without the key.
+fn remove(
+    keys: &mut impl Keyspace,
+    target: Target<'_>,
+    name: &'static str,
+    change_of: fn(JsonRef<'_>) -> Option<Change<'static>>,
+) -> Result<Option<Outcome>, Refusal> {
+    // It may free most of a document.
+    let edit = DocumentEdit { target, name, len: usize::MAX, arguments: &Vec::new };
+    let result = edit.run(keys, &mut |plan, path| {
+        for found in plan.search.find(path)? {
+            change_of(found.value).map_or(Ok(()), |change| plan.change(found, change))?;
+        }
+        Ok(Outcome::Done)
+    });
+    Ok(result?.map(|(_, count)| Outcome::count(count)))
+}
+
+/// JSON.DEL → `Integer`, the number of deleted values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JsonDel<'a> {
+    pub target: Target<'a>,
+}
+
+keys!(JsonDel<'a> { target });
+encoding!(JsonDel<'a> = JSON {} 2 { target });
+
+impl JsonDel<'_> {
+    fn delete(&self, keys: &mut impl Keyspace) -> Result<Outcome, Refusal> {
+        let target = self.target;
+        let deletes_root = {
+            let held = keys.find(target.key);
+            let Some(document) = typed::<Json>(held.as_ref())? else {
+                return Ok(Outcome::count(0));
+            };
+            // A filter tests a scalar itself, so it can match the root of such a document.
+            let is_scalar = !document.root().json_type().is_container();
+            target.is_root() || is_scalar && has_match(keys, target)?
+        };
+        if deletes_root {
+            keys.put(Event::Module("json.del"), Record::new(keys.version(), target.key, None));
+            return Ok(Outcome::count(1));
+        }
+        let outcome = remove(keys, target, "json.del", |_| Some(Change::Remove))?;
+        Ok(outcome.unwrap_or(Outcome::count(0)))
+    }
+}
+
+fn has_match(keys: &impl Records, target: Target<'_>) -> Result<bool, Refusal> {
+    let count = target.read(keys, &|values, _| Ok(Outcome::count(values.count())))?;
+    Ok(count != Some(Outcome::count(0)))
+}
+
+impl<'a> Operation<'a> for JsonDel<'a> {
+    fn properties(&self) -> Properties {
+        Properties::write(LEVEL, self.target.flags())
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        self.target.cost(estimate) + estimate.may_remove(self.target.key)
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        ran(self.delete(keys))
+    }
+}
+
+/// JSON.CLEAR → `Integer`, the number of values that were not empty or 0.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JsonClear<'a> {
+    pub target: Target<'a>,
+}
+
+keys!(JsonClear<'a> { target });
+encoding!(JsonClear<'a> = JSON {} 3 { target });
+
+fn clearing(value: JsonRef<'_>) -> Option<Change<'static>> {
+    let cleared = match (value.json_type(), value.scalar()) {
+        (JsonType::Array, _) if value.count() > 0 => Flat::EMPTY_ARRAY,
+        (JsonType::Object, _) if value.count() > 0 => Flat::EMPTY_OBJECT,
+        (_, Some(Scalar::Number(number))) if number.to_float() != 0.0 => Flat::ZERO,
+        _ => return None,
+    };
+    Some(Change::Replace(cleared.into()))
+}
+
+impl<'a> Operation<'a> for JsonClear<'a> {
+    fn properties(&self) -> Properties {
+        Properties::write(LEVEL, self.target.flags())
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        self.target.cost(estimate) + estimate.may_remove(self.target.key)
+    }
+
+    fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        let outcome = remove(keys, self.target, "json.clear", clearing);
+        ran(outcome.and_then(|outcome| outcome.ok_or_else(Refusal::no_key)))
+    }
+}

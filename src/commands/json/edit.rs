@@ -1,0 +1,128 @@
+//! What the commands that change a document share: plan, check, apply and propagate.
+
+use super::target::*;
+use crate::commands::prelude::*;
+use crate::values::json::{Budget, FLAT_LEN_MAX, Json, Match, Path, Plan, Search};
+use crate::values::{CHUNKED_LEN_MIN, ValueType};
+
+/// Notes the changes of a command in a plan, and returns the command's outcome.
+pub type Planner<'f, 'v> =
+    &'f mut dyn for<'d> FnMut(&mut Plan<'d, 'v>, &Path<'_>) -> Result<Outcome, Refusal>;
+
+/// Notes the change of one match, and returns its reply. `None` if the match has another type.
+pub type MatchPlanner<'f, 'v, T> =
+    &'f dyn for<'d> Fn(&mut Plan<'d, 'v>, Match<'d>) -> Result<Option<T>, Refusal>;
+
+/// The work and the memory that the edits of one command may still take.
+pub struct EditBudget {
+    pub steps: Budget,
+    pub headroom: Headroom,
+}
+
+impl EditBudget {
+    pub fn new(keys: &impl Keyspace) -> EditBudget {
+        EditBudget { steps: Budget::default(), headroom: keys.write_headroom() }
+    }
+
+    /// Plans and makes the changes of one path. Returns the planner's outcome, and their number.
+    pub fn edit<'v>(
+        &mut self,
+        document: &mut Json,
+        path: &Path<'_>,
+        planner: Planner<'_, 'v>,
+    ) -> Result<(Outcome, usize), Refusal> {
+        let mut plan = Plan::new(Search::new(document.root(), std::mem::take(&mut self.steps)));
+        let planned = planner(&mut plan, path)
+            .and_then(|outcome| Ok((outcome, plan.finish(document.encoded_len())?)));
+        // A refused command has done its work too, and does it again at each replay.
+        self.steps = std::mem::take(&mut plan.search.budget);
+        let (outcome, changes) = planned?;
+        self.take_memory(changes.growth())?;
+        document.apply(&changes);
+        Ok((outcome, changes.len()))
+    }
+
+    /// Takes the memory for `len` more encoded bytes. Large values are built from a flat copy.
+    pub fn take_memory(&mut self, len: usize) -> Result<(), Failure> {
+        self.headroom.take(if len > FLAT_LEN_MAX { 2 * len } else { len } as u64)
+    }
+}
+
+/// A command that changes one document.
+pub struct DocumentEdit<'f, 'v> {
+    pub target: Target<'v>,
+    /// Its name in small letters, which is also its event.
+    pub name: &'static str,
+    /// The bytes that it may build, print or free beside a few pages.
+    pub len: usize,
+    /// Its arguments after the path. CHANGES repeats the command itself, which is as short as the
+    /// change can be told.
+    pub arguments: &'f dyn Fn() -> Vec<Vec<u8>>,
+}
+
+impl<'v> DocumentEdit<'_, 'v> {
+    /// Reports that the command has changed its document.
+    pub fn propagate(&self, propagation: &mut Propagation<'_>) {
+        if !propagation.has_reader() {
+            return propagation.command(self.name, self.name, &[] as &[&[u8]]);
+        }
+        let words = [vec![self.target.path.to_vec()], (self.arguments)()].concat();
+        propagation.command(self.name, &self.name.to_uppercase(), &words);
+    }
+
+    /// Runs it. Returns the planner's outcome and the number of changes; `None` without the key.
+    pub fn run(
+        &self,
+        keys: &mut impl Keyspace,
+        planner: Planner<'_, 'v>,
+    ) -> Result<Option<(Outcome, usize)>, Refusal> {
+        let path = Path::parse(self.target.path)?;
+        let is_bulk = !path.is_singular() || self.len >= CHUNKED_LEN_MIN;
+        let (mut budget, mut result) = (EditBudget::new(keys), None);
+        keys.modify::<Json>(self.target.key, is_bulk, |held, propagation| {
+            if let Held::Present(document) = held {
+                result = Some(budget.edit(document, &path, planner));
+            }
+            if let Some(Ok((_, 1..))) = result {
+                self.propagate(propagation);
+            }
+            Ok(Outcome::Done)
+        })?;
+        keys.count_work(budget.steps.spent() * STEP_WORK);
+        result.transpose()
+    }
+
+    /// Runs it for each match, in a document that must exist. Returns their replies.
+    pub fn run_for_each<T>(
+        &self,
+        keys: &mut impl Keyspace,
+        planner: MatchPlanner<'_, 'v, T>,
+    ) -> Result<Vec<Option<T>>, Refusal> {
+        let mut replies = Vec::new();
+        let result = self.run(keys, &mut |plan, path| {
+            for found in plan.search.find(path)? {
+                replies.push(planner(plan, found)?);
+            }
+            Ok(Outcome::Done)
+        });
+        result?.map(|_| replies).ok_or_else(Refusal::no_key)
+    }
+}
+
+/// The outcome for the replies of all matches. A legacy path has only the last one that is not
+/// `None`, and otherwise the error `no_match`.
+pub fn outcome_of_each(
+    target: Target<'_>,
+    replies: Vec<Option<Outcome>>,
+    no_match: impl FnOnce() -> Refusal,
+) -> Result<Outcome, Refusal> {
+    if target.is_legacy() {
+        return replies.into_iter().flatten().next_back().ok_or_else(no_match);
+    }
+    Ok(Outcome::All(replies.into_iter().map(|reply| reply.unwrap_or(Outcome::Nil)).collect()))
+}
+
+/// An integer as an argument.
+pub fn digits(number: i64) -> Vec<u8> {
+    number.to_string().into_bytes()
+}
