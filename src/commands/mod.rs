@@ -43,6 +43,7 @@ mod sorted_sets;
 mod streams;
 mod strings;
 pub mod table;
+mod tdigest;
 
 pub use operation::*;
 
@@ -87,4 +88,6 @@ families! {
     strings { Get<'a>, MGet<'a>, StrLen<'a>, GetRange<'a>, Digest<'a>, GetDel<'a>, Set<'a>,
         MSet<'a>, MSetEx<'a>, Append<'a>, SetRange<'a>, IncrBy<'a>, IncrByFloat<'a>, IncrEx<'a>,
         DelEx<'a>, Lcs<'a> };
+    tdigest { TDigestCreate<'a>, TDigestReset<'a>, TDigestAdd<'a>, TDigestMerge<'a>,
+        TDigestInfo<'a>, TDigestQuery<'a> };
 }

@@ -88,7 +88,7 @@ use pages::Pages;
 use tree::{Order, Tree};
 
 // A new type needs its file and its name here, and nowhere else.
-value_type::value_types!(bloom::Bloom, json::Json);
+value_type::value_types!(bloom::Bloom, json::Json, tdigest::TDigest);
 
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -709,7 +709,7 @@ fn resp_reply<'a>(output: &'a [u8], parts: &mut Vec<String>) -> &'a [u8] {
     parts.push(readable(line));
     let number = || String::from_utf8_lossy(&line[1..]).parse::<i64>().expect("a length");
     let children = match line[0] {
-        b'+' | b'-' | b':' | b'_' | b'#' => 0,
+        b'+' | b'-' | b':' | b'_' | b'#' | b',' => 0,
         b'$' | b'=' => {
             if let Ok(len) = usize::try_from(number()) {
                 parts.push(readable(&rest[..len]));

@@ -46,7 +46,7 @@ pub struct Put<'a> {
 
 /// The events of the commands that compute a value from other keys. The log holds their positions.
 /// The first one stands for any other event.
-const EVENTS: [Event; 17] = [
+const EVENTS: [Event; 18] = [
     Event::Restore,
     Event::Delete,
     Event::Set,
@@ -64,6 +64,7 @@ const EVENTS: [Event; 17] = [
     Event::Collection(Kind::SortedSet, "zrangestore"),
     Event::Collection(Kind::SortedSet, "georadiusstore"),
     Event::Collection(Kind::SortedSet, "geosearchstore"),
+    Event::Module("tdigest.merge"),
 ];
 
 impl Put<'_> {

@@ -19,7 +19,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Add, BitOr};
 
 use crate::commands::Command;
@@ -254,6 +254,8 @@ pub struct Estimate<'a, S> {
     pub(in crate::commands) has_swapped: bool,
     /// The consumer groups that the commands have created so far, in any stream.
     pub(in crate::commands) new_consumer_groups: u64,
+    /// The keys whose deferred work is counted already: see [`Estimate::takes_deferred_work`].
+    pub(in crate::commands) settled: BTreeSet<&'a [u8]>,
     /// True if it assumes the best case instead of the worst: see [`Estimate::best_case`].
     pub(in crate::commands) is_best_case: bool,
 }
@@ -267,6 +269,7 @@ impl<'a, S: Sizes> Estimate<'a, S> {
             flushed: None,
             has_swapped: false,
             new_consumer_groups: 0,
+            settled: BTreeSet::new(),
             is_best_case: false,
         }
     }
@@ -313,6 +316,12 @@ impl<'a, S: Sizes> Estimate<'a, S> {
         if self.is_best_case { 0 } else { work }
     }
 
+    /// True for the first command that may do the work which a value has deferred, such as sorting
+    /// the buffer of a t-digest. Each copy of the value has that work before it again.
+    pub fn takes_deferred_work(&mut self, key: &'a [u8]) -> bool {
+        self.settled.insert(key)
+    }
+
     /// The work to compare up to `count_max` elements of a collection.
     pub fn work_to_scan(&self, key: &[u8], count_max: u64) -> u64 {
         (self.size(key).count.min(count_max) * SCAN_WORK).min(COMMAND_WORK_MAX)
@@ -330,12 +339,14 @@ impl<'a, S: Sizes> Estimate<'a, S> {
     /// Notes that a key gets a new value.
     pub fn replace(&mut self, key: &'a [u8], size: Size) -> Cost {
         self.written.insert(key, size);
+        self.settled.remove(key);
         Cost::of_growth(size.weight.saturating_add(record_bytes(key)))
     }
 
     /// Notes that a key gets a new value or keeps its own.
     pub fn may_replace(&mut self, key: &'a [u8], size: Size) -> Cost {
         self.written.insert(key, self.size(key).max(size));
+        self.settled.remove(key);
         Cost::of_growth(size.weight.saturating_add(record_bytes(key)))
     }
 

@@ -14,7 +14,7 @@ pub enum ReplyShape {
     /// The reply that this function makes.
     Format(fn(Outcome) -> Reply),
     /// An invalid argument that Redis reads only after it has found the key, and its error. The
-    /// command is a read whose outcome is `Integer(0)` or `Nil` without the key.
+    /// command is a read whose outcome is `Integer(0)`, `Nil` or an error without the key.
     Late(&'static str, Keyless),
     /// GET, GETDEL: a single value; on a line an absent key is `ERROR: Key not found`.
     Lookup,
@@ -81,9 +81,10 @@ impl ReplyShape {
             (ReplyShape::Format(format), outcome) => format(outcome),
             (ReplyShape::Kind, outcome) if let Some(reply) = kind(&outcome) => reply,
             (ReplyShape::Late(error, keyless), Outcome::Integer(0)) => keyless.reply(error, false),
-            (ReplyShape::Late(error, keyless), Outcome::Integer(_) | Outcome::Value(_)) => {
-                keyless.reply(error, true)
-            }
+            (
+                ReplyShape::Late(error, keyless),
+                Outcome::Integer(_) | Outcome::Value(_) | Outcome::All(_),
+            ) => keyless.reply(error, true),
             (_, outcome) => Reply::of(outcome),
         }
     }
