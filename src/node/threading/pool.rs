@@ -18,8 +18,9 @@ use parking_lot::Mutex;
 /// Work for a thread of the pool.
 pub type Task = Box<dyn FnOnce() + Send>;
 
-/// The stack of a pool thread.
-const STACK_BYTES: usize = 256 << 10;
+/// The stack of a pool thread, of which only touched pages take memory. Without optimization, the
+/// recursion over the deepest JSON document needs more than 200 KiB.
+const STACK_BYTES: usize = 1 << 20;
 
 /// A thread that has been idle for this long ends.
 const IDLE_MAX: Duration = Duration::from_secs(30);
