@@ -22,6 +22,8 @@ mod parse;
 mod path;
 mod plan;
 mod print;
+#[cfg(test)]
+mod tests;
 
 pub use flat::{Flat, JsonType, Scalar};
 pub use limits::*;

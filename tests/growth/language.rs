@@ -10,6 +10,8 @@
 //! | `$long`, `$word`, `$line` | texts of 100 n bytes, of n/10, and of 200 |
 //! | `$tag` | a hash tag, of slot 8338 |
 //! | `$library` | a library with `few` times ten functions: `f1`, `f2`, … |
+//! | `$document` | JSON with `count`, `flag`, a long `text`, a `list` and a `map` of 10 n items |
+//! | `$quoted`, `$patch` | a short JSON string; a short merge patch for `$document` |
 //! | `$reply` | the string with which the previous request was answered |
 
 /// One request.
@@ -69,10 +71,14 @@ fn substituted(word: &str, n: usize) -> String {
         "word" => "x".repeat(n / 10),
         "line" => "x".repeat(200),
         "tag" => "{tag}".to_owned(),
+        "document" => document(n),
+        "quoted" => r#""tail""#.to_owned(),
+        "patch" => r#"{"map":{"name-7":null,"new":{"id":1}}}"#.to_owned(),
         "library" => library(n / 20),
         _ => number(name, n).expect("the other names are numbers").to_string(),
     };
-    let mut names = ["long", "word", "line", "tag", "library"].into_iter().chain(NUMBERS);
+    let texts = ["long", "word", "line", "tag", "library", "document", "quoted", "patch"];
+    let mut names = texts.into_iter().chain(NUMBERS);
     match names.find_map(|name| Some((name, rest.strip_prefix(name)?))) {
         Some((name, after)) => format!("{before}{}{after}", value(name)),
         None => word.to_owned(),
@@ -87,4 +93,12 @@ fn library(functions: usize) -> String {
         )
     };
     format!("#!lua name=library\n{}", (1..=functions).map(function).collect::<String>())
+}
+
+fn document(n: usize) -> String {
+    let item = |number| format!(r#"{{"id":{number},"tags":["a","b"]}}"#);
+    let list: Vec<_> = (0..10 * n).map(item).collect();
+    let map: Vec<_> = (0..10 * n).map(|number| format!(r#""name-{number}":{number}"#)).collect();
+    let (list, map, text) = (list.join(","), map.join(","), "x".repeat(100 * n));
+    format!(r#"{{"count":0,"flag":true,"text":"{text}","list":[{list}],"map":{{{map}}}}}"#)
 }

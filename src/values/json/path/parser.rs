@@ -1,4 +1,4 @@
-//! From the text of a path to its segments, by recursive descent. Blanks between tokens are skipped.
+//! From the text of a path to its segments, by recursive descent. Blanks may part its tokens.
 
 use std::borrow::Cow;
 
@@ -228,7 +228,7 @@ impl<'a> Parser<'a> {
             [_, b'\'', ..] => ('\'', 2),
             // In a regular expression `\b` is the boundary of a word.
             [_, b'b', ..] if self.nesting > 0 => ('\\', 1),
-            // A short escape, `\uXXXX`, or a pair of surrogates.
+            // A short escape, `\u` with four digits, or a pair of surrogates.
             _ => [2, 6, 12].into_iter().find_map(unescaped).unwrap_or(('\\', 1)),
         };
         out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
