@@ -3,11 +3,12 @@
 # Prints a Markdown table with a row or two for each part.
 #
 #   benches/limits.sh [PART ...]     kill freeze restart growth collections large snapshot connections idle
-#                                    elections
+#                                    elections documents
 #
 # Without a part all of them run, which takes about 20 minutes; `elections` alone takes ten. With
 # QUICK=1 in the environment they show only that they run. `restart`, `growth` and `collections` compare
-# with Redis (apt-get install redis-server redis-tools).
+# with Redis (apt-get install redis-server redis-tools). `documents` runs only if it is named, and needs
+# JSON_SERVER: a program that starts a Redis with the JSON module.
 set -euo pipefail
 
 # shellcheck source=benches/cluster.sh
@@ -57,7 +58,7 @@ has_last_key() {
 
 # redis_up FLAGS: starts one Redis, and waits until it has loaded its data.
 redis_up() {
-    redis-server --port "$redis_port" --dir "$scratch" --save '' "$@" >"$scratch/redis.log" &
+    "${server:-redis-server}" --port "$redis_port" --dir "$scratch" --save '' "$@" >"$scratch/redis.log" &
     redis=$!
     extra+=("$redis")
     await "$redis" redis_serves
@@ -176,6 +177,21 @@ collections_part() {
         --requests $((entries / 25)) --pipeline 100 --command "ZADD {key} {count} $(printf '%0994d' 0){count}"
     weigh 'one of five million entries of a stream' "$entries" "${one[@]}" \
         'XADD {key} * sensor {random:1000} temperature {random:100}.5 state normal'
+}
+documents_part() {
+    local server=${JSON_SERVER:?it names a Redis with the JSON module} keys item
+    # As in real data, some strings differ between documents and others repeat. Redis shares those.
+    item='{"id":{random:1000000},"name":"user {random:1000000}","email":"{random:1000000}@example.org","active":true,'
+    item+='"visits":0,"score":4.5,"tags":["new","web","eu"],'
+    item+='"address":{"city":"Lisbon","zip":"{random:10000}","street":"Rua Augusta"}}'
+    keys=$(many 500000 25000)
+    weigh 'a document of 200 bytes' "$keys" --requests 1 --command 'EXISTS {key}' --keys "$keys" \
+        --preload "JSON.SET {key} $ '$item'"
+    weigh 'a document of 5 KB' $((keys / 25)) --requests 1 --command 'EXISTS {key}' --keys $((keys / 25)) \
+        --preload "JSON.SET {key} $ '[$item$(for _ in $(seq 24); do printf ',%s' "$item"; done)]'"
+    # No argument of a program may be that long, so these documents grow by appending.
+    weigh 'a document of 1 MB' $((keys / 5000)) --keys $((keys / 5000)) --preload 'JSON.SET {key} $ []' \
+        --requests "$keys" --pipeline 100 --command "JSON.ARRAPPEND {key} $ '$item'"
 }
 # numbered COUNT FORMAT: prints the format with each number from 0 on.
 numbered() { seq 0 $(($1 - 1)) | awk -v format=" $2" '{ printf format, $1, $1 }'; }

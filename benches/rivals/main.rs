@@ -15,7 +15,7 @@
 //! With `--collections` the loads are those on lists, hashes and sorted sets (`work`): at NodeSync
 //! in strong sessions, and at Redis that syncs each write, alone and with two replicas. With
 //! `--scripts` the same systems run a rate limiter in Lua, and NodeSync also has clients at all
-//! nodes.
+//! nodes. With `--json` they work on documents.
 //!
 //! The exit code is 0 only if no run had an error. A system that is not installed is reported and
 //! left out.
@@ -66,6 +66,9 @@ struct Args {
     /// Measure a rate limiter script
     #[arg(long, conflicts_with = "collections")]
     scripts: bool,
+    /// Measure commands on JSON documents; --servers must name a Redis that has them
+    #[arg(long, conflicts_with_all = ["collections", "scripts"], requires = "servers")]
+    json: bool,
     /// Systems to measure [default: all]
     #[arg(long, value_name = "SYSTEMS", value_delimiter = ',')]
     only: Vec<Family>,
@@ -100,9 +103,10 @@ struct Args {
 
 impl Args {
     fn suite(&self) -> Suite {
-        match (self.collections, self.scripts) {
-            (true, _) => Suite::Collections,
-            (_, true) => Suite::Scripts,
+        match self {
+            Args { collections: true, .. } => Suite::Collections,
+            Args { scripts: true, .. } => Suite::Scripts,
+            Args { json: true, .. } => Suite::Json,
             _ => Suite::Strings,
         }
     }

@@ -145,6 +145,7 @@ impl Setup {
         let write = match self.suite {
             Suite::Strings => &["SET", "ready", "1"],
             Suite::Collections => &["LPUSH", "ready", "1"],
+            Suite::Json => &["JSON.DEL", "ready", "$"],
             Suite::Scripts => &["SCRIPT", "LOAD", LIMITER],
         };
         until(&mut processes, || {

@@ -32,7 +32,7 @@ fn loads(suite: Suite) -> Vec<(String, Case)> {
         Suite::Strings => {
             named("strong ", System::Strong).chain(named("eventual ", System::Eventual)).collect()
         }
-        Suite::Collections | Suite::Scripts => named("", System::Strong).collect(),
+        Suite::Collections | Suite::Scripts | Suite::Json => named("", System::Strong).collect(),
     }
 }
 
@@ -66,7 +66,7 @@ pub fn table(suite: Suite, results: &Results) -> String {
             &[OWN, COPIES, ALONE, ETCD, BASELINE]
         }
         Suite::Strings => &[OWN, COPIES, ALONE, ETCD],
-        Suite::Collections => &[OWN, COPIES, ALONE],
+        Suite::Collections | Suite::Json => &[OWN, COPIES, ALONE],
         Suite::Scripts => &[OWN, AT_ALL, COPIES, ALONE],
     };
     let heads: Vec<_> = columns.iter().map(|(head, _)| *head).collect();

@@ -71,17 +71,19 @@ impl System {
     pub fn cases(self, suite: Suite) -> Vec<Case> {
         let syncs_each_write =
             matches!(self, System::RedisAlways | System::RedisCopiesAlways | System::Strong);
+        let plain_and_piped = |works: &[Work]| {
+            let cases = works.iter().map(|work| Case::new(*work, 64));
+            cases.flat_map(|case| [case, case.pipeline(16)]).collect()
+        };
         match suite {
             Suite::Strings => self.with_strings(),
-            Suite::Collections if syncs_each_write => {
-                let cases = Work::ON_COLLECTIONS.map(|work| Case::new(work, 64));
-                cases.into_iter().flat_map(|case| [case, case.pipeline(16)]).collect()
-            }
+            Suite::Collections if syncs_each_write => plain_and_piped(&Work::ON_COLLECTIONS),
+            Suite::Json if syncs_each_write => plain_and_piped(&Work::ON_DOCUMENTS),
             // A script runs at the node of its client, so the choice of nodes matters.
             Suite::Scripts if syncs_each_write || self == System::StrongAtAll => {
                 [1, KEYS].map(|keys| Case::new(Work::Limiter(keys), 64)).into()
             }
-            Suite::Collections | Suite::Scripts => Vec::new(),
+            Suite::Collections | Suite::Scripts | Suite::Json => Vec::new(),
         }
     }
 

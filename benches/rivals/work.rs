@@ -4,7 +4,7 @@ use std::fmt;
 
 use nodesync::tools::chart::grouped;
 
-/// Number of keys with strings, each of 16 bytes, and of hashes.
+/// Number of keys with strings, each of 16 bytes, of hashes, and of documents.
 pub const KEYS: u64 = 100_000;
 /// Number of lists, and of sorted sets.
 const LONG_KEYS: u64 = 1_000;
@@ -20,6 +20,14 @@ pub const LIMITER: &str = "local count = redis.call('INCR', KEYS[1]) \
 /// The call of [`LIMITER`] by its SHA-1, with a window of a minute.
 const LIMITER_CALL: &str = "EVALSHA 5981781cdf83736b1695b09819876f457ef7079e 1 {key} 60000";
 
+/// A document of 200 bytes, with placeholders.
+const DOCUMENT: &str = concat!(
+    r#"{"id":{random:1000000},"name":"user {random:1000000}","#,
+    r#""email":"{random:1000000}@example.org","active":true,"visits":0,"score":4.5,"#,
+    r#""tags":["new","web","eu"],"#,
+    r#""address":{"city":"Lisbon","zip":"{random:10000}","street":"Rua Augusta"}}"#
+);
+
 /// The loads of one table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suite {
@@ -29,6 +37,8 @@ pub enum Suite {
     Collections,
     /// A rate limiter in Lua.
     Scripts,
+    /// Commands on JSON documents.
+    Json,
 }
 
 impl Suite {
@@ -41,6 +51,7 @@ impl Suite {
                  1,000 members"
             }
             Suite::Scripts => "a rate limiter script on one counter and on 100,000",
+            Suite::Json => "100,000 JSON documents of 200 bytes",
         }
     }
 }
@@ -58,6 +69,9 @@ pub enum Work {
     Zrangebyscore,
     /// The rate limiter, on this number of keys.
     Limiter(u64),
+    JsonSet,
+    JsonGet,
+    JsonNumIncrBy,
 }
 
 impl Work {
@@ -65,14 +79,18 @@ impl Work {
     pub const ON_COLLECTIONS: [Work; 6] =
         [Work::Lpush, Work::Rpop, Work::Hset, Work::Hget, Work::Zadd, Work::Zrangebyscore];
 
+    /// Those on documents.
+    pub const ON_DOCUMENTS: [Work; 3] = [Work::JsonSet, Work::JsonGet, Work::JsonNumIncrBy];
+
     /// True if it changes nothing.
     pub fn reads(self) -> bool {
-        matches!(self, Work::Get | Work::Hget | Work::Zrangebyscore)
+        matches!(self, Work::Get | Work::Hget | Work::Zrangebyscore | Work::JsonGet)
     }
 
     /// Flags of `nodesync bench` for this command, its number of keys, and their seed, which is
     /// that of all commands on the same type.
     pub fn flags(self) -> Vec<String> {
+        let preload = self.preload().unwrap_or_default();
         let (seed, keys, flags) = match self {
             Work::Get => (1, KEYS, ["--ratio", "1"]),
             Work::Set => (1, KEYS, ["--ratio", "0"]),
@@ -88,6 +106,9 @@ impl Work {
                 (4, LONG_KEYS, ["--command", page])
             }
             Work::Limiter(keys) => (5, keys, ["--command", LIMITER_CALL]),
+            Work::JsonSet => (6, KEYS, ["--command", &preload]),
+            Work::JsonGet => (6, KEYS, ["--command", "JSON.GET {key} $.address.city"]),
+            Work::JsonNumIncrBy => (6, KEYS, ["--command", "JSON.NUMINCRBY {key} $.visits 1"]),
         };
         let (seed, keys) = (seed.to_string(), keys.to_string());
         let all = ["--seed", &seed, "--keys", &keys].into_iter().chain(flags);
@@ -98,6 +119,9 @@ impl Work {
     pub fn preload(self) -> Option<String> {
         match self {
             Work::Limiter(_) => None,
+            Work::JsonSet | Work::JsonGet | Work::JsonNumIncrBy => {
+                Some(format!("JSON.SET {{key}} $ '{DOCUMENT}'"))
+            }
             Work::Get | Work::Set => Some("SET {key} {value}".to_owned()),
             Work::Lpush | Work::Rpop => {
                 Some("RPUSH {key}".to_owned() + &" {value}".repeat(ELEMENTS))
@@ -119,7 +143,7 @@ impl fmt::Display for Work {
         match self {
             Work::Limiter(1) => out.write_str("one key"),
             Work::Limiter(keys) => write!(out, "{} keys", grouped(*keys as f64, 0)),
-            _ => out.write_str(&format!("{self:?}").to_ascii_uppercase()),
+            _ => out.write_str(&format!("{self:?}").replace("Json", "Json.").to_ascii_uppercase()),
         }
     }
 }
