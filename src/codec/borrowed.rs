@@ -78,6 +78,15 @@ pub(crate) use owned_form;
 
 owned_form!(bool, u8, u32, u64, i64);
 
+/// The type parameter of a generic operation has no bytes: the opcode tells it.
+impl<T> BorrowedForm<'_> for std::marker::PhantomData<T> {
+    fn encode(&self, _: &mut Vec<u8>) {}
+
+    fn decode(_: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(Self)
+    }
+}
+
 impl<'a> BorrowedForm<'a> for &'a [u8] {
     #[inline]
     fn encode(&self, out: &mut Vec<u8>) {

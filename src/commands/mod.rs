@@ -15,6 +15,7 @@
 //! | `operation` | the traits of an operation, its encoding, its cost, and the keyspace |
 //! | `collections` | the traits of an edit and a query of one collection, and those of all types |
 //! | `internal` | operations of the cluster itself, such as transactions; the store runs them |
+//! | `sketches` | the generic operations that filters and sketches share |
 //! | all others | a family |
 //!
 //! Several commands may share an operation: INCR, DECR and INCRBY are [`IncrBy`]. The commands on
@@ -26,6 +27,8 @@
 mod bitmaps;
 mod bloom;
 mod collections;
+mod count_min;
+mod cuckoo;
 mod dispatch;
 mod geo;
 mod hashes;
@@ -38,12 +41,14 @@ mod operation;
 mod pops;
 mod prelude;
 mod sets;
+mod sketches;
 mod sort;
 mod sorted_sets;
 mod streams;
 mod strings;
 pub mod table;
 mod tdigest;
+mod top_k;
 
 pub use operation::*;
 
@@ -52,11 +57,16 @@ pub use operation::*;
 families! {
     bitmaps { GetBit<'a>, SetBit<'a>, BitCount<'a>, BitPos<'a>, BitOp<'a>, BitField<'a>,
         BitFieldRo<'a> };
-    bloom { BfReserve<'a>, BfAdd<'a>, BfExists<'a>, BfInfo<'a>, BfScanDump<'a>, BfLoadChunk<'a> };
+    bloom { BfReserve<'a>, BfAdd<'a>, BfExists<'a>, BfInfo<'a>, BfScanDump<'a>, BfLoadChunk<'a>,
+        BfDebug<'a> };
     collections { EditCollection<'a>, QueryCollection<'a> }
         edits { Remove<'a> }
         queries { Len, Range, Random, ScanElements<'a>, Lookup<'a>, LookupEach<'a>, Contains<'a>,
             ContainsEach<'a> };
+    count_min { CmsInit<'a>, CmsIncrBy<'a>, CmsQuery<'a>, CmsInfo<'a>, CmsMerge<'a>,
+        CmsLoadChunk<'a> };
+    cuckoo { CfReserve<'a>, CfAdd<'a>, CfCount<'a>, CfInfo<'a>, CfScanDump<'a>, CfLoadChunk<'a>,
+        CfDel<'a>, CfCompact<'a> };
     geo { GeoSearch<'a> };
     hashes {}
         edits { HSet<'a>, HIncrBy<'a>, HIncrByFloat<'a>, FieldEdit<'a> }
@@ -90,4 +100,6 @@ families! {
         DelEx<'a>, Lcs<'a> };
     tdigest { TDigestCreate<'a>, TDigestReset<'a>, TDigestAdd<'a>, TDigestMerge<'a>,
         TDigestInfo<'a>, TDigestQuery<'a> };
+    top_k { TopKReserve<'a>, TopKAdd<'a>, TopKQuery<'a>, TopKInfo<'a>, TopKList<'a>,
+        TopKLoadChunk<'a> };
 }

@@ -100,6 +100,20 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
         }
     }
 
+    /// Drops the bytes from `len` on, if there are any.
+    pub fn truncate(&mut self, len: usize) {
+        if len >= self.len {
+            return;
+        }
+        let chunk_count = len.div_ceil(CHUNK);
+        self.groups.truncate(chunk_count.div_ceil(GROUP));
+        if let Some(last) = chunk_count.checked_sub(1) {
+            Arc::make_mut(&mut self.groups[last / GROUP]).truncate(last % GROUP + 1);
+            Arc::make_mut(self.chunk_mut(last)).truncate(len - last * CHUNK);
+        }
+        self.len = len;
+    }
+
     /// Overwrites bytes from `at` on.
     ///
     /// # Panics
@@ -290,14 +304,16 @@ mod tests {
         fn chunks_are_plain_bytes_and_clones_keep_theirs(
             start in prop::collection::vec(any::<u8>(), 0..60),
             changes in prop::collection::vec(
-                (0..80_usize, prop::collection::vec(any::<u8>(), 0..20)),
+                (0..80_usize, prop::collection::vec(any::<u8>(), 0..20), 0..200_usize),
                 0..12,
             ),
         ) {
             let (mut chunks, mut plain) = (Small::from(&start[..]), start);
             let mut clones = Vec::new();
-            for (at, bytes) in changes {
+            for (at, bytes, kept) in changes {
                 clones.push((chunks.clone(), plain.clone()));
+                chunks.truncate(kept);
+                plain.truncate(kept);
                 let end = at + bytes.len();
                 chunks.grow(end);
                 chunks.write(at, &bytes);

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `value_type`, `object` | the trait of a type; the methods of a value of any type |
 //! | `chunks` | long bytes that versions share |
+//! | `sketch` | the table, the hash functions and the encoding of filters and sketches |
 //! | `page` | entries packed into bytes |
 //! | `tree` | pages under a tree that counts entries; versions share it |
 //! | `pages` | both, for reading |
@@ -55,6 +56,7 @@ mod page;
 mod pages;
 mod prefetch;
 mod score;
+pub mod sketch;
 mod sorted_set;
 pub mod steps;
 mod stream;
@@ -88,7 +90,14 @@ use pages::Pages;
 use tree::{Order, Tree};
 
 // A new type needs its file and its name here, and nowhere else.
-value_type::value_types!(bloom::Bloom, json::Json, tdigest::TDigest);
+value_type::value_types!(
+    bloom::Bloom,
+    count_min::CountMin,
+    cuckoo::Cuckoo,
+    json::Json,
+    tdigest::TDigest,
+    top_k::TopK
+);
 
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,12 +1,10 @@
 //! BF.ADD, BF.MADD and BF.INSERT.
 
 use super::filter::*;
-use super::reserve::create;
 use crate::commands::collections::{BULK_MIN, in_parts};
 use crate::commands::prelude::*;
-use crate::values::bloom::{
-    BITS_LEN_MAX, Bloom, BloomLayout, BloomOptions, COPIED_PER_BIT, Full, HASHES_MAX,
-};
+use crate::values::bloom::{Bloom, BloomLayout, BloomOptions, Full, HASHES_MAX};
+use crate::values::sketch::{Layout, Loadable, TABLE_LEN_MAX};
 use crate::values::{Score, ValueType};
 
 #[rustfmt::skip]
@@ -106,7 +104,7 @@ impl<'a> BfAdd<'a> {
                 Err(Full) => {
                     let is_scaling = filter.layout().options().expansion > 0;
                     let full = "ERR non scaling filter is full";
-                    answers.push(error(if is_scaling { BEYOND_LIMITS } else { full }));
+                    answers.push(error(if is_scaling { Bloom::BEYOND_LIMITS } else { full }));
                     break;
                 }
             }
@@ -121,24 +119,22 @@ impl<'a> BfAdd<'a> {
 impl<'a> Operation<'a> for BfAdd<'a> {
     fn properties(&self) -> Properties {
         // One item may begin a sub-filter of any size.
-        Properties::write(LEVEL, GROWS | AMPLIFIES | flags_of(&self.items))
+        Properties::write(LEVEL, GROWS | AMPLIFIES | flags_of(self.items.len()))
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
         let (key, count, before) = (self.key, self.items.len() as u64, estimate.size(self.key));
         // The stored filter may have expired or been deleted when the command runs.
         let created = self.options.and_then(BloomLayout::new).map(|it| it.after(count));
-        let created = size_of_filter(created.as_ref());
+        let created = size_of_sketch(created.as_ref());
         let growth = estimate.measure(key, |it: &Bloom| it.layout().growth(count));
-        let hashes = estimate.measure(key, |it: &Bloom| it.layout().after(count).hashes() as u64);
+        let hashes = estimate.measure(key, |it: &Bloom| it.layout().after(count).count() as u64);
         // An earlier command has written the filter, so it may be full and of any size. New
         // sub-filters are half empty: a look-up reads two bits of each, and an add sets all.
-        let growth = growth.unwrap_or(Bloom::memory_bound(BITS_LEN_MAX as u64));
+        let growth = growth.unwrap_or(Bloom::memory_bound(TABLE_LEN_MAX as u64));
         let hashes = hashes.unwrap_or(before.count + estimate.at_worst(3 * HASHES_MAX as u64));
         let work = work(self.items.len(), hashes.max(created.count), estimate);
-        // Another version may share the pages that it changes.
-        let scratch =
-            before.weight.min((count * COPIED_PER_BIT as u64).saturating_mul(before.count));
+        let scratch = copied_by(count.saturating_mul(before.count), before);
         let added_hashes = created.count.saturating_sub(before.count);
         let added = Size { len: 0, count: added_hashes, weight: growth.max(created.weight) };
         Cost { work, scratch, ..estimate.grow(key, added) }
@@ -156,16 +152,17 @@ impl<'a> Operation<'a> for BfAdd<'a> {
                     filter
                 }
                 Held::Absent(place) => {
-                    let Some(options) = self.options else { return Ok(error(NOT_FOUND)) };
+                    let Some(options) = self.options else { return Ok(error(Bloom::NOT_FOUND)) };
                     let Some(layout) = BloomLayout::new(options) else {
-                        return Ok(error(BEYOND_LIMITS));
+                        return Ok(error(Bloom::BEYOND_LIMITS));
                     };
                     headroom.take(layout.memory() as u64 + layout.growth(count))?;
-                    place.insert(create(layout, propagation))
+                    Bloom::propagate_new(options, propagation);
+                    place.insert(Bloom::new(layout))
                 }
             };
             let outcome = self.add_to(filter, propagation);
-            work = work_done(self.items.len(), filter);
+            work = count * filter.count() as u64 * PROBE_WORK;
             Ok(outcome)
         });
         keys.count_work(work);

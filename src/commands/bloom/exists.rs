@@ -35,7 +35,7 @@ encoding!(BfExists<'a> = BLOOM {} 2 { key, items });
 
 impl<'a> Operation<'a> for BfExists<'a> {
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, flags_of(&self.items))
+        Properties::read(LEVEL, flags_of(self.items.len()))
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -3,6 +3,7 @@
 use super::filter::*;
 use crate::commands::prelude::*;
 use crate::values::bloom::Bloom;
+use crate::values::sketch::Layout;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -38,12 +39,8 @@ fn info(args: Args<'_>) -> Parsed<'_> {
 
 fn all(outcome: Outcome) -> Reply {
     match outcome {
-        Outcome::Nil => Reply::error(NOT_FOUND),
-        Outcome::All(figures) => {
-            let names = FIGURES.map(|(_, name)| Reply::Simple(name));
-            Reply::Map(names.into_iter().zip(figures.into_iter().map(Reply::of)).collect())
-        }
-        outcome => Reply::of(outcome),
+        Outcome::Nil => Reply::error(Bloom::NOT_FOUND),
+        outcome => figures(&FIGURES.map(|(_, name)| name), outcome),
     }
 }
 
@@ -93,7 +90,7 @@ impl<'a> Operation<'a> for BfInfo<'a> {
             Outcome::All(vec![
                 Outcome::Integer(layout.capacity().cast_signed()),
                 // The size that the filter has in Redis. MEMORY USAGE tells its memory here.
-                Outcome::count(32 + 64 * filters + layout.bits_len()),
+                Outcome::count(32 + 64 * filters + layout.table_len()),
                 Outcome::count(filters),
                 Outcome::Integer(layout.items().cast_signed()),
                 if expansion == 0 { Outcome::Nil } else { Outcome::Integer(expansion.into()) },

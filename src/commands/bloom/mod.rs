@@ -2,18 +2,18 @@
 
 mod add;
 mod chunks;
+mod debug;
 mod exists;
 mod filter;
 mod info;
 mod reserve;
-#[cfg(test)]
-mod tests;
 
 pub use add::BfAdd;
 pub use chunks::{BfLoadChunk, BfScanDump};
+pub use debug::BfDebug;
 pub use exists::BfExists;
 pub use info::BfInfo;
 pub use reserve::BfReserve;
 
 pub(super) const ROWS: &[&[super::table::Row]] =
-    &[add::ROWS, chunks::ROWS, exists::ROWS, info::ROWS, reserve::ROWS];
+    &[add::ROWS, chunks::ROWS, debug::ROWS, exists::ROWS, info::ROWS, reserve::ROWS];

@@ -3,7 +3,7 @@
 use super::filter::*;
 use crate::commands::prelude::*;
 use crate::values::Score;
-use crate::values::bloom::{Bloom, BloomLayout, BloomOptions};
+use crate::values::bloom::{Bloom, BloomOptions};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -43,48 +43,7 @@ fn reserve(args: Args<'_>) -> Parsed<'_> {
     plain(BfReserve { key: args.at(1), options: BloomOptions { error_rate, capacity, expansion } })
 }
 
-/// BF.RESERVE → `Done`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BfReserve<'a> {
-    pub key: &'a [u8],
-    pub options: BloomOptions,
-}
+pub type BfReserve<'a> = Reserve<'a, Bloom>;
 
 keys!(BfReserve<'a> { key });
 encoding!(BfReserve<'a> = BLOOM {} 0 { key, options });
-
-impl<'a> Operation<'a> for BfReserve<'a> {
-    fn properties(&self) -> Properties {
-        Properties::write(LEVEL, GROWS | AMPLIFIES)
-    }
-
-    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
-        estimate.may_replace(self.key, size_of_filter(BloomLayout::new(self.options).as_ref()))
-    }
-
-    fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        let mut headroom = keys.write_headroom();
-        keys.modify::<Bloom>(self.key, false, |held, propagation| {
-            let Held::Absent(place) = held else { return Ok(error("ERR item exists")) };
-            let Some(layout) = BloomLayout::new(self.options) else {
-                return Ok(error(BEYOND_LIMITS));
-            };
-            headroom.take(layout.memory() as u64)?;
-            *place = Some(create(layout, propagation));
-            Ok(Outcome::Done)
-        })
-    }
-}
-
-/// An empty filter. CHANGES gets its BF.RESERVE, not its zeros.
-pub(super) fn create(layout: BloomLayout, propagation: &mut Propagation<'_>) -> Bloom {
-    let BloomOptions { error_rate, capacity, expansion } = layout.options();
-    // Rust prints the fewest digits that are read as the same number.
-    let mut arguments = vec![f64::from_bits(error_rate).to_string(), capacity.to_string()];
-    match expansion {
-        0 => arguments.push("NONSCALING".into()),
-        _ => arguments.extend(["EXPANSION".into(), expansion.to_string()]),
-    }
-    propagation.command("bf.reserve", "BF.RESERVE", &arguments);
-    Bloom::new(layout)
-}

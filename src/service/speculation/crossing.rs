@@ -85,7 +85,8 @@ impl Branches {
         command.for_each_key(&mut |key| *named.entry(key).or_default() += 1);
         let replaced = match command {
             Command::Move(Move { to, .. }) => Some(*to),
-            Command::PfMerge(_) | Command::TDigestMerge(_) => None,
+            // These read their destination.
+            Command::PfMerge(_) | Command::CmsMerge(_) | Command::TDigestMerge(_) => None,
             // A pattern may name the destination.
             Command::Sort(sort) if sort.has_patterns() => None,
             _ => command.destination(),

@@ -7,6 +7,7 @@ use nodesync::rdb::{Content, Decoder, Encoder, Format, Item, Key, LeftOut, Reaso
 use nodesync::types::dump::pack;
 use nodesync::types::{Record, UnixTime, Version};
 use nodesync::values::bloom::{Bloom, BloomLayout, BloomOptions};
+use nodesync::values::sketch::{Layout, Loadable};
 use nodesync::values::{Collection, Entry, Kind, Object};
 
 use super::{

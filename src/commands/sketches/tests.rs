@@ -1,4 +1,4 @@
-//! Filters in the store: memory limits, versions that others hold, and the commands of CHANGES.
+//! Sketches in the store: memory limits, versions that others hold, and the commands of CHANGES.
 
 use crate::commands::{Command, Estimate, Exec};
 use crate::store::{Applied, AppliedSizes, Snapshot, Writer};
@@ -40,6 +40,9 @@ fn a_short_command_cannot_pass_the_memory_limit() {
     // The next sub-filter of `full` has 4 MB, and so has the one after the next item of `nearly`.
     run(&mut writer, "BF.INSERT full CAPACITY 2 ERROR 1e-6 EXPANSION 500000 ITEMS a b");
     run(&mut writer, "BF.INSERT nearly CAPACITY 2 ERROR 1e-6 EXPANSION 500000 ITEMS a");
+    // That of `cf` has 4 MB too. The first one has room for four copies of an item.
+    run(&mut writer, "CF.RESERVE cf 128 EXPANSION 32768; CF.INSERT cf ITEMS a a a");
+    run(&mut writer, "CMS.INITBYDIM cms 45000 4");
     let before = values(&writer);
     for requests in [
         "BF.RESERVE new 0.01 10000000",
@@ -50,6 +53,15 @@ fn a_short_command_cannot_pass_the_memory_limit() {
         "BF.ADD nearly b; BF.ADD nearly c",
         "COPY full new; BF.ADD new c",
         "DEL nearly; BF.INSERT nearly CAPACITY 10000000 ITEMS a",
+        "CF.RESERVE new 10000000",
+        "CF.INSERT new CAPACITY 10000000 ITEMS a",
+        "CF.INSERT cf ITEMS b a a",
+        "CF.ADD cf a; CF.ADD cf a",
+        "CMS.INITBYDIM new 1000000 5",
+        "CMS.INITBYPROB new 0.000001 0.01",
+        "COPY cms new; CMS.MERGE new 1 cms",
+        "TOPK.RESERVE new 100000",
+        "TOPK.RESERVE new 5 1000000 5 0.9",
     ] {
         assert_eq!(
             apply(&mut writer, encoded(requests), limit),
@@ -59,16 +71,24 @@ fn a_short_command_cannot_pass_the_memory_limit() {
         assert_eq!(values(&writer), before, "{requests}");
     }
     // The estimates of these are far too high, and a dry run finds that.
-    for requests in ["BF.ADD new a; BF.ADD new b", "BF.INSERT nearly CAPACITY 10000000 ITEMS b"] {
+    for requests in [
+        "BF.ADD new a; BF.ADD new b",
+        "BF.INSERT nearly CAPACITY 10000000 ITEMS b",
+        "CF.INSERT cf ITEMS a b",
+    ] {
         assert!(matches!(apply(&mut writer, encoded(requests), limit), Outcome::All(_)));
     }
     let full = MemoryLimit { soft: 1, ..limit };
-    assert_eq!(apply(&mut writer, encoded("BF.ADD new c"), full), Outcome::OUT_OF_MEMORY);
-    assert_eq!(apply(&mut writer, encoded("DEL new"), full), Outcome::Integer(1));
+    for request in ["BF.ADD new c", "CF.ADD cf c", "CMS.INCRBY cms a 1"] {
+        assert_eq!(apply(&mut writer, encoded(request), full), Outcome::OUT_OF_MEMORY, "{request}");
+    }
+    for request in ["DEL new", "CF.DEL cf a"] {
+        assert_eq!(apply(&mut writer, encoded(request), full), Outcome::Integer(1), "{request}");
+    }
 }
 
 #[test]
-fn a_snapshot_keeps_its_filters_and_changes_repeat_them() {
+fn a_snapshot_keeps_its_sketches_and_changes_repeat_them() {
     let (mut writer, mut copy) = (Writer::new(), Writer::new());
     writer.want_changes(true);
     let many: String = (0..1_100).map(|item| format!(" {item}")).collect();
@@ -84,6 +104,20 @@ fn a_snapshot_keeps_its_filters_and_changes_repeat_them() {
         // Longer than a section of a snapshot.
         "BF.RESERVE long 0.01 1000000; RENAME h g",
         "BF.ADD long a",
+        "CF.RESERVE c 6 BUCKETSIZE 3 MAXITERATIONS 7 EXPANSION 3",
+        &format!("CF.INSERT c ITEMS {many}"),
+        "CF.INSERTNX c ITEMS 1 a a; CF.ADD d a; CF.DEL c 5; CF.DEL c 1099; CF.COMPACT c",
+        "CF.RESERVE e 4 EXPANSION 0; CF.INSERT e ITEMS a b c d e f; CF.LOADCHUNK d 9 12345678",
+        "CF.INSERT longcf CAPACITY 1000000 ITEMS a",
+        "CMS.INITBYPROB m 0.1 0.1; CMS.INCRBY m a 1 b 0 c 5000000000",
+        "PEXPIREAT m 1800000000000; CMS.INITBYDIM o 20 4",
+        &format!("CMS.INCRBY o {many}"),
+        "CMS.MERGE m 2 o o WEIGHTS 3 -1; CMS.INCRBY m a 1",
+        "CMS.INITBYDIM longcms 100000 5; CMS.INCRBY longcms a 1",
+        "TOPK.RESERVE t 12 9 2 0.987654321; TOPK.ADD t a b a",
+        &format!("TOPK.INCRBY t {many}"),
+        "TOPK.INCRBY t a 0 b 900 c x d 1; COPY t u; TOPK.ADD u a b c",
+        "TOPK.RESERVE longtop 10000 100000 5 0.9; TOPK.ADD longtop a",
     ] {
         let (store, commands) = (writer.store(), encoded(requests));
         let stated = Estimate::new(AppliedSizes(Some(&store))).all(&commands).growth;
@@ -95,7 +129,7 @@ fn a_snapshot_keeps_its_filters_and_changes_repeat_them() {
                 apply(&mut copy, command.to_vec(), MemoryLimit::NONE);
             };
             repeat(change, &mut again).unwrap();
-            assert!(change.bytes() < 16 << 10, "a change has no bits: {requests}");
+            assert!(change.bytes() < 16 << 10, "a change has no table: {requests}");
         }
         assert_eq!(values(&copy), values(&writer), "{requests}");
         snapshots.push((writer.snapshot(), writer.digest(), values(&writer)));
@@ -109,12 +143,23 @@ fn a_snapshot_keeps_its_filters_and_changes_repeat_them() {
 }
 
 #[test]
-fn an_item_that_is_there_changes_nothing() {
+fn a_write_without_an_effect_changes_nothing() {
     let mut writer = Writer::new();
     writer.want_changes(true);
-    run(&mut writer, "BF.ADD f a");
+    run(&mut writer, "BF.ADD f a; CF.RESERVE c 4 EXPANSION 0; CF.INSERT c ITEMS a a a a");
+    run(&mut writer, "CMS.INITBYDIM m 5 5; TOPK.RESERVE t 5");
     let before = writer.store().base_records();
-    run(&mut writer, "BF.MADD f a a");
-    assert!(writer.changes().is_empty());
-    assert_eq!(writer.store().base_records(), before, "WATCH finds the same version");
+    for request in [
+        "BF.MADD f a a",
+        "CF.ADDNX c a",
+        "CF.ADD c a",
+        "CF.DEL c b",
+        "CF.COMPACT c",
+        "CMS.INCRBY m a 0",
+        "TOPK.INCRBY t a 0 b x",
+    ] {
+        run(&mut writer, request);
+        assert!(writer.changes().is_empty(), "{request}");
+        assert_eq!(writer.store().base_records(), before, "WATCH finds the same version");
+    }
 }

@@ -1,0 +1,15 @@
+//! What the families of Bloom filters, cuckoo filters, count-min sketches and top-k share.
+//!
+//! The operations here are generic. A family gives each a name, an opcode and a row.
+
+mod chunks;
+mod family;
+mod increments;
+mod reserve;
+#[cfg(test)]
+mod tests;
+
+pub use chunks::{LoadChunk, ScanDump, load_chunk};
+pub use family::*;
+pub use increments::{Increment, parse_increments, propagate_increments};
+pub use reserve::Reserve;

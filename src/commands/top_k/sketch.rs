@@ -1,0 +1,43 @@
+//! What the commands on top-k share: their tag, rows and errors.
+
+use crate::commands::prelude::*;
+pub use crate::commands::sketches::*;
+use crate::values::sketch::{BadChunk, Dimensions};
+use crate::values::top_k::{TopK, TopKOptions};
+
+pub const TOP_K: u8 = FAMILY_TAG_MIN + 7;
+
+owned_form!(TopKOptions);
+
+/// A row of this family.
+pub const fn row(
+    name: &'static str,
+    arity: i8,
+    flags: &'static str,
+    keys: &'static [KeySpec],
+    parse: for<'a> fn(Args<'a>) -> Parsed<'a>,
+    summary: &'static str,
+) -> Row {
+    spec(name, arity, flags, keys, Store(parse), "topk", summary).categories("@topk")
+}
+
+impl Family for TopK {
+    const NOT_FOUND: &'static str = "TopK: key does not exist";
+    const EXISTS: &'static str = "TopK: key already exists";
+    const BEYOND_LIMITS: &'static str = "TopK: the sketch would take more than 512 MB, or have a depth above 1024 \
+         or k above 100000";
+    const BAD_HEADER: &'static str = "TopK: invalid header";
+    const LOAD_EVENT: &'static str = "topk.loadchunk";
+
+    fn chunk_error(_: u64, _: BadChunk) -> &'static str {
+        "TopK: invalid chunk"
+    }
+
+    fn propagate_new(options: TopKOptions, propagation: &mut Propagation<'_>) {
+        let TopKOptions { k, dimensions: Dimensions { width, depth }, decay } = options;
+        // Rust prints the fewest digits that are read as the same number.
+        let decay = f64::from_bits(decay).to_string();
+        let arguments = [k.to_string(), width.to_string(), depth.to_string(), decay];
+        propagation.command("topk.reserve", "TOPK.RESERVE", &arguments);
+    }
+}
