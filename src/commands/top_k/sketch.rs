@@ -24,8 +24,8 @@ pub const fn row(
 impl Family for TopK {
     const NOT_FOUND: &'static str = "TopK: key does not exist";
     const EXISTS: &'static str = "TopK: key already exists";
-    const BEYOND_LIMITS: &'static str = "TopK: the sketch would take more than 512 MB, or have a depth above 1024 \
-         or k above 100000";
+    const BEYOND_LIMITS: &'static str =
+        "TopK: the limits are 512 MB, a depth of 1024, and a k of 100000";
     const BAD_HEADER: &'static str = "TopK: invalid header";
     const LOAD_EVENT: &'static str = "topk.loadchunk";
 
