@@ -4,6 +4,7 @@
 #
 #   tests/redis_suite.sh [--nodes N] [--binary FILE] [--server HOST:PORT] [--source DIR] [--out DIR] [UNIT ...]
 #   tests/redis_suite.sh --redis-py ...
+#   tests/redis_suite.sh --modules ...
 #
 # --nodes     nodes of the cluster (3); the suite talks to the one with the lowest port, which never leads
 #             a larger cluster
@@ -12,6 +13,7 @@
 # --source    Redis's source, instead of `apt-get source redis`
 # --out       where the result of each test is kept (a new directory in /tmp): lines of result, name, reason
 # --redis-py  the tests of redis-py (sdist from PyPI, or --source) instead of Redis's
+# --modules   redis-py's tests of JSON, filters and sketches instead, in RESP2 and in RESP3
 #
 # Units are those of Redis, such as unit/expire. Columns: passed and failed; foreign: tests that need
 # commands that are not served; skipped: what Redis skips on a server that it did not start itself.
@@ -28,7 +30,8 @@ while [ $# -gt 0 ]; do
         --source) source=$(cd "$2" && pwd); shift 2 ;;
         --out) out=$2; shift 2 ;;
         --redis-py) suite=redis_py; shift ;;
-        -h | --help) sed -n '2,20s/^# \{0,1\}//p' "$0"; exit 0 ;;
+        --modules) suite=modules; shift ;;
+        -h | --help) sed -n '2,21s/^# \{0,1\}//p' "$0"; exit 0 ;;
         -*) echo "unknown option $1" >&2; exit 2 ;;
         *) units+=("$1"); shift ;;
     esac
@@ -45,7 +48,7 @@ else
     # shellcheck source=benches/cluster.sh
     . "$here/../benches/cluster.sh"
     # With a cluster, the tests of redis-py wait for six nodes and take the client of Redis Cluster.
-    if [ "$suite" = redis_py ]; then up --cluster-enabled no; else up; fi
+    if [ "$suite" != redis ]; then up --cluster-enabled no; else up; fi
     server=127.0.0.1:${ports[0]}
 fi
 
@@ -78,8 +81,7 @@ redis_units() {
     echo "The failed tests: grep ^failed $out/*.tsv"
 }
 
-redis_py_units() {
-    local file
+install_redis_py() {
     python3 -m venv "$scratch/venv"
     # shellcheck source=/dev/null
     . "$scratch/venv/bin/activate"
@@ -88,17 +90,38 @@ redis_py_units() {
         tar xf "$scratch"/redis-*.tar.gz -C "$scratch"
         source=$(echo "$scratch"/redis-*/)
     fi
-    pip install --quiet "$source" pytest pytest-asyncio pytest-timeout packaging numpy pybreaker PyJWT requests
+    pip install --quiet "$source" pytest pytest-asyncio pytest-timeout packaging numpy pybreaker PyJWT requests ujson
     # The tests alone: beside the package's source they would test that instead of the installed one.
     mkdir "$scratch/redis-py"
     cp -R "$source/tests" "$source/pyproject.toml" "$scratch/redis-py"
-    [ ${#units[@]} -gt 0 ] || units=(tests/test_commands.py tests/test_pipeline.py tests/test_pubsub.py)
-    file=$out/redis-py.txt
-    (cd "$scratch/redis-py" && PYTHONPATH=$here python -m pytest -p redis_suite -p no:cacheprovider -q -rA \
-        --timeout 10 --tb line -m "not onlycluster and not redismod and not ssl and not cp_integration" \
-        --redis-url "redis://$server/0" "${units[@]}") >"$file" 2>&1 || true
+}
+
+# run_redis_py FILE OPTIONS: runs the units with these options of pytest, and keeps its output in FILE.
+run_redis_py() {
+    local file=$1
+    shift
+    (cd "$scratch/redis-py" && PYTHONPATH=$here python -m pytest -p no:cacheprovider -q -rA --timeout 10 --tb line \
+        --redis-url "redis://$server/0" --redis-mod-url "redis://$server/0" "$@" "${units[@]}") >"$file" 2>&1 || true
     tail -n 1 "$file"
     echo "The failed tests: grep -E '^(FAILED|ERROR)' $file"
+}
+
+redis_py_units() {
+    install_redis_py
+    [ ${#units[@]} -gt 0 ] || units=(tests/test_commands.py tests/test_pipeline.py tests/test_pubsub.py)
+    run_redis_py "$out/redis-py.txt" -p redis_suite \
+        -m "not onlycluster and not redismod and not ssl and not cp_integration"
+}
+
+modules_units() {
+    local protocol
+    install_redis_py
+    [ ${#units[@]} -gt 0 ] || units=(tests/test_json.py tests/test_bloom.py)
+    for protocol in 2 3; do
+        printf 'RESP%s: ' "$protocol"
+        # The tests that ask for a later version of Redis or of a module run too.
+        run_redis_py "$out/modules.resp$protocol.txt" -p no:skipping --protocol "$protocol"
+    done
 }
 
 "${suite}_units"
