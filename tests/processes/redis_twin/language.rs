@@ -1,4 +1,4 @@
-//! Draws commands from the language of `commands.txt`.
+//! Draws commands from the language of `commands.txt`, or lists all those of `modules.txt`.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -18,6 +18,15 @@ pub struct Language(HashMap<&'static str, Vec<&'static str>>);
 impl Language {
     /// The language of a Redis of this version.
     pub fn new(version: &str) -> Language {
+        Language::read(include_str!("commands.txt"), version)
+    }
+
+    /// The language of Redis's modules.
+    pub fn of_modules() -> Language {
+        Language::read(include_str!("modules.txt"), "")
+    }
+
+    fn read(text: &'static str, version: &str) -> Language {
         let mut choices: HashMap<_, Vec<_>> = HashMap::new();
         let mut add = |name, choice: &'static str| {
             // A choice such as `7.4: HTTL …` needs that version. Their numbers have one digit.
@@ -27,7 +36,7 @@ impl Language {
             }
         };
         let mut group = "";
-        for line in include_str!("commands.txt").lines().filter(|line| !line.starts_with('#')) {
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
             if let Some(command) = line.strip_prefix("    ") {
                 add(group, command);
             } else if let Some((name, list)) = line.split_once(" = ") {
@@ -50,6 +59,23 @@ impl Language {
     pub fn commands(&self, group: &str) -> BTreeSet<&'static str> {
         let names = self.0[group].iter().filter_map(|choice| choice.split(' ').next());
         names.filter(|name| name.starts_with(char::is_uppercase)).collect()
+    }
+
+    /// All that a name stands for: each choice, with every combination of its parts.
+    pub fn all(&self, name: &str) -> Vec<Words> {
+        let extended = |starts: Vec<Words>, part: &str| {
+            let ends = match part.strip_prefix('<').and_then(|part| part.strip_suffix('>')) {
+                Some("empty") => vec![vec![Vec::new()]],
+                Some(name) => self.all(name),
+                None => vec![vec![part.replace('␣', " ").into()]],
+            };
+            starts
+                .iter()
+                .flat_map(|start| ends.iter().map(move |end| [&start[..], end].concat()))
+                .collect()
+        };
+        let choices = self.0.get(name).unwrap_or_else(|| panic!("no choices: {name}"));
+        choices.iter().flat_map(|it| it.split(' ').fold(vec![Words::new()], extended)).collect()
     }
 }
 

@@ -143,40 +143,40 @@ fn line(words: &Words) -> String {
 }
 
 fn escaped(word: &[u8]) -> String {
-    let mut text = String::new();
+    // Without quotes, two dots would be read as a range of numbers.
+    let has_range = word.windows(2).any(|pair| pair == b"..");
+    let needs_quotes = matches!(word, [] | [b'"', ..]) || word.contains(&b' ') || has_range;
+    let (mut text, mut rest) = (String::new(), word);
     for run in word.chunk_by(|a, b| a == b) {
-        let byte = match run[0] {
-            byte @ b' '..=b'~' if !b"\"\\{".contains(&byte) => char::from(byte).to_string(),
-            byte => format!("\\x{byte:02x}"),
+        rest = &rest[run.len()..];
+        let is_plain = match run[0] {
+            b'"' => !needs_quotes,
+            b'{' => !rest.first().is_some_and(u8::is_ascii_digit),
+            byte => matches!(byte, b' '..=b'~') && byte != b'\\',
         };
+        let byte = if is_plain { char::from(run[0]).into() } else { format!("\\x{:02x}", run[0]) };
         text += &match run.len() {
             len @ BYTES_MIN.. => format!("{byte}{{{len}}}"),
             len => byte.repeat(len),
         };
     }
-    // Without quotes, two dots would be read as a range of numbers.
-    let needs_quotes = text.is_empty() || text.contains(' ') || text.contains("..");
     if needs_quotes { format!("\"{text}\"") } else { text }
 }
 
-fn read_line(line: &str) -> Words {
+fn read_line(mut line: &str) -> Words {
     let mut words = Words::new();
-    // Quotes inside a word are escaped, so every second part is one quoted word.
-    for (at, part) in line.split('"').enumerate() {
-        if at % 2 == 1 {
-            words.push(unescaped(part));
-            continue;
-        }
-        for word in part.split_ascii_whitespace() {
-            match word.split_once("..") {
-                Some((first, last)) => {
-                    let (sign, first) = number(first.as_bytes()).expect("the start of a range");
-                    let last: u32 = last.parse().expect("the end of a range");
-                    words.extend((first..=last).map(|number| format!("{sign}{number}").into()));
-                }
-                None => words.push(unescaped(word)),
+    while !line.is_empty() {
+        let quoted = line.strip_prefix('"').and_then(|rest| rest.split_once('"'));
+        let (word, rest) = quoted.or(line.split_once(' ')).unwrap_or((line, ""));
+        match word.split_once("..").filter(|_| quoted.is_none()) {
+            Some((first, last)) => {
+                let (sign, first) = number(first.as_bytes()).expect("the start of a range");
+                let last: u32 = last.parse().expect("the end of a range");
+                words.extend((first..=last).map(|number| format!("{sign}{number}").into()));
             }
+            None => words.push(unescaped(word)),
         }
+        line = rest.trim_start();
     }
     words
 }
@@ -188,6 +188,9 @@ fn unescaped(mut text: &str) -> Vec<u8> {
         if let Some(rest) = text[at..].strip_prefix("\\x") {
             word.push(u8::from_str_radix(&rest[..2], 16).expect("two hexadecimal digits"));
             text = &rest[2..];
+        } else if !text[at + 1..].starts_with(|next: char| next.is_ascii_digit()) {
+            word.push(b'{');
+            text = &text[at + 1..];
         } else {
             let (count, rest) = text[at + 1..].split_once('}').expect("a closing brace");
             let byte = word.pop().expect("a byte to repeat");

@@ -123,6 +123,38 @@ pub fn are_alike(command: &Words, own: &Reply, redis: &Reply, age: i64) -> bool 
         || name(command) == "OBJECT" && is_same_encoding(own, redis)
         || name(command).starts_with("GEO") && differ_in_digits(own, redis)
         || name(command) == "GET" && differ_in_cached_count(own, redis)
+        || [own, redis].iter().all(|reply| is_syntax_error_of_path(reply))
+        || name(command) == "JSON.GET" && differ_in_order_of_paths(command, own, redis)
+        || name(command) == "TDIGEST.INFO" && differ_in_merges(own, redis)
+}
+
+/// True for an error whose further words name the rules of the parser.
+fn is_syntax_error_of_path(reply: &Reply) -> bool {
+    matches!(reply, Reply::One('-', text) if text.starts_with(b"Error occurred on position"))
+}
+
+/// True if both have the same result for each of several paths, which Redis orders by chance.
+fn differ_in_order_of_paths(command: &Words, own: &Reply, redis: &Reply) -> bool {
+    let results = |reply: &Reply| {
+        let Reply::One('$', text) = reply else { return None };
+        let results: serde_json::Map<_, _> = serde_json::from_slice(text).ok()?;
+        let are_paths = results.keys().all(|name| command.contains(&name.as_bytes().into()));
+        are_paths.then_some((results, text.len()))
+    };
+    results(own).is_some_and(|own| Some(own) == results(redis))
+}
+
+/// True if both describe the same t-digest, whose buffer only Redis merges at each estimate.
+fn differ_in_merges(own: &Reply, redis: &Reply) -> bool {
+    let stable = |reply: &Reply| {
+        let counts_merges = |name: &[u8]| {
+            [&b"Merged"[..], b"Unmerged", b"Total"].iter().any(|start| name.starts_with(start))
+        };
+        let mut figures = reply.entries(2);
+        figures.iter_mut().filter(|it| counts_merges(&it[0])).for_each(|it| it.truncate(1));
+        (reply.form(), figures)
+    };
+    stable(own) == stable(redis)
 }
 
 /// True if both have the same coordinates, which Redis prints with 17 decimals before version 8.
