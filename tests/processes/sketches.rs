@@ -10,7 +10,8 @@ use crate::common::{SOON, binary, eventually, shared};
 
 /// These take several chunks, lines of an export and replies of CHANGES.
 const LONG_KEYS: [&str; 4] = ["bf:long", "cf:long", "cms:long", "topk:long"];
-const SHORT_KEYS: [&str; 5] = ["bf:scaled", "bf:fixed", "cf:scaled", "cms:short", "topk:short"];
+const SHORT_KEYS: [&str; 7] =
+    ["bf:scaled", "bf:fixed", "cf:scaled", "cms:short", "topk:short", "td:narrow", "td:wide"];
 
 fn keys() -> impl Iterator<Item = &'static str> {
     LONG_KEYS.into_iter().chain(SHORT_KEYS)
@@ -42,6 +43,9 @@ fn fill(client: &mut Resp) {
         "CMS.INITBYPROB cms:short 0.01 0.01",
         "CMS.INITBYDIM cms:long 40000 5",
         "TOPK.RESERVE topk:short 10",
+        "TDIGEST.CREATE td:narrow COMPRESSION 5",
+        "TDIGEST.ADD td:narrow -0.1 1e300",
+        "TDIGEST.MERGE td:wide 1 td:narrow COMPRESSION 1000",
     ] {
         expect(client, line, "+OK");
     }
@@ -73,9 +77,10 @@ fn fill(client: &mut Resp) {
                     redis.call('CF.ADD', KEYS[3], item) \
                     redis.call('CMS.INCRBY', KEYS[4], item, 2) \
                     redis.call('TOPK.INCRBY', KEYS[5], item, item) \
+                    redis.call('TDIGEST.ADD', KEYS[6], item / 7) \
                   end \
                   return redis.call('BF.CARD', KEYS[1]) + redis.call('CF.DEL', KEYS[3], 7)";
-    let eval = [&["EVAL", script, "5"][..], &SHORT_KEYS].concat();
+    let eval = [&["EVAL", script, "7"][..], &SHORT_KEYS].concat();
     assert_eq!(client.call(&eval).unwrap(), Reply::Integer(56));
     expect(client, "CF.COMPACT cf:scaled", "+OK");
 }
@@ -150,6 +155,7 @@ fn a_sketch_stays_the_same_on_every_way() {
     expect(&mut follower, "BF.ADD bf:long last", ":1");
     expect(&mut follower, "CF.ADD cf:scaled last", ":1");
     expect(&mut follower, "CMS.INCRBY cms:long last 1", "[:1]");
+    expect(&mut follower, "TDIGEST.ADD td:wide 5", "+OK");
     assert!(ask(&mut follower, "TOPK.INCRBY topk:short last 900").error().is_none());
     let original = sketches(&mut follower);
     groups.first.nodes.iter_mut().for_each(|node| node.kill());
@@ -163,17 +169,18 @@ fn a_sketch_stays_the_same_on_every_way() {
     let mut client = groups.first.nodes[0].resp();
     transfer(&groups.first.addresses()[0], &original);
 
-    for key in LONG_KEYS {
+    for key in LONG_KEYS.into_iter().chain(["td:wide"]) {
         let slot = ask(&mut client, &format!("CLUSTER KEYSLOT {key}")).number().unwrap() as u16;
         groups.move_slots(slot..=slot, 2);
     }
     assert!(sketches(&mut client) == original, "a move");
     assert!(sketches(&mut groups.node(2).resp()) == original, "a move");
-    use_other_group(&mut client);
+    use_other_group(&mut client, &mut groups.node(2).resp());
 }
 
-/// Uses the long sketches, which another group has.
-fn use_other_group(client: &mut Resp) {
+/// Uses the sketches that another group has. `owner` is a connection to that group.
+fn use_other_group(client: &mut Resp, owner: &mut Resp) {
+    let (position, _) = changes(owner, "$", &[]);
     expect(client, "BF.MADD bf:long a moved", "[:0 :1]");
     expect(client, "CF.INSERTNX cf:long ITEMS a moved", "[:0 :1]");
     expect(client, "TOPK.QUERY topk:long a moved", "[:1 :0]");
@@ -184,6 +191,13 @@ fn use_other_group(client: &mut Resp) {
     expect(client, "CMS.MERGE cms:long 1 new WEIGHTS 2", "+OK");
     expect(client, "CMS.QUERY cms:long a last", "[:12 :2]");
     expect(client, "PEXPIRETIME cms:long", ":4000000000000");
+    // The destination keeps its three values, and gets 52 more.
+    expect(client, "TDIGEST.MERGE td:wide 1 td:narrow", "+OK");
+    expect(client, "TDIGEST.RANK td:wide 1e301", "[:55]");
+    eventually("the events of both merges", SOON, || {
+        let events = format!("{:?}", changes(owner, &position, &[]));
+        (events.contains("cms.merge") && events.contains("tdigest.merge")).then_some(())
+    });
 }
 
 /// Exports and imports all sketches. The target takes the long ones only in parts.

@@ -46,7 +46,7 @@ pub struct Put<'a> {
 
 /// The events of the commands that compute a value from other keys. The log holds their positions.
 /// The first one stands for any other event.
-const EVENTS: [Event; 18] = [
+const EVENTS: [Event; 19] = [
     Event::Restore,
     Event::Delete,
     Event::Set,
@@ -65,6 +65,7 @@ const EVENTS: [Event; 18] = [
     Event::Collection(Kind::SortedSet, "georadiusstore"),
     Event::Collection(Kind::SortedSet, "geosearchstore"),
     Event::Module("tdigest.merge"),
+    Event::Module("cms.merge"),
 ];
 
 impl Put<'_> {

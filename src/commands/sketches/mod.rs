@@ -1,6 +1,7 @@
 //! What the families of Bloom filters, cuckoo filters, count-min sketches and top-k share.
 //!
-//! The operations here are generic. A family gives each a name, an opcode and a row.
+//! The operations here are generic. A family gives each a name, an opcode and a row. t-digests have
+//! no table, so they share only keys and formats.
 
 mod chunks;
 mod family;

@@ -78,13 +78,15 @@ fn a_short_command_cannot_pass_the_memory_limit() {
     ] {
         assert!(matches!(apply(&mut writer, encoded(requests), limit), Outcome::All(_)));
     }
+    run(&mut writer, "TDIGEST.CREATE td");
     let full = MemoryLimit { soft: 1, ..limit };
-    for request in ["BF.ADD new c", "CF.ADD cf c", "CMS.INCRBY cms a 1"] {
+    for request in ["BF.ADD new c", "CF.ADD cf c", "CMS.INCRBY cms a 1", "TDIGEST.ADD td 1"] {
         assert_eq!(apply(&mut writer, encoded(request), full), Outcome::OUT_OF_MEMORY, "{request}");
     }
     for request in ["DEL new", "CF.DEL cf a"] {
         assert_eq!(apply(&mut writer, encoded(request), full), Outcome::Integer(1), "{request}");
     }
+    assert_eq!(apply(&mut writer, encoded("TDIGEST.RESET td"), full), Outcome::Done);
 }
 
 #[test]
@@ -118,6 +120,10 @@ fn a_snapshot_keeps_its_sketches_and_changes_repeat_them() {
         &format!("TOPK.INCRBY t {many}"),
         "TOPK.INCRBY t a 0 b 900 c x d 1; COPY t u; TOPK.ADD u a b c",
         "TOPK.RESERVE longtop 10000 100000 5 0.9; TOPK.ADD longtop a",
+        "TDIGEST.CREATE q COMPRESSION 7; TDIGEST.ADD q 0.1 -1e-300 1.7976931348623157e308",
+        &format!("PEXPIREAT q 1800000000000; TDIGEST.ADD q {many}"),
+        "COPY q r; TDIGEST.ADD r 5; TDIGEST.MERGE q 2 r r; TDIGEST.ADD q 6",
+        "TDIGEST.MERGE s 1 q COMPRESSION 300; TDIGEST.RESET r",
     ] {
         let (store, commands) = (writer.store(), encoded(requests));
         let stated = Estimate::new(AppliedSizes(Some(&store))).all(&commands).growth;

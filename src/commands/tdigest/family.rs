@@ -1,16 +1,11 @@
 //! What the commands on t-digests share: their tag, rows, errors and measure of work.
 
 use crate::commands::prelude::*;
-use crate::values::tdigest::{COMPRESSION_MAX, Refused, TDigest, capacity};
-use crate::values::{Score, ValueType};
+pub use crate::commands::sketches::{ACCESSED, CHANGED, LEVEL};
+use crate::values::Score;
+use crate::values::tdigest::{COMPRESSION_MAX, Refused, capacity};
 
 pub const TDIGEST: u8 = FAMILY_TAG_MIN + 8;
-
-pub const LEVEL: Level = Level(TDigest::LEVEL);
-
-/// The keys of a command that changes a t-digest, and of one that reads it.
-pub const CHANGED: &[KeySpec] = &[key(1, "RW access update")];
-pub const ACCESSED: &[KeySpec] = &[key(1, "RO access")];
 
 pub const NOT_FOUND: &str = "ERR T-Digest: key does not exist";
 pub const WRONG_KEYWORD: &str = "ERR T-Digest: wrong keyword";

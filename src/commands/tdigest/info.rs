@@ -2,6 +2,7 @@
 
 use super::family::*;
 use crate::commands::prelude::*;
+use crate::commands::sketches;
 use crate::values::ValueType;
 use crate::values::tdigest::{TDigest, capacity};
 
@@ -28,13 +29,8 @@ const FIGURES: [&str; 9] = [
 ];
 
 fn info(args: Args<'_>) -> Parsed<'_> {
-    formatted(TDigestInfo { key: args.at(1), wanted: Wanted::Figures }, |outcome| match outcome {
-        Outcome::All(figures) => {
-            let names = FIGURES.into_iter().map(Reply::Simple);
-            Reply::Map(names.zip(figures.into_iter().map(Reply::of)).collect())
-        }
-        outcome => Reply::of(outcome),
-    })
+    let info = TDigestInfo { key: args.at(1), wanted: Wanted::Figures };
+    formatted(info, |outcome| sketches::figures(&FIGURES, outcome))
 }
 
 fn min(args: Args<'_>) -> Parsed<'_> {
@@ -87,8 +83,7 @@ impl<'a> Operation<'a> for TDigestInfo<'a> {
 
 /// The command for an invalid argument. Redis reads it only after it has found the t-digest.
 pub(super) fn invalid<'a>(args: Args<'a>, error: &'static str) -> Parsed<'a> {
-    let info = TDigestInfo { key: args.at(1), wanted: Wanted::Figures };
-    parsed(info, ReplyShape::Late(error, Keyless::Same))
+    sketches::invalid(TDigestInfo { key: args.at(1), wanted: Wanted::Figures }, error)
 }
 
 fn figures(digest: &TDigest) -> Outcome {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::rng::Rng;
+use crate::values::sketch::checks::{assert_round_trips, encoded, pinned};
 
 fn scores(values: &[f64]) -> Vec<Score> {
     values.iter().map(|value| Score::new(*value).unwrap()).collect()
@@ -11,12 +12,6 @@ fn filled(compression: u32, values: &[f64]) -> TDigest {
     let mut digest = TDigest::new(compression).unwrap();
     digest.add(&scores(values)).unwrap();
     digest
-}
-
-fn encoded(digest: &TDigest) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    digest.encode(&mut |piece| bytes.extend_from_slice(piece));
-    bytes
 }
 
 /// Samples of several distributions, each with its name.
@@ -126,12 +121,9 @@ fn centroids_and_digest_never_change() {
     let values: Vec<_> = (0..5_000).map(|at| f64::from(at * 7919 % 1009) / 7.0).collect();
     let digest = filled(20, &values);
     let merged = TDigest::merged(7, &[&digest, &filled(50, &values[..99]), &digest]).unwrap();
-    let pinned = [digest, merged].map(|it| {
-        let bytes = encoded(&it);
-        (bytes.len(), it.memory(), xxh3_64_with_seed(&bytes, 0), it.digest())
-    });
-    assert_eq!(pinned[0], (952, 1267, 6_534_755_916_847_113_479, 1_937_106_463_438_620_295));
-    assert_eq!(pinned[1], (176, 443, 781_253_070_811_428_627, 18_304_293_103_365_752_998));
+    assert_eq!(pinned(&digest), (952, 6_534_755_916_847_113_479, 1_937_106_463_438_620_295));
+    assert_eq!(pinned(&merged), (176, 781_253_070_811_428_627, 18_304_293_103_365_752_998));
+    assert_eq!([digest.memory(), merged.memory()], [1267, 443]);
     let powers = (1..2_000).map(|at| libm::pow(f64::from(at * at), 2.0 / f64::from(at)).to_bits());
     assert_eq!(powers.fold(0, u64::wrapping_add), 5_415_421_379_798_660_998);
 }
@@ -154,13 +146,11 @@ fn a_decoded_digest_goes_on_like_its_original_whatever_the_batches_are() {
 }
 
 #[test]
-fn a_digest_comes_back_from_its_command() {
-    let digest = filled(5, &samples(100).remove(0).1);
-    let commands: Vec<_> = digest.rewrite(b"k", 0).collect();
-    let command: Vec<_> = commands.concat().into_iter().map(Vec::from).collect();
-    assert_eq!((commands.len(), digest.rewrite(b"k", 1).count()), (1, 0));
-    assert_eq!(TDigest::replay(None, &command).as_ref(), Ok(&digest));
-    assert!(TDigest::replay(Some(digest), &command).is_err());
+fn a_digest_comes_back_from_its_encoding_and_from_its_command() {
+    let (_, values) = samples(1_000).remove(0);
+    for (compression, count) in [(1, 0), (5, 40), (5, 41), (100, 1_000)] {
+        assert_round_trips(&filled(compression, &values[..count]));
+    }
 }
 
 #[test]
