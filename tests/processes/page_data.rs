@@ -2,6 +2,8 @@
 //! through all of them, because its start costs more than any of its steps. The page is that of a
 //! follower.
 
+mod documents;
+
 use serde_json::json;
 
 use crate::browser::{Browser, Page};
@@ -24,10 +26,11 @@ const SLOW_REPLIES: &str = "{
     WebSocket.prototype.send = function (data) { skew += 2000; send.call(this, data); };
 }";
 
-/// The elements that reach beyond the window, or hide a part of their width. Only the names in the
+/// The elements that reach beyond the window, or hide a part of their width. Only the names in a
 /// tree and the cluster's id may end in an ellipsis.
 const CUT: &str = "[...document.querySelectorAll('body, body *')]
-    .filter(it => it.checkVisibility() && !it.closest('.unseen, #tree .name, #cluster-id, svg'))
+    .filter(it => it.checkVisibility())
+    .filter(it => !it.closest('.unseen, [role=tree] .name, #cluster-id, svg'))
     .filter(it => it.getBoundingClientRect().right > innerWidth
         || (it.clientWidth > 0 && it.scrollWidth > it.clientWidth + 1 && !it.matches('input')))
     .map(it => it.outerHTML.slice(0, 80))";
@@ -57,7 +60,8 @@ fn a_browser_shows_and_changes_the_data() {
     visit.pages_a_stream();
     visit.shows_consumer_groups();
     visit.sets_and_removes_the_ttl_of_a_field();
-    visit.shows_a_type_without_rows();
+    visit.describes_filters_and_sketches();
+    visit.shows_and_edits_documents();
     visit.renames_and_deletes();
     visit.shows_markup_as_text();
     visit.types_commands();
@@ -294,12 +298,28 @@ impl Visit {
         self.page.press("Escape");
     }
 
-    fn shows_a_type_without_rows(&mut self) {
-        self.call(&["BF.ADD", "sieve", "item"]);
-        self.open("sieve");
-        for text in ["MBbloom--", "in memory", "no rows to show"] {
-            self.page.shows("#value", text);
+    fn describes_filters_and_sketches(&mut self) {
+        for (line, type_name, figure) in [
+            ("BF.RESERVE sieve 0.01 1234", "MBbloom--", "Capacity\t1,234"),
+            ("CF.RESERVE cuckoo 100 BUCKETSIZE 3", "MBbloomCF", "Bucket size\t3"),
+            ("CMS.INITBYDIM counts 17 2", "CMSk-TYPE", "width\t17"),
+            ("TOPK.RESERVE hitters 3 8 7 0.5", "TopK-TYPE", "decay\t0.5"),
+            ("TDIGEST.CREATE quantiles COMPRESSION 50", "TDIS-TYPE", "Compression\t50"),
+        ] {
+            let words: Vec<_> = line.split(' ').collect();
+            self.call(&words);
+            self.page.run(&format!("location.hash = '#/keys?type={type_name}'"));
+            self.page
+                .until(&format!("document.querySelector('#type-filter').value == '{type_name}'"));
+            self.page.shows("#tree", words[1]);
+            self.page.scans_to("1 match");
+            self.page.choose("#tree > div");
+            for text in [words[1], "in memory", figure] {
+                self.page.shows("#value", text);
+            }
         }
+        self.page.run("location.hash = '#/keys'");
+        self.page.shows("#tree", "queue");
     }
 
     /// Makes a key whose name is its type. That is so many places down in the choice of types.
@@ -430,7 +450,7 @@ impl Visit {
             self.assert_nothing_is_cut();
         }
         self.go_to("keys");
-        for key in ["bytes0", "queue", "ZADD<", "account", "orders"] {
+        for key in ["bytes0", "queue", "ZADD<", "account", "odd-names", "sieve", "orders"] {
             self.open(key);
             self.assert_nothing_is_cut();
         }

@@ -222,8 +222,8 @@ function addTreeRow(parent, row) {
 /** The type, the size and the TTL of a key. */
 async function factsOf(key) {
   const [type, left] = await Promise.all([session.call("TYPE", key), session.maybe("PTTL", key)]);
-  const deadline = expiryOf(left);
-  return { type, deadline, size: TYPES.has(type) ? await session.maybe(TYPES.get(type).length, key) : null };
+  const deadline = expiryOf(left), length = TYPES.get(type)?.length;
+  return { type, deadline, size: length ? await session.maybe(length, key) : null };
 }
 
 async function showFacts(element, key) {
@@ -286,11 +286,10 @@ function noteKey(key, facts) {
 }
 
 /** The keys of a tree view (WAI-ARIA Authoring Practices). */
-function moveInTree(event) {
-  const at = treeRows.findIndex(row => row.element === event.target), row = treeRows[at];
+function moveInTree(event, { rows, activate, choose, isOpen, parentOf, actions }) {
+  const at = rows.findIndex(row => row.element === event.target), row = rows[at];
   if (!row || event.altKey || event.ctrlKey || event.metaKey) return;
-  const go = to => activate(treeRows[Math.max(0, Math.min(treeRows.length - 1, to))]);
-  const isOpen = openFolders.has(row.prefix), above = treeRows.findIndex(other => other.prefix === row.parent);
+  const go = to => activate(rows[Math.max(0, Math.min(rows.length - 1, to))]);
   const action = {
     ArrowDown: () => go(at + 1),
     ArrowUp: () => go(at - 1),
@@ -298,15 +297,26 @@ function moveInTree(event) {
     PageUp: () => go(at - 15),
     Home: () => go(0),
     End: () => go(Infinity),
-    ArrowRight: () => (isOpen ? go(at + 1) : choose(row)),
-    ArrowLeft: () => (isOpen ? choose(row) : go(above < 0 ? at : above)),
-    Enter: () => choose(row),
-    " ": () => choose(row),
-    Delete: () => row.key !== undefined && askDelete(row.key),
+    ArrowRight: () => (isOpen(row) ? go(at + 1) : choose(row)),
+    ArrowLeft: () => (isOpen(row) ? choose(row) : activate(parentOf(row) ?? row)),
+    Enter: choose,
+    " ": choose,
+    ...actions,
   }[event.key];
   if (!action) return;
   event.preventDefault();
-  attempt(action);
+  attempt(() => action(row));
+}
+
+function moveInKeys(event) {
+  moveInTree(event, {
+    rows: treeRows,
+    activate,
+    choose,
+    isOpen: row => openFolders.has(row.prefix),
+    parentOf: row => treeRows.find(other => other.prefix === row.parent),
+    actions: { Delete: row => row.key !== undefined && askDelete(row.key) },
+  });
 }
 
 /** Searches for the text and the type in the controls. */
@@ -318,7 +328,7 @@ function applyFilter(isTyping = false) {
 
 function startKeys() {
   for (const [type, title] of TYPE_FILTERS) add(byId("type-filter"), "option", { value: type }, title);
-  byId("tree").onkeydown = moveInTree;
+  byId("tree").onkeydown = moveInKeys;
   byId("type-filter").onchange = () => attempt(applyFilter);
   byId("filter").oninput = () => {
     clearTimeout(findKeys.timer);

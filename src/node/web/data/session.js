@@ -154,13 +154,18 @@ const session = new Session();
  * Runs commands as a transaction, if the reply to `question` is still `expected`: an edit must not hit another
  * element than the one that was shown. It has a session of its own, so that no other command gets into it.
  */
-async function transact(key, question, expected, commands) {
+function transact(key, question, expected, commands) {
+  return transactIf(key, async own => await own.call(...question) === expected, commands);
+}
+
+/** Runs commands as a transaction, if `isUnchanged` holds. That function gets the session that watches the key. */
+async function transactIf(key, isUnchanged, commands) {
   const own = new Session();
   try {
     // Other clients may change other elements of the key meanwhile.
     for (let attempt = 0; attempt < 5; attempt++) {
       await own.call("WATCH", key);
-      if (await own.call(...question) !== expected) throw new Refusal(CHANGED);
+      if (!await isUnchanged(own)) throw new Refusal(CHANGED);
       await own.call("MULTI");
       for (const words of commands) await own.call(...words);
       if (await own.call("EXEC") !== null) return;

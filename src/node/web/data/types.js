@@ -106,11 +106,25 @@ const TYPES = new Map(Object.entries({
     viewer: ([, fields]) => pairsOf(fields),
     remove: (key, [id]) => session.call("XDEL", key, id),
   },
+  "ReJSON-RL": {
+    title: "JSON",
+    fields: [longField("Document", "{}")],
+    add: (key, text) => mustDo(TAKEN, "JSON.SET", key, "$", text, "NX"),
+  },
+}));
+
+/** Filters and sketches have no elements to show, but a command that describes them. */
+const SKETCHES = new Map(Object.entries({
+  "MBbloom--": { title: "Bloom filter", info: "BF.INFO" },
+  MBbloomCF: { title: "Cuckoo filter", info: "CF.INFO" },
+  "CMSk-TYPE": { title: "Count-min sketch", info: "CMS.INFO" },
+  "TopK-TYPE": { title: "Top-k", info: "TOPK.INFO" },
+  "TDIS-TYPE": { title: "t-digest", info: "TDIGEST.INFO" },
 }));
 
 /** The choices of the filter by type: the name in SCAN, and the title. */
 const TYPE_FILTERS = new Map([
-  ["", "All types"], ...[...TYPES.keys()].map(type => [type, type]), ["MBbloom--", "Bloom filter"],
+  ["", "All types"], ...[...TYPES, ...SKETCHES].map(([type, { title }]) => [type, title ?? type]),
 ]);
 
 const TAKEN = "A key with this name exists already.";

@@ -38,6 +38,8 @@ async function loadKey(change = {}, isNew = false) {
       addKeyFacts(content, head, key, facts, memory);
       if (facts.type === "string") await addString(content, place, facts.size ?? 0);
       else if (facts.type === "stream") await addStream(content, place, facts.size ?? 0);
+      else if (facts.type === "ReJSON-RL") await addDocument(content, place);
+      else if (SKETCHES.has(facts.type)) await addSketch(content, key, SKETCHES.get(facts.type));
       else if (TYPES.has(facts.type)) await addElements(content, place, TYPES.get(facts.type), facts.size ?? 0);
       else add(content, "p", { class: "hollow" }, "This type has no rows to show. The console takes its commands.");
     }
@@ -163,6 +165,13 @@ async function addElements(content, place, type, size, bar = add(content, "div",
   if (rows.length === 0) add(sheet, "p", { class: "hollow" }, "Nothing on this page.");
 }
 
+async function addSketch(content, key, { title, info }) {
+  const figures = await session.call(info, key);
+  add(add(content, "div", { class: "strip" }), "small", {}, `${title}. The console takes its commands.`);
+  const body = addTable(add(content, "div", { class: "sheet" }), [info, "#Value"]);
+  for (const [name, value] of figures) addRow(body, [name, typeof value === "number" ? number(value) : value ?? "–"]);
+}
+
 function addStream(content, place, size) {
   const form = place.form ?? "Entries", bar = addFormChoice(content, ["Entries", "Consumer groups"], form);
   if (form === "Entries") return addElements(content, place, TYPES.get("stream"), size, bar);
@@ -275,7 +284,7 @@ function askNewKey() {
   openDialog("New key", "Create", fields => {
     const readName = addBytesField(fields, { title: "Name" });
     const choice = add(add(add(fields, "div", { class: "field" }), "label", {}, "Type"), "select");
-    for (const name of TYPES.keys()) add(choice, "option", {}, name);
+    for (const name of TYPES.keys()) add(choice, "option", { value: name }, TYPE_FILTERS.get(name));
     const rest = add(fields, "div"), type = () => TYPES.get(choice.value);
     let read;
     choice.onchange = () => {
