@@ -23,7 +23,7 @@ use super::failure::{Failure, named_nodes};
 use super::info::{Info, ListedGroup};
 use super::output::write_whole;
 use crate::client::{Connection, Options};
-use crate::config::ConnectionArgs;
+use crate::config::{ConnectionArgs, Switch};
 use crate::store::slot::slot_number;
 use crate::types::groups::{SlotRange, SlotSet, Title};
 use crate::types::{Record, counted, counted_keys};
@@ -57,6 +57,11 @@ pub struct ExportArgs {
     #[arg(long, value_name = "SERVER")]
     rdb_for: Option<RdbReader>,
 
+    /// Whether the RDB file gets JSON documents. A server without a JSON module refuses such a file
+    /// [default: yes for redis-8.8, otherwise no]
+    #[arg(long, value_name = "yes|no", hide_possible_values = true)]
+    rdb_json: Option<Switch>,
+
     /// The file to write; `-` for standard output
     file: PathBuf,
 
@@ -69,13 +74,18 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     if args.rdb_for.is_some() && args.form != OutputForm::Rdb {
         return Err(Failure::usage("--rdb-for needs --form rdb"));
     }
+    if args.rdb_json.is_some() && args.form != OutputForm::Rdb {
+        return Err(Failure::usage("--rdb-json needs --form rdb"));
+    }
     // Only a warning: released versions write JSON under any name.
     if args.form != OutputForm::Rdb && args.file.extension().is_some_and(|it| it == "rdb") {
         eprintln!("warning: {} is not RDB without --form rdb", args.file.display());
     }
     let (keys, losses, contents) = write_whole(&args.file, |out| {
-        let (out, missing) =
-            (Writer::new(args.form, args.rdb_for, out)?, SlotSet::of(SlotRange::ALL));
+        let (out, missing) = (
+            Writer::new(args.form, args.rdb_for, args.rdb_json, out)?,
+            SlotSet::of(SlotRange::ALL),
+        );
         let mut export = Export { out, missing, losses: Losses::default() };
         let contents = match &args.backup {
             Some(path) => export.write(&mut File::open(path).map_err(Failure::at(path))?, path)?,
@@ -99,8 +109,7 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     if let Some((path, caveats)) = args.backup.as_ref().zip(contents.caveats()) {
         eprintln!("{}: {caveats}", path.display());
     }
-    let Losses { count: count @ 1.., has_later_format } = losses else { return Ok(()) };
-    let remedy = if has_later_format { ": see --rdb-for" } else { "" };
+    let (count @ 1.., remedy) = (losses.count, losses.remedy()) else { return Ok(()) };
     Err(Failure::refused(format!(
         "the file lacks all or a part of {}{remedy}",
         counted_keys(count)

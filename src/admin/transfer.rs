@@ -15,7 +15,8 @@
 //! `fields` has the deadlines of the fields of a hash in both forms, `streams` streams.
 //!
 //! A [`ValueType`](crate::values::ValueType) has its encoding as the `value` in JSON, and in RESP
-//! its own commands after the `DEL`.
+//! its own commands after the `DEL`. A JSON document has its text instead of its encoding, as a
+//! string: most readers of JSON would reorder the members of an object, and round long integers.
 //!
 //! **Libraries** of functions come last: an object with the field `library`, which has the code, or
 //! `FUNCTION LOAD REPLACE code`.
@@ -70,7 +71,8 @@ pub enum Content {
     Stream(Steps),
     /// A whole value that is a `ValueType`.
     Object(Object),
-    /// A piece of the encoding of such a value. [`Items`] joins the pieces.
+    /// A piece of the encoding of such a value, or of the text of a document.
+    /// [`Items`] joins the pieces.
     Piece(ObjectType, Vec<u8>),
 }
 

@@ -7,7 +7,8 @@ use super::error::Error;
 use super::format::{Family, opcodes};
 use super::input::Input;
 use super::item::{Content, Item, Key, LeftOut, Reason};
-use super::read_value::{Begun, CollectionReader, Encoding, skip_key_metadata, skip_module};
+use super::modules::{skip_key_metadata, skip_module_data};
+use super::read_value::{Begun, CollectionReader, Encoding};
 use crate::types::{Database, UnixTime};
 
 /// Files have a checksum from this version on.
@@ -110,7 +111,7 @@ impl<R: Read> Decoder<R> {
                 (opcodes::FUNCTION2, _) => self.ready.push_back(Item::Library(input.string()?)),
                 (opcodes::FUNCTION_PRE_GA, _) => self.skip_old_library()?,
                 (opcodes::MODULE_AUX, _) => {
-                    let reason = Reason::ModuleData(skip_module(input)?);
+                    let reason = Reason::ModuleData(skip_module_data(input)?);
                     self.ready.push_back(Item::LeftOut(LeftOut { key: None, reason }));
                 }
                 (opcodes::KEY_META, Family::Redis) => {
@@ -159,8 +160,8 @@ impl<R: Read> Decoder<R> {
         head.name = self.input.string()?;
         match encoding.begin(&mut self.input)? {
             Begun::Skipped(reason) => self.leave_out(&head.name, reason),
-            Begun::String(string) => match self.place(&head.name) {
-                Ok(database) => self.end_key(database, head, Content::String(string), None),
+            Begun::Whole(value) => match self.place(&head.name) {
+                Ok(database) => self.end_key(database, head, value, None),
                 Err(reason) => self.leave_out(&head.name, reason),
             },
             Begun::Collection(reader) => self.read_part(head, reader)?,

@@ -7,6 +7,7 @@ use super::item::{LeftOut, Reason};
 use super::output::Output;
 use super::write_value::Writable;
 use crate::types::{Database, Record, UnixTime};
+use crate::values::ObjectRef;
 
 /// Writes an RDB file. It buffers its writes, and keeps no value.
 ///
@@ -16,6 +17,7 @@ pub struct Encoder<W: Write> {
     output: Output<W>,
     format: Format,
     now: UnixTime,
+    writes_json: bool,
     /// The database of the latest key.
     selected: Option<Database>,
     keys: u64,
@@ -30,7 +32,13 @@ impl<W: Write> Encoder<W> {
             _ => format!("REDIS{:04}", format.version()),
         };
         output.bytes(header.as_bytes())?;
-        Ok(Encoder { output, format, now, selected: None, keys: 0 })
+        Ok(Encoder { output, format, now, writes_json: false, selected: None, keys: 0 })
+    }
+
+    /// Says whether JSON documents are written. At first they are left out: a server without a JSON
+    /// module refuses the whole file at the first one.
+    pub fn with_json(self, writes_json: bool) -> Encoder<W> {
+        Encoder { writes_json, ..self }
     }
 
     /// Writes a record with its stored name, unless it is a tombstone. Records may come in any
@@ -42,12 +50,14 @@ impl<W: Write> Encoder<W> {
         let (database, key) = Database::split(record.key());
         let left_out = |reason| LeftOut { key: Some((database.0.into(), key.to_vec())), reason };
         let value = match (record.object(), record.content()) {
-            (Some(object), _) => match object.collection() {
-                Some(collection) => {
-                    Writable::Collection { collection, format: self.format, now: self.now }
-                }
-                None => return Ok(Some(left_out(Reason::OwnType(object.object_type().name())))),
-            },
+            (Some(ObjectRef::Collection(collection)), _) => {
+                Writable::Collection { collection, format: self.format, now: self.now }
+            }
+            (Some(ObjectRef::Json(document)), _) if self.writes_json => Writable::Json(document),
+            (Some(ObjectRef::Json(_)), _) => return Ok(Some(left_out(Reason::NoJsonModule))),
+            (Some(object), _) => {
+                return Ok(Some(left_out(Reason::OwnType(object.object_type().name()))));
+            }
             (None, Some(string)) => Writable::String(string),
             (None, None) => return Ok(None),
         };

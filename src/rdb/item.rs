@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::types::{Database, UnixTime};
+use crate::values::json::Json;
 use crate::values::{Collection, STREAM_NAME_LEN_MAX};
 
 /// One thing in a file.
@@ -57,6 +58,8 @@ pub enum Content {
     /// Each part of a stream in several parts has entries, and the last one has the groups. So the
     /// [steps](crate::values::StreamRef::steps) of all parts in turn build the stream.
     Collection(Collection),
+    /// A JSON document, which never comes in parts.
+    Json(Json),
 }
 
 /// Data that a decoder or an encoder has left out.
@@ -71,9 +74,21 @@ pub struct LeftOut {
 /// Why data is left out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
-    /// The value has the type of a module, such as `ReJSON-RL`.
+    /// The value has the type of a module, such as `MBbloom--`.
     #[error("its type {0} belongs to a module")]
     ModuleValue(String),
+    /// The value is a JSON document in this encoding, which is not its text.
+    #[error(
+        "it is a JSON document in the binary encoding {0}, which NodeSync does not read: \
+         `nodesync import --from-redis` without --follow copies it as text"
+    )]
+    JsonEncoding(u64),
+    /// The text of a JSON document has this mistake, or exceeds this limit.
+    #[error("its JSON text is refused: {0}")]
+    JsonText(String),
+    /// The value is a JSON document, and the file is for a server that would refuse all of it.
+    #[error("a JSON document, which needs Redis 8 or a JSON module")]
+    NoJsonModule,
     /// A module has saved data of its own, such as the definitions of indexes.
     #[error("data of the module type {0}")]
     ModuleData(String),

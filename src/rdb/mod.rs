@@ -28,11 +28,12 @@
 //! | `item`, `format`, `error` | what a file holds; versions and type numbers; failures |
 //! | `read_value`, `write_value` | the value of one key |
 //! | `read_stream`, `write_stream` | a stream with its groups |
+//! | `modules` | JSON documents, and the other values of modules |
 //! | `input`, `output` | lengths and strings |
 //! | `listpack`, `packed`, `lzf` | the encodings inside a string |
 //!
-//! No length is believed before its bytes have arrived. Values of modules are skipped and named.
-//! That includes Bloom filters, whose hash functions differ from ours.
+//! No length is believed before its bytes have arrived. Values of modules are skipped and named,
+//! except JSON documents. That includes filters and sketches, whose forms differ from ours.
 
 mod decoder;
 mod encoder;
@@ -42,6 +43,7 @@ mod input;
 mod item;
 mod listpack;
 mod lzf;
+mod modules;
 mod output;
 mod packed;
 pub mod payload;

@@ -22,7 +22,7 @@ use super::read_value::{Begun, Encoding};
 use super::write_value::Writable;
 use crate::types::libraries::{BYTES_MAX, LIBRARIES_MAX};
 use crate::types::{UnixTime, Value, dump as own};
-use crate::values::{Consumer, Kind, StreamRef};
+use crate::values::{Consumer, Kind, ObjectRef, StreamRef};
 
 /// A value may be this many times as long as its payload, so that the work for a request stays in
 /// proportion to it. LZF reaches 88, and integers are two or three times as long in digits.
@@ -37,13 +37,20 @@ const ACTIVE_TIME: u8 = b'A';
 /// The payload of a string or an object, in the oldest version that holds all of it.
 ///
 /// Redis 7.0 restores it, unless [`Format::Redis70`] cannot hold it: then it has a later version of
-/// `family`, or that of Redis 8.8. A type that RDB lacks has NodeSync's own payload.
+/// `family`, or that of Redis 8.8. A document needs a JSON module there. A type that RDB lacks
+/// has NodeSync's own payload.
 pub fn dump(value: &Value, family: Family) -> Value {
     let Some(object) = value.object() else {
         let string = Writable::String(value.content());
         return pack(Format::Redis70, value.len(), |out| write_value(string, out));
     };
-    let Some(collection) = object.collection() else { return own::pack(value) };
+    let collection = match object {
+        ObjectRef::Collection(collection) => collection,
+        ObjectRef::Json(document) => {
+            return pack(Format::Redis70, 0, |out| write_value(Writable::Json(document), out));
+        }
+        _ => return own::pack(value),
+    };
     let writable = |format| Writable::Collection { collection, format, now: UnixTime(0) };
     let format = match (writable(Format::Redis70).loss(), family) {
         (None, _) => Format::Redis70,
@@ -141,7 +148,7 @@ pub fn restore(payload: &[u8], len_max: usize) -> Result<Content, Error> {
 fn read_value(input: &mut Input<&[u8]>) -> Result<Content, Error> {
     let refused = |reason| Error::Unsupported(format!("the value cannot be restored: {reason}"));
     let mut reader = match Encoding::of(input.byte()?, input)?.begin(input)? {
-        Begun::String(string) => return Ok(Content::String(string)),
+        Begun::Whole(value) => return Ok(value),
         Begun::Skipped(reason) => return Err(refused(reason)),
         Begun::Collection(reader) => reader,
     };

@@ -6,8 +6,9 @@ use std::mem;
 use super::error::Error;
 use super::format::{Family, types};
 use super::input::Input;
-use super::item::Reason;
+use super::item::{Content, Reason};
 use super::listpack::Element;
+use super::modules::read_module_value;
 use super::packed::{Packed, Packing};
 use super::read_stream::StreamReader;
 use crate::values::{Collection, CollectionBuilder, Entry, Kind, Score};
@@ -93,7 +94,7 @@ impl Encoding {
     pub fn begin(self, input: &mut Input<impl Read>) -> Result<Begun, Error> {
         Ok(match self {
             Encoding::String => match input.string_unless_long()? {
-                Some(string) => Begun::String(string),
+                Some(string) => Begun::Whole(Content::String(string)),
                 None => Begun::Skipped(Reason::LongString),
             },
             Encoding::Elements(kind, layout) => {
@@ -104,7 +105,10 @@ impl Encoding {
                 let reader = StreamReader::begin(input, version)?;
                 Begun::Collection(CollectionReader::Stream(Box::new(reader)))
             }
-            Encoding::Module => Begun::Skipped(Reason::ModuleValue(skip_module(input)?)),
+            Encoding::Module => match read_module_value(input)? {
+                Ok(document) => Begun::Whole(Content::Json(document)),
+                Err(reason) => Begun::Skipped(reason),
+            },
             Encoding::Array => skip_array(input).map(|()| Begun::Skipped(Reason::Array))?,
         })
     }
@@ -112,7 +116,8 @@ impl Encoding {
 
 /// A value whose reading has begun.
 pub enum Begun {
-    String(Vec<u8>),
+    /// A string or a document, which is read to its end.
+    Whole(Content),
     Collection(CollectionReader),
     /// NodeSync cannot hold it, and the input is past it.
     Skipped(Reason),
@@ -294,39 +299,6 @@ fn read_text_score(input: &mut Input<impl Read>) -> Result<Score, Error> {
         len => {
             let text: Vec<u8> = (0..len).map(|_| input.byte()).collect::<Result<_, _>>()?;
             score(parse_float(&text))
-        }
-    }
-}
-
-/// Skips a value or the auxiliary data of a module, and returns the name of its type.
-pub fn skip_module(input: &mut Input<impl Read>) -> Result<String, Error> {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    // Nine letters of six bits, then ten bits of the module's own version.
-    let id = input.length()?;
-    let letter = |place: u32| char::from(LETTERS[(id >> (58 - 6 * place)) as usize % 64]);
-    skip_module_fields(input)?;
-    Ok((0..9).map(letter).collect())
-}
-
-/// Skips what modules have attached to the next key.
-pub fn skip_key_metadata(input: &mut Input<impl Read>) -> Result<(), Error> {
-    for _ in 0..input.length()? {
-        let _class: [u8; 4] = input.array()?;
-        skip_module_fields(input)?;
-    }
-    Ok(())
-}
-
-/// Each field that a module writes has its type before it (`RDB_MODULE_OPCODE_…`).
-fn skip_module_fields(input: &mut Input<impl Read>) -> Result<(), Error> {
-    loop {
-        match input.length()? {
-            0 => return Ok(()),
-            1 | 2 => input.skip_lengths(1)?,
-            3 => _ = input.array::<4>()?,
-            4 => _ = input.array::<8>()?,
-            5 => input.skip_string()?,
-            _ => return Err(Error::Damaged("value of a module")),
         }
     }
 }

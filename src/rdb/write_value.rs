@@ -7,15 +7,18 @@ use std::io::{self, Write};
 
 use super::format::{Format, types};
 use super::item::Reason;
+use super::modules::write_document;
 use super::output::Output;
 use super::write_stream::{has_disputed_string, needs_redis_88, write_stream};
 use crate::types::UnixTime;
+use crate::values::json::Json;
 use crate::values::{CollectionRef, Content, Kind, Score};
 
 /// A value on its way into a file or a payload.
 #[derive(Clone, Copy)]
 pub enum Writable<'a> {
     String(Content<'a>),
+    Json(&'a Json),
     /// A collection in this format, without the fields that have expired at `now`.
     Collection {
         collection: CollectionRef<'a>,
@@ -26,7 +29,11 @@ pub enum Writable<'a> {
 
 impl Writable<'_> {
     pub fn type_number(self) -> u8 {
-        let Writable::Collection { collection, format, now } = self else { return types::STRING };
+        let (collection, format, now) = match self {
+            Writable::String(_) => return types::STRING,
+            Writable::Json(_) => return types::MODULE_2,
+            Writable::Collection { collection, format, now } => (collection, format, now),
+        };
         let has_expiries = collection.next_deadline(now.0).is_some();
         match (collection.kind(), format) {
             (Kind::List, _) => types::LIST,
@@ -61,6 +68,7 @@ impl Writable<'_> {
                 out.count(string.len())?;
                 return string.pieces(0).try_for_each(|piece| out.bytes(piece));
             }
+            Writable::Json(document) => return write_document(document, out),
             Writable::Collection { collection, format, now } => (collection, format, now),
         };
         if let Some(stream) = collection.stream() {

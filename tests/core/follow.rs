@@ -12,6 +12,8 @@ use nodesync::types::{
     Database, Entry, Founding, Level, LinkStatus, MemoryLimit, NodeId, Outcome, Payload, Progress,
     Proposal, Rejected, RequestId, Source, Stamp, UnixTime, Version, Write,
 };
+use nodesync::values::ObjectRef;
+use nodesync::values::json::Json;
 
 use crate::psync::resp;
 
@@ -214,7 +216,7 @@ fn a_part_of_a_copy_is_neither_read_nor_kept_also_after_a_snapshot_or_a_restore(
 #[test]
 fn a_command_that_cannot_be_done_stops_the_link_before_its_transaction() {
     for (line, reason) in [
-        ("JSON.SET doc $ 1", "'JSON.SET doc' in database 0: NodeSync has no such command"),
+        ("TS.ADD series * 1", "'TS.ADD series' in database 0: NodeSync has no such command"),
         ("MOVE copied 16", "out of range"),
         ("EVAL return 0", "effects of scripts"),
         ("RESTORE k 0 damaged", "payload"),
@@ -258,4 +260,21 @@ fn at_the_memory_limit_the_link_waits_and_says_so() {
     let source = log.source();
     assert_eq!((source.status, source.behind_since), (LinkStatus::Up, None));
     assert_eq!(log.get(0, "n"), text("1"));
+}
+
+#[test]
+fn a_document_of_the_copy_takes_the_commands_of_the_stream() {
+    let mut log = Log::following();
+    let mut follower = log.copying();
+    let value = Content::Json(Json::parse(br#"{"n":1,"list":[]}"#).unwrap());
+    let key = Key { database: Database(2), name: "d".into(), expiry: None, value, has_more: false };
+    for item in [Some(Item::Key(key)), None] {
+        follower.take_item(item, START);
+        log.serve(&mut follower);
+    }
+    log.stream(&mut follower, &["SELECT 2", "JSON.NUMINCRBY d $.n 2", "JSON.ARRAPPEND d $.list 7"]);
+    let (snapshot, name) = (log.writer.snapshot(), Database(2).qualify(b"d"));
+    let record = snapshot.records().find(|record| record.key() == &name[..]).unwrap();
+    let Some(ObjectRef::Json(document)) = record.object() else { panic!("{record:?}") };
+    assert_eq!(document.to_text(), br#"{"n":3,"list":[7]}"#);
 }

@@ -13,7 +13,7 @@ mod samples;
 use crc::{CRC_64_REDIS, Crc};
 use nodesync::rdb::{Content, Decoder, Error, Family, Item, is_rdb, payload};
 use nodesync::types::{Record, Value, Version};
-use nodesync::values::{Collection, Step};
+use nodesync::values::{Collection, Object, Step};
 
 use super::Case;
 pub use samples::seeds;
@@ -54,6 +54,7 @@ fn contents(items: &[Item]) -> Vec<String> {
         let lines = match &key.value {
             Content::String(string) => vec![format!("{string:?}")],
             Content::Collection(collection) => lines(collection),
+            Content::Json(document) => vec![format!("{:?}", document.to_text())],
         };
         all.extend(lines.iter().map(|line| format!("{:?} {:?} {line}", key.name, key.expiry)));
     }
@@ -62,11 +63,12 @@ fn contents(items: &[Item]) -> Vec<String> {
 }
 
 fn stored(content: &Content) -> Value {
-    let collection = match content {
+    let object = match content {
         Content::String(string) => return string.clone().into(),
-        Content::Collection(collection) => collection,
+        Content::Collection(collection) => Object::Collection(collection.clone()),
+        Content::Json(document) => Object::Json(document.clone()),
     };
-    let record = Record::of_collection(Version::default(), &[], collection.clone(), None);
+    let record = Record::of_object(Version::default(), &[], object, None);
     record.share_object().expect("no collection is empty")
 }
 
@@ -98,6 +100,8 @@ pub fn run(case: &Case<'_>) -> bool {
         let len = match &content {
             Content::String(string) => string.len(),
             Content::Collection(collection) => collection.as_ref().len(),
+            // The limit holds for the text in the payload. `1e15` is printed with 18 bytes.
+            Content::Json(document) => document.to_text().len() / 5,
         };
         assert!(len <= PAYLOAD_VALUE_LEN_MAX, "{len} bytes");
         check_value(&content);

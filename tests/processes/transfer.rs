@@ -3,6 +3,7 @@
 //! whether the values are still the same.
 
 mod compare;
+mod documents;
 mod files;
 mod following;
 mod sample;

@@ -8,8 +8,9 @@ use crate::admin::Failure;
 use crate::admin::reply::{bytes, items, number, page, strings};
 use crate::admin::transfer::PART_BYTES;
 use crate::client::Reply;
-use crate::values::Score;
 use crate::values::hyperloglog::HyperLogLog;
+use crate::values::json::{Budget, Json};
+use crate::values::{Score, ValueType};
 
 /// The elements in the first page of a collection, whose size tells how many the next may have.
 pub const FIRST_COUNT: usize = 64;
@@ -29,7 +30,8 @@ pub enum Paging {
     Set,
     Hash,
     Stream,
-    /// A Bloom filter, or a value of a module: only DUMP shows all of it.
+    Json,
+    /// A filter, a sketch, or a value of a module: only DUMP shows all of it.
     Dump,
 }
 
@@ -43,6 +45,7 @@ impl Paging {
             "set" => Paging::Set,
             "hash" => Paging::Hash,
             "stream" => Paging::Stream,
+            Json::NAME => Paging::Json,
             _ => Paging::Dump,
         }
     }
@@ -54,6 +57,7 @@ impl Paging {
             Paging::List | Paging::SortedSet => self.range(key, 0, FIRST_COUNT),
             Paging::Set | Paging::Hash => self.scan(key, b"0", FIRST_COUNT),
             Paging::Stream => Request::new("XLEN", key),
+            Paging::Json => Request::new("JSON.GET", key),
             Paging::Dump => Request::new("DUMP", key),
         }
     }
@@ -62,6 +66,7 @@ impl Paging {
     pub fn compare_whole(self, pages: &[Reply; 2]) -> Option<bool> {
         let is_longer = |len| self.len_of(&pages[0]) >= len;
         match self {
+            Paging::Json => Some(pages[0] == pages[1] || are_equal_documents(pages)),
             Paging::Dump => Some(pages[0] == pages[1]),
             Paging::Stream => (pages[0] != pages[1]).then_some(false),
             Paging::Set | Paging::Hash => {
@@ -88,6 +93,7 @@ impl Paging {
             Paging::Set => "the members differ",
             Paging::Hash => "the fields or their values differ",
             Paging::Stream => "the entries differ",
+            Paging::Json => "the documents differ",
             Paging::Dump => "the payloads of DUMP differ",
         };
         text.to_owned()
@@ -151,6 +157,14 @@ fn have_equal_registers(strings: &[Reply; 2]) -> bool {
         Some(registers)
     });
     first.is_some() && first == second
+}
+
+/// True for two texts of one document. Servers print fractions and escapes differently, and Redis
+/// changes the order of an object's members when it deletes one.
+fn are_equal_documents(texts: &[Reply; 2]) -> bool {
+    let parse = |text| Json::parse(bytes(Some(text))?).ok();
+    let [Some(first), Some(second)] = texts.each_ref().map(parse) else { return false };
+    first.root().equals(second.root(), &mut Budget::default()) == Ok(true)
 }
 
 /// The number of elements that fill a page, if `count` of them have made this reply.

@@ -6,6 +6,7 @@ use clap::ValueEnum;
 
 use crate::admin::transfer::{self, Form};
 use crate::clock::wall_micros;
+use crate::config::Switch;
 use crate::rdb::{Encoder, Format, Reason};
 use crate::types::{Database, Record, UnixTime};
 
@@ -36,6 +37,20 @@ pub struct Losses {
     pub count: u64,
     /// True if a later format would hold more.
     pub has_later_format: bool,
+    /// True if JSON documents are among them.
+    pub has_documents: bool,
+}
+
+impl Losses {
+    /// The end of a message, with the flags that would keep more.
+    pub fn remedy(&self) -> &'static str {
+        match (self.has_later_format, self.has_documents) {
+            (true, true) => ": see --rdb-for and --rdb-json",
+            (true, false) => ": see --rdb-for",
+            (false, true) => ": see --rdb-json",
+            (false, false) => "",
+        }
+    }
 }
 
 /// Writes the file in its form.
@@ -54,6 +69,7 @@ impl<'a> Writer<'a> {
     pub fn new(
         form: OutputForm,
         rdb_for: Option<RdbReader>,
+        rdb_json: Option<Switch>,
         out: &'a mut dyn Write,
     ) -> io::Result<Writer<'a>> {
         let format = match rdb_for {
@@ -67,7 +83,10 @@ impl<'a> Writer<'a> {
             OutputForm::Resp => Form::Resp,
             OutputForm::Rdb => {
                 let encoder = Encoder::new(out, format, UnixTime(wall_micros() / 1000))?;
-                return Ok(Writer::Rdb(Box::new(encoder)));
+                // Of these servers, only Redis 8 comes with a JSON module.
+                let writes_json =
+                    rdb_json.map_or(format == Format::Redis88, |it| it == Switch::Yes);
+                return Ok(Writer::Rdb(Box::new(encoder.with_json(writes_json))));
             }
         };
         Ok(Writer::Text { out, form, selected: Database::ZERO, keys: 0 })
@@ -84,7 +103,11 @@ impl<'a> Writer<'a> {
                 if let Some(left_out) = encoder.record(record)? {
                     eprintln!("not exported: {left_out}");
                     losses.count += 1;
-                    losses.has_later_format |= !matches!(left_out.reason, Reason::OwnType(_));
+                    match left_out.reason {
+                        Reason::OwnType(_) => {}
+                        Reason::NoJsonModule => losses.has_documents = true,
+                        _ => losses.has_later_format = true,
+                    }
                 }
             }
         }

@@ -7,6 +7,7 @@ use super::target::Target;
 use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item, PART_BYTES};
 use crate::rdb::{self, Decoder};
+use crate::values::Object;
 
 /// A collection is held in memory up to this size, and goes in parts beyond it.
 const WHOLE_BYTES_MAX: usize = 16 << 20;
@@ -36,6 +37,7 @@ pub fn read(
                 let value = match value {
                     rdb::Content::String(string) => Content::Text(string),
                     rdb::Content::Collection(collection) => Content::Elements(collection),
+                    rdb::Content::Json(document) => Content::Object(Object::Json(document)),
                 };
                 let item = Item { key: name, value, deadline: expiry, has_more };
                 put(target, found, database.0.into(), item)?;

@@ -15,7 +15,8 @@ use crate::client::{Connection, Reply};
 use crate::clock::wall_micros;
 use crate::types::dump::{Dumped, unpack};
 use crate::types::{UnixTime, VALUE_LEN_MAX};
-use crate::values::{Collection, DEADLINE_MAX, Kind, ObjectType};
+use crate::values::json::Json;
+use crate::values::{Collection, DEADLINE_MAX, Kind, Object, ObjectType, ValueType};
 
 /// A collection of up to this many elements is short. The server needs some milliseconds for it.
 const SHORT_MAX: i64 = 20_000;
@@ -94,7 +95,7 @@ impl<'a> Copying<'a> {
             let page = self.ask(&[&b"SCAN"[..], &cursor, b"COUNT", b"512"])?;
             let (next, keys) = self.page(page)?;
             let keys = keys.into_iter().map(|key| self.bulk(key)).collect::<Result<_, _>>()?;
-            let others = self.copy_strings(keys)?;
+            let others = self.copy_texts(keys, "GET", |text| Ok(Content::Text(text.to_vec())))?;
             self.copy_others(&others)?;
             if next == b"0" {
                 return Ok(());
@@ -118,22 +119,30 @@ impl<'a> Copying<'a> {
         Ok(())
     }
 
-    /// Copies strings; returns the keys that have other values.
-    fn copy_strings(&mut self, keys: Vec<Key>) -> Result<Vec<Key>, Failure> {
-        let ask = |key: &Key| [words("GET", key), words("PTTL", key)];
+    /// Copies the values that `command` returns as one text; returns the keys of other types.
+    /// `convert` gives the value of a text, or the reason why its key is left out.
+    fn copy_texts(
+        &mut self,
+        keys: Vec<Key>,
+        command: &str,
+        convert: fn(&[u8]) -> Result<Content, String>,
+    ) -> Result<Vec<Key>, Failure> {
+        let ask = |key: &Key| [words(command, key), words("PTTL", key)];
         let replies = self.ask_all(&keys.iter().flat_map(ask).collect::<Vec<_>>())?;
         let (mut others, asked_at) = (Vec::new(), now());
         for (key, answers) in keys.into_iter().zip(replies.chunks(2)) {
             match answers {
-                [Reply::Bulk(value), left] => {
-                    if let Expiry::Live(deadline) = self.expiry(left, asked_at)? {
-                        self.target.add(&Item::text(key, value.clone(), deadline))?;
+                [Reply::Bulk(text), left] => match (self.expiry(left, asked_at)?, convert(text)) {
+                    (Expiry::Gone, _) => {}
+                    (Expiry::Live(deadline), Ok(value)) => {
+                        self.target.add(&Item { key, value, deadline, has_more: false })?;
                         self.found.keys += 1;
                     }
-                }
+                    (_, Err(reason)) => self.found.skipped.add(reason, &key),
+                },
                 // The key was deleted or has expired meanwhile.
                 [Reply::Nil, _] => {}
-                [Reply::Error(text), _] if text.starts_with("WRONGTYPE") => others.push(key),
+                [Reply::Error(text), _] if is_wrong_type(text) => others.push(key),
                 [Reply::Error(text), _] => return Err(self.refused(text)),
                 _ => return Err(self.strange()),
             }
@@ -143,16 +152,21 @@ impl<'a> Copying<'a> {
 
     fn copy_others(&mut self, keys: &[Key]) -> Result<(), Failure> {
         let types: Vec<_> = keys.iter().map(|key| words("TYPE", key)).collect();
-        let mut known = Vec::new();
+        let (mut known, mut documents) = (Vec::new(), Vec::new());
         for (key, name) in keys.iter().zip(self.ask_all(&types)?) {
             let Reply::Simple(name) = name else { return Err(self.strange()) };
             match Kind::ALL.into_iter().find(|kind| kind.name() == name) {
                 Some(kind) => known.push((key, kind)),
                 // The key was deleted meanwhile.
                 None if name == "none" => {}
+                None if name == Json::NAME => documents.push(key.clone()),
                 None if ObjectType::named(&name).is_some() && self.copy_dumped(key)? => {}
                 None => self.found.skipped.add(format!("of the type {name}"), key),
             }
+        }
+        // Not by DUMP, which has a binary encoding in later versions of Redis.
+        for key in self.copy_texts(documents, "JSON.GET", document)? {
+            self.found.skipped.add("changed in type: stop the writers".into(), &key);
         }
         let measure = |(key, kind): &(&Key, Kind)| {
             [words(count(*kind), key), vec!["MEMORY".into(), "USAGE".into(), key.to_vec()]]
@@ -449,6 +463,18 @@ impl<'a> Copying<'a> {
     fn strange(&self) -> Failure {
         Failure::io(format!("{} gives an unexpected answer", self.address))
     }
+}
+
+/// The value for a reply to JSON.GET, or the reason why the cluster cannot hold it.
+fn document(text: &[u8]) -> Result<Content, String> {
+    // The error names a place in the text, so it would not let the report count these keys as one.
+    let document = Json::parse(text).map_err(|_| "with JSON beyond NodeSync's limits")?;
+    Ok(Content::Object(Object::Json(document)))
+}
+
+/// True for the error of a command on a key of another type. RedisJSON has its own text.
+fn is_wrong_type(error: &str) -> bool {
+    error.starts_with("WRONGTYPE") || error.contains("wrong Redis type")
 }
 
 /// The command that counts the elements of a key.

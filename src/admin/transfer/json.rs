@@ -72,7 +72,8 @@ pub fn write_elements(
     Ok(())
 }
 
-/// Writes the encoding of an object, in several lines if it is long. `key` is its stored name.
+/// Writes the text of a document or the encoding of another object, in several lines if it is long.
+/// `key` is its stored name.
 pub fn write_encoded(
     key: &[u8],
     object: ObjectRef<'_>,
@@ -86,6 +87,17 @@ pub fn write_encoded(
         fields.extend(has_more.then(|| ("more".into(), true.into())));
         write_line(key, fields, deadline.filter(|_| !has_more), out)
     };
+    if let ObjectRef::Json(document) = object {
+        let text = document.to_text();
+        let mut rest = str::from_utf8(&text).expect("the text of a document is UTF-8");
+        while rest.len() > PART_BYTES {
+            // A cut within a letter would put both parts into base64.
+            let (part, after) = rest.split_at(rest.floor_char_boundary(PART_BYTES));
+            write(part.as_bytes(), true)?;
+            rest = after;
+        }
+        return write(rest.as_bytes(), false);
+    }
     let (mut part, mut written) = (Vec::new(), Ok(()));
     object.encode(&mut |piece| {
         if part.len() >= PART_BYTES {
@@ -236,6 +248,10 @@ pub fn item_of(object: &Map<String, Value>) -> Result<Item, String> {
         Some(of) => match of.kind() {
             Some(Kind::Stream) => Content::Stream(Steps::of_json(value, is_base64)?),
             Some(kind) => Content::Elements(elements_of(kind, value, is_base64)?),
+            // The reader of the line has lost the order of the members.
+            None if of == ObjectType::Json && !value.is_string() => {
+                return Err("the `value` of a JSON document is its text, as one string".into());
+            }
             None => Content::Piece(of, bytes_of("value", value, is_base64)?),
         },
     };

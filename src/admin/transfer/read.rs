@@ -7,7 +7,8 @@ use serde_json::{Deserializer, Map, Value};
 use super::streams::step_of;
 use super::{Content, Item, Steps, add, fields, json};
 use crate::types::UnixTime;
-use crate::values::{Collection, Kind, ObjectType};
+use crate::values::json::Json;
+use crate::values::{Collection, Kind, Object, ObjectType};
 
 /// The longest key or value of any node, in bytes: see
 /// [`VALUE_LEN_MAX`](crate::types::VALUE_LEN_MAX).
@@ -118,7 +119,11 @@ impl<R: BufRead> Items<R> {
         if item.has_more {
             return Ok(None);
         }
-        let object = of.decode(&std::mem::take(&mut self.pieces)).map_err(invalid)?;
+        let whole = std::mem::take(&mut self.pieces);
+        let object = match of {
+            ObjectType::Json => Object::Json(Json::parse(&whole).map_err(invalid)?),
+            _ => of.decode(&whole).map_err(invalid)?,
+        };
         Ok(Some(Item { value: Content::Object(object), ..item }))
     }
 

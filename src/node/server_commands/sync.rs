@@ -143,7 +143,9 @@ impl Conversion<'_> {
 
     /// Writes the file, or stops at the first data that the format cannot hold, and returns that.
     fn write(&mut self, format: Format, out: &mut dyn Write) -> io::Result<Option<LeftOut>> {
-        let (mut encoder, mut written) = (Encoder::new(out, format, self.now)?, Ok(None));
+        // The file stands in for a backup, so it must not lack the documents.
+        let mut encoder = Encoder::new(out, format, self.now)?.with_json(true);
+        let mut written = Ok(None);
         let mut see = |record: &Record| {
             written = encoder.record(record);
             matches!(written, Ok(None)) && !self.client.has_left.load(Ordering::Relaxed)

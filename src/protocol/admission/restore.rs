@@ -6,6 +6,7 @@ use crate::commands::{Command, Restore};
 use crate::protocol::server::info::Limits;
 use crate::rdb::{Content, Error, payload};
 use crate::types::Database;
+use crate::values::{Object, ObjectType};
 
 /// The command with the decoded value of the payload in `args`, and with the stored name of its
 /// key. `buffer` gets both. An error is the reply.
@@ -16,23 +17,28 @@ pub fn decoded<'a>(
     limits: &Limits,
     buffer: &'a mut Vec<u8>,
 ) -> Result<Command<'a>, Reply> {
+    let key_len = database.stored_len(restore.key);
     let kind = match payload::restore(args.at(3), limits.value_bytes_max).map_err(refusal)? {
         Content::String(string) => {
             *buffer = string;
             None
         }
-        Content::Collection(collection) => {
-            let collection = collection.as_ref();
-            buffer.reserve_exact(collection.encoded_len() + database.stored_len(restore.key));
-            collection.encode(&mut |piece| buffer.extend_from_slice(piece));
-            Some(collection.kind().into())
-        }
+        Content::Collection(it) => Some(encode(&Object::Collection(it), key_len, buffer)),
+        Content::Json(it) => Some(encode(&Object::Json(it), key_len, buffer)),
     };
     let len = buffer.len();
-    buffer.reserve_exact(database.stored_len(restore.key));
+    buffer.reserve_exact(key_len);
     database.qualify_into(restore.key, buffer);
     let (value, key) = buffer.split_at(len);
     Ok(restore.with_value(key, kind, value))
+}
+
+/// Appends the encoding of an object, with room for a key after it. Returns the object's type.
+fn encode(object: &Object, key_len: usize, buffer: &mut Vec<u8>) -> ObjectType {
+    let object = object.as_ref();
+    buffer.reserve_exact(object.encoded_len() + key_len);
+    object.encode(&mut |piece| buffer.extend_from_slice(piece));
+    object.object_type()
 }
 
 /// The reply for a payload that cannot be decoded.

@@ -117,15 +117,21 @@ impl Draft {
                 let set = Set { key, value, when: When::Always, get: false, expiry };
                 Command::from(set).encode(&mut self.commands);
             }
+            (Content::Json(document), _) => self.add_whole(key, ObjectRef::Json(document), expiry),
             (Content::Collection(first), false) => {
-                let (kind, mut value) = (first.as_ref().kind().into(), Vec::new());
-                first.as_ref().encode(&mut |piece| value.extend_from_slice(piece));
-                let restore = Restore { key, kind, value: &value, replace: true, expiry };
-                Command::from(restore).encode(&mut self.commands);
+                self.add_whole(key, ObjectRef::Collection(first.as_ref()), expiry);
             }
             (Content::Collection(part), true) => self.add_part(item, key, part.as_ref(), clock)?,
         }
         self.check_len()
+    }
+
+    /// Replaces the value of the key with this stored name.
+    fn add_whole(&mut self, key: &[u8], object: ObjectRef<'_>, expiry: Expiry) {
+        let (kind, mut value) = (object.object_type(), Vec::new());
+        object.encode(&mut |piece| value.extend_from_slice(piece));
+        let restore = Restore { key, kind, value: &value, replace: true, expiry };
+        Command::from(restore).encode(&mut self.commands);
     }
 
     /// Adds further elements to the collection of an item, whose stored name is `key`.

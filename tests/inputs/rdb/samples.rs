@@ -1,6 +1,6 @@
 //! Files and payloads that are built byte by byte, with the values that they stand for.
 
-use nodesync::rdb::{Content, Decoder, Error, Family, Item, payload};
+use nodesync::rdb::{Content, Decoder, Error, Family, Item, Reason, payload};
 use nodesync::values::{Kind, Score};
 
 use super::{decode, repair, stored};
@@ -164,6 +164,22 @@ fn version_20() -> Vec<u8> {
     )
 }
 
+/// Documents in each encoding of `ReJSON-RL`, and one whose text is wrong.
+fn documents() -> Vec<u8> {
+    let document = |name, encoding: u64, text: &[u8], rest: &[u8]| {
+        key(7, name, &[&length(0x45e2_5238_df91_2c00 + encoding), &[5], &string(text), rest])
+    };
+    file(
+        "REDIS0012",
+        &[
+            document("binary", 4, b"\xa1", b"\0"),
+            document("cut", 3, b"[1,", b"\0"),
+            document("older", 2, b"[1.5,null]", b"\x02\0\0"),
+            document("text", 3, b"{\"b\":-1,\"a\":[\"x\"]}", b"\0"),
+        ],
+    )
+}
+
 fn valkey() -> Vec<u8> {
     let fields = [&b"\x02\x01a\x011"[..], &LATER.to_le_bytes(), b"\x01b\x012", &[0xff; 8]];
     file("VALKEY080", &[key(22, "table", &fields)])
@@ -187,6 +203,7 @@ pub fn seeds() -> Seeds {
         ("version-2", version_2()),
         ("version-9", version_9()),
         ("version-20", version_20()),
+        ("documents", documents()),
         ("valkey", valkey()),
         ("payload-list", payload_of(10, &[&nodes])),
         ("payload-sorted-set", payload_of(10, &[&[17], &members])),
@@ -210,6 +227,7 @@ fn shown(value: &Content) -> String {
     let held = match value {
         Content::String(string) => return short(string),
         Content::Collection(collection) => collection.as_ref(),
+        Content::Json(document) => return format!("JSON {}", short(&document.to_text())),
     };
     if let Some(stream) = held.stream() {
         let command = |words: Vec<_>| words.join(&b' ').escape_ascii().to_string();
@@ -297,6 +315,19 @@ fn a_newer_file_is_judged_by_its_types_and_its_family() {
     assert_eq!(error("REDIS0015", &[29]), "NodeSync does not know the type 29 of RDB version 15");
     assert_eq!(error("VALKEY081", &[24]), "NodeSync does not know the type 24 of RDB version 81");
     assert!(error("VALKEY080", &[243]).contains("was importing slots"));
+}
+
+#[test]
+fn a_document_that_cannot_be_read_is_named_and_the_next_ones_count() {
+    let (items, _) = decode(&documents(), usize::MAX).unwrap();
+    let [Item::LeftOut(binary), Item::LeftOut(cut), Item::Key(older), Item::Key(text)] = &items[..]
+    else {
+        panic!("{items:?}");
+    };
+    assert_eq!(binary.reason, Reason::JsonEncoding(4));
+    assert!(matches!(cut.reason, Reason::JsonText(_)), "{cut}");
+    assert_eq!(shown(&older.value), "JSON [1.5,null]");
+    assert_eq!(shown(&text.value), r#"JSON {\"b\":-1,\"a\":[\"x\"]}"#);
 }
 
 #[test]

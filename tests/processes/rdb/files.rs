@@ -42,6 +42,7 @@ fn records(items: &[Item]) -> Vec<Record> {
         Some(match value {
             Content::String(string) => Record::expiring(version, &name, Some(&string), expiry),
             Content::Collection(it) => Record::of_collection(version, &name, it, expiry),
+            Content::Json(it) => Record::of_object(version, &name, Object::Json(it), expiry),
         })
     };
     items.iter().filter_map(record).collect()

@@ -1,0 +1,105 @@
+//! The values of modules. JSON documents are read and written; all others are skipped and named.
+//!
+//! | part | |
+//! |---|---|
+//! | id | a length of 64 bits: nine letters of six bits, then ten bits of the type's encoding |
+//! | fields | each after its opcode, so that a reader needs no module to find their end |
+//! | end | the opcode 0 |
+
+use std::io::{self, Read, Write};
+
+use super::error::Error;
+use super::input::Input;
+use super::item::Reason;
+use super::output::Output;
+use crate::values::ValueType;
+use crate::values::json::Json;
+
+const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+
+const ENCODING_BITS: u32 = 10;
+
+/// The id of `ReJSON-RL`, without its encoding.
+const JSON_ID: u64 = 0x45e2_5238_df91_2c00;
+
+/// The encoding that is the text of the document. Every JSON module from RedisJSON 2.0 on loads it.
+const JSON_TEXT: u64 = 3;
+
+/// The text, and after it fields that are no part of the document.
+const JSON_TEXT_AND_FIELDS: u64 = 2;
+
+/// The kinds of fields (`RDB_MODULE_OPCODE_…`).
+mod opcodes {
+    pub const EOF: u64 = 0;
+    pub const SINT: u64 = 1;
+    pub const UINT: u64 = 2;
+    pub const FLOAT: u64 = 3;
+    pub const DOUBLE: u64 = 4;
+    pub const STRING: u64 = 5;
+}
+
+/// Reads the value of a module to its end: a document, or the reason why it is left out.
+pub fn read_module_value(input: &mut Input<impl Read>) -> Result<Result<Json, Reason>, Error> {
+    let id = input.length()?;
+    let encoding = id % (1 << ENCODING_BITS);
+    let value = match (id - encoding, encoding) {
+        (JSON_ID, JSON_TEXT | JSON_TEXT_AND_FIELDS) => read_document(input)?,
+        // The binary encodings 0 and 4 have no public description.
+        (JSON_ID, _) => Err(Reason::JsonEncoding(encoding)),
+        _ => Err(Reason::ModuleValue(type_name(id))),
+    };
+    skip_fields(input)?;
+    Ok(value)
+}
+
+fn read_document(input: &mut Input<impl Read>) -> Result<Result<Json, Reason>, Error> {
+    if input.length()? != opcodes::STRING {
+        return Err(Error::Damaged("JSON document"));
+    }
+    let Some(text) = input.string_unless_long()? else { return Ok(Err(Reason::LongString)) };
+    // Other servers have other limits, so a refused text is no damage, and the next keys count.
+    Ok(Json::parse(&text).map_err(|error| Reason::JsonText(error.to_string())))
+}
+
+/// Writes what follows the type and the key of a document.
+pub fn write_document(document: &Json, out: &mut Output<impl Write>) -> io::Result<()> {
+    debug_assert_eq!(type_name(JSON_ID), Json::NAME);
+    out.length(JSON_ID | JSON_TEXT)?;
+    out.length(opcodes::STRING)?;
+    out.string(&document.to_text())?;
+    out.length(opcodes::EOF)
+}
+
+/// Skips the auxiliary data of a module, and returns the name of its type.
+pub fn skip_module_data(input: &mut Input<impl Read>) -> Result<String, Error> {
+    let id = input.length()?;
+    skip_fields(input)?;
+    Ok(type_name(id))
+}
+
+/// Skips what modules have attached to the next key.
+pub fn skip_key_metadata(input: &mut Input<impl Read>) -> Result<(), Error> {
+    for _ in 0..input.length()? {
+        let _class: [u8; 4] = input.array()?;
+        skip_fields(input)?;
+    }
+    Ok(())
+}
+
+fn type_name(id: u64) -> String {
+    let letter = |place: u32| char::from(LETTERS[(id >> (58 - 6 * place)) as usize % 64]);
+    (0..9).map(letter).collect()
+}
+
+fn skip_fields(input: &mut Input<impl Read>) -> Result<(), Error> {
+    loop {
+        match input.length()? {
+            opcodes::EOF => return Ok(()),
+            opcodes::SINT | opcodes::UINT => input.skip_lengths(1)?,
+            opcodes::FLOAT => _ = input.array::<4>()?,
+            opcodes::DOUBLE => _ = input.array::<8>()?,
+            opcodes::STRING => input.skip_string()?,
+            _ => return Err(Error::Damaged("value of a module")),
+        }
+    }
+}
