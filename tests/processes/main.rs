@@ -25,6 +25,7 @@ mod figures;
 mod functions;
 mod groups;
 mod groups_tools;
+mod json;
 mod lab;
 mod last_words;
 mod libraries;

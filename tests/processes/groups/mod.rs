@@ -66,13 +66,13 @@ impl Side<'_> {
 
 /// Fails unless the reply to a line prints as `expected`: `+OK`, `:1`, `["a", nil]`.
 #[track_caller]
-fn expect(client: &mut Resp, line: &str, expected: &str) {
+pub fn expect(client: &mut Resp, line: &str, expected: &str) {
     assert_eq!(format!("{:?}", ask(client, line)), expected, "{line}");
 }
 
 /// Fails unless the reply is an error with all of these parts.
 #[track_caller]
-fn assert_error(reply: &Reply, parts: &[&str]) {
+pub fn assert_error(reply: &Reply, parts: &[&str]) {
     let has_parts = |text: &str| parts.iter().all(|part| text.contains(part));
     assert!(reply.error().is_some_and(has_parts), "{reply:?}, expected {parts:?}");
 }
