@@ -229,6 +229,32 @@ fn clusters_that_follow_a_source_keep_the_promises_for_fixed_seeds() {
     run_ranges(&seeds.map(|seed| seed..=seed).collect::<Vec<_>>());
 }
 
+/// The first of the seeds whose clients use JSON documents and sketches; every eighth is one.
+const DOCUMENT_SEED: u64 = 8_000_005;
+
+/// Runs this many seeds with documents.
+fn run_with_documents(count: usize, options: &Options) -> Vec<Report> {
+    let _alone = PROCESSORS.lock();
+    let seeds = (DOCUMENT_SEED..).step_by(8).take(count);
+    seeds.flat_map(|seed| run_seeds(seed, options, |it| it == seed)).collect()
+}
+
+#[test]
+fn documents_and_sketches_keep_the_promises() {
+    let reports = run_with_documents(2, &short(Duration::from_secs(2)));
+    assert!(reports.iter().any(|it| it.coverage.documents > 0), "no document was used");
+}
+
+#[test]
+#[ignore = "long: .ci/run"]
+fn documents_and_sketches_keep_the_promises_in_snapshots_and_moves() {
+    let reports = run_with_documents(6, &Options::default());
+    assert!(reports.iter().any(|it| it.coverage.documents > 0 && it.restored > 0));
+    let has_moved = |it: &Report| it.coverage.groups.0.contains_key("portions owned with keys");
+    let reports = run_with_documents(3, &of_groups(2, Options::default()));
+    assert!(reports.iter().any(|it| it.coverage.documents > 0 && has_moved(it)));
+}
+
 fn run_ranges(ranges: &[RangeInclusive<u64>]) {
     let _alone = PROCESSORS.lock();
     for seeds in ranges {

@@ -50,6 +50,8 @@ pub enum Mutant {
     RewrittenKeyEvicted,
     /// A batch from the source of REPLICAOF applies at any offset, also that of a deposed leader.
     OffsetIgnored,
+    /// A wildcard in the path of a write to a JSON document matches only the first element.
+    WildcardTakesFirst,
     /// A source that hears nothing of its destination serves the given slots again.
     ServedByTimeOut,
     /// A destination serves as soon as its copy is complete.

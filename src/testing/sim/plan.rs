@@ -37,6 +37,12 @@ pub fn follows(seed: u64) -> bool {
     seed >= 2_000_000 && seed % 16 == 9
 }
 
+/// True if the clients of this seed also use JSON documents and sketches. Tests and documents name
+/// other seeds, whose runs must stay as they are.
+pub fn has_documents(seed: u64) -> bool {
+    seed >= 8_000_000 && seed % 8 == 5
+}
+
 /// The world that a seed draws.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -99,6 +105,8 @@ pub struct Plan {
     pub calm_memory_max: u64,
     /// See [`follows`].
     pub follows: bool,
+    /// True if clients also use JSON documents and sketches (`clients/documents.rs`).
+    pub has_documents: bool,
 }
 
 /// The behaviour of all links, as the seed draws it.
@@ -201,8 +209,15 @@ impl Plan {
             evicts: false,
             calm_memory_max: 0,
             follows: false,
+            has_documents: false,
             held: None,
         }
+    }
+
+    /// Lets the clients use documents, whose requests are long.
+    pub fn add_documents(&mut self) {
+        self.has_documents = true;
+        self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 20);
     }
 
     /// The error of one clock's speed, in millionths.

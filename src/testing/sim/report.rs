@@ -65,6 +65,7 @@ impl Report {
         self.requests += other.requests;
         self.answered += other.answered;
         self.eventual += other.eventual;
+        self.coverage.documents += other.coverage.documents;
         self.coverage.groups.add(&other.coverage.groups);
         self.undecided += other.undecided;
     }
@@ -97,6 +98,8 @@ pub struct Coverage {
     pub scripts: u64,
     /// Functions that have moved money, or looked at it.
     pub functions: u64,
+    /// Requests on JSON documents that have ended with their results.
+    pub documents: u64,
     /// Claims of keys for scripts, once for each node that applies one.
     pub claims: u64,
     /// Entries that have left the data at their memory limit, once for each node that applies one.

@@ -8,7 +8,7 @@ use crate::testing::sim::groups;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::options::{Options, TraceDetail};
 use crate::testing::sim::plan::{
-    Plan, follows, has_second_repertoire, has_wake_ups, slow_script_every,
+    Plan, follows, has_documents, has_second_repertoire, has_wake_ups, slow_script_every,
 };
 use crate::testing::sim::report::{Report, Violation, failure_of};
 use crate::testing::sim::trace::Trace;
@@ -50,6 +50,9 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
     memory::limit(seed, options.mutant, &mut plan);
     plan.slow_script_every = slow_script_every(seed);
     plan.has_wake_ups = has_wake_ups(seed);
+    if has_documents(seed) || options.mutant == Some(Mutant::WildcardTakesFirst) {
+        plan.add_documents();
+    }
     if follows(seed) || options.mutant == Some(Mutant::OffsetIgnored) {
         (plan.follows, plan.clients) = (true, 0);
     }

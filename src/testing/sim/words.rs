@@ -11,6 +11,7 @@ use crate::replica::{
 };
 use crate::service::groups::{Addressed, Call, Response};
 use crate::testing::linearizability::Seen;
+use crate::testing::sim::state::documents::{self, is_document};
 use crate::testing::sim::state::{Death, RequestState, Sent, SimRequest};
 use crate::types::{
     Database, Entry, Member, MemberChange, Members, NodeId, Payload, Proposal, RequestId,
@@ -258,7 +259,14 @@ pub fn death(death: Death) -> &'static str {
 
 /// `client 2, eventual: SET k v NX`
 pub fn request(request: &SimRequest) -> String {
-    let words: Vec<_> = request.action.words(&request.key).iter().map(text).collect();
+    let SimRequest { key, action, .. } = request;
+    let words: Vec<_> = if is_document(key) {
+        // The beginning of a long value tells which one it is.
+        let command = documents::commands(key, action).pop().unwrap_or_default();
+        command.iter().map(|word| text(&word[..word.len().min(40)])).collect()
+    } else {
+        action.words(key).iter().map(text).collect()
+    };
     let action = words.join(" ");
     let mode = if request.eventual { "eventual" } else { "strong" };
     format!("client {}, {mode}: {action}", request.client)

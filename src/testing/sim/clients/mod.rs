@@ -2,6 +2,7 @@
 
 pub mod cache;
 mod changes;
+mod documents;
 mod hash_fields;
 pub mod memory;
 mod pubsub;

@@ -8,9 +8,10 @@ use super::script_calls::{self, Means};
 use crate::protocol::Limits;
 use crate::testing::linearizability::queue::QueueStep::{Await, AwaitWork};
 use crate::testing::linearizability::{Action, Seen};
+use crate::testing::sim::state::documents::{self, is_document};
 use crate::testing::sim::state::{
-    KeyAction, MIXED, MONEY, PAIR, RequestState, SimClient, SimEvent, SimRequest, TYPED, WaitsFor,
-    in_own_database, tagged,
+    KeyAction, MIXED, MONEY, PAIR, RequestState, SKETCHES, SimClient, SimEvent, SimRequest, TYPED,
+    WaitsFor, in_own_database, is_pair, tagged,
 };
 use crate::testing::sim::words;
 use crate::testing::sim::world::World;
@@ -41,6 +42,9 @@ impl World {
             let parts = self.load.eventual_parts(client, self.now.0, &mut self.rng);
             self.send_requests(client, parts, true);
             return;
+        }
+        if self.plan.has_documents && self.rng.chance(1, 2) {
+            return self.use_documents(client);
         }
         match self.rng.below(16) {
             0..4 => return self.use_time_or_transactions(client),
@@ -123,7 +127,7 @@ impl World {
         eventual: bool,
     ) -> std::ops::Range<usize> {
         if self.membership.is_some() {
-            let is_plain = |(key, _): &&mut KeyAction| ![PAIR, MIXED].contains(&&key[..]);
+            let is_plain = |(key, _): &&mut KeyAction| !is_pair(key) && key != MIXED;
             parts.iter_mut().filter(is_plain).for_each(|(key, _)| *key = tagged(key));
         }
         let first = self.load.requests.len();
@@ -132,8 +136,8 @@ impl World {
         let pieces = self.rng.chance(1, 5);
         let alone = self.load.clients[client].open.is_empty() && !pieces;
         let writes = parts.iter().any(|(_, action)| *action != Action::Get);
-        let is_money = parts[0].0.starts_with(MONEY);
-        let by_scripts = self.has_scripts() && (is_money || self.rng.chance(1, 4));
+        let needs_script = [MONEY, SKETCHES].iter().any(|name| parts[0].0.starts_with(name));
+        let by_scripts = self.has_scripts() && (needs_script || self.rng.chance(1, 4));
         let means = match by_scripts {
             true if self.calls_functions => Means::Functions,
             true => Means::Scripts,
@@ -314,11 +318,14 @@ impl World {
         *has_left_watch |= sent.is_watched && reply.is_err();
         let is_exec = sent.is_transaction() && !sent.is_watched;
         let may_lack_transactions = self.membership.as_ref().is_some_and(|it| it.has_old_groups);
-        let has_two_slots = may_lack_transactions && sent.key == PAIR;
+        let has_two_slots = may_lack_transactions && is_pair(&sent.key);
         let has_seen_restore = self.membership.as_ref().is_some_and(|it| it.has_seen_restore);
-        let reads_pair = sent.key == PAIR && sent.action == Action::Get;
+        let reads_pair = is_pair(&sent.key) && sent.action == Action::Get;
         let may_be_divided = reads_pair && (may_lack_transactions || has_seen_restore);
         let error = match reply {
+            _ if is_document(&sent.key) && documents::has_missed(&sent.action, reply) => {
+                return Some(RequestState::NotDone);
+            }
             Ok(Seen::Nil) if is_exec && std::mem::take(has_left_watch) => {
                 return Some(RequestState::NotDone);
             }
@@ -328,7 +335,8 @@ impl World {
                 return Some(RequestState::NotDone);
             }
             Ok(reply) => {
-                let seen = self.load.requests[request].result(reply.clone())?;
+                let seen = sent.result(reply.clone())?;
+                self.coverage.documents += u64::from(is_document(&sent.key));
                 return Some(RequestState::Done { at: self.load.moment(), seen });
             }
             Err(error) => error,
@@ -419,12 +427,17 @@ fn encode_strong(key: &[u8], action: &Action, means: Means, out: &mut Vec<u8>) -
             return 2;
         }
         action => {
-            let mut commands = action.commands(key);
+            let mut commands = if is_document(key) {
+                documents::commands(key, action)
+            } else {
+                action.commands(key)
+            };
             // A script does not wait for an element.
             let waits = matches!(action, Action::Queue(_, Await(_) | AwaitWork(_)));
             if let [words] = &mut commands[..]
                 && means != Means::Commands
                 && !waits
+                && !is_pair(key)
                 && words[0] != b"EVAL"
             {
                 *words = script_calls::call(key, action, words, means);

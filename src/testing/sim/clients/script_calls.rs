@@ -1,7 +1,7 @@
 //! The scripts that clients call, each for an action that a command could do too.
 
 use crate::testing::linearizability::Action;
-use crate::testing::sim::state::MONEY;
+use crate::testing::sim::state::{MONEY, SKETCHES};
 
 /// Calls any command. Its keys are not named in advance.
 const ANY: &[u8] = b"return redis.call(unpack(ARGV))";
@@ -19,7 +19,20 @@ const TRANSFER: &[u8] = b"local a, b = KEYS[1], KEYS[1] .. ':debt' \
 const BALANCES: &[u8] = b"local left = redis.call('GET', KEYS[1] .. ':debt') \
     return {redis.call('GET', KEYS[1]), left and left:sub(2)}";
 
-/// The same scripts as functions: name, text and flags.
+/// Adds a new item to a filter or sketch of each type. Returns the number of items in each.
+const TALLY: &[u8] = b"local key, call = KEYS[1], redis.call \
+    if call('EXISTS', key) == 0 then \
+        call('CMS.INITBYDIM', key, 16, 2) call('TOPK.RESERVE', key .. ':top', 2) \
+        call('BF.RESERVE', key .. ':bloom', 1e-9, 4) call('CF.RESERVE', key .. ':cuckoo', 64) \
+        call('TDIGEST.CREATE', key .. ':digest', 'COMPRESSION', 10) \
+    end \
+    local count = call('CMS.INCRBY', key, 'item', 1)[1] \
+    call('TOPK.ADD', key .. ':top', 'item') call('TDIGEST.ADD', key .. ':digest', count) \
+    call('BF.ADD', key .. ':bloom', count) call('CF.ADD', key .. ':cuckoo', count) \
+    return {count, call('TOPK.COUNT', key .. ':top', 'item')[1], call('BF.CARD', key .. ':bloom'), \
+        call('CF.INFO', key .. ':cuckoo')[8], call('TDIGEST.RANK', key .. ':digest', 1e9)[1]}";
+
+/// The same scripts, except `TALLY`, as functions: name, text and flags.
 const FUNCTIONS: [(&str, &[u8], &str); 4] = [
     ("any", ANY, ""),
     ("increment", INCREMENT, ""),
@@ -54,6 +67,7 @@ pub fn call(key: &[u8], action: &Action, command: &[Vec<u8>], means: Means) -> V
     let mut words: Vec<&[u8]> = match action {
         Action::Get if key.starts_with(MONEY) => vec![b"EVAL_RO", BALANCES, b"1", key],
         _ if key.starts_with(MONEY) => vec![b"EVAL", TRANSFER, b"1", key],
+        _ if key.starts_with(SKETCHES) => vec![b"EVAL", TALLY, b"1", key],
         Action::Increment(1) if key.starts_with(b"k") => vec![b"EVAL", INCREMENT, b"1", key],
         _ => {
             [&b"EVAL"[..], ANY, b"0"].into_iter().chain(command.iter().map(Vec::as_slice)).collect()

@@ -18,7 +18,9 @@ use crate::clock::Now;
 use crate::rng::Rng;
 use crate::store::Snapshot;
 use crate::testing::sim::options::Options;
-use crate::testing::sim::plan::{Plan, has_second_repertoire, has_wake_ups, slow_script_every};
+use crate::testing::sim::plan::{
+    Plan, has_documents, has_second_repertoire, has_wake_ups, slow_script_every,
+};
 use crate::testing::sim::report::GroupCoverage;
 use crate::testing::sim::scenario::Scenario;
 use crate::testing::sim::state::{Address, Membership};
@@ -96,6 +98,9 @@ impl Federation {
             if plan.second_repertoire {
                 // A script looks at each stream in the end, and any group may be asked.
                 plan.limits.request_bytes_max = plan.limits.request_bytes_max.max(1 << 10);
+            }
+            if has_documents(seed) {
+                plan.add_documents();
             }
             if let Some(scenario) = options.scenario {
                 plan = for_scenario(plan, scenario, place);

@@ -92,6 +92,9 @@ impl World {
                 let source = process.writer.store().source()?;
                 proposal.commands = at_offset_of(&source, &proposal.commands)?.into();
             }
+            (Payload::Batch { proposal, .. }, Mutant::WildcardTakesFirst) => {
+                proposal.commands = without_wildcard(&proposal.commands)?.into();
+            }
             (Payload::Batch { proposal, .. }, Mutant::AppliedAgain)
                 if entry.index <= process.found.1 =>
             {
@@ -113,6 +116,12 @@ fn without_watched_keys(commands: &[u8]) -> Vec<u8> {
         command.encode(&mut spoilt);
     }
     spoilt
+}
+
+/// The commands with an index in the place of their first wildcard; the log holds a path as text.
+fn without_wildcard(commands: &[u8]) -> Option<Vec<u8>> {
+    let at = commands.windows(3).position(|bytes| bytes == b"[*]")?;
+    Some([&commands[..at], b"[0]", &commands[at + 3..]].concat())
 }
 
 /// A batch of the source as if it began where the store is. `None` if it does, and for other

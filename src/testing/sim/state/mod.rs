@@ -5,6 +5,7 @@ pub mod audience;
 mod client_loop;
 mod connection;
 mod disk;
+pub mod documents;
 mod events;
 pub mod feed_readers;
 mod link;
@@ -33,6 +34,6 @@ pub use process::{Process, SlowRound};
 pub use promises::{Promises, Versions, raise, version};
 pub use storage::Storage;
 pub use workload::{
-    KeyAction, MIXED, MONEY, PAIR, QUEUES, RequestState, SimClient, SimRequest, TYPED, Workload,
-    in_own_database,
+    KeyAction, MIXED, MONEY, PAIR, QUEUES, RequestState, SKETCHES, SimClient, SimRequest, TYPED,
+    Workload, in_own_database, is_pair,
 };

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::documents::{self, DOCUMENT_PAIR, is_document};
 use crate::rng::Rng;
 use crate::testing::linearizability::queue::{self, QueueKind, QueueStep};
 use crate::testing::linearizability::{Action, Condition, Operation, Seen, fields};
@@ -22,6 +23,11 @@ pub const MIXED: &[u8] = b"mixed";
 /// clients they are one key.
 pub const PAIR: &[u8] = b"pair";
 
+/// True if this key stands for two, which are written together and read together.
+pub fn is_pair(key: &[u8]) -> bool {
+    key == PAIR || key == DOCUMENT_PAIR
+}
+
 /// The beginning of the names of keys whose values are of all types, in turn. Such a key is
 /// replaced as a whole, so to its clients it is a register like any other one.
 pub const TYPED: &[u8] = b"any";
@@ -29,6 +35,10 @@ pub const TYPED: &[u8] = b"any";
 /// The beginning of the names of two accounts between which scripts move money. To their clients
 /// they are one counter.
 pub const MONEY: &[u8] = b"money";
+
+/// The beginning of the names of one filter or sketch of each type. A script adds an item to all of
+/// them, so to their clients they are one counter.
+pub const SKETCHES: &[u8] = b"tally";
 
 /// The beginnings of the names of queues: of lists, sets, sorted sets and streams.
 pub const QUEUES: [&str; 4] = ["q", "s", "z", "x"];
@@ -94,6 +104,7 @@ impl SimRequest {
     /// The result that a reply carries. `None` if the request must not get such a reply.
     pub fn result(&self, reply: Seen) -> Option<Seen> {
         match (&self.action, reply) {
+            (action, reply) if is_document(&self.key) => documents::result(action, reply),
             (Action::Queue(kind, step), reply) => queue::result(*kind, step, &reply),
             (action, reply) if self.key.contains(&b'/') => fields::result(action, reply),
             // Only the command for the type of the value finds it.

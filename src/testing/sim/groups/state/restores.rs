@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::store::Snapshot;
 use crate::store::slot::slot_number;
 use crate::testing::linearizability::Operation;
-use crate::testing::sim::state::PAIR;
+use crate::testing::sim::state::is_pair;
 use crate::testing::sim::world::World;
 use crate::types::groups::SlotSet;
 
@@ -32,7 +32,7 @@ impl Restores {
     /// Drops the history of each key that clients had used before a restore took it back in time.
     pub fn excuse(&self, histories: &mut BTreeMap<Vec<u8>, Vec<Operation>>) {
         histories.retain(|key, history| {
-            let keys = if key == PAIR { vec![&b"{a}"[..], b"{b}"] } else { vec![&key[..]] };
+            let keys = if is_pair(key) { vec![&b"{a}"[..], b"{b}"] } else { vec![&key[..]] };
             !self.forfeits.iter().any(|(moment, slots)| {
                 keys.iter().any(|key| slots.get(slot_number(key)))
                     && history.iter().any(|operation| operation.invoked <= *moment)
