@@ -14,7 +14,7 @@ use crate::groups::{assert_error, expect};
 const SIZES: [usize; 2] = [2, 2_000];
 
 /// A document whose rows take about a hundred bytes each.
-pub fn document(rows: usize) -> String {
+fn document(rows: usize) -> String {
     let row = |id| format!(r#"{{"id":{id},"hits":0,"note":"{id:-<72}"}}"#);
     format!(r#"{{"n":1,"rows":[{}]}}"#, (0..rows).map(row).collect::<Vec<_>>().join(","))
 }
@@ -28,6 +28,36 @@ fn create(client: &mut Resp, key: &str, rows: usize) {
 #[track_caller]
 fn assert_unchanged(client: &mut Resp, key: &str, rows: usize) {
     assert!(ask(client, &format!("JSON.GET {key}")).text() == document(rows), "{key} has changed");
+}
+
+/// The keys of a document of each size, for `sketches.rs`.
+pub const DOCUMENTS: [&str; 2] = ["json:flat", "json:tree"];
+
+pub fn create_documents(client: &mut Resp) {
+    DOCUMENTS.into_iter().zip(SIZES).for_each(|(key, rows)| create(client, key, rows));
+}
+
+/// Changes these documents by each command that writes.
+pub fn change_documents(client: &mut Resp) {
+    for key in DOCUMENTS {
+        for line in [
+            r#"JSON.MERGE KEY $ {"gone":null,"flag":true,"list":[1,2,3,4],"old":{"a":1}}"#,
+            "JSON.NUMINCRBY KEY $..hits 0.1",
+            "JSON.NUMMULTBY KEY .n 3",
+            r#"JSON.STRAPPEND KEY $.rows[?(@.id==1)].note "\u00e9\n""#,
+            "JSON.TOGGLE KEY $.flag",
+            r#"JSON.ARRAPPEND KEY $.rows {"hits":18446744073709551615}"#,
+            "JSON.ARRINSERT KEY $.rows 1 null [] -0.0",
+            "JSON.ARRPOP KEY $.rows 2",
+            "JSON.ARRTRIM KEY $.list 1 -2",
+            "JSON.CLEAR KEY $.old",
+            "JSON.MSET KEY $.gone 1 KEY $.list[0] {}",
+            "JSON.SET KEY $.rows[-1].hits 1e-7 XX",
+            "JSON.DEL KEY $.rows[1]",
+        ] {
+            assert_eq!(ask(client, &line.replace("KEY", key)).error(), None, "{line}");
+        }
+    }
 }
 
 /// The reply to a transaction of these lines.

@@ -1,4 +1,5 @@
-//! Filters and sketches on real nodes: every way that a value takes must bring the same one.
+//! Filters, sketches and JSON documents on real nodes: every way that a value takes must bring the
+//! same one.
 
 use std::process::Command;
 
@@ -7,6 +8,7 @@ use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, run_to_end};
 use crate::common::groups::Groups;
 use crate::common::{SOON, binary, eventually, shared};
+use crate::json::{DOCUMENTS, change_documents, create_documents};
 
 /// These take several chunks, lines of an export and replies of CHANGES.
 const LONG_KEYS: [&str; 4] = ["bf:long", "cf:long", "cms:long", "topk:long"];
@@ -14,7 +16,7 @@ const SHORT_KEYS: [&str; 7] =
     ["bf:scaled", "bf:fixed", "cf:scaled", "cms:short", "topk:short", "td:narrow", "td:wide"];
 
 fn keys() -> impl Iterator<Item = &'static str> {
-    LONG_KEYS.into_iter().chain(SHORT_KEYS)
+    LONG_KEYS.into_iter().chain(SHORT_KEYS).chain(DOCUMENTS)
 }
 
 #[track_caller]
@@ -129,6 +131,8 @@ fn a_sketch_stays_the_same_on_every_way() {
     let [mut follower, mut copy] = [0, 1].map(|at| groups.first.nodes[at].resp());
     let (position, _) = changes(&mut follower, "$", &[]);
     fill(&mut follower);
+    create_documents(&mut follower);
+    change_documents(&mut follower);
     let original = sketches(&mut follower);
 
     expect(&mut copy, "SELECT 1", "+OK");
@@ -152,6 +156,7 @@ fn a_sketch_stays_the_same_on_every_way() {
         let has_one = || node.resp().info("snapshot_index").parse::<u64>().unwrap() > 0;
         eventually("a snapshot", SOON, || has_one().then_some(()));
     }
+    change_documents(&mut follower);
     expect(&mut follower, "BF.ADD bf:long last", ":1");
     expect(&mut follower, "CF.ADD cf:scaled last", ":1");
     expect(&mut follower, "CMS.INCRBY cms:long last 1", "[:1]");
@@ -169,13 +174,14 @@ fn a_sketch_stays_the_same_on_every_way() {
     let mut client = groups.first.nodes[0].resp();
     transfer(&groups.first.addresses()[0], &original);
 
-    for key in LONG_KEYS.into_iter().chain(["td:wide"]) {
+    for key in LONG_KEYS.into_iter().chain(["td:wide"]).chain(DOCUMENTS) {
         let slot = ask(&mut client, &format!("CLUSTER KEYSLOT {key}")).number().unwrap() as u16;
         groups.move_slots(slot..=slot, 2);
     }
     assert!(sketches(&mut client) == original, "a move");
     assert!(sketches(&mut groups.node(2).resp()) == original, "a move");
     use_other_group(&mut client, &mut groups.node(2).resp());
+    change_documents(&mut client);
 }
 
 /// Uses the sketches that another group has. `owner` is a connection to that group.
