@@ -16,7 +16,7 @@
 //! | 6 | databases other than 0, also in eventual writes; effects and texts of scripts; groups |
 //! | 7 | streams; deadlines of fields; functions; sorting, places and counts; ranges of keys |
 //! | 8 | memory limit in the log; slots left empty by a restore; long claims; watches in line; |
-//! | | the values that are a `ValueType`, such as Bloom filters; eviction; DUMP as in Redis |
+//! | | the values that are a `ValueType`, such as JSON and sketches; eviction; DUMP as in Redis |
 //! | | following a Redis or Valkey; transactions across groups |
 //!
 //! A new operation, field or kind of message needs a row here. Its properties, or the code that
