@@ -9,16 +9,18 @@ use super::node::{Container, FLAT_LEN_MAX, Node};
 use super::plan::{Change, Located};
 use crate::values::steps;
 
+/// A container with a change for each this many bytes is built anew. A change in a page of short
+/// elements takes as long as building dozens of them.
+const DENSE_LEN: usize = 32;
+
 /// Changes a value that is inside `depth` containers. The changes are its own and those inside it.
 pub fn apply(node: &mut Node, changes: &[Located<'_>], depth: usize) {
     let (own, inner) = split_own(changes, depth);
     match (&mut *node, own.first().map(|it| &it.change)) {
         (_, Some(Change::Replace(value))) => *node = Node::of(value.as_flat()),
-        (Node::Flat(bytes), _) => {
-            let mut out = Vec::with_capacity(bytes.len() + 64);
-            put_changed(&mut out, Flat::trusted(bytes), changes, depth);
-            steps::count_bytes(out.len());
-            *node = Node::of(Flat::trusted(&out));
+        (Node::Flat(bytes), _) => *node = rewritten(bytes, changes, depth),
+        (Node::Container(container), _) if container.encoded_len() <= changes.len() * DENSE_LEN => {
+            *node = rewritten(&node.as_ref().to_flat(), changes, depth);
         }
         (Node::String(string), Some(Change::Append(text))) => {
             Arc::make_mut(string).append(text.body());
@@ -41,6 +43,14 @@ pub fn apply(node: &mut Node, changes: &[Located<'_>], depth: usize) {
             }
         }
     }
+}
+
+/// The value that an encoding has after these changes.
+fn rewritten(encoded: &[u8], changes: &[Located<'_>], depth: usize) -> Node {
+    let mut out = Vec::with_capacity(encoded.len() + 64);
+    put_changed(&mut out, Flat::trusted(encoded), changes, depth);
+    steps::count_bytes(out.len());
+    Node::of(Flat::trusted(&out))
 }
 
 /// The changes of the value itself, and those inside it.
