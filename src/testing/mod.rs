@@ -5,6 +5,8 @@ mod decisions;
 pub mod linearizability;
 mod memory_disk;
 pub mod replay;
+#[cfg(test)]
+pub(crate) mod requests;
 pub mod serializability;
 pub mod sim;
 

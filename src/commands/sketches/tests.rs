@@ -1,37 +1,9 @@
 //! Sketches in the store: memory limits, versions that others hold, and the commands of CHANGES.
 
-use crate::commands::{Command, Estimate, Exec};
-use crate::store::{Applied, AppliedSizes, Snapshot, Writer};
-use crate::testing::replay::{repeat, values, with_parsed};
-use crate::types::{Entry, MemoryLimit, NodeId, Outcome, Payload, Proposal, RequestId, Stamp};
-
-/// The encoded commands of requests that `;` separates. Several are a transaction.
-fn encoded(requests: &str) -> Vec<u8> {
-    let encode = |request: &str| {
-        let words: Vec<_> = request.split_whitespace().map(str::as_bytes).collect();
-        with_parsed(&words, |command| command.to_vec()).unwrap()
-    };
-    let commands: Vec<u8> = requests.split(';').flat_map(encode).collect();
-    if !requests.contains(';') {
-        return commands;
-    }
-    Command::from(Exec { watched: Vec::new(), commands: &commands }).to_vec()
-}
-
-fn apply(writer: &mut Writer, commands: Vec<u8>, memory: MemoryLimit) -> Outcome {
-    let index = writer.applied().index + 1;
-    let id = RequestId { node: NodeId(1), boot: 1, seq: index };
-    let proposal = Proposal { id, floor: index, commands: commands.into() };
-    let payload = Payload::Batch { stamp: Stamp { memory, ..Stamp::default() }, proposal };
-    match writer.apply(&Entry { index, term: 1, payload }, true).unwrap() {
-        Applied::Done(mut outcomes) => outcomes.remove(0),
-        other => panic!("{other:?}"),
-    }
-}
-
-fn run(writer: &mut Writer, requests: &str) -> Outcome {
-    apply(writer, encoded(requests), MemoryLimit::NONE)
-}
+use crate::store::Writer;
+use crate::testing::replay::values;
+use crate::testing::requests::*;
+use crate::types::{MemoryLimit, Outcome};
 
 #[test]
 fn a_short_command_cannot_pass_the_memory_limit() {
@@ -91,11 +63,8 @@ fn a_short_command_cannot_pass_the_memory_limit() {
 
 #[test]
 fn a_snapshot_keeps_its_sketches_and_changes_repeat_them() {
-    let (mut writer, mut copy) = (Writer::new(), Writer::new());
-    writer.want_changes(true);
     let many: String = (0..1_100).map(|item| format!(" {item}")).collect();
-    let mut snapshots = Vec::new();
-    for requests in [
+    assert_snapshots_and_changes_agree(&[
         "BF.RESERVE f 0.0123 3 EXPANSION 3",
         "BF.MADD f a b a c d",
         "BF.ADD f e; BF.ADD f e; BF.ADD g a; COPY f h; BF.ADD h z",
@@ -124,48 +93,24 @@ fn a_snapshot_keeps_its_sketches_and_changes_repeat_them() {
         &format!("PEXPIREAT q 1800000000000; TDIGEST.ADD q {many}"),
         "COPY q r; TDIGEST.ADD r 5; TDIGEST.MERGE q 2 r r; TDIGEST.ADD q 6",
         "TDIGEST.MERGE s 1 q COMPRESSION 300; TDIGEST.RESET r",
-    ] {
-        let (store, commands) = (writer.store(), encoded(requests));
-        let stated = Estimate::new(AppliedSizes(Some(&store))).all(&commands).growth;
-        let memory = store.stats().memory();
-        run(&mut writer, requests);
-        assert!(store.stats().memory() <= memory + stated, "{requests}");
-        for change in writer.changes() {
-            let mut again = |command: Command<'_>| {
-                apply(&mut copy, command.to_vec(), MemoryLimit::NONE);
-            };
-            repeat(change, &mut again).unwrap();
-            assert!(change.bytes() < 16 << 10, "a change has no table: {requests}");
-        }
-        assert_eq!(values(&copy), values(&writer), "{requests}");
-        snapshots.push((writer.snapshot(), writer.digest(), values(&writer)));
-    }
-    for (snapshot, digest, then) in snapshots {
-        let (mut bytes, mut restored) = (Vec::new(), Writer::new());
-        snapshot.write(&mut bytes).unwrap();
-        drop(restored.restore(Snapshot::read(&mut &bytes[..]).unwrap()));
-        assert_eq!((restored.digest(), values(&restored)), (digest, then));
-    }
+    ]);
 }
 
 #[test]
 fn a_write_without_an_effect_changes_nothing() {
     let mut writer = Writer::new();
-    writer.want_changes(true);
     run(&mut writer, "BF.ADD f a; CF.RESERVE c 4 EXPANSION 0; CF.INSERT c ITEMS a a a a");
     run(&mut writer, "CMS.INITBYDIM m 5 5; TOPK.RESERVE t 5");
-    let before = writer.store().base_records();
-    for request in [
-        "BF.MADD f a a",
-        "CF.ADDNX c a",
-        "CF.ADD c a",
-        "CF.DEL c b",
-        "CF.COMPACT c",
-        "CMS.INCRBY m a 0",
-        "TOPK.INCRBY t a 0 b x",
-    ] {
-        run(&mut writer, request);
-        assert!(writer.changes().is_empty(), "{request}");
-        assert_eq!(writer.store().base_records(), before, "WATCH finds the same version");
-    }
+    assert_no_effect(
+        &mut writer,
+        &[
+            "BF.MADD f a a",
+            "CF.ADDNX c a",
+            "CF.ADD c a",
+            "CF.DEL c b",
+            "CF.COMPACT c",
+            "CMS.INCRBY m a 0",
+            "TOPK.INCRBY t a 0 b x",
+        ],
+    );
 }
