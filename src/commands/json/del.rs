@@ -46,6 +46,11 @@ fn remove(
     Ok(result?.map(|(_, count)| Outcome::count(count)))
 }
 
+fn cost_to_remove<'a>(target: Target<'a>, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+    // Another path may match nothing, and leave later searches the whole document.
+    if target.is_root() { estimate.may_remove(target.key) } else { target.cost(estimate) }
+}
+
 /// JSON.DEL → `Integer`, the number of deleted values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonDel<'a> {
@@ -87,7 +92,7 @@ impl<'a> Operation<'a> for JsonDel<'a> {
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
-        self.target.cost(estimate) + estimate.may_remove(self.target.key)
+        cost_to_remove(self.target, estimate)
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
@@ -120,7 +125,7 @@ impl<'a> Operation<'a> for JsonClear<'a> {
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
-        self.target.cost(estimate) + estimate.may_remove(self.target.key)
+        cost_to_remove(self.target, estimate)
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
