@@ -82,10 +82,9 @@ impl<'s> Draft<'s> {
             None => return Err(Refusal::new(NOT_AT_THE_ROOT)),
             Some(document) => {
                 let path = Path::parse(target.path)?;
-                // As in Redis, an index beyond its array is no error here.
-                let ends_with_index = path.is_singular() && path.last_name().is_none();
-                let mode = if ends_with_index { SetMode::Present } else { SetMode::Always };
-                let planner: Planner<'_, '_> = &mut |plan, path| plan_set(plan, path, value, mode);
+                let planner: Planner<'_, '_> =
+                    &mut |plan, path| plan_set(plan, path, value, SetMode::Always);
+                // As in Redis, a member whose parent is missing is skipped without an error.
                 if let (_, 0) = budget.edit(document, &path, planner)? {
                     return Ok(());
                 }

@@ -53,7 +53,7 @@ fn a_snapshot_keeps_its_documents_and_changes_repeat_them() {
         "COPY d e; JSON.NUMMULTBY e $..id 3; JSON.NUMINCRBY d f 0.2; JSON.TOGGLE d $..on",
         "JSON.STRAPPEND d $..s \"\\u0000é\"; JSON.ARRPOP d $..tags 0; JSON.ARRTRIM d rows 1 -2",
         "JSON.SET d $.new 1 NX; JSON.SET d $.new 2 NX; JSON.SET d $.other 3 XX",
-        "JSON.MSET m $ {} m $.a [] d $.f 7 d $.rows[999] 1 m $.a [1]",
+        "JSON.MSET m $ {} m $.a [] d $.f 7 d $.no.parent 1 m $.a [1]",
         "JSON.MERGE n $ {\"a\":null}; JSON.CLEAR e $..tags; JSON.DEL e $.rows[?@.id>9]",
         "JSON.SET d $ 5; JSON.DEL d $[?@==5]; JSON.FORGET e",
     ]);
@@ -70,6 +70,7 @@ fn a_refused_write_changes_nothing() {
             "JSON.ARRINSERT d $.a[*] 1 7",
             "JSON.MSET d $.z 1 s $ 1",
             "JSON.MSET d $.z 1 missing $.a 1",
+            "JSON.MSET d $.z 1 d $.n[2] 1",
             "JSON.SET d $ 1 NX",
             "JSON.SET d $.z.a 1",
             "JSON.SET s $ 1",
