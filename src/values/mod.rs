@@ -8,6 +8,7 @@
 //! | `value_type`, `object` | the trait of a type; the methods of a value of any type |
 //! | `chunks` | long bytes that versions share |
 //! | `sketch` | the table, the hash functions and the encoding of filters and sketches |
+//! | `json`, `bloom`, `cuckoo`, `count_min`, `top_k`, `tdigest` | one `ValueType` each |
 //! | `page` | entries packed into bytes |
 //! | `tree` | pages under a tree that counts entries; versions share it |
 //! | `pages` | both, for reading |
