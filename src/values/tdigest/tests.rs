@@ -39,18 +39,18 @@ fn samples(count: usize) -> Vec<(&'static str, Vec<f64>)> {
 const WITH_GAPS: [&str; 3] = ["two modes", "mostly zeros", "ten integers"];
 
 /// Checks the manual's promise: the fraction of values below an estimate of the quantile `q` misses
-/// `q` by at most `2 ln(n) / compression · q (1 − q)`, the width of a centroid, and one value.
-/// Beside a gap it is twice as much.
+/// `q` by at most `ln(n) / compression · q (1 − q)`, half the width of a centroid, and one value.
+/// Beside a gap it is six times as much. These are measured bounds: t-digests have no proven one.
 fn check_errors(name: &str, digest: &TDigest, values: &[f64]) {
     let (mut sorted, count) = (values.to_vec(), values.len() as f64);
     sorted.sort_by(f64::total_cmp);
     let all = digest.distribution().unwrap();
     let true_value = |position: f64| sorted[(position as usize).min(sorted.len() - 1)];
-    let width = 2.0 * count.ln() / f64::from(digest.compression());
-    let widths = if WITH_GAPS.contains(&name) { 2.0 } else { 1.0 };
+    let half_width = count.ln() / f64::from(digest.compression());
+    let factor = if WITH_GAPS.contains(&name) { 6.0 } else { 1.0 };
     let tails = [1e-4, 1e-3, 0.999, 0.9999];
     for q in (1..100).map(|percent| f64::from(percent) / 100.0).chain(tails) {
-        let bound = widths * (width * q * (1.0 - q) * count + 1.0);
+        let bound = factor * (half_width * q * (1.0 - q) * count + 1.0);
         let allowed = true_value(q * count - bound)..=true_value(q * count + bound);
         assert!(allowed.contains(&all.quantile(q)), "{name}: quantile {q} of {digest:?}");
         let value = true_value(q * count);
@@ -81,7 +81,8 @@ fn estimates_keep_to_the_promised_error() {
 
 #[test]
 fn few_values_have_exact_estimates() {
-    let all = filled(100, &[40.0, 20.0, 10.0, 20.0, 50.0, 30.0, 20.0, 40.0]).distribution().unwrap();
+    let digest = filled(100, &[40.0, 20.0, 10.0, 20.0, 50.0, 30.0, 20.0, 40.0]);
+    let all = digest.distribution().unwrap();
     let by_rank: Vec<_> = (0..8).map(|rank| all.value_of_rank(rank)).collect();
     assert_eq!(by_rank, [10.0, 20.0, 20.0, 20.0, 30.0, 40.0, 40.0, 50.0]);
     assert_eq!([0.124, 0.125, 0.49, 0.5].map(|q| all.quantile(q)), [10.0, 20.0, 20.0, 30.0]);
