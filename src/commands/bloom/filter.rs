@@ -12,17 +12,7 @@ const PROBES_MAX: u64 = (HASHES_MAX * (HASHES_MAX + 1) / 2) as u64;
 
 owned_form!(BloomOptions);
 
-/// A row of this family.
-pub const fn row(
-    name: &'static str,
-    arity: i8,
-    flags: &'static str,
-    keys: &'static [KeySpec],
-    parse: for<'a> fn(Args<'a>) -> Parsed<'a>,
-    summary: &'static str,
-) -> Row {
-    spec(name, arity, flags, keys, Store(parse), "bf", summary).categories("@bloom")
-}
+family_row!("bf", "@bloom");
 
 impl Family for Bloom {
     const NOT_FOUND: &'static str = "ERR not found";

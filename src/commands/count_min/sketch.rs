@@ -7,17 +7,7 @@ use crate::values::sketch::{BadChunk, Dimensions};
 
 pub const COUNT_MIN: u8 = FAMILY_TAG_MIN + 6;
 
-/// A row of this family.
-pub const fn row(
-    name: &'static str,
-    arity: i8,
-    flags: &'static str,
-    keys: &'static [KeySpec],
-    parse: for<'a> fn(Args<'a>) -> Parsed<'a>,
-    summary: &'static str,
-) -> Row {
-    spec(name, arity, flags, keys, Store(parse), "cms", summary).categories("@cms")
-}
+family_row!("cms", "@cms");
 
 impl Family for CountMin {
     const NOT_FOUND: &'static str = "CMS: key does not exist";

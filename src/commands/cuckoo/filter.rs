@@ -9,17 +9,7 @@ pub const CUCKOO: u8 = FAMILY_TAG_MIN + 5;
 
 owned_form!(CuckooOptions);
 
-/// A row of this family.
-pub const fn row(
-    name: &'static str,
-    arity: i8,
-    flags: &'static str,
-    keys: &'static [KeySpec],
-    parse: for<'a> fn(Args<'a>) -> Parsed<'a>,
-    summary: &'static str,
-) -> Row {
-    spec(name, arity, flags, keys, Store(parse), "cf", summary).categories("@cuckoo")
-}
+family_row!("cf", "@cuckoo");
 
 impl Family for Cuckoo {
     const NOT_FOUND: &'static str = "ERR not found";

@@ -20,17 +20,7 @@ pub const ACCESSED: &[KeySpec] = &[key(1, "RO access")];
 /// The work of one step of a search, some 50 ns.
 pub const STEP_WORK: u64 = COMMAND_WORK_MAX / STEPS_MAX;
 
-/// A row of this family.
-pub const fn row(
-    name: &'static str,
-    arity: i8,
-    flags: &'static str,
-    keys: &'static [KeySpec],
-    parse: for<'a> fn(Args<'a>) -> Parsed<'a>,
-    summary: &'static str,
-) -> Row {
-    spec(name, arity, flags, keys, Store(parse), "json", summary).categories("@json")
-}
+family_row!("json", "@json");
 
 /// The outcome of a command that ends early.
 pub struct Refusal(Outcome);

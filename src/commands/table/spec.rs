@@ -135,6 +135,25 @@ impl<H> fmt::Debug for Spec<H> {
     }
 }
 
+/// Defines `row`: [`spec`] for the commands of a family that all have this group and category.
+macro_rules! family_row {
+    ($group:literal, $category:literal) => {
+        /// A row of this family.
+        pub const fn row(
+            name: &'static str,
+            arity: i8,
+            flags: &'static str,
+            keys: &'static [KeySpec],
+            parse: for<'a> fn(Args<'a>) -> Parsed<'a>,
+            summary: &'static str,
+        ) -> Row {
+            spec(name, arity, flags, keys, Store(parse), $group, summary).categories($category)
+        }
+    };
+}
+
+pub(crate) use family_row;
+
 /// A row with these columns. Its methods add the optional ones.
 pub const fn spec<H>(
     name: &'static str,

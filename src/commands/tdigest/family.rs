@@ -14,17 +14,7 @@ pub const WRONG_KEYWORD: &str = "ERR T-Digest: wrong keyword";
 pub const NODE_WORK: u64 = 256;
 const NODE_BYTES: u64 = 32;
 
-/// A row of this family.
-pub const fn row(
-    name: &'static str,
-    arity: i8,
-    flags: &'static str,
-    keys: &'static [KeySpec],
-    parse: for<'a> fn(Args<'a>) -> Parsed<'a>,
-    summary: &'static str,
-) -> Row {
-    spec(name, arity, flags, keys, Store(parse), "tdigest", summary).categories("@tdigest")
-}
+family_row!("tdigest", "@tdigest");
 
 /// The text of the error.
 pub fn refusal(refused: Refused) -> &'static str {

@@ -9,17 +9,7 @@ pub const TOP_K: u8 = FAMILY_TAG_MIN + 7;
 
 owned_form!(TopKOptions);
 
-/// A row of this family.
-pub const fn row(
-    name: &'static str,
-    arity: i8,
-    flags: &'static str,
-    keys: &'static [KeySpec],
-    parse: for<'a> fn(Args<'a>) -> Parsed<'a>,
-    summary: &'static str,
-) -> Row {
-    spec(name, arity, flags, keys, Store(parse), "topk", summary).categories("@topk")
-}
+family_row!("topk", "@topk");
 
 impl Family for TopK {
     const NOT_FOUND: &'static str = "TopK: key does not exist";
