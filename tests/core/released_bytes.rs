@@ -35,6 +35,8 @@ const RELEASED: Level = Level(7);
 const UNRELEASED: &[&str] = &[
     // It never travels: a node refuses its own client with it.
     "OwnerNotUpgraded",
+    // A record has such a value only after a command of level 8.
+    "Json",
     // `service/groups/remote_waits.rs` sends it only to a group of level 8.
     "AwaitElements",
     // `script_cache.rs` and `relay.rs` of `service/groups/` do the same.
