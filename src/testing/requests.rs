@@ -1,7 +1,7 @@
 //! Requests in words, applied to a store, for the unit tests of the families of commands.
 
 use super::replay::{repeat, values, with_parsed};
-use crate::commands::{Command, Estimate, Exec};
+use crate::commands::{COMMAND_WORK_MAX, Command, Estimate, Exec};
 use crate::store::{Applied, AppliedSizes, Snapshot, Writer};
 use crate::types::{Entry, MemoryLimit, NodeId, Outcome, Payload, Proposal, RequestId, Stamp};
 
@@ -33,6 +33,12 @@ pub fn apply(writer: &mut Writer, commands: Vec<u8>, memory: MemoryLimit) -> Out
 /// Applies requests without a limit of memory.
 pub fn run(writer: &mut Writer, requests: &str) -> Outcome {
     apply(writer, encoded(requests), MemoryLimit::NONE)
+}
+
+/// False if a transaction of these encoded commands is too much work even in the best case.
+pub fn may_be_proposed(writer: &Writer, commands: &[u8]) -> bool {
+    let work = Estimate::best_case(AppliedSizes(Some(&writer.store()))).all(commands).work;
+    !Command::cost_flags_of_all(commands).takes_long || work <= COMMAND_WORK_MAX
 }
 
 /// Runs each line of requests. Its growth must be as stated, its changes must be short and repeat

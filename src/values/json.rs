@@ -70,12 +70,15 @@ impl Json {
         self.root.as_ref()
     }
 
-    /// Makes changes that were planned for this version of the document.
-    pub fn apply(&mut self, changes: &Changes<'_>) {
+    /// Makes changes that were planned for this version of the document. Returns the steps that no
+    /// plan can know: those for the flat values that have become large.
+    pub fn apply(&mut self, changes: &Changes<'_>) -> u64 {
+        let mut rebuilt_len = 0;
         if !changes.is_empty() {
-            apply::apply(&mut self.root, changes.as_slice(), 0);
+            apply::apply(&mut self.root, changes.as_slice(), 0, &mut rebuilt_len);
             self.digest = self.root().digest();
         }
+        rebuilt_len as u64 * BUILD_STEPS
     }
 }
 

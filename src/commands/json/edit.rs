@@ -38,7 +38,8 @@ impl EditBudget {
         self.steps = std::mem::take(&mut plan.search.budget);
         let (outcome, changes) = planned?;
         self.take_memory(changes.growth())?;
-        document.apply(&changes);
+        // These changes are made. If they exhaust the budget, the next path of a JSON.MSET fails.
+        _ = self.steps.spend(document.apply(&changes));
         Ok((outcome, changes.len()))
     }
 

@@ -26,7 +26,7 @@ pub(super) const ROWS: &[Row] = &[
         "Sets the JSON value at a path. Creates the key if the path is the root.")
         .syntax("key path value [NX|XX] [FPHA <BF16|FP16|FP32|FP64>]"),
     row("json.merge", -4, "write denyoom", CHANGED, merge,
-        "Merges a JSON value into the values at a path. A null removes a member.")
+        "Merges a JSON value into the values at a path. Its null members remove members.")
         .syntax("key path value"),
 ];
 

@@ -1,7 +1,7 @@
 //! Documents in the store: memory limits, versions that others hold, and the commands of CHANGES.
 
-use crate::commands::{COMMAND_WORK_MAX, Estimate};
-use crate::store::{AppliedSizes, Writer};
+use crate::commands::error;
+use crate::store::Writer;
 use crate::testing::replay::values;
 use crate::testing::requests::*;
 use crate::types::{MemoryLimit, Outcome};
@@ -84,14 +84,20 @@ fn a_refused_write_changes_nothing() {
 }
 
 #[test]
+fn building_one_value_for_many_matches_is_work() {
+    let mut writer = Writer::new();
+    let zeros = format!("[{}]", ["0"; 9_000].join(","));
+    run(&mut writer, &format!("JSON.SET d $ {zeros}"));
+    // The result would have 45 MB, which a document may have.
+    let refused = run(&mut writer, &format!("JSON.SET d $[:5000] {zeros}"));
+    assert_eq!(refused, error("ERR the path takes too much work in this document"));
+}
+
+#[test]
 fn a_transaction_of_many_long_searches_is_too_much_work() {
     let mut writer = Writer::new();
     run(&mut writer, &format!("JSON.SET d $ {}", rows(1_000)));
-    let is_allowed = |request: &str, count: usize| {
-        let commands = encoded(request).repeat(count);
-        let store = writer.store();
-        Estimate::best_case(AppliedSizes(Some(&store))).all(&commands).work <= COMMAND_WORK_MAX
-    };
+    let is_allowed = |request, count| may_be_proposed(&writer, &encoded(request).repeat(count));
     assert!(is_allowed("JSON.DEL d $..*..*..*..a", 1));
     assert!(!is_allowed("JSON.DEL d $..*..*..*..a", 10));
     assert!(!is_allowed("JSON.TOGGLE d $..[?$..b]", 10));

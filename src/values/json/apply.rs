@@ -14,13 +14,15 @@ use crate::values::steps;
 const DENSE_LEN: usize = 32;
 
 /// Changes a value that is inside `depth` containers. The changes are its own and those inside it.
-pub fn apply(node: &mut Node, changes: &[Located<'_>], depth: usize) {
+///
+/// Adds to `rebuilt_len` the old bytes that have gone into new trees.
+pub fn apply(node: &mut Node, changes: &[Located<'_>], depth: usize, rebuilt_len: &mut usize) {
     let (own, inner) = split_own(changes, depth);
     match (&mut *node, own.first().map(|it| &it.change)) {
         (_, Some(Change::Replace(value))) => *node = Node::of(value.as_flat()),
-        (Node::Flat(bytes), _) => *node = rewritten(bytes, changes, depth),
+        (Node::Flat(bytes), _) => *node = rewritten(bytes, changes, depth, rebuilt_len),
         (Node::Container(container), _) if container.encoded_len() <= changes.len() * DENSE_LEN => {
-            *node = rewritten(&node.as_ref().to_flat(), changes, depth);
+            *node = rewritten(&node.as_ref().to_flat(), changes, depth, rebuilt_len);
         }
         (Node::String(string), Some(Change::Append(text))) => {
             Arc::make_mut(string).append(text.body());
@@ -34,7 +36,9 @@ pub fn apply(node: &mut Node, changes: &[Located<'_>], depth: usize) {
                 if removes(of_child, depth + 1) {
                     container.remove(position..position + 1);
                 } else {
-                    container.change(position, &mut |child| apply(child, of_child, depth + 1));
+                    container.change(position, &mut |child| {
+                        apply(child, of_child, depth + 1, rebuilt_len)
+                    });
                 }
             }
             own.iter().for_each(|it| change_container(container, &it.change));
@@ -46,10 +50,16 @@ pub fn apply(node: &mut Node, changes: &[Located<'_>], depth: usize) {
 }
 
 /// The value that an encoding has after these changes.
-fn rewritten(encoded: &[u8], changes: &[Located<'_>], depth: usize) -> Node {
+fn rewritten(
+    encoded: &[u8],
+    changes: &[Located<'_>],
+    depth: usize,
+    rebuilt_len: &mut usize,
+) -> Node {
     let mut out = Vec::with_capacity(encoded.len() + 64);
     put_changed(&mut out, Flat::trusted(encoded), changes, depth);
     steps::count_bytes(out.len());
+    *rebuilt_len += if out.len() > FLAT_LEN_MAX { encoded.len() } else { 0 };
     Node::of(Flat::trusted(&out))
 }
 

@@ -26,6 +26,9 @@ pub const MATCH_STEPS: u64 = 16;
 /// The steps for a change, which descends into a tree and hashes its neighbours.
 pub const CHANGE_STEPS: u64 = 48;
 
+/// The steps for each byte of a large container that is built. Each byte may be an element.
+pub const BUILD_STEPS: u64 = 2;
+
 /// The limit that a command would pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages say it")]

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::flat::{Flat, LONG_HEADER_LEN, SHORT_HEADER_LEN, Scalar};
-use super::limits::{CHANGE_STEPS, DEPTH_MAX, DOCUMENT_LEN_MAX, Limit, NAME_LEN_MAX};
+use super::limits::{BUILD_STEPS, CHANGE_STEPS, DEPTH_MAX, DOCUMENT_LEN_MAX, Limit, NAME_LEN_MAX};
+use super::node::FLAT_LEN_MAX;
 use super::path::{Match, Search};
 
 /// A change of one value.
@@ -64,6 +65,17 @@ impl Change<'_> {
             Change::Insert(_, values) | Change::Append(values) => values.body().len(),
             Change::Remove | Change::Keep(_) => 0,
         }
+    }
+
+    /// The bytes of the large container that it brings, from which trees are built.
+    fn built_len(&self) -> usize {
+        let value = match self {
+            Change::Replace(value) | Change::Add(_, value) => value.as_flat(),
+            Change::Insert(_, elements) => *elements,
+            Change::Remove | Change::Keep(_) | Change::Append(_) => return 0,
+        };
+        let len = value.bytes().len();
+        if value.json_type().is_container() && len > FLAT_LEN_MAX { len } else { 0 }
     }
 
     /// The containers that it nests in one another, counted from the place of its value.
@@ -159,6 +171,10 @@ impl<'d, 'v> Plan<'d, 'v> {
             return Err(Limit::Document);
         }
         self.search.budget.spend_bytes(added_len)?;
+        // The command's own length accounts for building its value once.
+        let built = list.iter().map(|it| it.change.built_len() as u64);
+        let repeated = built.clone().sum::<u64>() - built.max().unwrap_or(0);
+        self.search.budget.spend(repeated * BUILD_STEPS)?;
         // Each level takes a header, so a short value needs no look.
         let is_too_deep = |Located { location, change, .. }: &Located<'_>| {
             location.len() + 1 + change.added_len() / SHORT_HEADER_LEN > DEPTH_MAX

@@ -113,6 +113,20 @@ fn random_changes_have_the_effect_that_they_have_in_a_plain_tree() {
 }
 
 #[test]
+fn a_flat_value_that_becomes_large_reports_its_steps() {
+    let mut document = document(&format!("[{}]", ["0"; FLAT_LEN_MAX - 10].join(",")));
+    let one = parse(b"[1]").unwrap();
+    let steps = [(); 3].map(|()| {
+        let mut plan = Plan::new(Search::new(document.root(), Budget::default()));
+        let root = plan.search.find(&Path::parse(b"$").unwrap()).unwrap()[0];
+        plan.change(root, Change::Insert(0, Flat::check(&one).unwrap())).unwrap();
+        let changes = plan.finish(document.encoded_len()).unwrap();
+        document.apply(&changes)
+    });
+    assert_eq!(steps, [0, FLAT_LEN_MAX as u64 * BUILD_STEPS, 0]);
+}
+
+#[test]
 fn many_large_children_come_and_go() {
     let child = format!("\"{}\"", "x".repeat(FLAT_LEN_MAX));
     let mut document = document(&format!("[{}]", vec![&child[..]; 300].join(",")));

@@ -181,7 +181,7 @@ impl<'a> Parser<'a> {
     }
 
     fn child(&mut self) -> Parsed<Option<Child<'a>>> {
-        match self.string()? {
+        match self.string(false)? {
             Some(name) => Ok(Some(Child::Name(name))),
             None => Ok(self.integer()?.map(Child::Index)),
         }
@@ -200,13 +200,13 @@ impl<'a> Parser<'a> {
     }
 
     /// A string in single or double quotes, if one comes next.
-    fn string(&mut self) -> Parsed<Option<Cow<'a, [u8]>>> {
+    fn string(&mut self, is_pattern: bool) -> Parsed<Option<Cow<'a, [u8]>>> {
         let Some(quote @ (b'"' | b'\'')) = self.peek() else { return Ok(None) };
         self.at += 1;
         let is_plain = |byte| byte != quote && byte != b'\\';
         let mut string = Cow::from(self.take_while(is_plain));
         while self.text.get(self.at) == Some(&b'\\') {
-            self.escape(string.to_mut());
+            self.escape(string.to_mut(), is_pattern);
             string.to_mut().extend_from_slice(self.take_while(is_plain));
         }
         if self.at == self.text.len() {
@@ -218,7 +218,7 @@ impl<'a> Parser<'a> {
 
     /// Appends the meaning of the backslash at this position. Before anything but the escapes of
     /// JSON and `'` it stays, so that a regular expression may have `\d`.
-    fn escape(&mut self, out: &mut Vec<u8>) {
+    fn escape(&mut self, out: &mut Vec<u8>, is_pattern: bool) {
         let rest = &self.text[self.at..];
         let unescaped = |len: usize| {
             let quoted = [b"\"", rest.get(..len)?, b"\""].concat();
@@ -227,7 +227,7 @@ impl<'a> Parser<'a> {
         let (character, len) = match rest {
             [_, b'\'', ..] => ('\'', 2),
             // In a regular expression `\b` is the boundary of a word.
-            [_, b'b', ..] if self.nesting > 0 => ('\\', 1),
+            [_, b'b', ..] if is_pattern => ('\\', 1),
             // A short escape, `\u` with four digits, or a pair of surrogates.
             _ => [2, 6, 12].into_iter().find_map(unescaped).unwrap_or(('\\', 1)),
         };
@@ -275,21 +275,23 @@ impl<'a> Parser<'a> {
             let filter = self.nested(Parser::any)?;
             return self.expect(")", "an operator or `)`").map(|()| filter);
         }
-        let left = self.term()?;
+        let left = self.term(false)?;
         match OPERATORS.iter().find(|(token, _)| self.take(token)) {
-            Some((_, operator)) => Ok(Filter::Compare(left, *operator, self.term()?)),
+            Some(&(_, operator)) => {
+                Ok(Filter::Compare(left, operator, self.term(operator == Operator::Regex)?))
+            }
             None => Ok(Filter::Exists(left)),
         }
     }
 
-    fn term(&mut self) -> Parsed<Term<'a>> {
+    fn term(&mut self, is_pattern: bool) -> Parsed<Term<'a>> {
         if self.take("@") {
             return self.segments(Vec::new()).map(Term::Current);
         }
         if self.take("$") {
             return self.segments(Vec::new()).map(Term::Root);
         }
-        if let Some(string) = self.string()? {
+        if let Some(string) = self.string(is_pattern)? {
             return Ok(Term::Literal(Scalar::String(Content::Whole(&string)).to_flat()));
         }
         let start = self.at;

@@ -309,9 +309,11 @@ fn compile(pattern: &str, budget: &mut Budget) -> Result<Option<(Regex, usize)>,
     if pattern.len() > REGEX_SIZES[REGEX_SIZES.len() - 1] {
         return Err(Limit::Regex);
     }
+    let groups = pattern.matches('(').count();
     for size in REGEX_SIZES {
-        // The steps also bound the memory of all expressions of a search.
-        budget.spend((size + 4 * pattern.len()) as u64)?;
+        // A step for each byte bounds the memory of all expressions of a search. The matcher takes
+        // the size again for each group, although nothing reads the captures.
+        budget.spend((size * (1 + groups) + 4 * pattern.len()) as u64)?;
         match RegexBuilder::new(pattern).size_limit(size).build() {
             Ok(regex) => return Ok(Some((regex, size))),
             Err(error) if error.to_string().contains("size limit") => {}

@@ -70,9 +70,11 @@ fn random_paths_match_what_they_match_in_a_plain_tree() {
 
 #[test]
 fn paths_have_the_escapes_and_the_negation_of_the_standard() {
-    let document = document(r#"{"é":1,"😀\n":2,"l":[{"t":"a b","n":1e3},{"t":"ab7"}]}"#);
+    let document =
+        document(r#"{"b":[{"\b":0}],"é":1,"😀\n":2,"l":[{"t":"a b","n":1e3},{"t":"ab7"}]}"#);
     for (path, expected) in [
         ("$.é", "[1]"),
+        (r"$.b[?@['\b']==0].*", "[0]"),
         (r"$['\u00e9', '\ud83d\ude00\n']", "[1,2]"),
         ("$.l[?!@.n].t", r#"["ab7"]"#),
         ("$.l[?@.n==1e3].t", r#"["a b"]"#),
@@ -119,5 +121,8 @@ fn a_search_ends_with_its_budget() {
     let string = document(&format!("[\"{}!\"]", "a".repeat(1_000)));
     assert_eq!(spent(&string, "$[?@=~'^(a+)+$']"), Ok(0));
     assert_eq!(spent(&string, "$[?@=~'(a{80}){80}']"), Err(Limit::Steps));
-    assert_eq!(spent(&string, "$[?@=~'(a{1000}){1000}']"), Err(Limit::Regex));
+    assert_eq!(matches(&string, "$[?@=~'(a{1000}){1000}']"), Err(Limit::Regex));
+    // The matcher would take 94 MB for these groups.
+    let groups = format!("$[?@=~'{}']", "()".repeat(1_000));
+    assert_eq!(matches(&document("[\"a\"]"), &groups), Err(Limit::Steps));
 }
