@@ -37,7 +37,8 @@ encoding!(CmsIncrBy<'a> = COUNT_MIN {} 1 { key, increments });
 
 impl<'a> Operation<'a> for CmsIncrBy<'a> {
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, GROWS | flags_of(self.increments.len()))
+        // One item may change a thousand rows.
+        Properties::write(LEVEL, GROWS | LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -17,6 +17,10 @@ pub(super) const ROWS: &[Row] = &[
 /// The work for each byte of a source, and for each byte of the result.
 const BYTE_WORK: u64 = 2;
 
+/// The most bytes of all sources together. A script's merge meets no estimate, so each replica
+/// checks this limit. It is frozen for feature level 8.
+const SOURCES_LEN_MAX: u64 = 4 << 30;
+
 fn merge(args: Args<'_>) -> Parsed<'_> {
     match weighted_sources(args) {
         Ok(from) => plain(CmsMerge { to: args.at(1), from }),
@@ -76,6 +80,9 @@ impl<'a> Operation<'a> for CmsMerge<'a> {
             return Ok(error(CountMin::NOT_FOUND));
         };
         let (dimensions, memory) = (old.layout().dimensions(), old.memory() as u64);
+        if memory * self.from.len() as u64 > SOURCES_LEN_MAX {
+            return Err(Failure::TooMuchWork);
+        }
         let records = keys.find_all(&Vec::from_iter(self.from.iter().map(|(key, _)| *key)));
         let mut sources = Vec::with_capacity(records.len());
         for (record, (_, weight)) in records.iter().zip(&self.from) {

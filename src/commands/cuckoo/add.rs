@@ -143,8 +143,8 @@ impl<'a> CfAdd<'a> {
 
 impl<'a> Operation<'a> for CfAdd<'a> {
     fn properties(&self) -> Properties {
-        // One item may begin a sub-filter of any size.
-        Properties::write(LEVEL, GROWS | AMPLIFIES | flags_of(self.items.len()))
+        // One item may search hundreds of buckets, and begin a sub-filter of any size.
+        Properties::write(LEVEL, STORES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -154,7 +154,8 @@ impl<'a> Operation<'a> for CfAdd<'a> {
         let created = size_of_sketch(created.as_ref());
         // If an earlier command has written the filter, its next sub-filter may be of any size.
         let growth = estimate.measure(key, |it: &Cuckoo| it.layout().growth(count));
-        let growth = growth.unwrap_or(Cuckoo::memory_bound(TABLE_LEN_MAX as u64));
+        let growth =
+            estimate.at_worst(growth.unwrap_or(Cuckoo::memory_bound(TABLE_LEN_MAX as u64)));
         // Each new sub-filter adds one bucket size to the count.
         let new_filters = count.min(FILTERS_MAX.into()) as u64;
         let added_count =

@@ -3,7 +3,7 @@
 use crate::store::Writer;
 use crate::testing::replay::values;
 use crate::testing::requests::*;
-use crate::types::{MemoryLimit, Outcome};
+use crate::types::{Failure, MemoryLimit, Outcome};
 
 #[test]
 fn a_short_command_cannot_pass_the_memory_limit() {
@@ -113,4 +113,29 @@ fn a_write_without_an_effect_changes_nothing() {
             "TOPK.INCRBY t a 0 b x",
         ],
     );
+}
+
+#[test]
+fn a_merge_of_too_much_is_refused_where_it_is_applied() {
+    let mut writer = Writer::new();
+    let values: String = (0..6_000).map(|value| format!(" {value}")).collect();
+    run(&mut writer, &format!("TDIGEST.CREATE t COMPRESSION 1000; TDIGEST.ADD t {values}"));
+    run(&mut writer, "CMS.INITBYDIM m 250000 1");
+    for (name, key) in [("CMS.MERGE", " m"), ("TDIGEST.MERGE", " t")] {
+        let merge = format!("{name} {key} 5000 {}", key.repeat(5_000));
+        assert_eq!(run(&mut writer, &merge), Outcome::Failed(Failure::TooMuchWork), "{name}");
+    }
+}
+
+#[test]
+fn the_least_work_of_a_transaction_follows_the_real_sizes() {
+    let mut writer = Writer::new();
+    let values: String = (0..500).map(|value| format!(" {value}")).collect();
+    run(&mut writer, &format!("TDIGEST.CREATE u; TDIGEST.ADD u {values}; CF.ADD c a"));
+    run(&mut writer, "TOPK.RESERVE deep 1 1 1024 1");
+    let additions = encoded("CF.ADD c b").repeat(2);
+    assert!(may_be_proposed(&writer, &[additions, encoded("CF.COMPACT c").repeat(8)].concat()));
+    assert!(may_be_proposed(&writer, &encoded("TDIGEST.MERGE v 1 u").repeat(500)));
+    let deep = encoded(&format!("TOPK.ADD deep {}", " item".repeat(16)));
+    assert!(!may_be_proposed(&writer, &deep.repeat(5_000)));
 }

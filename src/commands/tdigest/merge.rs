@@ -13,6 +13,10 @@ pub(super) const ROWS: &[Row] = &[
         .syntax("destination=key numkeys source=key... [COMPRESSION compression] [OVERRIDE]"),
 ];
 
+/// The most nodes of all sources together. A script's merge meets no estimate, so each replica
+/// checks this limit. It is frozen for feature level 8.
+const NODES_MAX: u64 = 24 << 20;
+
 fn merge(args: Args<'_>) -> Parsed<'_> {
     let too_few = || wrong_count("tdigest.merge");
     let count = match parse_integer(args.at(2)) {
@@ -57,7 +61,12 @@ impl<'a> Operation<'a> for TDigestMerge<'a> {
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
         let nodes: u64 = self.from.iter().chain([&self.to]).map(|it| nodes_max(it, estimate)).sum();
         let count = nodes.min(capacity(self.compression.unwrap_or(COMPRESSION_MAX)) as u64);
-        let merged = Size { len: 0, count, weight: TDigest::memory_of_merged(count) };
+        // In the best case the result has a few centroids, however many values it has got.
+        let merged = Size {
+            len: 0,
+            count: estimate.at_worst(count),
+            weight: TDigest::memory_of_merged(count),
+        };
         // At most two t-digests are sorted at once, and their centroids are sorted again.
         let at_once = cost_to_compress(nodes.min(2 * capacity(COMPRESSION_MAX) as u64));
         let work = nodes * NODE_WORK * 3 / 2;
@@ -74,7 +83,11 @@ impl<'a> Operation<'a> for TDigestMerge<'a> {
         }
         let highest = sources.iter().map(|it| it.compression()).max().unwrap_or_default();
         let compression = self.compression.or(kept.map(TDigest::compression)).unwrap_or(highest);
-        keys.count_work(sources.iter().map(|it| it.count() as u64 * NODE_WORK).sum());
+        let nodes: u64 = sources.iter().map(|it| it.count() as u64).sum();
+        if nodes > NODES_MAX {
+            return Err(Failure::TooMuchWork);
+        }
+        keys.count_work(nodes * NODE_WORK);
         let merged = match TDigest::merged(compression, &sources) {
             Ok(merged) => merged,
             Err(refused) => return Ok(error(refusal(refused))),

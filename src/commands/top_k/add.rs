@@ -71,7 +71,8 @@ impl TopKAdd<'_> {
 
 impl<'a> Operation<'a> for TopKAdd<'a> {
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, GROWS | flags_of(self.draws() as usize))
+        // One item may change a thousand rows.
+        Properties::write(LEVEL, GROWS | LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

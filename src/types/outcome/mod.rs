@@ -178,7 +178,7 @@ pub enum Failure {
     /// KEYS or SCAN in a transaction would take too long.
     #[error("too many names for a transaction: use SCAN with a lower COUNT, or outside of it")]
     TooManyNames,
-    /// A command or a transaction would hold up the log for seconds. It was not proposed.
+    /// A command or a transaction would hold up the log for seconds. It has no effect.
     #[error("not done: it would read too many gigabytes of long values at once")]
     TooMuchWork,
     /// SWAPDB would hold up the log for seconds.
