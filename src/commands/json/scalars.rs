@@ -34,7 +34,7 @@ fn nummultby(args: Args<'_>) -> Parsed<'_> {
     JsonNumOp::parse(args, true)
 }
 
-/// JSON.NUMINCRBY, JSON.NUMMULTBY → the outcomes for [`by_protocol`]: the results as one text, and
+/// JSON.NUMINCRBY, JSON.NUMMULTBY → `All`: for RESP2 the results as one text, and for RESP3
 /// as an array of numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonNumOp<'a> {
