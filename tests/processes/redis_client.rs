@@ -166,8 +166,8 @@ fn replies_of_resp3(client: &mut Connection, three: bool) {
     let info: redis::InfoDict = redis::cmd("INFO").query(client).unwrap();
     assert_eq!(info.get::<String>("loading").as_deref(), Some("0"));
 
-    let error = redis::cmd("JSON.GET").arg("k").exec(client).unwrap_err();
-    assert!(error.to_string().contains("unknown command 'JSON.GET'"), "{error}");
+    let error = redis::cmd("NO.SUCH").arg("k").exec(client).unwrap_err();
+    assert!(error.to_string().contains("unknown command 'NO.SUCH'"), "{error}");
     assert_eq!(redis::cmd("PING").query::<String>(client).unwrap(), "PONG");
 }
 
