@@ -3,11 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::calls::{Context, Ended, Purpose};
+use super::calls::{Context, Ended, Purpose, retry_pause};
 use super::fan_out::{FanOut, Order, Round, SubRequest};
 use super::job_forwarding::{JobForwarding, Unsent};
 use super::message::{Body, Call};
@@ -28,9 +27,6 @@ const CALL_BYTES: usize = 1 << 20;
 /// From this many bytes of outcomes on, reads return to their client, which asks for the rest once
 /// it has taken the replies.
 const READ_BYTES: usize = 4 << 20;
-
-/// The longest pause before commands go again whose slot no group has served.
-const PAUSE_MAX: Duration = Duration::from_millis(16);
 
 /// The requests under way.
 #[derive(Debug, Default)]
@@ -331,12 +327,7 @@ impl Router {
 
     fn round_ended(&mut self, cx: &mut Context<'_>, number: u64) {
         let Some(request) = self.requests.get_mut(&number) else { return };
-        // After a first refusal the hints are new. A second one means that the slot is frozen.
-        let pause = match request.setbacks {
-            0 | 1 => Duration::ZERO,
-            setbacks => Duration::from_millis(1 << (setbacks - 2).min(8)).min(PAUSE_MAX),
-        };
-        let next_at = cx.node.now() + pause;
+        let next_at = cx.node.now() + retry_pause(request.setbacks);
         request.setbacks += 1;
         let is_overdue = next_at >= request.deadline;
         match &mut request.task {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::calls::{Context, Ended, Purpose};
+use super::calls::{Context, Ended, Purpose, retry_pause};
 use super::message::{Body, Call};
 use crate::clock::Now;
 use crate::codec::ByteForm;
@@ -25,9 +25,6 @@ use crate::service::{Answer, Answers, ReplyTo};
 use crate::store::Store;
 use crate::types::groups::SlotSet;
 use crate::types::{Failure, Level, Rejected, Unserved, parse_integer};
-
-/// The longest pause between two rounds.
-const PAUSE_MAX: Duration = Duration::from_millis(16);
 
 /// The queries under way.
 #[derive(Debug, Default)]
@@ -195,12 +192,8 @@ impl ScatterSearch {
         if self.missing.is_empty() {
             return Some(Answer::Shares(mem::take(&mut self.parts)));
         }
-        // Two rounds are the rule, and a third one follows new hints.
-        let pause = match self.rounds {
-            0..=2 => Duration::ZERO,
-            rounds => Duration::from_millis(1 << (rounds - 3).min(8)).min(PAUSE_MAX),
-        };
-        self.next_at = Some(cx.node.now() + pause);
+        // The round that asks for the definition is no setback.
+        self.next_at = Some(cx.node.now() + retry_pause(self.rounds - 1));
         (cx.node.now() >= self.deadline).then_some(Answer::Unserved(Rejected::NoOwner.into()))
     }
 }

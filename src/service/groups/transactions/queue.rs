@@ -11,6 +11,7 @@ use crate::clock::Now;
 use crate::commands::Command;
 use crate::protocol::JobEnd;
 use crate::service::groups::calls::Context;
+use crate::service::groups::calls::retry_pause;
 use crate::service::groups::hints::Hints;
 use crate::service::groups::message::Setback;
 use crate::service::groups::node::{TransactionEnd, TransactionReport};
@@ -26,8 +27,6 @@ const WAIT_MAX: Duration = Duration::from_millis(250);
 const REQUESTS_MAX: usize = 256;
 /// … or beyond this many bytes.
 const BYTES_MAX: usize = 1 << 20;
-/// The longest pause after several attempts.
-const PAUSE_MAX: Duration = Duration::from_millis(16);
 
 /// Requests that take effect together.
 #[derive(Default)]
@@ -107,8 +106,7 @@ impl Batch {
         };
         self.is_alone &= !matches!(setback, Setback::Changed | Setback::Overtaken);
         self.attempts += 1;
-        let doublings = self.attempts.saturating_sub(CONFLICTS_BEFORE_LOCKS).min(8);
-        self.due_at = now + Duration::from_millis((1 << doublings) / 2).min(PAUSE_MAX);
+        self.due_at = now + retry_pause(1 + self.attempts.saturating_sub(CONFLICTS_BEFORE_LOCKS));
     }
 
     /// One batch for the first command or script of each request.
