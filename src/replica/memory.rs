@@ -28,10 +28,6 @@ const MARGIN_PART: u64 = 64;
 /// A write takes this many times its length: once in the log, once in the store.
 pub(super) const COPIES: u64 = 2;
 
-/// The hard limit lies above the bound by the bound divided by this. With the default bounds, data
-/// and clients then leave a quarter of the process's memory.
-const RESERVE_PART: u64 = 4;
-
 /// A snapshot is taken at the latest after a log of the bound divided by this. The log in memory
 /// reaches eight times as much (`raft/snapshot.rs`).
 const LOG_PART: u64 = 32;
@@ -168,7 +164,7 @@ impl Replica {
     fn hard_limit(&self) -> u64 {
         // A bound that is lowered below the data must still let workers drain their queues.
         let held = self.settings.memory_max.max(self.memory.used_least);
-        held.saturating_add((held / RESERVE_PART).max(self.settings.memory_reserve_min))
+        held.saturating_add(MemoryLimit::reserve(held, self.settings.memory_reserve_min))
     }
 
     /// The size of data that all live members have memory for.

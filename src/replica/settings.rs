@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::progress::Window;
-use crate::types::{Level, Members, NodeId};
+use crate::types::{Level, Members, MemoryLimit, NodeId};
 
 /// A replica's parameters. All members must have the same timeouts, or rank does not decide who
 /// campaigns first.
@@ -98,7 +98,7 @@ impl Settings {
             window: Window { messages_max: 256, bytes_max: 16 << 20 },
             pending_bytes_max: 256 << 20,
             memory_max: 0,
-            memory_reserve_min: 16 << 20,
+            memory_reserve_min: MemoryLimit::RESERVE_MIN,
             unwritten_bytes_max: 64 << 20,
             wall_micros: 0,
             clock_offset_max: Duration::from_millis(500),

@@ -82,6 +82,11 @@ impl Catalog {
         self.definitions.values()
     }
 
+    /// The names of the indexes, in ascending order.
+    pub fn names(&self) -> Vec<Bytes> {
+        self.definitions.keys().cloned().collect()
+    }
+
     /// All aliases in their order, each with the name of its index.
     pub fn aliases(&self) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> {
         self.aliases.iter().map(|(alias, index)| (&alias[..], &index[..]))
@@ -111,10 +116,10 @@ impl Catalog {
             return Err(Error::new(INDEX_EXISTS));
         }
         check_name(&definition.name)?;
-        check_count(self.definitions.len(), Catalog::INDEXES_MAX, "indexes")?;
+        check_room(self.definitions.len(), Catalog::INDEXES_MAX, "indexes")?;
         let prefixes: usize = self.definitions().map(|it| it.prefixes.len()).sum();
         let last = prefixes + definition.prefixes.len() - 1;
-        check_count(last, Catalog::PREFIXES_MAX, "prefixes of indexes")?;
+        check_room(last, Catalog::PREFIXES_MAX, "prefixes of indexes")?;
         self.put_definition(definition)
     }
 
@@ -214,7 +219,7 @@ impl Catalog {
         let alias = Bytes::copy_from_slice(alias);
         let former = self.aliases.get(&alias).map(|former| Share::of_alias(&alias, former));
         if former.is_none() {
-            check_count(self.aliases.len(), Catalog::ALIASES_MAX, "aliases")?;
+            check_room(self.aliases.len(), Catalog::ALIASES_MAX, "aliases")?;
         }
         self.exchange(former.unwrap_or_default(), Share::of_alias(&alias, &index))?;
         self.aliases.insert(alias, index);
@@ -261,7 +266,7 @@ fn check_name(name: &[u8]) -> Result<(), Error> {
 }
 
 /// Fails if there is no place for one more.
-fn check_count(count: usize, count_max: usize, plural: &str) -> Result<(), Error> {
+fn check_room(count: usize, count_max: usize, plural: &str) -> Result<(), Error> {
     if count >= count_max {
         return Err(Error::new(format!("ERR a cluster may have at most {count_max} {plural}")));
     }

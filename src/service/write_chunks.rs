@@ -32,7 +32,7 @@ pub(super) const CHUNK_WORK_MAX: u64 = 64 << 20;
 const LONG_WORK_MIN: u64 = CHUNK_WORK_MAX / 4;
 
 /// The most keys in a chunk of a DEL. A node applies it within a few milliseconds.
-const DEL_KEYS_MAX: usize = 2_000;
+pub(super) const DEL_KEYS_MAX: usize = 2_000;
 
 /// True for SWAPDB, and for a transaction that holds one.
 fn swaps(command: &Command<'_>) -> bool {

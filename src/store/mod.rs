@@ -274,6 +274,19 @@ impl Stats {
     }
 }
 
+/// The result of [`Store::measure`], in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct StoreMemory {
+    /// All of it.
+    pub bytes: u64,
+    /// The part that is records.
+    pub data: u64,
+    /// The part that the indexes of search take once they have followed the records.
+    pub indexes: u64,
+    /// It includes the entries up to this one.
+    pub applied: Index,
+}
+
 impl Store {
     fn empty() -> Store {
         let slots = || (0..SLOTS).map(|_| RwLock::default()).collect();
@@ -341,8 +354,18 @@ impl Store {
         self.stats().memory() + self.indexes.memory() + self.memory_beside_data()
     }
 
+    /// Its memory as `maxmemory` counts it.
+    pub fn measure(&self) -> StoreMemory {
+        // Read `applied` first: an entry that is applied in between then counts twice, and never
+        // zero times.
+        let applied = self.applied();
+        let data = self.stats().memory();
+        let indexes = self.indexes.memory_for(data);
+        StoreMemory { bytes: data + indexes + self.memory_beside_data(), data, indexes, applied }
+    }
+
     /// The part of [`Store::memory`] that is neither in records nor in indexes.
-    pub fn memory_beside_data(&self) -> u64 {
+    fn memory_beside_data(&self) -> u64 {
         let texts = self.libraries().bytes() + self.scripts.read().bytes() + self.catalog().bytes();
         texts as u64 + self.groups.memory()
     }

@@ -22,8 +22,17 @@ impl MemoryLimit {
     /// No limit. Entries below feature level 8 have none.
     pub const NONE: MemoryLimit = MemoryLimit { soft: u64::MAX, hard: u64::MAX };
 
+    /// The least [reserve](MemoryLimit::reserve) of a node.
+    pub const RESERVE_MIN: u64 = 16 << 20;
+
     /// The length of the byte form.
     pub const ENCODED_LEN: usize = 8 + 8;
+
+    /// The bytes by which a node may pass this bound on its memory: a quarter, and at least `min`.
+    /// With the default bounds, data and clients then leave a quarter of the process's memory.
+    pub fn reserve(bound: u64, min: u64) -> u64 {
+        (bound / 4).max(min)
+    }
 
     /// True unless it is [`MemoryLimit::NONE`].
     #[inline]

@@ -40,7 +40,7 @@ use crate::protocol::ServerInfo;
 use crate::replica::{Input, Status};
 use crate::script::STACK_BYTES_MIN;
 use crate::service::Feed;
-use crate::store::Store;
+use crate::store::{Store, StoreMemory};
 use crate::tls::{Certificates, Demand, Tls};
 use crate::types::{MemberChange, NodeId, Unchangeable, join_host_port};
 use crate::wal::DataDir;
@@ -280,13 +280,9 @@ impl Shared {
 
     /// Measures the memory of the store for the replica.
     pub fn measure_store(&self) -> Input {
-        // Read `applied` first: an entry that is applied in between then counts twice, and never
-        // zero times.
-        let applied = self.store.applied();
-        let data = self.store.stats().memory();
-        let indexes = self.store.indexes().memory_for(data);
-        let beside = self.store.memory_beside_data() + self.feed.read().bytes() as u64;
-        Input::StoreMeasured { bytes: data + indexes + beside, data, indexes, applied }
+        let StoreMemory { bytes, data, indexes, applied } = self.store.measure();
+        let bytes = bytes + self.feed.read().bytes() as u64;
+        Input::StoreMeasured { bytes, data, indexes, applied }
     }
 
     /// The present use of memory. `status` is the replica's.

@@ -157,11 +157,6 @@ impl Cursors {
         self.open.retain(|_, cursor| now_ms < cursor.deadline_ms);
     }
 
-    /// Ends the cursors whose owners fail a test, such as those of a dropped index.
-    pub fn retain(&mut self, is_kept: &dyn Fn(&CursorOwner) -> bool) {
-        self.open.retain(|_, cursor| is_kept(&cursor.owner));
-    }
-
     /// The owner of each open cursor.
     pub fn owners(&self) -> impl ExactSizeIterator<Item = &CursorOwner> {
         self.open.values().map(|cursor| &cursor.owner)

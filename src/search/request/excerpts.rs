@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::selection::check_count;
+use super::selection::check_list_len;
 use crate::search::index::Matcher;
 use crate::search::query::{Pattern, Query, TextFields};
 use crate::search::schema::{Definition, Field, Language, TextOptions};
@@ -119,7 +119,7 @@ fn read_fields(words: &mut Words<'_>, definition: &Definition) -> Result<TextFie
         ));
     }
     let names = if words.accept("FIELDS") { words.list("FIELDS")? } else { &[] };
-    check_count(names.len(), "FIELDS")?;
+    check_list_len(names.len(), "FIELDS")?;
     match names.iter().find(|name| definition.field_id(name).is_none()) {
         Some(name) => Err(Error::new(format!("No such property `{}`", quoted(name)))),
         None => Ok(TextFields::named(names, definition)),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::selection::{Selection, check_count};
+use super::selection::{Selection, check_list_len};
 use crate::search::aggregate::NamedRow;
 use crate::search::expression::Datum;
 use crate::search::index::Match;
@@ -42,7 +42,7 @@ pub fn read_columns(words: &mut Words<'_>) -> Result<Vec<Column>, Error> {
     while let Some(source) = words.next() {
         let name = if words.accept("AS") { words.next() } else { Some(source) };
         let name = name.ok_or(Error::new("RETURN path AS name - must be accompanied with NAME"))?;
-        check_count(columns.len() + 1, "fields after RETURN")?;
+        check_list_len(columns.len() + 1, "fields after RETURN")?;
         let [name, source] = [name, source].map(Bytes::copy_from_slice);
         columns.push(Column { name, source });
     }

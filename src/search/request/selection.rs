@@ -79,7 +79,7 @@ impl<'a> SelectionWords<'a> {
             }
             "INFIELDS" => {
                 let names = words.list("INFIELDS")?;
-                check_count(names.len(), "INFIELDS")?;
+                check_list_len(names.len(), "INFIELDS")?;
                 self.syntax.fields = TextFields::named(names, definition);
             }
             "PAYLOAD" => {
@@ -103,7 +103,7 @@ impl<'a> SelectionWords<'a> {
     }
 
     fn add_filter(&mut self, filter: Query) -> Result<(), Error> {
-        check_count(self.filters.len() + 1, "filters")?;
+        check_list_len(self.filters.len() + 1, "filters")?;
         self.filters.push(filter);
         Ok(())
     }
@@ -160,7 +160,7 @@ impl Selection {
 }
 
 /// Fails if a command has more of these `items` than an index may have fields.
-pub fn check_count(count: usize, items: &str) -> Result<(), Error> {
+pub fn check_list_len(count: usize, items: &str) -> Result<(), Error> {
     if count > FIELDS_MAX {
         return Err(Error::new(format!("A query is limited to {FIELDS_MAX} {items}")));
     }

@@ -15,12 +15,10 @@ use crate::service::forwarded::ForwardedRequest;
 use crate::service::node_view::NodeView;
 use crate::service::search::{SearchEnd, SearchJob};
 use crate::service::shell::Request;
+use crate::service::write_chunks::DEL_KEYS_MAX;
 use crate::types::{Outcome, Rejected, Unknown};
 
-/// The most keys that one entry deletes, …
-const DELETED_KEYS_MAX: usize = 2_000;
-
-/// … and from this many bytes of keys on it takes no further one.
+/// From this many bytes of keys on, an entry that deletes them takes no further one.
 const DELETED_BYTES: usize = 1 << 20;
 
 /// A command of search under way.
@@ -140,7 +138,7 @@ impl SessionDriver {
 /// The encoded DEL of the last of these keys, which it removes from them.
 fn take_deletion(keys: &mut Vec<Bytes>) -> Bytes {
     let (mut count, mut bytes) = (0, 0);
-    while count < keys.len().min(DELETED_KEYS_MAX) && bytes < DELETED_BYTES {
+    while count < keys.len().min(DEL_KEYS_MAX) && bytes < DELETED_BYTES {
         count += 1;
         bytes += keys[keys.len() - count].len();
     }

@@ -217,6 +217,6 @@ pub(super) fn definitions(store: &Store, index: Option<&Bytes>) -> Body {
     let catalog = store.catalog();
     Body::Definitions(match index {
         Some(name) => catalog.get(name).iter().map(|definition| definition.to_bytes()).collect(),
-        None => catalog.definitions().map(|definition| definition.name.clone()).collect(),
+        None => catalog.names(),
     })
 }

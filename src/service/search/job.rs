@@ -1,7 +1,6 @@
 //! One piece of work for a thread of search. If its index is not ready, it gives the thread back
 //! and says when to run it again.
 
-use std::mem;
 use std::ops::DerefMut;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +48,6 @@ pub struct SearchJob {
     began: Now,
     readiness: Readiness,
     pause: Duration,
-    has_run: bool,
 }
 
 #[derive(Debug)]
@@ -113,13 +111,14 @@ impl SearchJob {
     }
 
     fn new(began: Now, task: Task) -> SearchJob {
-        SearchJob { task, began, readiness: Readiness::default(), pause: PAUSE_MIN, has_run: false }
+        SearchJob { task, began, readiness: Readiness::default(), pause: PAUSE_MIN }
     }
 
     /// Does the job, unless its index is not ready.
     pub fn run(&mut self, cx: &SearchContext<'_>) -> Progress {
         // Slow queries have had all threads. A backlog of them would keep these busy for minutes.
-        if !mem::replace(&mut self.has_run, true) && (cx.now)() > self.began + cx.patience {
+        let is_first_run = self.pause == PAUSE_MIN;
+        if is_first_run && (cx.now)() > self.began + cx.patience {
             return Progress::Done(SearchEnd::Reply(Reply::Unserved(Rejected::Busy.into())));
         }
         let mut run = Run { cx, readiness: &mut self.readiness };
@@ -157,8 +156,8 @@ impl Run<'_, '_> {
         }
         let catalog = self.cx.store.catalog();
         if call.kind == SearchKind::List {
-            let names = catalog.definitions().map(|it| it.name.clone()).collect();
-            return Ok(SearchEnd::Reply(search_reply(Response::Names(names), call.is_resp3)));
+            let names = Response::Names(catalog.names());
+            return Ok(SearchEnd::Reply(search_reply(names, call.is_resp3)));
         }
         let definition = catalog.get(call.query.index());
         let definition = definition.ok_or_else(|| Stop::Fail(unknown_index(&call.query)))?;
@@ -210,7 +209,7 @@ impl Run<'_, '_> {
             }
             Err(obstacle) => return Err(Stop::Wait(obstacle)),
         };
-        if needs_documents && version.position.is_copying() {
+        if needs_documents && version.position.is_copying {
             return Err(Stop::Fail(Reply::Unserved(Rejected::Copying.into())));
         }
         let layout = version.position.layout.as_ref();

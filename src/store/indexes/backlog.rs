@@ -16,8 +16,8 @@ pub struct LogPosition {
     /// The [revision](crate::store::Store::locks_revision) of the locks. A transaction unlocks its
     /// keys in the middle of an entry, so `applied` alone does not tell if its writes are included.
     pub locks_revision: u64,
-    /// The [revision](crate::store::Store::copy_revision) of a source's full copy.
-    pub copy_revision: u64,
+    /// True if the store has only a part of a source's full copy.
+    pub is_copying: bool,
     /// The [memory](crate::store::Stats::memory) of all records.
     pub data_bytes: u64,
     /// The time of the log.
@@ -27,11 +27,6 @@ pub struct LogPosition {
 }
 
 impl LogPosition {
-    /// True if the store has only a part of a source's full copy.
-    pub fn is_copying(&self) -> bool {
-        !self.copy_revision.is_multiple_of(2)
-    }
-
     /// True if it includes all that `wanted` does.
     pub fn has_reached(&self, wanted: &LogPosition) -> bool {
         self.applied >= wanted.applied && self.locks_revision >= wanted.locks_revision

@@ -39,7 +39,6 @@ pub enum Lag {
 
 /// An index, and the changes that it is about to get.
 pub(super) struct Builder {
-    definition: Arc<Definition>,
     /// It reaches `position` once all records below are in it. They go in in this order.
     index: Arc<Index>,
     position: LogPosition,
@@ -58,8 +57,7 @@ impl Builder {
     /// The builder of an index that has no version yet.
     pub fn new(definition: Arc<Definition>) -> Builder {
         Builder {
-            index: Arc::new(Index::new(Arc::clone(&definition))),
-            definition,
+            index: Arc::new(Index::new(definition)),
             position: LogPosition::default(),
             reading: Vec::new(),
             unread: Vec::new(),
@@ -129,7 +127,7 @@ impl Builder {
         self.unread.retain(|(slot, _)| !slots.get(*slot));
         remove_slots(&mut self.changed, slots);
         if *slots == SlotSet::new(true) {
-            self.index = Arc::new(Index::new(Arc::clone(&self.definition)));
+            self.index = Arc::new(Index::new(Arc::clone(self.index.definition())));
             self.slots_to_read = 0;
         } else {
             slots.ranges().for_each(|range| Arc::make_mut(&mut self.index).drop_slots(range));
@@ -162,7 +160,8 @@ impl Builder {
                 Arc::make_mut(&mut self.index).put(record, time);
             } else if let Some((_, base)) = self.unread.pop() {
                 let records = base.iter().inspect(|_| bytes += RECORD_BYTES / 16);
-                let is_covered = |it: &&Record| it.has_value() && self.definition.covers(it.key());
+                let definition = self.index.definition();
+                let is_covered = |it: &&Record| it.has_value() && definition.covers(it.key());
                 self.reading.extend(records.filter(is_covered).cloned());
             } else if !self.changed.is_empty() {
                 self.reading.extend(mem::take(&mut self.changed).into_records());

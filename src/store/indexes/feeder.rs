@@ -76,7 +76,7 @@ impl Feeder {
             let position = LogPosition {
                 applied,
                 locks_revision: store.locks_revision(),
-                copy_revision: store.copy_revision(),
+                is_copying: store.is_copying(),
                 data_bytes: ledger.totals.stats.memory(),
                 time: ledger.time(),
                 layout: store.layout(),

@@ -14,12 +14,7 @@ use super::backlog::{Backlog, LogPosition};
 use super::builder::{Builder, IndexVersion, Lag};
 use crate::search::Definition;
 use crate::store::Store;
-
-/// The indexes may pass `maxmemory` by the bound divided by this, as the data may, …
-const RESERVE_PART: u64 = 4;
-
-/// … and by at least this many bytes.
-const RESERVE_MIN: u64 = 16 << 20;
+use crate::types::MemoryLimit;
 
 /// The indexes of a store.
 #[derive(Default)]
@@ -188,7 +183,7 @@ impl Indexes {
 
     /// About their memory once they have followed the records, which take `data_bytes` now. Without
     /// this estimate, eviction would go on until the indexes have caught up with it.
-    pub fn memory_for(&self, data_bytes: u64) -> u64 {
+    pub(in crate::store) fn memory_for(&self, data_bytes: u64) -> u64 {
         let estimate = |(index, backlog): &(Arc<DerivedIndex>, Backlog)| {
             let bytes = index.memory.0.load(Ordering::Relaxed);
             let former = index.data_bytes.load(Ordering::Relaxed);
@@ -243,7 +238,7 @@ impl Store {
         let max = self.indexes.memory_max.load(Ordering::Relaxed);
         // The reserve is theirs also if the bound was lowered below the data.
         let headroom = max.saturating_sub(self.stats().memory());
-        let reserve = (max / RESERVE_PART).max(RESERVE_MIN);
+        let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);
         max == 0 || self.indexes.memory() <= headroom.saturating_add(reserve)
     }
 }

@@ -62,6 +62,6 @@ fn number_and_bytes_are_bounded_until_cursors_expire() {
     let mut small = Cursors::new(1, 2 * cursors.bytes());
     assert!(open(&mut small, 0).is_ok() && open(&mut small, 0).is_ok());
     assert!(open(&mut small, 0).unwrap_err().0.starts_with("OOM"));
-    small.retain(&|owner| owner.index != "i");
+    small.expire(100);
     assert_eq!((small.owners().len(), small.bytes()), (0, 0));
 }

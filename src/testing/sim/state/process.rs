@@ -20,7 +20,7 @@ use crate::service::{
     ApplyWork, Evictor, Feed, Heard, ParkedReads, ReplyTo, Request, RequestHandle, Scripts, Shell,
     Subscriptions, Sweeper, Ticket, WaitingPops,
 };
-use crate::store::Writer;
+use crate::store::{StoreMemory, Writer};
 use crate::testing::sim::plan::Plan;
 use crate::types::{Index, Level, NodeId, Term};
 
@@ -197,10 +197,7 @@ impl Process {
 
     /// Measures the memory of its store for the replica.
     pub fn measure_store(&self) -> Input {
-        let store = self.writer.store();
-        let (data, applied) = (store.stats().memory(), store.applied());
-        let indexes = store.indexes().memory_for(data);
-        let bytes = data + indexes + store.memory_beside_data();
+        let StoreMemory { bytes, data, indexes, applied } = self.writer.store().measure();
         Input::StoreMeasured { bytes, data, indexes, applied }
     }
 
