@@ -8,6 +8,7 @@
 //! leaves the indexes, without documents, while the metadata group owns none.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Store;
 use super::apply::Batch;
@@ -19,6 +20,12 @@ impl Store {
     /// The definitions of indexes as of the last applied entry, or a later one.
     pub fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.catalog.read())
+    }
+
+    /// A number that grows with each new catalog. Only the writer's thread may ask.
+    #[inline]
+    pub(super) fn catalog_revision(&self) -> u64 {
+        self.catalog_revision.load(Ordering::Relaxed)
     }
 
     /// Replaces the catalog by one from a snapshot or from another group.
@@ -33,6 +40,7 @@ impl Store {
     pub(super) fn set_catalog(&self, next: Arc<Catalog>) {
         // The former one is freed after the lock is released.
         let _former = std::mem::replace(&mut *self.catalog.write(), next);
+        self.catalog_revision.fetch_add(1, Ordering::Relaxed);
     }
 }
 

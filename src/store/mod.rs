@@ -234,6 +234,7 @@ pub struct Store {
     libraries: RwLock<Arc<Libraries>>,
     /// Readers hold no other lock.
     catalog: RwLock<Arc<Catalog>>,
+    catalog_revision: AtomicU64,
     groups: Groups,
     policies: SharedPolicies,
     /// Keys evicted since the process started.
@@ -313,6 +314,7 @@ impl Store {
             scripts: RwLock::default(),
             libraries: RwLock::default(),
             catalog: RwLock::default(),
+            catalog_revision: AtomicU64::new(0),
             groups: Groups::default(),
             policies: SharedPolicies::default(),
             evicted: AtomicU64::new(0),

@@ -6,8 +6,10 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+
 use super::backlog::{Backlog, LogPosition, Reload};
-use super::shared::{Backlogs, DerivedIndex};
+use super::shared::{Backlogs, DerivedIndex, is_same};
 use crate::search::{Catalog, Definition};
 use crate::store::Store;
 use crate::store::ledger::Ledger;
@@ -20,32 +22,33 @@ use crate::values::{Kind, ObjectType};
 /// The changes of the current entry that concern indexes.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Feeder {
-    /// The catalog as of the previous entry. `None` if this store derives no indexes.
-    catalog: Option<Arc<Catalog>>,
-    /// The definitions in it, by the numbers of their indexes.
-    definitions: BTreeMap<u64, Arc<Definition>>,
-    last_number: u64,
-    /// Only the latest record of a key: a long transaction may write one document again and again.
-    changed: Map,
+    /// False if this store derives no indexes.
+    is_started: bool,
+    /// The catalog as of the previous entry, and its [revision](Store::catalog_revision).
+    catalog: Arc<Catalog>,
+    catalog_revision: u64,
+    /// By the name of the index. Only the latest record of a key: a long transaction may write one
+    /// document again and again.
+    changed: BTreeMap<Bytes, Map>,
     reloaded: Option<SlotSet>,
 }
 
 impl Feeder {
     /// Derives indexes from the next [`Feeder::end_entry`] on.
     pub fn start(&mut self) {
-        self.catalog.get_or_insert_default();
+        self.is_started = true;
     }
 
     /// True if there is an index.
     #[inline]
     pub fn is_active(&self) -> bool {
-        !self.definitions.is_empty()
+        !self.catalog.is_empty()
     }
 
     /// Notes the new record of a key, whose value has had the `former` type.
     pub fn note_write(&mut self, record: &Record, former: Option<KeyType>) {
-        if is_document(record.key_type()) && self.covers(record.key()) {
-            self.changed.put(record.clone());
+        if is_document(record.key_type()) {
+            self.note(record.key(), || record.clone());
         } else {
             self.note_removal(record, former);
         }
@@ -53,13 +56,17 @@ impl Feeder {
 
     /// Notes that the key of `record` has lost a value of this type.
     pub fn note_removal(&mut self, record: &Record, former: Option<KeyType>) {
-        if is_document(former) && self.covers(record.key()) {
-            self.changed.put(Record::new(record.version(), record.key(), None));
+        if is_document(former) {
+            self.note(record.key(), || Record::new(record.version(), record.key(), None));
         }
     }
 
-    fn covers(&self, key: &[u8]) -> bool {
-        Database::of(key) == Database::ZERO && self.definitions.values().any(|it| it.covers(key))
+    fn note(&mut self, key: &[u8], record: impl Fn() -> Record) {
+        if Database::of(key) == Database::ZERO {
+            for definition in self.catalog.definitions().filter(|it| it.covers(key)) {
+                self.changed.entry(definition.name.clone()).or_default().put(record());
+            }
+        }
     }
 
     /// Notes that the records of these slots were replaced as a whole.
@@ -70,9 +77,8 @@ impl Feeder {
     /// Hands the changes of an entry or a snapshot to the indexes, and follows the catalog.
     #[inline]
     pub fn end_entry(&mut self, store: &Store, applied: Index, ledger: &Ledger) {
-        let Some(known) = &self.catalog else { return };
-        let catalog = Some(store.catalog()).filter(|catalog| !Arc::ptr_eq(catalog, known));
-        if self.is_active() || catalog.is_some() {
+        let has_new_catalog = store.catalog_revision() != self.catalog_revision;
+        if self.is_started && (self.is_active() || has_new_catalog) {
             let position = LogPosition {
                 applied,
                 locks_revision: store.locks_revision(),
@@ -81,12 +87,12 @@ impl Feeder {
                 time: ledger.time(),
                 layout: store.layout(),
             };
-            self.feed(store, catalog, position);
+            self.feed(store, has_new_catalog, position);
         }
     }
 
-    fn feed(&mut self, store: &Store, catalog: Option<Arc<Catalog>>, position: LogPosition) {
-        let (dropped, created) = catalog.map(|it| self.follow(store, it)).unwrap_or_default();
+    fn feed(&mut self, store: &Store, has_new_catalog: bool, position: LogPosition) {
+        let (dropped, created) = if has_new_catalog { self.follow(store) } else { <_>::default() };
         let reload = self.reloaded.take().filter(|_| self.is_active());
         let reload = reload.map(|slots| share_slots(store, slots));
         let for_created = (!created.is_empty()).then(|| share_slots(store, SlotSet::new(true)));
@@ -98,53 +104,40 @@ impl Feeder {
         let mut backlogs = store.indexes.backlogs.lock();
         backlogs.position = position;
         let Backlogs { indexes, dropped: to_free, .. } = &mut *backlogs;
-        to_free.extend(dropped.iter().filter_map(|number| indexes.remove(number)));
+        to_free.extend(dropped.iter().filter_map(|definition| indexes.remove(&definition.name)));
         if let Some(reload) = &reload {
             indexes.values_mut().for_each(|(_, backlog)| backlog.reload(Arc::clone(reload)));
         }
         // The shares are of the end of the entry. They have its writes, unless the slot has left.
         let is_reloaded = |key| reload.as_ref().is_some_and(|it| it.slots.get(slot_number(key)));
-        for record in changed.iter().filter(|record| !is_reloaded(record.key())) {
-            for (index, backlog) in indexes.values_mut() {
-                if index.definition.covers(record.key()) {
-                    backlog.changed.put(record.clone());
-                }
+        for (name, records) in &changed {
+            let Some((_, backlog)) = indexes.get_mut(name) else { continue };
+            for record in records.iter().filter(|record| !is_reloaded(record.key())) {
+                backlog.changed.put(record.clone());
             }
         }
-        for index in created {
-            let reloads = for_created.iter().cloned().collect();
-            indexes.insert(index.number, (Arc::new(index), Backlog { reloads, ..<_>::default() }));
+        for definition in created {
+            let backlog =
+                Backlog { reloads: Vec::from_iter(for_created.clone()), ..<_>::default() };
+            let name = definition.name.clone();
+            indexes
+                .insert(name, (Arc::new(DerivedIndex::new(definition, &store.indexes)), backlog));
         }
     }
 
-    /// Takes a new catalog. Returns the numbers of the indexes that it drops, and the new ones.
-    fn follow(&mut self, store: &Store, catalog: Arc<Catalog>) -> (Vec<u64>, Vec<DerivedIndex>) {
-        let mut new: BTreeMap<&[u8], _> =
-            catalog.definitions().map(|definition| (&definition.name[..], definition)).collect();
-        let mut dropped = Vec::new();
-        self.definitions.retain(|number, definition| {
-            // An index is a function of its definition and the data, so an equal one may stay.
-            let stays = new.get(&definition.name[..]).is_some_and(|it| *it == definition);
-            if stays {
-                new.remove(&definition.name[..]);
-            } else {
-                dropped.push(*number);
-            }
-            stays
-        });
-        let mut created = Vec::new();
-        for definition in new.into_values() {
-            self.last_number += 1;
-            self.definitions.insert(self.last_number, Arc::clone(definition));
-            created.push(DerivedIndex::new(
-                self.last_number,
-                Arc::clone(definition),
-                &store.indexes,
-            ));
-        }
-        self.catalog = Some(catalog);
-        (dropped, created)
+    /// Takes the store's catalog. Returns the definitions that it drops, and the new ones.
+    fn follow(&mut self, store: &Store) -> (Vec<Arc<Definition>>, Vec<Arc<Definition>>) {
+        self.catalog_revision = store.catalog_revision();
+        let former = mem::replace(&mut self.catalog, store.catalog());
+        (only_in(&former, &self.catalog), only_in(&self.catalog, &former))
     }
+}
+
+/// The definitions of `catalog` that `other` lacks.
+fn only_in(catalog: &Catalog, other: &Catalog) -> Vec<Arc<Definition>> {
+    let is_in_other =
+        |it: &Arc<Definition>| other.get(&it.name).is_some_and(|own| is_same(own, it));
+    catalog.definitions().filter(|it| !is_in_other(it)).cloned().collect()
 }
 
 /// True for the types that an index may hold.

@@ -4,10 +4,11 @@
 //! the latter, and no other thread indexes or frees anything while it holds that.
 
 use std::collections::BTreeMap;
-use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::{mem, ptr};
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
@@ -34,16 +35,15 @@ pub struct Indexes {
 pub(super) struct Backlogs {
     /// The end of all backlogs. It stands still while there is no index.
     pub position: LogPosition,
-    /// By the number of the index.
-    pub indexes: BTreeMap<u64, (Arc<DerivedIndex>, Backlog)>,
+    /// By the name of the index.
+    pub indexes: BTreeMap<Bytes, (Arc<DerivedIndex>, Backlog)>,
     /// Indexes without a definition. Freeing them takes too long for the writer.
     pub dropped: Vec<(Arc<DerivedIndex>, Backlog)>,
 }
 
 /// One index of a store.
 pub struct DerivedIndex {
-    pub(super) number: u64,
-    pub(super) definition: Arc<Definition>,
+    definition: Arc<Definition>,
     builder: Mutex<Builder>,
     /// Its part of the sum, and the sum.
     memory: (AtomicU64, Arc<AtomicU64>),
@@ -54,11 +54,11 @@ pub struct DerivedIndex {
 }
 
 impl DerivedIndex {
-    pub(super) fn new(number: u64, definition: Arc<Definition>, all: &Indexes) -> DerivedIndex {
+    pub(super) fn new(definition: Arc<Definition>, all: &Indexes) -> DerivedIndex {
         let builder = Mutex::new(Builder::new(Arc::clone(&definition)));
         let memory = (AtomicU64::new(0), Arc::clone(&all.memory));
         let (data_bytes, is_behind) = Default::default();
-        DerivedIndex { number, definition, builder, memory, data_bytes, is_behind }
+        DerivedIndex { definition, builder, memory, data_bytes, is_behind }
     }
 
     /// Its definition.
@@ -122,8 +122,9 @@ impl DerivedIndex {
         let is_complete = builder.is_complete();
         let mut backlogs = store.indexes.backlogs.lock();
         let Backlogs { position, indexes, .. } = &mut *backlogs;
-        // The index was dropped.
-        let Some((_, backlog)) = indexes.get_mut(&self.number) else { return false };
+        // The index may have been dropped, and another one may have its name.
+        let own = indexes.get_mut(&self.definition.name).filter(|it| ptr::eq(&*it.0, self));
+        let Some((_, backlog)) = own else { return false };
         let taken =
             (is_complete || is_wanted(backlog)).then(|| (mem::take(backlog), position.clone()));
         let has_reload = taken.as_ref().is_some_and(|(backlog, _)| !backlog.reloads.is_empty());
@@ -162,13 +163,16 @@ impl Drop for DerivedIndex {
     }
 }
 
+/// An index is a function of its definition and the data, so it serves an equal definition too.
+pub(super) fn is_same(one: &Arc<Definition>, other: &Arc<Definition>) -> bool {
+    Arc::ptr_eq(one, other) || one == other
+}
+
 impl Indexes {
     /// The index with this definition. `None` if the writer has not made it yet, or has dropped it.
     pub fn get(&self, definition: &Arc<Definition>) -> Option<Arc<DerivedIndex>> {
-        let backlogs = self.backlogs.lock();
-        let mut all = backlogs.indexes.values().map(|(index, _)| index);
-        all.find(|it| it.definition.name == definition.name && it.definition == *definition)
-            .cloned()
+        let index = Arc::clone(&self.backlogs.lock().indexes.get(&definition.name)?.0);
+        is_same(&index.definition, definition).then_some(index)
     }
 
     /// All indexes.
