@@ -7,31 +7,31 @@ use bytes::Bytes;
 use crate::commands::table::Reply;
 use crate::search::aggregate::{Aggregate, NamedRow};
 use crate::search::expression::Datum;
-use crate::search::request::{Hit, Response, Results, Shown};
+use crate::search::request::{Hit, Results, SearchResponse, Shown};
 use crate::values::Score;
 
 /// The reply with this result. RESP3 has other shapes than RESP2, not only other types.
-pub fn reply(response: Response, is_resp3: bool) -> Reply {
+pub fn reply(response: SearchResponse, is_resp3: bool) -> Reply {
     let bulks = |items: &[Bytes]| items.iter().map(|item| Reply::bulk(item)).collect();
     match response {
-        Response::Results(results) if is_resp3 => {
+        SearchResponse::Results(results) if is_resp3 => {
             let Results { total, shown, hits } = results;
             envelope(total, hits.into_iter().map(|hit| result(parts(hit, shown))))
         }
-        Response::Results(Results { total, shown, hits }) => {
+        SearchResponse::Results(Results { total, shown, hits }) => {
             let parts = hits.into_iter().flat_map(|hit| parts(hit, shown));
             counted(total, parts.map(|(_, part)| part))
         }
-        Response::Aggregate(rows) => aggregate(rows, is_resp3),
-        Response::Cursor(read) => {
+        SearchResponse::Aggregate(rows) => aggregate(rows, is_resp3),
+        SearchResponse::Cursor(read) => {
             Reply::Array(vec![aggregate(read.aggregate, is_resp3), count(read.id)])
         }
-        Response::Info(definition, figures) => info::reply(&definition, &figures, is_resp3),
-        Response::Tags(tags) => Reply::Set(bulks(&tags)),
-        Response::Keys(keys) => Reply::Array(bulks(&keys)),
-        Response::Names(names) => Reply::Set(names.iter().map(|it| name(it)).collect()),
-        Response::Explanation(text) => Reply::text(text),
-        Response::ExplanationLines(text) => {
+        SearchResponse::Info(definition, figures) => info::reply(&definition, &figures, is_resp3),
+        SearchResponse::Tags(tags) => Reply::Set(bulks(&tags)),
+        SearchResponse::Keys(keys) => Reply::Array(bulks(&keys)),
+        SearchResponse::Names(names) => Reply::Set(names.iter().map(|it| name(it)).collect()),
+        SearchResponse::Explanation(text) => Reply::text(text),
+        SearchResponse::ExplanationLines(text) => {
             Reply::Array(text.split('\n').map(|line| name(line.as_bytes())).collect())
         }
     }

@@ -37,22 +37,22 @@ pub struct Catalog {
 
 /// The part of one definition or alias in the sums of its catalog.
 #[derive(Clone, Copy, Default)]
-struct Share {
+struct Contribution {
     bytes: usize,
     digest: u64,
 }
 
-impl Share {
-    fn of(encoded: &[u8], seed: u64) -> Share {
-        Share { bytes: encoded.len(), digest: xxh3_64_with_seed(encoded, seed) }
+impl Contribution {
+    fn of(encoded: &[u8], seed: u64) -> Contribution {
+        Contribution { bytes: encoded.len(), digest: xxh3_64_with_seed(encoded, seed) }
     }
 
-    fn of_definition(definition: &Definition) -> Share {
-        Share::of(&definition.to_bytes(), DEFINITION_SEED)
+    fn of_definition(definition: &Definition) -> Contribution {
+        Contribution::of(&definition.to_bytes(), DEFINITION_SEED)
     }
 
-    fn of_alias(alias: &Bytes, index: &Bytes) -> Share {
-        Share::of(&(alias.clone(), index.clone()).to_bytes(), ALIAS_SEED)
+    fn of_alias(alias: &Bytes, index: &Bytes) -> Contribution {
+        Contribution::of(&(alias.clone(), index.clone()).to_bytes(), ALIAS_SEED)
     }
 }
 
@@ -140,10 +140,10 @@ impl Catalog {
         let definition = self.get(name).cloned().ok_or_else(|| Error::new(NOT_TO_DROP))?;
         let name = &definition.name;
         self.definitions.remove(name);
-        self.subtract(Share::of_definition(&definition));
+        self.subtract(Contribution::of_definition(&definition));
         let aliases: Vec<_> = self.aliases.extract_if(.., |_, index| index == name).collect();
         for (alias, index) in aliases {
-            self.subtract(Share::of_alias(&alias, &index));
+            self.subtract(Contribution::of_alias(&alias, &index));
         }
         Ok(())
     }
@@ -177,7 +177,7 @@ impl Catalog {
         self.check_not_hidden(alias)?;
         let removed = self.aliases.remove_entry(alias);
         let (alias, index) = removed.ok_or_else(|| Error::new(NO_ALIAS))?;
-        self.subtract(Share::of_alias(&alias, &index));
+        self.subtract(Contribution::of_alias(&alias, &index));
         Ok(())
     }
 
@@ -208,8 +208,8 @@ impl Catalog {
 
     fn put_definition(&mut self, definition: Definition) -> Result<(), Error> {
         let name = definition.name.clone();
-        let former = self.definitions.get(&name).map(|former| Share::of_definition(former));
-        self.exchange(former.unwrap_or_default(), Share::of_definition(&definition))?;
+        let former = self.definitions.get(&name).map(|former| Contribution::of_definition(former));
+        self.exchange(former.unwrap_or_default(), Contribution::of_definition(&definition))?;
         self.definitions.insert(name, Arc::new(definition));
         Ok(())
     }
@@ -217,17 +217,17 @@ impl Catalog {
     fn put_alias(&mut self, alias: &[u8], index: Bytes) -> Result<(), Error> {
         check_name(alias)?;
         let alias = Bytes::copy_from_slice(alias);
-        let former = self.aliases.get(&alias).map(|former| Share::of_alias(&alias, former));
+        let former = self.aliases.get(&alias).map(|former| Contribution::of_alias(&alias, former));
         if former.is_none() {
             check_room(self.aliases.len(), Catalog::ALIASES_MAX, "aliases")?;
         }
-        self.exchange(former.unwrap_or_default(), Share::of_alias(&alias, &index))?;
+        self.exchange(former.unwrap_or_default(), Contribution::of_alias(&alias, &index))?;
         self.aliases.insert(alias, index);
         Ok(())
     }
 
-    /// Counts one share in the place of another, if the catalog has the bytes for it.
-    fn exchange(&mut self, former: Share, next: Share) -> Result<(), Error> {
+    /// Counts one contribution in the place of another, if the catalog has the bytes for it.
+    fn exchange(&mut self, former: Contribution, next: Contribution) -> Result<(), Error> {
         if self.bytes - former.bytes + next.bytes > Catalog::BYTES_MAX {
             return Err(Catalog::too_large());
         }
@@ -237,9 +237,9 @@ impl Catalog {
         Ok(())
     }
 
-    fn subtract(&mut self, share: Share) {
-        self.bytes -= share.bytes;
-        self.digest = self.digest.wrapping_sub(share.digest);
+    fn subtract(&mut self, contribution: Contribution) {
+        self.bytes -= contribution.bytes;
+        self.digest = self.digest.wrapping_sub(contribution.digest);
     }
 
     /// True for the error of a change whose name is taken already, or missing. A replica of Redis

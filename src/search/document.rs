@@ -314,7 +314,7 @@ fn truth_name(is_true: bool) -> &'static [u8] {
 }
 
 fn path_search(root: JsonRef<'_>) -> Search<'_> {
-    let mut budget = json::Budget::default();
+    let mut budget = json::StepBudget::default();
     budget.spend(UNUSED_STEPS).expect("they are fewer than the limit");
     Search::new(root, budget)
 }

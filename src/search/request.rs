@@ -1,5 +1,5 @@
-//! The commands that read an index. Each group of the cluster runs a [`Request`] on its own index
-//! and gets a [`Partial`]. The asked node merges these into a [`Response`].
+//! The commands that read an index. Each group of the cluster runs a [`SearchRequest`] on its own
+//! index and gets a [`Partial`]. The asked node merges these into a [`SearchResponse`].
 //!
 //! | file | holds |
 //! |---|---|
@@ -21,10 +21,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use response::{Figures, Hit, Response, Results, Shown};
+pub use response::{Figures, Hit, Results, SearchResponse, Shown};
 
 use super::aggregate::{Aggregation, Clauses, CursorOptions, PartialAggregate};
-use super::index::{Index, Misfits, Options, Scope};
+use super::index::{Index, KeyScope, Misfits, Options};
 use super::query::Query;
 use super::schema::{Definition, FieldId};
 use super::words::{Words, is_keyword, keyword};
@@ -35,7 +35,7 @@ use selection::{Selection, SelectionWords};
 
 /// A command that reads an index, checked against the index's definition.
 #[derive(Debug)]
-pub struct Request {
+pub struct SearchRequest {
     definition: Arc<Definition>,
     command: Command,
     is_alone: bool,
@@ -53,10 +53,10 @@ enum Command {
 
 /// One group's share of a result.
 #[derive(Debug)]
-pub struct Partial(Share);
+pub struct Partial(PartialKind);
 
 #[derive(Debug)]
-enum Share {
+enum PartialKind {
     /// The number of matches, and those that may be on the page.
     Hits(u64, Vec<Hit>),
     Rows(PartialAggregate),
@@ -66,14 +66,14 @@ enum Share {
     Nothing,
 }
 
-byte_form!(Partial(Share));
-byte_form!(enum Share {
+byte_form!(Partial(PartialKind));
+byte_form!(enum PartialKind {
     0 Hits(total, hits), 1 Rows(rows), 2 Figures(figures), 3 Strings(strings), 4 Nothing
 });
 
-impl Request {
+impl SearchRequest {
     /// Reads all words of a command, its name first, for the index with this definition.
-    pub fn parse(words: &[&[u8]], definition: &Arc<Definition>) -> Result<Request, Error> {
+    pub fn parse(words: &[&[u8]], definition: &Arc<Definition>) -> Result<SearchRequest, Error> {
         let [name, _index, rest @ ..] = words else {
             return Err(Error::new("ERR wrong number of arguments"));
         };
@@ -99,13 +99,13 @@ impl Request {
                 )));
             }
         };
-        Ok(Request { definition: Arc::clone(definition), command, is_alone: false })
+        Ok(SearchRequest { definition: Arc::clone(definition), command, is_alone: false })
     }
 
-    /// Promises that [`Request::merge`] gets only one partial. Then FT.SEARCH reads only the
+    /// Promises that [`SearchRequest::merge`] gets only one partial. Then FT.SEARCH reads only the
     /// documents of its page, and not those of the pages before.
-    pub fn alone(self) -> Request {
-        Request { is_alone: true, ..self }
+    pub fn alone(self) -> SearchRequest {
+        SearchRequest { is_alone: true, ..self }
     }
 
     /// The argument of TIMEOUT.
@@ -135,24 +135,29 @@ impl Request {
     pub fn run(
         &self,
         index: &Index,
-        scope: &Scope<'_>,
+        scope: &KeyScope<'_>,
         progress: f64,
         budget: &mut Budget<'_>,
     ) -> Result<Partial, Error> {
         Ok(Partial(match &self.command {
             Command::Search(search) => {
                 let matches = search.selection.find(index, scope, budget)?;
-                Share::Hits(matches.count() as u64, search.run(&matches, self.is_alone, budget)?)
+                PartialKind::Hits(
+                    matches.count() as u64,
+                    search.run(&matches, self.is_alone, budget)?,
+                )
             }
             Command::Aggregate(selection, aggregation) => {
-                Share::Rows(aggregation.run(&selection.find(index, scope, budget)?, budget)?)
+                PartialKind::Rows(aggregation.run(&selection.find(index, scope, budget)?, budget)?)
             }
-            Command::Explain { .. } => Share::Nothing,
+            Command::Explain { .. } => PartialKind::Nothing,
             Command::Info => {
-                Share::Figures(Figures::of(index.statistics(scope, budget)?, progress))
+                PartialKind::Figures(Figures::of(index.statistics(scope, budget)?, progress))
             }
-            Command::TagValues(field) => Share::Strings(index.tag_values(*field, scope, budget)?),
-            Command::Keys => Share::Strings(keys(index, scope, budget)?),
+            Command::TagValues(field) => {
+                PartialKind::Strings(index.tag_values(*field, scope, budget)?)
+            }
+            Command::Keys => PartialKind::Strings(keys(index, scope, budget)?),
         }))
     }
 
@@ -161,43 +166,43 @@ impl Request {
         &self,
         partials: Vec<Partial>,
         budget: &mut Budget<'_>,
-    ) -> Result<Response, Error> {
+    ) -> Result<SearchResponse, Error> {
         let (mut total, mut hits, mut rows, mut strings) = (0_u64, vec![], vec![], vec![]);
         let misfits = vec![Misfits::default(); self.definition.fields.len()];
         let mut sum = Figures { misfits, progress: 1.0, ..Figures::default() };
         for Partial(share) in partials {
             match (&self.command, share) {
-                (Command::Search(_), Share::Hits(count, more)) => {
+                (Command::Search(_), PartialKind::Hits(count, more)) => {
                     total = total.saturating_add(count);
                     hits.extend(more);
                 }
-                (Command::Aggregate(..), Share::Rows(more)) => rows.push(more),
-                (Command::Info, Share::Figures(figures)) => sum.add(figures),
-                (Command::TagValues(_) | Command::Keys, Share::Strings(more)) => {
+                (Command::Aggregate(..), PartialKind::Rows(more)) => rows.push(more),
+                (Command::Info, PartialKind::Figures(figures)) => sum.add(figures),
+                (Command::TagValues(_) | Command::Keys, PartialKind::Strings(more)) => {
                     strings.extend(more)
                 }
-                (Command::Explain { .. }, Share::Nothing) => {}
+                (Command::Explain { .. }, PartialKind::Nothing) => {}
                 _ => return Err(Error::new("ERR a group has answered another command")),
             }
         }
         Ok(match &self.command {
             Command::Search(search) => {
-                Response::Results(search.merge(total, hits, self.is_alone, budget)?)
+                SearchResponse::Results(search.merge(total, hits, self.is_alone, budget)?)
             }
             Command::Aggregate(_, aggregation) => {
-                Response::Aggregate(aggregation.merge(rows, budget)?)
+                SearchResponse::Aggregate(aggregation.merge(rows, budget)?)
             }
             Command::Explain { selection, is_split } => {
                 let text = selection.explain(&self.definition, budget)?;
                 if *is_split {
-                    Response::ExplanationLines(text)
+                    SearchResponse::ExplanationLines(text)
                 } else {
-                    Response::Explanation(text)
+                    SearchResponse::Explanation(text)
                 }
             }
-            Command::Info => Response::Info(Arc::clone(&self.definition), sum),
-            Command::TagValues(_) => Response::Tags(ascending(strings, budget)?),
-            Command::Keys => Response::Keys(ascending(strings, budget)?),
+            Command::Info => SearchResponse::Info(Arc::clone(&self.definition), sum),
+            Command::TagValues(_) => SearchResponse::Tags(ascending(strings, budget)?),
+            Command::Keys => SearchResponse::Keys(ascending(strings, budget)?),
         })
     }
 }
@@ -215,7 +220,7 @@ fn parse_aggregate(mut words: Words<'_>, definition: &Definition) -> Result<Comm
     Ok(Command::Aggregate(Box::new(selection), Box::new(aggregation)))
 }
 
-fn keys(index: &Index, scope: &Scope<'_>, budget: &mut Budget<'_>) -> Result<Vec<Bytes>, Error> {
+fn keys(index: &Index, scope: &KeyScope<'_>, budget: &mut Budget<'_>) -> Result<Vec<Bytes>, Error> {
     let mut keys = Vec::new();
     for found in index.find(&Query::All, &Options::default(), scope, budget)?.iter() {
         budget.spend(20)?;

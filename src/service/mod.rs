@@ -100,7 +100,7 @@ pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;
 pub use pops::{BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants};
 pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
-pub use search::{Progress, SearchContext, SearchEnd, SearchJob, Share, cursor_time};
+pub use search::{SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cursor_time};
 pub use sentinel::{MasterChange, MasterWatch, SentinelHosts};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
 pub use snapshot_target::SnapshotTarget;

@@ -4,20 +4,25 @@ use std::time::Duration;
 
 use crate::clock::Now;
 use crate::search::Cursors;
-use crate::service::{Progress, SearchContext, SearchEnd, SearchJob};
+use crate::service::{SearchContext, SearchEnd, SearchJob, SearchProgress};
 use crate::store::Store;
 
 /// Brings all indexes up to date, and runs a job at the moment of its beginning.
 pub fn run_at_once(mut job: SearchJob, store: &Store, now: Now) -> SearchEnd {
     while store.work_on_indexes() {}
     match run_once(&mut job, store, now, Duration::ZERO) {
-        Progress::Done(end) => end,
-        Progress::Later(_) => unreachable!("a job without patience does not wait"),
+        SearchProgress::Done(end) => end,
+        SearchProgress::Later(_) => unreachable!("a job without patience does not wait"),
     }
 }
 
 /// Runs a job while time stands still. A cursor that it makes is lost.
-pub fn run_once(job: &mut SearchJob, store: &Store, now: Now, patience: Duration) -> Progress {
+pub fn run_once(
+    job: &mut SearchJob,
+    store: &Store,
+    now: Now,
+    patience: Duration,
+) -> SearchProgress {
     let context = SearchContext {
         store,
         cursors: &|| Box::new(Box::new(Cursors::new(0, usize::MAX))),

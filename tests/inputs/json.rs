@@ -6,7 +6,7 @@
 //! - Removing, replacing or patching all matches leaves a document that equals its decoded copy.
 
 use nodesync::values::ValueType;
-use nodesync::values::json::{self, Budget, Change, Flat, Json, Path, Plan, STEPS_MAX, Search};
+use nodesync::values::json::{self, Change, Flat, Json, Path, Plan, STEPS_MAX, Search, StepBudget};
 use serde_json::Value;
 
 use super::{Case, Seeds};
@@ -48,7 +48,7 @@ fn check(document: &Json) {
 }
 
 fn edit(mut document: Json, path: &Path<'_>, kind: u8, value: &[u8]) {
-    let (mut budget, value) = (Budget::default(), Flat::check(value).unwrap());
+    let (mut budget, value) = (StepBudget::default(), Flat::check(value).unwrap());
     budget.spend(STEPS_MAX - STEPS).unwrap();
     let mut plan = Plan::new(Search::new(document.root(), budget));
     let planned = plan.search.find(path).and_then(|matches| {

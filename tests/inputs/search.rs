@@ -9,7 +9,9 @@
 use std::sync::Arc;
 
 use nodesync::codec::ByteForm;
-use nodesync::search::{Budget, Definition, Error, Index, Partial, Request, Response, Scope};
+use nodesync::search::{
+    Budget, Definition, Error, Index, KeyScope, Partial, SearchRequest, SearchResponse,
+};
 use nodesync::types::{Record, UnixTime, Version};
 use nodesync::values::Listed;
 use nodesync::values::json::Json;
@@ -64,8 +66,8 @@ pub fn run(case: &Case<'_>) -> bool {
     let [schema, command]: [Vec<_>; 2] = [words(), words()];
     let Ok(definition) = Definition::parse(&schema).map(Arc::new) else { return false };
     assert_eq!(Definition::from_bytes(&definition.to_bytes()).as_ref(), Ok(&*definition));
-    let parse = || Request::parse(&command, &definition);
-    let (Ok(alone), Ok(split)) = (parse().map(Request::alone), parse()) else { return false };
+    let parse = || SearchRequest::parse(&command, &definition);
+    let (Ok(alone), Ok(split)) = (parse().map(SearchRequest::alone), parse()) else { return false };
     if let Some(Ok(foreign)) = lines.next().map(Partial::from_bytes) {
         _ = split.merge(vec![foreign], &mut budget());
     }
@@ -73,7 +75,7 @@ pub fn run(case: &Case<'_>) -> bool {
     let whole = respond(&alone, &index, 1);
     // Both groups have the whole index here, so FT.INFO counts it twice.
     if let (Ok(whole), Ok(merged)) = (&whole, respond(&split, &index, 2))
-        && !matches!(whole, Response::Info(..))
+        && !matches!(whole, SearchResponse::Info(..))
     {
         assert_eq!(*whole, merged);
     }
@@ -94,15 +96,19 @@ fn index(definition: &Arc<Definition>) -> Index {
 }
 
 fn partial(
-    request: &Request,
+    request: &SearchRequest,
     index: &Index,
     is_own: &dyn Fn(&[u8]) -> bool,
 ) -> Result<Vec<u8>, Error> {
-    let scope = Scope { may_read: Some(is_own), slots: None };
+    let scope = KeyScope { may_read: Some(is_own), slots: None };
     request.run(index, &scope, 1.0, &mut budget()).map(|partial| partial.to_bytes().into())
 }
 
-fn respond(request: &Request, index: &Index, group_count: u8) -> Result<Response, Error> {
+fn respond(
+    request: &SearchRequest,
+    index: &Index,
+    group_count: u8,
+) -> Result<SearchResponse, Error> {
     let partials = (0..group_count).map(|group| {
         let bytes = partial(request, index, &|key| key[0] % group_count == group)?;
         Ok(Partial::from_bytes(&bytes).unwrap())
@@ -124,7 +130,7 @@ pub fn seeds() -> Seeds {
         let words: Vec<_> = command.split('\t').map(str::as_bytes).collect();
         // Scores and the figures of FT.INFO would change the corpus with each change of the index.
         let is_stable = ["tags", "aggregate", "reducers", "tag-values"].contains(&name);
-        let request = Request::parse(&words, &definition).ok().filter(|_| is_stable);
+        let request = SearchRequest::parse(&words, &definition).ok().filter(|_| is_stable);
         let foreign =
             request.map(|it| partial(&it, &index(&definition), &|key| key == b"a").unwrap());
         let lines = [schema.as_bytes(), command.as_bytes(), &foreign.unwrap_or_default()];

@@ -9,7 +9,7 @@ use crate::admin::reply::{bytes, items, number, page, strings};
 use crate::admin::transfer::PART_BYTES;
 use crate::client::Reply;
 use crate::values::hyperloglog::HyperLogLog;
-use crate::values::json::{Budget, Json};
+use crate::values::json::{Json, StepBudget};
 use crate::values::{Score, ValueType};
 
 /// The elements in the first page of a collection, whose size tells how many the next may have.
@@ -164,7 +164,7 @@ fn have_equal_registers(strings: &[Reply; 2]) -> bool {
 fn are_equal_documents(texts: &[Reply; 2]) -> bool {
     let parse = |text| Json::parse(bytes(Some(text))?).ok();
     let [Some(first), Some(second)] = texts.each_ref().map(parse) else { return false };
-    first.root().equals(second.root(), &mut Budget::unlimited()) == Ok(true)
+    first.root().equals(second.root(), &mut StepBudget::unlimited()) == Ok(true)
 }
 
 /// The number of elements that fill a page, if `count` of them have made this reply.

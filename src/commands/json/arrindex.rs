@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::target::*;
 use crate::commands::prelude::*;
-use crate::values::json::{Budget, JsonRef, Limit, from_start};
+use crate::values::json::{JsonRef, Limit, StepBudget, from_start};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -42,7 +42,7 @@ impl JsonArrIndex<'_> {
         &self,
         array: JsonRef<'_>,
         wanted: JsonRef<'_>,
-        budget: &mut Budget,
+        budget: &mut StepBudget,
     ) -> Result<i64, Limit> {
         let count = array.count();
         // As in Redis, a start beyond the end means the last element.

@@ -4,7 +4,7 @@ use std::iter::once_with;
 
 use super::target::*;
 use crate::commands::prelude::*;
-use crate::values::json::{Budget, FLAT_LEN_MAX, Json, Match, Path, Plan, Search};
+use crate::values::json::{FLAT_LEN_MAX, Json, Match, Path, Plan, Search, StepBudget};
 use crate::values::{CHUNKED_LEN_MIN, ValueType};
 
 /// Notes the changes of a command in a plan, and returns the command's outcome.
@@ -17,13 +17,13 @@ pub type MatchPlanner<'f, 'v, T> =
 
 /// The work and the memory that the edits of one command may still take.
 pub struct EditBudget {
-    pub steps: Budget,
+    pub steps: StepBudget,
     pub headroom: Headroom,
 }
 
 impl EditBudget {
     pub fn new(keys: &impl Keyspace) -> EditBudget {
-        EditBudget { steps: Budget::default(), headroom: keys.write_headroom() }
+        EditBudget { steps: StepBudget::default(), headroom: keys.write_headroom() }
     }
 
     /// Plans and makes the changes of one path. Returns the planner's outcome, and their number.

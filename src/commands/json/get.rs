@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::target::*;
 use crate::commands::prelude::*;
-use crate::values::json::{Budget, Format, Json, Limit, Path, Printer, Search, TEXT_LEN_MAX};
+use crate::values::json::{Format, Json, Limit, Path, Printer, Search, StepBudget, TEXT_LEN_MAX};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -93,7 +93,7 @@ impl<'a> JsonGet<'a> {
         let Some(document) = typed::<Json>(held.as_ref())? else { return Ok(Outcome::Nil) };
         let format = self.format.as_deref().copied().unwrap_or_default();
         let mut printer = Printer::new(format, text_len_max(headroom));
-        let mut search = Search::new(document.root(), Budget::default());
+        let mut search = Search::new(document.root(), StepBudget::default());
         let refuse = |limit| refusal(limit, headroom);
         // One JSONPath among the paths makes each result an array.
         let only_first = self.targets().all(Target::is_legacy);
@@ -155,7 +155,7 @@ encoding!(JsonMGet<'a> = JSON {} 12 { keys, path });
 impl JsonMGet<'_> {
     fn get(&self, records: Vec<Option<Record>>, headroom: Headroom) -> Result<Outcome, Refusal> {
         let (path, only_first) = (Path::parse(self.path)?, Path::is_legacy(self.path));
-        let (mut budget, mut len_max) = (Budget::default(), text_len_max(headroom));
+        let (mut budget, mut len_max) = (StepBudget::default(), text_len_max(headroom));
         let mut text_of = |document: &Json| {
             let mut printer = Printer::new(Format::default(), len_max);
             let mut search = Search::new(document.root(), std::mem::take(&mut budget));

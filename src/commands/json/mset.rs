@@ -8,7 +8,7 @@ use super::edit::*;
 use super::set::{NOT_AT_THE_ROOT, SetMode, cost_to_set, plan_set, replace_document};
 use super::target::*;
 use crate::commands::prelude::*;
-use crate::values::json::{Budget, Flat, Json, JsonRef, Path};
+use crate::values::json::{Flat, Json, JsonRef, Path, StepBudget};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -158,7 +158,7 @@ impl<'a> Operation<'a> for JsonMSet<'a> {
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
-        let mut budget = EditBudget { steps: Budget::default(), headroom: keys.headroom() };
+        let mut budget = EditBudget { steps: StepBudget::default(), headroom: keys.headroom() };
         ran(self.drafts(keys, &mut budget).map(|_| Outcome::Done))
     }
 

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use crate::commands::prelude::*;
 use crate::values::ValueType;
 use crate::values::json::{
-    self, Budget, CHANGE_STEPS, DOCUMENT_LEN_MAX, FLAT_LEN_MAX, Flat, Json, JsonRef, JsonType,
-    Limit, MATCH_STEPS, Path, PathError, STEPS_MAX, Search,
+    self, CHANGE_STEPS, DOCUMENT_LEN_MAX, FLAT_LEN_MAX, Flat, Json, JsonRef, JsonType, Limit,
+    MATCH_STEPS, Path, PathError, STEPS_MAX, Search, StepBudget,
 };
 
 pub const JSON: u8 = FAMILY_TAG_MIN + 4;
@@ -209,7 +209,7 @@ impl<'a> Target<'a> {
         // A search may take seconds, so it holds the record instead of the slot's lock.
         let (held, headroom) = (keys.find(self.key), keys.headroom());
         let Some(document) = typed::<Json>(held.as_ref())? else { return Ok(None) };
-        let mut search = Search::new(document.root(), Budget::default());
+        let mut search = Search::new(document.root(), StepBudget::default());
         let matches = search.find(&Path::parse(self.path)?)?;
         let mut values = matches.iter().map(|found| found.value);
         answer(&mut values, &mut ReplyBudget { steps: search.budget, headroom }).map(Some)
@@ -224,7 +224,7 @@ pub type Answer<'f> = &'f dyn for<'d> Fn(
 
 /// What a read may still spend on its reply. A path may match one large value many times.
 pub struct ReplyBudget {
-    pub steps: Budget,
+    pub steps: StepBudget,
     headroom: Headroom,
 }
 

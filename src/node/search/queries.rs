@@ -13,7 +13,7 @@ use crate::node::state::script_thread::JobOwner;
 use crate::node::state::search_threads::SearchQueue;
 use crate::node::state::shared::{Shared, spawn};
 use crate::protocol::Reply;
-use crate::service::{Progress, SearchContext, SearchEnd, SearchJob, cursor_time};
+use crate::service::{SearchContext, SearchEnd, SearchJob, SearchProgress, cursor_time};
 use crate::types::Rejected;
 
 /// The most threads for fast queries. More would only take turns on the processors.
@@ -97,11 +97,11 @@ fn run(shared: &Shared) {
                 search.tell(owner, SearchEnd::Reply(Reply::Unserved(Rejected::Stopping.into())));
                 None
             }
-            Progress::Done(end) => {
+            SearchProgress::Done(end) => {
                 search.tell(owner, end);
                 None
             }
-            Progress::Later(at) => Some((at, (owner, job))),
+            SearchProgress::Later(at) => Some((at, (owner, job))),
         });
         queue.idle += 1;
         queue.slow -= usize::from(slow_at.get().is_none());

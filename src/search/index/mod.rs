@@ -36,6 +36,6 @@ mod words;
 
 pub use contents::Index;
 pub use matches::{Match, Matches, Order};
-pub use options::{MayRead, Options, Scope, Scorer};
+pub use options::{KeyScope, MayRead, Options, Scorer};
 pub use patterns::Matcher;
 pub use reads::{Misfits, Statistics};

@@ -11,7 +11,7 @@ pub type MayRead<'a> = &'a dyn Fn(&[u8]) -> bool;
 
 /// The keys that a query may find. It applies before counts and before KNN. The default is all.
 #[derive(Clone, Copy, Default)]
-pub struct Scope<'a> {
+pub struct KeyScope<'a> {
     /// Only the keys of these slots.
     pub slots: Option<&'a SlotSet>,
     /// Only the keys for which this is true.

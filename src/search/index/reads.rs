@@ -7,7 +7,7 @@ use super::contents::Index;
 use super::cursor::{Condition, Node};
 use super::evaluation::{Evaluation, Within, Yielding};
 use super::matches::{Matches, Order};
-use super::options::{Options, Scope};
+use super::options::{KeyScope, Options};
 use super::scores::scores;
 use super::table::RECORD_WORK;
 use crate::search::query::{Knn, Query};
@@ -54,7 +54,7 @@ impl Index {
         &self,
         query: &Query,
         options: &Options,
-        scope: &Scope<'_>,
+        scope: &KeyScope<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<Matches<'_>, Error> {
         let (knn, filter) = match query {
@@ -96,7 +96,7 @@ impl Index {
     pub fn tag_values(
         &self,
         field: FieldId,
-        scope: &Scope<'_>,
+        scope: &KeyScope<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<Vec<Bytes>, Error> {
         let visible = self.in_scope(self.documents.to_bitmap(), scope, budget)?;
@@ -118,7 +118,7 @@ impl Index {
     /// The budget has ended.
     pub fn statistics(
         &self,
-        scope: &Scope<'_>,
+        scope: &KeyScope<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<Statistics, Error> {
         let foreign = self.outside_of(scope.slots, budget)?;
@@ -127,7 +127,7 @@ impl Index {
             budget.spend(10 + field.misfits.len() as u64 / 4)?;
             let own = field.misfits.to_bitmap() - &foreign;
             let count = own.len() as usize;
-            let readable = self.in_scope(own, &Scope { slots: None, ..*scope }, budget)?;
+            let readable = self.in_scope(own, &KeyScope { slots: None, ..*scope }, budget)?;
             let first = self.table.first_by_key(&readable, 1, budget)?.pop().and_then(|id| {
                 let document = self.document(id);
                 Some((Bytes::copy_from_slice(document.key()), document.values().err()?.reason))
@@ -163,7 +163,7 @@ impl Index {
     fn in_scope(
         &self,
         set: RoaringBitmap,
-        scope: &Scope<'_>,
+        scope: &KeyScope<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<RoaringBitmap, Error> {
         let set = set - self.outside_of(scope.slots, budget)?;

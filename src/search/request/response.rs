@@ -13,7 +13,7 @@ use crate::search::schema::Definition;
 
 /// The result of a command of search.
 #[derive(Debug, PartialEq)]
-pub enum Response {
+pub enum SearchResponse {
     /// FT.SEARCH.
     Results(Results),
     /// FT.AGGREGATE.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::search::index::{Index, Matches, Options, Scope, Scorer};
+use crate::search::index::{Index, KeyScope, Matches, Options, Scorer};
 use crate::search::query::{Query, Syntax, TextFields, geo_filter, numeric_filter};
 use crate::search::schema::{Definition, FIELDS_MAX, Language};
 use crate::search::words::{Words, keyword, quoted, unsupported};
@@ -144,7 +144,7 @@ impl Selection {
     pub fn find<'a>(
         &self,
         index: &'a Index,
-        scope: &Scope<'_>,
+        scope: &KeyScope<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<Matches<'a>, Error> {
         index.find(&self.query, &self.options, scope, budget)

@@ -6,14 +6,14 @@ use crate::rng::Rng;
 use crate::search::aggregate::tests::index;
 use crate::search::schema::tests::{slices, split};
 
-fn request(index: &Index, line: &str) -> Result<Request, Error> {
-    Request::parse(&slices(&split(line)), index.definition())
+fn request(index: &Index, line: &str) -> Result<SearchRequest, Error> {
+    SearchRequest::parse(&slices(&split(line)), index.definition())
 }
 
 /// The result of a cluster with one group.
-fn respond(index: &Index, line: &str, budget: &mut Budget<'_>) -> Result<Response, Error> {
+fn respond(index: &Index, line: &str, budget: &mut Budget<'_>) -> Result<SearchResponse, Error> {
     let request = request(index, line)?.alone();
-    let partial = request.run(index, &Scope::default(), 1.0, budget)?;
+    let partial = request.run(index, &KeyScope::default(), 1.0, budget)?;
     request.merge(vec![partial], budget)
 }
 
@@ -21,7 +21,7 @@ fn respond(index: &Index, line: &str, budget: &mut Budget<'_>) -> Result<Respons
 fn search(index: &Index, arguments: &str) -> String {
     let results =
         match respond(index, &format!("FT.SEARCH i {arguments}"), &mut Budget::unlimited()) {
-            Ok(Response::Results(results)) => results,
+            Ok(SearchResponse::Results(results)) => results,
             other => return other.unwrap_err().to_string(),
         };
     let hits = results.hits.iter().map(|hit| {
@@ -160,7 +160,7 @@ fn any_split_into_groups_has_the_result_of_one_group() {
             let is_own = |key: &[u8]| {
                 key.iter().fold(salt, |sum, byte| sum.wrapping_mul(7) ^ byte) % 3 == group
             };
-            let scope = Scope { may_read: Some(&is_own), slots: None };
+            let scope = KeyScope { may_read: Some(&is_own), slots: None };
             let partial = request.run(&index, &scope, 1.0, &mut Budget::unlimited()).unwrap();
             Partial::from_bytes(&partial.to_bytes()).unwrap()
         });
@@ -177,13 +177,15 @@ fn info_adds_the_groups_and_waits_for_the_slowest() {
     let groups = [index(SCHEMA, ["a t x", "z number x"]), index(SCHEMA, ["b t x", "y number x"])];
     let (info, budget) = (request(&groups[0], "FT.INFO i").unwrap(), &mut Budget::unlimited());
     let partials = groups.iter().zip([0.5, 1.0]).map(|(index, progress)| {
-        let partial = info.run(index, &Scope::default(), progress, &mut Budget::unlimited());
+        let partial = info.run(index, &KeyScope::default(), progress, &mut Budget::unlimited());
         Partial::from_bytes(&partial.unwrap().to_bytes()).unwrap()
     });
-    let Ok(Response::Info(_, figures)) = info.merge(partials.collect(), budget) else { panic!() };
+    let Ok(SearchResponse::Info(_, figures)) = info.merge(partials.collect(), budget) else {
+        panic!()
+    };
     assert_eq!((figures.documents, figures.progress, figures.misfits[3].count), (2, 0.5, 2));
     assert_eq!(figures.misfits[3].first.as_ref().unwrap().0, "y");
-    assert!(info.merge(vec![Partial(Share::Nothing)], budget).is_err());
+    assert!(info.merge(vec![Partial(PartialKind::Nothing)], budget).is_err());
 }
 
 #[test]

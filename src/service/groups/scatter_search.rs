@@ -19,7 +19,7 @@ use super::message::{Body, Call};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::protocol::{Reply, SearchCall, SearchKind, SearchQuery, search_reply};
-use crate::search::Response;
+use crate::search::SearchResponse;
 use crate::service::search::{Share, query_time, unknown_index};
 use crate::service::{Answer, Answers, ReplyTo};
 use crate::store::Store;
@@ -156,7 +156,7 @@ impl ScatterSearch {
     fn take(&mut self, cx: &mut Context<'_>, ended: Ended) -> Option<Answer> {
         match ended {
             Ok(Body::Definitions(names)) if self.call.kind == SearchKind::List => {
-                return Some(reply(search_reply(Response::Names(names), self.call.is_resp3)));
+                return Some(reply(search_reply(SearchResponse::Names(names), self.call.is_resp3)));
             }
             Ok(Body::Definitions(found)) if found.is_empty() => {
                 return Some(reply(unknown_index(&self.call.query)));

@@ -6,7 +6,7 @@ use crate::clock::Now;
 use crate::protocol::{Reply, SearchCall, search_reply};
 use crate::search::aggregate::CursorOwner;
 use crate::search::words::Words;
-use crate::search::{Cursors, Error, Response};
+use crate::search::{Cursors, Error, SearchResponse};
 
 /// The owner of the cursors that a command makes or names, with this name of their index.
 pub(super) fn owner(call: &SearchCall, index: &[u8]) -> CursorOwner {
@@ -43,5 +43,5 @@ pub(super) fn serve(
     }
     let count = count.map(|count| usize::try_from(count).unwrap_or(usize::MAX));
     let page = cursors.read(id, &owner, count, cursor_time(now))?;
-    Ok(search_reply(Response::Cursor(page), call.is_resp3))
+    Ok(search_reply(SearchResponse::Cursor(page), call.is_resp3))
 }

@@ -13,7 +13,9 @@ use super::readiness::{Obstacle, Readiness, Share};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::protocol::{Reply, SearchCall, SearchKind, SearchQuery, search_reply};
-use crate::search::{Budget, Cursors, Definition, Error, Partial, Request, Response, Scope};
+use crate::search::{
+    Budget, Cursors, Definition, Error, KeyScope, Partial, SearchRequest, SearchResponse,
+};
 use crate::store::{Lag, Store};
 use crate::types::Rejected;
 use crate::types::groups::SlotSet;
@@ -62,7 +64,7 @@ enum Task {
 
 /// The result of [`SearchJob::run`].
 #[derive(Debug)]
-pub enum Progress {
+pub enum SearchProgress {
     /// The job has ended.
     Done(SearchEnd),
     /// Run it again at this time.
@@ -115,11 +117,11 @@ impl SearchJob {
     }
 
     /// Does the job, unless its index is not ready.
-    pub fn run(&mut self, cx: &SearchContext<'_>) -> Progress {
+    pub fn run(&mut self, cx: &SearchContext<'_>) -> SearchProgress {
         // Slow queries have had all threads. A backlog of them would keep these busy for minutes.
         let is_first_run = self.pause == PAUSE_MIN;
         if is_first_run && (cx.now)() > self.began + cx.patience {
-            return Progress::Done(SearchEnd::Reply(Reply::Unserved(Rejected::Busy.into())));
+            return SearchProgress::Done(SearchEnd::Reply(Reply::Unserved(Rejected::Busy.into())));
         }
         let mut run = Run { cx, readiness: &mut self.readiness };
         let result = match &self.task {
@@ -128,7 +130,7 @@ impl SearchJob {
             Task::Merge(call, parts) => run.merge(call, parts),
         };
         let reply = match result {
-            Ok(end) => return Progress::Done(end),
+            Ok(end) => return SearchProgress::Done(end),
             Err(Stop::Fail(reply)) => reply,
             // Waiting frees no memory.
             Err(Stop::Wait(full @ Obstacle::Index(Lag::OutOfMemory))) => full.reply(),
@@ -136,10 +138,10 @@ impl SearchJob {
             Err(Stop::Wait(_)) => {
                 let at = (cx.now)() + self.pause;
                 self.pause = (self.pause * 2).min(PAUSE_MAX);
-                return Progress::Later(at);
+                return SearchProgress::Later(at);
             }
         };
-        Progress::Done(SearchEnd::Reply(reply))
+        SearchProgress::Done(SearchEnd::Reply(reply))
     }
 }
 
@@ -156,7 +158,7 @@ impl Run<'_, '_> {
         }
         let catalog = self.cx.store.catalog();
         if call.kind == SearchKind::List {
-            let names = Response::Names(catalog.names());
+            let names = SearchResponse::Names(catalog.names());
             return Ok(SearchEnd::Reply(search_reply(names, call.is_resp3)));
         }
         let definition = catalog.get(call.query.index());
@@ -195,7 +197,7 @@ impl Run<'_, '_> {
     fn partial(
         &mut self,
         query: &SearchQuery,
-        (request, definition): (&Request, &Arc<Definition>),
+        (request, definition): (&SearchRequest, &Arc<Definition>),
         wanted: &SlotSet,
     ) -> Result<(Partial, SlotSet), Stop> {
         let (store, needs_documents) = (self.cx.store, request.needs_documents());
@@ -218,7 +220,7 @@ impl Run<'_, '_> {
         let is_part = layout.map_or_else(|| SlotSet::new(true), |layout| layout.held()) != slots;
         let filter = query.readable.as_deref().map(KeyFilter::new);
         let may_read = filter.as_ref().map(|filter| |key: &[u8]| filter.allows(key));
-        let scope = Scope {
+        let scope = KeyScope {
             slots: is_part.then_some(&slots),
             may_read: may_read.as_ref().map(|it| it as &dyn Fn(&[u8]) -> bool),
         };
@@ -230,32 +232,32 @@ impl Run<'_, '_> {
     fn respond(
         &self,
         call: &SearchCall,
-        (request, definition): (&Request, &Definition),
+        (request, definition): (&SearchRequest, &Definition),
         partials: Vec<Partial>,
     ) -> Result<SearchEnd, Stop> {
         let response = match self.limited(request, |budget| request.merge(partials, budget))? {
-            Response::Keys(keys) => {
+            SearchResponse::Keys(keys) => {
                 let filter = call.deletable.as_deref().map(KeyFilter::new);
                 if filter.is_some_and(|filter| !keys.iter().all(|key| filter.allows(key))) {
                     return Err(Stop::Fail(Reply::error("NOPERM No permissions to access a key")));
                 }
                 return Ok(SearchEnd::Keys(keys, definition.name.clone()));
             }
-            Response::Aggregate(rows) if let Some(options) = request.cursor() => {
+            SearchResponse::Aggregate(rows) if let Some(options) = request.cursor() => {
                 let (owner, now) = (cursors::owner(call, &definition.name), (self.cx.now)());
-                Response::Cursor((self.cx.cursors)().open(
+                SearchResponse::Cursor((self.cx.cursors)().open(
                     rows,
                     options,
                     owner,
                     cursor_time(now),
                 )?)
             }
-            Response::Info(definition, mut figures) => {
+            SearchResponse::Info(definition, mut figures) => {
                 let cursors = (self.cx.cursors)();
                 figures.all_cursors = cursors.owners().len() as u64;
                 let own = cursors.owners().filter(|owner| owner.index == definition.name);
                 figures.cursors = own.count() as u64;
-                Response::Info(definition, figures)
+                SearchResponse::Info(definition, figures)
             }
             response => response,
         };
@@ -273,7 +275,7 @@ impl Run<'_, '_> {
 
     /// Runs a part of a request within its limits. The wait for the index does not count, so that a
     /// query which has waited for a build still gets its time.
-    fn limited<T>(&self, request: &Request, run: impl FnOnce(&mut Budget<'_>) -> T) -> T {
+    fn limited<T>(&self, request: &SearchRequest, run: impl FnOnce(&mut Budget<'_>) -> T) -> T {
         let time = request.timeout_ms().map_or(self.cx.query_time, query_time);
         let deadline = Now((self.cx.now)().0.saturating_add(time.as_micros() as u64));
         run(&mut Budget::new(&|| (self.cx.now)() >= deadline, self.cx.bytes_max))
@@ -285,8 +287,8 @@ pub fn query_time(millis: u64) -> Duration {
     if millis == 0 { TIME_MAX } else { Duration::from_millis(millis).min(TIME_MAX) }
 }
 
-fn parse(query: &SearchQuery, definition: &Arc<Definition>) -> Result<Request, Error> {
-    Request::parse(&slices(&query.words), definition)
+fn parse(query: &SearchQuery, definition: &Arc<Definition>) -> Result<SearchRequest, Error> {
+    SearchRequest::parse(&slices(&query.words), definition)
 }
 
 fn slices(words: &[Bytes]) -> Vec<&[u8]> {

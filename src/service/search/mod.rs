@@ -20,6 +20,6 @@ mod key_filter;
 mod readiness;
 
 pub use cursors::cursor_time;
-pub use job::{Progress, SearchContext, SearchEnd, SearchJob};
+pub use job::{SearchContext, SearchEnd, SearchJob, SearchProgress};
 pub(super) use job::{query_time, unknown_index};
 pub use readiness::Share;

@@ -49,15 +49,15 @@ pub enum Limit {
 
 /// The work of one command so far. It counts steps instead of time, so all replicas stop alike.
 #[derive(Debug, Default)]
-pub struct Budget {
+pub struct StepBudget {
     spent: u64,
     is_unlimited: bool,
 }
 
-impl Budget {
+impl StepBudget {
     /// A budget that never ends, for a tool that holds up no node.
-    pub fn unlimited() -> Budget {
-        Budget { spent: 0, is_unlimited: true }
+    pub fn unlimited() -> StepBudget {
+        StepBudget { spent: 0, is_unlimited: true }
     }
 
     /// Takes steps, before their work is done.
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn only_the_budget_of_a_command_ends() {
-        assert_eq!(Budget::default().spend(STEPS_MAX + 1), Err(Limit::Steps));
-        assert_eq!(Budget::unlimited().spend(u64::MAX), Ok(()));
+        assert_eq!(StepBudget::default().spend(STEPS_MAX + 1), Err(Limit::Steps));
+        assert_eq!(StepBudget::unlimited().spend(u64::MAX), Ok(()));
     }
 }

@@ -12,7 +12,7 @@ use triomphe::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::flat::{self, Flat, FlatChildren, JsonType, Scalar};
-use super::limits::{Budget, Limit};
+use super::limits::{Limit, StepBudget};
 use crate::values::{Content, steps};
 use container::ContainerChildren;
 
@@ -151,7 +151,7 @@ impl<'a> JsonRef<'a> {
 
     /// True if the values are equal, in any order of members. 1 and 1.0 differ, as in Redis. Names
     /// are looked up in `self`, so only `other` may be a long encoding.
-    pub fn equals(self, other: JsonRef<'_>, budget: &mut Budget) -> Result<bool, Limit> {
+    pub fn equals(self, other: JsonRef<'_>, budget: &mut StepBudget) -> Result<bool, Limit> {
         budget.spend(1)?;
         // Equal values have encodings of one length, so a comparison with a short one is short.
         if self.json_type() != other.json_type() || self.encoded_len() != other.encoded_len() {

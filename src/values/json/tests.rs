@@ -23,7 +23,7 @@ fn edit<'v>(
     path: &str,
     note: impl for<'d> Fn(&mut Plan<'d, 'v>, Match<'d>) -> Result<(), Limit>,
 ) -> Result<usize, Limit> {
-    let mut plan = Plan::new(Search::new(document.root(), Budget::default()));
+    let mut plan = Plan::new(Search::new(document.root(), StepBudget::default()));
     for found in plan.search.find(&Path::parse(path.as_bytes()).unwrap())? {
         note(&mut plan, found)?;
     }
@@ -117,7 +117,7 @@ fn a_flat_value_that_becomes_large_reports_its_steps() {
     let mut document = document(&format!("[{}]", ["0"; FLAT_LEN_MAX - 10].join(",")));
     let one = parse(b"[1]").unwrap();
     let steps = [(); 3].map(|()| {
-        let mut plan = Plan::new(Search::new(document.root(), Budget::default()));
+        let mut plan = Plan::new(Search::new(document.root(), StepBudget::default()));
         let root = plan.search.find(&Path::parse(b"$").unwrap()).unwrap()[0];
         plan.change(root, Change::Insert(0, Flat::check(&one).unwrap())).unwrap();
         let changes = plan.finish(document.encoded_len()).unwrap();
@@ -213,7 +213,10 @@ fn the_deepest_document_fits_the_stack_of_a_client() {
                 (document(&given), parse(nested(DEPTH_MAX, "2").as_bytes()));
             assert_eq!(text(&document), given);
             assert_equals_its_decoded_copy(&document);
-            assert_eq!(document.root().equals(document.root(), &mut Budget::default()), Ok(true));
+            assert_eq!(
+                document.root().equals(document.root(), &mut StepBudget::default()),
+                Ok(true)
+            );
             let patch = Flat::check(patch.as_ref().unwrap()).unwrap();
             edit(&mut document, "$", |plan, found| plan.merge(found, patch)).unwrap();
             assert_eq!(text(&document), nested(DEPTH_MAX, "2"));

@@ -11,7 +11,7 @@ use super::*;
 use crate::codec::ByteForm;
 use crate::search::expression::Datum;
 use crate::search::expression::tests::shown as shown_datum;
-use crate::search::index::{Index, Options, Scope, Scorer};
+use crate::search::index::{Index, KeyScope, Options, Scorer};
 use crate::search::query::Syntax;
 use crate::search::schema::tests::{parsed, slices, split};
 use crate::search::words::Words;
@@ -60,7 +60,7 @@ fn partial(index: &Index, line: &str, budget: &mut Budget<'_>) -> Result<Partial
     let (query, aggregation) = parse(index, line)?;
     let scorer = aggregation.needs_scores().then_some(Scorer::TfIdf);
     let options = Options { scorer, ..Options::default() };
-    let matches = index.find(&query, &options, &Scope::default(), &mut Budget::unlimited())?;
+    let matches = index.find(&query, &options, &KeyScope::default(), &mut Budget::unlimited())?;
     aggregation.run(&matches, budget)
 }
 

@@ -40,7 +40,7 @@ fn query(index: &Index, text: &str) -> Query {
 /// The keys and scores of all matches, the best first.
 fn ranked(index: &Index, text: &str, options: &Options) -> String {
     let budget = &mut Budget::unlimited();
-    let matches = index.find(&query(index, text), options, &Scope::default(), budget).unwrap();
+    let matches = index.find(&query(index, text), options, &KeyScope::default(), budget).unwrap();
     let first = matches.first(usize::MAX, &Order::Score, budget).unwrap();
     let shown = first.iter().map(|it| format!("{} {}", it.key().escape_ascii(), it.score));
     shown.collect::<Vec<_>>().join(" ")
@@ -112,7 +112,7 @@ fn indexed(field: &str, value: &str) -> String {
     let source = if field.starts_with('$') { "JSON" } else { "HASH" };
     let index =
         index_of(&format!("i ON {source} SCHEMA {field}"), &[&format!(r#"{{"f": {value}}}"#)]);
-    let (scope, budget) = (Scope::default(), &mut Budget::unlimited());
+    let (scope, budget) = (KeyScope::default(), &mut Budget::unlimited());
     match &index.statistics(&scope, budget).unwrap().misfits[0].first {
         Some((_, reason)) => reason.to_string(),
         None => {
@@ -188,7 +188,8 @@ fn an_expired_field_is_neither_found_nor_returned() {
     let mut at = |time| {
         while index.advance(UnixTime(time)).is_some() {}
         let budget = &mut Budget::unlimited();
-        let all = index.find(&Query::All, &Options::default(), &Scope::default(), budget).unwrap();
+        let all =
+            index.find(&Query::All, &Options::default(), &KeyScope::default(), budget).unwrap();
         let fields = all.iter().flat_map(|it| it.document().all(2, budget).unwrap());
         (fields.count(), !ranked(&index, "word", &Options::default()).is_empty())
     };
@@ -230,7 +231,7 @@ fn a_query_ends_with_its_budget() {
     let words: String = (0..30_000).map(|number| format!("w{number} ")).collect();
     let index = index_of("i SCHEMA t TEXT", &[&format!(r#"{{"t": "{words}"}}"#)]);
     let error = |text, mut budget| {
-        let (options, scope) = (Options::default(), Scope::default());
+        let (options, scope) = (Options::default(), KeyScope::default());
         index.find(&query(&index, text), &options, &scope, &mut budget).err().unwrap().to_string()
     };
     for text in ["*zz", "%%%zzzzz%%%", "w'*z?'"] {

@@ -30,7 +30,7 @@ pub fn check_against_scan<'a>(
     query_count: usize,
 ) -> usize {
     let (scan, budget) = (Scan::of(index.definition(), records, time), &mut Budget::unlimited());
-    let statistics = index.statistics(&Scope::default(), budget).unwrap();
+    let statistics = index.statistics(&KeyScope::default(), budget).unwrap();
     assert_eq!((statistics.documents, statistics.terms), (scan.documents.len(), scan.term_count()));
     for (misfits, keys) in statistics.misfits.iter().zip(&scan.misfits) {
         let first = misfits.first.as_ref().map(|(key, _)| &key[..]);
@@ -41,16 +41,21 @@ pub fn check_against_scan<'a>(
     shuffled.sort_by_key(|(draw, _)| *draw);
     let mut twin = Index::new(index.definition().clone());
     shuffled.into_iter().for_each(|(_, record)| twin.put(record.clone(), time));
-    assert_eq!(twin.statistics(&Scope::default(), budget).unwrap().records, statistics.records);
+    assert_eq!(twin.statistics(&KeyScope::default(), budget).unwrap().records, statistics.records);
     let check = |_| {
         let slots = rng.chance(1, 8).then(|| SlotSet::of(SlotRange { first: 4_000, last: 12_000 }));
         let may_read: Option<MayRead<'_>> = rng.chance(1, 8).then_some(&|key| key.len() % 2 == 1);
-        check_query([index, &twin], &scan, &Scope { slots: slots.as_ref(), may_read }, rng)
+        check_query([index, &twin], &scan, &KeyScope { slots: slots.as_ref(), may_read }, rng)
     };
     (0..query_count).map(check).sum()
 }
 
-fn check_query(indexes: [&Index; 2], scan: &Scan<'_>, scope: &Scope<'_>, rng: &mut Rng) -> usize {
+fn check_query(
+    indexes: [&Index; 2],
+    scan: &Scan<'_>,
+    scope: &KeyScope<'_>,
+    rng: &mut Rng,
+) -> usize {
     let is_visible = |key: &[u8]| {
         scope.slots.is_none_or(|slots| slots.get(key_slot(key)))
             && scope.may_read.is_none_or(|may_read| may_read(key))
@@ -144,11 +149,15 @@ fn run(seed: u64, source: Source, key_count: u64, rounds: usize, query_count: us
     // With one misfit left, so that the index is not simply replaced by an empty one.
     index.put(cases::document(source, "k", r#"{"n": "misfit"}"#), time);
     records.keys().for_each(|key| index.put(Record::new(Version(2), key, None), time));
-    let left = index.statistics(&Scope::default(), &mut Budget::unlimited()).unwrap();
+    let left = index.statistics(&KeyScope::default(), &mut Budget::unlimited()).unwrap();
     assert_eq!((left.documents, left.terms, left.records, index.words.memory()), (0, 0, 0, 0));
     assert!(!index.is_due(UnixTime(u64::MAX)));
-    let all =
-        index.find(&Query::All, &Options::default(), &Scope::default(), &mut Budget::unlimited());
+    let all = index.find(
+        &Query::All,
+        &Options::default(),
+        &KeyScope::default(),
+        &mut Budget::unlimited(),
+    );
     assert_eq!(all.unwrap().count(), 0);
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::service::groups::GroupInput;
-use crate::service::{Progress, Ticket};
+use crate::service::{SearchProgress, Ticket};
 use crate::testing::search::run_once;
 use crate::testing::sim::state::{FORWARDED, SimEvent};
 use crate::testing::sim::world::World;
@@ -42,14 +42,14 @@ impl World {
         let (mut connections, mut calls) = (Vec::new(), Vec::new());
         for (_, way, mut job) in due {
             match run_once(&mut job, &store, now, patience) {
-                Progress::Later(at) => {
+                SearchProgress::Later(at) => {
                     self.coverage.queries_parked += 1;
                     threads.jobs.push((at, way, job));
                 }
-                Progress::Done(end) if way >= FORWARDED => {
+                SearchProgress::Done(end) if way >= FORWARDED => {
                     calls.push(GroupInput::Searched((way - FORWARDED) as Ticket, end));
                 }
-                Progress::Done(end) => {
+                SearchProgress::Done(end) => {
                     threads.ends.insert(way, end);
                     connections.push(way);
                 }

@@ -11,7 +11,7 @@ use regex_lite::{Regex, RegexBuilder};
 use super::{Child, Filter, Operator, Path, Segment, Selector, Term, from_start};
 use crate::values::Content;
 use crate::values::json::flat::{Flat, JsonType, Scalar};
-use crate::values::json::limits::{Budget, Limit, MATCH_STEPS};
+use crate::values::json::limits::{Limit, MATCH_STEPS, StepBudget};
 use crate::values::json::node::JsonRef;
 
 /// The sizes with which a regular expression is compiled, until one suffices. Matching takes time
@@ -47,12 +47,12 @@ pub struct Search<'d> {
     /// Patterns, each with its expression and size if it is valid.
     regexes: BTreeMap<Vec<u8>, Option<(Regex, usize)>>,
     /// The work of the command.
-    pub budget: Budget,
+    pub budget: StepBudget,
 }
 
 impl<'d> Search<'d> {
     /// A search below this root that goes on with a budget.
-    pub fn new(root: JsonRef<'d>, budget: Budget) -> Search<'d> {
+    pub fn new(root: JsonRef<'d>, budget: StepBudget) -> Search<'d> {
         Search { root, links: Vec::new(), regexes: BTreeMap::new(), budget }
     }
 
@@ -309,7 +309,7 @@ impl<'d> Search<'d> {
 }
 
 /// A regular expression with its size; `None` if the pattern is invalid.
-fn compile(pattern: &str, budget: &mut Budget) -> Result<Option<(Regex, usize)>, Limit> {
+fn compile(pattern: &str, budget: &mut StepBudget) -> Result<Option<(Regex, usize)>, Limit> {
     // A pattern may come from the document, and its syntax tree takes many times its length.
     if pattern.len() > REGEX_SIZES[REGEX_SIZES.len() - 1] {
         return Err(Limit::Regex);

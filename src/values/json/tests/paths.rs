@@ -7,7 +7,7 @@ use crate::rng::Rng;
 use crate::values::json::*;
 
 fn matches(document: &Json, path: &str) -> Result<String, Limit> {
-    let found = Search::new(document.root(), Budget::default())
+    let found = Search::new(document.root(), StepBudget::default())
         .find(&Path::parse(path.as_bytes()).unwrap())?;
     let mut printer = Printer::new(Format::default(), TEXT_LEN_MAX);
     printer.array(found.iter().map(|it| it.value))?;
@@ -109,7 +109,7 @@ fn paths_beyond_the_limits_are_refused() {
 fn a_search_ends_with_its_budget() {
     let deep = document(&nested(DEPTH_MAX, "1"));
     let spent = |document: &Json, path: &str| {
-        let mut budget = Budget::default();
+        let mut budget = StepBudget::default();
         budget.spend(STEPS_MAX - 1_000_000).unwrap();
         let mut search = Search::new(document.root(), budget);
         search.find(&Path::parse(path.as_bytes()).unwrap()).map(|matches| matches.len())
