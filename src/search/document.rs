@@ -31,7 +31,7 @@ const UNUSED_STEPS: u64 = json::STEPS_MAX / 8 * 7;
 /// A hash or a JSON document at one time.
 #[derive(Clone, Copy)]
 pub struct Document<'a> {
-    key: &'a [u8],
+    record: &'a Record,
     body: Body<'a>,
     definition: &'a Definition,
 }
@@ -72,12 +72,12 @@ impl<'a> Document<'a> {
             }
             Source::Json => Body::Json(<Json as Listed>::of(object)?.root()),
         };
-        Some(Document { key: record.key(), body, definition })
+        Some(Document { record, body, definition })
     }
 
     /// The key.
     pub fn key(self) -> &'a [u8] {
-        self.key
+        self.record.key()
     }
 
     /// The value that an expression or LOAD sees under the name of a field of the schema, of

@@ -197,6 +197,8 @@ impl Definition {
     pub fn is_stop_word(&self, word: &[u8]) -> bool {
         match &self.stop_words {
             Some(stop_words) => stop_words.contains(word),
+            // None of them is longer, and most other words are.
+            None if word.len() > "these".len() => false,
             None => DEFAULT_STOP_WORDS.binary_search_by(|it| it.as_bytes().cmp(word)).is_ok(),
         }
     }

@@ -42,9 +42,9 @@ fn fill_with_vectors(client: &mut Resp, count: usize) {
     (0..count).for_each(|n| expect(client, &format!("HSET doc:{n} v {vector}"), ":1"));
 }
 
-/// FT.CREATE of an index that has this many copies of these vectors.
+/// FT.CREATE of an index that has this many codes of each of these vectors, all as long as it.
 fn create_with_vectors(fields: usize) -> String {
-    let field = |n| format!("v AS v{n} VECTOR FLAT 6 TYPE FLOAT32 DIM 4096 DISTANCE_METRIC L2");
+    let field = |n| format!("v AS v{n} VECTOR FLAT 6 TYPE INT8 DIM 16384 DISTANCE_METRIC L2");
     format!("FT.CREATE docs SCHEMA {}", (0..fields).map(field).collect::<Vec<_>>().join(" "))
 }
 
@@ -322,4 +322,31 @@ fn a_query_ends_at_its_time_limit() {
     let steps = " APPLY format('%s%s',@n,@n) AS twice".repeat(50);
     let slow = format!("FT.AGGREGATE docs * TIMEOUT 1 LOAD 1 @n{steps}");
     assert_error(&ask(client, &slow), &["Timeout limit was reached"]);
+}
+
+#[test]
+fn a_fast_query_passes_slow_ones_that_fill_all_processors() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--request-timeout", "60000"]);
+    let client = &mut cluster.nodes[0].resp();
+    expect(client, CREATE, "+OK");
+    let keys = fill(client, 3_000);
+    assert_eq!(found(client, "*"), keys);
+    // It doubles a text up to half a megabyte and folds it, for each document.
+    let doubled = " APPLY format('%s%s',@n,@n) AS n".repeat(17);
+    let folded = " APPLY upper(@n) AS n".repeat(80);
+    let slow = format!("FT.AGGREGATE docs * LOAD 1 @n{doubled}{folded} FILTER @n=='x'");
+    let processors = thread::available_parallelism().unwrap().get();
+    let mut slow_clients: Vec<_> =
+        (0..processors.clamp(2, 12)).map(|_| cluster.nodes[0].resp()).collect();
+    for slow_client in &mut slow_clients {
+        slow_client.send(&slow.split(' ').collect::<Vec<_>>()).unwrap();
+    }
+    for _ in 0..20 {
+        assert_eq!(found(client, "@n:[7,7]"), ["doc:7"]);
+    }
+    for stream in slow_clients.iter().map(Resp::stream) {
+        stream.set_nonblocking(true).unwrap();
+        assert!(stream.peek(&mut [0]).is_err(), "a slow query has ended first");
+    }
 }

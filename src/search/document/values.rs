@@ -4,11 +4,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
+
 use super::{Body, Document, beyond, json_number, path_search, truth_name};
 use crate::search::schema::{Field, FieldId, FieldKind, TagOptions};
 use crate::search::vector::{Vector, VectorOptions};
 use crate::search::words::quoted;
 use crate::search::{Error, text};
+use crate::types::Record;
 use crate::values::Score;
 use crate::values::geo::Point;
 use crate::values::json::{JsonRef, JsonType, Path, Scalar, Search};
@@ -55,7 +58,7 @@ impl<'a> Document<'a> {
             let values = match self.body {
                 _ if !field.is_indexed => Ok(Values::Missing),
                 Body::Hash(hash, time) => match hash.value_at(&field.path, time.0) {
-                    Some(value) => reader.hash_field(&field.kind, value),
+                    Some(value) => reader.hash_field(self.record, field, value),
                     None => Ok(Values::Missing),
                 },
                 Body::Json(root) => reader.json_field(field, root),
@@ -102,6 +105,19 @@ impl<'a> Values<'a> {
     }
 }
 
+/// The value of a hash field, which keeps its record in memory. An index holds a vector so, because
+/// a copy would double the memory of a document.
+struct HashField {
+    record: Record,
+    name: Bytes,
+}
+
+impl AsRef<[u8]> for HashField {
+    fn as_ref(&self) -> &[u8] {
+        self.record.collection().and_then(|hash| hash.value(&self.name)).unwrap_or_default()
+    }
+}
+
 /// Reads the fields of one document.
 struct Reader<'a> {
     bytes_left: usize,
@@ -117,16 +133,24 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn hash_field(&mut self, kind: &FieldKind, value: &'a [u8]) -> Result<Values<'a>, Error> {
+    fn hash_field(
+        &mut self,
+        record: &Record,
+        field: &Field,
+        value: &'a [u8],
+    ) -> Result<Values<'a>, Error> {
         self.count(value.len())?;
-        Ok(match kind {
+        Ok(match &field.kind {
             FieldKind::Text(_) | FieldKind::Tag(_) => Values::Strings(vec![value.into()]),
             FieldKind::Numeric => {
                 let invalid = || Error::new(format!("Invalid numeric value: '{}'", quoted(value)));
                 Values::Numbers(vec![Score::parse(value).ok_or_else(invalid)?])
             }
             FieldKind::Geo => Values::Numbers(vec![geohash(value)?]),
-            FieldKind::Vector(options) => Values::Vectors(vec![Vector::from_blob(options, value)?]),
+            FieldKind::Vector(options) => {
+                let owner = HashField { record: record.clone(), name: field.path.clone() };
+                Values::Vectors(vec![Vector::from_shared_blob(options, Bytes::from_owner(owner))?])
+            }
         })
     }
 

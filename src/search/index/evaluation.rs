@@ -14,7 +14,7 @@ use super::words::{self, occurs_in};
 use crate::search::query::{Pattern, Query, TextFields, VectorRange};
 use crate::search::schema::{FieldId, FieldKind};
 use crate::search::shared::Union;
-use crate::search::vector::{Hit, Vector, VectorIndex};
+use crate::search::vector::{Neighbour, Vector, VectorIndex};
 use crate::search::{Budget, Error};
 
 /// The candidates of a part of a query; `None` for all documents.
@@ -39,7 +39,7 @@ pub struct Evaluation<'a, 'q, 'b> {
 /// The distances that a vector range has found.
 pub struct Yielding<'q> {
     pub range: &'q VectorRange,
-    pub hits: Vec<Hit>,
+    pub hits: Vec<Neighbour>,
     /// The documents that it has looked at.
     pub candidates: Option<RoaringBitmap>,
 }
@@ -96,7 +96,11 @@ impl<'a, 'q> Evaluation<'a, 'q, '_> {
     }
 
     /// The candidates within the radius of a range.
-    pub fn hits_in(&mut self, range: &VectorRange, within: Within<'_>) -> Result<Vec<Hit>, Error> {
+    pub fn hits_in(
+        &mut self,
+        range: &VectorRange,
+        within: Within<'_>,
+    ) -> Result<Vec<Neighbour>, Error> {
         let (vectors, vector) = self.vectors(range.field, &range.vector)?;
         vectors.within(&vector, range.radius, within, range.epsilon, self.budget)
     }

@@ -4,7 +4,7 @@ use super::numbers::NumberIndex;
 use crate::search::document::Values;
 use crate::search::schema::{Field, FieldKind};
 use crate::search::shared::{CompactBytes, DocumentId, DocumentSet, SharedMap};
-use crate::search::vector::VectorIndex;
+use crate::search::vector::{Vector, VectorIndex};
 
 /// The structures of one field. Those that its type does not use stay empty. The words of all TEXT
 /// fields are in one place, `WordIndex`.
@@ -53,7 +53,8 @@ impl FieldIndex {
             self.missing.set(id, is_missing(new));
         }
         let (old, new) = (old.unwrap_or(&Values::Missing), new.unwrap_or(&Values::Missing));
-        if old == new {
+        // An equal vector must still move to the new record, or it would keep the old one.
+        if old == new && !new.vectors().iter().any(Vector::is_shared) {
             return;
         }
         if let FieldKind::Tag(options) = field.kind {

@@ -12,7 +12,7 @@ use super::table::RECORD_WORK;
 use crate::search::document::{Document, SortKey};
 use crate::search::schema::{FieldId, FieldKind};
 use crate::search::shared::{DocumentId, Union};
-use crate::search::vector::Hit;
+use crate::search::vector::Neighbour;
 use crate::search::{Budget, Error};
 use crate::types::Record;
 use crate::values::Score;
@@ -30,7 +30,7 @@ pub struct Matches<'a> {
     /// In the order of the set; empty without a scorer.
     pub(super) scores: Vec<f64>,
     /// Under each name, in the order of the documents' numbers.
-    pub(super) distances: Vec<(Bytes, Vec<Hit>)>,
+    pub(super) distances: Vec<(Bytes, Vec<Neighbour>)>,
 }
 
 /// One document that a query has found.

@@ -13,7 +13,7 @@ use super::table::RECORD_WORK;
 use crate::search::query::{Knn, Query};
 use crate::search::schema::FieldId;
 use crate::search::shared::Union;
-use crate::search::vector::Hit;
+use crate::search::vector::Neighbour;
 use crate::search::{Budget, Error};
 use crate::types::groups::SlotSet;
 
@@ -215,7 +215,7 @@ fn keep_nearest(
     Ok(())
 }
 
-fn add_distances(matches: &mut Matches<'_>, name: Bytes, mut hits: Vec<Hit>) {
+fn add_distances(matches: &mut Matches<'_>, name: Bytes, mut hits: Vec<Neighbour>) {
     hits.sort_unstable_by_key(|hit| hit.document);
     matches.distances.push((name, hits));
 }

@@ -1,38 +1,60 @@
-//! A vector in the form that an index stores, and the distance between two of them.
+//! A vector, and the distance between two of them.
 
-use super::half::{BFLOAT16_FRACTION_BITS, FLOAT16_FRACTION_BITS, narrow};
+use bytes::Bytes;
+
+use super::half::{
+    BFLOAT16_FRACTION_BITS, FLOAT16_FRACTION_BITS, narrow, widen_bfloat16, widen_float16,
+};
 use super::kernels::{Summand, sum};
 use super::options::{ElementType, Metric, VectorOptions};
 use crate::search::Error;
 
-/// The bytes of the squared norm that follows the elements.
-const NORM_LEN: usize = size_of::<f64>();
+/// About the allocation in which `Bytes` counts its clones.
+const HANDLE_BYTES: usize = 64;
 
 /// A vector that fits the options of its field.
-///
-/// It holds the elements as a blob does. Except under L2, their squared norm follows them.
-/// Normalizing the elements for COSINE instead would round the narrow types badly.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Vector(Vec<u8>);
+#[derive(Clone, Debug, Default)]
+pub struct Vector {
+    /// The elements, as a blob has them.
+    elements: Bytes,
+    /// Their squared norm. Normalizing them for COSINE instead would round the narrow types badly.
+    norm: f64,
+    /// True if the elements are those in a record, and so take no memory of their own.
+    is_shared: bool,
+}
+
+impl PartialEq for Vector {
+    fn eq(&self, other: &Vector) -> bool {
+        self.elements == other.elements
+    }
+}
 
 impl Vector {
-    /// The vector in a hash field or in a query's parameter.
+    /// The vector in a query's parameter.
     ///
     /// # Errors
     /// The blob has another length than the field's vectors.
     pub fn from_blob(options: &VectorOptions, blob: &[u8]) -> Result<Vector, Error> {
-        let (len, expected) = (blob.len(), options.blob_len());
+        Vector::new(options, Bytes::copy_from_slice(blob), false)
+    }
+
+    /// The vector in a hash field, whose record `blob` shares.
+    ///
+    /// # Errors
+    /// The blob has another length than the field's vectors.
+    pub fn from_shared_blob(options: &VectorOptions, blob: Bytes) -> Result<Vector, Error> {
+        Vector::new(options, blob, true)
+    }
+
+    fn new(options: &VectorOptions, elements: Bytes, is_shared: bool) -> Result<Vector, Error> {
+        let (len, expected) = (elements.len(), options.blob_len());
         if len != expected {
             return Err(Error::new(format!(
                 "Could not add vector with blob size {len} (expected size {expected})"
             )));
         }
-        let mut bytes = Vec::with_capacity(stored_len(options));
-        bytes.extend_from_slice(blob);
-        if options.metric != Metric::L2 {
-            bytes.extend(sum(Summand::Product, options.element_type, blob, blob).to_le_bytes());
-        }
-        Ok(Vector(bytes))
+        let norm = sum(Summand::Product, options.element_type, &elements, &elements);
+        Ok(Vector { elements, norm, is_shared })
     }
 
     /// The vector in a JSON array. Each number is rounded to the nearest float of the field's type.
@@ -66,70 +88,91 @@ impl Vector {
                 }
             }
         }
-        Vector::from_blob(options, &blob)
+        Vector::new(options, blob.into(), false)
     }
 
-    /// The distance to another vector of the same field. It is the one that an index reports.
-    pub fn distance(&self, other: &Vector, options: &VectorOptions) -> f64 {
-        distance(options, &self.0, &other.0)
+    /// True if it keeps a record in memory.
+    pub fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    /// A copy that keeps no record in memory.
+    pub(super) fn unshared(&self) -> Vector {
+        let elements = Bytes::copy_from_slice(&self.elements);
+        Vector { elements, norm: self.norm, is_shared: false }
+    }
+
+    /// About the bytes that it has allocated.
+    pub(super) fn memory(&self) -> usize {
+        HANDLE_BYTES + if self.is_shared { 0 } else { self.elements.len() }
     }
 
     pub(super) fn bytes(&self) -> &[u8] {
-        &self.0
+        &self.elements
     }
-}
 
-/// The bytes of a [`Vector`].
-pub fn stored_len(options: &VectorOptions) -> usize {
-    options.blob_len() + if options.metric == Metric::L2 { 0 } else { NORM_LEN }
-}
+    pub(super) fn length(&self) -> f64 {
+        self.norm.sqrt()
+    }
 
-/// The distance between the bytes of two [`Vector`]s. It is symmetric, and never NaN.
-#[inline]
-pub fn distance(options: &VectorOptions, a: &[u8], b: &[u8]) -> f64 {
-    let element_type = options.element_type;
-    let distance = match options.metric {
-        Metric::L2 => sum(Summand::SquaredDifference, element_type, a, b),
-        Metric::InnerProduct => 1.0 - sum(Summand::Product, element_type, split(a).0, split(b).0),
-        Metric::Cosine => 1.0 - cosine(element_type, a, b),
-    };
-    if distance.is_nan() {
+    /// The values of its elements.
+    pub(super) fn numbers(&self, options: &VectorOptions) -> Vec<f64> {
+        fn read<const SIZE: usize, T: Into<f64>>(
+            blob: &[u8],
+            read: impl Fn([u8; SIZE]) -> T,
+        ) -> Vec<f64> {
+            blob.as_chunks().0.iter().map(|bytes| read(*bytes).into()).collect()
+        }
+        match options.element_type {
+            ElementType::Float32 => read(&self.elements, f32::from_le_bytes),
+            ElementType::Float64 => read(&self.elements, f64::from_le_bytes),
+            ElementType::Float16 => read(&self.elements, widen_float16),
+            ElementType::BFloat16 => read(&self.elements, widen_bfloat16),
+            ElementType::Int8 => read(&self.elements, i8::from_le_bytes),
+            ElementType::Uint8 => read(&self.elements, u8::from_le_bytes),
+        }
+    }
+
+    /// The distance to another vector of the same field, as an index reports it. It is symmetric,
+    /// and never NaN.
+    #[inline]
+    pub fn distance(&self, other: &Vector, options: &VectorOptions) -> f64 {
+        let sum = |summand| sum(summand, options.element_type, &self.elements, &other.elements);
+        let distance = match options.metric {
+            Metric::L2 => sum(Summand::SquaredDifference),
+            Metric::InnerProduct => 1.0 - sum(Summand::Product),
+            Metric::Cosine => 1.0 - cosine(sum(Summand::Product), self.norm, other.norm),
+        };
         // NaN has no rank, and its sign differs between processors. Such a vector comes last.
-        f64::INFINITY
-    } else if element_type == ElementType::Float64 {
-        distance
-    } else {
-        // Redis reports these distances as FLOAT32, and further digits would be noise.
-        f64::from(distance as f32)
+        if distance.is_nan() { f64::INFINITY } else { rounded(options, distance) }
+    }
+
+    /// The distance by which an HNSW graph chooses its links. It is never NaN.
+    ///
+    /// Under IP a few long vectors are nearest to all others, and their lists would overflow. So
+    /// links follow the L2 distance after the map from x to x / |x|^2, which gathers the long
+    /// vectors in the middle: Zhou et al., "Möbius transformation for fast inner product search on
+    /// graph".
+    #[inline]
+    pub(super) fn link_distance(&self, other: &Vector, options: &VectorOptions) -> f64 {
+        if options.metric != Metric::InnerProduct {
+            return self.distance(other, options);
+        }
+        let (a, b) = (&self.elements, &other.elements);
+        let distance = sum(Summand::SquaredDifference, options.element_type, a, b);
+        let distance = distance / (self.norm * other.norm);
+        if distance.is_nan() { f64::INFINITY } else { distance }
     }
 }
 
-/// The distance by which an HNSW graph chooses its links. It is never NaN.
-///
-/// Under IP a few long vectors are nearest to all others, and their lists would overflow. So links
-/// follow the L2 distance after the map from x to x / |x|^2, which gathers the long vectors in the
-/// middle: Zhou et al., "Möbius transformation for fast inner product search on graph".
+/// Redis reports the distances of all types but FLOAT64 as FLOAT32. Further digits would be noise.
 #[inline]
-pub fn link_distance(options: &VectorOptions, a: &[u8], b: &[u8]) -> f64 {
-    if options.metric != Metric::InnerProduct {
-        return distance(options, a, b);
-    }
-    let ((a, a_norm), (b, b_norm)) = (split(a), split(b));
-    let distance = sum(Summand::SquaredDifference, options.element_type, a, b) / (a_norm * b_norm);
-    if distance.is_nan() { f64::INFINITY } else { distance }
-}
-
-/// The elements and the squared norm of a vector that has one.
-#[inline]
-fn split(vector: &[u8]) -> (&[u8], f64) {
-    let (elements, norm) = vector.split_last_chunk().unwrap_or((vector, &[0; NORM_LEN]));
-    (elements, f64::from_le_bytes(*norm))
+pub fn rounded(options: &VectorOptions, distance: f64) -> f64 {
+    if options.element_type == ElementType::Float64 { distance } else { f64::from(distance as f32) }
 }
 
 #[inline]
-fn cosine(element_type: ElementType, a: &[u8], b: &[u8]) -> f64 {
-    let ((a, a_norm), (b, b_norm)) = (split(a), split(b));
-    let product = sum(Summand::Product, element_type, a, b);
+fn cosine(product: f64, a_norm: f64, b_norm: f64) -> f64 {
     // One root gives exactly 1 for equal vectors. Two roots serve where the product leaves the
     // range of an f64.
     let squares = a_norm * b_norm;

@@ -5,13 +5,13 @@
 //! node knows all nodes that lead to it, and they are few. It can leave the graph or change its
 //! number in a bounded step, and no tombstone or gap remains.
 
-use super::distance::{distance, link_distance};
+use super::distance::Vector;
 use super::layer::Layer;
 use super::links::Adjacency;
 use super::options::HnswOptions;
 use super::rows::RowId;
 use super::table::VectorTable;
-use super::walk::{Beam, GraphWalk, Near};
+use super::walk::{Beam, GraphWalk, Measure, Near};
 use crate::rng::Rng;
 use crate::search::{Budget, Error};
 
@@ -50,11 +50,13 @@ impl HnswGraph {
     pub fn search(
         &self,
         table: &VectorTable,
-        query: &[u8],
+        query: &Vector,
+        code: &[u8],
+        measure: Measure,
         beam: &Beam<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<Option<Vec<Near>>, Error> {
-        let walk = GraphWalk { table, links: &self.links, query, distance };
+        let walk = GraphWalk { table, links: &self.links, query, code, measure };
         walk.search(walk.descend(self.entry, 0, budget)?, 0, beam, budget)
     }
 
@@ -69,7 +71,7 @@ impl HnswGraph {
             return;
         }
         // An unlimited budget never fails.
-        let layers = self.candidates(table, table.vector(node), level).unwrap_or_default();
+        let layers = self.candidates(table, node, level).unwrap_or_default();
         if let Some(twin) = layers.first().and_then(|lowest| self.twin(table, node, lowest)) {
             // A copy of a vector opens no new path, and many copies would crowd out the links of
             // their neighbours. So it only hangs on another copy.
@@ -103,11 +105,11 @@ impl HnswGraph {
         }
     }
 
-    /// The nodes near a vector, nearest first, in each layer from the lowest up to `level`.
+    /// The nodes near a row, nearest first, in each layer from the lowest up to `level`.
     fn candidates(
         &self,
         table: &VectorTable,
-        query: &[u8],
+        row: RowId,
         level: usize,
     ) -> Result<Vec<Vec<Near>>, Error> {
         let width = self.options.ef_construction;
@@ -118,7 +120,8 @@ impl HnswGraph {
             distances_max: usize::MAX,
             admits: &|_| true,
         };
-        let walk = GraphWalk { table, links: &self.links, query, distance: link_distance };
+        let (query, code) = (table.vector(row), table.code(row));
+        let walk = GraphWalk { table, links: &self.links, query, code, measure: Measure::Link };
         let budget = &mut Budget::unlimited();
         let mut start = walk.descend(self.entry, level, budget)?;
         let mut layers = Vec::new();

@@ -2,9 +2,10 @@
 
 use roaring::RoaringBitmap;
 
+use super::codes::quantize;
 use super::distance::Vector;
 use super::graph::HnswGraph;
-use super::hits::Hit;
+use super::neighbours::Neighbour;
 use super::options::{Algorithm, VectorOptions};
 use super::search::VectorSearch;
 use super::table::{REMOVED, VectorTable};
@@ -54,10 +55,10 @@ impl VectorIndex {
         match self.table.latest_row(REMOVED) {
             // A write to another field of a document removes its vector and adds it again. The
             // node keeps its links, which would take a thousand times longer to find anew.
-            Some(row) if self.table.vector(row) == vector.bytes() => {
-                self.table.transfer(row, document);
+            Some(row) if self.table.vector(row) == vector => {
+                self.table.transfer(row, document, vector.clone());
             }
-            _ => self.table.push(document, vector.bytes()),
+            _ => self.table.push(document, vector),
         }
     }
 
@@ -66,7 +67,8 @@ impl VectorIndex {
         while let Some(row) = self.table.latest_row(document) {
             if row < self.linked() {
                 // Searches pass through the node until `work` has repaired the graph around it.
-                self.table.transfer(row, REMOVED);
+                // Its record is no longer counted anywhere, so the node must not keep it.
+                self.table.transfer(row, REMOVED, self.table.vector(row).unshared());
             } else {
                 self.table.swap_remove(row);
             }
@@ -106,7 +108,7 @@ impl VectorIndex {
         filter: Option<&RoaringBitmap>,
         ef: Option<usize>,
         budget: &mut Budget<'_>,
-    ) -> Result<Vec<Hit>, Error> {
+    ) -> Result<Vec<Neighbour>, Error> {
         self.search(query, filter).nearest(k, ef, budget)
     }
 
@@ -122,7 +124,7 @@ impl VectorIndex {
         filter: Option<&RoaringBitmap>,
         epsilon: Option<f64>,
         budget: &mut Budget<'_>,
-    ) -> Result<Vec<Hit>, Error> {
+    ) -> Result<Vec<Neighbour>, Error> {
         self.search(query, filter).within(radius, epsilon, budget)
     }
 
@@ -134,7 +136,8 @@ impl VectorIndex {
         VectorSearch {
             table: &self.table,
             graph: self.graph.as_ref(),
-            query: query.bytes(),
+            query,
+            code: quantize(self.table.options(), query),
             filter,
         }
     }

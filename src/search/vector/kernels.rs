@@ -42,6 +42,24 @@ pub fn sum(summand: Summand, element_type: ElementType, a: &[u8], b: &[u8]) -> f
     portable_sum(summand, element_type, a, b)
 }
 
+/// The inner product of the elements of two codes, which are from -127 to 127.
+#[multiversion(targets("x86_64+avx2+f16c"))]
+pub fn code_product(a: &[u8], b: &[u8]) -> i32 {
+    let (a_blocks, a_rest) = a.as_chunks::<LANES>();
+    let (b_blocks, b_rest) = b.as_chunks::<LANES>();
+    let portable = |a, b| integer_sum(Summand::Product, a, b, |byte| byte.cast_signed().into());
+    match_target! {
+        "x86_64+avx2+f16c" => {
+            #[cfg(not(target_feature = "f16c"))]
+            if !a_blocks.is_empty() {
+                return x86::code_product(a_blocks, b_blocks) + portable(a_rest, b_rest);
+            }
+        },
+        _ => {},
+    }
+    portable(a_blocks.as_flattened(), b_blocks.as_flattened()) + portable(a_rest, b_rest)
+}
+
 /// Asks for memory without waiting for it. The processor's own prefetch neither
 /// foresees a jump nor crosses a page of 4 KB. Stable Rust has this instruction only for x86.
 #[multiversion(targets("x86_64+avx2+f16c"))]
@@ -125,7 +143,7 @@ fn integer_sum(summand: Summand, a: &[u8], b: &[u8], read: impl Fn(u8) -> i16) -
     }
 }
 
-/// The two jobs for which the compiler does not find the instructions by itself.
+/// The jobs for which the compiler does not find the instructions by itself.
 ///
 /// A build for one processor (`-C target-cpu`) goes without them. It has no variants, and safe code
 /// may call these functions only from a variant. Its distances are the same.
@@ -147,6 +165,27 @@ mod x86 {
         for line in items.chunks(CACHE_LINE_BYTES / size_of::<T>()) {
             _mm_prefetch::<_MM_HINT_T0>(line.as_ptr().cast());
         }
+    }
+
+    /// Multiplies 32 pairs with one instruction. That takes one unsigned factor, so the sign of `a`
+    /// moves to `b`. Without -128, neither that nor the sum of two products overflows.
+    #[target_feature(enable = "avx2")]
+    #[inline]
+    pub fn code_product(a: &[[u8; LANES]], b: &[[u8; LANES]]) -> i32 {
+        let load = |block: &[u8; LANES]| {
+            let word = |at: usize| i64::from_le_bytes(block.as_chunks().0[at]);
+            _mm256_set_epi64x(word(3), word(2), word(1), word(0))
+        };
+        let mut eight = _mm256_setzero_si256();
+        for (a, b) in a.iter().zip(b) {
+            let (a, b) = (load(a), load(b));
+            let pairs = _mm256_maddubs_epi16(_mm256_abs_epi8(a), _mm256_sign_epi8(b, a));
+            eight = _mm256_add_epi32(eight, _mm256_madd_epi16(pairs, _mm256_set1_epi16(1)));
+        }
+        let upper = _mm256_extracti128_si256::<1>(eight);
+        let four = _mm_add_epi32(_mm256_castsi256_si128(eight), upper);
+        let two = _mm_add_epi32(four, _mm_unpackhi_epi64(four, four));
+        _mm_cvtsi128_si32(two) + _mm_extract_epi32::<1>(two)
     }
 
     /// Adds in the order of `sum_in_lanes`, but widens eight elements with one instruction.
@@ -223,6 +262,19 @@ mod tests {
         }
         // The constant compares this processor and this build with all others.
         assert_eq!(digest.digest(), 9_082_009_463_097_191_019);
+    }
+
+    #[test]
+    fn the_product_of_codes_is_that_of_their_integers() {
+        let mut rng = Rng::new(2);
+        for dimensions in (1..=70).chain([VectorOptions::DIMENSIONS_MAX]) {
+            let mut draw = |_| [-127, -1, 0, 5, 127_i8][rng.below(5) as usize].cast_unsigned();
+            let [a, b] = [(); 2].map(|()| Vec::from_iter((0..dimensions).map(&mut draw)));
+            for b in [&a, &b] {
+                let expected = sum(Summand::Product, ElementType::Int8, &a, b);
+                assert_eq!(f64::from(code_product(&a, b)), expected);
+            }
+        }
     }
 
     #[test]

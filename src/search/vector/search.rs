@@ -2,23 +2,35 @@
 
 use roaring::RoaringBitmap;
 
-use super::distance::distance;
+use super::codes::distance_min;
+use super::distance::Vector;
 use super::graph::HnswGraph;
-use super::hits::{Hit, Hits};
+use super::neighbours::{Neighbour, Neighbours};
 use super::rows::RowId;
 use super::table::{REMOVED, VectorTable};
-use super::walk::Beam;
+use super::walk::{Beam, Measure, Near};
 use crate::search::shared::DocumentId;
 use crate::search::{Budget, Error};
 
 /// A distance in a walk through the graph takes about as long as this many in a scan.
 const WALK_COST: usize = 2;
 
+/// A walk by estimates needs a beam of this width, so that its results can check the estimates.
+const ESTIMATED_WIDTH_MIN: usize = 8;
+
+/// Shorter vectors are read as fast as their codes.
+const ESTIMATED_DIMENSIONS_MIN: usize = 32;
+
+/// The errors of the estimates in a beam may differ by this fraction of what its distances do.
+const ERROR_PER_SPREAD_MAX: f64 = 0.25;
+
 /// A search for one vector among the documents of a filter.
 pub struct VectorSearch<'a> {
     pub table: &'a VectorTable,
     pub graph: Option<&'a HnswGraph>,
-    pub query: &'a [u8],
+    pub query: &'a Vector,
+    /// The code of the query.
+    pub code: Vec<u8>,
     pub filter: Option<&'a RoaringBitmap>,
 }
 
@@ -28,7 +40,7 @@ impl VectorSearch<'_> {
         k: usize,
         ef: Option<usize>,
         budget: &mut Budget<'_>,
-    ) -> Result<Vec<Hit>, Error> {
+    ) -> Result<Vec<Neighbour>, Error> {
         if k == 0 {
             return Ok(Vec::new());
         }
@@ -55,7 +67,7 @@ impl VectorSearch<'_> {
         radius: f64,
         epsilon: Option<f64>,
         budget: &mut Budget<'_>,
-    ) -> Result<Vec<Hit>, Error> {
+    ) -> Result<Vec<Neighbour>, Error> {
         let mut hits = self.hits(usize::MAX, radius);
         if let Some(graph) = self.graph {
             let options = graph.options();
@@ -69,8 +81,8 @@ impl VectorSearch<'_> {
         self.scan(hits, budget)
     }
 
-    fn hits(&self, k: usize, radius: f64) -> Hits {
-        Hits::new(k, radius, self.has_repeats())
+    fn hits(&self, k: usize, radius: f64) -> Neighbours {
+        Neighbours::new(k, radius, self.has_repeats())
     }
 
     /// Whether some document has several vectors.
@@ -97,7 +109,7 @@ impl VectorSearch<'_> {
         graph: &HnswGraph,
         width: usize,
         reach: f64,
-        hits: &mut Hits,
+        hits: &mut Neighbours,
         budget: &mut Budget<'_>,
     ) -> Result<bool, Error> {
         let admitted = self.admitted_rows();
@@ -117,25 +129,65 @@ impl VectorSearch<'_> {
         let admits_all = self.filter.is_none() && self.table.latest_row(REMOVED).is_none();
         let admits = &|node| admits_all || self.admits(self.table.document(node));
         let beam = Beam { width, reach, ties_max: usize::MAX, distances_max, admits };
-        let Some(found) = graph.search(self.table, self.query, &beam, budget)? else {
-            return Ok(false);
+        let search = |measure, beam: &Beam<'_>, budget: &mut Budget<'_>| {
+            graph.search(self.table, self.query, &self.code, measure, beam, budget)
         };
+        let mut found = None;
+        // The estimates of a range would need a margin, and those of a narrow beam have no check.
+        if reach == f64::NEG_INFINITY
+            && width >= ESTIMATED_WIDTH_MIN
+            && self.table.options().dimensions >= ESTIMATED_DIMENSIONS_MIN
+        {
+            // Vectors with one code all tie, and the walk would visit them all.
+            let distances_max = distances_max.min(8 * expected as usize);
+            let estimated = search(Measure::Estimate, &Beam { distances_max, ..beam }, budget)?;
+            found = estimated.map(|it| self.rescore(it, width, budget)).transpose()?.flatten();
+        }
+        if found.is_none() {
+            found = search(Measure::Distance, &beam, budget)?;
+        }
+        let Some(found) = found else { return Ok(false) };
         for near in found {
             if hits.wants(near.distance) {
                 let document = self.table.document(near.node);
-                hits.offer(Hit { document, distance: near.distance }, budget)?;
+                hits.offer(Neighbour { document, distance: near.distance }, budget)?;
             }
         }
         Ok(true)
+    }
+
+    /// The best `width` nodes of a walk by estimates, with their true distances. `None` if the
+    /// errors of the estimates are so large that they may have misled the walk.
+    fn rescore(
+        &self,
+        mut found: Vec<Near>,
+        width: usize,
+        budget: &mut Budget<'_>,
+    ) -> Result<Option<Vec<Near>>, Error> {
+        if found.len() > width {
+            let last = found.select_nth_unstable(width - 1).1.distance;
+            found.retain(|near| near.distance <= last);
+        }
+        budget.spend(found.len() as u64 * self.table.vector_work())?;
+        let rows: Vec<RowId> = found.iter().map(|near| near.node).collect();
+        let mut errors = Vec::with_capacity(rows.len());
+        for (near, (_, vector)) in found.iter_mut().zip(self.table.vectors(&rows)) {
+            let distance = self.query.distance(vector, self.table.options());
+            errors.push(distance - near.distance);
+            near.distance = distance;
+        }
+        // An error that all estimates share changes no order.
+        let allowed = ERROR_PER_SPREAD_MAX * spread(found.iter().map(|near| near.distance));
+        Ok((spread(errors.into_iter()) <= allowed).then_some(found))
     }
 
     /// Adds to the results of a walk the vectors that the walk could not see.
     fn complete(
         &self,
         graph: &HnswGraph,
-        mut hits: Hits,
+        mut hits: Neighbours,
         budget: &mut Budget<'_>,
-    ) -> Result<Vec<Hit>, Error> {
+    ) -> Result<Vec<Neighbour>, Error> {
         self.scan_rows(graph.links().len()..self.table.len(), &mut hits, budget)?;
         if self.has_repeats() {
             // The walk may have missed a document's nearest vector. Only recall is approximate:
@@ -147,7 +199,7 @@ impl VectorSearch<'_> {
         hits.finish(budget)
     }
 
-    fn scan(&self, mut hits: Hits, budget: &mut Budget<'_>) -> Result<Vec<Hit>, Error> {
+    fn scan(&self, mut hits: Neighbours, budget: &mut Budget<'_>) -> Result<Vec<Neighbour>, Error> {
         match self.filter {
             // Jumping to a row takes longer than reading the next, so it pays only if many rows
             // are left out.
@@ -164,21 +216,30 @@ impl VectorSearch<'_> {
     fn scan_rows(
         &self,
         rows: impl Iterator<Item = RowId>,
-        hits: &mut Hits,
+        hits: &mut Neighbours,
         budget: &mut Budget<'_>,
     ) -> Result<(), Error> {
-        let work = self.table.distance_work();
-        for (row, vector) in self.table.vectors(rows) {
+        let (options, work) = (self.table.options(), self.table.code_work());
+        for (row, code) in self.table.codes(rows) {
             budget.spend(work)?;
-            let distance = distance(self.table.options(), self.query, vector);
-            // Few vectors are near enough, so the owner and the filter are asked last.
-            if hits.wants(distance) {
+            // Few codes are near enough, so the owner and the filter are asked after them.
+            if hits.wants(distance_min(options, &self.code, code)) {
                 let document = self.table.document(row);
                 if self.admits(document) {
-                    hits.offer(Hit { document, distance }, budget)?;
+                    budget.spend(self.table.vector_work())?;
+                    let distance = self.query.distance(self.table.vector(row), options);
+                    hits.offer(Neighbour { document, distance }, budget)?;
                 }
             }
         }
         Ok(())
     }
+}
+
+/// The difference between the largest and the least of the finite numbers.
+fn spread(numbers: impl Iterator<Item = f64>) -> f64 {
+    let widen = |(least, largest): (f64, f64), number| (least.min(number), largest.max(number));
+    let finite = numbers.filter(|number| number.is_finite());
+    let (least, largest) = finite.fold((f64::INFINITY, f64::NEG_INFINITY), widen);
+    (largest - least).max(0.0)
 }

@@ -1,6 +1,7 @@
-//! The vectors of an index, side by side, and the documents that own them.
+//! The vectors of an index, their codes side by side, and the documents that own them.
 
-use super::distance::{link_distance, stored_len};
+use super::codes::{code_len, quantize};
+use super::distance::Vector;
 use super::kernels::prefetch;
 use super::options::VectorOptions;
 use super::rows::{RowId, Rows};
@@ -9,6 +10,9 @@ use crate::search::shared::{DocumentId, SharedVec};
 /// A write copies one or two such pages while a query holds the version. Smaller pages would waste
 /// more memory after their last row.
 const PAGE_BYTES: usize = 64 * 1024;
+
+/// Memory delivers about this many bytes in one unit of a budget's work.
+const BYTES_PER_WORK: u64 = 100;
 
 /// The owner of a vector whose document is gone, while the graph still needs it.
 pub const REMOVED: DocumentId = DocumentId::MAX;
@@ -28,7 +32,10 @@ struct RowOwner {
 #[derive(Clone)]
 pub struct VectorTable {
     options: VectorOptions,
-    vectors: Rows<u8>,
+    codes: Rows<u8>,
+    vectors: SharedVec<Vector>,
+    /// The sum of their [`Vector::memory`].
+    vector_bytes: usize,
     owners: SharedVec<RowOwner>,
     /// The first row of each document.
     heads: SharedVec<Option<RowId>>,
@@ -41,7 +48,9 @@ impl VectorTable {
     pub fn new(options: &VectorOptions) -> VectorTable {
         VectorTable {
             options: *options,
-            vectors: Rows::new(stored_len(options), PAGE_BYTES),
+            codes: Rows::new(code_len(options), PAGE_BYTES),
+            vectors: SharedVec::default(),
+            vector_bytes: 0,
             owners: SharedVec::default(),
             heads: SharedVec::default(),
             removed_head: END,
@@ -52,7 +61,7 @@ impl VectorTable {
 
     /// The number of rows, with the removed ones.
     pub fn len(&self) -> u32 {
-        self.vectors.len()
+        self.codes.len()
     }
 
     /// The number of rows that belong to a document.
@@ -66,35 +75,52 @@ impl VectorTable {
     }
 
     #[inline]
-    pub fn vector(&self, row: RowId) -> &[u8] {
-        self.vectors.get(row)
+    pub fn vector(&self, row: RowId) -> &Vector {
+        &self.vectors[row as usize]
     }
 
-    /// The rows with their vectors. Each vector is fetched while the caller reads the one before.
     #[inline]
-    pub fn vectors(
-        &self,
-        rows: impl Iterator<Item = RowId>,
-    ) -> impl Iterator<Item = (RowId, &[u8])> {
-        let mut fetched = rows.map(|row| (row, self.vector(row))).inspect(|it| prefetch(it.1));
-        let first = fetched.next();
-        // `successors` takes the next item before it returns the current one.
-        std::iter::successors(first, move |_| fetched.next())
+    pub fn code(&self, row: RowId) -> &[u8] {
+        self.codes.get(row)
+    }
+
+    /// The rows with their codes. Each code is fetched while the caller reads the one before.
+    #[inline]
+    pub fn codes(&self, rows: impl Iterator<Item = RowId>) -> impl Iterator<Item = (RowId, &[u8])> {
+        one_ahead(rows.map(|row| (row, self.code(row))).inspect(|it| prefetch(it.1)))
+    }
+
+    /// Some rows with their vectors, which are fetched in the same way.
+    #[inline]
+    pub fn vectors(&self, rows: &[RowId]) -> impl Iterator<Item = (RowId, &Vector)> {
+        let vectors = rows.iter().map(|&row| (row, self.vector(row)));
+        // Each vector lies in other pages. Asking for both ends lets the translations of their
+        // addresses overlap.
+        for bytes in vectors.clone().map(|(_, vector)| vector.bytes()) {
+            prefetch(&bytes[..1]);
+            prefetch(&bytes[bytes.len() - 1..]);
+        }
+        one_ahead(vectors.inspect(|(_, vector)| prefetch(vector.bytes())))
     }
 
     pub fn options(&self) -> &VectorOptions {
         &self.options
     }
 
-    /// The [`link_distance`] between two rows.
+    /// The [`Vector::link_distance`] between two rows.
     #[inline]
     pub fn link_distance(&self, a: RowId, b: RowId) -> f64 {
-        link_distance(&self.options, self.vector(a), self.vector(b))
+        self.vector(a).link_distance(self.vector(b), &self.options)
     }
 
-    /// The work of one distance, in the units of a budget. Memory delivers some 100 bytes in one.
-    pub fn distance_work(&self) -> u64 {
-        1 + self.options.blob_len() as u64 / 100
+    /// The work of reading one code, in the units of a budget.
+    pub fn code_work(&self) -> u64 {
+        1 + self.options.dimensions as u64 / BYTES_PER_WORK
+    }
+
+    /// The further work of reading its vector.
+    pub fn vector_work(&self) -> u64 {
+        self.options.blob_len() as u64 / BYTES_PER_WORK
     }
 
     #[inline]
@@ -114,14 +140,18 @@ impl VectorTable {
         Some(self.head(document)).filter(|&row| row != END)
     }
 
-    pub fn push(&mut self, document: DocumentId, vector: &[u8]) {
-        self.vectors.push().copy_from_slice(vector);
+    pub fn push(&mut self, document: DocumentId, vector: &Vector) {
+        self.codes.push().copy_from_slice(&quantize(&self.options, vector));
+        self.vector_bytes += vector.memory();
+        self.vectors.push(vector.clone());
         self.owners.push(RowOwner { document, previous: END, next: END });
         self.attach(self.len() - 1, document);
     }
 
-    /// Gives a row to another document, or to [`REMOVED`].
-    pub fn transfer(&mut self, row: RowId, document: DocumentId) {
+    /// Gives a row to another document, or to [`REMOVED`]. `vector` has the elements of its code.
+    pub fn transfer(&mut self, row: RowId, document: DocumentId, vector: Vector) {
+        self.vector_bytes = self.vector_bytes + vector.memory() - self.vector(row).memory();
+        self.vectors[row as usize] = vector;
         self.detach(row);
         self.attach(row, document);
     }
@@ -129,8 +159,8 @@ impl VectorTable {
     /// Overwrites the row `to` with the vector and the owner of the row `from`.
     pub fn copy(&mut self, from: RowId, to: RowId) {
         if from != to {
-            self.vectors.copy(from, to);
-            self.transfer(to, self.document(from));
+            self.codes.copy(from, to);
+            self.transfer(to, self.document(from), self.vector(from).clone());
         }
     }
 
@@ -139,12 +169,14 @@ impl VectorTable {
         let last = self.len() - 1;
         self.copy(last, row);
         self.detach(last);
-        self.vectors.pop();
+        self.codes.pop();
+        self.vector_bytes -= self.vectors.pop().map_or(0, |vector| vector.memory());
         self.owners.pop();
     }
 
     pub fn memory(&self) -> usize {
-        self.vectors.memory() + self.owners.memory() + self.heads.memory()
+        (self.codes.memory() + self.vectors.memory() + self.vector_bytes)
+            + (self.owners.memory() + self.heads.memory())
     }
 
     fn head(&self, document: DocumentId) -> RowId {
@@ -186,4 +218,11 @@ impl VectorTable {
         }
         self.removed_count -= u32::from(document == REMOVED);
     }
+}
+
+/// Takes each item from `items` one step before it is returned.
+#[inline]
+fn one_ahead<T>(mut items: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+    // `successors` takes the next item before it returns the current one.
+    std::iter::successors(items.next(), move |_| items.next())
 }

@@ -22,12 +22,14 @@ struct Model {
     index: VectorIndex,
     documents: BTreeMap<DocumentId, Vec<Vector>>,
     rng: Rng,
+    /// It is added to each element of a new vector.
+    offset: f64,
 }
 
 impl Model {
     fn new(options: VectorOptions) -> Model {
         let index = VectorIndex::new(&options);
-        Model { options, index, documents: BTreeMap::new(), rng: Rng::new(7) }
+        Model { options, index, documents: BTreeMap::new(), rng: Rng::new(7), offset: 0.0 }
     }
 
     /// A finished graph over documents with one vector each.
@@ -45,7 +47,7 @@ impl Model {
         let mut centre = Rng::new(self.rng.below(16));
         let shift = if self.options.element_type == ElementType::Uint8 { 0.0 } else { 120.0 };
         let numbers: Vec<f64> = (0..self.options.dimensions)
-            .map(|_| (centre.below(200) + self.rng.below(40)) as f64 - shift)
+            .map(|_| (centre.below(200) + self.rng.below(40)) as f64 - shift + self.offset)
             .collect();
         Vector::from_numbers(&self.options, &numbers).unwrap()
     }
@@ -74,20 +76,25 @@ impl Model {
     }
 
     /// Every document of the filter, nearest first.
-    fn naive(&self, query: &Vector, filter: Option<&RoaringBitmap>) -> Vec<Hit> {
+    fn naive(&self, query: &Vector, filter: Option<&RoaringBitmap>) -> Vec<Neighbour> {
         let admitted = self.documents.iter().filter(|it| filter.is_none_or(|f| f.contains(*it.0)));
         let hits = admitted.map(|(&document, vectors)| {
             let distances = vectors.iter().map(|vector| query.distance(vector, &self.options));
-            Hit { document, distance: distances.min_by(f64::total_cmp).unwrap() }
+            Neighbour { document, distance: distances.min_by(f64::total_cmp).unwrap() }
         });
         sorted(hits.collect())
     }
 
-    fn nearest(&self, query: &Vector, k: usize, filter: Option<&RoaringBitmap>) -> Vec<Hit> {
+    fn nearest(&self, query: &Vector, k: usize, filter: Option<&RoaringBitmap>) -> Vec<Neighbour> {
         sorted(self.index.nearest(query, k, filter, None, &mut Budget::unlimited()).unwrap())
     }
 
-    fn within(&self, query: &Vector, radius: f64, filter: Option<&RoaringBitmap>) -> Vec<Hit> {
+    fn within(
+        &self,
+        query: &Vector,
+        radius: f64,
+        filter: Option<&RoaringBitmap>,
+    ) -> Vec<Neighbour> {
         sorted(self.index.within(query, radius, filter, None, &mut Budget::unlimited()).unwrap())
     }
 
@@ -151,7 +158,7 @@ impl Model {
 }
 
 /// The hits by distance, and ties by document.
-fn sorted(mut hits: Vec<Hit>) -> Vec<Hit> {
+fn sorted(mut hits: Vec<Neighbour>) -> Vec<Neighbour> {
     hits.sort_by(|a, b| a.distance.total_cmp(&b.distance).then(a.document.cmp(&b.document)));
     hits
 }
@@ -184,7 +191,7 @@ fn long_vectors_fill_pages_and_free_them() {
         let mut model = Model::new(options);
         let count = 40_000 / dimensions as u32 + 2;
         (0..count).for_each(|document| model.replace(document));
-        let bytes = count as usize * options.blob_len();
+        let bytes = count as usize * (options.blob_len() + dimensions);
         assert!((bytes..bytes * 5 / 4).contains(&model.index.memory()));
         model.remove(0);
         model.assert_exact();
@@ -236,6 +243,21 @@ fn the_graph_finds_neighbours_and_ranges_under_every_metric() {
 }
 
 #[test]
+fn estimates_lead_a_walk_only_where_the_codes_fit_the_vectors() {
+    let (algorithm, element_type) = (hnsw(6, 24), ElementType::Float32);
+    let options = VectorOptions { algorithm, element_type, dimensions: 32, metric: Metric::L2 };
+    // Far from zero, one step of a code spans a cluster, and at last all vectors.
+    for offset in [0.0, 10_000.0, 1_000_000.0] {
+        let mut model = Model { offset, ..Model::new(options) };
+        (0..600).for_each(|document| model.replace(document));
+        model.finish_work();
+        let (recall, work) = model.recall(None, None);
+        assert!(recall >= 0.95, "recall {recall} at {offset}");
+        assert!(offset > 0.0 || work < 0.2, "{work} of a scan's work");
+    }
+}
+
+#[test]
 fn a_wider_search_takes_more_work() {
     let mut model = Model::graph(Metric::L2, 1200);
     let (narrow, wide) = (model.recall(None, None), model.recall(None, Some(80)));
@@ -262,8 +284,8 @@ fn changes_show_before_any_work() {
         model.replace(document);
         assert!(model.nearest(&old, 1, None)[0].distance > 0.0);
         let new = &model.documents[&document][0];
-        assert_eq!(model.nearest(new, 1, None), [Hit { document, distance: 0.0 }]);
-        assert_eq!(model.within(new, 0.0, None), [Hit { document, distance: 0.0 }]);
+        assert_eq!(model.nearest(new, 1, None), [Neighbour { document, distance: 0.0 }]);
+        assert_eq!(model.within(new, 0.0, None), [Neighbour { document, distance: 0.0 }]);
     }
 }
 

@@ -3,9 +3,10 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
+use super::codes::{distance_min, estimate, link_distance_min};
+use super::distance::Vector;
 use super::kernels::prefetch;
 use super::links::Adjacency;
-use super::options::VectorOptions;
 use super::rows::RowId;
 use super::table::VectorTable;
 use crate::search::{Budget, Error};
@@ -47,20 +48,28 @@ pub struct Beam<'a> {
     pub admits: &'a dyn Fn(RowId) -> bool,
 }
 
+/// The distance that a walk follows.
+#[derive(Clone, Copy)]
+pub enum Measure {
+    /// The [`estimate`] of the codes, for the first try of a query.
+    Estimate,
+    /// [`Vector::distance`], for a query.
+    Distance,
+    /// [`Vector::link_distance`], for a new node.
+    Link,
+}
+
 /// A search for one vector.
 pub struct GraphWalk<'a> {
     pub table: &'a VectorTable,
     pub links: &'a Adjacency,
-    pub query: &'a [u8],
-    pub distance: fn(&VectorOptions, &[u8], &[u8]) -> f64,
+    pub query: &'a Vector,
+    /// The code of the query.
+    pub code: &'a [u8],
+    pub measure: Measure,
 }
 
 impl GraphWalk<'_> {
-    fn near(&self, node: RowId) -> Near {
-        let distance = (self.distance)(self.table.options(), self.query, self.table.vector(node));
-        Near { distance, node }
-    }
-
     /// Goes greedily through the layers above `layer`. Returns the start for a search in `layer`.
     pub fn descend(
         &self,
@@ -68,17 +77,17 @@ impl GraphWalk<'_> {
         layer: usize,
         budget: &mut Budget<'_>,
     ) -> Result<Near, Error> {
-        let mut best = self.near(entry);
+        let mut best = Near { distance: f64::INFINITY, node: entry };
+        self.measure(&mut vec![entry], f64::INFINITY, budget, |near| best = near)?;
         for upper in (layer + 1..=self.links.level(entry)).rev() {
             loop {
-                let neighbours = self.links.neighbours(best.node, upper);
-                budget.spend(neighbours.len() as u64 * self.table.distance_work())?;
+                let mut neighbours = self.links.neighbours(best.node, upper).to_vec();
                 let before = best;
-                self.measure(neighbours, |near| {
+                self.measure(&mut neighbours, before.distance, budget, |near| {
                     if near.distance < best.distance {
                         best = near;
                     }
-                });
+                })?;
                 if best == before {
                     break;
                 }
@@ -117,34 +126,48 @@ impl GraphWalk<'_> {
             if distances > beam.distances_max {
                 return Ok(None);
             }
-            budget.spend(1 + fresh.len() as u64 * self.table.distance_work())?;
-            self.measure(&fresh, |near| {
+            budget.spend(1)?;
+            self.measure(&mut fresh, frontier.limit(), budget, |near| {
                 frontier.consider(near, Some(current.distance));
                 if frontier.open.peek() == Some(&Reverse(near)) {
                     self.links.prefetch(near.node);
                 }
-            });
+            })?;
         }
         budget.hold(frontier.found.len() * size_of::<Near>())?;
         Ok(Some(frontier.found))
     }
 
-    /// Hands each node to `take`, with its distance. A walk mostly waits for memory here.
+    /// Hands the nodes to `take` with their distances. It may leave out those beyond `limit`. A
+    /// walk mostly waits for memory here.
     #[inline]
-    fn measure(&self, nodes: &[RowId], mut take: impl FnMut(Near)) {
-        // Each vector lies in other pages. Asking for both ends lets the translations of their
-        // addresses overlap.
-        for &node in nodes {
-            let vector = self.table.vector(node);
-            prefetch(&vector[..1]);
-            prefetch(&vector[vector.len() - 1..]);
-        }
-        self.table.vectors(nodes.iter().copied()).for_each(|(node, vector)| {
-            take(Near {
-                distance: (self.distance)(self.table.options(), self.query, vector),
-                node,
-            });
+    fn measure(
+        &self,
+        nodes: &mut Vec<RowId>,
+        limit: f64,
+        budget: &mut Budget<'_>,
+        mut take: impl FnMut(Near),
+    ) -> Result<(), Error> {
+        let (table, options) = (self.table, self.table.options());
+        budget.spend(nodes.len() as u64 * table.code_work())?;
+        nodes.iter().for_each(|&node| prefetch(table.code(node)));
+        nodes.retain(|&node| match self.measure {
+            Measure::Estimate => {
+                let estimate = estimate(options, self.code, table.code(node));
+                estimate.inspect(|&distance| take(Near { distance, node })).is_none()
+            }
+            Measure::Distance => distance_min(options, self.code, table.code(node)) <= limit,
+            Measure::Link => link_distance_min(options, self.code, table.code(node)) <= limit,
         });
+        budget.spend(nodes.len() as u64 * table.vector_work())?;
+        for (node, vector) in table.vectors(nodes) {
+            let distance = match self.measure {
+                Measure::Estimate | Measure::Distance => self.query.distance(vector, options),
+                Measure::Link => self.query.link_distance(vector, options),
+            };
+            take(Near { distance, node });
+        }
+        Ok(())
     }
 }
 
@@ -171,10 +194,16 @@ impl<'a> Frontier<'a> {
         self.best.peek().filter(|_| self.best.len() == self.beam.width).map(|it| it.distance)
     }
 
+    /// The search has no use for a node beyond this distance.
+    #[inline]
+    fn limit(&self) -> f64 {
+        self.bound().map_or(f64::INFINITY, |bound| bound.max(self.beam.reach))
+    }
+
     #[inline]
     fn next_open(&mut self) -> Option<Near> {
         let Reverse(next) = self.open.pop()?;
-        self.bound().is_none_or(|bound| next.distance <= bound.max(self.beam.reach)).then_some(next)
+        (next.distance <= self.limit()).then_some(next)
     }
 
     /// Takes a node that was reached from one at the distance `predecessor`.

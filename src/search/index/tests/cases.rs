@@ -269,3 +269,20 @@ fn a_path_with_many_matches_ends_at_a_limit() {
     let path = format!("$[{}0][*]", "0,".repeat(20));
     assert!(document.returned(path.as_bytes(), 2, &mut Budget::unlimited()).is_err());
 }
+
+#[test]
+fn a_vector_shares_only_the_latest_record_of_its_hash() {
+    for algorithm in ["FLAT", "HNSW"] {
+        let field = format!("v VECTOR {algorithm} 6 TYPE FLOAT32 DIM 1000 DISTANCE_METRIC L2");
+        let mut index = index_of(&format!("i SCHEMA {field}"), &[]);
+        let mut former: Option<Record> = None;
+        // The second write leaves the vector as it is, and the third one changes it.
+        for (element, count) in [("a", 1), ("a", 2), ("b", 3)] {
+            let text = format!(r#"{{"v":"{}","count":"{count}"}}"#, element.repeat(4_000));
+            let record = document(Source::Hash, "key", &text);
+            index.put(record.clone(), UnixTime(0));
+            assert!(former.replace(record).is_none_or(|former| !former.is_shared()));
+            index.work();
+        }
+    }
+}

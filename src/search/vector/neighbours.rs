@@ -5,7 +5,7 @@ use crate::search::{Budget, Error};
 
 /// A document that a search for vectors has found.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Hit {
+pub struct Neighbour {
     /// The document.
     pub document: DocumentId,
     /// The distance of the document's nearest vector. It is never NaN.
@@ -19,8 +19,8 @@ const BATCH_MIN: usize = 32;
 ///
 /// A heap cannot keep ties or merge the vectors of one document. So hits gather in a list, and a
 /// selection cuts the list whenever it has doubled.
-pub struct Hits {
-    hits: Vec<Hit>,
+pub struct Neighbours {
+    hits: Vec<Neighbour>,
     k: usize,
     /// No farther vector can be among the results.
     bound: f64,
@@ -28,10 +28,10 @@ pub struct Hits {
     has_repeats: bool,
 }
 
-impl Hits {
+impl Neighbours {
     /// `k` is at least 1.
-    pub fn new(k: usize, radius: f64, has_repeats: bool) -> Hits {
-        Hits { hits: Vec::new(), k, bound: radius, has_repeats }
+    pub fn new(k: usize, radius: f64, has_repeats: bool) -> Neighbours {
+        Neighbours { hits: Vec::new(), k, bound: radius, has_repeats }
     }
 
     /// Whether a vector at this distance may be among the results.
@@ -40,14 +40,14 @@ impl Hits {
         distance <= self.bound
     }
 
-    pub fn offer(&mut self, hit: Hit, budget: &mut Budget<'_>) -> Result<(), Error> {
+    pub fn offer(&mut self, hit: Neighbour, budget: &mut Budget<'_>) -> Result<(), Error> {
         if !self.wants(hit.distance) {
             return Ok(());
         }
         if self.hits.len() == self.hits.capacity() {
             self.select(budget)?;
             let capacity = (2 * self.hits.len()).max(BATCH_MIN);
-            budget.hold(capacity.saturating_sub(self.hits.capacity()) * size_of::<Hit>())?;
+            budget.hold(capacity.saturating_sub(self.hits.capacity()) * size_of::<Neighbour>())?;
             self.hits.reserve_exact(capacity - self.hits.len());
         }
         self.hits.push(hit);
@@ -55,7 +55,7 @@ impl Hits {
     }
 
     /// The hits so far, in no order.
-    pub fn select(&mut self, budget: &mut Budget<'_>) -> Result<&[Hit], Error> {
+    pub fn select(&mut self, budget: &mut Budget<'_>) -> Result<&[Neighbour], Error> {
         budget.spend(self.hits.len() as u64)?;
         if self.has_repeats {
             self.hits.sort_unstable_by(|a, b| a.document.cmp(&b.document).then(by_distance(a, b)));
@@ -70,13 +70,13 @@ impl Hits {
     }
 
     /// The results, nearest first.
-    pub fn finish(mut self, budget: &mut Budget<'_>) -> Result<Vec<Hit>, Error> {
+    pub fn finish(mut self, budget: &mut Budget<'_>) -> Result<Vec<Neighbour>, Error> {
         self.select(budget)?;
         self.hits.sort_unstable_by(by_distance);
         Ok(self.hits)
     }
 }
 
-fn by_distance(a: &Hit, b: &Hit) -> std::cmp::Ordering {
+fn by_distance(a: &Neighbour, b: &Neighbour) -> std::cmp::Ordering {
     a.distance.total_cmp(&b.distance)
 }
