@@ -13,7 +13,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use common::client::{Reply, Resp};
+use common::client::{Reply, Resp, ask};
 use common::cluster::{Cluster, Node, run_to_end};
 use common::counting::{Counter, Counting};
 use common::groups::{Groups, LOWER, UPPER};
@@ -202,6 +202,19 @@ fn check_width_of_floats(client: &mut Resp, level: Level) {
     }
 }
 
+/// A held cluster refuses an index. Later one finds the hashes that the old program has stored.
+fn check_search(client: &mut Resp, level: Level) {
+    client.call(&["HSET", &format!("doc:{level}"), "n", "1"]).unwrap();
+    let created = ask(client, "FT.CREATE docs PREFIX 1 doc: SCHEMA n NUMERIC");
+    if level < Level::SEARCH {
+        assert!(created.error().is_some_and(|text| text.contains("are upgraded")), "{created:?}");
+        assert_eq!(ask(client, "FT._LIST"), Reply::Array(Vec::new()));
+    } else {
+        assert!(created.is_ok(), "{created:?}");
+        assert_eq!(ask(client, "FT.SEARCH docs @n:[1,1] LIMIT 0 0").items(), [Reply::Integer(2)]);
+    }
+}
+
 #[test]
 #[ignore = "long: .ci/nightly"]
 fn a_cluster_of_the_first_release_is_upgraded_node_by_node_and_back() {
@@ -211,7 +224,10 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_and_back() {
 #[test]
 #[ignore = "long: .ci/nightly"]
 fn a_cluster_of_the_last_release_is_upgraded_node_by_node_and_back() {
-    upgrade_and_go_back(&LAST_RELEASE, check_width_of_floats);
+    upgrade_and_go_back(&LAST_RELEASE, |client, level| {
+        check_width_of_floats(client, level);
+        check_search(client, level);
+    });
 }
 
 #[test]

@@ -2,12 +2,18 @@
 //! proposals.
 
 use bytes::Bytes;
-use nodesync::commands::{Command, DeleteExpired, Evict, FollowStep, Get};
-use nodesync::protocol::{ServerInfo, Translator};
+use nodesync::clock::Now;
+use nodesync::codec::ByteForm;
+use nodesync::commands::{
+    CatalogChange, ChangeCatalog, Command, DeleteExpired, Evict, FollowStep, Get,
+};
+use nodesync::protocol::{Reply, SearchQuery, ServerInfo, Translator};
 use nodesync::psync::{Position, Resync};
 use nodesync::rdb::{Content, Item, Key};
-use nodesync::service::{Answer, Follower, Need};
+use nodesync::service::{Answer, Follower, Need, SearchEnd, SearchJob, Share};
 use nodesync::store::{Applied, Snapshot, Writer};
+use nodesync::testing::search::run_at_once;
+use nodesync::types::groups::SlotSet;
 use nodesync::types::{
     Database, Entry, Founding, Level, LinkStatus, MemoryLimit, NodeId, Outcome, Payload, Progress,
     Proposal, Rejected, RequestId, Source, Stamp, UnixTime, Version, Write,
@@ -183,6 +189,27 @@ fn the_log_refuses_strong_writes_and_drops_eventual_ones() {
     assert_eq!((log.get(0, "k"), log.writer.store().overlaid()), (Outcome::Nil, 0));
     assert_eq!([log.end(false), log.run(Command::set(b"k", b"v"))], [Outcome::Done, Outcome::Done]);
     assert_error(log.start(), "holds data");
+}
+
+#[test]
+fn a_query_does_not_answer_from_a_part_of_a_copy() {
+    let mut log = Log::following();
+    log.writer.derive_indexes();
+    log.streaming();
+    let words = ["docs", "SCHEMA", "n", "TAG"].map(str::as_bytes).into();
+    assert_eq!(log.run(ChangeCatalog { change: CatalogChange::Create { words } }), Outcome::Done);
+    let search = |log: &Log| {
+        let store = log.writer.store();
+        let words = ["FT.SEARCH", "docs", "*"].map(Bytes::from).into();
+        let query = SearchQuery { words, readable: None, is_strong: true };
+        let definition = store.catalog().get(b"docs").unwrap().to_bytes();
+        run_at_once(SearchJob::share(Now(0), query, definition, SlotSet::new(true)), &store, Now(0))
+    };
+    log.copying();
+    let (end, refusal) = (search(&log), Reply::Unserved(Rejected::Copying.into()));
+    assert!(matches!(&end, SearchEnd::Reply(reply) if *reply == refusal), "{end:?}");
+    log.streaming();
+    assert!(matches!(search(&log), SearchEnd::Share(Share::Done { .. })));
 }
 
 #[test]

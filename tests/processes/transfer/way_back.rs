@@ -102,6 +102,9 @@ fn the_cli_of_each_server_gets_all_data_from_any_node_or_an_error() {
     cli(&oldest, port, "--user all --pass secret --rdb", &file).unwrap();
     let replica = ask(leader, "SYNC");
     assert!(replica.error().is_some_and(|text| text.contains("feeds no replicas")), "{replica:?}");
+    say(leader, "FT.CREATE docs SCHEMA n TAG");
+    assert!(refusal("--rdb").contains("index") && !file.exists());
+    say(leader, "FT.DROPINDEX docs");
     say(leader, "BF.ADD filter a");
     assert!(refusal("--rdb").contains("filter: RDB has no form") && !file.exists());
     cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
