@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Times a page of KEYRANGE with 1,000 keys among a million, at the leader of three nodes, and the
-# slowest SET of another client meanwhile. Prints a Markdown table. Needs python3.
+# slowest SET of another client meanwhile. The first pages build the order of the keys.
+# Prints a Markdown table. Needs python3.
 #
 #   benches/ranges.sh [KEYS] [ROUNDS]
 set -euo pipefail
@@ -11,10 +12,10 @@ rounds=${2:-21}
 
 # shellcheck disable=SC2119 # the nodes need no flags
 up
-row "a page of 1,000 among $keys keys" 'median, ms' 'slowest SET meanwhile, ms'
-echo '|---|---:|---:|'
+row "a page of 1,000 among $keys keys" 'median, ms' 'slowest, ms' 'slowest SET meanwhile, ms'
+echo '|---|---:|---:|---:|'
 python3 - "${ports[-1]}" "$keys" "$rounds" <<'PYTHON'
-import socket, statistics, sys, threading, time
+import io, socket, statistics, sys, threading, time
 port, keys, rounds = map(int, sys.argv[1:])
 
 def connect():
@@ -30,9 +31,14 @@ def read(link):
 def timed(link, words):
     request = "".join([f"*{len(words)}\r\n"] + [f"${len(word)}\r\n{word}\r\n" for word in words])
     start = time.perf_counter()
-    link.write(request.encode())
+    # The reply to PING marks the end. Parsing would take longer here than the node does.
+    link.write(request.encode() + b"*1\r\n$4\r\nPING\r\n")
     link.flush()
-    return read(link), 1000 * (time.perf_counter() - start)
+    replies = b""
+    while not replies.endswith(b"+PONG\r\n"):
+        replies += link.read1(1 << 20) or sys.exit("the node has closed the connection")
+    took = 1000 * (time.perf_counter() - start)
+    return read(io.BytesIO(replies)), took
 
 def measure(name, work):
     is_over, sets = threading.Event(), []
@@ -45,8 +51,8 @@ def measure(name, work):
     times = [work() for _ in range(rounds)]
     is_over.set()
     writer.join()
-    median = f"{statistics.median(times):.1f}" if times[0] else "-"
-    print(f"| {name} | {median} | {max(sets):.1f} |")
+    figures = f"{statistics.median(times):.1f} | {max(times):.1f}" if times[0] else "- | -"
+    print(f"| {name} | {figures} | {max(sets):.1f} |")
 
 def page(options):
     items, took = timed(reader, f"KEYRANGE {options} LIMIT 1000".split())

@@ -306,6 +306,9 @@ impl<'a> Batch<'a> {
             // The log has now ordered this write, so the overlay need not keep it or older ones.
             let settled = held.map_or(version, |held| held.max(version));
             let forgotten = slot.overlay.forget(key, settled);
+            if forgotten.is_some() && self.store.key_orders.are_used() {
+                self.store.note_name(&slot, key);
+            }
             drop(slot);
             self.supersede(forgotten, held.is_none());
             if held.is_some() {
@@ -316,7 +319,7 @@ impl<'a> Batch<'a> {
             self.store.late.fetch_add(1, Ordering::Relaxed);
             return Merged::Late;
         }
-        let replaced = slot.put(record.clone());
+        let replaced = self.store.put_into(&mut slot, &record);
         drop(slot);
         self.store.due.note(place, record.first_deadline());
         let event = if record.deadline().is_some() { Event::SetWithExpiry } else { Event::Set };
@@ -481,6 +484,7 @@ impl Store {
         self.publish_floors(ledger);
         let mut old = Vec::with_capacity(slots.len());
         for (database, maps) in maps {
+            self.key_orders.end(database);
             let (first, floor) = (place(slots_of(database).start), ledger.floor_of(database));
             for (slot, map) in slots[first..].iter_mut().zip(maps) {
                 let slot = &mut **slot;
@@ -488,7 +492,7 @@ impl Store {
                 slot.overlay.prune(&slot.base, floor, &mut forgotten);
             }
         }
-        let put = |record: &Record| slots[place(slot_of(record.key()))].put(record.clone());
+        let put = |record: &Record| self.put_into(&mut slots[place(slot_of(record.key()))], record);
         let replaced = records.iter().map(put).collect();
         publish();
         drop(slots);
@@ -503,7 +507,7 @@ impl Store {
         // One moment for every reader: all locks are held before the first slot changes.
         let mut slots: Vec<_> = order.slots.iter().map(|&slot| self.slots[slot].write()).collect();
         for (record, &place) in records.iter().zip(&order.places) {
-            replaced.push(slots[place].put(record.clone()));
+            replaced.push(self.put_into(&mut slots[place], record));
         }
         drop(slots);
         replaced

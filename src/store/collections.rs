@@ -140,7 +140,11 @@ impl Batch<'_> {
             None
         } else {
             let mut slot = slot.unwrap_or_else(|| store.slots[place].write());
+            // The record was taken out, so `put_into` would take the key for a new one.
             let replaced = slot.put(changed.clone());
+            if !changed.has_value() && store.key_orders.are_used() {
+                store.note_name(&slot, key);
+            }
             drop(slot);
             store.due.note(place, changed.first_deadline());
             freed.extend(replaced.freed);

@@ -15,12 +15,13 @@ use crate::types::Record;
 pub struct Garbage {
     objects: Vec<Record>,
     slots: Vec<Base>,
+    others: Vec<Box<dyn Send>>,
 }
 
 impl Garbage {
     /// True if there is nothing to free.
     pub fn is_empty(&self) -> bool {
-        self.objects.is_empty() && self.slots.is_empty()
+        self.objects.is_empty() && self.slots.is_empty() && self.others.is_empty()
     }
 
     /// Takes in the large ones of these records, which the store needs no more.
@@ -31,6 +32,11 @@ impl Garbage {
     /// Takes in the slots of a state that was cleared.
     pub(super) fn add_slots(&mut self, slots: Vec<Base>) {
         self.slots.extend(slots);
+    }
+
+    /// Takes in any other large structure.
+    pub(super) fn add_other(&mut self, other: impl Send + 'static) {
+        self.others.push(Box::new(other));
     }
 
     /// Frees what nobody else holds, and puts the rest into `held`.

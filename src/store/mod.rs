@@ -112,8 +112,8 @@
 //! costs as much as an empty value, and its place in the order of age. An overlay that is empty or
 //! holds one record takes no memory beside its slot's 16 bytes.
 //!
-//! Left out: an index over key names (KEYS and KEYRANGE visit every key; so
-//! does SCAN within one slot, which matters where one hash tag holds very many).
+//! The names of keys have an order only while KEYRANGE uses it (`key_order.rs`). KEYS visits every
+//! key, and so does SCAN within one slot, which matters where one hash tag holds very many.
 
 mod access;
 mod admission;
@@ -132,6 +132,7 @@ mod follow;
 mod garbage;
 mod groups;
 mod indexes;
+mod key_order;
 mod keyspace;
 mod ledger;
 mod map;
@@ -175,6 +176,7 @@ use databases::{BySlot, Published};
 use due::Due;
 use follow::Following;
 use groups::Groups;
+use key_order::KeyOrders;
 use ledger::Ledger;
 use scripts::Scripts;
 use slot::{SLOTS, Slot};
@@ -187,13 +189,14 @@ pub use groups::{CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_a
 pub use indexes::{DerivedIndex, IndexVersion, Indexes, Lag, LogPosition};
 pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint};
 pub use pop_attempts::{Found, PopAttempt};
+pub use ranges::slots_of_range;
 pub use requests::{Admission, AppliedRequests};
 pub use resolution::Resolution;
 pub use scratch::Scratch;
 pub use sizes::AppliedSizes;
 pub use snapshot::{BackupFile, Manifest, ManifestEntry, Snapshot, SnapshotError, Summary};
 pub use view::View;
-pub use walk::{Walk, slots_of_range};
+pub use walk::Walk;
 pub use writer::{Applied, ApplyError, Writer};
 
 /// The stored data, for reading. [`Writer::store`] returns it.
@@ -242,6 +245,7 @@ pub struct Store {
     hints: Hints,
     following: Following,
     indexes: Indexes,
+    key_orders: KeyOrders,
 }
 
 /// The size of a store.
@@ -321,6 +325,7 @@ impl Store {
             hints: Hints::default(),
             following: Following::default(),
             indexes: Indexes::default(),
+            key_orders: KeyOrders::default(),
         }
     }
 
@@ -353,10 +358,12 @@ impl Store {
     /// About the memory of records, scripts, libraries and the catalog, and of what other groups
     /// have sent.
     pub fn memory(&self) -> u64 {
-        self.stats().memory() + self.indexes.memory() + self.memory_beside_data()
+        let derived = self.indexes.memory() + self.key_orders.memory();
+        self.stats().memory() + derived + self.memory_beside_data()
     }
 
-    /// Its memory as `maxmemory` counts it.
+    /// Its memory as `maxmemory` counts it. The orders of keys give way, so no write is refused and
+    /// no key is evicted for their sake.
     pub fn measure(&self) -> StoreMemory {
         // Read `applied` first: an entry that is applied in between then counts twice, and never
         // zero times.
@@ -366,7 +373,7 @@ impl Store {
         StoreMemory { bytes: data + indexes + self.memory_beside_data(), data, indexes, applied }
     }
 
-    /// The part of [`Store::memory`] that is neither in records nor in indexes.
+    /// The part of [`Store::memory`] that is neither in records nor derived from them.
     fn memory_beside_data(&self) -> u64 {
         let texts = self.libraries().bytes() + self.scripts.read().bytes() + self.catalog().bytes();
         texts as u64 + self.groups.memory()

@@ -54,6 +54,9 @@ impl Store {
             return existed;
         }
         let replaced = slot.overlay.put(record);
+        if self.key_orders.are_used() && existed != write.has_value() {
+            self.note_name(&slot, write.key());
+        }
         if replaced.is_none() {
             // Counted before the lock is released: a reader that finds the record in its slot has
             // acquired that lock after this, so it never finds a count below what it can see.

@@ -7,11 +7,11 @@ use std::mem;
 use super::Store;
 use super::map::Map;
 use super::ranges::Page;
-use super::slot::{SLOTS, Slot, database_of, slot_number, slots_of};
+use super::slot::{SLOTS, Slot, database_of, slots_of};
 use super::view::View;
-use crate::commands::{Command, KeyRange, Keys, Scan};
+use crate::commands::{Command, Keys, Scan};
 use crate::types::glob::{Glob, Place};
-use crate::types::groups::{SlotRange, SlotSet};
+use crate::types::groups::SlotSet;
 use crate::types::{Database, KeyType, Outcome, Record, UnixTime, Value};
 
 /// The work of one step of a glob's match.
@@ -38,8 +38,10 @@ pub struct Walk {
     seen: u64,
     under_way: Option<SlotWalk>,
     names: Vec<Value>,
-    /// For KEYRANGE: its page, and the slots whose keys may be on it.
-    page: Option<(Page, SlotSet)>,
+    /// For KEYRANGE, which walks by itself.
+    page: Option<Box<Page>>,
+    /// True if a page may build an order for later ones. No other client waits for a walk in parts.
+    may_build: bool,
 }
 
 /// The records of a slot at one moment.
@@ -66,7 +68,7 @@ impl Walk {
         let mut page = None;
         let (pattern, only, slot, count) = match read {
             Command::KeyRange(range) => {
-                page = Some((Page::new(range), slots_of_range(range)));
+                page = Some(Box::new(Page::new(database, range)));
                 (None, None, 0, None)
             }
             Command::Keys(Keys { pattern }) => (Some(*pattern), None, 0, None),
@@ -88,13 +90,14 @@ impl Walk {
             under_way: None,
             names: Vec::new(),
             page,
+            may_build: false,
         })
     }
 
     /// Keeps the keys of other slots off a page of KEYRANGE, where they would take the room of
     /// wanted ones.
     pub fn within(mut self, wanted: &SlotSet) -> Walk {
-        self.page.iter_mut().for_each(|(_, slots)| *slots = slots.and(wanted));
+        self.page.iter_mut().for_each(|page| page.restrict(wanted));
         self
     }
 
@@ -105,7 +108,7 @@ impl Walk {
     }
 
     fn outcome(&mut self) -> Outcome {
-        if let Some((page, _)) = self.page.take() {
+        if let Some(page) = self.page.take() {
             return page.outcome();
         }
         let names = mem::take(&mut self.names);
@@ -150,18 +153,11 @@ impl SlotWalk {
     }
 }
 
-/// The slots that may hold keys of a range.
-pub fn slots_of_range(range: &KeyRange<'_>) -> SlotSet {
-    // As a stored name, because a client's prefix could be taken for one.
-    let slot = slot_number(&Database(1).qualify(range.prefix));
-    let one = SlotRange::new(slot, slot).filter(|_| range.has_one_slot());
-    SlotSet::of(one.unwrap_or(SlotRange::ALL))
-}
-
 impl Store {
     /// Goes on with a walk for about this much [work](crate::commands::Cost::work). Returns the
     /// outcome of its command once it is over.
     pub fn walk(&self, walk: &mut Walk, work: u64) -> Option<Outcome> {
+        walk.may_build = true;
         let (is_newest, clock) = (walk.is_newest, walk.clock);
         View { store: self, is_newest, clock, stage: None }.walk(walk, work)
     }
@@ -183,14 +179,15 @@ impl View<'_> {
                 }
                 walk.under_way = None;
             }
-            if walk.slot == SLOTS || walk.is_page_full() {
+            let has_page = walk.page.as_ref().is_some_and(|page| page.is_done());
+            if walk.slot == SLOTS || walk.is_page_full() || has_page {
                 return Some(walk.outcome());
             }
             if steps == 0 {
                 return None;
             }
-            if walk.page.is_some() {
-                steps = steps.saturating_sub(self.fill_page(walk));
+            if let Some(page) = &mut walk.page {
+                steps = steps.saturating_sub(page.step(self, walk.may_build) as u64 * NAME_STEPS);
                 continue;
             }
             let slot = self.slot_walk(slots_of(walk.database).start + walk.slot, walk.names.len());
@@ -198,22 +195,6 @@ impl View<'_> {
             walk.slot += 1;
             walk.under_way = Some(slot);
         }
-    }
-
-    /// Offers the keys of the next wanted slot to the page of a walk. Returns the steps.
-    fn fill_page(self, walk: &mut Walk) -> u64 {
-        let Some((page, slots)) = &mut walk.page else { return 0 };
-        let is_ahead = |slots: &SlotRange| usize::from(slots.last) >= walk.slot;
-        let Some(ahead) = slots.ranges().find(is_ahead) else {
-            walk.slot = SLOTS;
-            return 0;
-        };
-        let slot = walk.slot.max(ahead.first.into());
-        let SlotWalk { base, over, .. } = self.slot_walk(slots_of(walk.database).start + slot, 0);
-        page.offer(self, base.iter().filter(|it| !over.contains(it.key())).chain(over.iter()));
-        walk.slot = slot + 1;
-        // An empty slot takes time, too.
-        (1 + base.len() + over.len()) as u64 * NAME_STEPS
     }
 
     /// The names in a slot, in ascending order.
@@ -227,17 +208,21 @@ impl View<'_> {
     pub(super) fn live_records(self, database: Database, time: UnixTime) -> Vec<Record> {
         let mut records = Vec::new();
         for slot in slots_of(database) {
-            let SlotWalk { base, over, .. } = self.slot_walk(slot, 0);
+            let (base, over) = self.slot_maps(slot);
             let all = base.iter().filter(|record| !over.contains(record.key())).chain(over.iter());
             records.extend(all.filter(|record| record.is_live(time)).cloned());
         }
         records
     }
 
-    /// The records of a slot now. The lock is held only while some pointers are copied, so that a
-    /// long walk makes no writer wait.
+    /// The [`View::maps`] of a slot now. The lock is held only while some pointers are copied, so
+    /// that a long walk makes no writer wait.
+    pub(super) fn slot_maps(self, place: usize) -> (Map, Map) {
+        self.maps(place, &self.store.slots[place].read())
+    }
+
     fn slot_walk(self, place: usize, found_before: usize) -> SlotWalk {
-        let (base, over) = self.maps(place, &self.store.slots[place].read());
+        let (base, over) = self.slot_maps(place);
         SlotWalk { base, over, done: 0, place: Place::default(), found_before }
     }
 

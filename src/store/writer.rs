@@ -285,6 +285,9 @@ impl Writer {
         self.feed_indexes();
         self.store.publish(&self.ledger, entry.index);
         self.store.users.applied(entry.index);
+        if self.store.key_orders.are_used() {
+            self.store.tidy_key_orders(&mut self.ledger.garbage);
+        }
         Ok(applied)
     }
 

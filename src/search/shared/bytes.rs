@@ -46,6 +46,12 @@ impl Default for CompactBytes {
     }
 }
 
+impl std::fmt::Debug for CompactBytes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "\"{}\"", self.escape_ascii())
+    }
+}
+
 impl Deref for CompactBytes {
     type Target = [u8];
 

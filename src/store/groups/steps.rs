@@ -375,6 +375,7 @@ impl Batch<'_> {
             dropped.push(base);
         }
         self.ledger.garbage.add_slots(dropped);
+        self.end_key_orders();
     }
 
     fn take_slots(&mut self, arrived: Arrived) {
@@ -383,6 +384,11 @@ impl Batch<'_> {
             self.store.due.note(place, map.iter().filter_map(Record::first_deadline).min());
             self.store.slots[place].write().base = map.into();
         }
+        self.end_key_orders();
+    }
+
+    fn end_key_orders(&self) {
+        self.store.used_databases().into_iter().for_each(|it| self.store.key_orders.end(it));
     }
 }
 

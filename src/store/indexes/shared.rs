@@ -207,6 +207,11 @@ impl Indexes {
         self.memory_max.store(bytes, Ordering::Relaxed);
     }
 
+    /// `maxmemory`; 0 for no bound.
+    pub(in crate::store) fn memory_max(&self) -> u64 {
+        self.memory_max.load(Ordering::Relaxed)
+    }
+
     /// Lets each turn take one document, so that the few of a simulated node make a long build.
     pub fn shorten_turns(&self) {
         self.has_short_turns.store(true, Ordering::Relaxed);
@@ -239,7 +244,7 @@ impl Store {
 
     /// False while the indexes take all the memory that they may.
     pub fn indexes_may_grow(&self) -> bool {
-        let max = self.indexes.memory_max.load(Ordering::Relaxed);
+        let max = self.indexes.memory_max();
         // The reserve is theirs also if the bound was lowered below the data.
         let headroom = max.saturating_sub(self.stats().memory());
         let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);

@@ -10,6 +10,7 @@ mod databases;
 mod entries;
 mod fields;
 mod fields_model;
+mod key_order;
 mod long_values;
 mod memory_limit;
 mod merge;
