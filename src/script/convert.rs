@@ -10,8 +10,17 @@ use super::{Resp, number};
 /// How deep a result may be. Whatever prints or drops it recurses, too.
 const DEPTH_MAX: usize = 128;
 
-/// Takes the first value from the bytes of a command's reply, and converts it for the script.
-pub fn to_lua(lua: &Lua, run: &Run, reply: &mut &[u8]) -> Result<Value> {
+/// The most memory that a byte of a reply takes in Lua: `+\r\n` becomes a table with a field.
+const HEAP_BYTES_PER_BYTE: usize = 64;
+
+/// Converts the bytes of a command's reply for the script.
+pub fn reply_to_lua(lua: &Lua, run: &Run, mut reply: &[u8]) -> Result<Value> {
+    let bytes_max = reply.len().saturating_mul(HEAP_BYTES_PER_BYTE);
+    run.allocate(lua, bytes_max, || to_lua(lua, run, &mut reply))
+}
+
+/// Takes the first value from the bytes of a reply.
+fn to_lua(lua: &Lua, run: &Run, reply: &mut &[u8]) -> Result<Value> {
     run.step(0)?;
     let string = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
     let (marker, line) = take_line(reply)?;

@@ -19,6 +19,9 @@ const CACHE_BYTES_MAX: usize = 8 << 20;
 /// A run that leaves more than this in the heap is followed by a full collection.
 const LEFTOVER_BYTES_MAX: usize = 1 << 20;
 
+/// The most memory of a key or an argument in Lua, beside its bytes.
+const INPUT_BYTES: usize = 128;
+
 /// Compiles and runs scripts, one at a time.
 pub struct Engine {
     memory_bytes_max: usize,
@@ -221,12 +224,14 @@ impl Machine {
     fn call(&self, function: &Function, call: &Call<'_>, entry: Entry<'_>) -> mlua::Result<Resp> {
         let array = |items: &[&[u8]]| {
             let strings = items.iter().map(LuaString::wrap);
-            self.lua.create_sequence_from(strings).map(Value::Table)
+            let bytes = items.iter().map(|item| item.len() + INPUT_BYTES).sum();
+            let make = || self.lua.create_sequence_from(strings).map(Value::Table);
+            self.run.allocate(&self.lua, bytes, make)
         };
         let (keys, args) = (array(call.keys)?, array(call.args)?);
         let (has_returned, value): (bool, Value) = match entry {
             Entry::Script => {
-                self.set_inputs([keys, args])?;
+                self.run.allocate(&self.lua, 0, || self.set_inputs([keys, args]))?;
                 self.xpcall.call((function, &self.report))?
             }
             Entry::TopLevel => self.xpcall.call((&self.declare, &self.report, function))?,

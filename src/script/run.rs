@@ -20,6 +20,9 @@ const STEPS_PER_QUESTION: usize = 1000;
 /// Going through this many bytes counts as a step.
 const BYTES_PER_STEP: usize = 8 << 10;
 
+/// Luau takes memory in pages, and its own tables grow in steps.
+const SLACK_BYTES: usize = 1 << 20;
+
 /// The state of the current run. The engine and all functions of the library share it.
 #[derive(Default)]
 pub struct Run {
@@ -130,6 +133,25 @@ impl Run {
         // One comparison or search since the last safepoint may have read all the script's memory.
         self.floor_bytes.set(self.floor_bytes.get().min(used));
         self.step(used - self.floor_bytes.get())
+    }
+
+    /// Runs `make`, which adds at most `bytes_max` to the heap and runs no code of the script.
+    ///
+    /// Under a limit of memory, `mlua` guards each new string and each element of a table by a
+    /// `pcall` with two new closures. So the limit is lifted meanwhile, if it is far enough away.
+    pub fn allocate<T>(
+        &self,
+        lua: &Lua,
+        bytes_max: usize,
+        make: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        if bytes_max.saturating_add(SLACK_BYTES) > self.room(lua) {
+            return make();
+        }
+        lua.set_memory_limit(0)?;
+        let made = make();
+        lua.set_memory_limit(self.limit_bytes.get())?;
+        made
     }
 
     fn collect(&self, lua: &Lua) -> Result<()> {

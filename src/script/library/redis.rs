@@ -37,10 +37,10 @@ pub(super) fn install(redis: &Library<'_>) -> Result<()> {
         let reply = command(args)?;
         match convert::take_line(&mut &reply[..])? {
             (b'-', text) => Err(Error::external(ErrorReply(text.to_vec()))),
-            _ => convert::to_lua(args.lua, args.run, &mut &reply[..]),
+            _ => convert::reply_to_lua(args.lua, args.run, &reply),
         }
     })?;
-    redis.add("pcall", |args| convert::to_lua(args.lua, args.run, &mut &command(args)?[..]))?;
+    redis.add("pcall", |args| convert::reply_to_lua(args.lua, args.run, &command(args)?))?;
     redis.add("acl_check_cmd", |args| {
         let verdict = with_words(args, |words| args.run.ask(|host| Ok(host.may_call(words))))?;
         verdict.map_err(refusal)?.map(Value::Boolean).map_err(|text| refusal(&text))
