@@ -144,27 +144,44 @@ const fn is_less(name: &str, other: &str) -> bool {
 
 /// The command `name`, in upper or lower case.
 pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
-    // Only the rows with the same first letter are compared. With a binary search over all rows, a
-    // GET took 136 ns from bytes to bytes; this way it takes 75 ns.
-    let letter = name.first()?.to_ascii_lowercase().checked_sub(b'a')?;
-    let (first, end) = *BY_LETTER.get(usize::from(letter))?;
-    TABLE[first..end].iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
+    let mut bucket = bucket_of(name);
+    loop {
+        let spec = TABLE.get(usize::from(BUCKETS[bucket]))?;
+        if spec.name.as_bytes().eq_ignore_ascii_case(name) {
+            return Some(spec);
+        }
+        bucket = (bucket + 1) % BUCKET_COUNT;
+    }
 }
 
-/// For each letter, the range of the table's names that begin with it.
-static BY_LETTER: [(usize, usize); 26] = {
-    let mut ranges = [(0, 0); 26];
-    let mut index = 0;
-    while index < TABLE.len() {
-        let range = &mut ranges[(TABLE[index].name.as_bytes()[0] - b'a') as usize];
-        if range.1 == 0 {
-            range.0 = index;
+/// Most buckets are empty, so a name is mostly compared with one row.
+const BUCKET_COUNT: usize = 2048;
+
+/// A hash table with linear probing: the number of a row, or `u16::MAX` in an empty bucket.
+static BUCKETS: [u16; BUCKET_COUNT] = {
+    assert!(TABLE.len() <= BUCKET_COUNT / 2);
+    let mut buckets = [u16::MAX; BUCKET_COUNT];
+    let mut row = 0;
+    while row < TABLE.len() {
+        let mut bucket = bucket_of(TABLE[row].name.as_bytes());
+        while buckets[bucket] != u16::MAX {
+            bucket = (bucket + 1) % BUCKET_COUNT;
         }
-        index += 1;
-        range.1 = index;
+        buckets[bucket] = row as u16;
+        row += 1;
     }
-    ranges
+    buckets
 };
+
+/// The first bucket of a name, in either case. Its length and four of its bytes decide, so a
+/// client's word of any length takes the same time.
+const fn bucket_of(name: &[u8]) -> usize {
+    let ([first, second, ..], [.., last]) = (name, name) else { return 0 };
+    let letters = u32::from_le_bytes([*first, *second, name[name.len() / 2], *last]) | 0x2020_2020;
+    // Fibonacci hashing: the upper bits of the product depend on all bytes.
+    let hash = letters.wrapping_add((name.len() as u32) << 5).wrapping_mul(0x9e37_79b9);
+    (hash >> (u32::BITS - BUCKET_COUNT.ilog2())) as usize
+}
 
 const OWN: &str = "noscript loading stale";
 const ADMIN: &str = "admin noscript loading stale";

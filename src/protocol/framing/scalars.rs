@@ -15,14 +15,23 @@ pub(super) fn put_double(out: &mut Output, number: Score, resp3: bool) {
 }
 
 /// Appends the head of a reply that has a length.
+#[inline]
 pub(super) fn put_header(out: &mut Output, marker: u8, len: usize) {
-    let out = out.own();
-    out.push(marker);
-    put_len(out, len);
-    out.extend_from_slice(b"\r\n");
+    let (out, digit) = (out.own(), |number: usize| b'0' + (number % 10) as u8);
+    // Most elements are short. A head of a known length is one store, and no call of `memcpy`.
+    match len {
+        0..10 => out.extend_from_slice(&[marker, digit(len), b'\r', b'\n']),
+        10..100 => out.extend_from_slice(&[marker, digit(len / 10), digit(len), b'\r', b'\n']),
+        _ => {
+            out.push(marker);
+            put_len(out, len);
+            out.extend_from_slice(b"\r\n");
+        }
+    }
 }
 
 /// Appends a bulk string.
+#[inline]
 pub(super) fn put_bulk(out: &mut Output, bytes: &[u8]) {
     put_header(out, b'$', bytes.len());
     out.extend_from_slice(bytes);
