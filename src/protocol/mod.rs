@@ -126,5 +126,5 @@ pub use server::info::{Awaited, Limits, Password, REDIS_VERSION, ServerInfo};
 pub use server::parameters::{BesidePolicy, Changes, Parameters};
 pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};
 pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
-pub use session::Session;
 pub use session::work::Work;
+pub use session::{LONG_BATCH_BYTES, Session};

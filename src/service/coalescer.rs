@@ -1,7 +1,7 @@
 //! Coalescing: the requests of many clients of one loop become one request to the replica. All
-//! writes become one batch, all eventual writes one stamping, all reads one ReadIndex. A request
-//! that would get too long is followed by another one. All are sent in one step, and each answer is
-//! split among its clients.
+//! short writes become one batch, all eventual writes one stamping, all reads one ReadIndex. A
+//! request that would get too long is followed by another one. All are sent in one step, and each
+//! answer is split among its clients.
 //!
 //! Coalescing is sound. The joined requests are all under way at the same time, so linearizability
 //! lets them take effect in any order, at one moment too. A batch keeps each client's commands
@@ -18,7 +18,7 @@ use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
 use crate::clock::Now;
 use crate::commands::Boundary;
-use crate::protocol::Limits;
+use crate::protocol::{LONG_BATCH_BYTES, Limits};
 use crate::store::Store;
 use crate::types::{Level, Write};
 
@@ -228,10 +228,16 @@ impl Coalescer {
     }
 
     fn add_batch(&mut self, requester: Requester, more: Bytes) {
-        for request in self.coalesced.iter_mut().rev() {
+        // Joining copies the parts, so a long one stays alone.
+        let is_long = |part: &Bytes| part.len() >= LONG_BATCH_BYTES;
+        let may_join = !is_long(&more);
+        for request in self.coalesced.iter_mut().rev().take_while(|_| may_join) {
             let Contents::Batch { parts, bytes, commands } = &mut request.contents else {
                 continue;
             };
+            if parts.first().is_some_and(is_long) {
+                continue;
+            }
             // Only the latest batch is tried: one that had no room before will hardly get any.
             if *bytes + more.len() > self.bytes_max
                 || *commands + requester.count > self.commands_max

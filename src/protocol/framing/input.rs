@@ -23,6 +23,8 @@ pub struct InputBuffer {
     end: usize,
     /// The length of the latest read.
     latest: usize,
+    /// The length of the latest request. Its last read may have been short.
+    consumed: usize,
     /// The length of the request as far as it was known when the buffer last grew.
     grown_for: usize,
 }
@@ -51,6 +53,7 @@ impl InputBuffer {
     /// Drops the first `len` unread bytes.
     pub fn consume(&mut self, len: usize) {
         self.start = self.end.min(self.start + len);
+        self.consumed = len;
     }
 
     /// Frees the memory of a large request once its bytes are consumed: the client may stay silent
@@ -72,7 +75,10 @@ impl InputBuffer {
     pub fn space(&mut self, needed: usize) -> &mut [u8] {
         let unread = self.end - self.start;
         let len = self.bytes.len();
-        let idle = unread == 0 && len > READ_BYTES && self.latest < len / 8;
+        // A client that writes values of some 10 KB would otherwise have its buffer cut and zeroed
+        // for each of them.
+        let is_needed = len <= KEEP_BYTES && self.consumed >= len / 8;
+        let idle = unread == 0 && len > READ_BYTES && self.latest < len / 8 && !is_needed;
         let filled = self.latest > 0 && self.end == len && len < KEEP_BYTES;
         if idle {
             // Reads have become much smaller than the buffer: shrink it in steps.
@@ -162,6 +168,20 @@ mod tests {
             received += receive(&mut input, usize::MAX, needed).min(needed - received);
         }
         assert!(input.bytes.len() < needed + 2 * READ_BYTES, "{}", input.bytes.len());
+    }
+
+    #[test]
+    fn a_short_last_read_of_a_request_leaves_the_buffer_as_it_is() {
+        let (mut input, needed) = (InputBuffer::default(), 32_800);
+        while input.end < needed - 100 {
+            let left = needed - 100 - input.end;
+            receive(&mut input, left, needed);
+        }
+        receive(&mut input, 100, needed);
+        let len = input.bytes.len();
+        input.consume(needed);
+        input.space(0);
+        assert_eq!(input.bytes.len(), len);
     }
 
     #[test]

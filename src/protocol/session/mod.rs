@@ -43,6 +43,8 @@ mod transaction;
 mod watched;
 pub(super) mod work;
 
+pub use run::LONG_BATCH_BYTES;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -17,6 +17,9 @@ use crate::protocol::framing::input::KEEP_BYTES;
 use crate::protocol::scripting::job::ReadConsistency;
 use crate::types::{Consistency, Key, Outcome, UnixTime, Write};
 
+/// From this length on, a copy of a write batch takes longer than an entry of its own in the log.
+pub const LONG_BATCH_BYTES: usize = 16 << 10;
+
 /// The most scripts of one run. They wait for each other, and after a conflict all run again.
 const STEPS_MAX: usize = 256;
 
@@ -181,7 +184,7 @@ impl Run {
             }
             command if route == Route::Stamp => self.blind.push(command, conn.clock),
             command => {
-                if len > KEEP_BYTES {
+                if len >= LONG_BATCH_BYTES && (self.encoded.is_empty() || len > KEEP_BYTES) {
                     self.encoded.reserve_exact(len);
                 }
                 command.encode(&mut self.encoded);
@@ -274,8 +277,10 @@ impl Run {
     /// The commands as one write batch. With `keep`, the run can still read them afterwards.
     pub(super) fn batch(&mut self, keep: bool) -> Bytes {
         // Copy a small batch: then the log holds exactly its bytes, and the next run reuses the
-        // buffer. Give a large buffer away.
-        if keep || self.encoded.len() <= KEEP_BYTES {
+        // buffer. Give a large buffer away, and a long one that has no spare room.
+        let len = self.encoded.len();
+        let is_long_and_tight = len >= LONG_BATCH_BYTES && self.encoded.capacity() <= len + len / 8;
+        if keep || len <= KEEP_BYTES && !is_long_and_tight {
             Bytes::copy_from_slice(&self.encoded)
         } else {
             self.encoded.shrink_to_fit();

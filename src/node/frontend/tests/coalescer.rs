@@ -9,6 +9,7 @@ use bytes::Bytes;
 use mio::Events;
 
 use super::PATIENCE;
+use crate::clock::Now;
 use crate::commands::{Command, Get};
 use crate::node::clients::mailbox::LoopMail;
 use crate::node::frontend::loops::PollLoop;
@@ -16,9 +17,9 @@ use crate::node::state::core::Core;
 use crate::node::state::shared::Shared;
 use crate::node::tests::harness::{start, wait_until_it_serves};
 use crate::node::tests::time::{eventually, in_time};
-use crate::protocol::Limits;
+use crate::protocol::{LONG_BATCH_BYTES, Limits};
 use crate::rng::Rng;
-use crate::service::{ClientAnswer, Coalescer, Inbox, Request, SharedAnswer};
+use crate::service::{ClientAnswer, Coalescer, Inbox, Request, RequestHandle, SharedAnswer};
 use crate::types::Outcome;
 
 /// Clients of one [`Player`].
@@ -218,4 +219,21 @@ fn each_coalesced_request_is_answered_once_and_as_its_own_whenever_its_time_is_o
     };
     // On a busy machine the node misses every short time-out, and only longer ones are a race.
     assert!([1, 10, 100].into_iter().any(has_raced), "no answer has come in time");
+}
+
+#[test]
+fn a_long_write_is_not_copied_and_short_ones_join_around_it() {
+    let (_, mailbox) = PollLoop::new().unwrap();
+    let mut coalescer = Coalescer::new(mailbox, PATIENCE, &Limits::default());
+    let long = Bytes::from(vec![0; LONG_BATCH_BYTES]);
+    for (client, commands) in ["a".into(), long.clone(), "b".into()].into_iter().enumerate() {
+        coalescer.add(client, Request::Write(commands), 1);
+    }
+    coalescer.ask(Now(0), |requests| {
+        let [(Request::Write(joined), _), (Request::Write(alone), _)] = &requests[..] else {
+            panic!("{} requests", requests.len());
+        };
+        assert_eq!((&joined[..], alone.as_ptr()), (&b"ab"[..], long.as_ptr()));
+        vec![RequestHandle::Forwarded; 2]
+    });
 }
