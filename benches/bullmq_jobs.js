@@ -1,7 +1,8 @@
-// The BullMQ load of transactions.sh. Each client adds a job, and waits until a worker has completed it. Prints the
-// jobs a second and their median time in milliseconds, and fails unless each job is done once.
+// The BullMQ load of rivals.sh and transactions.sh. Each client adds a job at the first port, and waits until a worker
+// at any port has completed it. Prints the jobs a second, their median and p99 in milliseconds, and the number of all
+// jobs. Fails unless each job is done once.
 //
-//   node benches/bullmq_jobs.js PORT QUEUE CLIENTS MILLISECONDS
+//   node benches/bullmq_jobs.js PORT[,PORT...] QUEUE CLIENTS MILLISECONDS
 
 const assert = require("node:assert");
 // @ts-ignore: the linters also run where only `.ci/install --libraries` would bring this module.
@@ -11,8 +12,8 @@ const { Queue, Worker } = require("bullmq");
 const PROCESSES_MAX = 8;
 
 const name = process.argv[3];
-const [port, , clients, milliseconds] = process.argv.slice(2).map(Number);
-const connection = { host: "127.0.0.1", port };
+const [clients, milliseconds] = process.argv.slice(4).map(Number);
+const connections = process.argv[2].split(",").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
 const processes = Math.min(clients, PROCESSES_MAX);
 
 /** @type {number[]} How often each job has run. */
@@ -26,7 +27,9 @@ function fail(error) {
   process.exit(1);
 }
 
-function startWorker() {
+/** @param {number} at */
+function startWorker(at) {
+  const connection = connections[at % connections.length];
   /** @typedef {{data: {number: number}}} Job */
   const work = async (/** @type {Job} */ job) => void runs[job.data.number]++;
   const worker = new Worker(name, work, { connection, concurrency: Math.ceil(clients / processes) });
@@ -52,8 +55,8 @@ async function client(queue, end) {
 }
 
 async function main() {
-  const queues = Array.from({ length: processes }, () => new Queue(name, { connection }));
-  await Promise.all(queues.map(startWorker));
+  const queues = Array.from({ length: processes }, () => new Queue(name, { connection: connections[0] }));
+  await Promise.all(queues.map((_, at) => startWorker(at)));
   const load = (/** @type {number} */ end) =>
     Promise.all(Array.from({ length: clients }, (_, at) => client(queues[at % processes], end)));
   // The first call of a connection carries the text of its script.
@@ -69,7 +72,7 @@ async function main() {
     [counts.completed, counts.active, counts.waiting, counts.failed],
     [runs.length, 0, 0, 0],
   );
-  console.log(times.length / seconds, times[times.length >> 1]);
+  console.log(times.length / seconds, times[times.length >> 1], times[Math.floor(times.length * 0.99)], runs.length);
 }
 
 main().then(() => process.exit(), fail);

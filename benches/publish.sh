@@ -7,7 +7,8 @@
 #   benches/publish.sh --write      writes the results of the last whole run again, without measuring
 #   benches/publish.sh [--quick] TABLE ...
 #                                   prints these tables alone, and leaves the documents as they are:
-#                                   collections memory json documents search scripts streams ranges modes groups transactions tls fronts
+#                                   collections memory json documents search applications streams ranges modes groups
+#                                   transactions tls fronts
 #
 # The first failure ends the run, and both documents stay as they were. The results are in target/publish.
 # Needs the BullMQ of `.ci/install --libraries`, redis-server, redis-cli, redis-benchmark, etcd, openssl and python3:
@@ -20,14 +21,14 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 out=$root/target/publish
 quick='' write='' some=''
-tables=(failures modes groups transactions tls rivals costs collections memory json documents search scripts streams ranges data fronts)
+tables=(failures modes groups transactions tls rivals costs collections memory json documents search applications streams ranges data fronts)
 usage() { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' benches/publish.sh && exit 2; }
 case ${1:-} in
     --quick) quick=1 out+=-quick && shift ;;
     --write) write=1 && shift ;;
 esac
 for name in "$@"; do
-    [[ -z $write && $name =~ ^(collections|memory|json|documents|search|scripts|streams|ranges|modes|groups|transactions|tls|fronts)$ ]] || usage
+    [[ -z $write && $name =~ ^(collections|memory|json|documents|search|applications|streams|ranges|modes|groups|transactions|tls|fronts)$ ]] || usage
 done
 if [ $# -gt 0 ]; then some=1 out+=-some tables=("$@"); fi
 die() {
@@ -107,7 +108,7 @@ measure() {
         tls) part "$1" benches/tls.sh "$ROUNDS" ;;
         rivals) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} --report "$out" ;;
         costs) ;; # The run of the rivals has written it.
-        collections | scripts) part "$1" "${rivals[@]}" "--$1" --report "$out/$1" ;;
+        collections | applications) part "$1" "${rivals[@]}" "--$1" --report "$out/$1" ;;
         json) part "$1" "${rivals[@]}" --json --servers "$JSON_SERVER" --report "$out/$1" ;;
         documents) part "$1" benches/limits.sh documents ;;
         search) part "$1" benches/search.sh --rounds "$ROUNDS" ;;
@@ -189,8 +190,8 @@ take() {
 
 headline() {
     printf '| | NodeSync | Redis, 2 replicas | Redis alone | etcd |\n|---|---:|---:|---:|---:|\n'
-    take rivals 'strong SET, 64 clients' 'strong SETs a second'
-    take rivals 'strong GET, 64 clients' 'strong GETs a second'
+    take rivals 'strong SET' 'strong SETs a second'
+    take rivals 'strong GET' 'strong GETs a second'
     take failures "pause after \`kill -9\` of the leader" "pause when the leader's process dies"
     take failures "pause after \`SIGSTOP\` of the leader" 'pause when its machine falls silent'
     take data 'ten million keys: memory for each' 'memory for a key'

@@ -58,7 +58,7 @@ timed() {
     figures=$(requests "$1" "$probe" "${@:2}")
     count=$((${figures%%.*} * milliseconds / 1000 + $1))
     figures=$(requests "$1" "$count" "${@:2}")
-    read -r rate latency <<<"$figures"
+    read -r rate latency _ <<<"$figures"
     sent=$((probe + count))
 }
 

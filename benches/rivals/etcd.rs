@@ -22,8 +22,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::cost::Cost;
-use crate::load::{Case, SIZE, Sample};
-use crate::work::KEYS;
+use crate::load::{Case, Sample};
+use crate::work::{KEYS, SIZE};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";

@@ -1,17 +1,18 @@
-//! Cases of load, and the load generator for the systems that speak RESP: `nodesync bench`, the
-//! same for all of them.
+//! Cases of load, and the load generators for the systems that speak RESP, the same for all of
+//! them: `nodesync bench`, and `bullmq_jobs.js` for the job queue.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use crate::cost::Cost;
 use crate::processes::remove_settings;
 use crate::work::Work;
 
-/// Size of a value, in bytes.
-pub const SIZE: usize = 64;
+/// The root of the repository.
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,6 +102,9 @@ pub struct Generator {
 impl Generator {
     /// Runs a case for this time. With `preload` it writes the case's data first.
     pub fn run(&self, case: Case, time: Duration, preload: bool) -> Result<Sample, String> {
+        if case.work == Work::Job {
+            return self.run_jobs(case, time);
+        }
         let mut command = Command::new(&self.binary);
         remove_settings(&mut command);
         let peers: Vec<String> =
@@ -112,7 +116,7 @@ impl Generator {
         let numbers = [
             ("--clients", case.clients as f64),
             ("--pipeline", case.pipeline as f64),
-            ("--size", SIZE as f64),
+            ("--size", case.work.size() as f64),
             ("--seconds", time.as_secs_f64()),
             ("--warmup", 0.0),
         ];
@@ -133,6 +137,28 @@ impl Generator {
             return Err(format!("{} {}{}", output.status, said.trim(), errors(&text)));
         }
         sample(&text).ok_or_else(|| "nothing was measured".into())
+    }
+
+    fn run_jobs(&self, case: Case, time: Duration) -> Result<Sample, String> {
+        // The node with the highest port leads.
+        let mut ports = self.ports.clone();
+        ports.sort_unstable_by_key(|port| Reverse(*port));
+        ports.truncate(if self.to == "all" { ports.len() } else { 1 });
+        let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
+        // Each run checks the counts of a queue of its own.
+        let queue = format!("jobs{}", UNIX_EPOCH.elapsed().unwrap_or_default().as_micros());
+        let mut command = Command::new("node");
+        command.env("NODE_PATH", format!("{ROOT}/target/node/node_modules"));
+        command.arg(format!("{ROOT}/benches/bullmq_jobs.js")).args([ports.join(","), queue]);
+        command.args([case.clients.to_string(), time.as_millis().to_string()]);
+        let output = command.stdin(Stdio::null()).output().map_err(|it| format!("node: {it}"))?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let figures: Vec<f64> = text.split_whitespace().filter_map(|it| it.parse().ok()).collect();
+        let [per_second, p50, p99, operations] = figures[..] else {
+            let said = String::from_utf8_lossy(&output.stderr);
+            return Err(format!("BullMQ (see .ci/install --libraries): {}", said.trim()));
+        };
+        Ok(Sample { operations, per_second, p50, p99, cost: Cost::default() })
     }
 }
 

@@ -14,8 +14,8 @@
 //!
 //! With `--collections` the loads are those on lists, hashes and sorted sets (`work`): at NodeSync
 //! in strong sessions, and at Redis that syncs each write, alone and with two replicas. With
-//! `--scripts` the same systems run a rate limiter in Lua, and NodeSync also has clients at all
-//! nodes. With `--json` they work on documents.
+//! `--json` the same systems work on documents. With `--applications` the loads are longer values,
+//! scripts and a job queue, beside Redis with two replicas that its clients do not wait for.
 //!
 //! The exit code is 0 only if no run had an error. A system that is not installed is reported and
 //! left out.
@@ -38,13 +38,12 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
-use load::SIZE;
 use nodesync::tools::machine::Machine;
 use processes::asked_to_stop;
 use results::Results;
 use running::{Setup, make_dir};
 use systems::{Contestant, Program, System};
-use work::Suite;
+use work::{SIZE, Suite};
 
 const INSTALL: &str = "apt-get install redis-server etcd-server";
 
@@ -63,11 +62,11 @@ struct Args {
     /// Measure commands on lists, hashes and sorted sets
     #[arg(long)]
     collections: bool,
-    /// Measure a rate limiter script
-    #[arg(long, conflicts_with = "collections")]
-    scripts: bool,
+    /// Measure longer values, expiry, a rate limiter script and BullMQ
+    #[arg(long, conflicts_with = "collections", alias = "scripts")]
+    applications: bool,
     /// Measure commands on JSON documents; --servers must name a Redis that has them
-    #[arg(long, conflicts_with_all = ["collections", "scripts"], requires = "servers")]
+    #[arg(long, conflicts_with_all = ["collections", "applications"], requires = "servers")]
     json: bool,
     /// Systems to measure [default: all]
     #[arg(long, value_name = "SYSTEMS", value_delimiter = ',')]
@@ -105,7 +104,7 @@ impl Args {
     fn suite(&self) -> Suite {
         match self {
             Args { collections: true, .. } => Suite::Collections,
-            Args { scripts: true, .. } => Suite::Scripts,
+            Args { applications: true, .. } => Suite::Applications,
             Args { json: true, .. } => Suite::Json,
             _ => Suite::Strings,
         }

@@ -1,6 +1,7 @@
 //! A system that runs: its start in an empty directory, its readiness, and the measurement of a
 //! case.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -41,8 +42,8 @@ pub struct Running {
     /// The place of the leader among the servers.
     leader: usize,
     load: Load,
-    /// The command that has written the present data.
-    data: Option<String>,
+    /// The commands that have written the present data, each with the size of its values.
+    data: BTreeSet<(String, usize)>,
     /// The length of each server's log when all were ready.
     logged: Vec<usize>,
     _dir: TempDir,
@@ -61,9 +62,8 @@ type Started = (Vec<Process>, usize, Load);
 impl Running {
     /// Measures a case for this time, after a warm-up that also writes the case's data.
     pub fn measure(&mut self, case: Case, time: Duration) -> Result<Sample, String> {
-        let data = case.work.preload();
-        self.load.run(case, WARM_UP, data != self.data)?;
-        self.data = data;
+        let data = case.work.preload().map(|command| (command, case.work.size()));
+        self.load.run(case, WARM_UP, data.is_some_and(|data| self.data.insert(data)))?;
         let before = Cost::so_far(&self.servers, self.leader)?;
         let sample = self.load.run(case, time, false)?;
         let cost = Cost::so_far(&self.servers, self.leader)?.since(before, sample.operations);
@@ -106,7 +106,7 @@ impl Setup {
             _ => self.start_redis(&program.path, *system, dir.path()),
         }?;
         let logged = servers.iter().map(|server| server.log().len()).collect();
-        Ok(Running { servers, leader, load, data: None, logged, _dir: dir })
+        Ok(Running { servers, leader, load, data: BTreeSet::new(), logged, _dir: dir })
     }
 
     fn start_redis(&self, program: &Path, system: System, dir: &Path) -> Result<Started, String> {
@@ -114,7 +114,7 @@ impl Setup {
             Some(module) if system == System::RedisRaft => redis::start_raft(program, module, dir)?,
             _ => redis::start(program, system, dir)?,
         };
-        if self.suite == Suite::Scripts {
+        if self.suite == Suite::Applications {
             ask(port, &["SCRIPT", "LOAD", LIMITER])?;
         }
         // The same promise as that of a majority: a write is answered once two of three have it.
@@ -146,7 +146,7 @@ impl Setup {
             Suite::Strings => &["SET", "ready", "1"],
             Suite::Collections => &["LPUSH", "ready", "1"],
             Suite::Json => &["JSON.DEL", "ready", "$"],
-            Suite::Scripts => &["SCRIPT", "LOAD", LIMITER],
+            Suite::Applications => &["SCRIPT", "LOAD", LIMITER],
         };
         until(&mut processes, || {
             numbers.iter().try_for_each(|port| match ask(*port, &["LEADER"])? {

@@ -23,16 +23,21 @@ fn is_nodesync(contestant: &Contestant) -> bool {
     matches!(contestant.system, System::Strong | System::Eventual)
 }
 
-/// The loads of a suite, by their names. The number of clients tells the modes apart.
+/// The loads of a suite, by their names.
 fn loads(suite: Suite) -> Vec<(String, Case)> {
-    let named = |mode, system: System| {
-        system.cases(suite).into_iter().map(move |case| (format!("{mode}{case}"), case))
+    let named = |mode: &'static str, system: System| {
+        system.cases(suite).into_iter().map(move |case| match case.pipeline {
+            1 => (format!("{mode}{}", case.work), case),
+            pipeline => (format!("{mode}{}, pipeline {pipeline}", case.work), case),
+        })
     };
     match suite {
         Suite::Strings => {
             named("strong ", System::Strong).chain(named("eventual ", System::Eventual)).collect()
         }
-        Suite::Collections | Suite::Scripts | Suite::Json => named("", System::Strong).collect(),
+        Suite::Collections | Suite::Applications | Suite::Json => {
+            named("", System::Strong).collect()
+        }
     }
 }
 
@@ -67,7 +72,7 @@ pub fn table(suite: Suite, results: &Results) -> String {
         }
         Suite::Strings => &[OWN, COPIES, ALONE, ETCD],
         Suite::Collections | Suite::Json => &[OWN, COPIES, ALONE],
-        Suite::Scripts => &[OWN, AT_ALL, COPIES, ALONE],
+        Suite::Applications => &[OWN, AT_ALL, COPIES],
     };
     let heads: Vec<_> = columns.iter().map(|(head, _)| *head).collect();
     let mut table = head("operations a second (the leader's µs for each)", &heads);
@@ -81,7 +86,7 @@ pub fn table(suite: Suite, results: &Results) -> String {
     if suite == Suite::Strings {
         let case = Case::set(64);
         let tails = scores(case).map(|score| score.map(|it| format!("{:.1}", it.p99)));
-        table += &row(&format!("strong {case}: p99, ms"), tails);
+        table += &row("strong SET: p99, ms", tails);
     }
     table
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::load::Case;
-use crate::work::{KEYS, Suite, Work};
+use crate::work::{Suite, Work};
 
 /// Number of nodes, or of copies.
 pub const NODES: usize = 3;
@@ -21,6 +21,8 @@ pub enum System {
     RedisCopies,
     /// Redis with two replicas. All three sync their AOF at once, and clients wait for one copy.
     RedisCopiesAlways,
+    /// The same without that wait, so it promises less than a majority does.
+    RedisCopiesNoWait,
     /// Three nodes of RedisRaft.
     RedisRaft,
     /// Three nodes of etcd.
@@ -35,11 +37,12 @@ pub enum System {
 
 impl System {
     /// All systems, in the order of the tables.
-    pub const ALL: [System; 9] = [
+    pub const ALL: [System; 10] = [
         System::RedisPlain,
         System::RedisAlways,
         System::RedisCopies,
         System::RedisCopiesAlways,
+        System::RedisCopiesNoWait,
         System::RedisRaft,
         System::Etcd,
         System::Strong,
@@ -54,6 +57,7 @@ impl System {
             System::RedisAlways => "AOF always",
             System::RedisCopies => "2 replicas, AOF everysec",
             System::RedisCopiesAlways => "2 replicas, AOF always, WAIT 1",
+            System::RedisCopiesNoWait => "2 replicas, AOF always",
             System::RedisRaft => "RedisRaft, 3 nodes",
             System::Etcd => "3 nodes",
             System::Strong => "3 nodes, strong",
@@ -64,7 +68,7 @@ impl System {
 
     /// True for Redis with two replicas.
     pub fn has_replicas(self) -> bool {
-        matches!(self, System::RedisCopies | System::RedisCopiesAlways)
+        matches!(self, System::RedisCopies | System::RedisCopiesAlways | System::RedisCopiesNoWait)
     }
 
     /// Cases of a round, in order; none if the suite does not measure this system.
@@ -79,11 +83,17 @@ impl System {
             Suite::Strings => self.with_strings(),
             Suite::Collections if syncs_each_write => plain_and_piped(&Work::ON_COLLECTIONS),
             Suite::Json if syncs_each_write => plain_and_piped(&Work::ON_DOCUMENTS),
-            // A script runs at the node of its client, so the choice of nodes matters.
-            Suite::Scripts if syncs_each_write || self == System::StrongAtAll => {
-                [1, KEYS].map(|keys| Case::new(Work::Limiter(keys), 64)).into()
+            Suite::Applications => {
+                let is_measured = |work: &Work| match self {
+                    System::Strong | System::RedisCopiesNoWait => true,
+                    // A script runs at the node of its client, so the choice of nodes matters.
+                    System::StrongAtAll => matches!(work, Work::Job | Work::Limiter(_)),
+                    _ => false,
+                };
+                let works = Work::OF_APPLICATIONS.into_iter().filter(is_measured);
+                works.map(|work| Case::new(work, 64)).collect()
             }
-            Suite::Collections | Suite::Scripts | Suite::Json => Vec::new(),
+            Suite::Collections | Suite::Json => Vec::new(),
         }
     }
 
@@ -100,7 +110,7 @@ impl System {
             }
             System::RedisCopiesAlways => plain_and_piped(Case::set(64)).into(),
             System::Etcd => [Case::get(64), Case::set(64)].map(wide_and_narrow).concat(),
-            System::StrongAtAll => Vec::new(),
+            System::RedisCopiesNoWait | System::StrongAtAll => Vec::new(),
         }
     }
 }

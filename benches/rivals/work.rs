@@ -4,6 +4,8 @@ use std::fmt;
 
 use nodesync::tools::chart::grouped;
 
+/// Size of a usual value, in bytes.
+pub const SIZE: usize = 64;
 /// Number of keys with strings, each of 16 bytes, of hashes, and of documents.
 pub const KEYS: u64 = 100_000;
 /// Number of lists, and of sorted sets.
@@ -35,8 +37,8 @@ pub enum Suite {
     Strings,
     /// Commands on lists, hashes and sorted sets.
     Collections,
-    /// A rate limiter in Lua.
-    Scripts,
+    /// Longer values, expiry, a rate limiter in Lua, and a job queue.
+    Applications,
     /// Commands on JSON documents.
     Json,
 }
@@ -50,7 +52,9 @@ impl Suite {
                 "1,000 lists of 2,000 elements, 100,000 hashes of 10 fields, 1,000 sorted sets of \
                  1,000 members"
             }
-            Suite::Scripts => "a rate limiter script on one counter and on 100,000",
+            Suite::Applications => {
+                "20,000 strings of 1 KB, 2,000 of 32 KB, 300 elements of a list, 50 of a hash"
+            }
             Suite::Json => "100,000 JSON documents of 200 bytes",
         }
     }
@@ -67,8 +71,18 @@ pub enum Work {
     Hget,
     Zadd,
     Zrangebyscore,
+    /// Adds a job of BullMQ, and processes it.
+    Job,
     /// The rate limiter, on this number of keys.
     Limiter(u64),
+    /// SET of a value of this many KB.
+    SetLong(usize),
+    GetLong(usize),
+    SetExpiring,
+    Incr,
+    Mset,
+    Lrange,
+    Hgetall,
     JsonSet,
     JsonGet,
     JsonNumIncrBy,
@@ -82,15 +96,42 @@ impl Work {
     /// Those on documents.
     pub const ON_DOCUMENTS: [Work; 3] = [Work::JsonSet, Work::JsonGet, Work::JsonNumIncrBy];
 
+    /// Those of applications.
+    pub const OF_APPLICATIONS: [Work; 12] = [
+        Work::Job,
+        Work::Limiter(1),
+        Work::Limiter(KEYS),
+        Work::SetLong(1),
+        Work::SetLong(32),
+        Work::GetLong(1),
+        Work::GetLong(32),
+        Work::SetExpiring,
+        Work::Incr,
+        Work::Mset,
+        Work::Lrange,
+        Work::Hgetall,
+    ];
+
     /// True if it changes nothing.
     pub fn reads(self) -> bool {
         matches!(self, Work::Get | Work::Hget | Work::Zrangebyscore | Work::JsonGet)
+            || matches!(self, Work::GetLong(_) | Work::Lrange | Work::Hgetall)
+    }
+
+    /// The bytes of its values.
+    pub fn size(self) -> usize {
+        match self {
+            Work::SetLong(kilobytes) | Work::GetLong(kilobytes) => kilobytes << 10,
+            Work::Mset | Work::Lrange | Work::Hgetall => 3,
+            _ => SIZE,
+        }
     }
 
     /// Flags of `nodesync bench` for this command, its number of keys, and their seed, which is
     /// that of all commands on the same type.
     pub fn flags(self) -> Vec<String> {
         let preload = self.preload().unwrap_or_default();
+        let mset = "MSET".to_owned() + &" {key} {value}".repeat(10);
         let (seed, keys, flags) = match self {
             Work::Get => (1, KEYS, ["--ratio", "1"]),
             Work::Set => (1, KEYS, ["--ratio", "0"]),
@@ -106,6 +147,16 @@ impl Work {
                 (4, LONG_KEYS, ["--command", page])
             }
             Work::Limiter(keys) => (5, keys, ["--command", LIMITER_CALL]),
+            Work::Job => return Vec::new(),
+            Work::SetLong(1) => (7, 20_000, ["--ratio", "0"]),
+            Work::GetLong(1) => (7, 20_000, ["--ratio", "1"]),
+            Work::SetLong(_) => (8, 2_000, ["--ratio", "0"]),
+            Work::GetLong(_) => (8, 2_000, ["--ratio", "1"]),
+            Work::SetExpiring => (9, 1_000_000, ["--command", "SET {key} {value} PX 500"]),
+            Work::Incr => (10, 1, ["--command", "INCR {key}"]),
+            Work::Mset => (11, KEYS, ["--command", &mset]),
+            Work::Lrange => (12, 1, ["--command", "LRANGE {key} 0 99"]),
+            Work::Hgetall => (13, 1, ["--command", "HGETALL {key}"]),
             Work::JsonSet => (6, KEYS, ["--command", &preload]),
             Work::JsonGet => (6, KEYS, ["--command", "JSON.GET {key} $.address.city"]),
             Work::JsonNumIncrBy => (6, KEYS, ["--command", "JSON.NUMINCRBY {key} $.visits 1"]),
@@ -118,11 +169,18 @@ impl Work {
     /// Command that writes the data of one key before the load, if the load needs any.
     pub fn preload(self) -> Option<String> {
         match self {
-            Work::Limiter(_) => None,
+            Work::Job | Work::Limiter(_) | Work::SetExpiring | Work::Incr | Work::Mset => None,
+            Work::Lrange => Some("RPUSH {key}".to_owned() + &" {value}".repeat(300)),
+            Work::Hgetall => {
+                let fields = (0..50).map(|field| format!(" field{field} {{value}}"));
+                Some("HSET {key}".to_owned() + &fields.collect::<String>())
+            }
             Work::JsonSet | Work::JsonGet | Work::JsonNumIncrBy => {
                 Some(format!("JSON.SET {{key}} $ '{DOCUMENT}'"))
             }
-            Work::Get | Work::Set => Some("SET {key} {value}".to_owned()),
+            Work::Get | Work::Set | Work::SetLong(_) | Work::GetLong(_) => {
+                Some("SET {key} {value}".to_owned())
+            }
             Work::Lpush | Work::Rpop => {
                 Some("RPUSH {key}".to_owned() + &" {value}".repeat(ELEMENTS))
             }
@@ -141,8 +199,12 @@ impl Work {
 impl fmt::Display for Work {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Work::Limiter(1) => out.write_str("one key"),
-            Work::Limiter(keys) => write!(out, "{} keys", grouped(*keys as f64, 0)),
+            Work::Job => out.write_str("BullMQ job"),
+            Work::Limiter(1) => out.write_str("script, one key"),
+            Work::Limiter(keys) => write!(out, "script, {} keys", grouped(*keys as f64, 0)),
+            Work::SetLong(kilobytes) => write!(out, "SET, {kilobytes} KB"),
+            Work::GetLong(kilobytes) => write!(out, "GET, {kilobytes} KB"),
+            Work::SetExpiring => out.write_str("SET, PX 500"),
             _ => out.write_str(&format!("{self:?}").replace("Json", "Json.").to_ascii_uppercase()),
         }
     }
