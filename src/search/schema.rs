@@ -47,6 +47,15 @@ const DEFAULT_STOP_WORDS: [&str; 33] = [
     "they", "this", "to", "was", "will", "with",
 ];
 
+/// The length of the longest of them.
+const DEFAULT_STOP_WORD_LEN_MAX: usize = {
+    let (mut longest, mut rest) = (0, DEFAULT_STOP_WORDS.as_slice());
+    while let [word, others @ ..] = rest {
+        (longest, rest) = (if word.len() > longest { word.len() } else { longest }, others);
+    }
+    longest
+};
+
 /// The position of a field in [`Definition::fields`].
 pub type FieldId = usize;
 
@@ -197,8 +206,8 @@ impl Definition {
     pub fn is_stop_word(&self, word: &[u8]) -> bool {
         match &self.stop_words {
             Some(stop_words) => stop_words.contains(word),
-            // None of them is longer, and most other words are.
-            None if word.len() > "these".len() => false,
+            // Most words are longer.
+            None if word.len() > DEFAULT_STOP_WORD_LEN_MAX => false,
             None => DEFAULT_STOP_WORDS.binary_search_by(|it| it.as_bytes().cmp(word)).is_ok(),
         }
     }

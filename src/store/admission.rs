@@ -45,6 +45,16 @@ impl Store {
         self.result_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
+    /// Sets this node's `maxmemory`, which bounds its indexes and its orders of keys.
+    pub fn bound_memory(&self, bytes: u64) {
+        self.memory_max.store(bytes, Ordering::Relaxed);
+    }
+
+    /// `maxmemory`; 0 for no bound.
+    pub(super) fn memory_max(&self) -> u64 {
+        self.memory_max.load(Ordering::Relaxed)
+    }
+
     pub(super) fn headroom(&self) -> Headroom {
         Headroom(self.result_bytes_max.load(Ordering::Relaxed))
     }

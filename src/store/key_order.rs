@@ -10,7 +10,6 @@
 //! The lock of a slot comes before all locks here.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -42,7 +41,7 @@ pub(super) struct KeyOrder {
     next_slot: AtomicUsize,
     /// For each slot, the entry that was under way or next when its names changed last.
     changed_at: Box<[AtomicU64]>,
-    /// Its approximate memory.
+    /// Its approximate memory. It changes under the lock of `names`.
     bytes: AtomicU64,
     /// The time of the latest page.
     used_at_ms: AtomicU64,
@@ -102,7 +101,8 @@ impl KeyOrder {
 
     pub fn insert(&self, name: Name) {
         let bytes = name_bytes(&name);
-        if self.names.lock().insert(name) {
+        let mut names = self.names.lock();
+        if names.insert(name) {
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
         }
     }
@@ -110,8 +110,7 @@ impl KeyOrder {
     fn remove(&self, name: &Name) {
         let mut names = self.names.lock();
         if names.remove(name) {
-            let less = |bytes: u64| bytes.saturating_sub(name_bytes(name));
-            self.bytes.update(Ordering::Relaxed, Ordering::Relaxed, less);
+            self.bytes.fetch_sub(name_bytes(name), Ordering::Relaxed);
         }
     }
 
@@ -245,14 +244,14 @@ impl Store {
             !has_memory || idle_ms > IDLE_MS_MAX
         };
         ended.extend(current.extract_if(.., is_over).map(|(_, order)| order));
-        mem::take(ended).into_iter().for_each(|order| garbage.add_other(order));
+        garbage.add_orders(ended);
         self.key_orders.are_used.store(!current.is_empty(), Ordering::Relaxed);
     }
 
     /// True if this many more bytes leave a third of `maxmemory` free. The log in memory takes up
     /// to a quarter.
     fn has_spare_memory(&self, bytes: u64) -> bool {
-        let max = self.indexes.memory_max();
+        let max = self.memory_max();
         max == 0 || self.memory() + bytes <= max / 3 * 2
     }
 }

@@ -223,6 +223,8 @@ pub struct Store {
     work: AtomicU64,
     /// See [`Store::let_results_take`].
     result_bytes_max: AtomicU64,
+    /// This node's `maxmemory`; 0 for no bound.
+    memory_max: AtomicU64,
     due: Due,
     /// The floor and the size of each database.
     databases: Box<[Published]>,
@@ -310,6 +312,7 @@ impl Store {
             changes: AtomicU64::new(0),
             work: AtomicU64::new(0),
             result_bytes_max: AtomicU64::new(u64::MAX),
+            memory_max: AtomicU64::new(0),
             due: Due::default(),
             databases: Database::all().map(|_| Published::default()).collect(),
             overlaid: AtomicU64::new(0),

@@ -45,7 +45,7 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
             "maxclients" => shared.maxclients.store(number(value), Ordering::Relaxed),
             "maxmemory" => {
                 let bytes = value.parse().unwrap_or(0);
-                shared.store.indexes().bound_memory(bytes);
+                shared.store.bound_memory(bytes);
                 shared.core.step([Input::MemoryBound(bytes)]);
             }
             "maxmemory-clients" => {

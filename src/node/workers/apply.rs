@@ -35,7 +35,7 @@ pub fn run(
 ) {
     writer.let_outcomes_take(shared.server_info.limits.outcomes);
     shared.store.let_results_take(shared.memory.result_bytes());
-    shared.store.indexes().bound_memory(shared.memory.data);
+    shared.store.bound_memory(shared.memory.data);
     writer.derive_indexes();
     indexer::note_backlogs(shared);
     let mut reads = ParkedReads::default();

@@ -1,6 +1,7 @@
 //! The writer's side of the indexes: it collects the records that an entry writes, and adds them to
 //! the backlogs at the end of the entry.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
@@ -61,10 +62,14 @@ impl Feeder {
         }
     }
 
-    fn note(&mut self, key: &[u8], record: impl Fn() -> Record) {
+    fn note(&mut self, key: &[u8], record: impl FnOnce() -> Record) {
         if Database::of(key) == Database::ZERO {
+            let record = LazyCell::new(record);
             for definition in self.catalog.definitions().filter(|it| it.covers(key)) {
-                self.changed.entry(definition.name.clone()).or_default().put(record());
+                self.changed
+                    .entry(definition.name.clone())
+                    .or_default()
+                    .put(Record::clone(&record));
             }
         }
     }
@@ -109,11 +114,12 @@ impl Feeder {
             indexes.values_mut().for_each(|(_, backlog)| backlog.reload(Arc::clone(reload)));
         }
         // The shares are of the end of the entry. They have its writes, unless the slot has left.
-        let is_reloaded = |key| reload.as_ref().is_some_and(|it| it.slots.get(slot_number(key)));
-        for (name, records) in &changed {
-            let Some((_, backlog)) = indexes.get_mut(name) else { continue };
-            for record in records.iter().filter(|record| !is_reloaded(record.key())) {
-                backlog.changed.put(record.clone());
+        let is_reloaded =
+            |key: &[u8]| reload.as_ref().is_some_and(|it| it.slots.get(slot_number(key)));
+        for (name, records) in changed {
+            let Some((_, backlog)) = indexes.get_mut(&name) else { continue };
+            for record in records.into_records().filter(|record| !is_reloaded(record.key())) {
+                backlog.changed.put(record);
             }
         }
         for definition in created {

@@ -25,8 +25,6 @@ pub struct Indexes {
     pub(super) has_news: AtomicBool,
     /// The sum of the memory of all indexes.
     memory: Arc<AtomicU64>,
-    /// `maxmemory`; 0 for no bound.
-    memory_max: AtomicU64,
     has_short_turns: AtomicBool,
 }
 
@@ -201,17 +199,6 @@ impl Indexes {
         self.backlogs.lock().indexes.values().map(estimate).sum()
     }
 
-    /// Sets `maxmemory`. Far enough above it, the indexes stop growing and queries fail: a
-    /// definition of a few bytes can ask for gigabytes on every node, at every start.
-    pub fn bound_memory(&self, bytes: u64) {
-        self.memory_max.store(bytes, Ordering::Relaxed);
-    }
-
-    /// `maxmemory`; 0 for no bound.
-    pub(in crate::store) fn memory_max(&self) -> u64 {
-        self.memory_max.load(Ordering::Relaxed)
-    }
-
     /// Lets each turn take one document, so that the few of a simulated node make a long build.
     pub fn shorten_turns(&self) {
         self.has_short_turns.store(true, Ordering::Relaxed);
@@ -242,9 +229,11 @@ impl Store {
         has_worked
     }
 
-    /// False while the indexes take all the memory that they may.
+    /// False while the indexes take all the memory that they may. Then they stop growing and
+    /// queries fail: a definition of a few bytes can ask for gigabytes on every node, at every
+    /// start.
     pub fn indexes_may_grow(&self) -> bool {
-        let max = self.indexes.memory_max();
+        let max = self.memory_max();
         // The reserve is theirs also if the bound was lowered below the data.
         let headroom = max.saturating_sub(self.stats().memory());
         let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);

@@ -213,7 +213,7 @@ fn an_order_gives_way_to_data_near_maxmemory() {
     let store = writer.store();
     build(&store, || {});
     let (ordered, _) = page(&store, ALL, false, || {});
-    store.indexes().bound_memory(store.memory());
+    store.bound_memory(store.memory());
     run(&mut writer, "SET other v");
     assert_eq!(page(&store, ALL, false, || {}).0, ordered);
     assert!(!store.key_orders.are_used());
@@ -225,7 +225,7 @@ fn a_build_of_long_names_stops_at_the_bound_and_does_not_begin_again() {
     (0..1_000).for_each(|n| _ = apply(&mut writer, set(format!("{n:01000}").as_bytes(), b"v")));
     let store = writer.store();
     let bound = 2 * store.memory();
-    store.indexes().bound_memory(bound);
+    store.bound_memory(bound);
     for _ in 0..10 {
         page(&store, ALL, false, || assert!(store.memory() < bound * 3 / 4));
     }
