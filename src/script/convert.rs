@@ -64,7 +64,7 @@ fn to_lua(lua: &Lua, run: &Run, reply: &mut &[u8]) -> Result<Value> {
 
 /// Takes a line of RESP. Returns its first byte and the others.
 pub fn take_line<'a>(reply: &mut &'a [u8]) -> Result<(u8, &'a [u8])> {
-    let length = memchr::memchr(b'\r', reply).ok_or_else(malformed)?;
+    let length = reply.iter().position(|byte| *byte == b'\r').ok_or_else(malformed)?;
     let (marker, line) = take_bytes(reply, length)?.split_first().ok_or_else(malformed)?;
     Ok((*marker, line))
 }

@@ -103,6 +103,8 @@ pub struct Spec<H: 'static> {
     pub arity: i8,
     /// Redis's flags, separated by blanks.
     pub flags: &'static str,
+    /// True if they include `noscript`. Each `redis.call` asks for it.
+    pub is_noscript: bool,
     /// Where its keys are, and how it uses them. The keys of SPUBLISH and its relatives are
     /// channels.
     pub keys: &'static [KeySpec],
@@ -170,6 +172,7 @@ pub const fn spec<H>(
         name,
         arity,
         flags,
+        is_noscript: has_word(flags, "noscript"),
         keys,
         handler,
         group,
@@ -182,6 +185,22 @@ pub const fn spec<H>(
         rest_at: 0,
         syntax: "",
         family: &[],
+    }
+}
+
+/// True if `word` is one of the words of `text`, which blanks separate.
+const fn has_word(text: &str, word: &str) -> bool {
+    let (mut text, mut rest) = (text.as_bytes(), Some(word.as_bytes()));
+    loop {
+        (text, rest) = match (text, rest) {
+            ([] | [b' ', ..], Some([])) => return true,
+            ([], _) => return false,
+            ([b' ', after @ ..], _) => (after, Some(word.as_bytes())),
+            ([byte, after @ ..], Some([wanted, more @ ..])) if *byte == *wanted => {
+                (after, Some(more))
+            }
+            ([_, after @ ..], _) => (after, None),
+        };
     }
 }
 
@@ -298,7 +317,7 @@ impl<H: Copy> Spec<H> {
     }
 
     pub fn has_flag(&self, flag: &str) -> bool {
-        self.flags.split(' ').any(|own| own == flag)
+        has_word(self.flags, flag)
     }
 
     /// The keys in a request of `count` words, which begins with `args`: the position of each one,

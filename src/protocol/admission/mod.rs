@@ -65,7 +65,16 @@ impl From<Reply> for Refused<'_> {
 
 /// The command that `args` call on this connection.
 pub fn admit<'a>(conn: &ConnState, args: Args<'a>) -> Result<Call<'a>, Refused<'a>> {
-    let spec = find(conn, args)?.resolve(args)?;
+    admit_as(conn, find(conn, args)?.resolve(args)?, args)
+}
+
+/// The call of the command `spec`, which `args` name with a valid number of words.
+#[inline]
+pub fn admit_as<'a>(
+    conn: &ConnState,
+    spec: &'static CommandSpec,
+    args: Args<'a>,
+) -> Result<Call<'a>, Refused<'a>> {
     if !conn.profile.is_authenticated && !spec.needs_no_auth() {
         // Open discovery does not depend on the rights of `default`, who may be disabled.
         if !command::is_open_for_discovery(conn, spec) {

@@ -73,13 +73,12 @@ impl CommandSpec {
     /// True if the command acts on nothing but the keys that it names, if any: neither on all keys
     /// nor on the connection or the node.
     pub fn acts_on_keys_alone(&self) -> bool {
-        let reaches_further =
-            self.keys.is_empty() && (self.is_write() || self.has_flag("noscript"));
+        let reaches_further = self.keys.is_empty() && (self.is_write() || self.is_noscript);
         self.may_be_queued() && !self.runs_at_once() && !self.is_for_operators() && !reaches_further
     }
 
     /// True if a script may call the command.
     pub fn is_for_scripts(&self) -> bool {
-        !self.has_flag("noscript") && !matches!(self.handler, Handler::With)
+        !self.is_noscript && !matches!(self.handler, Handler::With)
     }
 }

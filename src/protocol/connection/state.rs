@@ -2,7 +2,7 @@
 //! the part of a session that commands see and change.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use crate::commands::Command;
@@ -78,10 +78,18 @@ pub struct Profile {
 }
 
 /// The user of a connection, with the rights as of the latest command. It is `default` at first.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Account {
     name: Option<Arc<str>>,
     rights: Arc<User>,
+}
+
+impl Default for Account {
+    fn default() -> Account {
+        // Each run of a script begins with a connection of its own, which need not build a user.
+        static NO_RIGHTS: LazyLock<Arc<User>> = LazyLock::new(Arc::default);
+        Account { name: None, rights: Arc::clone(&NO_RIGHTS) }
+    }
 }
 
 impl Account {

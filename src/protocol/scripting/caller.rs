@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::commands::Command;
 use crate::commands::table::{Args, Reply, Span};
-use crate::protocol::admission::{Call, Refused, admit, check_level, read};
+use crate::protocol::admission::{Call, Refused, admit, admit_as, check_level, read};
 use crate::protocol::command::{self, CommandSpec, Handler, Question, Response, TABLE, shown};
 use crate::protocol::connection::calls::MonitorLine;
 use crate::protocol::connection::state::{Account, ConnState};
@@ -15,6 +15,10 @@ use crate::script::Stopped;
 use crate::types::{Database, Level, Outcome, UnixTime};
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+
+/// Room for a usual call, so that the buffers of a script need not grow in steps.
+const REQUEST_BYTES: usize = 512;
+const REQUEST_WORDS: usize = 16;
 
 /// The store and the node, as a script's commands reach them.
 pub trait Target {
@@ -100,7 +104,12 @@ impl Caller {
         (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
         conn.select(database);
         (conn.level, conn.clock) = (self.level, self.clock);
-        ScriptConn { conn, request: Vec::new(), spans: Vec::new(), is_admitted: false }
+        ScriptConn {
+            conn,
+            request: Vec::with_capacity(REQUEST_BYTES),
+            spans: Vec::with_capacity(REQUEST_WORDS),
+            is_admitted: false,
+        }
     }
 }
 
@@ -206,7 +215,8 @@ fn admit_to_script(
     if !permits.may_write && spec.has_effects() {
         return Err(Reply::error("ERR Write commands are not allowed from read-only scripts."));
     }
-    match admit(conn, args) {
+    // `admit` finds the error for a subcommand that does not exist.
+    match if spec.family.is_empty() { admit_as(conn, spec, args) } else { admit(conn, args) } {
         Ok(Call { spec, .. }) => Ok(spec),
         Err(Refused::Denied(denied)) => {
             let user = conn.profile.user.name();

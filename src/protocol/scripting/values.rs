@@ -11,11 +11,15 @@ use crate::values::Score;
 /// the small stacks of clients' threads.
 const DEPTH_MAX: usize = 100;
 
+/// Room for a usual reply, so that its buffer need not grow in steps.
+const REPLY_BYTES: usize = 128;
+
 impl Reply {
     /// The bytes that a client of RESP2 or RESP3 reads: a script sees every shape exactly as that
     /// client does. `None` for a list of more than `bytes_max`.
     pub fn for_script(self, is_resp3: bool, bytes_max: usize) -> Option<Vec<u8>> {
         let (mut parts, mut out) = (Parts::default(), Output::default());
+        out.own().reserve(REPLY_BYTES);
         let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
         parts.begin(&mut out, protocol, (ReplyShape::Plain, self), bytes_max);
         parts.is_empty().then(|| out.take())

@@ -35,10 +35,11 @@ pub(super) fn install(redis: &Library<'_>) -> Result<()> {
     redis.table.raw_set("REDIS_VERSION", "7.4.0")?;
     redis.add("call", |args| {
         let reply = command(args)?;
-        match convert::take_line(&mut &reply[..])? {
-            (b'-', text) => Err(Error::external(ErrorReply(text.to_vec()))),
-            _ => convert::reply_to_lua(args.lua, args.run, &reply),
+        if reply.starts_with(b"-") {
+            let (_, text) = convert::take_line(&mut &reply[..])?;
+            return Err(Error::external(ErrorReply(text.to_vec())));
         }
+        convert::reply_to_lua(args.lua, args.run, &reply)
     })?;
     redis.add("pcall", |args| convert::reply_to_lua(args.lua, args.run, &command(args)?))?;
     redis.add("acl_check_cmd", |args| {

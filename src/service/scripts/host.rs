@@ -17,7 +17,9 @@ use crate::service::speculation::Branches;
 use crate::store::slot::slot_number;
 use crate::store::{Abort, OptimisticTransaction, Savepoint, Store};
 use crate::types::groups::SlotSet;
-use crate::types::{Key, KeyState, Level, Outcome, Publication, Rejected, UnixTime, Version};
+use crate::types::{
+    Failure, Key, KeyState, Level, Outcome, Publication, Rejected, UnixTime, Unserved, Version,
+};
 
 /// The memory limit of a script is at least that of its keys and writes, …
 pub(super) const MEMORY_LIMIT_MIN: usize = OptimisticTransaction::BYTES_MAX;
@@ -298,7 +300,9 @@ impl Workspace {
             }
         })?;
         // A node that lags may not know yet of REPLICAOF NO ONE, or of the end of a full copy.
-        if [Rejected::ReadOnly, Rejected::Copying].into_iter().any(|it| outcome == it.into()) {
+        if let Outcome::Failed(Failure::Unserved(Unserved::Rejected(rejected))) = outcome
+            && matches!(rejected, Rejected::ReadOnly | Rejected::Copying)
+        {
             self.check_fresh()?;
         }
         self.check_size().map(|()| outcome)
