@@ -406,4 +406,4 @@ impl<D: Disk> Wal<D> {
 }
 
 /// The memory that a large batch leaves allocated for the next ones, in bytes.
-const BATCH_KEPT_BYTES: usize = 1 << 20;
+const BATCH_KEPT_BYTES: usize = 4 << 20;
