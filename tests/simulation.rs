@@ -182,6 +182,17 @@ fn scripts_that_are_called_as_functions_keep_the_promises() {
 }
 
 #[test]
+fn the_promises_hold_while_loops_delay_commits() {
+    let _alone = PROCESSORS.lock();
+    let options = short(Duration::from_secs(2));
+    let has_delayed = |seed| {
+        let reports = run_seeds(seed, &options, |it| it == seed);
+        reports.iter().any(|it| it.nodes > 1 && it.coverage.delayed > 10)
+    };
+    assert!((11_000_000..11_000_100).step_by(2).any(has_delayed), "no run has delayed requests");
+}
+
+#[test]
 fn the_promises_hold_while_memory_is_short() {
     let _alone = PROCESSORS.lock();
     let options = short(Duration::from_secs(2));

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::commit_delay::{SIBLINGS_MIN, Siblings};
 use super::completion::{Answer, ClientAnswer, Inbox, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
@@ -24,6 +25,12 @@ use crate::types::{Level, Write};
 
 /// Lists of requesters that are kept for later requests.
 const SPARE_MAX: usize = 8;
+
+/// From this many commands or reading clients on, a request is not worth a delay, …
+const SMALL_COUNT: usize = 64;
+
+/// … nor from this many bytes on.
+const SMALL_BYTES: usize = 64 << 10;
 
 /// The number of outcomes for a write that must not share its log entry. No batch has room for it
 /// beside another request, and it takes all outcomes of its answer.
@@ -133,10 +140,50 @@ struct Coalesced {
     requesters: Vec<Requester>,
 }
 
+/// The requests that wait for each other, see `commit_delay.rs`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    Writes,
+    Reads,
+}
+
+impl Coalesced {
+    fn lane(&self) -> Option<Lane> {
+        match self.contents {
+            Contents::Batch { .. } => Some(Lane::Writes),
+            Contents::Read => Some(Lane::Reads),
+            Contents::Stamp { .. } | Contents::Forwarded(_) => None,
+        }
+    }
+
+    /// The time until which it waits for more clients, unless its siblings are answered before.
+    fn delay_until(&self, siblings: &[Siblings; 2], siblings_min: usize) -> Option<Now> {
+        let is_small = match &self.contents {
+            Contents::Batch { parts, bytes, commands } => {
+                *commands < SMALL_COUNT
+                    && *bytes < SMALL_BYTES
+                    && !parts.first().is_some_and(is_long)
+            }
+            _ => self.requesters.len() < SMALL_COUNT,
+        };
+        siblings[self.lane().filter(|_| is_small)? as usize].delay_until(siblings_min)
+    }
+
+    fn is_due(&self, now: Now, siblings: &[Siblings; 2], siblings_min: usize) -> bool {
+        self.delay_until(siblings, siblings_min).is_none_or(|until| until <= now)
+    }
+}
+
+/// Joining copies the parts of a batch, so a long one stays alone.
+fn is_long(part: &Bytes) -> bool {
+    part.len() >= LONG_BATCH_BYTES
+}
+
 /// A request that the shell has, and whose answer has not come.
 #[derive(Debug)]
 struct Waiting {
     handle: RequestHandle,
+    lane: Option<Lane>,
     requesters: Vec<Requester>,
     deadline: Now,
 }
@@ -144,6 +191,13 @@ struct Waiting {
 impl Waiting {
     fn may_time_out(&self) -> bool {
         self.handle != RequestHandle::Forwarded
+    }
+
+    fn end(self, answer: Answer, siblings: &mut [Siblings; 2]) -> SharedAnswer {
+        if let Some(lane) = self.lane {
+            siblings[lane as usize].answered(self.requesters.len());
+        }
+        SharedAnswer { requesters: self.requesters, answer }
     }
 }
 
@@ -178,6 +232,9 @@ pub struct Coalescer {
     bytes_max: usize,
     commands_max: usize,
     spare: Vec<Vec<Requester>>,
+    /// By [`Lane`].
+    siblings: [Siblings; 2],
+    siblings_min: usize,
 }
 
 impl Coalescer {
@@ -193,7 +250,14 @@ impl Coalescer {
             bytes_max: limits.batch_bytes_max,
             commands_max: limits.batch_commands_max,
             spare: Vec::new(),
+            siblings: Default::default(),
+            siblings_min: SIBLINGS_MIN,
         }
+    }
+
+    /// Lets a request wait behind a single client, so that the few of a simulated node meet delays.
+    pub fn delay_eagerly(&mut self) {
+        self.siblings_min = 1;
     }
 
     /// True if an answer goes to the inbox of this coalescer.
@@ -228,8 +292,6 @@ impl Coalescer {
     }
 
     fn add_batch(&mut self, requester: Requester, more: Bytes) {
-        // Joining copies the parts, so a long one stays alone.
-        let is_long = |part: &Bytes| part.len() >= LONG_BATCH_BYTES;
         let may_join = !is_long(&more);
         for request in self.coalesced.iter_mut().rev().take_while(|_| may_join) {
             let Contents::Batch { parts, bytes, commands } = &mut request.contents else {
@@ -281,25 +343,31 @@ impl Coalescer {
         self.coalesced.iter().map(|request| request.requesters.len()).sum()
     }
 
-    /// True if there are requests to send.
-    pub fn has_requests(&self) -> bool {
-        !self.coalesced.is_empty()
+    /// True if there are requests to send at `now`.
+    pub fn is_due(&self, now: Now) -> bool {
+        self.coalesced.iter().any(|request| request.is_due(now, &self.siblings, self.siblings_min))
     }
 
-    /// Sends all coalesced requests. `ask` passes the requests to the shell in one turn and returns
-    /// their handles in the same order.
+    /// Sends the coalesced requests that are due. `ask` passes the requests to the shell in one
+    /// turn and returns their handles in the same order.
     pub fn ask(
         &mut self,
         now: Now,
         ask: impl FnOnce(Vec<(Request, ReplyTo)>) -> Vec<RequestHandle>,
     ) {
-        if self.coalesced.is_empty() {
+        if !self.is_due(now) {
             return;
         }
         let deadline = now + self.timeout;
         let tickets = self.first + self.waiting.len() as Ticket..;
         let (mut requests, mut lists) = (Vec::new(), Vec::new());
-        for (ticket, Coalesced { contents, requesters }) in tickets.zip(self.coalesced.drain(..)) {
+        let (before, siblings_min) = (self.siblings, self.siblings_min);
+        let due = self.coalesced.extract_if(.., |it| it.is_due(now, &before, siblings_min));
+        for (ticket, coalesced) in tickets.zip(due) {
+            let (lane, Coalesced { contents, requesters }) = (coalesced.lane(), coalesced);
+            if let Some(lane) = lane {
+                self.siblings[lane as usize].sent(now, requesters.len());
+            }
             let request = match contents {
                 Contents::Batch { mut parts, .. } if parts.len() == 1 => {
                     Request::Write(parts.pop().unwrap_or_default())
@@ -313,24 +381,23 @@ impl Coalescer {
                 Contents::Forwarded(request) => Request::Forwarded(request),
             };
             requests.push((request, ReplyTo { inbox: Arc::clone(&self.inbox), ticket, deadline }));
-            lists.push(requesters);
+            lists.push((lane, requesters));
         }
         // Answers may be in the inbox before `ask` returns. Nothing is lost: this thread alone
         // takes them out, and knows their tickets by then.
         let handles = ask(requests);
         debug_assert_eq!(handles.len(), lists.len());
-        let waiting = handles.into_iter().zip(lists);
-        let waiting =
-            waiting.map(|(handle, requesters)| Some(Waiting { handle, requesters, deadline }));
-        self.waiting.extend(waiting);
+        for (handle, (lane, requesters)) in handles.into_iter().zip(lists) {
+            self.waiting.push_back(Some(Waiting { handle, lane, requesters, deadline }));
+        }
     }
 
     /// Takes an answer from the inbox. `None` if its request was cancelled.
     pub fn answered(&mut self, ticket: Ticket, answer: Answer) -> Option<SharedAnswer> {
         let at = usize::try_from(ticket.checked_sub(self.first)?).ok()?;
-        let Waiting { requesters, .. } = self.waiting.get_mut(at)?.take()?;
+        let waiting = self.waiting.get_mut(at)?.take()?;
         self.forget_answered();
-        Some(SharedAnswer { requesters, answer })
+        Some(waiting.end(answer, &mut self.siblings))
     }
 
     /// Cancels the requests whose time is over at `now`, each by `cancel`.
@@ -352,22 +419,21 @@ impl Coalescer {
             }
             // `None`: another answer is on its way to the inbox.
             if let Some(answer) = cancel(*handle)
-                && let Some(Waiting { requesters, .. }) = slot.take()
+                && let Some(waiting) = slot.take()
             {
-                settled.push(SharedAnswer { requesters, answer });
+                settled.push(waiting.end(answer, &mut self.siblings));
             }
         }
         self.forget_answered();
         settled
     }
 
-    /// The earliest deadline of a request that waits.
+    /// The earliest time at which a request is overdue, or its delay ends.
     pub fn deadline(&self) -> Option<Now> {
-        self.waiting
-            .iter()
-            .flatten()
-            .find(|waiting| waiting.may_time_out())
-            .map(|waiting| waiting.deadline)
+        let oldest = self.waiting.iter().flatten().find(|waiting| waiting.may_time_out());
+        let delayed = self.coalesced.iter();
+        let delays = delayed.filter_map(|it| it.delay_until(&self.siblings, self.siblings_min));
+        delays.chain(oldest.map(|waiting| waiting.deadline)).min()
     }
 
     /// Keeps the memory of a list that [`SharedAnswer::split`] has returned.

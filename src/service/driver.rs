@@ -293,11 +293,14 @@ impl SessionDriver {
     /// prefetches those of many clients together.
     pub fn short_reads(&self) -> Option<&[u8]> {
         let reads_now = match &self.activity {
-            Activity::Held(work) => **work == Work::ReadLocal,
+            Activity::Held(work) => matches!(**work, Work::ReadLocal),
             activity => matches!(activity, Activity::Read),
         };
-        let reads = reads_now.then(|| self.session.reads_under_way());
-        reads.filter(|reads| reads.len() <= SHORT_READS_BYTES)
+        (reads_now && self.has_short_reads()).then(|| self.session.reads_under_way())
+    }
+
+    fn has_short_reads(&self) -> bool {
+        self.session.reads_under_way().len() <= SHORT_READS_BYTES
     }
 
     /// Does all work that needs no waiting, then returns what the client needs next.
@@ -312,7 +315,9 @@ impl SessionDriver {
     fn next_in_own_group(&mut self, view: &impl NodeView) -> Next {
         let mut local_reads = 0;
         loop {
-            if let Some(next) = self.go_on(view) {
+            if !matches!(self.activity, Activity::Idle)
+                && let Some(next) = self.go_on(view)
+            {
                 return next;
             }
             if local_reads == LOCAL_READS_MAX {
@@ -322,13 +327,13 @@ impl SessionDriver {
                 return Next::Flush;
             }
             let work = self.new_work(view);
-            local_reads += usize::from(work == Work::ReadLocal);
+            if matches!(work, Work::Wait) {
+                return Next::Read;
+            }
+            let is_local_read = matches!(work, Work::ReadLocal);
+            local_reads += usize::from(is_local_read);
             // The loop prefetches the keys of all clients that yield here together.
-            if work == Work::ReadLocal
-                && local_reads == 1
-                && view.is_in_crowd()
-                && self.session.reads_under_way().len() <= SHORT_READS_BYTES
-            {
+            if is_local_read && local_reads == 1 && view.is_in_crowd() && self.has_short_reads() {
                 self.activity = Activity::Held(Box::new(work));
                 return Next::Yield;
             }
@@ -783,7 +788,10 @@ impl SessionDriver {
             return Some(false);
         }
         self.track(view);
-        view.prefetch(self.session.reads_under_way());
+        // A single short read has too few keys.
+        if self.session.commands_under_way() > 1 || !self.has_short_reads() {
+            view.prefetch(self.session.reads_under_way());
+        }
         let (clock, mut work) = (view.clock(), 0);
         let touches = |store: &&Store| store.tracks_access() && !self.session.profile().no_touch;
         let touched = view.store().filter(touches);

@@ -24,6 +24,7 @@
 //! | `node_view` | the node as the driver sees it, one trait for each job |
 //! | `chunks`, `write_chunks` | long runs, a long DEL and many eventual writes, chunk by chunk |
 //! | `coalescer` | joins the requests of a loop's clients into one, splits its answer among them |
+//! | `commit_delay` | whether a small request waits for the answer to the requests under way |
 //! | `gathering` | whether a loop looks for more requests before it sends them |
 //! | `shell` | one node: steps the replica, keeps its waiting requests, routes effects |
 //! | `completion` | answers and where they go; why three tables keep a waiting request |
@@ -50,6 +51,7 @@
 
 mod chunks;
 mod coalescer;
+mod commit_delay;
 mod completion;
 mod driver;
 mod evictor;

@@ -263,8 +263,8 @@ pub trait Monitoring {
     /// Counts answered commands. `awaited`: the entry that the latest of them have waited for.
     fn count_answered(&self, profile: &Profile, answered: &Answered, awaited: Option<AwaitedEntry>);
 
-    /// The client has no more requests. The node may take answered commands that are not due yet.
-    fn rest(&self, profile: &Profile, answered: &mut Answered);
+    /// The client has no more requests, and this profile.
+    fn rest(&self, profile: &Profile);
 
     /// Counts commands that were refused because memory was full.
     fn count_refused_for_memory(&self, commands: u64);

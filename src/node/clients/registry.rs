@@ -19,7 +19,7 @@ use super::pause::Pause;
 use super::pushes::{Added, Pushes, Said};
 use super::traffic::{NetBytes, Traffic};
 use crate::node::process::files::OutgoingSnapshot;
-use crate::protocol::{Answered, JobEnd, Profile, Reply, Unblocked};
+use crate::protocol::{JobEnd, Profile, Reply, Unblocked};
 use crate::service::Inbox;
 use crate::service::{SearchEnd, SnapshotTarget};
 
@@ -82,8 +82,6 @@ struct Latest {
     /// The time of its latest command.
     at: Instant,
     profile: Profile,
-    /// Its commands that are not yet in the node's statistics.
-    uncounted: Answered,
 }
 
 impl Latest {
@@ -303,23 +301,9 @@ impl ConnectedClient {
         }
     }
 
-    /// Records its profile when it has no more requests, and keeps its latest commands where INFO
-    /// finds them: the client may stay silent for ever. See [`Answered::leave_with`].
-    pub fn rest(&self, at: Instant, profile: &Profile, answered: &mut Answered) {
-        let mut latest = self.latest.lock();
-        latest.set(at, profile);
-        answered.leave_with(&mut latest.uncounted);
-    }
-
-    /// Records its profile.
-    pub fn publish(&self, profile: &Profile) {
-        self.latest.lock().set(Instant::now(), profile);
-    }
-
-    /// Takes its commands that are not yet in the node's statistics, if there are any.
-    pub fn take_uncounted(&self) -> Option<Answered> {
-        let uncounted = &mut self.latest.lock().uncounted;
-        (!uncounted.is_empty()).then(|| std::mem::take(uncounted))
+    /// Records its profile as of this time.
+    pub fn publish(&self, at: Instant, profile: &Profile) {
+        self.latest.lock().set(at, profile);
     }
 }
 
@@ -435,11 +419,7 @@ impl Clients {
         self.accepted.fetch_add(1, Ordering::Relaxed);
         let id = self.next_id.fetch_add(1, Ordering::Relaxed) + 1;
         let since = Instant::now();
-        let latest = Mutex::new(Latest {
-            at: since,
-            profile: Profile::default(),
-            uncounted: Answered::default(),
-        });
+        let latest = Mutex::new(Latest { at: since, profile: Profile::default() });
         let client = Arc::new(ConnectedClient {
             id,
             address,

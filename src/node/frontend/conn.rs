@@ -93,6 +93,8 @@ pub enum Awaits {
     BytesUntil(Instant),
     /// Its next turn in the loop, because this turn has taken long.
     Turn,
+    /// The next phase of this turn: its driver runs, or its replies are written.
+    Phase,
     /// The answer to its request.
     Answer,
     /// An event of the node, until this time at the latest.
@@ -150,7 +152,7 @@ impl Conn {
                 Awaits::Room { since, .. } | Awaits::BytesOrRoom { since } => {
                     Some(since + WRITE_TIMEOUT)
                 }
-                Awaits::Bytes | Awaits::Turn | Awaits::Answer => None,
+                Awaits::Bytes | Awaits::Turn | Awaits::Phase | Awaits::Answer => None,
                 Awaits::BytesUntil(_) | Awaits::Event(_) => None,
                 Awaits::Delay(_) | Awaits::Element(_) => None,
             },
@@ -244,8 +246,8 @@ impl ConnClient {
     }
 
     /// Records the client's profile for CLIENT LIST.
-    pub fn publish(&self) {
-        self.client.publish(self.driver.profile());
+    pub fn publish(&self, at: Instant) {
+        self.client.publish(at, self.driver.profile());
     }
 
     /// Writes as much of the output as the socket takes.

@@ -247,6 +247,5 @@ pub fn leave(shared: &Shared, client: &Arc<ConnectedClient>, driver: &mut Sessio
     if client.is_blocked() {
         shared.core.waits.remove(client);
     }
-    shared.statistics.collect(std::slice::from_ref(client));
     shared.clients.leave(client.id);
 }

@@ -4,6 +4,10 @@
 //! are ready, asks the core once for all their requests (`service/coalescer.rs`), and writes the
 //! replies. It is woken once, however many answers come.
 //!
+//! A turn goes in phases, for a few dozen clients at a time: read from all, run all drivers, write
+//! to all. The kernel's code for a socket call is long, so a driver that runs between two such
+//! calls finds little of its own code in the processor's caches.
+//!
 //! Readiness is edge-triggered: the system reports only changes. So a connection remembers that
 //! there may be more to read, and is registered only once.
 //!
@@ -51,6 +55,9 @@ const EVENTS: usize = 256;
 /// From this many ready clients on, eventual reads wait for the next turn, and for its prefetch.
 const CROWD: usize = 8;
 
+/// The most clients of one phase. The first one's reply waits for the drivers of all others.
+const PHASE_CLIENTS: usize = 32;
+
 /// In one turn the core is asked at most this often.
 const ASKS_MAX: usize = 4;
 
@@ -90,6 +97,9 @@ impl PollLoop {
             conns: Slab::new(),
             coalescer,
             ready: Vec::new(),
+            served: Vec::new(),
+            filled: Vec::new(),
+            answered: Vec::new(),
             gathering: Gathering::default(),
             watched: Watched::new(),
             turn: TurnTime::begin(shared),
@@ -123,6 +133,16 @@ fn stranger(shared: &Shared, mailbox: &Arc<LoopMailbox>, key: usize, address: Ip
     shared.strangers.take_in(Instant::now(), address, place)
 }
 
+/// What a client does once its output is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AfterWrite {
+    /// Its driver continues.
+    GoOn,
+    /// It waits for more bytes.
+    Read,
+    Close,
+}
+
 /// A loop that serves.
 struct ServingLoop<'a> {
     shared: &'a Arc<Shared>,
@@ -132,6 +152,12 @@ struct ServingLoop<'a> {
     coalescer: Coalescer,
     /// Connections that may have bytes to read in the next turn.
     ready: Vec<usize>,
+    /// Empty: the memory of the latest turn's `ready`.
+    served: Vec<usize>,
+    /// Clients whose bytes are read, and whose drivers run in the next phase.
+    filled: Vec<usize>,
+    /// Clients that have all their replies, which are written in the next phase.
+    answered: Vec<usize>,
     gathering: Gathering,
     watched: Watched,
     turn: TurnTime,
@@ -141,7 +167,8 @@ impl ServingLoop<'_> {
     /// The longest time to sleep.
     fn timeout(&self) -> Option<Duration> {
         // Check `may_sleep` last: it tells other threads that the loop sleeps.
-        if !self.ready.is_empty() || self.coalescer.has_requests() || !self.mailbox.may_sleep() {
+        let has_work = !self.ready.is_empty() || self.coalescer.is_due(self.turn.now);
+        if has_work || !self.mailbox.may_sleep() {
             return Some(Duration::ZERO);
         }
         let deadline = self.coalescer.deadline().map(|at| self.shared.clock.instant(at));
@@ -170,6 +197,7 @@ impl ServingLoop<'_> {
         for (key, id) in told.drain(..) {
             self.tell(key, id);
         }
+        self.write_answered();
         self.mail.told = told;
         let mut answers = mem::take(&mut self.mail.answers);
         for (ticket, answer) in answers.drain(..) {
@@ -237,7 +265,7 @@ impl ServingLoop<'_> {
             && client.client.id == id
             && matches!(client.awaits, Awaits::Bytes | Awaits::Event(_) | Awaits::Element(_))
         {
-            self.go_on(key);
+            self.go_on_in_phase(key);
         }
     }
 
@@ -299,12 +327,13 @@ impl ServingLoop<'_> {
         if self.turn.has_crowd {
             self.prefetch(self.ready.iter().copied());
         }
-        for key in mem::take(&mut self.ready) {
+        let mut ready = mem::replace(&mut self.ready, mem::take(&mut self.served));
+        for key in ready.drain(..) {
             let Some(conn) = self.conns.get_mut(key) else { continue };
             match &conn.stage {
                 Stage::New(_) => self.identify(registry, key),
                 Stage::Client(client) => match client.awaits {
-                    Awaits::Turn => self.go_on(key),
+                    Awaits::Turn => self.go_on_in_phase(key),
                     Awaits::Room { is_closing: true, .. } => self.drop_input(key),
                     _ => self.read(key),
                 },
@@ -315,14 +344,19 @@ impl ServingLoop<'_> {
                 },
             }
         }
+        self.served = ready;
+        self.run_filled();
         self.cancel_overdue();
+        if !self.coalescer.is_due(self.turn.now) {
+            return;
+        }
         if self.gathering.goes_on(self.coalescer.gathered()) {
             return;
         }
         // Some answers come at once, and their clients may ask for more. The bound gives mail and
         // new bytes their turn in between.
         for _ in 0..ASKS_MAX {
-            if !self.coalescer.has_requests() {
+            if !self.coalescer.is_due(self.turn.now) {
                 return;
             }
             let core = &self.shared.core;
@@ -397,7 +431,7 @@ impl ServingLoop<'_> {
         // Back pressure: read no more commands while a request or replies of the client wait.
         let may_read = match client.awaits {
             Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::BytesOrRoom { .. } => true,
-            Awaits::Turn | Awaits::Answer | Awaits::Event(_) => false,
+            Awaits::Turn | Awaits::Phase | Awaits::Answer | Awaits::Event(_) => false,
             Awaits::Delay(_) | Awaits::Element(_) | Awaits::Room { .. } => false,
         };
         if !may_read {
@@ -422,7 +456,12 @@ impl ServingLoop<'_> {
                 if client.busy.is_none() {
                     client.busy = Some(self.shared.clients.busy());
                 }
-                self.go_on(key);
+                client.awaits = Awaits::Phase;
+                self.filled.push(key);
+                // A long read may have made the buffer larger, which is charged only after the run.
+                if self.filled.len() >= PHASE_CLIENTS || len == room {
+                    self.run_filled();
+                }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => conn.is_readable = false,
             Err(error) if error.kind() == ErrorKind::Interrupted => self.ready.push(key),
@@ -433,12 +472,57 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Runs a client's driver until the client must wait.
+    /// Runs the drivers of the clients that have been read, and writes their replies.
+    fn run_filled(&mut self) {
+        let mut filled = mem::take(&mut self.filled);
+        filled.drain(..).for_each(|key| self.go_on_in_phase(key));
+        self.filled = filled;
+        self.write_answered();
+    }
+
+    /// Runs a client's driver, and writes its output, until the client must wait.
     fn go_on(&mut self, key: usize) {
+        if let Some(then) = self.run_driver(key) {
+            self.write_and_go_on(key, then);
+        }
+    }
+
+    /// Like [`go_on`](Self::go_on), but the last replies wait for
+    /// [`write_answered`](Self::write_answered).
+    fn go_on_in_phase(&mut self, key: usize) {
+        match self.run_driver(key) {
+            Some(AfterWrite::Read) => {
+                self.answered.push(key);
+                if self.answered.len() >= PHASE_CLIENTS {
+                    self.write_answered();
+                }
+            }
+            Some(then) => self.write_and_go_on(key, then),
+            None => {}
+        }
+    }
+
+    /// Writes the replies that have waited for this phase.
+    fn write_answered(&mut self) {
+        let mut answered = mem::take(&mut self.answered);
+        answered.drain(..).for_each(|key| self.write_and_go_on(key, AfterWrite::Read));
+        self.answered = answered;
+    }
+
+    fn write_and_go_on(&mut self, key: usize, mut then: AfterWrite) {
         let mut flushes = 0;
+        while self.write(key, then, &mut flushes)
+            && let Some(next) = self.run_driver(key)
+        {
+            then = next;
+        }
+    }
+
+    /// Runs a client's driver until its output must be written. `None` if the client waits instead.
+    fn run_driver(&mut self, key: usize) -> Option<AfterWrite> {
         loop {
-            let Some(conn) = self.conns.get_mut(key) else { return };
-            let Stage::Client(client) = &mut conn.stage else { return };
+            let conn = self.conns.get_mut(key)?;
+            let Stage::Client(client) = &mut conn.stage else { return None };
             let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
             let next = client.driver.next(&view);
             // Do this before anything that waits, because a stranger may be closed at any time.
@@ -449,28 +533,28 @@ impl ServingLoop<'_> {
                 Next::Ask(request) => {
                     client.awaits = Awaits::Answer;
                     let commands = client.driver.commands_under_way();
-                    return self.coalescer.add(key, request, commands);
+                    self.coalescer.add(key, request, commands);
                 }
                 Next::Wait(until) if !client.client.pushes.are_waiting() => {
-                    client.publish();
+                    client.publish(self.turn.instant);
                     let until = self.shared.clock.instant(until);
                     client.awaits = Awaits::Event(until);
-                    return self.watched.watch_until(key, until);
+                    self.watched.watch_until(key, until);
                 }
-                Next::WaitWhileOpen(_) if conn.has_hung_up => return self.remove(key),
+                Next::WaitWhileOpen(_) if conn.has_hung_up => self.remove(key),
                 Next::WaitWhileOpen(until) if !client.client.pushes.are_waiting() => {
-                    return self.await_element(key, until);
+                    self.await_element(key, until);
                 }
                 Next::Yield => {
                     client.awaits = Awaits::Turn;
-                    return self.ready.push(key);
+                    self.ready.push(key);
                 }
                 Next::Delay(delay) => {
                     // A stop does not wait for a client with a wrong password.
                     client.busy = None;
                     let until = Instant::now() + delay;
                     client.awaits = Awaits::Delay(until);
-                    return self.watched.watch_until(key, until);
+                    self.watched.watch_until(key, until);
                 }
                 Next::ReadFor(_) if !client.charge.may_read_ahead(&mut client.driver) => continue,
                 Next::ReadFor(time) => {
@@ -479,16 +563,20 @@ impl ServingLoop<'_> {
                     if conn.is_readable {
                         self.ready.push(key);
                     }
-                    return self.watched.watch_until(key, until);
+                    self.watched.watch_until(key, until);
                 }
                 // A client that waits for an event gets its messages first.
-                Next::Wait(_) | Next::WaitWhileOpen(_) => {}
-                Next::Read => client.driver.rest(&view),
-                Next::Flush | Next::Close => {}
+                Next::Wait(_) | Next::WaitWhileOpen(_) | Next::Flush => {
+                    return Some(AfterWrite::GoOn);
+                }
+                Next::Read => {
+                    client.driver.rest(&view);
+                    client.awaits = Awaits::Phase;
+                    return Some(AfterWrite::Read);
+                }
+                Next::Close => return Some(AfterWrite::Close),
             }
-            if !self.write(key, &next, &mut flushes) {
-                return;
-            }
+            return None;
         }
     }
 
@@ -497,7 +585,7 @@ impl ServingLoop<'_> {
         let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get_mut(key) else {
             return;
         };
-        client.publish();
+        client.publish(self.turn.instant);
         // A stop does not wait for it.
         client.busy = None;
         let until = until.map(|until| self.shared.clock.instant(until));
@@ -507,12 +595,12 @@ impl ServingLoop<'_> {
         self.make_room(is_over);
     }
 
-    /// Writes a client's output before `next`. True if its driver can continue at once. `flushes`
-    /// counts how often that was so in this turn.
-    fn write(&mut self, key: usize, next: &Next, flushes: &mut u32) -> bool {
+    /// Writes a client's output. True if its driver can continue at once. `flushes` counts how
+    /// often that was so in this turn.
+    fn write(&mut self, key: usize, then: AfterWrite, flushes: &mut u32) -> bool {
         let Some(conn) = self.conns.get_mut(key) else { return false };
         let Stage::Client(client) = &mut conn.stage else { return false };
-        let is_closing = matches!(next, Next::Close);
+        let is_closing = then == AfterWrite::Close;
         if !is_closing {
             client.take_pushes();
         }
@@ -526,7 +614,7 @@ impl ServingLoop<'_> {
                 let is_over = client.charge.update(&client.driver, true);
                 let ends = client.driver.go_on_unread(unread_max);
                 *flushes += 1;
-                if matches!(next, Next::Read) && !ends {
+                if then == AfterWrite::Read && !ends {
                     client.awaits = Awaits::BytesOrRoom { since: Instant::now() };
                     self.watched.watch(key);
                 } else if is_over || *flushes > FLUSHES_MAX {
@@ -552,7 +640,7 @@ impl ServingLoop<'_> {
             Ok(Flushed::All) if is_closing => self.linger(key),
             // There was no room for all messages.
             Ok(Flushed::All) if client.client.pushes.are_waiting() => return true,
-            Ok(Flushed::All) if matches!(next, Next::Read) => {
+            Ok(Flushed::All) if then == AfterWrite::Read => {
                 client.rest();
                 // Bytes may have come while the client waited for its reply: the system has
                 // reported them then.
@@ -637,6 +725,7 @@ impl ServingLoop<'_> {
             self.prefetch(answer.clients());
         }
         let requesters = answer.split(|key, own| self.complete(key, own));
+        self.write_answered();
         self.coalescer.reuse(requesters);
     }
 
@@ -657,13 +746,13 @@ impl ServingLoop<'_> {
             if client.client.is_evicted() {
                 return self.remove(key);
             }
-            self.go_on(key);
+            self.go_on_in_phase(key);
         }
     }
 
     /// Checks the deadlines of connections.
     fn check_watched(&mut self) {
-        let now = Instant::now();
+        let now = self.turn.instant;
         let unread_max = self.shared.clients.memory.unread_max();
         for key in self.watched.take_due(now) {
             let Some(conn) = self.conns.get_mut(key) else { continue };
@@ -725,7 +814,7 @@ impl ServingLoop<'_> {
     /// Removes the client of a connection from the registry.
     fn leave(&self, stage: &mut Stage) {
         if let Stage::Client(client) = stage {
-            client.publish();
+            client.publish(self.turn.instant);
             leave(self.shared, &client.client, &mut client.driver);
         }
     }

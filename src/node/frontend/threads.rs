@@ -239,7 +239,7 @@ impl ClientThread<'_> {
                 Next::Wait(_) if self.client.is_evicted() => return Ok(Some(Ended::Closed)),
                 Next::Wait(until) => {
                     self.shared.scripts.call();
-                    self.client.publish(self.driver.profile());
+                    self.client.publish(Instant::now(), self.driver.profile());
                     let until = self.shared.clock.instant(until);
                     thread::park_timeout(until.saturating_duration_since(Instant::now()));
                     view.turn = TurnTime::begin(self.shared);

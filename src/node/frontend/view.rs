@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::clock::Now;
 use crate::commands::Command;
@@ -31,6 +31,8 @@ use crate::types::{Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, U
 pub struct TurnTime {
     /// The time on the node's monotonic clock.
     pub now: Now,
+    /// The same time.
+    pub instant: Instant,
     wall: UnixTime,
     /// True if many clients share the turn: see [`Prefetching::is_in_crowd`].
     pub has_crowd: bool,
@@ -39,7 +41,8 @@ pub struct TurnTime {
 impl TurnTime {
     /// The time of a turn that begins now.
     pub fn begin(shared: &Shared) -> TurnTime {
-        TurnTime { now: shared.clock.now(), wall: shared.core.time(), has_crowd: false }
+        let (now, wall) = (shared.clock.now(), shared.core.time());
+        TurnTime { now, instant: shared.clock.instant(now), wall, has_crowd: false }
     }
 }
 
@@ -122,7 +125,7 @@ impl StoreReads for ClientView<'_> {
 impl NodeCommands for ClientView<'_> {
     fn answer(&self, profile: &Profile, question: &Question) -> Reply {
         // Then CLIENT LIST includes this very command.
-        self.client.publish(profile);
+        self.client.publish(Instant::now(), profile);
         server_commands::answer(self.shared, self.client, question)
     }
 
@@ -283,17 +286,17 @@ impl Monitoring for ClientView<'_> {
         answered: &Answered,
         awaited: Option<AwaitedEntry>,
     ) {
-        let ConnectedClient { id, address, .. } = **self.client;
+        let address = self.client.address;
         let awaited = awaited.filter(|_| !answered.slow.is_empty());
         let stops = awaited.and_then(|awaited| self.shared.core.timeline.stops(awaited));
-        self.shared.statistics.record(id, address, profile, answered, stops);
+        self.shared.statistics.record(address, profile, answered, stops);
         if !answered.shown.is_empty() {
             pubsub::show(self.shared, address, &answered.shown);
         }
     }
 
-    fn rest(&self, profile: &Profile, answered: &mut Answered) {
-        self.client.rest(self.shared.clock.instant(self.turn.now), profile, answered);
+    fn rest(&self, profile: &Profile) {
+        self.client.publish(self.turn.instant, profile);
     }
 
     fn count_refused_for_memory(&self, commands: u64) {

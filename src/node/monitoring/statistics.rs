@@ -1,14 +1,12 @@
 //! The statistics of commands since the start or the latest CONFIG RESETSTAT: COMMANDSTATS,
 //! ERRORSTATS and LATENCYSTATS of INFO, SLOWLOG and LATENCY.
 //!
-//! Sessions count their own commands, and report several at a time. The table has shards, so that
-//! front ends seldom wait for the same lock. An idle client may keep a few commands, so whoever
-//! shows or resets the statistics calls [`Statistics::collect`] first.
+//! Sessions count their own commands, and report them before they write the replies. The table has
+//! shards, so that the threads of the front end seldom share a lock or a cache line.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
@@ -18,11 +16,18 @@ use super::hot_keys::HotKeys;
 use super::timeline::Stops;
 use super::transactions::Transactions;
 use crate::clock::wall_micros;
-use crate::node::clients::registry::ConnectedClient;
 use crate::protocol::{Answered, CallCount, Parameters, Profile, Reply, SlowCall};
 
 /// The number of shards of the table, each with a lock.
 const SHARDS: usize = 8;
+
+/// The number of threads that have got a shard.
+static THREADS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    /// The shard to which this thread reports.
+    static SHARD: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS;
+}
 
 /// The most first words of errors that are counted, as in Redis. It limits the memory that clients
 /// can fill with invented words.
@@ -37,11 +42,8 @@ const SAMPLES_MAX: usize = 160;
 /// The statistics of a node.
 #[derive(Default)]
 pub struct Statistics {
-    commands: [Mutex<HashMap<&'static str, Usage, RandomState>>; SHARDS],
+    shards: [Mutex<Shard>; SHARDS],
     errors: Mutex<BTreeMap<String, u64>>,
-    /// The number of read keys that existed, and of those that did not.
-    hits: AtomicU64,
-    misses: AtomicU64,
     rate: Mutex<Rate>,
     slow: Mutex<SlowLog>,
     samples: Mutex<Samples>,
@@ -55,6 +57,17 @@ pub struct Statistics {
     pub hot_keys: HotKeys,
     /// The transactions across groups.
     pub transactions: Transactions,
+}
+
+/// The commands that some threads have reported.
+#[derive(Default)]
+#[repr(align(64))] // a cache line
+struct Shard {
+    /// By address and length of the name, which are quicker to hash and compare than its letters.
+    commands: HashMap<(usize, usize), (&'static str, Usage), RandomState>,
+    /// The number of read keys that existed, and of those that did not.
+    hits: u64,
+    misses: u64,
 }
 
 /// The calls of one command.
@@ -107,11 +120,10 @@ struct Samples {
 }
 
 impl Statistics {
-    /// Adds the answered commands of the client `id` at `address`. `stops`: how long each stage of
-    /// a slow write has taken.
+    /// Adds the answered commands of the client at `address`. `stops`: how long each stage of a
+    /// slow write has taken.
     pub fn record(
         &self,
-        id: u64,
         address: SocketAddr,
         profile: &Profile,
         answered: &Answered,
@@ -120,16 +132,15 @@ impl Statistics {
         let is_tracked = !self.is_untracked.load(Ordering::Relaxed);
         let threshold_ms = self.threshold_ms.load(Ordering::Relaxed);
         let mut slowest = Duration::ZERO;
-        let mut commands = self.commands[id as usize % SHARDS].lock();
+        let mut shard = self.shards[SHARD.with(|shard| *shard)].lock();
         for count in &answered.calls {
-            commands.entry(count.name).or_default().add(count, is_tracked);
+            let entry = shard.commands.entry((count.name.as_ptr().addr(), count.name.len()));
+            entry.or_insert_with(|| (count.name, Usage::default())).1.add(count, is_tracked);
             slowest = slowest.max(count.took);
         }
-        drop(commands);
-        if answered.hits + answered.misses > 0 {
-            self.hits.fetch_add(answered.hits, Ordering::Relaxed);
-            self.misses.fetch_add(answered.misses, Ordering::Relaxed);
-        }
+        shard.hits += answered.hits;
+        shard.misses += answered.misses;
+        drop(shard);
         if threshold_ms > 0 && slowest.as_millis() >= threshold_ms.into() {
             self.samples.lock().add(slowest);
         }
@@ -149,16 +160,6 @@ impl Statistics {
         }
     }
 
-    /// Adds the commands that these clients have kept since they became idle.
-    pub fn collect(&self, clients: &[Arc<ConnectedClient>]) {
-        for client in clients {
-            if let Some(answered) = client.take_uncounted() {
-                // Only SLOWLOG needs the profile, and no slow command is kept.
-                self.record(client.id, client.address, &Profile::default(), &answered, None);
-            }
-        }
-    }
-
     /// Applies parameters that CONFIG SET has changed.
     pub fn configure(&self, parameters: &Parameters) {
         let threshold = parameters.get("latency-monitor-threshold").parse().unwrap_or(0);
@@ -170,10 +171,8 @@ impl Statistics {
 
     /// CONFIG RESETSTAT. It does not reset SLOWLOG and LATENCY, which have commands for that.
     pub fn reset(&self) {
-        self.commands.iter().for_each(|shard| shard.lock().clear());
+        self.shards.iter().for_each(|shard| *shard.lock() = Shard::default());
         self.errors.lock().clear();
-        self.hits.store(0, Ordering::Relaxed);
-        self.misses.store(0, Ordering::Relaxed);
         *self.rate.lock() = Rate::default();
         self.transactions.reset_sums();
     }
@@ -207,8 +206,8 @@ impl Statistics {
     /// All commands together, without their latencies.
     pub fn total(&self) -> Usage {
         let mut total = Usage::default();
-        for shard in &self.commands {
-            for usage in shard.lock().values() {
+        for shard in &self.shards {
+            for (_, usage) in shard.lock().commands.values() {
                 total.calls += usage.calls;
                 total.failed += usage.failed;
                 total.micros = total.micros.saturating_add(usage.micros);
@@ -219,14 +218,15 @@ impl Statistics {
 
     /// The number of read keys that existed, and of those that did not.
     pub fn lookups(&self) -> (u64, u64) {
-        (self.hits.load(Ordering::Relaxed), self.misses.load(Ordering::Relaxed))
+        let shards = self.shards.iter().map(|shard| shard.lock());
+        shards.fold((0, 0), |(hits, misses), shard| (hits + shard.hits, misses + shard.misses))
     }
 
     /// The usage of each command, by name.
     pub fn commands(&self) -> BTreeMap<&'static str, Usage> {
         let mut all = BTreeMap::<&'static str, Usage>::new();
-        for shard in &self.commands {
-            for (name, usage) in shard.lock().iter() {
+        for shard in &self.shards {
+            for (name, usage) in shard.lock().commands.values() {
                 all.entry(name).or_default().merge(usage);
             }
         }
@@ -516,7 +516,7 @@ mod tests {
         let parameters = Parameters::new(vec![("slowlog-max-len", "3".into())]);
         statistics.configure(&parameters);
         let address = SocketAddr::from(([127, 0, 0, 1], 5));
-        statistics.record(1, address, &Profile::default(), &answered, None);
+        statistics.record(address, &Profile::default(), &answered, None);
         assert_eq!(statistics.slow_len(), Reply::Integer(3));
         let Reply::Array(entries) = statistics.slow(1, false) else { panic!("it is a list") };
         let [Reply::Array(entry)] = &entries[..] else { panic!("there is one") };

@@ -169,10 +169,6 @@ pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
     let is_named = |names: &[&str]| wanted.iter().any(|own| names.contains(&&**own));
     let all = is_named(&["all", "everything"]);
     let default = wanted.is_empty() || is_named(&["default"]);
-    // This visits every client, which health checks with `INFO replication` need not pay for.
-    if all || default || is_named(&["stats", "commandstats", "latencystats"]) {
-        shared.statistics.collect(&shared.clients.list());
-    }
     let status = shared.core.status();
     let mut out = String::new();
     for (name, section) in sections {

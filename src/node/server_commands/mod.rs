@@ -42,9 +42,6 @@ use users::new_password;
 #[expect(clippy::too_many_lines, reason = "one flat match")]
 pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Question) -> Reply {
     let (clients, statistics) = (&shared.clients, &shared.statistics);
-    if concerns_counted_commands(question) {
-        statistics.collect(&clients.list());
-    }
     match question {
         Question::Role => role(shared),
         Question::Sentinel(question) => sentinel::answer(shared, client, *question),
@@ -123,19 +120,6 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
             Reply::Integer(0)
         }),
     }
-}
-
-/// True if a question other than INFO shows or resets what the node has counted of commands.
-fn concerns_counted_commands(question: &Question) -> bool {
-    matches!(
-        question,
-        Question::ResetStatistics
-            | Question::LatencyHistogram { .. }
-            | Question::LatencyLatest
-            | Question::LatencyHistory { .. }
-            | Question::ResetLatency { .. }
-            | Question::LatencyDoctor
-    )
 }
 
 /// Answers a question that a script may ask too: it changes nothing, and concerns no client. `None`

@@ -2,7 +2,7 @@
 //!
 //! All commands of a run are answered together. So each has taken the time of the whole run, which
 //! is how long the client has waited. Successive calls of one command share an entry, which makes
-//! counting cheap. The driver passes the entries on in groups.
+//! counting cheap.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -116,16 +116,6 @@ impl Answered {
     /// True if there is nothing to count.
     pub fn is_empty(&self) -> bool {
         self.calls.is_empty() && self.hits + self.misses == 0 && !self.is_due()
-    }
-
-    /// Moves the calls and the lookups to `kept`, where they gather while the client is idle. Once
-    /// enough have gathered, takes all of them back instead, and is due.
-    pub fn leave_with(&mut self, kept: &mut Answered) {
-        let is_enough = self.calls.len() + kept.calls.len() >= GATHERED_MAX;
-        let (from, to) = if is_enough { (kept, self) } else { (self, kept) };
-        to.calls.append(&mut from.calls);
-        to.hits += std::mem::take(&mut from.hits);
-        to.misses += std::mem::take(&mut from.misses);
     }
 
     pub(in crate::protocol) fn clear(&mut self) {

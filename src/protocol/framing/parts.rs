@@ -56,6 +56,7 @@ impl Parts {
     }
 
     /// Writes `reply`. If it is long, writes as much as `out` has room for below `bytes_max`.
+    #[inline]
     pub fn begin(
         &mut self,
         out: &mut Output,
@@ -64,6 +65,22 @@ impl Parts {
         bytes_max: usize,
     ) {
         debug_assert!(self.is_empty(), "one reply after the other");
+        // Most replies are these. They need not pay for the code of all others.
+        if let Reply::Bulk(_) | Reply::Simple(_) | Reply::Integer(_) | Reply::Null = reply
+            && protocol != Protocol::Line
+        {
+            return resp::write(out, &reply, protocol == Protocol::Resp3);
+        }
+        self.begin_any(out, protocol, (shape, reply), bytes_max);
+    }
+
+    fn begin_any(
+        &mut self,
+        out: &mut Output,
+        protocol: Protocol,
+        (shape, reply): (ReplyShape, Reply),
+        bytes_max: usize,
+    ) {
         self.protocol = protocol;
         let reply = if protocol == Protocol::Line { in_pairs(reply) } else { reply };
         match (protocol, reply) {

@@ -351,6 +351,7 @@ fn unexpected(expected: char, got: u8) -> String {
 /// Appends `reply` in RESP3 if `resp3`, else in RESP2.
 pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
     match reply {
+        Reply::Simple("OK") => out.extend_from_slice(b"+OK\r\n"),
         Reply::Simple(text) => put_line(out, b'+', text),
         Reply::Status(text) => put_line(out, b'+', text),
         Reply::Error(text) => put_line(out, b'-', text),

@@ -7,18 +7,12 @@ use super::{InProgress, Session};
 use crate::commands::table::Args;
 use crate::protocol::command::{self, CommandSpec};
 use crate::protocol::connection::calls::{Answered, MonitorLine};
-use crate::protocol::connection::state::Profile;
 use crate::protocol::framing::Protocol;
 
 impl Session {
     /// The answered commands that are not yet in the node's statistics.
     pub fn answered(&self) -> &Answered {
         &self.conn.calls.answered
-    }
-
-    /// The connection's description of itself, and its answered commands for the node to take.
-    pub fn profile_and_answered(&mut self) -> (&Profile, &mut Answered) {
-        (&self.conn.profile, &mut self.conn.calls.answered)
     }
 
     /// Sets whether any client uses MONITOR.
@@ -43,19 +37,30 @@ impl Session {
     }
 
     /// Counts the commands under way once all of them are answered.
+    #[inline]
     pub(super) fn settle(&mut self) {
         let is_waiting = self.in_progress != InProgress::Nothing || self.conn.pause.is_some();
         if is_waiting || !self.run.is_empty() {
             return;
         }
         let Some((took, bytes)) = self.conn.calls.settle() else { return };
+        let slow = self.conn.server_info.config.keeps_slow(took);
+        if slow.is_some() || self.conn.is_monitored || self.conn.calls.counts_keys {
+            self.note_requests(took, bytes, slow);
+        }
+    }
+
+    /// Reads the latest `bytes` of requests again, for MONITOR, HOTKEYS, and at most `slow` entries
+    /// of SLOWLOG.
+    #[cold]
+    fn note_requests(&mut self, took: Duration, bytes: usize, slow: Option<usize>) {
         let (protocol, database) =
             (self.conn.profile.protocol, self.transaction.database(&self.conn));
         // The bytes of a request of several megabytes may be gone already. Then SLOWLOG and MONITOR
         // omit it.
         let requests = self.input.consumed(bytes).unwrap_or_default();
         let answered = &mut self.conn.calls.answered;
-        if let Some(count) = self.conn.server_info.config.keeps_slow(took) {
+        if let Some(count) = slow {
             answered.slow.extend(slow_calls(requests, protocol, took, count));
         }
         if self.conn.is_monitored {

@@ -264,9 +264,13 @@ impl Session {
             return Work::Wait;
         }
         self.unread = self.unread.min(self.output.len());
-        let bytes_max = self.output_max();
-        self.parts.write_on(&mut self.output, bytes_max);
-        self.reply_to_writes();
+        if !self.parts.is_empty() {
+            let bytes_max = self.output_max();
+            self.parts.write_on(&mut self.output, bytes_max);
+        }
+        if self.unreplied.is_some() {
+            self.reply_to_writes();
+        }
         if let Some(question) = self.question.take() {
             self.in_progress = InProgress::Ask(ReplyShape::Exec);
             return Work::Ask(question);
@@ -293,6 +297,10 @@ impl Session {
             }
             // Only a part of the reads or scripts had room for their replies: launch the rest.
             if self.run.is_under_way() {
+                return self.launch();
+            }
+            // Without pipelines, two of three rounds of this loop find no bytes.
+            if self.input.unread().is_empty() && self.refused.is_none() {
                 return self.launch();
             }
             match self.take_request() {

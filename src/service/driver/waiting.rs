@@ -25,9 +25,8 @@ impl SessionDriver {
     /// Tells the node that the client has no more requests. Call it after [`Next::Read`], before
     /// the output is written: whoever has seen a reply then finds its command in the statistics.
     pub fn rest(&mut self, view: &impl NodeView) {
-        let (profile, answered) = self.session.profile_and_answered();
-        view.rest(profile, answered);
-        if answered.is_due() {
+        view.rest(self.session.profile());
+        if !self.session.answered().is_empty() {
             self.report(view);
         }
     }

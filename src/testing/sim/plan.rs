@@ -49,6 +49,12 @@ pub fn has_search(seed: u64) -> bool {
     (9_000_000..10_000_000).contains(&seed) || seed >= 10_000_000 && seed % 8 == 5
 }
 
+/// True if the loops of this seed delay a request behind a single one, and its sweepers wait while
+/// the log is busy. Tests and documents name other seeds, whose runs must stay as they are.
+pub fn has_delays(seed: u64) -> bool {
+    seed >= 11_000_000 && seed.is_multiple_of(2)
+}
+
 /// The world that a seed draws.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -105,6 +111,8 @@ pub struct Plan {
     pub slow_script_every: u64,
     /// See [`has_wake_ups`].
     pub has_wake_ups: bool,
+    /// See [`has_delays`].
+    pub has_delays: bool,
     /// True if two databases are caches (`clients/cache.rs`). The number of the seed decides it.
     pub evicts: bool,
     /// The lowest bound on the memory of a node in calm; 0 for none.
@@ -186,14 +194,7 @@ impl Plan {
             slow_clients: any(&[0, 0, 2, 20]),
             request_timeout: millis(any(&[300, 1_000, 3_000])),
             loops: any(&[0, 1, 1, 2]) as usize,
-            limits: Limits {
-                batch_commands_max: any(&[1, 2, 4096, 4096]) as usize,
-                batch_bytes_max: any(&[300, 1 << 20, 1 << 20]) as usize,
-                output_bytes_max: any(&[1, 10, 1 << 20, 1 << 20]) as usize,
-                stamp_writes_max: any(&[1, 2, 1024, 1024]) as usize,
-                request_bytes_max: any(&[300, 1 << 20, 1 << 20, 1 << 20]) as usize,
-                ..Limits::default()
-            },
+            limits: draw_limits(&mut any),
             settings,
             travel,
             wake_micros: any(&[50, 500, 5_000]),
@@ -216,6 +217,7 @@ impl Plan {
             second_repertoire: false,
             slow_script_every: 0,
             has_wake_ups: false,
+            has_delays: false,
             evicts: false,
             calm_memory_max: 0,
             follows: false,
@@ -254,5 +256,16 @@ fn draw_travel(any: &mut impl FnMut(&[u64]) -> u64) -> Travel {
         lost: any(&[0, 0, 0, 5, 30, 150]),
         doubled: any(&[0, 0, 0, 10, 100]),
         reorder: any(&[0, 0, 1]) == 1,
+    }
+}
+
+fn draw_limits(any: &mut impl FnMut(&[u64]) -> u64) -> Limits {
+    Limits {
+        batch_commands_max: any(&[1, 2, 4096, 4096]) as usize,
+        batch_bytes_max: any(&[300, 1 << 20, 1 << 20]) as usize,
+        output_bytes_max: any(&[1, 10, 1 << 20, 1 << 20]) as usize,
+        stamp_writes_max: any(&[1, 2, 1024, 1024]) as usize,
+        request_bytes_max: any(&[300, 1 << 20, 1 << 20, 1 << 20]) as usize,
+        ..Limits::default()
     }
 }

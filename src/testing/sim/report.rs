@@ -79,6 +79,8 @@ impl Report {
 pub struct Coverage {
     /// Requests that were coalesced with requests of other clients.
     pub coalesced: u64,
+    /// Turns of a loop after which a request still waited for its siblings.
+    pub delayed: u64,
     /// Answers to clients that share a loop.
     pub answered_by_loops: u64,
     /// Answers to clients that have a thread of their own.

@@ -8,7 +8,7 @@ use crate::testing::sim::groups;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::options::{Options, TraceDetail};
 use crate::testing::sim::plan::{
-    Plan, follows, has_documents, has_search, has_second_repertoire, has_wake_ups,
+    Plan, follows, has_delays, has_documents, has_search, has_second_repertoire, has_wake_ups,
     slow_script_every,
 };
 use crate::testing::sim::report::{Report, Violation, failure_of};
@@ -51,6 +51,7 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
     memory::limit(seed, options.mutant, &mut plan);
     plan.slow_script_every = slow_script_every(seed);
     plan.has_wake_ups = has_wake_ups(seed);
+    plan.has_delays = has_delays(seed);
     if has_documents(seed) || options.mutant == Some(Mutant::WildcardTakesFirst) {
         plan.add_documents();
     }

@@ -157,7 +157,7 @@ impl<'a> Player<'a> {
                 self.settle(answer);
             }
         }
-        assert!(self.coalescer.deadline().is_none() && !self.coalescer.has_requests());
+        assert!(self.coalescer.deadline().is_none() && self.coalescer.gathered() == 0);
         late
     }
 }

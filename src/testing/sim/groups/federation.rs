@@ -19,7 +19,8 @@ use crate::rng::Rng;
 use crate::store::Snapshot;
 use crate::testing::sim::options::Options;
 use crate::testing::sim::plan::{
-    Plan, has_documents, has_search, has_second_repertoire, has_wake_ups, slow_script_every,
+    Plan, has_delays, has_documents, has_search, has_second_repertoire, has_wake_ups,
+    slow_script_every,
 };
 use crate::testing::sim::report::GroupCoverage;
 use crate::testing::sim::scenario::Scenario;
@@ -94,6 +95,7 @@ impl Federation {
             plan.second_repertoire = has_second_repertoire(seed);
             plan.slow_script_every = slow_script_every(seed);
             plan.has_wake_ups = has_wake_ups(seed);
+            plan.has_delays = has_delays(seed);
             plan.held = held(seed, place);
             if plan.second_repertoire {
                 // A script looks at each stream in the end, and any group may be asked.

@@ -94,7 +94,7 @@ impl Monitoring for RecordingView<'_> {
 
     fn count_answered(&self, _: &Profile, _: &Answered, _: Option<AwaitedEntry>) {}
 
-    fn rest(&self, _: &Profile, _: &mut Answered) {}
+    fn rest(&self, _: &Profile) {}
 
     fn count_refused_for_memory(&self, _: u64) {}
 

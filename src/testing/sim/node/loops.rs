@@ -110,12 +110,15 @@ impl World {
         }
         self.cancel_overdue(node, place);
         self.ask_shell(node, place);
+        if self.loop_mut(node, place).is_some_and(|it| it.coalescer.gathered() > 0) {
+            self.coverage.delayed += 1;
+        }
         let Some(deadline) =
             self.loop_mut(node, place).and_then(|client_loop| client_loop.coalescer.deadline())
         else {
             return;
         };
-        // Sleep until the first request is overdue.
+        // Sleep until the first request is overdue, or a delay ends.
         let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
         let at = self.globally(node, deadline).max(self.now) + late;
         self.schedule_loop(node, place, at);

@@ -47,8 +47,12 @@ impl ClientLoop {
     pub fn new(plan: &Plan) -> ClientLoop {
         let inbox = Arc::<LoopInbox>::default();
         let reply_inbox = Arc::clone(&inbox) as Arc<dyn Inbox>;
+        let mut coalescer = Coalescer::new(reply_inbox, plan.request_timeout, &plan.limits);
+        if plan.has_delays {
+            coalescer.delay_eagerly();
+        }
         ClientLoop {
-            coalescer: Coalescer::new(reply_inbox, plan.request_timeout, &plan.limits),
+            coalescer,
             inbox,
             ready: BTreeSet::new(),
             turn_at: None,

@@ -1,0 +1,125 @@
+//! Group commit in a loop: a small request waits for more clients while many others are under way.
+//!
+//! An entry, or a round of reads, costs the nodes as much as several commands in it. Clients whose
+//! requests arrive one by one would get an entry for every few of them. So the next request waits
+//! for the answer to the earlier ones, as in Nagle's algorithm. That delays it little, because it
+//! would wait for their sync or their round anyway. The two bounds are PostgreSQL's
+//! `commit_siblings` and `commit_delay`: few clients never wait, and none waits long.
+//!
+//! A request waits before the shell has it. So it takes effect later, and nothing else changes.
+
+use std::time::Duration;
+
+use crate::clock::Now;
+
+/// A request waits only while at least this many clients are under way.
+pub(super) const SIBLINGS_MIN: usize = 16;
+
+/// It waits at most until this time after the latest request.
+const DELAY_MAX: Duration = Duration::from_millis(2);
+
+/// The clients whose writes are under way, or those whose reads are.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Siblings {
+    clients: usize,
+    sent_at: Now,
+}
+
+impl Siblings {
+    /// Notes a request of this many clients.
+    pub fn sent(&mut self, now: Now, clients: usize) {
+        (self.clients, self.sent_at) = (self.clients + clients, now);
+    }
+
+    /// Notes the answer to a request of this many clients.
+    pub fn answered(&mut self, clients: usize) {
+        self.clients -= clients;
+    }
+
+    /// The time until which a small request waits, if at least `min` clients are under way.
+    pub fn delay_until(&self, min: usize) -> Option<Now> {
+        (self.clients >= min).then(|| self.sent_at + DELAY_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::protocol::{LONG_BATCH_BYTES, Limits};
+    use crate::service::{Answer, Coalescer, Inbox, Request, RequestHandle, Ticket};
+
+    struct Nowhere;
+
+    impl Inbox for Nowhere {
+        fn put(&self, _: Ticket, _: Answer) -> bool {
+            false
+        }
+
+        fn wake(&self) {}
+    }
+
+    const START: Now = Now(1_000);
+
+    fn write(len: usize) -> Request {
+        Request::Write(vec![0; len].into())
+    }
+
+    /// The number of requests that leave at `now`.
+    fn ask(coalescer: &mut Coalescer, now: Now) -> usize {
+        let mut sent = 0;
+        coalescer.ask(now, |requests| {
+            sent = requests.len();
+            vec![RequestHandle::Forwarded; sent]
+        });
+        sent
+    }
+
+    /// A coalescer that has sent the writes of this many clients, with ticket 0.
+    fn with_writers(clients: usize) -> Coalescer {
+        let timeout = Duration::from_secs(1);
+        let mut coalescer = Coalescer::new(Arc::new(Nowhere), timeout, &Limits::default());
+        (0..clients).for_each(|client| coalescer.add(client, write(9), 1));
+        assert_eq!(ask(&mut coalescer, START), 1);
+        coalescer
+    }
+
+    #[test]
+    fn a_write_behind_many_others_waits_for_their_answer() {
+        let mut coalescer = with_writers(SIBLINGS_MIN);
+        coalescer.add(100, write(9), 1);
+        assert!(!coalescer.is_due(START));
+        assert_eq!(ask(&mut coalescer, START), 0);
+        assert!(coalescer.answered(0, Answer::Outcomes(Vec::new(), 1)).is_some());
+        assert_eq!(ask(&mut coalescer, START), 1);
+    }
+
+    #[test]
+    fn it_leaves_without_that_answer_when_the_delay_is_over() {
+        let mut coalescer = with_writers(SIBLINGS_MIN);
+        coalescer.add(100, write(9), 1);
+        assert_eq!(coalescer.deadline(), Some(START + DELAY_MAX));
+        assert_eq!(ask(&mut coalescer, START + DELAY_MAX), 1);
+    }
+
+    #[test]
+    fn a_write_behind_few_others_leaves_at_once() {
+        let mut coalescer = with_writers(SIBLINGS_MIN - 1);
+        coalescer.add(100, write(9), 1);
+        assert_eq!(ask(&mut coalescer, START), 1);
+    }
+
+    #[test]
+    fn reads_eventual_writes_and_large_batches_do_not_wait_for_writes() {
+        let pipeline = (write(9), Limits::default().batch_commands_max);
+        let (read, stamp) = ((Request::Read, 0), (Request::Stamp(Vec::new()), 0));
+        for (request, commands) in [read, stamp, (write(LONG_BATCH_BYTES), 1), pipeline] {
+            let mut coalescer = with_writers(SIBLINGS_MIN);
+            coalescer.add(100, write(9), 1);
+            coalescer.add(101, request, commands);
+            assert_eq!(ask(&mut coalescer, START), 1);
+            assert_eq!(coalescer.gathered(), 1, "the small write still waits");
+        }
+    }
+}
