@@ -25,6 +25,10 @@ const IDLE: Duration = Duration::from_millis(100);
 /// share the next one.
 const INTERVAL: Duration = Duration::from_millis(5);
 
+/// That pause while other entries bring the time into the log. Then expired keys vanish without the
+/// sweeper, and only their memory and their notifications wait.
+const BUSY_INTERVAL: Duration = Duration::from_millis(25);
+
 /// The most keys of a proposal. The store applies it within two milliseconds.
 const KEYS_MAX: usize = 1_000;
 
@@ -41,6 +45,9 @@ pub struct Sweeper {
     cursor: usize,
     /// True if the latest proposal had few keys.
     was_small: bool,
+    /// The time of the latest search, if that has found few keys.
+    searched: Option<UnixTime>,
+    is_eager: bool,
 }
 
 /// The next step of the sweeper, or of the evictor.
@@ -64,6 +71,12 @@ impl Sweep {
 }
 
 impl Sweeper {
+    /// A sweeper that searches as often on a busy log as on an idle one. Most seeds of the
+    /// simulator have it, and so see many sweeps in a short run.
+    pub fn eager() -> Sweeper {
+        Sweeper { is_eager: true, ..Sweeper::default() }
+    }
+
     /// The next step. `time` is the timestamp that a new entry would get now. `None` if this node
     /// does not lead.
     pub fn next(&mut self, time: Option<UnixTime>, store: &Store) -> Sweep {
@@ -80,8 +93,15 @@ impl Sweeper {
         if std::mem::take(&mut self.was_small) {
             return Sweep::Sleep(if store.is_following() { IDLE } else { INTERVAL });
         }
+        let since = |earlier: UnixTime| Duration::from_millis(time.0.saturating_sub(earlier.0));
+        let is_recent = |searched| searched < store.time() && since(searched) < BUSY_INTERVAL;
+        let log_is_busy = since(store.time()) < INTERVAL;
+        if log_is_busy && !self.is_eager && self.searched.is_some_and(is_recent) {
+            return Sweep::Sleep(INTERVAL);
+        }
         let mut keys = store.search_due(time, &mut self.cursor, (KEYS_MAX, RECORDS_MAX));
         self.was_small = keys.len() < KEYS_MAX;
+        self.searched = self.was_small.then_some(time);
         if keys.is_empty() {
             // The key with this deadline was written again. The search has corrected the store's
             // lower bound.
@@ -175,6 +195,24 @@ mod tests {
         // The second key waits for others. The third one does not.
         let times = [1_011, 1_011, 1_016, 1_016, 1_021, 1_026, 1_051];
         assert_eq!(times.map(&mut next), [0, 5, 0, 5, 5, 25, 0]);
+    }
+
+    #[test]
+    fn while_other_entries_bring_the_time_it_searches_seldom_and_afterwards_soon() {
+        let (mut sweeper, mut writer) = (Sweeper::default(), Writer::new());
+        let store = writer.store();
+        let mut asked_at = Vec::new();
+        for time in (1_000..1_075).step_by(5) {
+            if time <= 1_060 {
+                apply(&mut writer, time, set(&time.to_le_bytes(), 1));
+            }
+            while let Sweep::Ask(commands) = sweeper.next(Some(UnixTime(time)), &store) {
+                apply(&mut writer, time, commands);
+                asked_at.push(time);
+            }
+        }
+        assert_eq!(asked_at, [1_005, 1_030, 1_055, 1_065]);
+        assert_eq!(store.stats().keys, 0);
     }
 
     #[test]

@@ -172,7 +172,7 @@ impl Process {
             search: RefCell::default(),
             groups: None,
             follow: None,
-            sweeper: Sweeper::default(),
+            sweeper: if plan.has_delays { Sweeper::default() } else { Sweeper::eager() },
             evictor: Evictor::new(None, Rng::new(life)),
             sweep: None,
             changes: Vec::new(),
