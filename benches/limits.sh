@@ -3,7 +3,7 @@
 # Prints a Markdown table with a row or two for each part.
 #
 #   benches/limits.sh [PART ...]     kill freeze restart growth collections large snapshot connections idle
-#                                    elections documents
+#                                    elections stream documents
 #
 # Without a part all of them run, which takes about 20 minutes; `elections` alone takes ten. With
 # QUICK=1 in the environment they show only that they run. `restart`, `growth` and `collections` compare
@@ -321,6 +321,27 @@ ticks() {
     for pid in "${pids[@]}"; do sed 's/.*) //' "/proc/$pid/stat"; done | awk '{ n += $12 + $13 } END { print n }'
 }
 
+# xadd SEED REQUESTS PIPELINE: appends to the one stream of this seed, and prints the rate.
+xadd() {
+    warmup=0 bench --peers "$peers" --keep --keys 1 --seed "$1" --requests "$2" --pipeline "$3" \
+        --command 'XADD {key} * field {count}'
+    figure per_second
+}
+
+stream_part() {
+    local round long new
+    nodes=1 up
+    await_types
+    xadd 1 "$(many 10000000 100000)" 64 >/dev/null
+    for round in 2 3 4 5 6 7 8; do
+        long=$(xadd 1 200000 16)
+        new=$(xadd "$round" 200000 16)
+        calculate 'XADD|%.2f\n' "$long / $new"
+    done >"$scratch/ratios"
+    row 'XADDs a second to ten million entries ÷ to none' "$(medians <"$scratch/ratios" | cut -d'|' -f2)" ''
+    down
+}
+
 elections_part() {
     local term pause
     up
@@ -333,7 +354,7 @@ elections_part() {
 }
 
 parts=("$@")
-[ $# -gt 0 ] || parts=(kill freeze restart growth collections large snapshot connections idle elections)
+[ $# -gt 0 ] || parts=(kill freeze restart growth collections large snapshot connections idle elections stream)
 for part in "${parts[@]}"; do
     [ "$(type -t "${part}_part")" = function ] || fail "no part: $part (see $0)"
 done

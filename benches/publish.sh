@@ -2,7 +2,7 @@
 # Measures every figure that README.md and docs/performance.md show, in one run, and writes them between
 # the marks <!-- NAME --> and <!-- /NAME --> of both documents. Draws docs/charts/ as well.
 #
-#   benches/publish.sh              on a machine with nothing else to do: 40 minutes after the builds
+#   benches/publish.sh              on a machine with nothing else to do: over an hour after the builds
 #   benches/publish.sh --quick      shows in ten minutes that everything runs; leaves the documents alone
 #   benches/publish.sh --write      writes the results of the last whole run again, without measuring
 #   benches/publish.sh [--quick] TABLE ...
@@ -108,14 +108,14 @@ measure() {
         tls) part "$1" benches/tls.sh "$ROUNDS" ;;
         rivals) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} --report "$out" ;;
         costs) ;; # The run of the rivals has written it.
-        collections | applications) part "$1" "${rivals[@]}" "--$1" --report "$out/$1" ;;
+        collections | streams) part "$1" "${rivals[@]}" "--$1" --report "$out/$1" ;;
+        applications) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} "--$1" --report "$out/$1" ;;
         json) part "$1" "${rivals[@]}" --json --servers "$JSON_SERVER" --report "$out/$1" ;;
         documents) part "$1" benches/limits.sh documents ;;
-        search) part "$1" benches/search.sh --rounds "$ROUNDS" ;;
-        streams) part "$1" benches/streams.sh "$ROUNDS" ;;
+        search) part "$1" benches/search.sh --rounds 1 ;; # It builds three graphs and two large indexes.
         ranges) part "$1" benches/ranges.sh ;;
         memory) part "$1" benches/limits.sh collections ;;
-        data) part "$1" benches/limits.sh growth snapshot connections idle ;;
+        data) part "$1" benches/limits.sh growth stream snapshot connections idle ;;
         fronts) part "$1" cargo bench -p nodesync-benches --bench threads_vs_async -- --quick --rounds "$ROUNDS" ;;
     esac
 }

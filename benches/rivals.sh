@@ -2,7 +2,7 @@
 # Compares NodeSync with Redis, Valkey, etcd and a fixed commit of its own on this machine, and prints
 # medians as a Markdown table.
 #
-#   benches/rivals.sh [--collections | --applications | --json] [--rounds N] [--quick]
+#   benches/rivals.sh [--collections | --applications | --json | --streams] [--rounds N] [--quick]
 #                     [--only nodesync,redis,etcd] [--servers FILES] [--node-args FLAGS] [--report DIR]
 #
 # A round takes a minute or two. Needs redis-server or valkey-server, and etcd, and leaves out what is

@@ -100,7 +100,8 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// Runs a case for this time. With `preload` it writes the case's data first.
+    /// Runs a case for this time, or for its number of requests. With `preload` it writes the
+    /// case's data first.
     pub fn run(&self, case: Case, time: Duration, preload: bool) -> Result<Sample, String> {
         if case.work == Work::Job {
             return self.run_jobs(case, time);
@@ -113,11 +114,15 @@ impl Generator {
         // A case finds the keys of an earlier one.
         command.arg("--keep").args(case.work.flags());
         command.args(["--to", self.to, "--consistency", self.consistency]);
+        let length = match case.work.requests() {
+            Some(requests) => ("--requests", requests as f64),
+            None => ("--seconds", time.as_secs_f64()),
+        };
         let numbers = [
             ("--clients", case.clients as f64),
             ("--pipeline", case.pipeline as f64),
             ("--size", case.work.size() as f64),
-            ("--seconds", time.as_secs_f64()),
+            length,
             ("--warmup", 0.0),
         ];
         for (flag, number) in numbers {

@@ -14,8 +14,9 @@
 //!
 //! With `--collections` the loads are those on lists, hashes and sorted sets (`work`): at NodeSync
 //! in strong sessions, and at Redis that syncs each write, alone and with two replicas. With
-//! `--json` the same systems work on documents. With `--applications` the loads are longer values,
-//! scripts and a job queue, beside Redis with two replicas that its clients do not wait for.
+//! `--json` the same systems work on documents, and with `--streams` on a stream. With
+//! `--applications` the loads are longer values, scripts and a job queue, beside Redis with two
+//! replicas that its clients do not wait for.
 //!
 //! The exit code is 0 only if no run had an error. A system that is not installed is reported and
 //! left out.
@@ -63,8 +64,11 @@ struct Args {
     #[arg(long)]
     collections: bool,
     /// Measure longer values, expiry, a rate limiter script and BullMQ
-    #[arg(long, conflicts_with = "collections", alias = "scripts")]
+    #[arg(long, conflicts_with = "collections")]
     applications: bool,
+    /// Measure a stream with a group of consumers
+    #[arg(long, conflicts_with_all = ["collections", "applications", "json"])]
+    streams: bool,
     /// Measure commands on JSON documents; --servers must name a Redis that has them
     #[arg(long, conflicts_with_all = ["collections", "applications"], requires = "servers")]
     json: bool,
@@ -105,6 +109,7 @@ impl Args {
         match self {
             Args { collections: true, .. } => Suite::Collections,
             Args { applications: true, .. } => Suite::Applications,
+            Args { streams: true, .. } => Suite::Streams,
             Args { json: true, .. } => Suite::Json,
             _ => Suite::Strings,
         }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::cost::Cost;
 use crate::load::{Case, Generator, Sample};
 use crate::processes::{Process, until};
 use crate::systems::{Contestant, NODES, System};
-use crate::work::{LIMITER, Suite};
+use crate::work::{ENTRIES, LIMITER, Suite, Work};
 use crate::{etcd, redis};
 
 /// Time under load before the measured time.
@@ -63,11 +64,22 @@ impl Running {
     /// Measures a case for this time, after a warm-up that also writes the case's data.
     pub fn measure(&mut self, case: Case, time: Duration) -> Result<Sample, String> {
         let data = case.work.preload().map(|command| (command, case.work.size()));
-        self.load.run(case, WARM_UP, data.is_some_and(|data| self.data.insert(data)))?;
+        let lacks_data = data.is_some_and(|data| self.data.insert(data));
+        // A warm-up would use up the requests of a case that has a number of them.
+        let warms_up = case.work.requests().is_none();
+        if warms_up {
+            self.load.run(case, WARM_UP, lacks_data)?;
+        }
         let before = Cost::so_far(&self.servers, self.leader)?;
-        let sample = self.load.run(case, time, false)?;
+        let sample = self.load.run(case, time, lacks_data && !warms_up)?;
         let cost = Cost::so_far(&self.servers, self.leader)?.since(before, sample.operations);
         self.servers.iter_mut().try_for_each(Process::check)?;
+        match (case.work, &self.load) {
+            (Work::Xreadgroup, Load::Resp(load)) => check_pending(load, ENTRIES..=ENTRIES)?,
+            // The count of `{count}` and the numbers of the entries may begin one apart.
+            (Work::Xack, Load::Resp(load)) => check_pending(load, 0..=1)?,
+            _ => {}
+        }
         Ok(Sample { cost, ..sample })
     }
 
@@ -143,8 +155,9 @@ impl Setup {
         let leader = Reply::Integer(numbers[highest].into());
         // A cluster that is just being founded takes strings only.
         let write = match self.suite {
-            Suite::Strings => &["SET", "ready", "1"],
+            Suite::Strings => &["SET", "ready", "1"][..],
             Suite::Collections => &["LPUSH", "ready", "1"],
+            Suite::Streams => &["XTRIM", "ready", "MAXLEN", "0"],
             Suite::Json => &["JSON.DEL", "ready", "$"],
             Suite::Applications => &["SCRIPT", "LOAD", LIMITER],
         };
@@ -165,6 +178,19 @@ impl Setup {
 
     fn generator(&self, ports: Vec<u16>, consistency: &'static str) -> Generator {
         Generator { binary: self.binary.clone(), ports, to: "leader", consistency, wait: None }
+    }
+}
+
+/// Checks the number of pending entries in the only stream: a command that finds none is fast.
+fn check_pending(load: &Generator, expected: RangeInclusive<u64>) -> Result<(), String> {
+    let first = |words: &[&str]| match ask(load.ports[0], words)? {
+        Reply::Array(items) if !items.is_empty() => Ok(items[0].clone()),
+        reply => Err(format!("{}: {reply:?}", words[0])),
+    };
+    let Reply::Bulk(key) = first(&["KEYS", "bench:*"])? else { return Err("no stream".into()) };
+    match first(&["XPENDING", &String::from_utf8_lossy(&key), "g"])? {
+        Reply::Integer(pending) if expected.contains(&pending.unsigned_abs()) => Ok(()),
+        pending => Err(format!("{pending:?} entries are pending, not {expected:?}")),
     }
 }
 

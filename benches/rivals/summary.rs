@@ -35,7 +35,7 @@ fn loads(suite: Suite) -> Vec<(String, Case)> {
         Suite::Strings => {
             named("strong ", System::Strong).chain(named("eventual ", System::Eventual)).collect()
         }
-        Suite::Collections | Suite::Applications | Suite::Json => {
+        Suite::Collections | Suite::Applications | Suite::Json | Suite::Streams => {
             named("", System::Strong).collect()
         }
     }
@@ -71,7 +71,7 @@ pub fn table(suite: Suite, results: &Results) -> String {
             &[OWN, COPIES, ALONE, ETCD, BASELINE]
         }
         Suite::Strings => &[OWN, COPIES, ALONE, ETCD],
-        Suite::Collections | Suite::Json => &[OWN, COPIES, ALONE],
+        Suite::Collections | Suite::Json | Suite::Streams => &[OWN, COPIES, ALONE],
         Suite::Applications => &[OWN, AT_ALL, COPIES],
     };
     let heads: Vec<_> = columns.iter().map(|(head, _)| *head).collect();

@@ -83,6 +83,9 @@ impl System {
             Suite::Strings => self.with_strings(),
             Suite::Collections if syncs_each_write => plain_and_piped(&Work::ON_COLLECTIONS),
             Suite::Json if syncs_each_write => plain_and_piped(&Work::ON_DOCUMENTS),
+            Suite::Streams if syncs_each_write => {
+                Work::ON_STREAMS.map(|it| Case::new(it, 64)).into()
+            }
             Suite::Applications => {
                 let is_measured = |work: &Work| match self {
                     System::Strong | System::RedisCopiesNoWait => true,
@@ -93,7 +96,7 @@ impl System {
                 let works = Work::OF_APPLICATIONS.into_iter().filter(is_measured);
                 works.map(|work| Case::new(work, 64)).collect()
             }
-            Suite::Collections | Suite::Json => Vec::new(),
+            Suite::Collections | Suite::Json | Suite::Streams => Vec::new(),
         }
     }
 

@@ -15,6 +15,9 @@ const ELEMENTS: usize = 2_000;
 /// Members of a sorted set.
 const MEMBERS: usize = 1_000;
 
+/// Entries of the stream. Each is added, delivered and acknowledged once.
+pub const ENTRIES: u64 = 40_000;
+
 /// A rate limiter: counts a request, and starts the window of a counter that has no deadline.
 pub const LIMITER: &str = "local count = redis.call('INCR', KEYS[1]) \
     if redis.call('PTTL', KEYS[1]) < 0 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end \
@@ -41,6 +44,8 @@ pub enum Suite {
     Applications,
     /// Commands on JSON documents.
     Json,
+    /// The way of an entry through a stream and its group.
+    Streams,
 }
 
 impl Suite {
@@ -56,6 +61,7 @@ impl Suite {
                 "20,000 strings of 1 KB, 2,000 of 32 KB, 300 elements of a list, 50 of a hash"
             }
             Suite::Json => "100,000 JSON documents of 200 bytes",
+            Suite::Streams => "40,000 entries of one stream",
         }
     }
 }
@@ -86,6 +92,9 @@ pub enum Work {
     JsonSet,
     JsonGet,
     JsonNumIncrBy,
+    Xadd,
+    Xreadgroup,
+    Xack,
 }
 
 impl Work {
@@ -95,6 +104,9 @@ impl Work {
 
     /// Those on documents.
     pub const ON_DOCUMENTS: [Work; 3] = [Work::JsonSet, Work::JsonGet, Work::JsonNumIncrBy];
+
+    /// Those on a stream. Each needs the one before it.
+    pub const ON_STREAMS: [Work; 3] = [Work::Xadd, Work::Xreadgroup, Work::Xack];
 
     /// Those of applications.
     pub const OF_APPLICATIONS: [Work; 12] = [
@@ -116,6 +128,11 @@ impl Work {
     pub fn reads(self) -> bool {
         matches!(self, Work::Get | Work::Hget | Work::Zrangebyscore | Work::JsonGet)
             || matches!(self, Work::GetLong(_) | Work::Lrange | Work::Hgetall)
+    }
+
+    /// The number of its requests, if it uses up its data and so cannot run for a time.
+    pub fn requests(self) -> Option<u64> {
+        Work::ON_STREAMS.contains(&self).then_some(ENTRIES)
     }
 
     /// The bytes of its values.
@@ -160,6 +177,11 @@ impl Work {
             Work::JsonSet => (6, KEYS, ["--command", &preload]),
             Work::JsonGet => (6, KEYS, ["--command", "JSON.GET {key} $.address.city"]),
             Work::JsonNumIncrBy => (6, KEYS, ["--command", "JSON.NUMINCRBY {key} $.visits 1"]),
+            Work::Xadd => (14, 1, ["--command", "XADD {key} 1-* field {value}"]),
+            Work::Xreadgroup => {
+                (14, 1, ["--command", "XREADGROUP GROUP g c{random:64} COUNT 1 STREAMS {key} >"])
+            }
+            Work::Xack => (14, 1, ["--command", "XACK {key} g 1-{count}"]),
         };
         let (seed, keys) = (seed.to_string(), keys.to_string());
         let all = ["--seed", &seed, "--keys", &keys].into_iter().chain(flags);
@@ -170,6 +192,9 @@ impl Work {
     pub fn preload(self) -> Option<String> {
         match self {
             Work::Job | Work::Limiter(_) | Work::SetExpiring | Work::Incr | Work::Mset => None,
+            Work::Xadd | Work::Xreadgroup | Work::Xack => {
+                Some("XGROUP CREATE {key} g 0 MKSTREAM".to_owned())
+            }
             Work::Lrange => Some("RPUSH {key}".to_owned() + &" {value}".repeat(300)),
             Work::Hgetall => {
                 let fields = (0..50).map(|field| format!(" field{field} {{value}}"));
