@@ -21,7 +21,8 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 out=$root/target/publish
 quick='' write='' some=''
-tables=(failures modes groups transactions tls rivals costs collections memory json documents search applications streams ranges data fronts)
+tables=(applications profile streams rivals costs failures modes groups transactions tls collections memory json
+    documents search ranges data fronts)
 usage() { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' benches/publish.sh && exit 2; }
 case ${1:-} in
     --quick) quick=1 out+=-quick && shift ;;
@@ -107,6 +108,7 @@ measure() {
         transactions) part "$1" benches/transactions.sh "$ROUNDS" ;;
         tls) part "$1" benches/tls.sh "$ROUNDS" ;;
         rivals) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} --report "$out" ;;
+        profile) part "$1" cat "$out/applications/profile.md" ;;
         costs) ;; # The run of the rivals has written it.
         collections | streams) part "$1" "${rivals[@]}" "--$1" --report "$out/$1" ;;
         applications) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} "--$1" --report "$out/$1" ;;
@@ -197,6 +199,15 @@ headline() {
     take data 'ten million keys: memory for each' 'memory for a key'
 }
 
+# The rows that the manual leaves out, because it must stay short.
+declare -A left_out=(
+    [costs]='eventual'
+    [collections]='pipeline'
+    [json]='pipeline'
+    [search]='EF_RUNTIME|longest wait|10 % match|until a key|HNSW: memory|of a vector'
+    [profile]='100,000|SET, 1 KB|GET, 32|MSET|LRANGE|HGETALL'
+)
+
 [ -s "$out/${tables[-1]}.md" ] || die "there are no results in $out"
 mkdir -p "$out/documents/docs"
 cp README.md "$out/documents/"
@@ -206,7 +217,8 @@ place README.md headline <"$out/headline.md"
 { tr '\n' ' ' <"$out/measured.md" && echo; } | fold -s -w 120 | sed 's/ *$//' | place docs/performance.md measured
 for name in "${tables[@]}"; do
     # Not every script separates thousands.
-    sed -E ':again; s/( [0-9]+)([0-9]{3}[ ,])/\1,\2/; t again' "$out/$name.md" | place docs/performance.md "$name"
+    grep -Ev "${left_out[$name]:-^$}" "$out/$name.md" | sed -E ':again; s/( [0-9]+)([0-9]{3}[ ,])/\1,\2/; t again' |
+        place docs/performance.md "$name"
 done
 if [ -n "$quick" ]; then
     echo "the documents would be those in $out/documents" >&2

@@ -1,9 +1,13 @@
 //! Processor time, as Linux counts it in /proc. On a shared machine it is steadier than throughput,
 //! and it says what a server would do on a machine of its own.
 
-use std::fs;
+use std::{array, fs};
 
 use crate::processes::Process;
+
+/// The parts of a NodeSync leader's time. The loops that serve clients have two: the kernel's part
+/// is that of the sockets.
+pub const PARTS: [&str; 6] = ["sockets", "sessions", "scripts", "log, peers", "apply", "others"];
 
 /// The processor time that one operation has taken, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -16,6 +20,8 @@ pub struct Cost {
     pub followers: f64,
     /// Of the load generator.
     pub load: f64,
+    /// Of the leader, by [`PARTS`].
+    pub parts: [f64; PARTS.len()],
 }
 
 impl Cost {
@@ -31,6 +37,7 @@ impl Cost {
                 false => cost.followers += user + kernel,
             }
         }
+        cost.parts = parts(servers[leader].id())?;
         Ok(cost)
     }
 
@@ -41,6 +48,7 @@ impl Cost {
             kernel: (self.kernel - before.kernel) / operations,
             followers: (self.followers - before.followers) / operations,
             load: (self.load - before.load) / operations,
+            parts: array::from_fn(|at| (self.parts[at] - before.parts[at]) / operations),
         }
     }
 
@@ -54,6 +62,28 @@ impl Cost {
     pub fn limit(self, cores: usize) -> f64 {
         1e6 / ((self.leader() + self.followers + self.load) / cores as f64).max(self.load)
     }
+}
+
+/// The time of a process so far by [`PARTS`], which the names of its threads tell.
+fn parts(process: u32) -> Result<[f64; PARTS.len()], String> {
+    let path = format!("/proc/{process}/task");
+    let mut parts = [0.0; PARTS.len()];
+    for thread in fs::read_dir(&path).map_err(|error| format!("{path}: {error}"))?.flatten() {
+        let name = fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
+        let id = format!("{process}/task/{}", thread.file_name().display());
+        // A thread may end meanwhile.
+        let Ok([user, kernel, ..]) = times(&id) else { continue };
+        let (of_kernel, of_user) = match name.trim_end().split('-').next() {
+            Some("poll") => (0, 1),
+            Some("script") => (2, 2),
+            Some("wal" | "reader" | "replicate") => (3, 3),
+            Some("apply") => (4, 4),
+            _ => (5, 5),
+        };
+        parts[of_kernel] += kernel;
+        parts[of_user] += user;
+    }
+    Ok(parts)
 }
 
 /// The fields utime, stime, cutime and cstime of proc_pid_stat(5), in microseconds.

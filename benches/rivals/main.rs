@@ -87,7 +87,7 @@ struct Args {
     /// The Redis that loads this module
     #[arg(long, env = "REDISRAFT_SERVER", value_name = "FILE", default_value = "redis-server")]
     redisraft_server: PathBuf,
-    /// Directory for a chart (rivals.svg), processor times (costs.md) and all cases (cases.md)
+    /// Directory for a chart (rivals.svg), processor times (costs.md, profile.md) and cases.md
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
     /// A flag for NodeSync's nodes, or several; repeatable
@@ -228,9 +228,9 @@ fn run(args: &Args) -> Result<bool, String> {
         make_dir(dir)?;
         let chart = summary::chart(setup.suite, &results, about);
         let costs = summary::costs(setup.suite, &results);
-        for (name, text) in
-            [("rivals.svg", chart), ("costs.md", costs), ("cases.md", results.page())]
-        {
+        let profile = summary::profile(setup.suite, &results);
+        let tables = [("costs.md", costs), ("profile.md", profile), ("cases.md", results.page())];
+        for (name, text) in [("rivals.svg", chart)].into_iter().chain(tables) {
             let path = dir.join(name);
             std::fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))?;
         }

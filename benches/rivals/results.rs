@@ -77,7 +77,7 @@ impl Results {
         for Score { contestant, case, per_second, cost, p50, p99 } in self.scores() {
             let Spread { low, median, high } = per_second;
             let [low, median, high] = [low, median, high].map(|number| grouped(number, 0));
-            let Cost { user, kernel, followers, load } = cost;
+            let Cost { user, kernel, followers, load, .. } = cost;
             let _ = writeln!(
                 page,
                 "| {case} | {contestant} | {median} | {low}, {high} | {p50:.3}, {p99:.3} | \
@@ -97,6 +97,10 @@ impl Results {
                 kernel: median(|it| it.cost.kernel)?,
                 followers: median(|it| it.cost.followers)?,
                 load: median(|it| it.cost.load)?,
+                parts: std::array::from_fn(|at| {
+                    let times = samples.iter().map(|it| it.cost.parts[at]);
+                    Spread::of(times).map_or(0.0, |it| it.median)
+                }),
             };
             let (p50, p99) = (median(|it| it.p50)?, median(|it| it.p99)?);
             let per_second = spread(|it| it.per_second)?;

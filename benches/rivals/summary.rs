@@ -2,6 +2,7 @@
 
 use nodesync::tools::chart::{Bar, BarChart, Figure, Panel, grouped};
 
+use crate::cost::PARTS;
 use crate::load::Case;
 use crate::results::{Results, Score};
 use crate::systems::{Contestant, System};
@@ -101,6 +102,16 @@ pub fn costs(suite: Suite, results: &Results) -> String {
         let Some(Score { cost, .. }) = best(results, OWN, case) else { continue };
         let times = [cost.user, cost.kernel, cost.followers, cost.load].map(micros);
         table += &row(&name, times.into_iter().chain([grouped(cost.limit(cores), 0)]).map(Some));
+    }
+    table
+}
+
+/// The time of NodeSync's leader for an operation, by its threads.
+pub fn profile(suite: Suite, results: &Results) -> String {
+    let mut table = head("the leader's µs for an operation", &PARTS);
+    for (name, case) in loads(suite) {
+        let Some(Score { cost, .. }) = best(results, OWN, case) else { continue };
+        table += &row(&name, cost.parts.map(|time| Some(format!("{:.1}", time.max(0.0)))));
     }
     table
 }
