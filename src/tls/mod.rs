@@ -153,6 +153,34 @@ impl Peek for mio::net::TcpStream {
     }
 }
 
+/// A socket that notes whether its latest read was short, and so has taken all that had arrived.
+struct Draining<S> {
+    socket: S,
+    is_drained: bool,
+}
+
+impl<S: Read> Read for Draining<S> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let len = self.socket.read(bytes)?;
+        self.is_drained = len < bytes.len();
+        Ok(len)
+    }
+}
+
+impl<S: Write> Write for Draining<S> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.socket.write(bytes)
+    }
+
+    fn write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.socket.write_vectored(pieces)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.socket.flush()
+    }
+}
+
 /// A socket, with or without TLS.
 pub struct Wire<'a, S> {
     /// The socket.
@@ -187,6 +215,26 @@ where
         let len = received.len().min(bytes.len());
         bytes[..len].copy_from_slice(&received[..len]);
         Ok(len)
+    }
+
+    /// Reads once from a socket that does not block. The flag is false if nothing more has arrived,
+    /// which spares the caller a read in vain.
+    ///
+    /// # Errors
+    /// As for `read`.
+    pub fn read_arrived(&mut self, bytes: &mut [u8]) -> io::Result<(usize, bool)> {
+        let mut socket = Draining { socket: self.socket, is_drained: false };
+        let Some(tls) = &mut self.tls else {
+            return Ok((socket.read(bytes)?, !socket.is_drained));
+        };
+        // Decrypted bytes may be waiting. Then this leaves the socket alone, which may hold more.
+        if tls.received(&mut socket)?.is_empty() {
+            return Ok((0, true));
+        }
+        let len = tls.0.reader().read(bytes)?;
+        let is_used_up =
+            tls.0.reader().fill_buf().is_err_and(|it| it.kind() == ErrorKind::WouldBlock);
+        Ok((len, !(is_used_up && socket.is_drained)))
     }
 
     /// Finishes the handshake, for the end that has connected. The socket must block.

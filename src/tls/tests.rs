@@ -2,6 +2,8 @@
 //! cannot be read.
 
 use std::fs;
+use std::io::{ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,6 +11,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::{ClientConnection, ServerConnection};
 
 use super::certificates::{Certificates, Demand, Files};
+use super::{Tls, Wire};
 
 /// A certificate that may sign others.
 pub struct Authority {
@@ -123,6 +126,36 @@ fn certificates_and_keys_are_the_same_however_they_were_saved() {
         let client = load(&trusting(scratch.path(), save_as(&authority.pem)));
         assert_eq!(shake(&server, &client), Ok(1), "{form}");
     }
+}
+
+#[test]
+fn a_read_says_that_nothing_more_has_arrived_only_if_that_is_so() {
+    let (scratch, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca"));
+    let (certificate, key) = authority.issue();
+    let server = load(&own(scratch.path(), certificate, key)).server().unwrap();
+    let client = load(&trusting(scratch.path(), &authority.pem)).client().unwrap();
+    let (mut server, mut client) = (Tls::accept(server).ok(), Tls::dial(client, "localhost").ok());
+    let (near, far) = UnixStream::pair().unwrap();
+    near.set_nonblocking(true).unwrap();
+    far.set_nonblocking(true).unwrap();
+    let (mut server, mut client) = (Wire::new(&near, &mut server), Wire::new(&far, &mut client));
+    // A read drives the handshake.
+    for _ in 0..3 {
+        for wire in [&mut client, &mut server] {
+            assert_eq!(wire.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+        }
+    }
+    let mut read = |room: usize| server.read_arrived(&mut vec![0; room]).unwrap();
+    client.write_all(b"PING").unwrap();
+    assert_eq!(read(64), (4, false));
+    client.write_all(b"abcdef").unwrap();
+    assert_eq!(read(4), (4, true), "decrypted bytes are left");
+    client.write_all(b"ghi").unwrap();
+    assert_eq!(read(64), (2, true), "the socket holds the next record");
+    assert_eq!(read(64), (3, false));
+    client.write_all(b"QUIT").unwrap();
+    client.end();
+    assert_eq!([read(64), read(64)], [(4, true), (0, true)], "the end is yet to be read");
 }
 
 #[test]

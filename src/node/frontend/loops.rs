@@ -20,7 +20,7 @@
 //! A connection stays until its request is answered, even if the other end has closed. So its key
 //! in the loop still means the same client when the answer comes.
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::mem;
 use std::net::{IpAddr, Shutdown};
 use std::sync::Arc;
@@ -439,17 +439,15 @@ impl ServingLoop<'_> {
         }
         let space = client.driver.space();
         let room = space.len();
-        match Wire::new(&conn.stream, &mut conn.tls).read(space) {
-            Ok(0) if client.driver.end_input() => {
+        match Wire::new(&conn.stream, &mut conn.tls).read_arrived(space) {
+            Ok((0, _)) if client.driver.end_input() => {
                 conn.is_readable = false;
                 self.go_on(key);
             }
-            Ok(0) => self.remove(key),
-            Ok(len) => {
-                // A short read has emptied the socket, and the system will report new bytes. But it
-                // reports the end of the stream only once. And TLS may hold more decrypted bytes
-                // than one read returns.
-                conn.is_readable = len == room || conn.has_hung_up || conn.tls.is_some();
+            Ok((0, _)) => self.remove(key),
+            Ok((len, may_have_more)) => {
+                // The system will report new bytes, but it reports the end of the stream only once.
+                conn.is_readable = may_have_more || conn.has_hung_up;
                 client.driver.filled(len);
                 client.client.traffic.add_input(len);
                 client.client.rests.store(false, Ordering::Relaxed);
