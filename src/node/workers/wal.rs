@@ -13,7 +13,7 @@
 
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, Select, Sender};
 
 use crate::node::process::files::FileWal;
 use crate::node::state::queues::{SnapshotWork, WalWork};
@@ -39,7 +39,10 @@ pub fn run(
 ) {
     let mut after: Vec<Envelope> = Vec::new();
     let mut barriers: Vec<Sender<()>> = Vec::new();
-    while let Ok(first) = work.recv() {
+    // `recv` spins and yields before it sleeps, but the next job is far off. A `Select` does not.
+    let mut select = Select::new();
+    select.recv(work);
+    while let Ok(first) = select.select().recv(work) {
         let (mut is_stopping, mut spare_checked) = (false, false);
         let mut last_job: JobNo = 0;
         let mut entries: Option<(Index, Index)> = None;
