@@ -393,7 +393,9 @@ impl<'a> Batch<'a> {
     /// record if the key existed.
     pub fn settle(&mut self, event: Event, record: &Record, replaced: Replaced) -> Option<Record> {
         let Replaced { base, overlay, freed } = replaced;
-        self.ledger.garbage.add(freed);
+        if !freed.is_empty() {
+            self.ledger.garbage.add(freed);
+        }
         self.supersede(overlay, !record.has_value());
         // In this order: two deletions of a key in one batch have the same version.
         if let Some(old) = &base {

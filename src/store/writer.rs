@@ -20,7 +20,7 @@ use super::prefetch;
 use super::requests::{Admission, AppliedRequests};
 use super::slot::slots_of;
 use super::snapshot::Snapshot;
-use crate::codec::Malformed;
+use crate::codec::{Malformed, Reader};
 use crate::commands::Command;
 use crate::types::{
     Entry, Founding, Index, Key, Members, Outcome, Payload, Publication, ReplyBudget, SnapshotMeta,
@@ -312,14 +312,17 @@ impl Writer {
         batch.throttle = throttle;
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.
-        let (mut rest, mut group) = (Command::decode_all(commands).peekable(), Vec::new());
-        while rest.peek().is_some() {
-            for command in rest.by_ref().take(prefetch::GROUP) {
-                group.push(command?);
+        let (mut rest, mut group) = (Reader::new(commands), Vec::new());
+        while !rest.is_empty() {
+            group.clear();
+            while group.len() < prefetch::GROUP && !rest.is_empty() {
+                group.push(Command::decode(&mut rest)?);
             }
             self.store.prefetch_keys_of(group.iter());
-            for command in group.drain(..) {
-                outcomes.extend(batch.run(&command)?);
+            for command in &group {
+                if let Some(outcome) = batch.run(command)? {
+                    outcomes.push(outcome);
+                }
             }
         }
         Ok(outcomes)

@@ -125,6 +125,16 @@ impl Parser {
                 }
             }
         };
+        // Most requests arrive whole. Only for the others need the parser keep its place.
+        let mut at = self.at;
+        while missing > 0
+            && self.bulk.is_none()
+            && let Some(span) = whole_word(unread, at, bounds)
+        {
+            spans.push(span);
+            (at, missing) = (span.end() + 2, missing - 1);
+        }
+        self.at = at;
         while missing > 0 {
             let Some(span) = self.word(unread, bounds, missing - 1)? else {
                 self.missing = Some(missing);
@@ -302,6 +312,17 @@ impl Rest {
         }
         Ok(at)
     }
+}
+
+/// The word whose `$` line is at `at`, if it is complete, valid and within the bounds.
+#[inline]
+fn whole_word(unread: &[u8], at: usize, bounds: &Bounds) -> Option<Span> {
+    let [b'$', line @ ..] = unread.get(at..)? else { return None };
+    let Length::Is(len, line_len) = length_line(line) else { return None };
+    let len = usize::try_from(len).ok().filter(|len| *len <= bounds.value_bytes_max)?;
+    let [b'\r', b'\n', ..] = line.get(line_len..)?.get(len..)? else { return None };
+    let start = at + 1 + line_len;
+    (start + len + 2 <= bounds.request_bytes_max).then(|| Span::new(start, start + len))
 }
 
 /// The content of a length line, without its marker.

@@ -38,28 +38,31 @@ fn has_brace(key: &[u8]) -> bool {
     found || rest.contains(&b'{')
 }
 
-/// CRC16/XMODEM: polynomial 0x1021, start 0, most significant bit first, no final xor. Takes four
-/// bytes a step, whose table look-ups are independent: three times as fast as byte by byte.
+/// CRC16/XMODEM: polynomial 0x1021, start 0, most significant bit first, no final xor. Takes eight
+/// bytes a step, then four, whose table look-ups are independent of each other.
 #[inline]
 fn crc16(bytes: &[u8]) -> u16 {
-    let (fours, rest) = bytes.as_chunks();
-    let crc = fours.iter().fold(0, |crc: u16, &[a, b, c, d]| {
-        let [high, low] = crc.to_be_bytes();
-        let place = usize::from;
-        CRC16[3][place(high ^ a)]
-            ^ CRC16[2][place(low ^ b)]
-            ^ CRC16[1][place(c)]
-            ^ CRC16[0][place(d)]
-    });
+    let (eights, rest) = bytes.as_chunks::<8>();
+    let (fours, rest) = rest.as_chunks::<4>();
+    let crc = fours.iter().fold(eights.iter().fold(0, crc16_step), crc16_step);
     rest.iter().fold(crc, |crc: u16, &byte| {
         let [high, low] = crc.to_be_bytes();
         u16::from_be_bytes([low, 0]) ^ CRC16[0][usize::from(high ^ byte)]
     })
 }
 
-/// The contribution of a byte to the checksum, with none to three bytes behind it.
-static CRC16: [[u16; 256]; 4] = {
-    let mut tables = [[0; 256]; 4];
+/// The checksum after two or more further bytes.
+#[inline]
+fn crc16_step<const LEN: usize>(crc: u16, bytes: &[u8; LEN]) -> u16 {
+    let (mut bytes, [high, low]) = (*bytes, crc.to_be_bytes());
+    (bytes[0], bytes[1]) = (bytes[0] ^ high, bytes[1] ^ low);
+    let tables = CRC16[..LEN].iter().rev();
+    tables.zip(bytes).fold(0, |crc, (table, byte)| crc ^ table[usize::from(byte)])
+}
+
+/// The contribution of a byte to the checksum, with none to seven bytes behind it.
+static CRC16: [[u16; 256]; 8] = {
+    let mut tables = [[0; 256]; 8];
     let mut byte = 0;
     while byte < 256 {
         let mut crc = (byte as u16) << 8;
