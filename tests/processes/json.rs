@@ -224,9 +224,9 @@ fn a_small_change_of_a_large_document_is_a_small_command_in_changes() {
     // The feed could not hold the document.
     let cluster = Cluster::start(1, &["--feed-memory", "64kb"]);
     let client = &mut cluster.nodes[0].resp();
-    create(client, "doc", 100_000);
+    create(client, "doc", 10_000);
     let (position, _) = changes(client, "$", &[]);
-    let lines = ["JSON.NUMINCRBY doc $.rows[70000].hits 2", "JSON.ARRAPPEND doc $.rows null"];
+    let lines = ["JSON.NUMINCRBY doc $.rows[7000].hits 2", "JSON.ARRAPPEND doc $.rows null"];
     lines.iter().for_each(|line| assert_eq!(ask(client, line).error(), None));
     let found = ask(client, &format!("CHANGES SINCE {position} COMMANDS"));
     let commands = found.items()[1].items().iter().flat_map(|change| change.items()[3].items());

@@ -2,7 +2,9 @@
 //! says so and passes.
 
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
@@ -20,7 +22,7 @@ fn find_haproxy() -> Option<&'static str> {
         .find(|program| Command::new(program).arg("-v").output().is_ok())
 }
 
-/// Starts HAProxy with the shipped file, in which only the addresses are replaced.
+/// Starts HAProxy with the shipped file, with other addresses and a socket for questions.
 fn start_proxy(haproxy: &str, port: u16, cluster: &Cluster) -> KillOnDrop {
     let shipped = ["10.0.0.1:5000", "10.0.0.2:5000", "10.0.0.3:5000", "127.0.0.1:6379"];
     let own = cluster.addresses().into_iter().chain([format!("127.0.0.1:{port}")]);
@@ -29,12 +31,31 @@ fn start_proxy(haproxy: &str, port: u16, cluster: &Cluster) -> KillOnDrop {
         assert!(text.contains(shipped), "the file no longer names {shipped}");
         text = text.replace(shipped, &own);
     }
+    text += &format!("\nglobal\n    stats socket {}\n", stats_socket(cluster).display());
     let file = cluster.scratch.path().join("haproxy.cfg");
     fs::write(&file, text).unwrap();
     let mut command = Command::new(haproxy);
     // -dW refuses a file with warnings. Without -n, HAProxy sizes its tables by `ulimit -n`.
     command.args(["-db", "-dW", "-n", "100", "-f"]).arg(file).stdin(Stdio::null());
     KillOnDrop(command.spawn().unwrap())
+}
+
+fn stats_socket(cluster: &Cluster) -> PathBuf {
+    cluster.scratch.path().join("haproxy.sock")
+}
+
+/// Waits until each node has passed enough checks to outlast an election. After HAProxy's start, a
+/// single failed check marks a node as down.
+fn await_full_health(cluster: &Cluster) {
+    // `rise` + `fall` - 1, in the column `srv_check_health`.
+    let is_healthy = |line: &&str| line.split(' ').nth(12) == Some("4");
+    eventually("the proxy trusts all nodes", SOON, || {
+        let (mut socket, mut state) =
+            (UnixStream::connect(stats_socket(cluster)).ok()?, String::new());
+        socket.write_all(b"show servers state\n").ok()?;
+        socket.read_to_string(&mut state).ok()?;
+        (state.lines().filter(is_healthy).count() == cluster.nodes.len()).then_some(())
+    });
 }
 
 /// Returns a connection through the proxy, once the proxy chooses this node.
@@ -57,6 +78,7 @@ fn haproxy_leads_clients_past_a_killed_node_and_a_silent_one() {
     let (second, highest) = (cluster.nodes[1].port, cluster.nodes[2].port);
     let port = Port::take();
     let _proxy = start_proxy(haproxy, port.number, &cluster);
+    await_full_health(&cluster);
     let mut client = connect_to(highest, port.number);
     assert_eq!(ask(&mut client, "INCR visits"), Reply::Integer(1));
 
