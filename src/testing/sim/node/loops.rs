@@ -97,9 +97,13 @@ impl World {
         let ready = self.loop_mut(node, place).map(|client_loop| mem::take(&mut client_loop.ready));
         let mut requests = 0;
         for connection in ready.unwrap_or_default() {
+            let commits = self.oracle.commits();
             if let Some((request, commands)) = self.serve(connection)
                 && let Some(client_loop) = self.loop_mut(node, place)
             {
+                if matches!(request, Request::Read) {
+                    client_loop.client_floors.insert(connection, commits);
+                }
                 client_loop.coalescer.add(connection, request, commands);
                 requests += 1;
             }
@@ -176,6 +180,9 @@ impl World {
         let stamped = client_loop.stamped.remove(&ticket).unwrap_or_else(|| Vec::new().into());
         // `None`: the request was cancelled.
         let Some(answer) = client_loop.coalescer.answered(ticket, answer) else { return };
+        // No client may have joined the request after it was sent.
+        let of_clients = answer.clients().filter_map(|it| client_loop.client_floors.get(&it));
+        let floor = floor.map(|floor| of_clients.copied().fold(floor, Index::max));
         // Linearizability of reads (thesis §6.4): the store must cover all that any node knew to be
         // committed when the read was requested.
         if matches!(answer.answer(), Answer::MayRead)

@@ -36,6 +36,8 @@ pub struct ClientLoop {
     pub turn_at: Option<Now>,
     /// For each read under way: the number of commits known to any node when it was requested.
     pub read_floors: BTreeMap<Ticket, Index>,
+    /// The same for the latest read of each connection, when the loop took it.
+    pub client_floors: BTreeMap<usize, Index>,
     /// For each stamping under way: the latest version that the node had applied when it was asked.
     pub stamp_floors: BTreeMap<Ticket, Version>,
     /// For each stamping that is done and not answered yet: its writes.
@@ -57,6 +59,7 @@ impl ClientLoop {
             ready: BTreeSet::new(),
             turn_at: None,
             read_floors: BTreeMap::new(),
+            client_floors: BTreeMap::new(),
             stamp_floors: BTreeMap::new(),
             stamped: BTreeMap::new(),
         }
