@@ -202,9 +202,14 @@ headline() {
 # The rows that the manual leaves out, because it must stay short.
 declare -A left_out=(
     [costs]='eventual'
-    [collections]='pipeline'
+    [collections]='pipeline|RPOP'
+    [memory]='of 100 '
     [json]='pipeline'
-    [search]='EF_RUNTIME|longest wait|10 % match|until a key|HNSW: memory|of a vector'
+    [search]='EF_RUNTIME|longest wait|10 % match|until a key|HNSW: memory|of a vector|tags and number'
+    [ranges]='reversed'
+    [modes]='p99'
+    [groups]='1 client'
+    [fronts]='eventual'
     [profile]='100,000|SET, 1 KB|GET, 32|MSET|LRANGE|HGETALL'
 )
 
