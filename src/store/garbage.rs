@@ -5,11 +5,8 @@
 //! its pages, and that must not be the client's thread, which serves others too. So garbage keeps
 //! an object until nobody else does.
 
-use std::sync::Arc;
-
 use super::Store;
 use super::base::Base;
-use super::key_order::KeyOrder;
 use super::slot::slots_of;
 use crate::types::Record;
 
@@ -18,13 +15,14 @@ use crate::types::Record;
 pub struct Garbage {
     objects: Vec<Record>,
     slots: Vec<Base>,
-    orders: Vec<Arc<KeyOrder>>,
+    /// Of any type, so that this module needs none of those that use it.
+    others: Vec<Box<dyn Send>>,
 }
 
 impl Garbage {
     /// True if there is nothing to free.
     pub fn is_empty(&self) -> bool {
-        self.objects.is_empty() && self.slots.is_empty() && self.orders.is_empty()
+        self.objects.is_empty() && self.slots.is_empty() && self.others.is_empty()
     }
 
     /// Takes in the large ones of these records, which the store needs no more.
@@ -37,9 +35,9 @@ impl Garbage {
         self.slots.extend(slots);
     }
 
-    /// Takes in orders of keys that have ended.
-    pub(super) fn add_orders(&mut self, orders: &mut Vec<Arc<KeyOrder>>) {
-        self.orders.append(orders);
+    /// Takes in any other large structure.
+    pub(super) fn add_other(&mut self, other: impl Send + 'static) {
+        self.others.push(Box::new(other));
     }
 
     /// Frees what nobody else holds, and puts the rest into `held`.

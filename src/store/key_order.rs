@@ -10,6 +10,7 @@
 //! The lock of a slot comes before all locks here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -244,7 +245,7 @@ impl Store {
             !has_memory || idle_ms > IDLE_MS_MAX
         };
         ended.extend(current.extract_if(.., is_over).map(|(_, order)| order));
-        garbage.add_orders(ended);
+        mem::take(ended).into_iter().for_each(|order| garbage.add_other(order));
         self.key_orders.are_used.store(!current.is_empty(), Ordering::Relaxed);
     }
 
