@@ -61,6 +61,9 @@ pub(super) struct Batch<'a> {
     pub stage: Option<Stage>,
     /// The number of its writes.
     pub writes: u64,
+    /// The record that the latest SET has replaced, for the next one of the same length. It is in
+    /// the processor's cache, and a block from the allocator seldom is.
+    pub spare: Option<Record>,
     /// `None` in a cluster of one group, and in a script's run, which judges each key itself.
     pub layout: Option<Arc<Layout>>,
     /// True once a command of the current connection had the outcome `Elsewhere`.
@@ -94,6 +97,7 @@ impl<'a> Batch<'a> {
             changes,
             stage,
             writes,
+            spare: None,
             layout,
             has_refused,
             is_foreign: false,
@@ -430,7 +434,11 @@ impl<'a> Batch<'a> {
         let Some(changes) = &mut self.changes else { return };
         // Relaxed: no other memory depends on these counters.
         match modification {
-            Modification::Write { .. } => _ = self.store.changes.fetch_add(1, Ordering::Relaxed),
+            // Only the one writer counts, so each write can do without a locked instruction.
+            Modification::Write { .. } => {
+                let count = &self.store.changes;
+                count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+            }
             Modification::Expiry(_) => _ = self.store.expired.fetch_add(1, Ordering::Relaxed),
             Modification::ExpiryOfAllFields(hash) => {
                 let fields = hash.collection().map_or(0, |hash| hash.count());

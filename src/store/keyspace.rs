@@ -103,6 +103,13 @@ impl Keyspace for Batch<'_> {
         self.settle(event, &record, replaced)
     }
 
+    fn overwrite(&mut self, event: Event, key: &[u8], value: &[u8], expiry: Option<UnixTime>) {
+        let spare = self.spare.take().filter(|_| expiry.is_none_or(|expiry| self.now() <= expiry));
+        let reused = spare.and_then(|spare| spare.reused(self.version(), key, value, expiry));
+        let record = reused.unwrap_or_else(|| self.string(key, value, expiry));
+        self.spare = self.put(event, record).filter(Record::is_reusable);
+    }
+
     fn put_all(&mut self, event: Event, records: Vec<Record>) -> i64 {
         if self.stage.is_some() {
             return records.into_iter().map(|it| i64::from(self.put(event, it).is_some())).sum();

@@ -63,6 +63,15 @@ enum Head {
     Apart(Box<Apart>),
 }
 
+impl Head {
+    /// The head of a new flat record.
+    fn flat(version: Version, key: &[u8], form: Form) -> Head {
+        let key_len = u32::try_from(key.len()).expect("limits keep keys far below 4 GiB");
+        let (accessed_after, frequency) = (0.into(), access::FREQUENCY_OF_NEW.into());
+        Head::Flat { version, key_len, form, accessed_after, frequency }
+    }
+}
+
 /// What stands behind the key in a flat record. It fills the head, so that the compiler
 /// tells the forms of a head by it and has no place for a tag in front. There a tag would often be
 /// in another cache line than the key, and each look-up would read both.
@@ -152,6 +161,11 @@ struct LongText {
 /// The length of a deadline behind a value.
 const DEADLINE_LEN: usize = size_of::<u64>();
 
+/// The most bytes behind the head of a short record.
+const SHORT_LEN_MAX: usize = 4 << 10;
+
+static ZEROS: [u8; SHORT_LEN_MAX] = [0; SHORT_LEN_MAX];
+
 /// The memory of a record beside its key and its value: the head, a count and a length.
 const RECORD_HEAD_BYTES: usize = 32;
 
@@ -235,29 +249,47 @@ impl Record {
         deadline: Option<UnixTime>,
         fill: impl FnOnce(&mut [u8]),
     ) -> Record {
-        let key_len = u32::try_from(key.len()).expect("limits keep keys far below 4 GiB");
-        let (accessed_after, frequency) = (0.into(), access::FREQUENCY_OF_NEW.into());
-        let head = Head::Flat { version, key_len, form, accessed_after, frequency };
-        let behind = if deadline.is_some() { DEADLINE_LEN } else { 0 };
-        let len = key.len() + value_len + behind;
+        let (head, len) = (Head::flat(version, key, form), flat_len(key, value_len, deadline));
         // Zeros first: that costs no more than joining the parts in a buffer, and saves a second
-        // copy.
-        let mut arc = match cfg!(debug_assertions) {
-            false => ThinArc::from_header_and_iter(head, iter::repeat_n(0, len)),
-            // Without optimization the iterator takes seconds for a long value.
-            true => ThinArc::from_header_and_slice(head, &vec![0; len]),
+        // copy. The iterator is slow for a short value, and without optimization for any.
+        let mut arc = match ZEROS.get(..len) {
+            Some(zeros) => ThinArc::from_header_and_slice(head, zeros),
+            None if cfg!(debug_assertions) => ThinArc::from_header_and_slice(head, &vec![0; len]),
+            None => ThinArc::from_header_and_iter(head, iter::repeat_n(0, len)),
         };
         arc.with_arc_mut(|arc| {
             let record = Arc::get_mut(arc).expect("a new record is not shared yet");
-            let (of_key, rest) = record.slice_mut().split_at_mut(key.len());
-            let (of_value, of_deadline) = rest.split_at_mut(value_len);
-            of_key.copy_from_slice(key);
-            fill(of_value);
-            if let Some(deadline) = deadline {
-                of_deadline.copy_from_slice(&deadline.0.to_le_bytes());
-            }
+            fill(lay_out(record.slice_mut(), key, deadline));
         });
         Record(arc)
+    }
+
+    /// True for a short record that nobody else holds: [`Record::reused`] can take its memory.
+    pub fn is_reusable(&self) -> bool {
+        matches!(self.head(), Head::Flat { .. })
+            && self.0.slice.len() <= SHORT_LEN_MAX
+            && !self.is_shared()
+    }
+
+    /// A new record of a text in the memory of this one. `None` if this one is shared, or if the
+    /// new one has another length.
+    pub fn reused(
+        mut self,
+        version: Version,
+        key: &[u8],
+        value: &[u8],
+        deadline: Option<UnixTime>,
+    ) -> Option<Record> {
+        if self.0.slice.len() != flat_len(key, value.len(), deadline) {
+            return None;
+        }
+        self.0.with_arc_mut(|arc| {
+            let record = Arc::get_mut(arc)?;
+            *record.header_mut() = Head::flat(version, key, Form::of(None, deadline.is_some()));
+            lay_out(record.slice_mut(), key, deadline).copy_from_slice(value);
+            Some(())
+        })?;
+        Some(self)
     }
 
     /// A record of a text in chunks.
@@ -591,6 +623,22 @@ impl Record {
     }
 }
 
+/// The number of bytes behind the head of a flat record.
+fn flat_len(key: &[u8], value_len: usize, deadline: Option<UnixTime>) -> usize {
+    key.len() + value_len + deadline.map_or(0, |_| DEADLINE_LEN)
+}
+
+/// Writes key and deadline into the bytes of a flat record. Returns the place of its value.
+#[inline]
+fn lay_out<'a>(bytes: &'a mut [u8], key: &[u8], deadline: Option<UnixTime>) -> &'a mut [u8] {
+    let (of_key, rest) = bytes.split_at_mut(key.len());
+    of_key.copy_from_slice(key);
+    let Some(deadline) = deadline else { return rest };
+    let (of_value, of_deadline) = rest.split_at_mut(rest.len() - DEADLINE_LEN);
+    of_deadline.copy_from_slice(&deadline.0.to_le_bytes());
+    of_value
+}
+
 /// True if a collection needs no place apart from its record.
 fn is_flat(collection: &Collection) -> bool {
     collection.is_empty() || !collection.is_large()
@@ -663,6 +711,27 @@ mod tests {
         assert_eq!(later, Record::new(Version(8), b"k", Some(b"v")));
         let place = later.key().as_ptr();
         assert_eq!(later.stamped(Version(9)).key().as_ptr(), place);
+    }
+
+    #[test]
+    fn only_an_unshared_record_of_the_same_length_is_reused() {
+        let old = || Record::new(VERSION, b"key", Some(b"old value"));
+        let deadline = Some(UnixTime(5));
+        let reuse = |old: Record, value| old.reused(Version(8), b"k", value, deadline);
+        let spare = old();
+        spare.set_frequency(99);
+        let address = spare.address();
+        let new = reuse(spare, b"new").unwrap();
+        assert_eq!(new, Record::expiring(Version(8), b"k", Some(b"new"), deadline));
+        assert_eq!(new.address(), address);
+        assert_eq!(new.frequency(UnixTime(0)), access::FREQUENCY_OF_NEW);
+        assert_eq!(reuse(old(), b"longer"), None);
+
+        let shared = old();
+        let value = shared.share_value().unwrap();
+        assert!(old().is_reusable() && !shared.is_reusable());
+        assert_eq!(reuse(shared, b"new"), None);
+        assert_eq!(&*value, b"old value");
     }
 
     #[test]

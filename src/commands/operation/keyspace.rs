@@ -95,6 +95,9 @@ pub trait Keyspace: Records {
     /// Puts a record. Returns the old one if the key existed.
     fn put(&mut self, event: Event, record: Record) -> Option<Record>;
 
+    /// Puts a new [`Keyspace::string`], if the old value is of no interest.
+    fn overwrite(&mut self, event: Event, key: &[u8], value: &[u8], expiry: Option<UnixTime>);
+
     /// Puts records atomically. Returns how many of their keys existed.
     fn put_all(&mut self, event: Event, records: Vec<Record>) -> i64;
 

@@ -158,8 +158,13 @@ impl<'a> Operation<'a> for Set<'a> {
             return string_value(held.as_ref().filter(|_| self.get));
         }
         let expiry = self.expiry.deadline(keys.now(), held.as_ref().and_then(Record::deadline));
-        let old = keys.put(event_of(self.expiry), keys.string(self.key, self.value, expiry));
-        if self.get { string_value(old.as_ref()) } else { Ok(Outcome::Done) }
+        let event = event_of(self.expiry);
+        if self.get {
+            let old = keys.put(event, keys.string(self.key, self.value, expiry));
+            return string_value(old.as_ref());
+        }
+        keys.overwrite(event, self.key, self.value, expiry);
+        Ok(Outcome::Done)
     }
 
     fn push_writes(&self, now: UnixTime, writes: &mut Vec<Write>) {

@@ -136,3 +136,20 @@ fn a_transaction_finds_the_names_that_it_has_left_and_no_others() {
         ])
     );
 }
+
+#[test]
+fn sets_of_one_entry_reuse_no_record_that_a_reader_holds() {
+    let mut writer = Writer::new();
+    let keys: [&[u8]; 4] = [b"a", b"b", b"c", b"d"];
+    let get = |writer: &Writer, key| writer.store().read(&Command::Get(Get { key }));
+    for key in keys {
+        apply(&mut writer, set(key, b"old"));
+    }
+    let held = get(&writer, keys[1]);
+    let overwrites = entry(&writer, &keys.map(|key| set(key, b"new")));
+    writer.apply(&overwrites, false).unwrap();
+    assert_eq!(held, value(b"old"));
+    for key in keys {
+        assert_eq!(get(&writer, key), value(b"new"));
+    }
+}
