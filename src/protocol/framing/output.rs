@@ -106,6 +106,7 @@ impl Output {
     }
 
     /// Appends a copy of `bytes`.
+    #[inline]
     pub(in crate::protocol) fn extend_from_slice(&mut self, bytes: &[u8]) {
         self.own.extend_from_slice(bytes);
     }

@@ -61,7 +61,12 @@ impl Original {
     #[inline]
     pub fn restore(&mut self, unread: &mut [u8]) {
         if !self.0.is_empty() {
-            unread[..self.0.len()].copy_from_slice(&std::mem::take(&mut self.0));
+            self.write_back(unread);
         }
+    }
+
+    #[cold] // every request passes `restore`, and few have quotes
+    fn write_back(&mut self, unread: &mut [u8]) {
+        unread[..self.0.len()].copy_from_slice(&std::mem::take(&mut self.0));
     }
 }

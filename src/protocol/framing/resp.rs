@@ -2,7 +2,7 @@
 //! written in version 2 or 3 (<https://redis.io/docs/latest/develop/reference/protocol-spec/>).
 //!
 //! A request is an array of bulk strings, `*2 $3 GET $1 k`, with CRLF after each part. [`Parser`]
-//! remembers its place in an incomplete request, so it reads each byte once even if the bytes
+//! remembers its place in an incomplete request, so it reads each word once even if the bytes
 //! arrive one at a time. The arguments stay in the receive buffer. Every announced length is
 //! checked before use.
 //!
@@ -23,6 +23,9 @@ use crate::protocol::framing::number::put_i64;
 use crate::protocol::framing::output::Output;
 use crate::protocol::framing::scalars::{put_bulk, put_double, put_header, put_line};
 use crate::types::{Rejected, Unserved, VALUE_LEN_MAX, parse_integer};
+
+/// The reply of a plain success.
+pub const OK: &[u8] = b"+OK\r\n";
 
 /// The longest length line, in bytes. No valid length needs more.
 const LENGTH_LINE_BYTES_MAX: usize = 32;
@@ -80,8 +83,8 @@ pub struct Parser {
     at: usize,
     /// The number of missing words. Unknown until the `*` line is complete.
     missing: Option<usize>,
-    /// The length of the current word. Unknown until its `$` line is complete.
-    bulk: Option<usize>,
+    /// The length of the next word with its `$` line and its CRLF; 0 until that line is complete.
+    awaited: usize,
 }
 
 impl Parser {
@@ -125,26 +128,19 @@ impl Parser {
                 }
             }
         };
-        // Most requests arrive whole. Only for the others need the parser keep its place.
         let mut at = self.at;
         while missing > 0
-            && self.bulk.is_none()
             && let Some(span) = whole_word(unread, at, bounds)
         {
             spans.push(span);
             (at, missing) = (span.end() + 2, missing - 1);
         }
-        self.at = at;
-        while missing > 0 {
-            let Some(span) = self.word(unread, bounds, missing - 1)? else {
-                self.missing = Some(missing);
-                return Ok(None);
-            };
-            spans.push(span);
-            missing -= 1;
+        *self = Parser { at, missing: Some(missing), awaited: 0 };
+        if missing == 0 {
+            return Ok(Some(at));
         }
-        self.missing = Some(0);
-        Ok(Some(self.at))
+        self.awaited = awaited_len(unread, at, bounds, missing - 1)?;
+        Ok(None)
     }
 
     /// Begins with a new request. Call it once the request is consumed.
@@ -159,7 +155,7 @@ impl Parser {
 
     /// The length of the current request, as far as it is known.
     pub fn needed(&self) -> usize {
-        self.at + self.bulk.map_or(0, |len| len + 2)
+        self.at + self.awaited
     }
 
     /// Reads the `*` line and returns the number of words.
@@ -190,65 +186,6 @@ impl Parser {
             },
             Length::NoNumber => Err("invalid multibulk length".into()),
         }
-    }
-
-    /// Reads one word: its `$` line, its bytes and their CRLF. `behind` is the number of words that
-    /// follow it.
-    fn word(
-        &mut self,
-        unread: &[u8],
-        bounds: &Bounds,
-        behind: usize,
-    ) -> Result<Option<Span>, BadRequest> {
-        let len = match self.bulk {
-            Some(len) => len,
-            None => match self.bulk_len(&unread[self.at..], bounds)? {
-                Some(len) => {
-                    let is_long = len > bounds.value_bytes_max;
-                    if is_long || self.at + len + 2 > bounds.request_bytes_max {
-                        return Err(BadRequest::TooLong(TooLong { len, at: self.at, behind }));
-                    }
-                    len
-                }
-                None => return Ok(None),
-            },
-        };
-        let end = self.at + len;
-        let Some(&[cr, lf]) = unread.get(end..end + 2) else {
-            self.bulk = Some(len);
-            return Ok(None);
-        };
-        if [cr, lf] != *b"\r\n" {
-            return Err(String::from("expected CRLF after a bulk string").into());
-        }
-        let span = Span::new(self.at, end);
-        self.at = end + 2;
-        self.bulk = None;
-        Ok(Some(span))
-    }
-
-    /// Reads a `$` line and returns the length of the word. A word beyond [`VALUE_LEN_MAX`], which
-    /// no node may store, is an error.
-    #[inline(always)] // the parser reads every word by it; its other caller is rare
-    fn bulk_len(&mut self, rest: &[u8], bounds: &Bounds) -> Result<Option<usize>, String> {
-        let line = match rest {
-            [] => return Ok(None),
-            [b'$', line @ ..] => line,
-            [other, ..] => return Err(unexpected('$', *other)),
-        };
-        let (number, line_len) = match length_line(line) {
-            Length::Incomplete => return Ok(None),
-            Length::TooLong => return Err("too big bulk count string".into()),
-            Length::Is(number, line_len) => (number, line_len),
-            Length::NoNumber => return Err("invalid bulk length".into()),
-        };
-        let len = usize::try_from(number).map_err(|_| String::from("invalid bulk length"))?;
-        // Check the announced length, to refuse a long word before its bytes arrive.
-        if len > VALUE_LEN_MAX.max(bounds.value_bytes_max) {
-            return Err(format!("{} bulk length", bounds.complaint));
-        }
-        self.at += 1 + line_len;
-        Ok(Some(len))
     }
 }
 
@@ -302,9 +239,8 @@ impl Rest {
             if self.missing > 0 || self.behind == 0 {
                 break;
             }
-            let mut word = Parser::default();
-            let Some(len) = word.bulk_len(&unread[at..], &bounds)? else { break };
-            (self.missing, self.behind, at) = (len + 2, self.behind - 1, at + word.at);
+            let Some((len, line_len)) = bulk_line(&unread[at..], &bounds)? else { break };
+            (self.missing, self.behind, at) = (len + 2, self.behind - 1, at + line_len);
         }
         self.dropped += at;
         if self.dropped > DROPPED_BYTES_MAX {
@@ -325,6 +261,51 @@ fn whole_word(unread: &[u8], at: usize, bounds: &Bounds) -> Option<Span> {
     (start + len + 2 <= bounds.request_bytes_max).then(|| Span::new(start, start + len))
 }
 
+/// The length that the word at `at` will have with its `$` line and its CRLF, or 0 if that is not
+/// known yet. The word must not be a [`whole_word`]. `behind` is the number of words after it.
+///
+/// # Errors
+/// The word will never be whole.
+#[cold]
+fn awaited_len(
+    unread: &[u8],
+    at: usize,
+    bounds: &Bounds,
+    behind: usize,
+) -> Result<usize, BadRequest> {
+    let Some((len, line_len)) = bulk_line(&unread[at..], bounds)? else { return Ok(0) };
+    let end = at + line_len + len + 2;
+    if len > bounds.value_bytes_max || end > bounds.request_bytes_max {
+        return Err(BadRequest::TooLong(TooLong { len, at: at + line_len, behind }));
+    }
+    if end <= unread.len() {
+        return Err(String::from("expected CRLF after a bulk string").into());
+    }
+    Ok(end - at)
+}
+
+/// Reads a `$` line. Returns the length of its word, and its own. A word beyond [`VALUE_LEN_MAX`],
+/// which no node may store, is an error.
+fn bulk_line(rest: &[u8], bounds: &Bounds) -> Result<Option<(usize, usize)>, String> {
+    let line = match rest {
+        [] => return Ok(None),
+        [b'$', line @ ..] => line,
+        [other, ..] => return Err(unexpected('$', *other)),
+    };
+    let (number, line_len) = match length_line(line) {
+        Length::Incomplete => return Ok(None),
+        Length::TooLong => return Err("too big bulk count string".into()),
+        Length::Is(number, line_len) => (number, line_len),
+        Length::NoNumber => return Err("invalid bulk length".into()),
+    };
+    let len = usize::try_from(number).map_err(|_| String::from("invalid bulk length"))?;
+    // Check the announced length, to refuse a long word before its bytes arrive.
+    if len > VALUE_LEN_MAX.max(bounds.value_bytes_max) {
+        return Err(format!("{} bulk length", bounds.complaint));
+    }
+    Ok(Some((len, 1 + line_len)))
+}
+
 /// The content of a length line, without its marker.
 enum Length {
     Incomplete,
@@ -334,7 +315,7 @@ enum Length {
     Is(i64, usize),
 }
 
-#[inline]
+#[inline(always)] // the call would cost more than a short line
 fn length_line(line: &[u8]) -> Length {
     // Nearly every length is below 100, and a request has one for each word.
     match *line {
@@ -346,6 +327,7 @@ fn length_line(line: &[u8]) -> Length {
     }
 }
 
+#[inline(never)]
 fn any_length_line(line: &[u8]) -> Length {
     let window = &line[..line.len().min(LENGTH_LINE_BYTES_MAX)];
     let Some(end) = window.iter().position(|&byte| byte == b'\r' || byte == b'\n') else {
@@ -372,7 +354,7 @@ fn unexpected(expected: char, got: u8) -> String {
 /// Appends `reply` in RESP3 if `resp3`, else in RESP2.
 pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
     match reply {
-        Reply::Simple("OK") => out.extend_from_slice(b"+OK\r\n"),
+        Reply::Simple("OK") => out.extend_from_slice(OK),
         Reply::Simple(text) => put_line(out, b'+', text),
         Reply::Status(text) => put_line(out, b'+', text),
         Reply::Error(text) => put_line(out, b'-', text),
