@@ -187,6 +187,13 @@ impl Calls {
         }
     }
 
+    /// Notes the length of a reply, for HOTKEYS.
+    pub fn note_reply(&mut self, len: usize) {
+        if self.counts_keys {
+            self.reply_lens.push(len);
+        }
+    }
+
     /// Counts a failed command of a transaction. Its call was counted when it was queued.
     pub fn fail_queued(&mut self, name: &'static str, code: Cow<'static, str>) {
         let took = Duration::ZERO;

@@ -6,8 +6,7 @@ use crate::commands::table::{Reply, ReplyShape};
 use crate::commands::{Command, Watch};
 use crate::protocol::admission::check_rights;
 use crate::protocol::command::{BlockingPop, Response};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::line;
+use crate::protocol::framing::{Protocol, line, resp};
 use crate::protocol::session::transaction::DISCARDED_FOR_MEMORY;
 use crate::types::{Database, NodeId, Outcome, Rejected, Unknown, Unserved};
 
@@ -125,8 +124,7 @@ impl Session {
     pub(super) fn take_results(&mut self, results: WriteResults) {
         self.in_progress = InProgress::Nothing;
         self.conn.caching.forget_keys();
-        self.unreplied = Some(results);
-        self.reply_to_writes();
+        self.reply_to_writes(results);
     }
 
     /// Writes the reply to EXEC, or keeps a question that must be answered first.
@@ -138,14 +136,12 @@ impl Session {
     }
 
     /// Writes the replies to finished writes, as far as the output has room.
-    pub(super) fn reply_to_writes(&mut self) {
+    pub(super) fn reply_to_writes(&mut self, mut results: WriteResults) {
         // Later replies must wait for the reply to EXEC.
         if self.question.is_some() {
+            self.unreplied = Some(results);
             return;
         }
-        let Some(mut results) = self.unreplied.take() else {
-            return;
-        };
         let is_line = self.conn.profile.protocol == Protocol::Line;
         let reply_bytes_max = self.conn.server_info.limits.reply_bytes_max;
         while !self.is_output_full() && self.question.is_none() {
@@ -158,12 +154,20 @@ impl Session {
             };
             let reply = match (results.outcomes.next(), key) {
                 (None, _) if let Some(reply) = results.replies.next() => reply,
-                (Some(Outcome::Done), Some(key)) if shape == ReplyShape::Stored => {
+                // The most frequent reply needs no `Reply`. On a line it names key and leader.
+                (Some(Outcome::Done), key)
+                    if shape == ReplyShape::Stored && key.is_some() == is_line =>
+                {
                     self.conn.calls.answer(None);
-                    if !self.conn.wants_reply() {
-                        continue;
+                    if self.conn.wants_reply() {
+                        let out = self.output.own();
+                        let len = out.len();
+                        match key.map(Database::split) {
+                            Some((_, key)) => line::write_stored(out, key, results.by),
+                            None => out.extend_from_slice(resp::OK),
+                        }
+                        self.conn.calls.note_reply(out.len() - len);
                     }
-                    line::write_stored(self.output.own(), Database::split(key).1, results.by);
                     continue;
                 }
                 (Some(outcome), _) if shape == ReplyShape::Exec => {

@@ -268,8 +268,8 @@ impl Session {
             let bytes_max = self.output_max();
             self.parts.write_on(&mut self.output, bytes_max);
         }
-        if self.unreplied.is_some() {
-            self.reply_to_writes();
+        if let Some(results) = self.unreplied.take() {
+            self.reply_to_writes(results);
         }
         if let Some(question) = self.question.take() {
             self.in_progress = InProgress::Ask(ReplyShape::Exec);
@@ -852,9 +852,7 @@ impl Session {
         let protocol = self.conn.profile.protocol;
         let (shares, len) = (self.output.shares_added(), self.output.len());
         self.parts.begin(&mut self.output, protocol, (shape, reply), bytes_max);
-        if self.conn.calls.counts_keys {
-            self.conn.calls.reply_lens.push(self.output.len() - len);
-        }
+        self.conn.calls.note_reply(self.output.len() - len);
         if !self.parts.is_empty() || self.output.shares_added() != shares {
             self.held_revision += 1;
         }

@@ -117,3 +117,34 @@ fn excerpt(args: Args<'_>, took: Duration) -> Option<SlowCall> {
     }
     Some(SlowCall::new(args.rest(0), args.count(), took))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use crate::protocol::{ServerInfo, Session, Work};
+    use crate::types::{NodeId, Outcome};
+
+    /// The bytes that HOTKEYS counts for a SET, and the length of its reply.
+    fn counted(request: &[u8]) -> (usize, usize) {
+        let mut session = Session::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
+        session.set_counts_keys(true);
+        session.space()[..request.len()].copy_from_slice(request);
+        session.filled(request.len());
+        while !matches!(session.next(), Work::Write { .. }) {
+            assert!(session.end_input(), "the request is complete");
+        }
+        session.finish_write(Ok(vec![Outcome::Done]), Some(NodeId(1)));
+        session.settle();
+        (session.answered().uses[0].bytes as usize, session.output().len())
+    }
+
+    #[test]
+    fn hot_keys_count_the_reply_to_a_set_in_both_protocols() {
+        for request in [&b"SET k v\r\n"[..], b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n"] {
+            let (bytes, reply_len) = counted(request);
+            assert!(reply_len > 0);
+            assert_eq!(bytes, request.len() + reply_len, "{}", request.escape_ascii());
+        }
+    }
+}
