@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::commit_delay::{SIBLINGS_MIN, Siblings};
+use super::commit_delay::{CommitDelay, Lane, SIBLINGS_MIN};
 use super::completion::{Answer, ClientAnswer, Inbox, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
@@ -140,13 +140,6 @@ struct Coalesced {
     requesters: Vec<Requester>,
 }
 
-/// The requests that wait for each other, see `commit_delay.rs`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lane {
-    Writes,
-    Reads,
-}
-
 impl Coalesced {
     fn lane(&self) -> Option<Lane> {
         match self.contents {
@@ -157,7 +150,7 @@ impl Coalesced {
     }
 
     /// The time until which it waits for more clients, unless its siblings are answered before.
-    fn delay_until(&self, siblings: &[Siblings; 2], siblings_min: usize) -> Option<Now> {
+    fn delay_until(&self, delay: &CommitDelay) -> Option<Now> {
         let is_small = match &self.contents {
             Contents::Batch { parts, bytes, commands } => {
                 *commands < SMALL_COUNT
@@ -166,11 +159,11 @@ impl Coalesced {
             }
             _ => self.requesters.len() < SMALL_COUNT,
         };
-        siblings[self.lane().filter(|_| is_small)? as usize].delay_until(siblings_min)
+        delay.until(self.lane().filter(|_| is_small)?)
     }
 
-    fn is_due(&self, now: Now, siblings: &[Siblings; 2], siblings_min: usize) -> bool {
-        self.delay_until(siblings, siblings_min).is_none_or(|until| until <= now)
+    fn is_due(&self, now: Now, delay: &CommitDelay) -> bool {
+        self.delay_until(delay).is_none_or(|until| until <= now)
     }
 }
 
@@ -193,9 +186,9 @@ impl Waiting {
         self.handle != RequestHandle::Forwarded
     }
 
-    fn end(self, answer: Answer, siblings: &mut [Siblings; 2]) -> SharedAnswer {
+    fn end(self, answer: Answer, delay: &mut CommitDelay) -> SharedAnswer {
         if let Some(lane) = self.lane {
-            siblings[lane as usize].answered(self.requesters.len());
+            delay.answered(lane, self.requesters.len());
         }
         SharedAnswer { requesters: self.requesters, answer }
     }
@@ -232,9 +225,7 @@ pub struct Coalescer {
     bytes_max: usize,
     commands_max: usize,
     spare: Vec<Vec<Requester>>,
-    /// By [`Lane`].
-    siblings: [Siblings; 2],
-    siblings_min: usize,
+    delay: CommitDelay,
 }
 
 impl Coalescer {
@@ -250,14 +241,13 @@ impl Coalescer {
             bytes_max: limits.batch_bytes_max,
             commands_max: limits.batch_commands_max,
             spare: Vec::new(),
-            siblings: Default::default(),
-            siblings_min: SIBLINGS_MIN,
+            delay: CommitDelay::behind(SIBLINGS_MIN),
         }
     }
 
     /// Lets a request wait behind a single client, so that the few of a simulated node meet delays.
     pub fn delay_eagerly(&mut self) {
-        self.siblings_min = 1;
+        self.delay = CommitDelay::behind(1);
     }
 
     /// True if an answer goes to the inbox of this coalescer.
@@ -345,7 +335,7 @@ impl Coalescer {
 
     /// True if there are requests to send at `now`.
     pub fn is_due(&self, now: Now) -> bool {
-        self.coalesced.iter().any(|request| request.is_due(now, &self.siblings, self.siblings_min))
+        self.coalesced.iter().any(|request| request.is_due(now, &self.delay))
     }
 
     /// Sends the coalesced requests that are due. `ask` passes the requests to the shell in one
@@ -361,12 +351,12 @@ impl Coalescer {
         let deadline = now + self.timeout;
         let tickets = self.first + self.waiting.len() as Ticket..;
         let (mut requests, mut lists) = (Vec::new(), Vec::new());
-        let (before, siblings_min) = (self.siblings, self.siblings_min);
-        let due = self.coalesced.extract_if(.., |it| it.is_due(now, &before, siblings_min));
+        let before = self.delay;
+        let due = self.coalesced.extract_if(.., |it| it.is_due(now, &before));
         for (ticket, coalesced) in tickets.zip(due) {
             let (lane, Coalesced { contents, requesters }) = (coalesced.lane(), coalesced);
             if let Some(lane) = lane {
-                self.siblings[lane as usize].sent(now, requesters.len());
+                self.delay.sent(lane, now, requesters.len());
             }
             let request = match contents {
                 Contents::Batch { mut parts, .. } if parts.len() == 1 => {
@@ -397,7 +387,7 @@ impl Coalescer {
         let at = usize::try_from(ticket.checked_sub(self.first)?).ok()?;
         let waiting = self.waiting.get_mut(at)?.take()?;
         self.forget_answered();
-        Some(waiting.end(answer, &mut self.siblings))
+        Some(waiting.end(answer, &mut self.delay))
     }
 
     /// Cancels the requests whose time is over at `now`, each by `cancel`.
@@ -421,7 +411,7 @@ impl Coalescer {
             if let Some(answer) = cancel(*handle)
                 && let Some(waiting) = slot.take()
             {
-                settled.push(waiting.end(answer, &mut self.siblings));
+                settled.push(waiting.end(answer, &mut self.delay));
             }
         }
         self.forget_answered();
@@ -432,7 +422,7 @@ impl Coalescer {
     pub fn deadline(&self) -> Option<Now> {
         let oldest = self.waiting.iter().flatten().find(|waiting| waiting.may_time_out());
         let delayed = self.coalesced.iter();
-        let delays = delayed.filter_map(|it| it.delay_until(&self.siblings, self.siblings_min));
+        let delays = delayed.filter_map(|it| it.delay_until(&self.delay));
         delays.chain(oldest.map(|waiting| waiting.deadline)).min()
     }
 

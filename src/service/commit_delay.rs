@@ -18,27 +18,48 @@ pub(super) const SIBLINGS_MIN: usize = 16;
 /// It waits at most until this time after the latest request.
 const DELAY_MAX: Duration = Duration::from_millis(2);
 
-/// The clients whose writes are under way, or those whose reads are.
+/// The requests that wait for each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lane {
+    Writes,
+    Reads,
+}
+
+/// The clients that are under way in one lane.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Siblings {
+struct Siblings {
     clients: usize,
     sent_at: Now,
 }
 
-impl Siblings {
+/// Decides how long the small requests of one loop wait.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CommitDelay {
+    lanes: [Siblings; 2],
+    siblings_min: usize,
+}
+
+impl CommitDelay {
+    /// A delay for requests behind at least this many clients.
+    pub fn behind(siblings_min: usize) -> CommitDelay {
+        CommitDelay { lanes: Default::default(), siblings_min }
+    }
+
     /// Notes a request of this many clients.
-    pub fn sent(&mut self, now: Now, clients: usize) {
-        (self.clients, self.sent_at) = (self.clients + clients, now);
+    pub fn sent(&mut self, lane: Lane, now: Now, clients: usize) {
+        let siblings = &mut self.lanes[lane as usize];
+        *siblings = Siblings { clients: siblings.clients + clients, sent_at: now };
     }
 
     /// Notes the answer to a request of this many clients.
-    pub fn answered(&mut self, clients: usize) {
-        self.clients -= clients;
+    pub fn answered(&mut self, lane: Lane, clients: usize) {
+        self.lanes[lane as usize].clients -= clients;
     }
 
-    /// The time until which a small request waits, if at least `min` clients are under way.
-    pub fn delay_until(&self, min: usize) -> Option<Now> {
-        (self.clients >= min).then(|| self.sent_at + DELAY_MAX)
+    /// The time until which a small request waits, if it does.
+    pub fn until(&self, lane: Lane) -> Option<Now> {
+        let Siblings { clients, sent_at } = self.lanes[lane as usize];
+        (clients >= self.siblings_min).then(|| sent_at + DELAY_MAX)
     }
 }
 
