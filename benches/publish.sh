@@ -4,6 +4,7 @@
 #
 #   benches/publish.sh              on a machine with nothing else to do: over an hour after the builds
 #   benches/publish.sh --quick      shows in ten minutes that everything runs; leaves the documents alone
+#   benches/publish.sh --resume     goes on with the table at which the last whole run has failed
 #   benches/publish.sh --write      writes the results of the last whole run again, without measuring
 #   benches/publish.sh [--quick] TABLE ...
 #                                   prints these tables alone, and leaves the documents as they are:
@@ -20,16 +21,17 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 out=$root/target/publish
-quick='' write='' some=''
+quick='' write='' resume='' some=''
 tables=(applications profile streams rivals costs failures modes groups transactions tls collections memory json
     documents search ranges data fronts)
 usage() { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' benches/publish.sh && exit 2; }
 case ${1:-} in
     --quick) quick=1 out+=-quick && shift ;;
+    --resume) resume=1 && shift ;;
     --write) write=1 && shift ;;
 esac
 for name in "$@"; do
-    [[ -z $write && $name =~ ^(collections|memory|json|documents|search|applications|streams|ranges|modes|groups|transactions|tls|fronts)$ ]] || usage
+    [[ -z $write$resume && $name =~ ^(collections|memory|json|documents|search|applications|streams|ranges|modes|groups|transactions|tls|fronts)$ ]] || usage
 done
 if [ $# -gt 0 ]; then some=1 out+=-some tables=("$@"); fi
 die() {
@@ -137,9 +139,10 @@ if [ -z "$write" ]; then
     done
     redis-benchmark --help 2>&1 | grep -q -- --tls || die "this redis-benchmark knows no --tls"
 
-    rm -rf "$out"
+    [ -n "$resume" ] || rm -rf "$out"
     # All data lie on one disk.
     export TMPDIR=$out/data
+    rm -rf "$TMPDIR"
     mkdir -p "$TMPDIR"
     cargo build --release
     cargo bench -p nodesync-benches "${benches[@]}" --no-run
@@ -147,12 +150,15 @@ if [ -z "$write" ]; then
     export NODESYNC QUICK=$quick ROUNDS=${quick:-3} BASELINE=none
     export RIVAL_SERVERS=${RIVAL_SERVERS:-redis-server$(command -v valkey-server | sed 's/^/,/' || true)}
     started=$SECONDS
-    if [ -z "$some" ]; then
+    if [ -n "$resume" ]; then
+        grep -qsF "$("$NODESYNC" --version)" "$out/measured.md" || die "$out has no results of this program"
+    elif [ -z "$some" ]; then
         failover
         measured >"$out/measured.md"
     fi
     for name in "${tables[@]}"; do
-        measure "$name"
+        [ -e "$out/$name.done" ] || measure "$name"
+        touch "$out/$name.done"
         if [ -n "$some" ]; then cat "$out/$name.md"; fi
     done
     rm -rf "$TMPDIR"
@@ -213,7 +219,7 @@ declare -A left_out=(
     [profile]='100,000|SET, 1 KB|GET, 32|MSET|LRANGE|HGETALL'
 )
 
-[ -s "$out/${tables[-1]}.md" ] || die "there are no results in $out"
+[ -e "$out/${tables[-1]}.done" ] || die "$out has not all results"
 mkdir -p "$out/documents/docs"
 cp README.md "$out/documents/"
 cp docs/performance.md "$out/documents/docs/"

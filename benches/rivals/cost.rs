@@ -9,6 +9,16 @@ use crate::processes::Process;
 /// is that of the sockets.
 pub const PARTS: [&str; 6] = ["sockets", "sessions", "scripts", "log, peers", "apply", "others"];
 
+/// A position in [`PARTS`].
+enum Part {
+    Sockets,
+    Sessions,
+    Scripts,
+    Replication,
+    Apply,
+    Others,
+}
+
 /// The processor time that one operation has taken, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Cost {
@@ -74,14 +84,14 @@ fn parts(process: u32) -> Result<[f64; PARTS.len()], String> {
         // A thread may end meanwhile.
         let Ok([user, kernel, ..]) = times(&id) else { continue };
         let (of_kernel, of_user) = match name.trim_end().split('-').next() {
-            Some("poll") => (0, 1),
-            Some("script") => (2, 2),
-            Some("wal" | "reader" | "replicate") => (3, 3),
-            Some("apply") => (4, 4),
-            _ => (5, 5),
+            Some("poll") => (Part::Sockets, Part::Sessions),
+            Some("script") => (Part::Scripts, Part::Scripts),
+            Some("wal" | "reader" | "replicate") => (Part::Replication, Part::Replication),
+            Some("apply") => (Part::Apply, Part::Apply),
+            _ => (Part::Others, Part::Others),
         };
-        parts[of_kernel] += kernel;
-        parts[of_user] += user;
+        parts[of_kernel as usize] += kernel;
+        parts[of_user as usize] += user;
     }
     Ok(parts)
 }
