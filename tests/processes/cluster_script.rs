@@ -94,14 +94,18 @@ impl Place {
 
     /// Starts the script and waits until its cluster is ready. Returns the leader's process, too.
     fn cluster(&self) -> (Running, Pid) {
+        let (script, said) = (self.ready(), self.said());
+        let (_, rest) = said.split_once("      # process ").unwrap();
+        let pid = rest.split(';').next().unwrap().parse().unwrap();
+        (script, Pid::from_raw(pid).unwrap())
+    }
+
+    /// Starts the script, and waits until its cluster is ready.
+    fn ready(&self) -> Running {
         let script = self.script();
-        let leader = eventually("the cluster is ready", SOON, || {
-            let said = self.said();
-            let (_, rest) = said.split_once("      # process ")?;
-            let pid = rest.split(';').next()?.parse().ok()?;
-            rest.contains("Ctrl-C stops").then(|| Pid::from_raw(pid).unwrap())
-        });
-        (script, leader)
+        let is_ready = || self.said().contains("Ctrl-C stops").then_some(());
+        eventually("the cluster is ready", SOON, is_ready);
+        script
     }
 
     /// Starts the node with the highest port by hand, as the README does.
@@ -315,7 +319,8 @@ fn further_groups_run_on_the_next_ports() {
     let [low, middle, high] = [0, 1, 2].map(|at| place.ports[at].number);
     let dir = place.path("nodesync-data");
     let act = |words: &str| run(&format!("cluster --dir {} {words}", dir.display())).1;
-    let (mut script, _) = place.cluster();
+    let mut script = place.ready();
+    assert!(!place.said().contains("kill leader"), "a group of one survives no failure");
     // The script reads this slot to see that the cluster is ready, also at its next start.
     assert_eq!(run(&format!("slots move 866 --to 3 --at 127.0.0.1:{low}")).0, Some(0));
     assert_eq!(act("leader"), format!("{low}\n"));
@@ -324,7 +329,7 @@ fn further_groups_run_on_the_next_ports() {
     let list = act("list");
     assert!(list.starts_with("group 1\n") && list.contains("\ngroup 2\n"), "{list}");
     assert!(script.end(Signal::INT).success(), "{}", place.said());
-    assert!(place.cluster().0.end(Signal::INT).success(), "{}", place.said());
+    assert!(place.ready().end(Signal::INT).success(), "{}", place.said());
 
     place.flags = &["--nodes", "1"];
     assert_eq!(wait(&mut place.script().0).code(), Some(2));

@@ -253,13 +253,20 @@ fn welcome(args: &UpArgs, nodes: &Nodes<'_>) -> String {
         let dir = std::path::absolute(&args.dir).unwrap_or_else(|_| args.dir.clone());
         format!(" --dir {}", in_quotes(&dir.to_string_lossy()))
     };
+    // Fewer than three nodes have no majority without their leader.
+    let failover = match count {
+        ..3 => String::new(),
+        _ => format!(
+            "
+  nodesync cluster kill leader{dir_flag}      # process {process}; the others go on
+  nodesync cli --node {base} get hello"
+        ),
+    };
     format!(
         "Ready: {summary}. Try in another terminal:
 
 {path}  nodesync cli --node {base} set hello world{moves}
-  nodesync cli --node {leader} get hello
-  nodesync cluster kill leader{dir_flag}      # process {process}; the others go on
-  nodesync cli --node {base} get hello
+  nodesync cli --node {leader} get hello{failover}
 
 Watch it in a browser: http://127.0.0.1:{base}/    Any Redis client works, too: redis-cli -p {base}
 
