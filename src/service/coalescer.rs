@@ -241,13 +241,13 @@ impl Coalescer {
             bytes_max: limits.batch_bytes_max,
             commands_max: limits.batch_commands_max,
             spare: Vec::new(),
-            delay: CommitDelay::behind(SIBLINGS_MIN),
+            delay: CommitDelay::new(SIBLINGS_MIN),
         }
     }
 
     /// Lets a request wait behind a single client, so that the few of a simulated node meet delays.
     pub fn delay_eagerly(&mut self) {
-        self.delay = CommitDelay::behind(1);
+        self.delay = CommitDelay::new(1);
     }
 
     /// True if an answer goes to the inbox of this coalescer.

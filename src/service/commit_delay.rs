@@ -40,8 +40,8 @@ pub(super) struct CommitDelay {
 }
 
 impl CommitDelay {
-    /// A delay for requests behind at least this many clients.
-    pub fn behind(siblings_min: usize) -> CommitDelay {
+    /// Requests wait while at least `siblings_min` clients are under way.
+    pub fn new(siblings_min: usize) -> CommitDelay {
         CommitDelay { lanes: Default::default(), siblings_min }
     }
 

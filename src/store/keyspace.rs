@@ -104,7 +104,7 @@ impl Keyspace for Batch<'_> {
     }
 
     fn overwrite(&mut self, event: Event, key: &[u8], value: &[u8], expiry: Option<UnixTime>) {
-        let spare = self.spare.take().filter(|_| expiry.is_none_or(|expiry| self.now() <= expiry));
+        let spare = self.spare.take().filter(|_| !self.has_passed(expiry));
         let reused = spare.and_then(|spare| spare.reused(self.version(), key, value, expiry));
         let record = reused.unwrap_or_else(|| self.string(key, value, expiry));
         self.spare = self.put(event, record).filter(Record::is_reusable);

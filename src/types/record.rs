@@ -251,7 +251,7 @@ impl Record {
     ) -> Record {
         let (head, len) = (Head::flat(version, key, form), flat_len(key, value_len, deadline));
         // Zeros first: that costs no more than joining the parts in a buffer, and saves a second
-        // copy. The iterator is slow for a short value, and without optimization for any.
+        // copy. The iterator is fast only for a long value in an optimized build.
         let mut arc = match ZEROS.get(..len) {
             Some(zeros) => ThinArc::from_header_and_slice(head, zeros),
             None if cfg!(debug_assertions) => ThinArc::from_header_and_slice(head, &vec![0; len]),
@@ -264,14 +264,14 @@ impl Record {
         Record(arc)
     }
 
-    /// True for a short record that nobody else holds: [`Record::reused`] can take its memory.
+    /// True for a short record that is not shared: [`Record::reused`] can take its memory.
     pub fn is_reusable(&self) -> bool {
         matches!(self.head(), Head::Flat { .. })
             && self.0.slice.len() <= SHORT_LEN_MAX
             && !self.is_shared()
     }
 
-    /// A new record of a text in the memory of this one. `None` if this one is shared, or if the
+    /// A new record of a string in the memory of this one. `None` if this one is shared, or if the
     /// new one has another length.
     pub fn reused(
         mut self,
@@ -628,7 +628,7 @@ fn flat_len(key: &[u8], value_len: usize, deadline: Option<UnixTime>) -> usize {
     key.len() + value_len + deadline.map_or(0, |_| DEADLINE_LEN)
 }
 
-/// Writes key and deadline into the bytes of a flat record. Returns the place of its value.
+/// Writes key and deadline into the bytes of a flat record. Returns the bytes for its value.
 #[inline]
 fn lay_out<'a>(bytes: &'a mut [u8], key: &[u8], deadline: Option<UnixTime>) -> &'a mut [u8] {
     let (of_key, rest) = bytes.split_at_mut(key.len());

@@ -95,7 +95,7 @@ pub trait Keyspace: Records {
     /// Puts a record. Returns the old one if the key existed.
     fn put(&mut self, event: Event, record: Record) -> Option<Record>;
 
-    /// Puts a new [`Keyspace::string`], if the old value is of no interest.
+    /// Puts a new [`Keyspace::string`], and drops the old value.
     fn overwrite(&mut self, event: Event, key: &[u8], value: &[u8], expiry: Option<UnixTime>);
 
     /// Puts records atomically. Returns how many of their keys existed.
@@ -158,8 +158,13 @@ pub trait Keyspace: Records {
 
     /// The record of a new string. An expiry in the past makes it a deletion.
     fn string(&self, key: &[u8], value: &[u8], expiry: Option<UnixTime>) -> Record {
-        let is_live = expiry.is_none_or(|expiry| self.now() <= expiry);
-        Record::expiring(self.version(), key, is_live.then_some(value), expiry)
+        let value = (!self.has_passed(expiry)).then_some(value);
+        Record::expiring(self.version(), key, value, expiry)
+    }
+
+    /// True if there is an expiry, and it is in the past.
+    fn has_passed(&self, expiry: Option<UnixTime>) -> bool {
+        expiry.is_some_and(|expiry| expiry < self.now())
     }
 
     /// Deletes keys atomically. Returns how many existed.

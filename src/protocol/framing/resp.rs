@@ -84,7 +84,7 @@ pub struct Parser {
     /// The number of missing words. Unknown until the `*` line is complete.
     missing: Option<usize>,
     /// The length of the next word with its `$` line and its CRLF; 0 until that line is complete.
-    awaited: usize,
+    awaited_len: usize,
 }
 
 impl Parser {
@@ -135,11 +135,11 @@ impl Parser {
             spans.push(span);
             (at, missing) = (span.end() + 2, missing - 1);
         }
-        *self = Parser { at, missing: Some(missing), awaited: 0 };
+        *self = Parser { at, missing: Some(missing), awaited_len: 0 };
         if missing == 0 {
             return Ok(Some(at));
         }
-        self.awaited = awaited_len(unread, at, bounds, missing - 1)?;
+        self.awaited_len = awaited_len(unread, at, bounds, missing - 1)?;
         Ok(None)
     }
 
@@ -155,7 +155,7 @@ impl Parser {
 
     /// The length of the current request, as far as it is known.
     pub fn needed(&self) -> usize {
-        self.at + self.awaited
+        self.at + self.awaited_len
     }
 
     /// Reads the `*` line and returns the number of words.
@@ -284,8 +284,8 @@ fn awaited_len(
     Ok(end - at)
 }
 
-/// Reads a `$` line. Returns the length of its word, and its own. A word beyond [`VALUE_LEN_MAX`],
-/// which no node may store, is an error.
+/// Reads a `$` line. Returns the lengths of the word and of the line. A word beyond
+/// [`VALUE_LEN_MAX`], which no node may store, is an error.
 fn bulk_line(rest: &[u8], bounds: &Bounds) -> Result<Option<(usize, usize)>, String> {
     let line = match rest {
         [] => return Ok(None),

@@ -154,7 +154,7 @@ impl Session {
             };
             let reply = match (results.outcomes.next(), key) {
                 (None, _) if let Some(reply) = results.replies.next() => reply,
-                // The most frequent reply needs no `Reply`. On a line it names key and leader.
+                // The most frequent reply needs no `Reply`. The line protocol needs the key for it.
                 (Some(Outcome::Done), key)
                     if shape == ReplyShape::Stored && key.is_some() == is_line =>
                 {
