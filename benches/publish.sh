@@ -150,11 +150,13 @@ if [ -z "$write" ]; then
     export NODESYNC QUICK=$quick ROUNDS=${quick:-3} BASELINE=none
     export RIVAL_SERVERS=${RIVAL_SERVERS:-redis-server$(command -v valkey-server | sed 's/^/,/' || true)}
     started=$SECONDS
+    contestants="$(cksum <"$NODESYNC") $RIVAL_SERVERS"
     if [ -n "$resume" ]; then
-        grep -qsF "$("$NODESYNC" --version)" "$out/measured.md" || die "$out has no results of this program"
+        grep -qsxF "$contestants" "$out/contestants" || die "$out has no results of this program and these rivals"
     elif [ -z "$some" ]; then
         failover
         measured >"$out/measured.md"
+        echo "$contestants" >"$out/contestants"
     fi
     for name in "${tables[@]}"; do
         [ -e "$out/$name.done" ] || measure "$name"
@@ -219,7 +221,7 @@ declare -A left_out=(
     [profile]='100,000|SET, 1 KB|GET, 32|MSET|LRANGE|HGETALL'
 )
 
-[ -e "$out/${tables[-1]}.done" ] || die "$out has not all results"
+[ -e "$out/${tables[-1]}.done" ] || die "$out lacks some results"
 mkdir -p "$out/documents/docs"
 cp README.md "$out/documents/"
 cp docs/performance.md "$out/documents/docs/"
