@@ -109,9 +109,9 @@ measure() {
         groups) part "$1" benches/groups.sh "$ROUNDS" ;;
         transactions) part "$1" benches/transactions.sh "$ROUNDS" ;;
         tls) part "$1" benches/tls.sh "$ROUNDS" ;;
-        rivals) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} --report "$out" ;;
+        rivals) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} --report "$out/$1" ;;
         profile) part "$1" cat "$out/applications/profile.md" ;;
-        costs) ;; # The run of the rivals has written it.
+        costs) part "$1" cat "$out/rivals/costs.md" ;;
         collections | streams) part "$1" "${rivals[@]}" "--$1" --report "$out/$1" ;;
         applications) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} "--$1" --report "$out/$1" ;;
         json) part "$1" "${rivals[@]}" --json --servers "$JSON_SERVER" --report "$out/$1" ;;
@@ -238,5 +238,5 @@ if [ -n "$quick" ]; then
     exit
 fi
 cp -r "$out/documents/." .
-cp "$out/rivals.svg" "$out/failover.svg" docs/charts/
+cp "$out/rivals/rivals.svg" "$out/failover.svg" docs/charts/
 git diff --stat -- README.md docs
