@@ -93,7 +93,7 @@ bullmq() {
     [[ $queue == "$near" || ${#groups[@]} == 2 ]] || fail "the keys of the queue are in one group"
     figures=$(timeout 60 node "$root/benches/bullmq_jobs.js" "$port" "$queue" "$1" "$milliseconds") ||
         fail "BullMQ has failed"
-    read -r rate latency <<<"$figures"
+    read -r rate latency _ <<<"$figures"
 }
 
 # measure LOAD CLIENTS: prints NAME|one group|two with a tag|two without|the ratio of the last two.
