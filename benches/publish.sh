@@ -211,14 +211,15 @@ headline() {
 declare -A left_out=(
     [costs]='eventual'
     [collections]='pipeline|RPOP'
+    [transactions]='transfer script, 1'
     [memory]='of 100 '
     [json]='pipeline'
-    [search]='EF_RUNTIME|longest wait|10 % match|until a key|HNSW: memory|of a vector|tags and number'
+    [search]='EF_RUNTIME|longest wait|10 % match|until a key|HNSW: memory|build of the index|of a vector|tags and number'
     [ranges]='reversed'
     [modes]='p99'
     [groups]='1 client'
     [fronts]='eventual'
-    [profile]='100,000|SET, 1 KB|GET, 32|MSET|LRANGE|HGETALL'
+    [profile]='SET, 1 KB|PX|MSET|LRANGE|HGETALL'
 )
 
 [ -e "$out/${tables[-1]}.done" ] || die "$out lacks some results"
