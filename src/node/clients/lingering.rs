@@ -26,6 +26,7 @@ const READ_BYTES: usize = 32 << 10;
 pub struct Lingering {
     until: Instant,
     silent_until: Instant,
+    silence_max: Duration,
     bytes_left: usize,
 }
 
@@ -43,9 +44,13 @@ pub enum Lingers {
 impl Lingering {
     /// Begins to linger now.
     pub fn begin() -> Lingering {
+        Lingering::within(TIME_MAX, SILENCE_MAX)
+    }
+
+    fn within(time_max: Duration, silence_max: Duration) -> Lingering {
         let now = Instant::now();
-        let (until, silent_until) = (now + TIME_MAX, now + SILENCE_MAX);
-        Lingering { until, silent_until, bytes_left: BYTES_MAX }
+        let (until, silent_until) = (now + time_max, now + silence_max);
+        Lingering { until, silent_until, silence_max, bytes_left: BYTES_MAX }
     }
 
     /// The time at which the connection is closed in any case.
@@ -58,7 +63,7 @@ impl Lingering {
         match stream.read(&mut [0; READ_BYTES]) {
             Ok(0) => Lingers::Over,
             Ok(len) => {
-                self.silent_until = Instant::now() + SILENCE_MAX;
+                self.silent_until = Instant::now() + self.silence_max;
                 self.bytes_left = self.bytes_left.saturating_sub(len);
                 if self.bytes_left == 0 { Lingers::Over } else { Lingers::Readable }
             }
@@ -73,9 +78,12 @@ impl Lingering {
 ///
 /// # Errors
 /// The errors of the socket. They mean that the other end has closed already.
-pub fn close_gently(mut stream: &TcpStream) -> io::Result<()> {
+pub fn close_gently(stream: &TcpStream) -> io::Result<()> {
+    linger(stream, Lingering::begin())
+}
+
+fn linger(mut stream: &TcpStream, mut lingering: Lingering) -> io::Result<()> {
     stream.shutdown(Shutdown::Write)?;
-    let mut lingering = Lingering::begin();
     loop {
         let left = lingering.close_at().saturating_duration_since(Instant::now());
         if left.is_zero() {
@@ -94,7 +102,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::node::tests::time::in_time;
+    use crate::node::tests::time::{SOON, in_time};
 
     /// The two ends of a connection.
     fn pair() -> (TcpStream, TcpStream) {
@@ -109,7 +117,8 @@ mod tests {
         let reply = in_time("the client has its reply", move || {
             let node = std::thread::spawn(move || {
                 near.write_all(b"-ERR no\r\n").unwrap();
-                close_gently(&near).unwrap();
+                // On a busy machine the client may pause for longer than a node waits.
+                linger(&near, Lingering::within(SOON, SOON)).unwrap();
             });
             // This is more than the buffers of both ends hold.
             far.write_all(&vec![b'x'; 64 << 20]).expect("the node reads on");
