@@ -136,7 +136,7 @@ impl<'a> Operation<'a> for Put<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         let expiry = self.expiry.deadline(keys.now(), None);
-        let value = self.value.filter(|_| expiry.is_none_or(|expiry| keys.now() <= expiry));
+        let value = self.value.filter(|_| !keys.has_passed(expiry));
         let record = match (value, self.kind) {
             (None, _) => Record::new(keys.version(), self.key, None),
             (Some(string), None) => keys.string(self.key, string, expiry),

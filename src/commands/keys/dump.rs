@@ -222,7 +222,7 @@ impl<'a> Operation<'a> for Restore<'a> {
         let restored = self.kind.restore(self.value, keys.time_of_fields().0);
         let object = restored.map_err(|_| Failure::Malformed)?;
         let expiry = self.expiry.deadline(keys.now(), held.as_ref().and_then(Record::deadline));
-        let record = if expiry.is_some_and(|expiry| expiry < keys.now()) {
+        let record = if keys.has_passed(expiry) {
             Record::new(keys.version(), self.key, None)
         } else {
             Record::of_object(keys.version(), self.key, object, expiry)
