@@ -248,7 +248,7 @@ fn three_nodes_stop_and_start_repeatedly_under_load() {
         let tolerance = |at| if at == 0 { Tolerance::Rejoins } else { Tolerance::Outages };
         let load = Load::start(&trio.cluster, plan, tolerance);
         let crowd = Crowd::start(16, &trio.ports, Duration::from_millis(500));
-        load.go_on(Duration::from_millis(500));
+        load.run_for(Duration::from_millis(500));
         trio.stop_all(nodes);
         let mut interrupted = 0;
         for round in 0..if long() { 100 } else { 8 } {
@@ -257,7 +257,7 @@ fn three_nodes_stop_and_start_repeatedly_under_load() {
                 Round::Serve => {
                     let nodes = trio.start_all();
                     trio.wait_until_all_serve();
-                    load.go_on(Duration::from_millis(300));
+                    load.run_for(Duration::from_millis(300));
                     trio.stop_all(nodes);
                 }
                 Round::Hasty => trio.stop_at_random_moments(&mut rng),

@@ -25,7 +25,7 @@ use super::output::write_whole;
 use crate::client::{Connection, Options};
 use crate::config::{ConnectionArgs, Switch};
 use crate::store::slot::slot_number;
-use crate::types::groups::{SlotRange, SlotSet, Title};
+use crate::types::groups::{Ownership, SlotRange, SlotSet};
 use crate::types::{Record, counted, counted_keys};
 use writer::{Losses, OutputForm, RdbReader, Writer};
 
@@ -157,7 +157,7 @@ impl Export<'_> {
                     return if is_whole { Ok(contents) } else { Err(no_member(address)) };
                 };
                 if *cluster.get_or_insert(layout.cluster) != layout.cluster
-                    || layout.title != Title::Valid
+                    || layout.ownership != Ownership::Valid
                 {
                     return Err(no_member(address));
                 }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::greeting::Testimony;
+use super::greeting::DurableStanding;
 use super::progress::time_for;
 use crate::clock::Now;
 use crate::replica::{Effects, JobNo, Replica, WalRecord};
@@ -29,7 +29,7 @@ pub(super) struct DiskJob {
     /// The bytes of its entries.
     bytes: usize,
     /// What the node may say of its directory once the job is durable.
-    testimony: Testimony,
+    durable_standing: DurableStanding,
     requested_at: Now,
 }
 
@@ -43,9 +43,16 @@ impl Replica {
             _ => 0,
         });
         let bytes = bytes.sum();
-        let testimony = Testimony::of(self.settings.id, &self.hard);
+        let durable_standing = DurableStanding::of(self.settings.id, &self.hard);
         let (commit, requested_at) = (self.commit_written, now);
-        self.jobs.push_back(DiskJob { number, last_index, commit, bytes, testimony, requested_at });
+        self.jobs.push_back(DiskJob {
+            number,
+            last_index,
+            commit,
+            bytes,
+            durable_standing,
+            requested_at,
+        });
         effects.job = number;
     }
 
@@ -53,7 +60,7 @@ impl Replica {
     pub(super) fn persisted(&mut self, now: Now, upto: JobNo, effects: &mut Effects) {
         while let Some(job) = self.jobs.pop_front_if(|job| job.number <= upto) {
             self.durable = self.durable.max(job.last_index);
-            (self.commit_durable, self.testimony) = (job.commit, job.testimony);
+            (self.commit_durable, self.durable_standing) = (job.commit, job.durable_standing);
         }
         self.persisted_job = self.persisted_job.max(upto);
         if !self.disk_lags(now) {

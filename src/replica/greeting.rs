@@ -157,24 +157,25 @@ impl Greeting {
         last: Index,
         members: Members,
     ) -> Greeting {
-        let greeting = Testimony::of(node, hard).greeting(hard.founding, (directory, boots), last);
+        let greeting =
+            DurableStanding::of(node, hard).greeting(hard.founding, (directory, boots), last);
         Greeting { members, ..greeting }
     }
 }
 
 /// What a node may say of its directory's promises, given a hard state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Testimony {
+pub(super) struct DurableStanding {
     claim: Claim,
     /// The start in which the directory last had to catch up. That has made good for what was lost
     /// before.
     first_boot: u64,
 }
 
-impl Testimony {
-    pub fn of(node: NodeId, hard: &HardState) -> Testimony {
+impl DurableStanding {
+    pub fn of(node: NodeId, hard: &HardState) -> DurableStanding {
         let first_boot = hard.met.get(&node).map_or(0, |own| own.boot);
-        Testimony { claim: Claim::of(&hard.standing), first_boot }
+        DurableStanding { claim: Claim::of(&hard.standing), first_boot }
     }
 
     fn greeting(
@@ -194,11 +195,12 @@ impl Replica {
         let Settings { id, directory, boots, .. } = &self.settings;
         // Say only what is on the disk: a crash may undo the rest, and the next greeting must not
         // contradict this one. But a node that knows of forgotten promises says so at once.
-        let testimony = match self.hard.standing {
-            Standing::RolledBack => Testimony::of(*id, &self.hard),
-            _ => self.testimony,
+        let durable_standing = match self.hard.standing {
+            Standing::RolledBack => DurableStanding::of(*id, &self.hard),
+            _ => self.durable_standing,
         };
-        let greeting = testimony.greeting(self.hard.founding, (*directory, boots), self.durable);
+        let greeting =
+            durable_standing.greeting(self.hard.founding, (*directory, boots), self.durable);
         let Settings { level_known, level_max, .. } = self.settings;
         Greeting { members: self.committed_members().clone(), level_known, level_max, ..greeting }
     }

@@ -114,7 +114,7 @@ pub struct Replica {
     /// Peers that belong to another cluster, with its id.
     foreign: BTreeMap<NodeId, u64>,
     /// What this node says of its directory: as much as is on the disk.
-    testimony: greeting::Testimony,
+    durable_standing: greeting::DurableStanding,
     /// Greetings from founded clusters, while this node does not know which one is its own.
     early: BTreeMap<NodeId, Greeting>,
     /// Entries up to here are committed and have been handed to apply.
@@ -181,7 +181,7 @@ impl Replica {
         let memory = MemoryMeter::new(log.last_index());
         let peer = PeerState { liveness: Liveness::Alive, heartbeat: None, heard_at: now };
         let mut replica = Replica {
-            testimony: greeting::Testimony::of(settings.id, &hard),
+            durable_standing: greeting::DurableStanding::of(settings.id, &hard),
             durable: log.last_index(),
             commit: snapshot.index,
             peers: settings.peers().map(|id| (id, peer.clone())).collect(),

@@ -105,7 +105,7 @@ pub trait Host {
     ///
     /// It is asked after 1,000 calls, returns and turns of loops, and sooner the more memory the
     /// script holds. So it must be cheap.
-    fn go_on(&mut self) -> Result<(), Stopped>;
+    fn check_interrupt(&mut self) -> Result<(), Stopped>;
 }
 
 /// Why a run ended without a reply. A script can catch neither.

@@ -118,7 +118,7 @@ impl Run {
             return Ok(());
         }
         self.steps.set(0);
-        self.ask(|host| host.go_on())
+        self.ask(|host| host.check_interrupt())
     }
 
     /// Enforces the bounds while Lua code runs.

@@ -102,7 +102,7 @@ pub struct SessionDriver {
     redirects_revision: u64,
 }
 
-/// What a client does or waits for, one thing at a time. [`SessionDriver::go_on`] continues it,
+/// What a client does or waits for, one thing at a time. [`SessionDriver::resume`] continues it,
 /// [`SessionDriver::complete`] takes the answer to its request.
 #[derive(Default)]
 enum Activity {
@@ -223,9 +223,9 @@ impl SessionDriver {
         self.session.output()
     }
 
-    /// See [`Session::go_on_unread`].
-    pub fn go_on_unread(&mut self, bytes_max: usize) -> bool {
-        self.session.go_on_unread(bytes_max)
+    /// See [`Session::buffer_unread`].
+    pub fn buffer_unread(&mut self, bytes_max: usize) -> bool {
+        self.session.buffer_unread(bytes_max)
     }
 
     /// See [`Session::push`].
@@ -316,7 +316,7 @@ impl SessionDriver {
         let mut local_reads = 0;
         loop {
             if !matches!(self.activity, Activity::Idle)
-                && let Some(next) = self.go_on(view)
+                && let Some(next) = self.resume(view)
             {
                 return next;
             }
@@ -345,7 +345,7 @@ impl SessionDriver {
 
     /// Continues the client's activity. Returns the client's next need, or `None` if the session
     /// decides that. It waits itself while a request of the client is under way.
-    fn go_on(&mut self, view: &impl NodeView) -> Option<Next> {
+    fn resume(&mut self, view: &impl NodeView) -> Option<Next> {
         match mem::take(&mut self.activity) {
             Activity::Idle => None,
             Activity::Disconnect => {
@@ -353,7 +353,7 @@ impl SessionDriver {
                 Some(Next::Close)
             }
             // The work may have become an activity that has its first request to make.
-            Activity::Held(work) => self.begin(view, *work).or_else(|| self.go_on(view)),
+            Activity::Held(work) => self.begin(view, *work).or_else(|| self.resume(view)),
             Activity::Walk(walk, layout, copy) => self.walk(view, walk, layout, copy),
             Activity::Pop(popping) => self.pop(view, popping),
             Activity::Refused(refused) => self.ask(refused.0, Request::Forwarded(refused.1)),

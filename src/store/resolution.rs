@@ -5,13 +5,13 @@ use super::snapshot::Snapshot;
 use super::writer::Writer;
 use crate::codec::byte_form;
 use crate::types::Stamp;
-use crate::types::groups::{Action, GroupStep, Testimony, TransactionId, TransactionStep};
+use crate::types::groups::{Action, GossipReport, GroupStep, TransactionId, TransactionStep};
 
 /// What the other groups had decided at the instant of a backup.
 #[derive(Clone, Debug, Default)]
 pub struct Resolution {
-    /// The testimony of a group that had given slots to this one, which did not know it yet.
-    pub giver: Option<Testimony>,
+    /// The report of a group that had given slots to this one, which did not know it yet.
+    pub giver: Option<GossipReport>,
     /// The transactions that had committed, ascending. All others are aborted.
     pub committed: Vec<TransactionId>,
 }
@@ -27,7 +27,7 @@ impl Snapshot {
             let step = TransactionStep { id, floor: 0, action: Action::Finish { is_committed } };
             GroupStep::Transaction(Box::new(step))
         };
-        let own = resolution.giver.clone().map(|told| GroupStep::Learn(Box::new(told)));
+        let own = resolution.giver.clone().map(|report| GroupStep::Learn(Box::new(report)));
         let steps = self.open_transactions().into_iter().map(|open| finish(open.id)).chain(own);
         let commands: Vec<u8> = steps.flat_map(GroupStep::command).collect();
         if commands.is_empty() {

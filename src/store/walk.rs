@@ -121,7 +121,7 @@ impl Walk {
 
 impl SlotWalk {
     /// Appends the names that match, in ascending order. False if `steps` did not suffice.
-    fn go_on(
+    fn advance(
         &mut self,
         view: View<'_>,
         (pattern, only): (Option<&Glob>, Option<KeyType>),
@@ -169,7 +169,7 @@ impl View<'_> {
         let mut steps = work.div_ceil(STEP_WORK);
         loop {
             if let Some(slot) = &mut walk.under_way {
-                if !slot.go_on(
+                if !slot.advance(
                     self,
                     (walk.pattern.as_ref(), walk.only),
                     &mut walk.names,
@@ -200,7 +200,7 @@ impl View<'_> {
     /// The names in a slot, in ascending order.
     pub(super) fn names(self, slot: usize) -> Vec<Value> {
         let mut names = Vec::new();
-        self.slot_walk(slot, 0).go_on(self, (None, None), &mut names, &mut { u64::MAX });
+        self.slot_walk(slot, 0).advance(self, (None, None), &mut names, &mut { u64::MAX });
         names
     }
 

@@ -159,7 +159,7 @@ impl Load {
     /// # Panics
     /// As soon as a client has seen a reply that it must not see.
     #[track_caller]
-    pub fn go_on(&self, duration: Duration) {
+    pub fn run_for(&self, duration: Duration) {
         let end = Instant::now() + duration;
         eventually("the clients have worked", SOON + duration, || {
             self.check();

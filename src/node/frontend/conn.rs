@@ -224,7 +224,7 @@ impl ConnClient {
 
     /// True if the session may continue although the socket takes no more output. `bytes_max` is
     /// the most that the node keeps.
-    pub fn goes_on_unread(&mut self, bytes_max: usize) -> bool {
+    pub fn buffers_unread(&mut self, bytes_max: usize) -> bool {
         match self.unread {
             Unread::Block => false,
             Unread::Keep => self.driver.output().len() < bytes_max,

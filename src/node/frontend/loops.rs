@@ -255,7 +255,7 @@ impl ServingLoop<'_> {
             conn.stranger = Some(stranger);
         }
         conn.stage = Stage::Client(Box::new(client));
-        self.go_on(key);
+        self.resume(key);
     }
 
     /// There is news for a client: waiting messages, or the event that it waits for. If it has a
@@ -265,7 +265,7 @@ impl ServingLoop<'_> {
             && client.client.id == id
             && matches!(client.awaits, Awaits::Bytes | Awaits::Event(_) | Awaits::Element(_))
         {
-            self.go_on_in_phase(key);
+            self.resume_in_phase(key);
         }
     }
 
@@ -333,7 +333,7 @@ impl ServingLoop<'_> {
             match &conn.stage {
                 Stage::New(_) => self.identify(registry, key),
                 Stage::Client(client) => match client.awaits {
-                    Awaits::Turn => self.go_on_in_phase(key),
+                    Awaits::Turn => self.resume_in_phase(key),
                     Awaits::Room { is_closing: true, .. } => self.drop_input(key),
                     _ => self.read(key),
                 },
@@ -442,7 +442,7 @@ impl ServingLoop<'_> {
         match Wire::new(&conn.stream, &mut conn.tls).read_arrived(space) {
             Ok((0, _)) if client.driver.end_input() => {
                 conn.is_readable = false;
-                self.go_on(key);
+                self.resume(key);
             }
             Ok((0, _)) => self.remove(key),
             Ok((len, may_have_more)) => {
@@ -473,21 +473,21 @@ impl ServingLoop<'_> {
     /// Runs the drivers of the clients that have been read, and writes their replies.
     fn run_filled(&mut self) {
         let mut filled = mem::take(&mut self.filled);
-        filled.drain(..).for_each(|key| self.go_on_in_phase(key));
+        filled.drain(..).for_each(|key| self.resume_in_phase(key));
         self.filled = filled;
         self.write_answered();
     }
 
     /// Runs a client's driver, and writes its output, until the client must wait.
-    fn go_on(&mut self, key: usize) {
+    fn resume(&mut self, key: usize) {
         if let Some(then) = self.run_driver(key) {
-            self.write_and_go_on(key, then);
+            self.write_and_resume(key, then);
         }
     }
 
-    /// Like [`go_on`](Self::go_on), but the last replies wait for
+    /// Like [`resume`](Self::resume), but the last replies wait for
     /// [`write_answered`](Self::write_answered).
-    fn go_on_in_phase(&mut self, key: usize) {
+    fn resume_in_phase(&mut self, key: usize) {
         match self.run_driver(key) {
             Some(AfterWrite::Read) => {
                 self.answered.push(key);
@@ -495,7 +495,7 @@ impl ServingLoop<'_> {
                     self.write_answered();
                 }
             }
-            Some(then) => self.write_and_go_on(key, then),
+            Some(then) => self.write_and_resume(key, then),
             None => {}
         }
     }
@@ -503,11 +503,11 @@ impl ServingLoop<'_> {
     /// Writes the replies that have waited for this phase.
     fn write_answered(&mut self) {
         let mut answered = mem::take(&mut self.answered);
-        answered.drain(..).for_each(|key| self.write_and_go_on(key, AfterWrite::Read));
+        answered.drain(..).for_each(|key| self.write_and_resume(key, AfterWrite::Read));
         self.answered = answered;
     }
 
-    fn write_and_go_on(&mut self, key: usize, mut then: AfterWrite) {
+    fn write_and_resume(&mut self, key: usize, mut then: AfterWrite) {
         let mut flushes = 0;
         while self.write(key, then, &mut flushes)
             && let Some(next) = self.run_driver(key)
@@ -608,9 +608,9 @@ impl ServingLoop<'_> {
                 log::debug!(target: "NodeSync", "Client {}: {error}", conn.address);
                 self.remove(key);
             }
-            Ok(Flushed::Blocked) if !is_closing && client.goes_on_unread(unread_max) => {
+            Ok(Flushed::Blocked) if !is_closing && client.buffers_unread(unread_max) => {
                 let is_over = client.charge.update(&client.driver, true);
-                let ends = client.driver.go_on_unread(unread_max);
+                let ends = client.driver.buffer_unread(unread_max);
                 *flushes += 1;
                 if then == AfterWrite::Read && !ends {
                     client.awaits = Awaits::BytesOrRoom { since: Instant::now() };
@@ -677,7 +677,7 @@ impl ServingLoop<'_> {
                 client.awaits = Awaits::Room { since: Instant::now(), is_closing };
             }
             Ok(Flushed::All) if is_closing => self.linger(key),
-            Ok(Flushed::All) => self.go_on(key),
+            Ok(Flushed::All) => self.resume(key),
             Err(_) => self.remove(key),
         }
     }
@@ -744,7 +744,7 @@ impl ServingLoop<'_> {
             if client.client.is_evicted() {
                 return self.remove(key);
             }
-            self.go_on_in_phase(key);
+            self.resume_in_phase(key);
         }
     }
 
@@ -755,7 +755,7 @@ impl ServingLoop<'_> {
         for key in self.watched.take_due(now) {
             let Some(conn) = self.conns.get_mut(key) else { continue };
             if conn.is_stuck(now, unread_max) {
-                self.go_on(key);
+                self.resume(key);
                 continue;
             }
             if let Stage::Client(client) = &conn.stage {
@@ -770,7 +770,7 @@ impl ServingLoop<'_> {
                 let has_bytes = conn.is_readable && matches!(client.awaits, Awaits::BytesUntil(_));
                 match until {
                     Some(until) if until <= now && !has_bytes => {
-                        self.go_on(key);
+                        self.resume(key);
                         continue;
                     }
                     Some(until) => self.watched.watch_until(key, until),

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use crate::node::state::shared::Shared;
 use crate::types::Term;
-use crate::types::groups::{Layout, SlotSet, Title};
+use crate::types::groups::{Layout, Ownership, SlotSet};
 
 /// The state that the apply thread has reported last.
 #[derive(Default)]
@@ -64,7 +64,7 @@ impl LayoutNews {
 
 fn report(before: Option<&Layout>, layout: &Layout) {
     let (own, groups, slots) = (layout.own, layout.groups.len(), layout.held().len());
-    if layout.title != Title::Removed && before.is_none_or(|it| it.groups.len() != groups) {
+    if layout.ownership != Ownership::Removed && before.is_none_or(|it| it.groups.len() != groups) {
         log::info!(target: "NodeSync", "This is {}, with {slots} slots", layout.own_in_words());
     }
     if let Some(before) = before {
@@ -89,19 +89,21 @@ fn report(before: Option<&Layout>, layout: &Layout) {
         }
         _ => {}
     }
-    match (before.map(|before| &before.title), &layout.title) {
-        (None, Title::Unconfirmed(_)) => log::warn!(
+    match (before.map(|before| &before.ownership), &layout.ownership) {
+        (None, Ownership::Unconfirmed(_)) => log::warn!(
             target: "NodeSync",
             "Group {own} is restored: it serves no slot until all other groups have answered"
         ),
-        (Some(Title::Unconfirmed(_)), Title::Valid) => {
+        (Some(Ownership::Unconfirmed(_)), Ownership::Valid) => {
             log::info!(target: "NodeSync", "All groups agree: this one serves {slots} slots");
         }
-        (None | Some(Title::Valid | Title::Unconfirmed(_)), Title::Replaced) => log::error!(
-            target: "FAILURE",
-            "A restored copy has taken the place of group {own}: stop this node"
-        ),
-        (before, Title::Removed) if before != Some(&Title::Removed) => log::warn!(
+        (None | Some(Ownership::Valid | Ownership::Unconfirmed(_)), Ownership::Replaced) => {
+            log::error!(
+                target: "FAILURE",
+                "A restored copy has taken the place of group {own}: stop this node"
+            )
+        }
+        (before, Ownership::Removed) if before != Some(&Ownership::Removed) => log::warn!(
             target: "NodeSync",
             "Group {own} is removed: this node only forwards commands, and can be stopped once \
              `nodesync slots remove {own}` has ended"

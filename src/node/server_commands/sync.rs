@@ -21,7 +21,7 @@ use crate::node::state::shared::Shared;
 use crate::protocol::Reply;
 use crate::rdb::{Encoder, Format, LeftOut, Reason};
 use crate::store::Snapshot;
-use crate::types::groups::{Layout, SLOTS, Title};
+use crate::types::groups::{Layout, Ownership, SLOTS};
 use crate::types::libraries::Libraries;
 use crate::types::{Record, Rejected, UnixTime};
 
@@ -98,7 +98,8 @@ fn begin(shared: &Shared, client: &Arc<ConnectedClient>, only_functions: bool) -
 }
 
 fn has_all_slots(layout: Option<&Layout>) -> bool {
-    layout.is_none_or(|it| it.title == Title::Valid && it.held().len() == usize::from(SLOTS))
+    layout
+        .is_none_or(|it| it.ownership == Ownership::Valid && it.held().len() == usize::from(SLOTS))
 }
 
 /// The line before a file of this length.

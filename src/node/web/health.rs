@@ -3,7 +3,7 @@
 use super::Response;
 use crate::node::state::shared::Shared;
 use crate::replica::RoleName;
-use crate::types::groups::Title;
+use crate::types::groups::Ownership;
 
 /// `/livez`: always 200, because a node that answers is alive.
 pub fn live() -> Response {
@@ -18,7 +18,8 @@ pub fn live() -> Response {
 pub fn ready(shared: &Shared, is_verbose: bool) -> Response {
     let status = shared.core.status();
     // The nodes of a removed group still forward commands, but are about to be stopped.
-    let is_removed = shared.store.layout().is_some_and(|layout| layout.title == Title::Removed);
+    let is_removed =
+        shared.store.layout().is_some_and(|layout| layout.ownership == Ownership::Removed);
     let checks = [
         ("is a member", status.role != RoleName::Joining && !is_removed),
         ("a majority is alive", status.quorum),

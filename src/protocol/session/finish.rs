@@ -71,7 +71,7 @@ impl Session {
         match shape {
             ReplyShape::Exec => {
                 self.transaction.answer(answer);
-                let response = self.transaction.go_on(&mut self.conn);
+                let response = self.transaction.resume(&mut self.conn);
                 self.reply_to_exec(response);
             }
             _ => self.put(shape, answer),

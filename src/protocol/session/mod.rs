@@ -100,7 +100,7 @@ pub struct Session {
     /// The rest of a reply that had no room in the output.
     parts: Parts,
     output: Output,
-    /// The number of output bytes that the client does not read, see [`Session::go_on_unread`].
+    /// The number of output bytes that the client does not read, see [`Session::buffer_unread`].
     unread: usize,
     /// See [`Session::held_revision`].
     held_revision: u64,
@@ -321,7 +321,7 @@ impl Session {
         &mut self.output
     }
 
-    /// The number of output bytes since the last write, or since [`Session::go_on_unread`].
+    /// The number of output bytes since the last write, or since [`Session::buffer_unread`].
     pub fn new_output(&self) -> usize {
         self.output.len() - self.unread.min(self.output.len())
     }
@@ -330,7 +330,7 @@ impl Session {
     /// read, and both sides would wait for ever. So the output keeps the replies. Once it has
     /// `bytes_max` and no reply is partly written, the session ends with an error, and this returns
     /// true.
-    pub fn go_on_unread(&mut self, bytes_max: usize) -> bool {
+    pub fn buffer_unread(&mut self, bytes_max: usize) -> bool {
         self.unread = self.output.len();
         let is_between = self.run.is_empty() && self.parts.is_empty() && self.question.is_none();
         let may_end = is_between && self.in_progress == InProgress::Nothing && !self.conn.closing;

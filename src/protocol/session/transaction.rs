@@ -350,7 +350,7 @@ impl Transaction {
             _ => return Response::plain(Reply::NullArray),
         };
         self.answer = Answer { items, outcomes: outcomes.into_iter(), replies: Vec::new() };
-        self.go_on(conn)
+        self.resume(conn)
     }
 
     /// Adds the answer to a question.
@@ -359,7 +359,7 @@ impl Transaction {
     }
 
     /// Continues the reply to EXEC. Returns the reply, or the next question.
-    pub fn go_on(&mut self, conn: &mut ConnState) -> Response {
+    pub fn resume(&mut self, conn: &mut ConnState) -> Response {
         conn.follow_users();
         let bytes_max = conn.server_info.limits.reply_bytes_max;
         let Answer { items, outcomes, replies } = &mut self.answer;

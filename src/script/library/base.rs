@@ -69,7 +69,7 @@ fn load(args: &Args<'_>) -> Result<MultiValue> {
         return Err(args.wrong_type(2, "table"));
     };
     // Compiling is slow beside a step, so the host is asked each time.
-    args.run.ask(|host| host.go_on())?;
+    args.run.ask(|host| host.check_interrupt())?;
     args.meter().spend(text.len().min(source::BYTES_MAX) * COMPILER_BYTES_PER_BYTE)?;
     let name = if args.has(1) { args.string(1)?.as_bytes() } else { args.string(0)?.as_bytes() };
     let name = chunk_name(&name);
@@ -97,7 +97,7 @@ pub(super) fn collect_garbage(args: &Args<'_>) -> Result<Value> {
     let option = if args.has(0) { args.string(0)?.to_string_lossy() } else { "collect".into() };
     match option.as_str() {
         "collect" => {
-            args.run.ask(|host| host.go_on())?;
+            args.run.ask(|host| host.check_interrupt())?;
             args.lua.gc_collect().map(|()| Value::Number(0.0))
         }
         "count" => Ok(Value::Number(args.lua.used_memory() as f64 / 1024.0)),

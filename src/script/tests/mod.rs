@@ -18,7 +18,7 @@ const MEMORY_BYTES_MAX: usize = 2 << 20;
 #[derive(Default)]
 struct Mock {
     reply: Option<Vec<u8>>,
-    /// `go_on` stops the run at this question.
+    /// `check_interrupt` stops the run at this question.
     questions_max: Option<usize>,
     questions: usize,
     has_stopped: bool,
@@ -59,7 +59,7 @@ impl Host for Mock {
         1.5
     }
 
-    fn go_on(&mut self) -> Result<(), Stopped> {
+    fn check_interrupt(&mut self) -> Result<(), Stopped> {
         self.questions += 1;
         self.stop_if(Some(self.questions) == self.questions_max)
     }

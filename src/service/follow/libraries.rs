@@ -13,8 +13,8 @@ use crate::types::libraries::{Function, Library, LibraryChange};
 /// The most memory of a library's top level.
 const MEMORY_BYTES_MAX: usize = 128 << 20;
 
-/// A top level ends after this many calls of [`Host::go_on`]: about a second, twice the time that
-/// Redis allows. A count needs no clock.
+/// A top level ends after this many calls of [`Host::check_interrupt`]: about a second, twice
+/// the time that Redis allows. A count needs no clock.
 const TURNS_MAX: u32 = 100_000;
 
 /// The changes that a subcommand of FUNCTION has made at the source. An error says why a library
@@ -78,7 +78,7 @@ impl Host for TopLevel {
         0.0
     }
 
-    fn go_on(&mut self) -> Result<(), Stopped> {
+    fn check_interrupt(&mut self) -> Result<(), Stopped> {
         self.turns += 1;
         (self.turns <= TURNS_MAX).then_some(()).ok_or(Stopped)
     }

@@ -296,7 +296,7 @@ impl Calls {
     }
 
     /// Repeats the calls that are due, and ends those that are overdue.
-    pub fn go_on(&mut self, now: Now, hints: &mut Hints) {
+    pub fn tick(&mut self, now: Now, hints: &mut Hints) {
         while let Some(&(_, name)) = self.agenda.first().filter(|(at, _)| *at <= now) {
             let call = &self.open[&name];
             if let Some(number) = call.unanswered.last() {
@@ -306,7 +306,7 @@ impl Calls {
         }
     }
 
-    /// The time at which [`Calls::go_on`] has work.
+    /// The time at which [`Calls::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.agenda.first().map(|(at, _)| *at)
     }

@@ -38,7 +38,7 @@ pub(super) struct Discovery {
 
 impl Discovery {
     /// Asks for the silent groups, and logs the addresses of those that have moved.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         let Some(layout) = cx.hints.layout().filter(|_| self.look_at <= now).cloned() else {
             return;
@@ -63,8 +63,8 @@ impl Discovery {
         let Some(mut own) = describe(cx, None).filter(|own| own.level >= Level::BOUNDS) else {
             return;
         };
-        own.told.users = None;
-        let members = own.told.group.members.iter().filter(|(id, _)| *id != cx.settings.id);
+        own.report.users = None;
+        let members = own.report.group.members.iter().filter(|(id, _)| *id != cx.settings.id);
         let members = members.map(|(_, address)| address.clone());
         let knows_call = |group: &&GroupId| cx.hints.level(**group) >= Some(Level::BOUNDS);
         let others = layout.groups.keys().filter(knows_call).filter(|it| is_audible(cx, **it));
@@ -86,7 +86,9 @@ impl Discovery {
     fn log_addresses(&mut self, cx: &mut Context<'_>, layout: &Layout) {
         let now = cx.node.now();
         for (&group, logged) in &layout.groups {
-            let Some(heard) = cx.hints.heard(group).map(|(_, it)| &it.told.group) else { continue };
+            let Some(heard) = cx.hints.heard(group).map(|(_, it)| &it.report.group) else {
+                continue;
+            };
             let has_moved = logged.has_same_members(heard)
                 && heard.members.iter().all(|member| !logged.members.contains(member));
             let is_due = self.log_at.get(&group).is_none_or(|at| *at <= now);
@@ -98,7 +100,7 @@ impl Discovery {
         }
     }
 
-    /// The time at which [`Discovery::go_on`] has work. Otherwise gossip's timer is often enough.
+    /// The time at which [`Discovery::tick`] has work. Otherwise gossip's timer is often enough.
     pub fn next_at(&self) -> Option<Now> {
         self.is_searching.then_some(self.look_at)
     }
@@ -124,7 +126,7 @@ pub(super) fn locate(cx: &Context<'_>) -> Body {
         return Body::Unserved(Rejected::Loading.into());
     };
     let heard = layout.groups.keys().filter(|group| is_audible(cx, **group));
-    let heard = heard.filter_map(|it| Some((*it, &cx.hints.heard(*it)?.1.told.group)));
+    let heard = heard.filter_map(|it| Some((*it, &cx.hints.heard(*it)?.1.report.group)));
     let addresses = |(number, group): (GroupId, &Group)| {
         let addresses = group.members.iter().map(|(_, address)| address.clone());
         (number, addresses.filter(|address| address != OWN).collect())

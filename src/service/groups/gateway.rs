@@ -32,7 +32,7 @@ use crate::service::write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};
 use crate::service::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
 use crate::store::{AppliedSizes, Verdict, verdict};
 use crate::types::groups::{
-    ForeignId, GROUPS_MAX, Group, GroupStep, SlotSet, Title, TransactionId,
+    ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, TransactionId,
 };
 use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown};
 
@@ -119,8 +119,8 @@ impl Gateway {
                 Some(locate(cx))
             }
             Call::Admit(newcomer) => self.admit(cx, origin, newcomer),
-            Call::Enter { id, told } if is_own => {
-                let request = Request::Write(GroupStep::Enter { id, told }.command());
+            Call::Enter { id, report } if is_own => {
+                let request = Request::Write(GroupStep::Enter { id, report }.command());
                 self.ask(cx, origin, request, Then::Done)
             }
             // `CHANGES … CLUSTER` also works before a second group brings a layout.
@@ -275,7 +275,7 @@ impl Gateway {
                 Some(Body::Refused("that group was removed, or replaced by a restored copy".into()))
             }
             // A restored group may not know all numbers that were given.
-            Some(layout) if layout.title != Title::Valid => {
+            Some(layout) if layout.ownership != Ownership::Valid => {
                 Some(Body::Unserved(Rejected::Loading.into()))
             }
             Some(layout) if layout.groups.len() >= GROUPS_MAX => {
@@ -426,7 +426,7 @@ impl Gateway {
     }
 
     /// Ends what is overdue, and gives one scatter read its turn.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         while let Some(first) = self.asked.first_entry().filter(|it| it.get().deadline <= now) {
             let Asked { origin, handle, .. } = first.remove();
@@ -444,11 +444,11 @@ impl Gateway {
             };
             body.into_iter().for_each(|body| respond(cx, origin, body));
         }
-        self.backups.go_on(cx);
-        self.watchers.go_on(cx.node).into_iter().for_each(|(it, body)| respond(cx, it, body));
-        self.listeners.go_on(cx).into_iter().for_each(|(it, body)| respond(cx, it, body));
+        self.backups.tick(cx);
+        self.watchers.tick(cx.node).into_iter().for_each(|(it, body)| respond(cx, it, body));
+        self.listeners.tick(cx).into_iter().for_each(|(it, body)| respond(cx, it, body));
         if let Some((origin, mut read)) = self.scatter_reads.pop_front() {
-            match read.go_on(cx.node.store()) {
+            match read.advance(cx.node.store()) {
                 Some((slots, outcome)) => {
                     let outcome = fitting(cx, vec![outcome]).remove(0);
                     respond(cx, origin, Body::Surveyed { slots, outcome });
@@ -463,7 +463,7 @@ impl Gateway {
         !self.parked.is_empty()
     }
 
-    /// The time at which [`Gateway::go_on`] has work.
+    /// The time at which [`Gateway::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         let scatter_read = self.scatter_reads.front().map(|_| Now(0));
         let asked = self.asked.first_key_value().map(|(_, asked)| asked.deadline);

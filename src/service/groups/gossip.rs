@@ -15,7 +15,7 @@ use super::calls::{Context, Ended, OWN, Purpose, Talk};
 use super::message::{Addressed, Body, Call, Description};
 use crate::clock::Now;
 use crate::store::Store;
-use crate::types::groups::{GroupStep, Layout, Stage, Testimony, Title};
+use crate::types::groups::{GossipReport, GroupStep, Layout, Ownership, Stage};
 use crate::types::{GroupId, Level};
 
 /// The time between two questions to a group.
@@ -34,11 +34,11 @@ pub(super) struct Gossip {
     partners: BTreeMap<GroupId, Partner>,
     /// The groups whose latest description may have news for the log.
     unread: BTreeSet<GroupId>,
-    /// The groups whose testimony is on its way through the log.
+    /// The groups whose report is on its way through the log.
     learning: BTreeSet<GroupId>,
     /// The revisions of layout and users, and the digest of eviction policies and catalog, that the
     /// other groups were told.
-    told: (u64, u64, u64),
+    announced: (u64, u64, u64),
     /// The time of the next look for slots to report.
     report_at: Now,
     entry: Entry,
@@ -73,12 +73,12 @@ pub(super) fn describe(cx: &Context<'_>, theirs: Option<&Description>) -> Option
     let level = if layout.has_removals() { level.max(Level::BOUNDS) } else { level };
     let (common, own_digest) = (store.common(level), store.common_digest(level));
     let is_wanted = layout.keeps_metadata() && users_digest != Some(own_digest)
-        || theirs.is_some_and(|theirs| theirs.told.layout.lacks_removals_of(&layout));
+        || theirs.is_some_and(|theirs| theirs.report.layout.lacks_removals_of(&layout));
     // Users of a later index would let an older copy replace a newer one.
     let users = (is_wanted && store.applied() == applied).then(|| common.encode());
     let group = facts.group.filter(|group| Some(group.founding.id) == layout.id_of(layout.own))?;
     Some(Description {
-        told: Testimony { layout, applied, group, users },
+        report: GossipReport { layout, applied, group, users },
         leader: facts.leader,
         away: facts.away,
         level: facts.level,
@@ -93,25 +93,26 @@ pub(super) fn describe(cx: &Context<'_>, theirs: Option<&Description>) -> Option
 impl Gossip {
     /// Takes the description of another group.
     pub fn hear(&mut self, cx: &mut Context<'_>, description: Description) {
-        let (now, told) = (cx.node.now(), &description.told);
-        let has_rival = cx.hints.heard(told.layout.own).is_some_and(|(at, heard)| {
-            let known = &heard.told.group;
-            known.replaces(&told.group) || told.group.replaces(known) && now.since(*at) < SILENCE
+        let (now, report) = (cx.node.now(), &description.report);
+        let has_rival = cx.hints.heard(report.layout.own).is_some_and(|(at, heard)| {
+            let known = &heard.report.group;
+            known.replaces(&report.group)
+                || report.group.replaces(known) && now.since(*at) < SILENCE
         });
-        if !has_rival && cx.hints.layout().is_some_and(|layout| layout.believes(told)) {
-            self.unread.insert(told.layout.own);
+        if !has_rival && cx.hints.layout().is_some_and(|layout| layout.believes(report)) {
+            self.unread.insert(report.layout.own);
             cx.hints.hear(now, description);
         }
     }
 
     /// Asks the groups whose turn it is, and proposes news.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let Some(layout) = cx.hints.layout().cloned() else { return self.enter(cx) };
         self.entry = Entry::default();
         let (now, store) = (cx.node.now(), cx.node.store());
         let digest = store.policies().digest() ^ store.catalog().digest();
         let revisions = (store.layout_revision(), store.users().revision(), digest);
-        let has_news = std::mem::replace(&mut self.told, revisions) != revisions;
+        let has_news = std::mem::replace(&mut self.announced, revisions) != revisions;
         self.partners.retain(|group, _| !layout.is_removed(*group));
         for group in layout.groups.keys().copied().filter(|group| *group != layout.own) {
             let partner = self.partners.entry(group).or_default();
@@ -151,21 +152,21 @@ impl Gossip {
         }
     }
 
-    /// Proposes the testimonies that would change the layout.
+    /// Proposes the reports that would change the layout.
     fn learn(&mut self, cx: &mut Context<'_>, layout: &Layout) {
         let is_free = |group: &GroupId| !self.learning.contains(group);
         for group in self.unread.extract_if(.., is_free).collect::<Vec<_>>() {
             let Some((_, heard)) = cx.hints.heard(group) else { continue };
-            let mut told = heard.told.clone();
+            let mut report = heard.report.clone();
             // With a removal even an equal copy counts: its version may be newer.
             let is_equal = heard.users_digest == cx.node.store().common_digest(Level::NEWEST);
-            if is_equal && !layout.lacks_removals_of(&told.layout) {
-                told.users = None;
+            if is_equal && !layout.lacks_removals_of(&report.layout) {
+                report.users = None;
             }
-            told.users = told.users.and_then(|common| new_part(cx, common));
-            if layout.after(&told) != *layout || Store::completes_common(layout, &told) {
+            report.users = report.users.and_then(|common| new_part(cx, common));
+            if layout.after(&report) != *layout || Store::completes_common(layout, &report) {
                 self.learning.insert(group);
-                let step = GroupStep::Learn(Box::new(told)).command();
+                let step = GroupStep::Learn(Box::new(report)).command();
                 cx.write(layout.own, step, Purpose::Gossip(Talk::Learn(group)), cx.deadline());
             }
         }
@@ -209,10 +210,10 @@ impl Gossip {
     fn admitted(&mut self, cx: &mut Context<'_>, ended: Ended) {
         (self.entry.is_calling, self.entry.call_at) = (false, Some(cx.node.now() + INTERVAL / 5));
         let seed = cx.settings.extends.as_deref().unwrap_or_default();
-        let mut told = match ended {
+        let mut report = match ended {
             // Another leader has brought the group in meanwhile. It may even have left again.
             _ if cx.hints.layout().is_some() => return,
-            Ok(Body::Description(description)) => description.told,
+            Ok(Body::Description(description)) => description.report,
             Ok(Body::Refused(reason)) => return cx.node.fail(format!("{seed} refuses: {reason}")),
             Ok(_) => return,
             Err(_) => {
@@ -223,26 +224,26 @@ impl Gossip {
                 ));
             }
         };
-        let keeper = told.layout.groups.get(&told.layout.metadata_group());
+        let keeper = report.layout.groups.get(&report.layout.metadata_group());
         let members = keeper.into_iter().flat_map(|it| &it.members);
         self.entry.metadata_members = members.map(|(_, address)| address.clone()).collect();
         // With the users, or the group would serve clients by the wrong rights.
-        let has_users = told.layout.keeps_metadata() && told.users.is_some();
+        let has_users = report.layout.keeps_metadata() && report.users.is_some();
         let facts = cx.node.facts();
-        if told.layout.has_removals() && facts.level < Level::BOUNDS {
+        if report.layout.has_removals() && facts.level < Level::BOUNDS {
             let line = "Waiting for feature level 8: the cluster has removed a group";
             return cx.node.log(line.into());
         }
         let id = facts.group.map_or(0, |own| own.founding.id);
-        told.users = told.users.map(|common| Store::downgrade_common(common, facts.level));
-        if has_users && told.layout.for_newcomer(id).is_some() {
+        report.users = report.users.map(|common| Store::downgrade_common(common, facts.level));
+        if has_users && report.layout.for_newcomer(id).is_some() {
             (self.entry.is_calling, self.entry.call_at) = (true, None);
-            let call = Addressed { to: 0, call: Call::Enter { id, told: Box::new(told) } };
+            let call = Addressed { to: 0, call: Call::Enter { id, report: Box::new(report) } };
             cx.call_at(vec![OWN.into()], call, Purpose::Gossip(Talk::Enter), cx.deadline());
         }
     }
 
-    /// The time at which [`Gossip::go_on`] has work.
+    /// The time at which [`Gossip::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         let idle = self.partners.values().filter(|partner| !partner.is_asked);
         idle.map(|partner| partner.ask_at).chain(self.entry.call_at).min()
@@ -262,5 +263,5 @@ fn new_part(cx: &Context<'_>, common: Bytes) -> Option<Bytes> {
 fn waits_for(layout: &Layout, other: GroupId) -> bool {
     layout.leaving.is_some_and(|it| it.stage == Stage::Given && it.to.group == other)
         || layout.arriving.is_some_and(|it| it.ready.is_some() && it.from == other)
-        || matches!(&layout.title, Title::Unconfirmed(by) if !by.contains(&other))
+        || matches!(&layout.ownership, Ownership::Unconfirmed(by) if !by.contains(&other))
 }

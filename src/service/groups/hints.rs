@@ -9,7 +9,7 @@ use super::message::{Description, MoveProgress};
 use super::move_meter::MoveMeter;
 use crate::clock::Now;
 use crate::store::Store;
-use crate::types::groups::{Layout, Owner, SlotMap, Title};
+use crate::types::groups::{Layout, Owner, Ownership, SlotMap};
 use crate::types::{Failure, GroupId, Level, NodeId, Outcome, Rejected};
 
 /// A member that has failed a call is asked last for this long.
@@ -78,7 +78,8 @@ impl Hints {
 
     /// The group that takes a transaction's effects without keys: this one, if it can take part.
     pub fn home(&self, any_participant: Option<GroupId>) -> GroupId {
-        let is_removed = self.layout.as_ref().is_some_and(|layout| layout.title == Title::Removed);
+        let is_removed =
+            self.layout.as_ref().is_some_and(|layout| layout.ownership == Ownership::Removed);
         match any_participant {
             // During an upgrade this group may be older than the owners of the keys.
             Some(group) if self.has_transactions(self.own()) == Some(false) => group,
@@ -123,28 +124,28 @@ impl Hints {
     /// forgotten, although its epoch is the highest.
     fn gather(&mut self) {
         self.owners = self.layout.as_ref().map(|layout| {
-            let told = self.heard.values().map(|(_, heard)| &heard.told.layout.owners);
-            told.fold(layout.owners.clone(), |owners, told| owners.zip(told, Owner::later))
+            let reported = self.heard.values().map(|(_, heard)| &heard.report.layout.owners);
+            reported.fold(layout.owners.clone(), |owners, other| owners.zip(other, Owner::later))
         });
         self.has_news = true;
     }
 
     /// Takes in the owners of a response.
-    pub fn correct(&mut self, told: &SlotMap<Owner>) {
-        self.owners = self.owners.as_ref().map(|owners| owners.zip(told, Owner::later));
+    pub fn correct(&mut self, reported: &SlotMap<Owner>) {
+        self.owners = self.owners.as_ref().map(|owners| owners.zip(reported, Owner::later));
     }
 
     /// Takes in the description of another group.
     pub fn hear(&mut self, now: Now, mut description: Description) {
-        let group = description.told.layout.own;
+        let group = description.report.layout.own;
         if let Some((_, before)) = self.heard(group)
-            && before.told.group.founding.id == description.told.group.founding.id
+            && before.report.group.founding.id == description.report.group.founding.id
         {
             // The level of a log never falls, but the member that has answered may lag.
             description.level = description.level.max(before.level);
             // Calls and responses take different links, so a description from before an election
             // may arrive after one that names the winner.
-            let made_at = |it: &Description| (it.time, it.told.applied);
+            let made_at = |it: &Description| (it.time, it.report.applied);
             if made_at(&description) < made_at(before) {
                 description.leader = description.leader.or(before.leader);
             }
@@ -178,7 +179,7 @@ impl Hints {
 
     /// The id of a group's log.
     pub fn log_of(&self, group: GroupId) -> Option<u64> {
-        let heard = self.heard(group).map(|(_, heard)| heard.told.group.founding.id);
+        let heard = self.heard(group).map(|(_, heard)| heard.report.group.founding.id);
         heard.or_else(|| self.layout.as_ref()?.id_of(group))
     }
 
@@ -186,7 +187,7 @@ impl Hints {
     pub fn members(&self, now: Now, group: GroupId) -> Option<(u64, Vec<String>)> {
         let heard = self.heard(group).map(|(_, heard)| heard);
         let logged = || self.layout.as_ref()?.groups.get(&group);
-        let known = heard.map(|heard| &heard.told.group).or_else(logged)?;
+        let known = heard.map(|heard| &heard.report.group).or_else(logged)?;
         // The leader saves a hop.
         let rank = |(id, address): &&(NodeId, String)| {
             let is_shunned = self.shunned.get(address).is_some_and(|until| *until > now);
@@ -252,14 +253,14 @@ impl Hints {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::groups::{Group, Testimony};
+    use crate::types::groups::{GossipReport, Group};
     use crate::types::{Founding, UnixTime};
 
     fn description(time_ms: u64, leader: Option<NodeId>) -> Description {
         let founding = Founding { id: 1, at_ms: 0 };
         let group = Group { founding, members_epoch: 0, members: Vec::new() };
         Description {
-            told: Testimony {
+            report: GossipReport {
                 layout: Layout::first(group.clone()),
                 applied: 1,
                 group,

@@ -16,7 +16,7 @@ use super::message::{Body, Call};
 use crate::clock::Now;
 use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply};
 use crate::store::slot::slot_number;
-use crate::types::groups::{GroupStep, METADATA_SLOT, Testimony};
+use crate::types::groups::{GossipReport, GroupStep, METADATA_SLOT};
 use crate::types::{Failure, GroupId, Key, Level, Rejected, Unknown};
 
 /// A job on its way to another group, and the steps that follow its run there.
@@ -194,12 +194,12 @@ impl Spreading {
     fn ended(&mut self, hints: &Hints, ended: Ended) -> Option<Vec<Reply>> {
         match ended {
             // Only the group with the role is sure to have the change. Others send no copy here.
-            Ok(Body::Description(keeper)) if keeper.told.users.is_some() => {
-                let Testimony { layout, .. } = &keeper.told;
+            Ok(Body::Description(keeper)) if keeper.report.users.is_some() => {
+                let GossipReport { layout, .. } = &keeper.report;
                 self.groups = layout.remaining().filter(|group| *group != layout.own).collect();
                 // The client's next call runs at this node.
                 self.groups.extend(Some(hints.own()).filter(|own| layout.is_removed(*own)));
-                self.learn = Some(GroupStep::Learn(Box::new(keeper.told)).command());
+                self.learn = Some(GroupStep::Learn(Box::new(keeper.report)).command());
             }
             // That group has left meanwhile, and may be stopped.
             Err(_) if self.groups.first().is_some_and(|it| hints.log_of(*it).is_none()) => {

@@ -16,7 +16,7 @@ use crate::service::forwarded::ChangesQuery;
 use crate::service::notifications::notify;
 use crate::store::Change;
 use crate::types::glob::Glob;
-use crate::types::groups::Title;
+use crate::types::groups::Ownership;
 use crate::types::{Failure, Index, Rejected};
 
 /// Events are kept for this long after the latest call for them.
@@ -96,7 +96,7 @@ impl ListenSource {
     }
 
     /// Returns the responses that are due.
-    pub fn go_on(&mut self, cx: &Context<'_>) -> Vec<(Origin, Body)> {
+    pub fn tick(&mut self, cx: &Context<'_>) -> Vec<(Origin, Body)> {
         let (now, mut responses) = (cx.node.now(), Vec::new());
         self.events.take_if(|(_, until)| *until <= now);
         if !std::mem::take(&mut self.has_news) && self.next_at.is_none_or(|at| at > now) {
@@ -116,7 +116,7 @@ impl ListenSource {
         responses
     }
 
-    /// The time at which [`ListenSource::go_on`] has work.
+    /// The time at which [`ListenSource::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.next_at
     }
@@ -176,7 +176,7 @@ fn changes(
     applied: Index,
 ) -> Option<Body> {
     // The caller has yet to learn of the removal. It would take this log for that of a new group.
-    if cx.node.store().layout().is_some_and(|layout| layout.title == Title::Removed) {
+    if cx.node.store().layout().is_some_and(|layout| layout.ownership == Ownership::Removed) {
         return Some(Body::Unserved(Rejected::NoOwner.into()));
     }
     let (index, mut is_on, mut found) = (since.map(|since| since.index), true, None);

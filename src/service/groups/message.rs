@@ -10,7 +10,7 @@ use crate::service::search::Share;
 use crate::service::speculation::Executed;
 use crate::store::Resolution;
 use crate::types::groups::{
-    ForeignId, Group, Layout, Owner, SlotMap, SlotRange, SlotSet, Testimony, TransactionId,
+    ForeignId, GossipReport, Group, Layout, Owner, SlotMap, SlotRange, SlotSet, TransactionId,
 };
 use crate::types::{
     Awaited, Failure, GroupId, Index, Key, KeyState, Level, NodeId, Outcome, Publication, Rejected,
@@ -57,7 +57,7 @@ pub enum Call {
     /// → `Description`, or `Refused`. A new group asks the metadata group for its number
     Admit(Group),
     /// → `Done`. A new group, whose log has this id, takes its layout. Only from the node itself
-    Enter { id: u64, told: Box<Testimony> },
+    Enter { id: u64, report: Box<GossipReport> },
     /// → `Done`, with true once this very member has drained the slots of this `freeze`
     Drain { freeze: Index, slots: SlotRange },
     /// → `Description` after a ReadIndex, with the metadata if this group keeps it
@@ -254,7 +254,7 @@ pub struct Held {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     /// What its log says.
-    pub told: Testimony,
+    pub report: GossipReport,
     /// Its leader.
     pub leader: Option<NodeId>,
     /// The members that the node does not hear.
@@ -283,7 +283,7 @@ byte_form!(enum Call {
     5 Publish(publications),
     6 Describe(own),
     7 Admit(newcomer),
-    8 Enter { id, told },
+    8 Enter { id, report },
     9 Drain { freeze, slots },
     50 Common,
     70 Execute { execute, is_fresh },
@@ -334,5 +334,5 @@ byte_form!(enum BackupReply {
 });
 byte_form!(struct Held { node, index, layout, committed });
 byte_form!(struct Description {
-    told, leader, away, level, time, room, keys, users_digest, waits_for,
+    report, leader, away, level, time, room, keys, users_digest, waits_for,
 });

@@ -236,11 +236,11 @@ impl Groups {
                 GroupInput::SnapshotWritten(id, it) => gateway.backups.written(id, it),
             }
         }
-        gateway.go_on(cx);
+        gateway.tick(cx);
         backups.begin_turn();
         // A call to this node itself may end at once, and its end may begin the next one.
         loop {
-            cx.calls.go_on(cx.node.now(), cx.hints);
+            cx.calls.tick(cx.node.now(), cx.hints);
             for (purpose, result) in mem::take(&mut cx.calls.ended) {
                 match purpose {
                     Purpose::Route(number) => router.ended(cx, number, result),
@@ -257,17 +257,17 @@ impl Groups {
                     Purpose::Discovery => discovery::ended(cx, result),
                 }
             }
-            router.go_on(cx, coordinator);
-            waits.go_on(cx);
-            coordinator.go_on(cx);
-            mover.go_on(cx);
-            self.move_poll.go_on(cx);
-            gossip.go_on(cx);
-            relay.go_on(cx);
-            listeners.go_on(cx);
-            searches.go_on(cx);
-            backups.go_on(cx);
-            discovery.go_on(cx);
+            router.tick(cx, coordinator);
+            waits.tick(cx);
+            coordinator.tick(cx);
+            mover.tick(cx);
+            self.move_poll.tick(cx);
+            gossip.tick(cx);
+            relay.tick(cx);
+            listeners.tick(cx);
+            searches.tick(cx);
+            backups.tick(cx);
+            discovery.tick(cx);
             for (address, number, bytes) in mem::take(&mut cx.calls.outbox) {
                 match address.as_str() {
                     OWN => gateway.take(cx, gossip, Origin::Own(number), &bytes),

@@ -24,7 +24,7 @@ pub(super) struct MovePoll {
 
 impl MovePoll {
     /// Asks each source, if that is due.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         if now < self.ask_at {
             return;
@@ -51,8 +51,8 @@ fn sources(cx: &Context<'_>) -> BTreeMap<GroupId, (u64, String)> {
             (facts.group?, facts.leader?, facts.level)
         } else {
             let (_, heard) =
-                cx.hints.heard(number).filter(|it| it.1.told.layout.order.is_some())?;
-            (heard.told.group.clone(), heard.leader?, heard.level)
+                cx.hints.heard(number).filter(|it| it.1.report.layout.order.is_some())?;
+            (heard.report.group.clone(), heard.leader?, heard.level)
         };
         let (_, address) = group.members.into_iter().find(|(id, _)| *id == leader)?;
         // An older program does not know the call.

@@ -18,7 +18,7 @@ use super::message::{Addressed, Body, Call, Description};
 use super::move_meter::MoveMeter;
 use crate::clock::Now;
 use crate::store::{CopyStream, Store};
-use crate::types::groups::{GroupStep, Layout, Leaving, Order, SlotRange, Stage, Title};
+use crate::types::groups::{GroupStep, Layout, Leaving, Order, Ownership, SlotRange, Stage};
 use crate::types::{Index, Level, Outcome, UnixTime};
 
 /// While slots are frozen, the attempt ends after this long without progress.
@@ -103,7 +103,7 @@ enum Phase {
 
 impl Mover {
     /// Takes the next step, if one is due.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         let layout = cx.hints.layout().filter(|it| it.order.is_some() || it.leaving.is_some());
         let Some(layout) = layout.cloned().filter(|_| cx.node.is_leader()) else {
@@ -147,7 +147,7 @@ impl Mover {
             (_, Some(leaving), _) => {
                 self.propose(cx, Work::Decide, GroupStep::Keep(leaving.attempt))
             }
-            (_, None, Some(order)) if layout.title == Title::Valid => {
+            (_, None, Some(order)) if layout.ownership == Ownership::Valid => {
                 if let Some(away) = cx.node.facts().away.first() {
                     return self
                         .give_up(cx, &format!("member {away}, which may hold eventual writes"));
@@ -299,7 +299,7 @@ impl Mover {
             return self.work = Work::Nothing;
         };
         let (store, to) = (cx.node.store(), order.to);
-        if layout.id_of(to) != Some(theirs.told.group.founding.id) {
+        if layout.id_of(to) != Some(theirs.report.group.founding.id) {
             return self.give_up(cx, "the destination to answer");
         }
         let stats = store.stats();
@@ -333,7 +333,7 @@ impl Mover {
         self.propose(cx, Work::Decide, step);
     }
 
-    /// The time at which [`Mover::go_on`] has work.
+    /// The time at which [`Mover::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.next_at
     }

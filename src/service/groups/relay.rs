@@ -45,7 +45,7 @@ impl Relay {
     }
 
     /// Sends what waits.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let new = mem::take(&mut self.new);
         if !new.is_empty() {
             for recipient in recipients(cx) {

@@ -68,7 +68,7 @@ impl RemoteWaits {
     }
 
     /// Makes the calls that are due.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let (now, mut due) = (cx.node.now(), Vec::new());
         for waits in self.groups.values_mut() {
             if waits.retry_at.take_if(|at| *at <= now).is_some() {
@@ -125,7 +125,7 @@ impl RemoteWaits {
         }
     }
 
-    /// The time at which [`RemoteWaits::go_on`] has work.
+    /// The time at which [`RemoteWaits::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.groups.values().filter_map(|waits| waits.retry_at).min()
     }

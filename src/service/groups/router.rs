@@ -89,7 +89,7 @@ struct Gathered {
 }
 
 impl Router {
-    /// Takes a request. The next [`Router::go_on`] sends its first round.
+    /// Takes a request. The next [`Router::tick`] sends its first round.
     pub fn take(&mut self, cx: &mut Context<'_>, request: ForwardedRequest, reply_to: ReplyTo) {
         let mut cache_changes = CacheChanges::default();
         let task = match request {
@@ -132,7 +132,7 @@ impl Router {
     }
 
     /// Begins the rounds that are due.
-    pub fn go_on(&mut self, cx: &mut Context<'_>, coordinator: &mut Coordinator) {
+    pub fn tick(&mut self, cx: &mut Context<'_>, coordinator: &mut Coordinator) {
         for (number, end) in coordinator.take_ended() {
             self.transaction_ended(cx, number, end);
         }
@@ -363,7 +363,7 @@ impl Router {
         }
     }
 
-    /// The time at which [`Router::go_on`] has work.
+    /// The time at which [`Router::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.agenda.first().map(|(at, _)| *at)
     }

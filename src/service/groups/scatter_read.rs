@@ -62,7 +62,7 @@ impl ScatterRead {
     }
 
     /// Works for one turn. In the end returns the covered slots and their outcome.
-    pub fn go_on(&mut self, store: &Store) -> Option<(SlotSet, Outcome)> {
+    pub fn advance(&mut self, store: &Store) -> Option<(SlotSet, Outcome)> {
         let (mut slots, outcome) = match &mut self.stage {
             Stage::Done(outcome) => (self.slots.clone(), outcome.clone()),
             Stage::Walk(walk) => {

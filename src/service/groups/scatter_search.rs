@@ -53,7 +53,7 @@ struct ScatterSearch {
 }
 
 impl ScatterSearches {
-    /// Takes a client's command. The next [`ScatterSearches::go_on`] begins it.
+    /// Takes a client's command. The next [`ScatterSearches::tick`] begins it.
     pub fn take(&mut self, cx: &mut Context<'_>, call: Arc<SearchCall>, reply_to: ReplyTo) {
         self.last_number += 1;
         let search = ScatterSearch {
@@ -71,7 +71,7 @@ impl ScatterSearches {
     }
 
     /// Begins the rounds that are due.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         self.searches.retain(|number, search| {
             let is_due = search.next_at.take_if(|at| *at <= now).is_some();
@@ -90,7 +90,7 @@ impl ScatterSearches {
         }
     }
 
-    /// The time at which [`ScatterSearches::go_on`] has work.
+    /// The time at which [`ScatterSearches::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.searches.values().filter_map(|search| search.next_at).min()
     }

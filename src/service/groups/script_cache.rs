@@ -93,7 +93,7 @@ impl ScriptCache {
             let call = Call::Scripts(names.iter().cloned().collect());
             cx.call(group, call, Purpose::Scripts(number), cx.node.now() + PATIENCE);
         }
-        self.go_on(cx, number);
+        self.advance(cx, number);
         None
     }
 
@@ -164,11 +164,11 @@ impl ScriptCache {
             }
             _ => {}
         }
-        self.go_on(cx, number);
+        self.advance(cx, number);
     }
 
     /// Once the calls of a job have ended: logs the texts that they have found, or answers.
-    fn go_on(&mut self, cx: &mut Context<'_>, number: u64) {
+    fn advance(&mut self, cx: &mut Context<'_>, number: u64) {
         let Some(waiting) = self.waiting.get_mut(&number).filter(|it| it.calls == 0) else {
             return;
         };

@@ -223,7 +223,7 @@ impl Watchers {
     }
 
     /// Does all that is due, and returns the responses.
-    pub fn go_on(&mut self, node: &dyn GroupNode) -> Vec<(Origin, Body)> {
+    pub fn tick(&mut self, node: &dyn GroupNode) -> Vec<(Origin, Body)> {
         let (now, revision) = (node.now(), node.store().layout_revision());
         // Slots may have left, or a snapshot has replaced the store.
         if mem::replace(&mut self.revision, revision) != revision {
@@ -254,7 +254,7 @@ impl Watchers {
         responses
     }
 
-    /// The time at which [`Watchers::go_on`] has work.
+    /// The time at which [`Watchers::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         let times = [self.agenda.first().map(|it| it.0), self.rechecks.front().map(|it| it.0)];
         times.into_iter().flatten().chain(self.queues.yields().map(|(_, until)| until)).min()

@@ -442,7 +442,7 @@ impl ScriptHost {
 
 impl Host for ScriptHost {
     fn call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Vec<u8>, Stopped> {
-        self.go_on()?;
+        self.check_interrupt()?;
         let ScriptHost { workspace, running } = self;
         let Running { conn, permits, .. } = running.as_mut().ok_or(Stopped)?;
         // As in Redis, a script that has begun to write is not broken off for want of memory. Its
@@ -473,7 +473,7 @@ impl Host for ScriptHost {
         Duration::from_micros(self.workspace.node.now().0).as_secs_f64()
     }
 
-    fn go_on(&mut self) -> Result<(), Stopped> {
+    fn check_interrupt(&mut self) -> Result<(), Stopped> {
         let Workspace { node, time_limit, slice_end, .. } = &self.workspace;
         let (now, &Running { begun, is_load, .. }) =
             (node.now(), self.running.as_ref().ok_or(Stopped)?);

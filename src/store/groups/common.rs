@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
 use crate::search::Catalog;
 use crate::store::Store;
-use crate::types::groups::{Layout, Testimony};
+use crate::types::groups::{GossipReport, Layout};
 use crate::types::libraries::Libraries;
 use crate::types::{EvictionPolicies, Level, Users};
 
@@ -88,15 +88,15 @@ impl Store {
         self.users.digest() ^ self.libraries().digest() ^ policies ^ catalog
     }
 
-    /// True if a testimony has policies or indexes, and is as old as the copy that this layout has.
+    /// True if a report has policies or indexes, and is as old as the copy that this layout has.
     /// That copy may have come without them, before this group reached their level.
-    pub fn completes_common(layout: &Layout, told: &Testimony) -> bool {
+    pub fn completes_common(layout: &Layout, report: &GossipReport) -> bool {
         let is_marked =
             |copy: &Bytes| [POLICIES_MARK, CATALOG_MARK].iter().any(|it| copy.starts_with(it));
-        told.layout.keeps_metadata()
+        report.layout.keeps_metadata()
             && !layout.keeps_metadata()
-            && told.metadata_version() == layout.metadata_version()
-            && told.users.as_ref().is_some_and(is_marked)
+            && report.metadata_version() == layout.metadata_version()
+            && report.users.as_ref().is_some_and(is_marked)
     }
 
     /// The part of an encoded copy that a log at this feature level may hold.

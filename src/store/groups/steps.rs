@@ -13,8 +13,8 @@ use crate::store::changes::{Handover, Modification};
 use crate::store::pop_attempts::PopAttempt;
 use crate::store::slot::slot_number;
 use crate::types::groups::{
-    Arriving, ForeignId, GroupStep, Layout, Leaving, Order, Owner, Receipt, SlotRange, SlotSet,
-    Stage, Testimony, Title,
+    Arriving, ForeignId, GossipReport, GroupStep, Layout, Leaving, Order, Owner, Ownership,
+    Receipt, SlotRange, SlotSet, Stage,
 };
 use crate::types::{Failure, Level, Outcome, Record, Rejected, Value};
 
@@ -123,8 +123,8 @@ impl Batch<'_> {
             (Some(_), GroupStep::Transaction(step)) => return self.transaction_step(step),
             (Some(layout), _) => layout.clone(),
             (None, GroupStep::Admit { own, .. }) => Layout::first(own.clone()),
-            (None, GroupStep::Enter { id, told }) if self.ledger.totals.stats.keys == 0 => {
-                let Some(layout) = told.layout.for_newcomer(*id) else { return Ok(Outcome::Nil) };
+            (None, GroupStep::Enter { id, report }) if self.ledger.totals.stats.keys == 0 => {
+                let Some(layout) = report.layout.for_newcomer(*id) else { return Ok(Outcome::Nil) };
                 layout
             }
             (None, _) => return Ok(Outcome::Nil),
@@ -134,8 +134,8 @@ impl Batch<'_> {
                 layout.admit(newcomer.clone());
                 Some(Outcome::Done)
             }
-            GroupStep::Enter { told, .. } | GroupStep::Learn(told) => {
-                layout = self.learn(&layout, told)?;
+            GroupStep::Enter { report, .. } | GroupStep::Learn(report) => {
+                layout = self.learn(&layout, report)?;
                 Some(Outcome::Done)
             }
             GroupStep::Relocate(number, group) => {
@@ -173,25 +173,25 @@ impl Batch<'_> {
         Ok(outcome.unwrap_or(Outcome::Nil))
     }
 
-    fn learn(&mut self, layout: &Layout, told: &Testimony) -> Result<Layout, Malformed> {
-        let next = layout.after(told);
+    fn learn(&mut self, layout: &Layout, report: &GossipReport) -> Result<Layout, Malformed> {
+        let next = layout.after(report);
         let is_news = next.metadata_version() > layout.metadata_version()
-            || Store::completes_common(layout, told);
-        if let Some(users) = told.users.as_ref().filter(|_| is_news) {
+            || Store::completes_common(layout, report);
+        if let Some(users) = report.users.as_ref().filter(|_| is_news) {
             self.store.take_common(users)?;
         }
         Ok(next)
     }
 
-    /// Removes this group, unless another one may still need its log. From then on its title admits
+    /// Removes this group, unless another one may still need its log. From then on the group admits
     /// no move and no transaction, so it never decides anything again.
     fn leave(&self, layout: &mut Layout) -> Outcome {
         let own = layout.own;
         let has_transactions =
             !self.store.open_transactions().is_empty() || !self.store.decisions().is_empty();
-        let refusal = match layout.title {
-            Title::Removed => return Outcome::Done,
-            Title::Unconfirmed(_) | Title::Replaced => {
+        let refusal = match layout.ownership {
+            Ownership::Removed => return Outcome::Done,
+            Ownership::Unconfirmed(_) | Ownership::Replaced => {
                 format!("TRYAGAIN group {own} waits for the others after a restore")
             }
             _ if !layout.held().is_empty() => {
@@ -204,7 +204,7 @@ impl Batch<'_> {
             _ if has_transactions => {
                 format!("TRYAGAIN another group has not finished a transaction with group {own}")
             }
-            Title::Valid => {
+            Ownership::Valid => {
                 layout.leave(self.store.applied() + 1);
                 return Outcome::Done;
             }
@@ -220,7 +220,7 @@ impl Batch<'_> {
             // Portions go in ascending order, or `give` would let the order skip slots.
             let next = layout.ordered().ranges().next()?;
             let is_ordered = slots.first == next.first && slots.last <= next.last;
-            (is_ordered && layout.leaving.is_none() && layout.title == Title::Valid)
+            (is_ordered && layout.leaving.is_none() && layout.ownership == Ownership::Valid)
                 .then_some(())?;
             let epoch = slots.slots().map(|slot| layout.owners.get(slot).epoch).max()? + 1;
             let to = Owner { group: order.to, epoch };
@@ -267,7 +267,8 @@ impl Batch<'_> {
                 let has_room = layout.arriving.is_none_or(|arriving| arriving.from == from);
                 let is_new = layout.offered.get(&from).is_none_or(|latest| *latest < attempt);
                 let is_foreign = SlotSet::of(slots).and(&layout.held()).is_empty();
-                let is_sound = layout.id_of(from) == Some(id) && layout.title == Title::Valid;
+                let is_sound =
+                    layout.id_of(from) == Some(id) && layout.ownership == Ownership::Valid;
                 (has_room && is_new && is_foreign && is_sound).then_some(())?;
                 layout.offered.insert(from, attempt);
                 let (since, ready) = (version, None);
@@ -297,7 +298,7 @@ impl Batch<'_> {
     /// Clears this group's share of a database, or of all.
     fn clear_share(&mut self, layout: &Layout, command: &[u8]) -> Result<Outcome, Malformed> {
         // The destination may have the records of frozen slots already.
-        let may_clear = layout.frozen().is_none() && layout.title == Title::Valid;
+        let may_clear = layout.frozen().is_none() && layout.ownership == Ownership::Valid;
         match Command::decode(&mut Reader::new(command))? {
             _ if !may_clear || !self.may_flush() => return Ok(Outcome::Nil),
             Command::FlushAll(_) => self.flush(None),
@@ -398,7 +399,7 @@ fn take_order(layout: &mut Layout, order: Order) -> Outcome {
         _ if !layout.groups.contains_key(&order.to) => {
             return Outcome::Failed(Failure::NoSuchGroup);
         }
-        _ if layout.title != Title::Valid => return Outcome::Nil,
+        _ if layout.ownership != Ownership::Valid => return Outcome::Nil,
         _ if own.is_empty() || order.to == layout.own => {}
         // The same order again may bring another rate.
         Some(old) if (old.slots, old.to) != (order.slots, order.to) => {

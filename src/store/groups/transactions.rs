@@ -10,7 +10,7 @@ use crate::commands::{Command, Keyspace, Records};
 use crate::store::apply::{Batch, keep_ahead};
 use crate::store::slot::slot_number;
 use crate::types::groups::{
-    Action, Branch, ForeignId, Participant, Title, TransactionId, TransactionStep,
+    Action, Branch, ForeignId, Ownership, Participant, TransactionId, TransactionStep,
 };
 use crate::types::{Key, KeyState, Outcome, Record, RequestId, UnixTime};
 
@@ -102,7 +102,7 @@ impl Batch<'_> {
         let locks = self.store.hold_locks();
         // A frozen slot gets no new lock, so its move only waits for those that it has.
         let is_served = self.layout.as_ref().is_some_and(|layout| {
-            layout.title == Title::Valid && keys.all(|key| layout.serves(slot_number(key)))
+            layout.ownership == Ownership::Valid && keys.all(|key| layout.serves(slot_number(key)))
         });
         if locks.is_open(id) || self.now() >= locks.closed_until {
             return is_served && !locks.ended.contains(name);

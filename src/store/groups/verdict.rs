@@ -4,7 +4,7 @@
 use crate::commands::{Command, Scripted};
 use crate::store::slot::slot_number;
 use crate::types::Failure;
-use crate::types::groups::{Layout, SlotRange, Title};
+use crate::types::groups::{Layout, Ownership, SlotRange};
 
 /// What a group does with a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ fn judge(layout: &Layout, command: &Command<'_>, may_be_divided: bool) -> Verdic
         }
         // The group has left since the change was run, and the next one may have its last copy.
         Command::Scripted(Scripted::Effects { libraries: Some(libraries), .. })
-            if layout.title == Title::Removed && !libraries.changes.is_empty() =>
+            if layout.ownership == Ownership::Removed && !libraries.changes.is_empty() =>
         {
             return Verdict::Elsewhere;
         }
@@ -65,7 +65,7 @@ fn judge(layout: &Layout, command: &Command<'_>, may_be_divided: bool) -> Verdic
         let runs = layout.owners.runs().map(|(slots, _)| slots);
         runs.chain(layout.frozen()).for_each(|SlotRange { first, .. }| see(first));
     }
-    let is_crossed = has_own && has_other && layout.title == Title::Valid;
+    let is_crossed = has_own && has_other && layout.ownership == Ownership::Valid;
     match command {
         _ if is_served => Verdict::Here,
         _ if !is_crossed || may_be_divided && command.is_divisible() => Verdict::Elsewhere,

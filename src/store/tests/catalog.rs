@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{apply, set, snapshot_bytes};
 use crate::commands::*;
 use crate::store::{OptimisticTransaction, Snapshot, Store, Writer};
-use crate::types::groups::{Group, GroupStep, Testimony};
+use crate::types::groups::{GossipReport, Group, GroupStep};
 use crate::types::{Database, Founding, Level, Outcome, UnixTime};
 
 fn create(name: &str) -> Command<'_> {
@@ -38,18 +38,18 @@ fn group(id: u64) -> Group {
 }
 
 /// What the first group tells one at this level.
-fn testimony(first: &Writer, level: Level) -> Box<Testimony> {
+fn gossip_report(first: &Writer, level: Level) -> Box<GossipReport> {
     let store = first.store();
     let (layout, users) = (Arc::unwrap_or_clone(store.layout().unwrap()), store.common(level));
     let (applied, users) = (store.applied(), Some(users.encode()));
-    Box::new(Testimony { layout, applied, group: group(1), users })
+    Box::new(GossipReport { layout, applied, group: group(1), users })
 }
 
 /// Two groups. The second one has entered with the metadata for this level.
 fn two_groups(names: &[&str], level: Level) -> [Writer; 2] {
     let (mut first, mut second) = (writer_with(names), Writer::new());
     step(&mut first, GroupStep::Admit { own: group(1), newcomer: group(2) });
-    step(&mut second, GroupStep::Enter { id: 2, told: testimony(&first, level) });
+    step(&mut second, GroupStep::Enter { id: 2, report: gossip_report(&first, level) });
     [first, second]
 }
 
@@ -131,10 +131,10 @@ fn only_the_metadata_group_changes_the_catalog_and_the_others_copy_it() {
     }
 
     apply(&mut first, create("b"));
-    step(&mut second, GroupStep::Learn(testimony(&first, Level::NEWEST)));
+    step(&mut second, GroupStep::Learn(gossip_report(&first, Level::NEWEST)));
     assert_eq!(names(&second), "ab");
     step(&mut first, clear());
-    step(&mut second, GroupStep::Learn(testimony(&first, Level::NEWEST)));
+    step(&mut second, GroupStep::Learn(gossip_report(&first, Level::NEWEST)));
     assert_eq!((names(&first), names(&second)), (String::new(), String::new()));
 }
 
@@ -149,6 +149,6 @@ fn a_group_below_the_level_gets_no_catalog_until_it_has_risen() {
     assert_eq!(Store::downgrade_common(whole, Level::STREAMS), "");
 
     // The first group has applied nothing since, so this copy is no newer.
-    step(&mut second, GroupStep::Learn(testimony(&first, Level::NEWEST)));
+    step(&mut second, GroupStep::Learn(gossip_report(&first, Level::NEWEST)));
     assert_eq!(names(&second), "a");
 }

@@ -52,7 +52,7 @@ impl Group {
 
 /// Whether a group may serve the slots that its log gives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Title {
+pub enum Ownership {
     /// It may.
     Valid,
     /// It was restored, so its log may have missed moves. These groups have told it of theirs.
@@ -128,7 +128,7 @@ pub struct Layout {
     /// This group.
     pub own: GroupId,
     /// Whether it may serve.
-    pub title: Title,
+    pub ownership: Ownership,
     /// All groups that are not removed, and this one in any case.
     pub groups: BTreeMap<GroupId, Group>,
     /// The owner of each slot.
@@ -159,7 +159,7 @@ pub struct Layout {
 
 /// What a node says of its group's applied log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Testimony {
+pub struct GossipReport {
     /// The layout, as of `applied` or later.
     pub layout: Layout,
     /// An applied index.
@@ -173,14 +173,14 @@ pub struct Testimony {
 
 byte_form!(struct Owner { group, epoch });
 byte_form!(struct Group { founding, members_epoch, members });
-byte_form!(enum Title { 0 Valid, 1 Unconfirmed(by), 2 Replaced, 3 Removed });
+byte_form!(enum Ownership { 0 Valid, 1 Unconfirmed(by), 2 Replaced, 3 Removed });
 byte_form!(struct Order { slots, to, rate });
 byte_form!(struct Leaving { attempt, slots, to, stage });
 byte_form!(enum Stage { 0 Copying, 1 Frozen { index, time }, 2 Given });
 byte_form!(struct Arriving { from, attempt, slots, epoch, since, ready });
-byte_form!(struct Testimony { layout, applied, group, users });
+byte_form!(struct GossipReport { layout, applied, group, users });
 
-/// Stands in the place of the title's tag, before the fields that only removals need. So a layout
+/// Replaces the tag of [`Ownership`], before the fields that only removals need. So a layout
 /// without removals has the bytes that a program below feature level 8 reads.
 const REMOVALS: u8 = 100;
 
@@ -190,7 +190,7 @@ impl ByteForm for Layout {
         if self.has_removals() {
             (REMOVALS, (self.last_removed, self.users_source)).put(out);
         }
-        self.title.put(out);
+        self.ownership.put(out);
         self.groups.put(out);
         self.owners.put(out);
         (self.order, self.order_from).put(out);
@@ -207,13 +207,13 @@ impl ByteForm for Layout {
         let none = (REMOVALS, (GroupId(0), GroupId::FIRST));
         let (_, (last_removed, users_source)) =
             if has_removals { ByteForm::take(reader)? } else { none };
-        let (title, (groups, owners)) = ByteForm::take(reader)?;
+        let (ownership, (groups, owners)) = ByteForm::take(reader)?;
         let ((order, order_from), failure) = ByteForm::take(reader)?;
         let ((leaving, arriving), (offered, (users_from, retired))) = ByteForm::take(reader)?;
         let layout = Layout {
             cluster,
             own,
-            title,
+            ownership,
             groups,
             owners,
             order,
@@ -228,7 +228,7 @@ impl ByteForm for Layout {
             users_source,
         };
         let is_sound = layout.has_removals() == has_removals
-            && (layout.title != Title::Removed || own <= last_removed && has_removals);
+            && (layout.ownership != Ownership::Removed || own <= last_removed && has_removals);
         is_sound.then_some(layout).ok_or(Malformed("removals of a layout"))
     }
 }
@@ -248,11 +248,11 @@ impl Layout {
         owners: SlotMap<Owner>,
     ) -> Layout {
         let (order, failure, leaving, arriving, offered, users_from) = Default::default();
-        let title = Title::Valid;
+        let ownership = Ownership::Valid;
         Layout {
             cluster,
             own,
-            title,
+            ownership,
             groups,
             owners,
             order,
@@ -294,8 +294,8 @@ impl Layout {
     /// The layout of a group that is restored with this founding.
     pub fn restored(mut self, founding: Founding) -> Layout {
         self.groups.insert(self.own, Group { founding, members_epoch: 0, members: Vec::new() });
-        if self.title != Title::Removed {
-            self.title = Title::Unconfirmed(Vec::new());
+        if self.ownership != Ownership::Removed {
+            self.ownership = Ownership::Unconfirmed(Vec::new());
         }
         Layout { order: None, ..self }
     }
@@ -346,12 +346,13 @@ impl Layout {
     /// True if this group serves the slot.
     pub fn serves(&self, slot: u16) -> bool {
         let is_frozen = self.frozen().is_some_and(|slots| slots.contains(slot));
-        self.title == Title::Valid && !is_frozen && self.holds(slot)
+        self.ownership == Ownership::Valid && !is_frozen && self.holds(slot)
     }
 
     /// The slots that this group serves.
     pub fn served(&self) -> SlotSet {
-        let mut served = if self.title == Title::Valid { self.held() } else { SlotSet::default() };
+        let mut served =
+            if self.ownership == Ownership::Valid { self.held() } else { SlotSet::default() };
         self.frozen().into_iter().for_each(|slots| served.set(slots, false));
         served
     }
@@ -362,68 +363,70 @@ impl Layout {
         rest.map(SlotSet::of).unwrap_or_default().and(&self.held())
     }
 
-    /// True if the testimony comes from another group of this cluster, and neither a restored copy
+    /// True if the report comes from another group of this cluster, and neither a restored copy
     /// nor the removal of that group is known.
-    pub fn believes(&self, told: &Testimony) -> bool {
+    pub fn believes(&self, report: &GossipReport) -> bool {
         let is_current = |known: &Group| {
-            known.founding.id == told.group.founding.id || told.group.replaces(known)
+            known.founding.id == report.group.founding.id || report.group.replaces(known)
         };
-        told.layout.cluster == self.cluster
-            && told.layout.own != self.own
-            && !self.is_removed(told.layout.own)
-            && self.groups.get(&told.layout.own).is_none_or(is_current)
+        report.layout.cluster == self.cluster
+            && report.layout.own != self.own
+            && !self.is_removed(report.layout.own)
+            && self.groups.get(&report.layout.own).is_none_or(is_current)
     }
 
-    /// The layout after a testimony. A testimony may be old, and may come any number of times.
-    pub fn after(&self, told: &Testimony) -> Layout {
+    /// The layout after a report. A report may be old, and may come any number of times.
+    pub fn after(&self, report: &GossipReport) -> Layout {
         let mut next = self.clone();
-        let (teller, theirs) = (told.layout.own, &told.layout);
+        let (teller, theirs) = (report.layout.own, &report.layout);
         // This group may be the next to keep the metadata, so it takes no removal without a copy.
         let has_removals = self.lacks_removals_of(theirs);
-        if !self.believes(told) || has_removals && told.users.is_none() {
+        if !self.believes(report) || has_removals && report.users.is_none() {
             return next;
         }
         let known = self.groups.get(&teller);
-        let is_restored = known.is_some_and(|known| told.group.replaces(known));
+        let is_restored = known.is_some_and(|known| report.group.replaces(known));
         if is_restored {
             next.retire(self.id_of(teller));
         }
         for (number, group) in theirs.groups.iter().filter(|(it, _)| !self.is_removed(**it)) {
             next.groups.entry(*number).or_insert_with(|| group.clone());
         }
-        if is_restored || known.is_none_or(|known| told.group.members_epoch > known.members_epoch) {
-            next.groups.insert(teller, told.group.clone());
+        if is_restored || known.is_none_or(|known| report.group.members_epoch > known.members_epoch)
+        {
+            next.groups.insert(teller, report.group.clone());
         }
         // Hearsay about third groups stays out: it may come from a log that a restore has undone.
         // A restored group takes it, because any later epoch means that it must not serve.
         // It also counts with a removal: the removed group no longer says where its slots went.
-        let counts = |ours: Owner, told: Owner| {
-            matches!(self.title, Title::Unconfirmed(_) | Title::Replaced)
-                || [teller, self.own].contains(&told.group)
+        let counts = |ours: Owner, report: Owner| {
+            matches!(self.ownership, Ownership::Unconfirmed(_) | Ownership::Replaced)
+                || [teller, self.own].contains(&report.group)
                 || has_removals && (ours.group != self.own || theirs.is_removed(self.own))
         };
-        let later = |ours: Owner, told| if counts(ours, told) { ours.later(told) } else { ours };
+        let later =
+            |ours: Owner, report| if counts(ours, report) { ours.later(report) } else { ours };
         next.owners = self.owners.zip(&theirs.owners, later);
-        next.settle_moves(told, is_restored);
+        next.settle_moves(report, is_restored);
         if has_removals {
             next.take_removals(theirs);
         }
-        next.judge_title(told);
-        let has_copy = told.users.is_some() && (theirs.keeps_metadata() || has_removals);
+        next.judge_ownership(report);
+        let has_copy = report.users.is_some() && (theirs.keeps_metadata() || has_removals);
         if has_copy && !(self.keeps_metadata() && next.keeps_metadata()) {
             (next.users_source, next.users_from) =
-                self.metadata_version().max(told.metadata_version());
+                self.metadata_version().max(report.metadata_version());
         }
         next
     }
 
-    /// Ends the moves whose end the testimony proves.
-    fn settle_moves(&mut self, told: &Testimony, is_restored: bool) {
-        let (teller, theirs) = (told.layout.own, &told.layout);
+    /// Ends the moves whose end the report proves.
+    fn settle_moves(&mut self, report: &GossipReport, is_restored: bool) {
+        let (teller, theirs) = (report.layout.own, &report.layout);
         if let Some(Arriving { from, attempt, slots, epoch, .. }) = self.arriving {
             let is_given = self.owners.get(slots.first).epoch >= epoch;
             let goes_on = theirs.leaving.is_some_and(|leaving| leaving.attempt == attempt);
-            let is_kept = told.applied >= attempt && !goes_on;
+            let is_kept = report.applied >= attempt && !goes_on;
             // The former log of a restored source decides nothing any more.
             if is_given || from == teller && (is_kept || is_restored) {
                 self.arriving = None;
@@ -445,24 +448,24 @@ impl Layout {
     }
 
     /// Compares this group with the teller's entry for it.
-    fn judge_title(&mut self, told: &Testimony) {
-        let entries = self.groups.get(&self.own).zip(told.layout.groups.get(&self.own));
+    fn judge_ownership(&mut self, report: &GossipReport) {
+        let entries = self.groups.get(&self.own).zip(report.layout.groups.get(&self.own));
         let Some((own, seen)) = entries else { return };
-        if seen.replaces(own) && self.title != Title::Removed {
-            self.title = Title::Replaced;
+        if seen.replaces(own) && self.ownership != Ownership::Removed {
+            self.ownership = Ownership::Replaced;
         }
         // The teller has logged this founding. So it takes nothing from the former log any more,
-        // and its testimony has all that it ever took.
-        if let Title::Unconfirmed(by) = &mut self.title
+        // and its report has all that it ever took.
+        if let Ownership::Unconfirmed(by) = &mut self.ownership
             && seen.founding.id == own.founding.id
         {
-            by.extend(Some(told.layout.own).filter(|teller| !by.contains(teller)));
+            by.extend(Some(report.layout.own).filter(|teller| !by.contains(teller)));
         }
         // A removal may have ended the wait for the last group.
-        if let Title::Unconfirmed(by) = &self.title
+        if let Ownership::Unconfirmed(by) = &self.ownership
             && self.groups.keys().all(|group| *group == self.own || by.contains(group))
         {
-            self.title = Title::Valid;
+            self.ownership = Ownership::Valid;
         }
     }
 }
@@ -481,7 +484,7 @@ mod tests {
         first.admit(group(2));
         let layout = first.for_newcomer(2).unwrap().restored(group(3).founding);
         let mut first =
-            first.after(&Testimony { layout, applied: 1, group: group(3), users: None });
+            first.after(&GossipReport { layout, applied: 1, group: group(3), users: None });
         first.admit(group(2));
         first.admit(group(4));
         let ids: Vec<u64> = first.groups.values().map(|group| group.founding.id).collect();

@@ -18,7 +18,7 @@ mod step;
 mod transaction;
 
 pub use key_slot::{SLOTS, hash_tag, key_slot};
-pub use layout::{Arriving, Group, Layout, Leaving, Order, Owner, Stage, Testimony, Title};
+pub use layout::{Arriving, GossipReport, Group, Layout, Leaving, Order, Owner, Ownership, Stage};
 pub use removal::MetadataVersion;
 pub use slots::{SlotMap, SlotRange, SlotSet};
 pub use step::{ForeignId, GroupStep, Receipt};

@@ -6,7 +6,7 @@
 //! A removal is never undone, so hearsay about it counts. It travels with all that the removed
 //! group could have told: the owners of the slots, the other groups, and the metadata.
 
-use super::layout::{Layout, Testimony, Title};
+use super::layout::{GossipReport, Layout, Ownership};
 use crate::types::{GroupId, Index};
 
 /// Dates a copy of the metadata: the group that has kept it, the time of that group's founding, and
@@ -22,7 +22,7 @@ impl Layout {
     /// True if the cluster has had this group, and has it no more.
     pub fn is_removed(&self, group: GroupId) -> bool {
         if group == self.own {
-            return self.title == Title::Removed;
+            return self.ownership == Ownership::Removed;
         }
         (GroupId::FIRST..=self.last_removed).contains(&group) && !self.groups.contains_key(&group)
     }
@@ -60,7 +60,7 @@ impl Layout {
             let founded = self.groups.get(&self.own).map_or(0, |own| own.founding.at_ms);
             (self.users_source, self.users_from) = (self.own, (founded, index));
         }
-        (self.title, self.order) = (Title::Removed, None);
+        (self.ownership, self.order) = (Ownership::Removed, None);
         self.last_removed = self.last_removed.max(self.own);
     }
 
@@ -79,7 +79,7 @@ impl Layout {
         self.last_removed = self.last_removed.max(theirs.last_removed);
         // This log stems from a backup that is older than the removal.
         if theirs.is_removed(own) {
-            self.title = Title::Removed;
+            self.ownership = Ownership::Removed;
         }
         // The owners that came with the removal show how each of these moves has ended.
         let is_over = |other: GroupId| theirs.is_removed(other) || theirs.is_removed(own);
@@ -92,8 +92,8 @@ impl Layout {
     }
 }
 
-impl Testimony {
-    /// The version of [`Testimony::users`].
+impl GossipReport {
+    /// The version of [`GossipReport::users`].
     pub fn metadata_version(&self) -> MetadataVersion {
         if self.layout.keeps_metadata() {
             return (self.layout.own, (self.group.founding.at_ms, self.applied));

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Group, Order, SlotRange, SlotSet, Testimony, TransactionStep};
+use super::{GossipReport, Group, Order, SlotRange, SlotSet, TransactionStep};
 use crate::codec::byte_form;
 use crate::types::{GroupId, Index, RequestId, UnixTime, Version};
 
@@ -36,9 +36,9 @@ pub enum GroupStep {
     /// The metadata group gives a new one its number.
     Admit { own: Group, newcomer: Group },
     /// A new group, whose log has this id, becomes a part of the cluster. It must have no keys.
-    Enter { id: u64, told: Box<Testimony> },
+    Enter { id: u64, report: Box<GossipReport> },
     /// See [`Layout::after`](super::Layout::after). At a destination this is `own`.
-    Learn(Box<Testimony>),
+    Learn(Box<GossipReport>),
     /// → `Value`, the encoded set of the ordered slots that this group owns; `Failed`
     Order(Order),
     /// → `Value`, the encoded set of this group's slots. Ends the order for this reason, and the
@@ -82,8 +82,8 @@ byte_form!(struct ForeignId { group, request, floor });
 byte_form!(struct Receipt { id, response });
 byte_form!(enum GroupStep {
     0 Admit { own, newcomer },
-    1 Enter { id, told },
-    2 Learn(told),
+    1 Enter { id, report },
+    2 Learn(report),
     3 Order(order),
     4 Cancel(reason),
     5 Begin(slots),

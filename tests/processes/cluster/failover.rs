@@ -30,14 +30,14 @@ fn a_leader_killed_three_times_costs_the_others_clients_a_pause_and_no_error() {
         _ => Tolerance::Nothing,
     });
     for _ in 0..3 {
-        load.go_on(stretch);
+        load.run_for(stretch);
         cluster.nodes[2].kill();
-        load.go_on(stretch);
+        load.run_for(stretch);
         cluster.nodes[2].start();
         cluster.wait_until_led_by(leader);
         load.check();
     }
-    load.go_on(stretch);
+    load.run_for(stretch);
     let tally = load.finish();
     println!("longest pause {:?} in {} requests", tally.longest_pause, tally.served);
     assert!(tally.disconnects > 0, "no client of the killed leader lost its connection");

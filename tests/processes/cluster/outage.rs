@@ -14,14 +14,14 @@ fn acknowledged_writes_survive_the_death_of_all_nodes_at_once() {
     let plan = Plan { clients_per_node: 6, rest: Duration::from_millis(1) };
     let load = Load::start(&cluster, plan, |_| Tolerance::Outages);
     for _ in 0..3 {
-        load.go_on(Duration::from_millis(700));
+        load.run_for(Duration::from_millis(700));
         for node in &mut cluster.nodes {
             node.kill();
         }
         cluster.start_all();
         cluster.wait_until_ready();
     }
-    load.go_on(Duration::from_millis(300));
+    load.run_for(Duration::from_millis(300));
     for node in &mut cluster.nodes {
         node.kill();
     }

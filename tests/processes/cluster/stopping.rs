@@ -26,7 +26,7 @@ fn a_leader_that_is_asked_to_stop_hands_over_and_ends_within_a_second() {
             println!("SIGINT is ignored here, and so by the nodes");
             break;
         }
-        load.go_on(Duration::from_millis(300));
+        load.run_for(Duration::from_millis(300));
         let started = Instant::now();
         cluster.nodes[2].signal(signal);
         let status = cluster.nodes[2].wait(SOON);
@@ -36,7 +36,7 @@ fn a_leader_that_is_asked_to_stop_hands_over_and_ends_within_a_second() {
         cluster.wait_until_led_by(next);
         let log = cluster.nodes[2].log();
         assert!(log.contains(&format!("Handing the leadership to {next}")), "{log}");
-        load.go_on(Duration::from_millis(300));
+        load.run_for(Duration::from_millis(300));
         cluster.nodes[2].start();
         cluster.wait_until_led_by(leader);
     }
@@ -60,13 +60,13 @@ fn a_follower_that_is_asked_to_stop_disturbs_no_other_client() {
         _ => Tolerance::Nothing,
     });
     for _ in 0..2 {
-        load.go_on(Duration::from_millis(300));
+        load.run_for(Duration::from_millis(300));
         cluster.nodes[0].stop();
-        load.go_on(Duration::from_millis(300));
+        load.run_for(Duration::from_millis(300));
         cluster.nodes[0].start();
         cluster.wait_until_led_by(leader);
     }
-    load.go_on(Duration::from_millis(300));
+    load.run_for(Duration::from_millis(300));
     let tally = load.finish();
     for node in &cluster.nodes {
         node.wait_until_ready();

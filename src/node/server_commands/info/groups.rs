@@ -9,7 +9,7 @@ use crate::node::state::shared::Shared;
 use crate::protocol::Reply;
 use crate::replica::Status;
 use crate::service::groups::MoveProgress;
-use crate::types::groups::{Group, Layout, SlotRange, SlotSet, Title};
+use crate::types::groups::{Group, Layout, Ownership, SlotRange, SlotSet};
 use crate::types::{GroupId, Index, NodeId, UnixTime};
 
 /// A group that has not described itself for this long counts as silent.
@@ -52,7 +52,7 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
     let mut own = GroupView {
         number: GroupId::FIRST,
         is_own: true,
-        state: state(&Title::Valid, facts.leader),
+        state: state(&Ownership::Valid, facts.leader),
         slots: SlotSet::of(SlotRange::ALL),
         keys: shared.store.stats().keys,
         leader: facts.leader,
@@ -65,23 +65,20 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
         return Some(own).filter(|_| !shared.is_outside()).into_iter().collect();
     };
     let picture = shared.groups.picture.lock().clone();
-    let told = picture.as_ref().map_or(&layout.owners, |picture| &picture.owners);
+    let report = picture.as_ref().map_or(&layout.owners, |picture| &picture.owners);
     // The source gives slots before this group owns them. Tools wait for the latter.
-    let owners =
-        layout.owners.zip(
-            told,
-            |logged, told| {
-                if told.group == layout.own { logged } else { logged.later(told) }
-            },
-        );
+    let owners = layout.owners.zip(report, |logged, report| {
+        if report.group == layout.own { logged } else { logged.later(report) }
+    });
     own.follow(&layout, picture.as_ref().map_or("", |picture| &picture.waits_for));
     let other = |number: GroupId, group: &Group| {
         let members = group.members.clone();
         let mut view = GroupView { state: "silent", members, ..GroupView::default() };
         if let Some((at, heard)) = picture.as_ref().and_then(|it| it.others.get(&number)) {
-            (view.keys, view.applied, view.leader) = (heard.keys, heard.told.applied, heard.leader);
-            (view.members, view.away) = (heard.told.group.members.clone(), heard.away.clone());
-            view.follow(&heard.told.layout, &heard.waits_for);
+            (view.keys, view.applied, view.leader) =
+                (heard.keys, heard.report.applied, heard.leader);
+            (view.members, view.away) = (heard.report.group.members.clone(), heard.away.clone());
+            view.follow(&heard.report.layout, &heard.waits_for);
             view.silence = Some(shared.clock.now().since(*at));
             if view.silence > Some(SILENCE) {
                 view.state = "silent";
@@ -109,7 +106,7 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
 impl GroupView {
     /// Takes in what the group's own log says.
     fn follow(&mut self, layout: &Layout, waits_for: &str) {
-        self.state = state(&layout.title, self.leader);
+        self.state = state(&layout.ownership, self.leader);
         self.moving = layout.order.map(|order| (layout.ordered(), order.to));
         self.note = match layout.order {
             Some(_) if !waits_for.is_empty() => format!("waits for {waits_for}"),
@@ -118,13 +115,13 @@ impl GroupView {
     }
 }
 
-fn state(title: &Title, leader: Option<NodeId>) -> &'static str {
-    match title {
-        Title::Valid if leader.is_some() => "serving",
-        Title::Valid => "leaderless",
-        Title::Unconfirmed(_) => "unconfirmed",
-        Title::Replaced => "replaced",
-        Title::Removed => "removed",
+fn state(ownership: &Ownership, leader: Option<NodeId>) -> &'static str {
+    match ownership {
+        Ownership::Valid if leader.is_some() => "serving",
+        Ownership::Valid => "leaderless",
+        Ownership::Unconfirmed(_) => "unconfirmed",
+        Ownership::Replaced => "replaced",
+        Ownership::Removed => "removed",
     }
 }
 

@@ -17,7 +17,7 @@ use crate::service::groups::message::{
     Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held,
 };
 use crate::store::Manifest;
-use crate::types::groups::Title;
+use crate::types::groups::Ownership;
 use crate::types::{GroupId, Level, RequestId};
 
 /// A backup fails after this many attempts.
@@ -149,9 +149,9 @@ impl BackupCoordinator {
     }
 
     /// Begins the rounds that are due.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let last_number = &mut self.last_number;
-        self.backups.retain(|_, backup| backup.calls > 0 || backup.go_on(cx, last_number));
+        self.backups.retain(|_, backup| backup.calls > 0 || backup.tick(cx, last_number));
     }
 
     /// Takes the end of a call to a group.
@@ -163,7 +163,7 @@ impl BackupCoordinator {
         }
     }
 
-    /// The time at which [`BackupCoordinator::go_on`] has work.
+    /// The time at which [`BackupCoordinator::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         let idle = self.backups.values().filter(|backup| backup.calls == 0);
         idle.map(|backup| if backup.has_read { Now(0) } else { backup.resume_at }).min()
@@ -172,7 +172,7 @@ impl BackupCoordinator {
 
 impl Backup {
     /// Begins the next round, if it is due. False once the backup is over.
-    fn go_on(&mut self, cx: &mut Context<'_>, last_number: &mut u64) -> bool {
+    fn tick(&mut self, cx: &mut Context<'_>, last_number: &mut u64) -> bool {
         if self.reader.has_left() {
             self.end_attempt(cx);
             return false;
@@ -212,7 +212,7 @@ impl Backup {
             _ if now < self.resume_at => {}
             Round::Pause => {
                 // No client should wait for a group that has left, or was replaced.
-                if cx.hints.layout().is_some_and(|layout| layout.title != Title::Valid) {
+                if cx.hints.layout().is_some_and(|layout| layout.ownership != Ownership::Valid) {
                     let reason = "this node's group serves no slots: see `nodesync status`";
                     return Err(Trouble::Final(Delivery::Failed(reason.into())));
                 }
@@ -386,7 +386,7 @@ fn address(cx: &Context<'_>, group: GroupId, held: &Held) -> Option<String> {
     if group == cx.hints.own() {
         return Some(OWN.to_owned());
     }
-    let members = &cx.hints.heard(group)?.1.told.group.members;
+    let members = &cx.hints.heard(group)?.1.report.group.members;
     let (_, address) = members.iter().find(|(id, address)| *id == held.node && address != OWN)?;
     Some(address.clone())
 }

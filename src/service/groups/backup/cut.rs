@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::service::groups::message::Held;
 use crate::store::{Manifest, ManifestEntry, Resolution};
 use crate::types::GroupId;
-use crate::types::groups::{Layout, Testimony, Title};
+use crate::types::groups::{GossipReport, Layout, Ownership};
 
 /// What a backup consists of.
 #[derive(Debug)]
@@ -26,9 +26,9 @@ impl Cut {
         let (mut entries, mut resolutions) = (Vec::new(), BTreeMap::new());
         for (&group, Held { layout, index, .. }) in all {
             let source = layout.arriving.and_then(|arriving| all.get(&arriving.from));
-            let giver = source.and_then(|source| testimony(source));
-            let giver = giver.filter(|told| layout.after(told).held() != layout.held());
-            let slots = giver.as_ref().map_or(layout.held(), |told| layout.after(told).held());
+            let giver = source.and_then(|source| gossip_report(source));
+            let giver = giver.filter(|report| layout.after(report).held() != layout.held());
+            let slots = giver.as_ref().map_or(layout.held(), |report| layout.after(report).held());
             entries.push(ManifestEntry { group, index: *index, slots, len: 0 });
             resolutions.insert(group, Resolution { giver, committed: committed.clone() });
         }
@@ -48,7 +48,7 @@ impl Cut {
 /// Fails unless a group serves, and all logs that it knows of are held.
 fn check(layout: &Layout, all: &BTreeMap<GroupId, &Held>) -> Result<(), String> {
     let own = layout.own;
-    if layout.title != Title::Valid {
+    if layout.ownership != Ownership::Valid {
         return Err(format!("group {own} serves no slots: see `nodesync status`"));
     }
     let is_held = |group: GroupId| {
@@ -60,7 +60,7 @@ fn check(layout: &Layout, all: &BTreeMap<GroupId, &Held>) -> Result<(), String> 
     }
 }
 
-fn testimony(held: &Held) -> Option<Testimony> {
+fn gossip_report(held: &Held) -> Option<GossipReport> {
     let group = held.layout.groups.get(&held.layout.own)?.clone();
-    Some(Testimony { layout: held.layout.clone(), applied: held.index, group, users: None })
+    Some(GossipReport { layout: held.layout.clone(), applied: held.index, group, users: None })
 }

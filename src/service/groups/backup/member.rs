@@ -201,7 +201,7 @@ impl Member {
     }
 
     /// Drops the parts whose coordinators have fallen silent.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         while let Some((&id, _)) = self.parts.iter().find(|(_, part)| part.expires <= now) {
             self.drop_part(cx, id);
@@ -214,7 +214,7 @@ impl Member {
         }
     }
 
-    /// The time at which [`Member::go_on`] has work.
+    /// The time at which [`Member::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.parts.values().map(|part| part.expires).min()
     }

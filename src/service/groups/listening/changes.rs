@@ -153,7 +153,7 @@ impl ChangeReaders {
     }
 
     /// Answers the readers whose BLOCK is over.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         while let Some(&(until, number)) = self.blocked.first()
             && until <= cx.node.now()
         {
@@ -170,7 +170,7 @@ impl ChangeReaders {
         }
     }
 
-    /// The time at which [`ChangeReaders::go_on`] has work.
+    /// The time at which [`ChangeReaders::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.blocked.first().map(|(until, _)| *until)
     }

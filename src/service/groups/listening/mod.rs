@@ -52,12 +52,12 @@ impl ClusterListeners {
     }
 
     /// Does all that is due.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
-        self.changes.go_on(cx);
-        self.notifications.go_on(cx);
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.changes.tick(cx);
+        self.notifications.tick(cx);
     }
 
-    /// The time at which [`ClusterListeners::go_on`] has work.
+    /// The time at which [`ClusterListeners::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.changes.next_at().into_iter().chain(self.notifications.next_at()).min()
     }

@@ -58,7 +58,7 @@ impl Notifications {
     }
 
     /// Asks the groups whose turn it is, and releases replies.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let wanted = cx.node.wanted_events().bits();
         let Some(layout) = cx.hints.layout().filter(|_| wanted != 0).cloned() else {
             self.streams.clear();
@@ -126,7 +126,7 @@ impl Notifications {
         }
     }
 
-    /// The time at which [`Notifications::go_on`] has work. Gossip's timer is enough for the rest.
+    /// The time at which [`Notifications::tick`] has work. Gossip's timer is enough for the rest.
     pub fn next_at(&self) -> Option<Now> {
         self.held.front().map(|(until, ..)| *until)
     }

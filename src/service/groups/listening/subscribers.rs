@@ -77,7 +77,7 @@ fn nodes(cx: &Context<'_>) -> Vec<(u64, String)> {
         let is_own = *number == cx.hints.own();
         let (group, away) = match (&facts.group, cx.hints.heard(*number)) {
             (Some(group), _) if is_own => (group, &facts.away),
-            (_, Some((_, heard))) => (&heard.told.group, &heard.away),
+            (_, Some((_, heard))) => (&heard.report.group, &heard.away),
             _ => continue,
         };
         for (id, address) in &group.members {

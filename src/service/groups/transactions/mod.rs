@@ -61,7 +61,7 @@ impl Coordinator {
         std::mem::take(&mut self.ended)
     }
 
-    /// True if [`Coordinator::go_on`] has work that no time or input will bring it to.
+    /// True if [`Coordinator::tick`] has work that no time or input will bring it to.
     pub fn has_work(&self) -> bool {
         self.queue.has_news() || !self.due.is_empty() || !self.ended.is_empty()
     }
@@ -108,7 +108,7 @@ impl Coordinator {
     }
 
     /// Does all that is due.
-    pub fn go_on(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         self.advance(cx);
         for batch in self.queue.take_ready(now) {
@@ -127,7 +127,7 @@ impl Coordinator {
             self.attempts.values_mut().for_each(|attempt| attempt.renew(cx, &mut self.steps));
             self.renew_at = (!self.attempts.is_empty()).then_some(now + attempt::RENEWAL / 3);
         }
-        self.recovery.go_on(cx, &mut self.steps);
+        self.recovery.tick(cx, &mut self.steps);
         self.steps.send(cx);
     }
 
@@ -195,12 +195,12 @@ impl Coordinator {
         self.recovery.next_at().is_some()
     }
 
-    /// True if the store's locks have changed since the latest [`Coordinator::go_on`].
+    /// True if the store's locks have changed since the latest [`Coordinator::tick`].
     pub fn lags(&self, locks_revision: u64) -> bool {
         self.recovery.revision != locks_revision
     }
 
-    /// The time at which [`Coordinator::go_on`] has work.
+    /// The time at which [`Coordinator::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         let times = [self.queue.next_at(), self.renew_at, self.recovery.next_at()];
         times.into_iter().chain([self.steps.next_at()]).flatten().min()

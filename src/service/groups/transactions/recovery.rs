@@ -54,7 +54,7 @@ enum Question {
 
 impl Recovery {
     /// Looks at the store if that is due, and asks for what a silent coordinator has left.
-    pub fn go_on(&mut self, cx: &mut Context<'_>, steps: &mut Steps) {
+    pub fn tick(&mut self, cx: &mut Context<'_>, steps: &mut Steps) {
         let (now, store) = (cx.node.now(), cx.node.store());
         let has_news =
             std::mem::replace(&mut self.revision, store.locks_revision()) != self.revision;
@@ -157,7 +157,7 @@ impl Recovery {
         self.inquiries.insert(id, Inquiry::new(Question::Own, 1));
     }
 
-    /// The time at which [`Recovery::go_on`] has work.
+    /// The time at which [`Recovery::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.look_at
     }

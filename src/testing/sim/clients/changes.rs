@@ -39,7 +39,7 @@ impl World {
             return;
         }
         let request = if call.is_none() { self.call_changes(at) } else { String::new() };
-        self.go_on_with_call(at, &request);
+        self.resume_call(at, &request);
     }
 
     /// Connects a reader to a node, if a process runs there.
@@ -75,8 +75,8 @@ impl World {
         format!("CHANGES SINCE {word}{pattern} COUNT {count} BLOCK {block}")
     }
 
-    /// The node goes on with a reader's call, behind a new request if there is one.
-    fn go_on_with_call(&mut self, at: usize, request: &str) {
+    /// Resumes a reader's call, after a new request if there is one.
+    fn resume_call(&mut self, at: usize, request: &str) {
         let node = self.feed_readers.readers[at].node;
         let clocks = (self.local(node), self.wall(node));
         let FeedReader { driver, call, .. } = &mut self.feed_readers.readers[at];

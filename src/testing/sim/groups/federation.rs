@@ -9,7 +9,7 @@ use super::state::backups::Backups;
 use super::state::inspectors::Inspectors;
 use super::state::links::Links;
 use super::state::listeners::Listeners;
-use super::state::ownership::Ownership;
+use super::state::ownership::OwnershipHistory;
 use super::state::removals::Removals;
 use super::state::restores::Restores;
 use super::state::tellers::Tellers;
@@ -40,7 +40,7 @@ pub struct Federation {
     pub options: Options,
     pub worlds: Vec<World>,
     pub links: Links,
-    pub ownership: Ownership,
+    pub ownership: OwnershipHistory,
     pub transactions: Transactions,
     pub restores: Restores,
     pub removals: Removals,
@@ -75,7 +75,7 @@ impl Federation {
             options: options.clone(),
             worlds: Vec::new(),
             links: Links::default(),
-            ownership: Ownership::new(groups),
+            ownership: OwnershipHistory::new(groups),
             transactions: Transactions::new(),
             restores: Restores::new(groups),
             removals: Removals {

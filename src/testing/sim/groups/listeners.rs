@@ -12,7 +12,7 @@ use crate::service::groups::GroupInput;
 use crate::service::{Answer, ChangesQuery, ForwardedRequest, ListenRequest, ReplyTo, notify};
 use crate::store::Change;
 use crate::testing::sim::state::GroupInbox;
-use crate::types::groups::Title;
+use crate::types::groups::Ownership;
 use crate::types::{Database, GroupId, Publication};
 
 const IN_ORDER: &str = "the cluster's feed has each key's changes once, and in order";
@@ -120,7 +120,8 @@ impl Federation {
             position.0.get(group).is_some_and(|known| *index <= known.index)
         };
         if listeners.position.0.is_empty() {
-            let layouts = self.ownership.layouts().filter(|(_, it)| it.title == Title::Removed);
+            let layouts =
+                self.ownership.layouts().filter(|(_, it)| it.ownership == Ownership::Removed);
             let removed: Vec<GroupId> =
                 layouts.map(|(_, it)| it.own).filter(|it| !position.0.contains_key(it)).collect();
             // `$` skips the beginning of each key's changes, with BLOCK also some of those told.

@@ -11,7 +11,7 @@ use crate::store::{Snapshot, Writer};
 use crate::testing::replay::values;
 use crate::testing::sim::node::sweeps::Nobody;
 use crate::testing::sim::state::{Address, Death, TAGS};
-use crate::types::groups::{GroupStep, Layout, Order, SlotRange, SlotSet, Title};
+use crate::types::groups::{GroupStep, Layout, Order, Ownership, SlotRange, SlotSet};
 use crate::types::{Founding, GroupId};
 
 /// The most restores of a run.
@@ -105,8 +105,9 @@ impl Federation {
         self.coverage.count("groups restored");
         // Only the slots that another group holds, and keeps, are safe. A group that was just
         // restored itself may hold slots which it had given to this one.
-        let is_sure =
-            |(at, other): &(usize, Arc<Layout>)| *at != place && other.title == Title::Valid;
+        let is_sure = |(at, other): &(usize, Arc<Layout>)| {
+            *at != place && other.ownership == Ownership::Valid
+        };
         let mut forfeit = SlotSet::of(SlotRange::ALL);
         for (_, other) in self.ownership.layouts().filter(is_sure) {
             let leaving = other.leaving.filter(|leaving| leaving.to.group == layout.own);

@@ -8,7 +8,9 @@ use super::state::ownership::Given;
 use crate::commands::{Command, Foreign};
 use crate::store::slot::slot_number;
 use crate::testing::sim::state::{Versions, version};
-use crate::types::groups::{GroupStep, Layout, Leaving, Owner, SlotRange, SlotSet, Stage, Title};
+use crate::types::groups::{
+    GroupStep, Layout, Leaving, Owner, Ownership, SlotRange, SlotSet, Stage,
+};
 use crate::types::{Entry, Key, Level, Payload, UnixTime, Version};
 
 /// The steps of groups in encoded commands, except for those that only carry commands of clients.
@@ -84,7 +86,7 @@ impl Federation {
             self.ownership.given.push(given);
         }
         // A restored group may learn that it owns slots which its backup lacks.
-        if before.title == Title::Valid {
+        if before.ownership == Ownership::Valid {
             for slots in after.held().without(&before.held()).ranges() {
                 self.check_arrival(place, slots, after.owners.get(slots.first));
                 self.check_level_of_slots(place, slots);
@@ -128,7 +130,7 @@ impl Federation {
             gained.without(&copied).or(&were_empty.and(&held)).without(&reported).is_empty()
                 && reported.without(&held).is_empty()
                 && new.without(&gained).is_empty()
-                && (before.title != Title::Valid || new.is_empty())
+                && (before.ownership != Ownership::Valid || new.is_empty())
                 && !new.ranges().any(has_keys);
         if !is_right {
             let how = format!("group {place} gains {gained} and reports {reported}");
@@ -200,12 +202,12 @@ impl Federation {
 
 /// A layout in one line.
 pub fn words(layout: &Layout) -> String {
-    let Layout { own, title, order, leaving, arriving, failure, .. } = layout;
+    let Layout { own, ownership, order, leaving, arriving, failure, .. } = layout;
     let groups: Vec<u32> = layout.remaining().map(|group| group.0).collect();
     let owner = |(slots, Owner { group, epoch })| format!("{slots}:{group}@{epoch}");
     let owners: Vec<String> = layout.owners.runs().map(owner).collect();
     format!(
-        "group {own} of {groups:?} {title:?} {order:?} {leaving:?} {arriving:?} {failure} {}",
+        "group {own} of {groups:?} {ownership:?} {order:?} {leaving:?} {arriving:?} {failure} {}",
         owners.join(" ")
     )
 }

@@ -8,7 +8,7 @@ use super::federation::Federation;
 use super::state::inspectors::Purpose;
 use super::state::links::Cut;
 use crate::testing::sim::checks::ending::RECOVERY_MAX;
-use crate::types::groups::{GroupStep, Layout, Order, Owner, Stage, Title};
+use crate::types::groups::{GroupStep, Layout, Order, Owner, Ownership, Stage};
 use crate::types::{GroupId, Level};
 
 const NOT_NEEDED: &str = "a group leaves only when no other one needs it";
@@ -92,14 +92,15 @@ impl Federation {
             self.fail("no slot belongs to a removed group", format!("group {place}: {slots}"));
         }
         let metadata = self.ownership.states[place].store().common_digest(Level::NEWEST);
-        if before.title == Title::Valid && after.title == Title::Removed {
+        if before.ownership == Ownership::Valid && after.ownership == Ownership::Removed {
             self.coverage.count("groups removed");
             self.check_not_needed(place, after);
             if before.keeps_metadata() {
                 self.removals.last_metadata = Some(metadata);
             }
         }
-        if matches!(before.title, Title::Unconfirmed(_)) && before.lacks_removals_of(after) {
+        if matches!(before.ownership, Ownership::Unconfirmed(_)) && before.lacks_removals_of(after)
+        {
             self.coverage.count("removals that a restored group had missed");
         }
         // A restore of a group that has had the role takes the metadata back in time.
@@ -123,7 +124,7 @@ impl Federation {
         // A backup may bring back what was rightly ended.
         let is_current = |(other, it): &(usize, Arc<Layout>)| {
             *other != place
-                && it.title == Title::Valid
+                && it.ownership == Ownership::Valid
                 && it.id_of(left.own) == left.id_of(left.own)
         };
         for (other, layout) in self.ownership.layouts().filter(is_current).collect::<Vec<_>>() {

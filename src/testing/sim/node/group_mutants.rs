@@ -14,7 +14,7 @@ use crate::store::slot::slot_number;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{CONSTANTS, constants};
 use crate::types::groups::{
-    Action, Arriving, GroupStep, Layout, Leaving, Owner, SlotRange, Stage, Testimony, Title,
+    Action, Arriving, GossipReport, GroupStep, Layout, Leaving, Owner, Ownership, SlotRange, Stage,
     TransactionId, TransactionStep,
 };
 use crate::types::{ExpireWhen, Expiry, GroupId, Index, Level, Outcome};
@@ -61,17 +61,19 @@ fn spoil_step(mutant: Mutant, store: &Store, layout: &Layout, step: GroupStep) -
             keys.filter(|key| slots.contains(slot_number(key))).flat_map(persist).collect()
         }
         // A restored group hears the confirmation, and not the later epochs.
-        (Mutant::RestoredOwner, GroupStep::Learn(told)) if layout.title != Title::Valid => {
-            let mut told = told.clone();
-            told.layout.owners = layout.owners.clone();
-            return Some(GroupStep::Learn(told).command().to_vec());
+        (Mutant::RestoredOwner, GroupStep::Learn(report))
+            if layout.ownership != Ownership::Valid =>
+        {
+            let mut report = report.clone();
+            report.layout.owners = layout.owners.clone();
+            return Some(GroupStep::Learn(report).command().to_vec());
         }
-        (Mutant::MetadataLeftBehind, GroupStep::Learn(told))
-            if layout.lacks_removals_of(&told.layout) =>
+        (Mutant::MetadataLeftBehind, GroupStep::Learn(report))
+            if layout.lacks_removals_of(&report.layout) =>
         {
             let users = Some(store.common(Level::NEWEST).encode());
-            let told = Testimony { users, ..Testimony::clone(told) };
-            return Some(GroupStep::Learn(Box::new(told)).command().to_vec());
+            let report = GossipReport { users, ..GossipReport::clone(report) };
+            return Some(GroupStep::Learn(Box::new(report)).command().to_vec());
         }
         _ => return None,
     };
@@ -83,7 +85,12 @@ fn forged(layout: &Layout, teller: GroupId, slots: SlotRange, epoch: u64) -> Opt
     let mut theirs = Layout { own: teller, ..layout.clone() };
     theirs.owners.set(slots, Owner { group: layout.own, epoch });
     let group = layout.groups.get(&teller)?.clone();
-    Some(GroupStep::Learn(Box::new(Testimony { layout: theirs, applied: 0, group, users: None })))
+    Some(GroupStep::Learn(Box::new(GossipReport {
+        layout: theirs,
+        applied: 0,
+        group,
+        users: None,
+    })))
 }
 
 /// The mutant's leader takes back the slots that it gave at `since`, unless their destination has

@@ -16,7 +16,7 @@ pub type Records = BTreeMap<Key, (Vec<u8>, Option<UnixTime>)>;
 
 /// The committed states, and the slots between two of them.
 #[derive(Debug)]
-pub struct Ownership {
+pub struct OwnershipHistory {
     /// By the place of their group.
     pub states: Vec<Writer>,
     /// For each group: the versions that its eventual writes had reached when their slots left.
@@ -39,12 +39,17 @@ pub struct Given {
     pub doubtful: Vec<Key>,
 }
 
-impl Ownership {
+impl OwnershipHistory {
     /// Groups with empty logs.
-    pub fn new(groups: usize) -> Ownership {
+    pub fn new(groups: usize) -> OwnershipHistory {
         let states = (0..groups).map(|_| new_state()).collect();
         let caches = (0..groups).map(|_| Cache::default()).collect();
-        Ownership { states, handed_on: vec![Versions::new(); groups], caches, given: Vec::new() }
+        OwnershipHistory {
+            states,
+            handed_on: vec![Versions::new(); groups],
+            caches,
+            given: Vec::new(),
+        }
     }
 
     /// A group begins anew with a backup.
