@@ -18,9 +18,12 @@
 //! | 8 | memory limit in the log; slots left empty by a restore; long claims; watches in line; |
 //! | | the values that are a `ValueType`, such as JSON and sketches; eviction; DUMP as in Redis |
 //! | | following a Redis or Valkey; transactions across groups; the definitions of indexes |
+//! | 9 | each match of a JSON path counts in a dry run; a backup names the group that was asked |
 //!
-//! A new operation, field or kind of message needs a row here. Its properties, or the code that
-//! writes it, name that level, and [`Level::NEWEST`] rises to it.
+//! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
+//! never change. All work for the coming release shares the next level. A new operation, field or
+//! kind of message gets a constant of that level, and a few words in its row. Its properties, or
+//! the code that writes it, name the constant.
 
 use std::fmt;
 
@@ -71,8 +74,17 @@ impl Level {
     /// The definitions of indexes.
     pub const SEARCH: Level = Level(8);
 
+    /// The dry run at the memory limit counts each value that a JSON path changes.
+    pub const JSON_MATCHES: Level = Level(9);
+
+    /// A backup of all groups names the group that was asked for it.
+    pub const BACKUP_ORIGIN: Level = Level(9);
+
+    /// The newest level of the last release.
+    pub const RELEASED: Level = Level(8);
+
     /// The newest level that this program knows.
-    pub const NEWEST: Level = Level::BOUNDS;
+    pub const NEWEST: Level = Level(9);
 }
 
 impl Default for Level {
