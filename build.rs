@@ -2,7 +2,10 @@
 //!
 //! The date of the build is left out, so that one source always gives the same program.
 //! `NODESYNC_COMMIT` and `SOURCE_DATE_EPOCH` take precedence, for builds without a repository. A
-//! debug build names no commit: it would have to be built again after each one.
+//! debug build names no commit.
+//!
+//! Only a change of the source builds the program again; a commit does not. So the program names
+//! the commit that was checked out when it was compiled.
 
 use std::env;
 use std::fs;
@@ -12,7 +15,7 @@ use std::process::Command;
 /// What the program is made of.
 const SOURCES: [&str; 4] = ["src", "build.rs", "Cargo.toml", "Cargo.lock"];
 
-/// Stands behind a commit if the source differs from it.
+/// Follows a commit if the source differs from it.
 const CHANGED: &str = "-changed";
 
 fn main() {
@@ -34,11 +37,9 @@ fn from_repository() -> Option<(String, String)> {
     if !Path::new(".git").exists() {
         return None;
     }
-    // Git writes this file with each commit and each change of the branch.
-    let moves = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
-    // A path that does not exist would run this program at every build.
-    for path in SOURCES.iter().copied().chain([moves.as_str()]).filter(|it| Path::new(it).exists())
-    {
+    // Git's own files are not watched: each run of this script makes Cargo compile the whole crate
+    // again. A path that does not exist would run it at every build.
+    for path in SOURCES.iter().filter(|it| Path::new(it).exists()) {
         println!("cargo::rerun-if-changed={path}");
     }
     let shown = git(&["show", "--no-patch", "--abbrev=12", "--format=%h %ct"])?;

@@ -80,7 +80,7 @@ spec:
             matchLabels: { app: nodesync }
       containers:
         - name: nodesync
-          image: nodesync:0.2.0
+          image: nodesync:0.3.0
           command: [sh, -c]
           args:
             - |
