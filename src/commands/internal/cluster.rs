@@ -145,8 +145,8 @@ impl<'a> Operation<'a> for Group {
         let level = match *self.step {
             GroupStep::Accept | GroupStep::Report(_) | GroupStep::Relocate(..) => Level::BOUNDS,
             GroupStep::Leave(_) => Level::BOUNDS,
-            GroupStep::Enter { ref told, .. } | GroupStep::Learn(ref told)
-                if told.layout.has_removals() =>
+            GroupStep::Enter { ref report, .. } | GroupStep::Learn(ref report)
+                if report.layout.has_removals() =>
             {
                 Level::BOUNDS
             }
