@@ -14,8 +14,8 @@
 //! Until a transaction ends, readers see the values that it replaces, so each changed value is in
 //! memory twice. These copies count against the hard limit too.
 //!
-//! A short command below the soft limit pays one comparison for this. These rules are frozen for
-//! feature level 8, like the figures that they use.
+//! A short command below the soft limit pays one comparison for this. These rules and their figures
+//! decide the results of entries, so each change of them needs a new feature level.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -24,7 +24,7 @@ use super::Store;
 use super::apply::{Batch, keep_ahead};
 use super::stage::Stage;
 use crate::commands::{Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scripted, Size, Sizes};
-use crate::types::{CHUNKED_LEN_MIN, Outcome};
+use crate::types::{CHUNKED_LEN_MIN, Level, Outcome};
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
 /// small hash of 64 kB a large one.
@@ -170,6 +170,7 @@ impl Batch<'_> {
                 command if !command.is_write() => {}
                 command => {
                     let may_grow = Estimate::new(&batch).next(command).growth > 0;
+                    batch.ledger.matches = 0;
                     let is_refused = batch.write(command) == Outcome::OUT_OF_MEMORY;
                     if is_refused || may_grow && batch.used() > limit.max(before) {
                         return false;
@@ -207,7 +208,11 @@ struct StagedValue {
 impl<'c> Staged<'c> {
     /// Counts the values that a command has just written in `dry_run`. `real` has not changed.
     fn follow(&mut self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) {
-        let (computed, named) = (command.destination(), command.named_elements() as u64);
+        let (computed, mut changed) = (command.destination(), command.named_elements() as u64);
+        // Older programs count a path as one element, and all replicas must refuse the same writes.
+        if real.level >= Level::JSON_MATCHES {
+            changed = changed.max(dry_run.ledger.matches);
+        }
         let moved = match command {
             Command::Move(Move { from, .. }) => self.by_key.get(from).copied(),
             _ => None,
@@ -228,7 +233,7 @@ impl<'c> Staged<'c> {
                 _ => {
                     let unchanged = || StagedValue { count: real.size(key).count, bytes: first };
                     let before = self.by_key.get(key).copied().unwrap_or_else(unchanged);
-                    before.bytes + named.max(count.abs_diff(before.count)) * each
+                    before.bytes + changed.max(count.abs_diff(before.count)) * each
                 }
             };
             let after = StagedValue { count, bytes: copied.min(weight) };

@@ -207,6 +207,10 @@ impl Keyspace for Batch<'_> {
         self.store.count_work(work);
     }
 
+    fn count_matches(&mut self, count: u64) {
+        self.ledger.matches += count;
+    }
+
     fn count_built(&mut self, bytes: u64) {
         self.ledger.built += bytes;
     }

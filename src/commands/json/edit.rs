@@ -17,13 +17,21 @@ pub type MatchPlanner<'f, 'v, T> =
 
 /// The work and the memory that the edits of one command may still take.
 pub struct EditBudget {
-    pub steps: StepBudget,
-    pub headroom: Headroom,
+    steps: StepBudget,
+    headroom: Headroom,
+    /// The values that they have changed so far.
+    matches: u64,
 }
 
 impl EditBudget {
-    pub fn new(keys: &impl Keyspace) -> EditBudget {
-        EditBudget { steps: StepBudget::default(), headroom: keys.write_headroom() }
+    pub fn new(headroom: Headroom) -> EditBudget {
+        EditBudget { steps: StepBudget::default(), headroom, matches: 0 }
+    }
+
+    /// Tells the store the work and the matches of the command's edits.
+    pub fn report(self, keys: &mut impl Keyspace) {
+        keys.count_work(self.steps.spent() * STEP_WORK);
+        keys.count_matches(self.matches);
     }
 
     /// Plans and makes the changes of one path. Returns the planner's outcome, and their number.
@@ -42,6 +50,7 @@ impl EditBudget {
         self.take_memory(changes.growth())?;
         // These changes are made. If they exhaust the budget, the next path of a JSON.MSET fails.
         _ = self.steps.spend(document.apply(&changes));
+        self.matches += changes.len() as u64;
         Ok((outcome, changes.len()))
     }
 
@@ -78,7 +87,7 @@ impl<'v> DocumentEdit<'_, 'v> {
     ) -> Result<Option<(Outcome, usize)>, Refusal> {
         let path = Path::parse(self.target.path)?;
         let is_bulk = !path.is_singular() || self.len >= CHUNKED_LEN_MIN;
-        let (mut budget, mut result) = (EditBudget::new(keys), None);
+        let (mut budget, mut result) = (EditBudget::new(keys.write_headroom()), None);
         keys.modify::<Json>(self.target.key, is_bulk, |held, propagation| {
             if let Held::Present(document) = held {
                 result = Some(budget.edit(document, &path, planner));
@@ -88,7 +97,7 @@ impl<'v> DocumentEdit<'_, 'v> {
             }
             Ok(Outcome::Done)
         })?;
-        keys.count_work(budget.steps.spent() * STEP_WORK);
+        budget.report(keys);
         result.transpose()
     }
 

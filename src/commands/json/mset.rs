@@ -8,7 +8,7 @@ use super::edit::*;
 use super::set::{NOT_AT_THE_ROOT, SetMode, cost_to_set, plan_set, replace_document};
 use super::target::*;
 use crate::commands::prelude::*;
-use crate::values::json::{Flat, Json, JsonRef, Path, StepBudget};
+use crate::values::json::{Flat, Json, JsonRef, Path};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -158,14 +158,14 @@ impl<'a> Operation<'a> for JsonMSet<'a> {
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
-        let mut budget = EditBudget { steps: StepBudget::default(), headroom: keys.headroom() };
+        let mut budget = EditBudget::new(keys.headroom());
         ran(self.drafts(keys, &mut budget).map(|_| Outcome::Done))
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        let mut budget = EditBudget::new(keys);
+        let mut budget = EditBudget::new(keys.write_headroom());
         let drafts = self.drafts(keys, &mut budget);
-        keys.count_work(budget.steps.spent() * STEP_WORK);
+        budget.report(keys);
         match drafts {
             Ok(drafts) => keys.atomically(|keys| {
                 drafts.into_iter().try_fold(Outcome::Done, |_, draft| draft.store(keys))

@@ -133,7 +133,7 @@ impl<'a> JsonSet<'a> {
         edit: &DocumentEdit<'_, '_>,
         value: Flat<'_>,
     ) -> Ran {
-        let (key, mut budget) = (self.target.key, EditBudget::new(keys));
+        let (key, mut budget) = (self.target.key, EditBudget::new(keys.write_headroom()));
         if self.value.len() <= IN_PLACE_LEN_MAX {
             // Built before the change, during which readers of the slot wait.
             let (document, mut is_large) = (Json::of(value), false);

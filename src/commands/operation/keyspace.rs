@@ -145,6 +145,10 @@ pub trait Keyspace: Records {
     /// Counts work that was done, so that a snapshot comes before a replay would take long.
     fn count_work(&self, work: u64);
 
+    /// Counts the values in a document that a path has matched and changed. Each may copy a page in
+    /// a transaction, and the command alone does not tell their number.
+    fn count_matches(&mut self, count: u64);
+
     /// Counts the bytes of a value that was built, so that the writer frees as much as it builds.
     fn count_built(&mut self, bytes: u64);
 
