@@ -27,7 +27,7 @@ use crate::clock::wall_micros;
 use crate::config::ConnectionArgs;
 use crate::store::{BackupFile, Summary};
 use crate::types::groups::{Layout, SlotSet, key_slot};
-use crate::types::{Record, UnixTime, counted, counted_keys};
+use crate::types::{GroupId, Record, UnixTime, counted, counted_keys};
 
 /// The number of pieces that are requested in advance.
 const PIECES_AHEAD: usize = 16;
@@ -126,6 +126,8 @@ pub struct Contents {
     pub snapshots: Vec<Summary>,
     /// True if it holds all groups of a cluster, at one instant.
     pub is_cluster: bool,
+    /// The group that was asked for it, if it holds all groups and names one.
+    origin: Option<GroupId>,
 }
 
 impl Contents {
@@ -136,8 +138,9 @@ impl Contents {
         see: &mut dyn FnMut(&Record) -> bool,
     ) -> Result<Contents, Failure> {
         let file = BackupFile::open(input).map_err(Failure::snapshot(source))?;
-        let is_cluster = file.manifest().is_some();
-        Ok(Contents { snapshots: file.visit(see).map_err(Failure::snapshot(source))?, is_cluster })
+        let (is_cluster, origin) = (file.manifest().is_some(), file.origin());
+        let snapshots = file.visit(see).map_err(Failure::snapshot(source))?;
+        Ok(Contents { snapshots, is_cluster, origin })
     }
 
     fn keys(&self) -> u64 {
@@ -389,6 +392,9 @@ pub fn describe(path: &Path) -> Result<(), Failure> {
     match &contents.snapshots[..] {
         [only] if !contents.is_cluster => describe_snapshot(only),
         all => describe_groups(all),
+    }
+    if let Some(group) = contents.origin {
+        println!("made at     group {group}, which a plain restore replaces");
     }
     let lost = contents.restored_empty();
     if !lost.is_empty() {

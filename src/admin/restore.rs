@@ -9,8 +9,12 @@ use clap::Args;
 use super::{Failure, seed};
 use crate::config::{Config, NodeArgs};
 use crate::store::{BackupFile, Snapshot};
-use crate::types::groups::GROUPS_MAX;
-use crate::types::{GroupId, Level, counted_keys};
+use crate::types::groups::{GROUPS_MAX, Group, Layout};
+use crate::types::{GroupId, Level, counted_keys, join_host_port};
+
+/// The flags that say what becomes of a backup of several groups.
+const CHOICES: &str = "For a new cluster add --groups 1, or --groups N --group NUMBER. To replace \
+                       one group of a running cluster add --single-group NUMBER.";
 
 /// The command line of `nodesync restore`.
 #[derive(Debug, Args)]
@@ -31,7 +35,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "NUMBER", requires = "groups")]
     group: Option<u32>,
 
-    /// Take only this group from the file, to replace it in its running cluster
+    /// Replace this group in its running cluster, instead of the one at which the backup was made
     #[arg(long, value_name = "NUMBER")]
     single_group: Option<u32>,
 
@@ -49,36 +53,69 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
     check_empty(&config.dir)?;
     let mut input = File::open(&path).map_err(Failure::at(&path))?;
     let file = BackupFile::open(&mut input).map_err(Failure::snapshot(&path))?;
-    let (snapshot, origin, role) = match (groups, single_group, file.manifest()) {
-        (Some(groups), ..) => {
-            let (snapshot, role) = resharded(&config, file, &path, group, groups)?;
-            (snapshot, String::new(), role)
-        }
-        // A guess could found a second cluster with all keys beside the one that runs.
-        (None, None, Some(manifest)) => {
-            return Err(Failure::usage(format!(
-                "{} holds {} groups. For a new cluster add --groups 1, or --groups N --group \
-                 NUMBER. To replace one group of a running cluster add --single-group NUMBER.",
-                path.display(),
-                manifest.0.len()
-            )));
-        }
-        (None, group, _) => {
-            let read = file.read_group(group.map(GroupId)).map_err(Failure::snapshot(&path))?;
-            let Some(snapshot) = read else {
-                let text = "it lacks that group: see `nodesync backup inspect`";
-                return Err(Failure::usage(format!("{}: {text}", path.display())));
-            };
-            let origin = format!(" as of index {}", snapshot.meta().index);
-            let (snapshot, role) = seed::among_groups(&config, snapshot, alone);
-            (snapshot, origin, role)
-        }
+    let (snapshot, as_of, role) = if let Some(groups) = groups {
+        let (snapshot, role) = resharded(&config, file, &path, group, groups)?;
+        (snapshot, String::new(), role)
+    } else {
+        let (snapshot, choice) = match single_group {
+            None if file.manifest().is_some() => origin_group(&config, file, &path, alone)?,
+            group => (read_group(file, &path, group.map(GroupId))?, String::new()),
+        };
+        let as_of = format!(" as of index {}", snapshot.meta().index);
+        let (snapshot, role) = seed::among_groups(&config, snapshot, alone);
+        (snapshot, as_of, role + &choice)
     };
     let keys = snapshot.stats().keys;
     let founding = seed::sow(&config, snapshot)?;
-    println!("Restored {}{origin}.", counted_keys(keys));
+    println!("Restored {}{as_of}.", counted_keys(keys));
     println!("{}{role}", seed::next_steps(&config, founding));
     Ok(())
+}
+
+/// The state of a group, or the only one in the file.
+fn read_group(
+    file: BackupFile<'_>,
+    path: &Path,
+    group: Option<GroupId>,
+) -> Result<Snapshot, Failure> {
+    let text = "it lacks that group: see `nodesync backup inspect`";
+    let read = file.read_group(group).map_err(Failure::snapshot(path))?;
+    read.ok_or_else(|| Failure::usage(format!("{}: {text}", path.display())))
+}
+
+/// The state of the group that was asked for a backup of all groups, and a line that says so.
+fn origin_group(
+    config: &Config,
+    file: BackupFile<'_>,
+    path: &Path,
+    is_alone: bool,
+) -> Result<(Snapshot, String), Failure> {
+    let count = file.manifest().map_or(1, |manifest| manifest.0.len());
+    let holds = format!("{} holds {count} groups", path.display());
+    // A guess could found a second cluster with all keys beside the one that runs.
+    let Some(origin) = file.origin() else {
+        return Err(Failure::usage(format!("{holds}. {CHOICES}")));
+    };
+    let snapshot = read_group(file, path, Some(origin))?;
+    let holds = format!("{holds} and was made at group {origin}");
+    // With the wrong file, the repair of a lost group would replace a healthy one by old data.
+    if !is_alone && let Some(other) = snapshot.layout().and_then(|it| other_group_at(config, it)) {
+        let text = format!("{holds}, but these addresses belong to group {other}. {CHOICES}");
+        return Err(Failure::usage(text));
+    }
+    Ok((snapshot, format!("\n{holds}, so only that group is restored. {CHOICES}")))
+}
+
+/// A group other than the layout's own that has a member at the address of this node or of a peer.
+fn other_group_at(config: &Config, layout: &Layout) -> Option<GroupId> {
+    let own = match &config.advertise {
+        Some(address) => join_host_port(&address.host, address.port.unwrap_or(config.port)),
+        None => join_host_port(&config.bind.to_string(), config.port),
+    };
+    let addresses: Vec<String> = config.peers.iter().map(|it| it.address()).chain([own]).collect();
+    let is_there = |group: &Group| group.members.iter().any(|(_, at)| addresses.contains(at));
+    let mut others = layout.groups.iter().filter(|(id, _)| **id != layout.own);
+    others.find(|(_, group)| is_there(group)).map(|(id, _)| *id)
 }
 
 /// The state of one of the `groups` of a new cluster, and the lines that say what follows.

@@ -3,9 +3,12 @@
 //! | a backup of several groups | |
 //! |---|---|
 //! | magic | that of a snapshot |
-//! | version u8 | 128, so that an older program calls the file newer, and not damaged |
-//! | manifest | a section of kind 13: the byte form of [`Manifest`] |
+//! | version u8 | 129; 128 without an origin. An older program calls it newer, and not damaged |
+//! | manifest | a section of kind 13: the byte form of [`Manifest`], then the origin u32 |
 //! | snapshots | in the order of the manifest, each [resolved](Snapshot::resolved) |
+//!
+//! The *origin* is the group of the node that was asked for the backup. A plain `nodesync restore`
+//! replaces that group.
 
 use std::io::{Chain, Cursor, Read};
 
@@ -16,7 +19,8 @@ use crate::codec::{ByteForm, byte_form};
 use crate::types::groups::{SLOTS, SlotSet};
 use crate::types::{GroupId, Index, Record};
 
-const FORMAT_OF_GROUPS: u8 = 128;
+const FORMAT: u8 = 129;
+const FORMAT_WITHOUT_ORIGIN: u8 = 128;
 const MANIFEST: u8 = 13;
 
 /// The list of the snapshots in a backup of several groups. The group that keeps the users and the
@@ -42,10 +46,14 @@ byte_form!(struct ManifestEntry { group, index, slots, len });
 
 impl Manifest {
     /// The bytes of the file before its first snapshot.
-    pub fn head(&self) -> Vec<u8> {
-        let mut head = [&MAGIC[..], &[FORMAT_OF_GROUPS]].concat();
+    pub fn head(&self, origin: Option<GroupId>) -> Vec<u8> {
+        let (format, mut content) = match origin {
+            Some(origin) => (FORMAT, [self.to_bytes(), origin.to_bytes()].concat()),
+            None => (FORMAT_WITHOUT_ORIGIN, self.to_bytes().to_vec()),
+        };
+        let mut head = [&MAGIC[..], &[format]].concat();
         let mut sink = SectionWriter { out: &mut head, offset: 0 };
-        sink.section(MANIFEST, &mut self.to_bytes().to_vec()).expect("a vector takes all bytes");
+        sink.section(MANIFEST, &mut content).expect("a vector takes all bytes");
         head
     }
 
@@ -61,6 +69,7 @@ impl Manifest {
 pub struct BackupFile<'a> {
     input: Chain<Cursor<Vec<u8>>, &'a mut dyn Read>,
     manifest: Option<Manifest>,
+    origin: Option<GroupId>,
     /// The offset of the first snapshot.
     start: u64,
 }
@@ -70,21 +79,30 @@ impl<'a> BackupFile<'a> {
     pub fn open(input: &'a mut dyn Read) -> Result<BackupFile<'a>, SnapshotError> {
         let mut head = Vec::new();
         (&mut *input).take(MAGIC.len() as u64 + 1).read_to_end(&mut head)?;
-        if head.strip_prefix(&MAGIC) != Some(&[FORMAT_OF_GROUPS][..]) {
+        let Some(&[format @ (FORMAT | FORMAT_WITHOUT_ORIGIN)]) = head.strip_prefix(&MAGIC) else {
             let input = Cursor::new(head).chain(input);
-            return Ok(BackupFile { input, manifest: None, start: 0 });
-        }
+            return Ok(BackupFile { input, manifest: None, origin: None, start: 0 });
+        };
         let end = head.len() as u64;
         let mut source = SectionReader { input: &mut *input, start: 0, end, content: Vec::new() };
         if source.section()? != MANIFEST {
             return Err(source.corrupt("the manifest does not come first"));
         }
-        let manifest = source.sound(decode_whole(&source.content, Manifest::take))?;
+        let (manifest, origin) = source.sound(decode_whole(&source.content, |reader| {
+            let manifest = Manifest::take(reader)?;
+            Ok((manifest, if format == FORMAT { Some(GroupId::take(reader)?) } else { None }))
+        }))?;
         if !manifest.is_whole() {
             return Err(source.corrupt("the manifest does not have each slot once"));
         }
         let start = source.end;
-        Ok(BackupFile { input: Cursor::default().chain(input), manifest: Some(manifest), start })
+        let input = Cursor::default().chain(input);
+        Ok(BackupFile { input, manifest: Some(manifest), origin, start })
+    }
+
+    /// The group that was asked for a backup of several groups, if the file names it.
+    pub fn origin(&self) -> Option<GroupId> {
+        self.origin
     }
 
     /// The manifest; `None` if the file is one snapshot.

@@ -18,3 +18,13 @@ nodesync 5011 127.0.0.1:5010 127.0.0.1:5012 --extend 127.0.0.1:5000 &
 nodesync 5012 127.0.0.1:5010 127.0.0.1:5011 --extend 127.0.0.1:5000 &
 has a 3 5010
 healthy 9
+
+recipe sharding 'nodesync backup --node' >restored
+prints 'takes the place of group 2' cat restored
+put a 5
+nodesync 5003 127.0.0.1:5004 127.0.0.1:5005 --extend 127.0.0.1:5000 &
+nodesync 5004 127.0.0.1:5003 127.0.0.1:5005 --extend 127.0.0.1:5000 &
+nodesync 5005 127.0.0.1:5003 127.0.0.1:5004 --extend 127.0.0.1:5000 &
+has b 4
+has a 5 5003
+healthy 9

@@ -248,7 +248,7 @@ impl Backup {
                 for entry in &mut manifest.0 {
                     entry.len = self.members[&entry.group].len.unwrap_or_default();
                 }
-                let head = manifest.head();
+                let head = manifest.head(origin(cx));
                 let snapshots: u64 = manifest.0.iter().map(|entry| entry.len).sum();
                 self.reader.put(Delivery::Ready(head.len() as u64 + snapshots));
                 self.reader.put(Delivery::Piece(head.into()));
@@ -366,11 +366,24 @@ fn groups(cx: &Context<'_>) -> Vec<GroupId> {
     cx.hints.layout().iter().flat_map(|layout| layout.groups.keys().copied()).collect()
 }
 
+/// The feature level that a group is known to have.
+fn level(cx: &Context<'_>, group: GroupId) -> Option<Level> {
+    if group != cx.hints.own() {
+        return cx.hints.level(group);
+    }
+    // A restored group is at the first level until its leader has raised it.
+    Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS)
+}
+
+/// This node's group, if the file may name it: each group's program must be able to restore it.
+fn origin(cx: &Context<'_>) -> Option<GroupId> {
+    let knows_origins = |group| level(cx, group) >= Some(Level::BACKUP_ORIGIN);
+    groups(cx).into_iter().all(knows_origins).then(|| cx.hints.own())
+}
+
 /// Fails unless each group is known to have the feature level of long claims.
 fn check_levels(cx: &Context<'_>) -> Result<(), Trouble> {
-    // A restored group is at the first level until its leader has raised it.
-    let own = Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS);
-    let level = |group| if group == cx.hints.own() { own } else { cx.hints.level(group) };
+    let level = |group| level(cx, group);
     let groups = groups(cx);
     if groups.len() < 2 || groups.iter().filter_map(|it| level(*it)).any(|it| it < Level::BOUNDS) {
         return Err(Trouble::Final(Delivery::OwnGroupOnly));
