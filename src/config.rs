@@ -6,6 +6,7 @@
 mod access;
 mod address;
 mod connection;
+mod denial;
 mod environment;
 mod file;
 mod heading;
@@ -27,7 +28,10 @@ pub use access::{AccessArgs, PeerSecretArgs, read_password, read_peer_secrets, w
 pub use address::{AdvertisedAddress, PeerAddress, PeerList, server_address};
 use address::{check_members, endpoints};
 #[doc(hidden)]
-pub use connection::{ConnectionArgs, ConnectionInfo, NodeList, remedy, with_remedy};
+pub use connection::{ConnectionArgs, ConnectionInfo, NodeList};
+#[doc(hidden)]
+pub use denial::{CallError, Denial};
+pub(crate) use environment::{MARK_ROUTINE, ROUTINE_MARK};
 pub use environment::{unknown_variables, without_empty_variables};
 pub use file::{Completed, complete, name as setting_name, settings};
 pub use mistakes::explained;

@@ -141,7 +141,7 @@ fn run(args: NodeArgs) -> Result<(), Fatal> {
         if signals.fetch_add(1, Ordering::Relaxed) > 0 {
             std::process::exit(1);
         }
-        log::info!(target: "NodeSync", "Stopping (a second signal stops at once)");
+        log::info!(target: "NodeSync", routine = true; "Stopping (a second signal stops at once)");
         stop_of_signal.ask();
     })
     .map_err(|error| Fatal::Io(format!("cannot handle signals: {error}")))?;

@@ -16,7 +16,7 @@ pub type Libraries = BTreeMap<Vec<u8>, Vec<u8>>;
 /// Database 0, and the others that have keys. The connection stays in database 0.
 pub fn databases(address: &str, server: &mut Connection) -> Result<BTreeSet<u32>, Failure> {
     let mut databases = BTreeSet::from([0]);
-    let info = Info::ask(server).map_err(Failure::at(address.as_ref()))?;
+    let info = Info::ask(server).map_err(Failure::connection(address))?;
     if let Some(info) = info.as_ref().filter(|info| info.groups().is_empty()) {
         databases.extend(info.numbered("db").map(|(number, _)| number));
         return Ok(databases);
@@ -24,7 +24,7 @@ pub fn databases(address: &str, server: &mut Connection) -> Result<BTreeSet<u32>
     // Try each database: INFO is refused, or counts the keys of only one NodeSync group.
     for database in 1..DATABASES_TRIED_MAX {
         let selected = server.call(&["SELECT", &database.to_string()]);
-        match selected.map_err(Failure::at(address.as_ref()))? {
+        match selected.map_err(Failure::connection(address))? {
             Reply::Error(text) if text.contains("out of range") => break,
             // A proxy, a Redis Cluster, or a user who can reach no other database.
             Reply::Error(text) if info.is_none() && database == 1 => {
@@ -43,7 +43,7 @@ pub fn databases(address: &str, server: &mut Connection) -> Result<BTreeSet<u32>
 /// The libraries of functions; `None` if the server refuses to list them.
 pub fn libraries(address: &str, server: &mut Connection) -> Result<Option<Libraries>, Failure> {
     let list = server.call(&["FUNCTION", "LIST", "WITHCODE"]);
-    let libraries = match list.map_err(Failure::at(address.as_ref()))? {
+    let libraries = match list.map_err(Failure::connection(address))? {
         Reply::Array(libraries) => libraries,
         // Before Redis 7 there are no functions.
         Reply::Error(text) if text.starts_with("ERR unknown command") => Vec::new(),
@@ -63,7 +63,7 @@ pub fn ask<W: AsRef<[u8]>>(
     server: &mut Connection,
     words: &[W],
 ) -> Result<Reply, Failure> {
-    match server.call(words).map_err(Failure::at(address.as_ref()))? {
+    match server.call(words).map_err(Failure::connection(address))? {
         Reply::Error(text) => Err(refuses(address, &text)),
         reply => Ok(reply),
     }
@@ -71,5 +71,5 @@ pub fn ask<W: AsRef<[u8]>>(
 
 /// The failure for an error reply.
 pub fn refuses(address: &str, error: &str) -> Failure {
-    Failure::refused(format!("{address} refuses: {error}"))
+    Failure::reply(&format!("{address} refuses"), error)
 }

@@ -199,7 +199,7 @@ impl Export<'_> {
             }
         }
         let why = format!("no member of group {} sends its keys: {}", group.number, last.text);
-        Err(Failure { code: last.code, ..self.incomplete(&why) })
+        Err(Failure { code: last.code, denial: last.denial, ..self.incomplete(&why) })
     }
 
     /// Writes the keys of the missing slots from a backup that comes from `source`.

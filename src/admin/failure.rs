@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use crate::client;
-use crate::config::{ConnectionArgs, ConnectionInfo, with_remedy};
+use crate::config::{CallError, ConnectionArgs, ConnectionInfo, Denial};
 use crate::store::SnapshotError;
 use crate::wal::{DataDirError, WalError};
 
@@ -16,32 +16,45 @@ pub struct Failure {
     pub code: u8,
     /// A sentence for the operator.
     pub text: String,
+    /// The kind of the error, if a server has denied access.
+    pub denial: Option<Denial>,
 }
 
 impl Failure {
+    /// A failure with this exit code.
+    pub fn new(code: u8, text: impl Into<String>) -> Failure {
+        Failure { code, text: text.into(), denial: None }
+    }
+
+    /// A server has sent an error reply. The message begins with `context`.
+    pub fn reply(context: &str, reply: &str) -> Failure {
+        let denial = Denial::of_reply(reply);
+        Failure { denial, ..Failure::refused(format!("{context}: {reply}")) }
+    }
+
     /// The command refuses the request.
     pub fn refused(text: impl Into<String>) -> Failure {
-        Failure { code: 1, text: text.into() }
+        Failure::new(1, text)
     }
 
     /// The command line is wrong.
     pub fn usage(text: impl Into<String>) -> Failure {
-        Failure { code: 2, text: text.into() }
+        Failure::new(2, text)
     }
 
     /// Data is damaged, or in a newer format.
     pub fn data(text: impl Into<String>) -> Failure {
-        Failure { code: 65, text: text.into() }
+        Failure::new(65, text)
     }
 
     /// A file or a socket has failed.
     pub fn io(text: impl Into<String>) -> Failure {
-        Failure { code: 74, text: text.into() }
+        Failure::new(74, text)
     }
 
     /// The settings cannot be used.
     pub fn config(text: impl Into<String>) -> Failure {
-        Failure { code: 78, text: text.into() }
+        Failure::new(78, text)
     }
 
     /// True for [`Failure::data`].
@@ -52,13 +65,13 @@ impl Failure {
     /// Adds the flag to pass, if a node of the cluster has denied access.
     #[must_use]
     pub fn with_remedy(self) -> Failure {
-        Failure { text: with_remedy(self.text), ..self }
+        Failure::new(self.code, CallError { text: self.text, denial: self.denial }.to_string())
     }
 
     /// Adds the flag to pass, if a server that is not the cluster of `--node` needs a password.
     #[must_use]
     pub fn with_password_flag(mut self, flag: &str) -> Failure {
-        if self.text.contains("NOAUTH ") {
+        if self.denial == Some(Denial::PasswordRequired) {
             self.text += &format!(" Pass its password with {flag} FILE.");
         }
         self
@@ -67,6 +80,11 @@ impl Failure {
     /// For `map_err`: the operating system has reported an error at `path`.
     pub fn at<E: Display>(path: &Path) -> impl FnOnce(E) -> Failure {
         move |error| Failure::io(format!("{}: {error}", path.display()))
+    }
+
+    /// For `map_err`: the connection to the server at `address` has failed.
+    pub fn connection(address: &str) -> impl Fn(client::Error) -> Failure + Copy {
+        move |error| Failure { text: format!("{address}: {error}"), ..error.into() }
     }
 
     /// For `map_err`: the snapshot at `path` cannot be used.
@@ -106,7 +124,7 @@ impl From<DataDirError> for Failure {
 
 impl From<client::Error> for Failure {
     fn from(error: client::Error) -> Failure {
-        Failure::io(error.to_string())
+        Failure { denial: Denial::of(&error), ..Failure::io(error.to_string()) }
     }
 }
 

@@ -15,7 +15,7 @@ pub type Indexes = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
 
 /// The indexes of a server whose connection is in database 0; `None` if it refuses to list them.
 pub fn read(address: &str, server: &mut Connection) -> Result<Option<Indexes>, Failure> {
-    let mut call = |words: &[&[u8]]| server.call(words).map_err(Failure::at(address.as_ref()));
+    let mut call = |words: &[&[u8]]| server.call(words).map_err(Failure::connection(address));
     let names = match call(&[b"FT._LIST"])? {
         Reply::Array(names) => names,
         // A server without search, or a cluster that is not upgraded yet, has none.

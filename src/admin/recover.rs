@@ -107,7 +107,7 @@ fn stakes(survivor: &Survivor) -> String {
 
 fn is_confirmed() -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
-        return Err(Failure { code: 2, text: "to skip the confirmation, add --yes".into() });
+        return Err(Failure::new(2, "to skip the confirmation, add --yes"));
     }
     print!("Create a new cluster from this state? [y/N] ");
     io::stdout().flush()?;

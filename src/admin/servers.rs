@@ -91,7 +91,7 @@ impl Servers {
 
     /// Connects to one of them.
     pub fn connect(&self, address: &str) -> Result<Connection, Failure> {
-        Connection::connect(address, &self.options).map_err(Failure::at(address.as_ref()))
+        Connection::connect(address, &self.options).map_err(Failure::connection(address))
     }
 
     /// After the copy: the reason why it may lack keys, if there is one.
@@ -114,7 +114,7 @@ impl Servers {
 
     fn examine(&self) -> Result<State, Failure> {
         let named = self.named.as_str();
-        let info = Info::ask(&mut self.connect(named)?).map_err(Failure::at(named.as_ref()))?;
+        let info = Info::ask(&mut self.connect(named)?).map_err(Failure::connection(named))?;
         let Some(info) = info else { return self.examine_without_info() };
         // Each NodeSync node answers for its whole cluster, or refuses.
         if info.field("nodesync_version").is_some() {
@@ -142,7 +142,7 @@ impl Servers {
     fn examine_without_info(&self) -> Result<State, Failure> {
         let named = self.named.as_str();
         let hello = self.connect(named)?.call(&["HELLO", "2"]);
-        let Reply::Array(fields) = hello.map_err(Failure::at(named.as_ref()))? else {
+        let Reply::Array(fields) = hello.map_err(Failure::connection(named))? else {
             // A proxy knows neither HELLO nor CLUSTER. Redis before version 6 knows only CLUSTER.
             return self.masters_by(named)?.map_or(Ok(State::Single), |it| self.cluster(it));
         };
@@ -188,7 +188,7 @@ impl Servers {
     /// The masters that the node at `address` lists, or its error reply.
     fn masters_by(&self, address: &str) -> Result<Result<Vec<Master>, String>, Failure> {
         let reply = self.connect(address)?.call(&["CLUSTER", "NODES"]);
-        Ok(match reply.map_err(Failure::at(address.as_ref()))? {
+        Ok(match reply.map_err(Failure::connection(address))? {
             Reply::Bulk(text) => {
                 let text = String::from_utf8_lossy(&text);
                 Ok(text.lines().filter_map(|line| Master::parse(line, address)).collect())
@@ -225,7 +225,7 @@ impl Master {
 }
 
 fn refuses(address: &str, error: &str) -> Failure {
-    Failure::refused(format!("{address} refuses CLUSTER NODES: {error}"))
+    Failure::reply(&format!("{address} refuses CLUSTER NODES"), error)
 }
 
 #[cfg(test)]

@@ -581,9 +581,14 @@ fn handshake_error(error: io::Error) -> io::Error {
     match error.kind() {
         // A node that is silent has not refused anything.
         ErrorKind::WouldBlock | ErrorKind::TimedOut => ErrorKind::TimedOut.into(),
-        kind => io::Error::new(kind, format!("TLS handshake failed: {error}")),
+        kind => io::Error::new(kind, HandshakeFailed(error)),
     }
 }
+
+/// The cause of an [`Error::NotSent`] that arose in the TLS handshake.
+#[derive(Debug, thiserror::Error)]
+#[error("TLS handshake failed: {0}")]
+pub(crate) struct HandshakeFailed(pub io::Error);
 
 fn invalid(reason: &'static str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, reason)

@@ -78,7 +78,7 @@ pub use command::{Command, SetOptions};
 use connection::after;
 pub use connection::{Connection, Error, Options, Reply, encode};
 #[cfg(feature = "server")]
-pub(crate) use connection::{dial, host_of};
+pub(crate) use connection::{HandshakeFailed, dial, host_of};
 pub use consistency::Consistency;
 pub use error::{ClientError, Result};
 pub use pipeline::Pipeline;

@@ -221,36 +221,3 @@ fn node(text: &str) -> Result<Url, &'static str> {
 fn local(port: u16) -> Url {
     Url::without_login(format!("{LOCAL_HOST}:{port}"))
 }
-
-/// Parts of the errors by which a node turns a tool away, and what the user must change.
-const REMEDIES: [(&str, &str); 7] = [
-    ("NOAUTH ", "The node needs a password: pass --requirepass-file FILE."),
-    // Before AUTH a node reads only short commands, as Redis does.
-    ("error: unauthenticated ", "The node needs a password: pass --requirepass-file FILE."),
-    ("WRONGPASS ", "Check --user and --requirepass-file, or the login in the URL."),
-    ("without any password configured", "The node has no password: omit --requirepass-file."),
-    ("serves TLS connections only", "The node needs TLS: pass --tls-ca-cert-file FILE."),
-    (
-        "CertificateRequired",
-        "The node needs a client certificate: pass --tls-cert-file and --tls-key-file.",
-    ),
-    (
-        "TLS handshake failed",
-        "Check --tls-ca-cert-file and the host name; omit the flag if the node has no TLS.",
-    ),
-];
-
-/// What to change if this error says that a node has denied access; `None` for other errors.
-pub fn remedy(error: &str) -> Option<&'static str> {
-    REMEDIES.iter().find(|(sign, _)| error.contains(sign)).map(|(_, remedy)| *remedy)
-}
-
-/// The error, followed by its [`remedy`] if it has one.
-pub fn with_remedy(error: String) -> String {
-    match remedy(&error) {
-        Some(remedy) if !error.contains(remedy) => {
-            format!("{}. {remedy}", error.trim_end_matches('.'))
-        }
-        _ => error,
-    }
-}

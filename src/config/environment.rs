@@ -12,9 +12,17 @@ use super::names::{foreign, nearest};
 /// The prefix of all names.
 const PREFIX: &str = "NODESYNC_";
 
+/// `nodesync up` sets this variable. A node then begins each routine line of its log with
+/// [`ROUTINE_MARK`], as a service tells systemd the level of a line.
+pub const MARK_ROUTINE: &str = "NODESYNC_MARK_ROUTINE";
+
+/// Begins a line that every start or stop of a whole cluster may cause.
+pub const ROUTINE_MARK: &[u8] = b"<routine>";
+
 /// Variables that are not settings of a node, but may be in its environment.
-const OTHERS: [&str; 14] = [
+const OTHERS: &[&str] = &[
     // Of tools.
+    MARK_ROUTINE,
     "NODESYNC_HISTORY",
     "NODESYNC_NODE",
     "NODESYNC_USER",

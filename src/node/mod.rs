@@ -279,7 +279,7 @@ impl Node {
         match shared.stop.take_cause() {
             Some(cause) => Err(cause),
             None => {
-                log::info!(target: "NodeSync", "Stopped");
+                log::info!(target: "NodeSync", routine = true; "Stopped");
                 Ok(())
             }
         }

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use super::exit::{IO, ToolError, USAGE, VIOLATION};
 use super::status::{ClusterView, Report, ask_all_groups};
 use crate::client::{Connection, Options, Reply};
-use crate::config::ConnectionArgs;
+use crate::config::{CallError, ConnectionArgs};
 
 /// The time in which a newcomer that is being started becomes a member.
 const NEWCOMER_MAX: Duration = Duration::from_secs(10);
@@ -101,7 +101,7 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
             (vec!["MOVE".into(), word(id), address.clone()], format!("{id} is at {address} now\n"))
         }
     };
-    let failed = |error| (IO, format!("{address}: {error}"));
+    let failed = |error| (IO, format!("{address}: {}", CallError::from(error)));
     let mut node = Connection::connect(address, options).map_err(failed)?;
     if let Action::Replace { id } | Action::Remove { id } | Action::Move { id, .. } = &args.action {
         // The cluster takes an order that it has followed already, for clients that repeat it.
@@ -127,7 +127,7 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
                 thread::sleep(PAUSE);
             }
             Reply::Error(text) => {
-                return Err((VIOLATION, text.trim_start_matches("ERR ").to_owned()));
+                return Err((VIOLATION, CallError::refusal(&text).to_string()));
             }
             Reply::Array(_) if group_among_several(&mut node).is_some() => {
                 return table_of_groups(address, options);

@@ -51,7 +51,6 @@ mod watch;
 
 use clap::Subcommand;
 
-use crate::config::with_remedy;
 #[cfg(feature = "tools")]
 pub use port::Port;
 
@@ -111,7 +110,7 @@ impl Tool {
             Tool::Bench(args) => ("bench", bench::run(&args)),
         };
         ended.unwrap_or_else(|(code, text)| {
-            eprintln!("nodesync {name}: {}", with_remedy(text));
+            eprintln!("nodesync {name}: {text}");
             code
         })
     }

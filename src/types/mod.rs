@@ -8,6 +8,7 @@ mod date;
 pub mod dump;
 mod endpoints;
 mod entry;
+pub mod error_replies;
 mod eviction;
 mod expiry;
 pub mod float;

@@ -149,3 +149,16 @@ fn every_tool_logs_in_by_tls_and_names_the_flag_that_it_lacks() {
     let anonymous = format!("status --node {url} --tls-ca-cert-file {}", authority.display());
     assert!(run(&anonymous).1.contains("pass --tls-cert-file"), "{:?}", run(&anonymous));
 }
+
+#[test]
+fn a_remedy_follows_the_kind_of_an_error_and_not_the_words_that_it_quotes() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let cli = format!("cli --node {}", cluster.nodes[0].port);
+    let (_, _, quoting) = run(&format!("{cli} CertificateRequired"));
+    assert!(quoting.contains("unknown command") && !quoting.contains("--tls"), "{quoting}");
+    for words in ["ping", "changes"] {
+        let (_, _, denied) = run(&format!("{cli} --requirepass needless {words}"));
+        assert!(denied.contains("omit --requirepass-file"), "{denied}");
+    }
+}

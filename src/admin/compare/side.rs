@@ -70,7 +70,7 @@ impl Side {
         for (address, slots) in servers.shards() {
             let mut connection = servers.connect(&address)?;
             // A node's sessions may be eventual. Redis does not know the command.
-            connection.call(&["CONSISTENCY", "STRONG"]).map_err(Failure::at(address.as_ref()))?;
+            connection.call(&["CONSISTENCY", "STRONG"]).map_err(Failure::connection(&address))?;
             // After a strong read, a node's INFO lists all databases that have keys.
             ask(&address, &mut connection, &["DBSIZE"])?;
             masters.push(Master { address, slots, connection });
@@ -78,7 +78,7 @@ impl Side {
         // With a key, a node of a Redis Cluster would redirect. Any arity error proves the command.
         let mut knows = |command: &str| {
             let reply =
-                masters[0].connection.call(&[command]).map_err(Failure::at(name.as_ref()))?;
+                masters[0].connection.call(&[command]).map_err(Failure::connection(&name))?;
             Ok::<_, Failure>(reply.error().is_none_or(|text| !text.contains("unknown command")))
         };
         let (has_expire_time, has_field_expiries) = (knows("PEXPIRETIME")?, knows("HPEXPIRETIME")?);
@@ -118,7 +118,7 @@ impl Side {
     pub fn select(&mut self, database: u32) -> Result<(), Failure> {
         for Master { address, connection, .. } in self.masters.iter_mut().filter(|_| database > 0) {
             let reply = connection.call(&["SELECT", &database.to_string()]);
-            self.has_database = match reply.map_err(Failure::at(address.as_ref()))?.error() {
+            self.has_database = match reply.map_err(Failure::connection(address))?.error() {
                 None => true,
                 Some(text) if text.contains("out of range") || text.contains("cluster mode") => {
                     false
@@ -171,7 +171,7 @@ impl Side {
             let own = requests.iter().filter(|request| slots.get(request.slot));
             own.for_each(|request| encode(&request.words, &mut bytes));
             if self.has_database && !bytes.is_empty() {
-                connection.send(&bytes).map_err(Failure::at(address.as_ref()))?;
+                connection.send(&bytes).map_err(Failure::connection(address))?;
             }
         }
         Ok(())
@@ -184,7 +184,7 @@ impl Side {
         }
         let owner = self.masters.iter_mut().find(|master| master.slots.get(request.slot));
         let Master { address, connection, .. } = owner.expect("the masters own all slots");
-        match connection.receive().map_err(Failure::at(address.as_ref()))? {
+        match connection.receive().map_err(Failure::connection(address))? {
             Reply::Error(text) if has_changed(&text) => Ok(Reply::Nil),
             // A cluster that is not upgraded yet has no TTLs of fields, as its null says.
             Reply::Error(text) if text.contains("upgraded") => Ok(Reply::Nil),

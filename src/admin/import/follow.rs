@@ -157,7 +157,7 @@ impl Source<'_> {
             }
         }
         if self.applied().is_none() {
-            return Err(Failure { code: INTERRUPTED, text: "interrupted during the copy".into() });
+            return Err(Failure::new(INTERRUPTED, "interrupted during the copy"));
         }
         self.locate(&self.examine()?)?;
         let offsets = self.offsets()?;

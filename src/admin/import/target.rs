@@ -7,7 +7,7 @@ use super::progress::Progress;
 use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item, loading};
 use crate::client::{Client, Connection, Reply};
-use crate::config::remedy;
+use crate::config::Denial;
 use crate::types::{UnixTime, VALUE_LEN_MAX};
 
 /// The number of connections. While the node syncs the batch of one, it reads those of the others.
@@ -40,13 +40,13 @@ impl Target {
     pub fn connect(destination: Destination, keeps: bool) -> Result<Target, Failure> {
         // Connect first: a wrong address or password is reported before anything is read.
         let address = &destination.address;
-        let failed = |error| Failure::io(format!("{address}: {error}"));
+        let failed = Failure::connection(address);
         let mut client =
             Connection::connect(address, &destination.nodes.options).map_err(failed)?;
         // `--max-value-size` limits the payload of RESTORE, but not the size of a collection.
         let limit = match client.call(&["CONFIG", "GET", "proto-max-bulk-len"]).map_err(failed)? {
-            Reply::Error(text) if remedy(&text).is_some() => {
-                return Err(Failure::refused(format!("{address}: {text}")));
+            Reply::Error(text) if Denial::of_reply(&text).is_some() => {
+                return Err(Failure::reply(address, &text));
             }
             reply => value_bytes_max(&reply),
         };

@@ -16,6 +16,7 @@ use crate::node::state::shared::{PanicWatch, Shared};
 use crate::node::web::{self, Timed};
 use crate::service::SessionDriver;
 use crate::tls::{self, Peek, Tls, Wire};
+use crate::types::error_replies::TLS_ONLY;
 use crate::wire::handshake;
 
 /// A client is closed if it has taken no byte of its replies for this long and sends nothing.
@@ -96,7 +97,9 @@ pub fn serve_web(shared: &Shared, stream: TcpStream, tls: Option<Tls>, address: 
 }
 
 /// The reply to a clear-text request on a node that only serves TLS.
-const CLEAR_TEXT: &[u8] = b"-ERR this node serves TLS connections only\r\n";
+fn tls_only() -> Vec<u8> {
+    format!("-{TLS_ONLY}\r\n").into_bytes()
+}
 
 /// True if the node can send clear text before the client has sent a byte. With a certificate it
 /// cannot, because the client may expect TLS.
@@ -118,7 +121,7 @@ pub fn serve_own_web(
     match look::<Timed<'_>>(shared, &Timed::new(&stream), &mut tls, &mut [0]) {
         Ok(0) | Err(_) => {}
         Ok(_) if shared.config.tls.only && tls.is_none() => {
-            let _ = (&*stream).write(CLEAR_TEXT).and_then(|_| close_gently(&stream));
+            let _ = (&*stream).write(&tls_only()).and_then(|_| close_gently(&stream));
         }
         Ok(_) => {
             drop(waiting);
@@ -222,7 +225,7 @@ where
     };
     // A peer in clear text gets its refusal in the handshake.
     if shared.config.tls.only && tls.is_none() && caller != Caller::Peer {
-        let _ = { socket }.write(CLEAR_TEXT);
+        let _ = { socket }.write(&tls_only());
         return Ok(None);
     }
     Ok(Some(caller))

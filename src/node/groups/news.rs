@@ -65,7 +65,11 @@ impl LayoutNews {
 fn report(before: Option<&Layout>, layout: &Layout) {
     let (own, groups, slots) = (layout.own, layout.groups.len(), layout.held().len());
     if layout.ownership != Ownership::Removed && before.is_none_or(|it| it.groups.len() != groups) {
-        log::info!(target: "NodeSync", "This is {}, with {slots} slots", layout.own_in_words());
+        log::info!(
+            target: "NodeSync",
+            routine = true;
+            "This is {}, with {slots} slots", layout.own_in_words()
+        );
     }
     if let Some(before) = before {
         report_removals(before, layout);
@@ -95,7 +99,11 @@ fn report(before: Option<&Layout>, layout: &Layout) {
             "Group {own} is restored: it serves no slot until all other groups have answered"
         ),
         (Some(Ownership::Unconfirmed(_)), Ownership::Valid) => {
-            log::info!(target: "NodeSync", "All groups agree: this one serves {slots} slots");
+            log::info!(
+                target: "NodeSync",
+                routine = true;
+                "All groups agree: this one serves {slots} slots"
+            );
         }
         (None | Some(Ownership::Valid | Ownership::Unconfirmed(_)), Ownership::Replaced) => {
             log::error!(

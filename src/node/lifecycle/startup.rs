@@ -442,9 +442,14 @@ fn announce(shared: &Shared, last: Index, maxclients_asked: usize) {
     let peers: Vec<String> = config.peers.iter().map(PeerAddress::address).collect();
     let peers = if peers.is_empty() { "none".into() } else { peers.join(", ") };
     let address = SocketAddr::new(config.bind, shared.port);
-    log::info!(target: "NodeSync", "Node {} listening on {address}, peers: {peers}", shared.id);
     log::info!(
         target: "NodeSync",
+        routine = true;
+        "Node {} listening on {address}, peers: {peers}", shared.id
+    );
+    log::info!(
+        target: "NodeSync",
+        routine = true;
         "Recovered up to index {last} from {} in {} ms",
         config.dir.display(),
         shared.recovery.as_millis()
@@ -461,9 +466,14 @@ fn announce(shared: &Shared, last: Index, maxclients_asked: usize) {
         );
     }
     match shared.room.limit {
-        None => log::info!(target: "NodeSync", "Up to {} clients", shared.room.clients),
+        None => log::info!(
+            target: "NodeSync",
+            routine = true;
+            "Up to {} clients", shared.room.clients
+        ),
         Some(limit) => log::warn!(
             target: "NodeSync",
+            routine = true;
             "Up to {} clients instead of --maxclients {maxclients_asked}: the limit on open files \
              is {limit} (ulimit -n)",
             shared.room.clients

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 
 use super::watchers::Watchers;
 use crate::clock::wall_micros;
+use crate::node::process::logging::ROUTINE_KEY;
 use crate::node::threading::stop::Fatal;
 use crate::replica::{Cause, Envelope, Event, Message, Unusable};
 use crate::service::Failure;
@@ -58,10 +59,18 @@ struct Line {
     level: Level,
     tag: &'static str,
     text: String,
+    is_routine: bool,
+}
+
+impl Line {
+    /// Marks a line that every start or stop of a whole cluster may cause.
+    fn routine(self) -> Line {
+        Line { is_routine: true, ..self }
+    }
 }
 
 fn line(level: Level, tag: &'static str, text: impl Into<String>) -> Line {
-    Line { level, tag, text: text.into() }
+    Line { level, tag, text: text.into(), is_routine: false }
 }
 
 fn failure(text: impl Into<String>) -> Line {
@@ -69,7 +78,7 @@ fn failure(text: impl Into<String>) -> Line {
 }
 
 fn election(text: impl Into<String>) -> Line {
-    line(Level::Info, "ELECTION", text)
+    line(Level::Info, "ELECTION", text).routine()
 }
 
 fn info(text: impl Into<String>) -> Line {
@@ -126,7 +135,7 @@ impl Journal {
         let facts = [("peer", Value::from(peer.0))];
         self.tell(|| json(name, &facts));
         let tag = if level == Level::Warn { "FAILURE" } else { "RECOVERED" };
-        log(&line(level, tag, text), name, &facts);
+        log(&line(level, tag, text).routine(), name, &facts);
     }
 
     /// The number of elections that this node has begun, by cause.
@@ -143,11 +152,12 @@ impl Journal {
 
 /// Writes a line of the log, with its name and its numbers for `--log-format json`.
 fn log(line: &Line, name: &str, facts: &[(&str, Value)]) {
-    let Line { level, tag, text } = line;
+    let Line { level, tag, text, is_routine } = line;
     if *level > log::max_level() {
         return;
     }
-    let mut pairs = vec![("event", log::kv::Value::from(name))];
+    let mut pairs =
+        vec![("event", log::kv::Value::from(name)), (ROUTINE_KEY, (*is_routine).into())];
     pairs.extend(facts.iter().map(|(key, value)| (*key, log::kv::Value::from_display(value))));
     let mut record = log::Record::builder();
     record.level(*level).target(tag).key_values(&pairs);
@@ -252,7 +262,7 @@ fn memory(is_full: bool, used_mb: u64) -> Line {
 fn stepped_down(cause: Cause) -> Line {
     // A newer term ends a leadership normally (§5.1). Any other cause is a problem.
     let level = if cause == Cause::NewerTerm { Level::Info } else { Level::Warn };
-    line(level, "ELECTION", format!("Stepped down as leader: {}", cause.as_str()))
+    line(level, "ELECTION", format!("Stepped down as leader: {}", cause.as_str())).routine()
 }
 
 fn members(members: &Members) -> Line {
@@ -262,7 +272,7 @@ fn members(members: &Members) -> Line {
     };
     let names: Vec<String> = members.iter().map(name).collect();
     let (names, level) = (names.join(", "), members.level());
-    info(format!("The members are {names}, at feature level {level}"))
+    info(format!("The members are {names}, at feature level {level}")).routine()
 }
 
 /// An event as a line of text.
@@ -279,8 +289,9 @@ fn words(event: &Event) -> Line {
         Event::Transfer { to } => election(format!("Handing the leadership to {to}")),
         Event::TransferFailed { to } => {
             line(Level::Warn, "ELECTION", format!("{to} did not take over the leadership in time"))
+                .routine()
         }
-        Event::Founded => info("All members have answered: the cluster is founded"),
+        Event::Founded => info("All members have answered: the cluster is founded").routine(),
         Event::ClustersMixed { peers } => {
             let name = |(peer, cluster): &(NodeId, u64)| format!("{peer} to {cluster:016x}");
             let names: Vec<String> = peers.iter().map(name).collect();
@@ -290,7 +301,7 @@ fn words(event: &Event) -> Line {
                 names.join(", ")
             ))
         }
-        Event::FoundingCommitted(founding) => info(format!("This is cluster {founding}")),
+        Event::FoundingCommitted(founding) => info(format!("This is cluster {founding}")).routine(),
         Event::RolledBack { by } => failure(format!(
             "{by} has met a later state of this node: this data directory is an older copy. It \
              counts as a lost one: catching up before taking part"
@@ -321,14 +332,15 @@ fn words(event: &Event) -> Line {
                 "No majority of the members is alive: strong commands are refused, {stamper} takes \
                  eventual writes. If the others' directories are lost, see `nodesync recover`"
             ),
-        ),
-        Event::QuorumBack => recovered("A majority of the members is alive again"),
+        )
+        .routine(),
+        Event::QuorumBack => recovered("A majority of the members is alive again").routine(),
         Event::CutOff(reason) => failure(format!(
             "This node does not follow the log any more ({reason}): it refuses strong commands"
         )),
         Event::LetIn => info("The members have let this node in"),
         Event::Members(list) => members(list),
-        Event::CaughtUp => info("Caught up with the log"),
+        Event::CaughtUp => info("Caught up with the log").routine(),
         Event::Memory { is_full, used } => memory(*is_full, used >> 20),
         Event::ClockJumped { by } => failure(format!(
             "The clock of this machine has jumped by {} ms, more than --max-clock-offset: the jump \

@@ -82,7 +82,9 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => {
                 let (peer, address) = (peer.id, peer.address());
-                shared.log_limiter.warn(&format!("No link to {peer} at {address}: {error}"));
+                shared
+                    .log_limiter
+                    .warn_routine(&format!("No link to {peer} at {address}: {error}"));
             }
         }
         if wait(notes, back_off).is_err() {

@@ -38,9 +38,18 @@ impl LogLimiter {
 
     /// Logs a warning. If the same one was logged shortly before, only counts it.
     pub fn warn(&self, text: &str) {
+        self.note(text, false);
+    }
+
+    /// Logs or counts a warning that every start or stop of a whole cluster may cause.
+    pub fn warn_routine(&self, text: &str) {
+        self.note(text, true);
+    }
+
+    fn note(&self, text: &str, routine: bool) {
         let said = self.folder.lock().note(Instant::now(), text);
         if let Some(text) = said {
-            log::warn!(target: "NodeSync", "{text}");
+            log::warn!(target: "NodeSync", routine; "{text}");
         }
     }
 
@@ -56,7 +65,8 @@ impl LogLimiter {
 
     fn log(&self, take: impl FnOnce(&mut Folder) -> Vec<String>) {
         let lines = take(&mut self.folder.lock());
-        lines.iter().for_each(|line| log::warn!(target: "NodeSync", "{line}"));
+        // The warning itself has been logged, so its count is no news.
+        lines.iter().for_each(|line| log::warn!(target: "NodeSync", routine = true; "{line}"));
     }
 }
 

@@ -26,7 +26,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use serde_json::{Map, Value};
 
 use crate::clock::wall_micros;
-use crate::config::LogFormat;
+use crate::config::{LogFormat, MARK_ROUTINE, ROUTINE_MARK};
 use crate::types::{NodeId, UnixTime};
 
 /// The most bytes of waiting lines. Further lines are dropped.
@@ -65,12 +65,18 @@ impl Log {
         let queue = Arc::new(LineQueue { style, ..LineQueue::default() });
         let written = Arc::clone(&queue);
         thread::Builder::new().name("log".into()).spawn(move || written.write_out(to_stderr))?;
+        let marks_routine = std::env::var_os(MARK_ROUTINE).is_some();
         env_logger::Builder::new()
             // CONFIG SET loglevel changes the level of the crate `log`, so this one lets all lines
             // through.
             .filter_level(log::LevelFilter::Trace)
             .target(env_logger::Target::Pipe(Box::new(QueueWriter(Arc::clone(&queue)))))
-            .format(move |out, record| out.write_all(&style.line(record)))
+            .format(move |out, record| {
+                if marks_routine && is_routine(record) {
+                    out.write_all(ROUTINE_MARK)?;
+                }
+                out.write_all(&style.line(record))
+            })
             .init();
         log::set_max_level(level);
         let hooked = Arc::clone(&queue);
@@ -138,6 +144,7 @@ impl LogStyle {
         // This fails only if the visitor fails, and ours does not.
         let _ = record.key_values().visit(&mut facts);
         let Facts(mut object) = facts;
+        object.remove(ROUTINE_KEY);
         object.insert("time".into(), time.into());
         object.insert("level".into(), record.level().as_str().to_ascii_lowercase().into());
         let node = if self.node == 0 { CHOSEN_ID.load(Ordering::Relaxed) } else { self.node };
@@ -160,6 +167,13 @@ impl LogStyle {
         record.level(log::Level::Error).target("FAILURE");
         self.line(&record.args(format_args!("{text}")).build())
     }
+}
+
+/// A record with `routine = true` is one that every start or stop of a whole cluster may cause.
+pub(in crate::node) const ROUTINE_KEY: &str = "routine";
+
+fn is_routine(record: &Record<'_>) -> bool {
+    record.key_values().get(ROUTINE_KEY.into()).and_then(|value| value.to_bool()) == Some(true)
 }
 
 /// Collects the keys and values of a record. Numbers stay numbers.

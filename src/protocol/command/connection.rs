@@ -14,6 +14,7 @@ use crate::protocol::connection::topics::Listening;
 use crate::protocol::framing::Protocol;
 use crate::protocol::server::access::Reason;
 use crate::protocol::server::info::Password;
+use crate::types::error_replies::AUTH_WITHOUT_PASSWORD;
 use crate::types::groups::{self, SLOTS};
 use crate::types::{Consistency, Database, User, Users, parse_integer};
 
@@ -129,12 +130,7 @@ pub fn count_keys_in_slot(args: Args<'_>, _: &mut ConnState) -> Handled {
 /// `AUTH [username] password`; without a name the user is `default`.
 pub fn auth(args: Args<'_>, conn: &mut ConnState) -> Handled {
     let (user, password) = match args.count() {
-        2 if is_open(conn) => {
-            return Err(Reply::error(
-                "ERR AUTH <password> called without any password configured for the default user. \
-                 Are you sure your configuration is correct?",
-            ));
-        }
+        2 if is_open(conn) => return Err(Reply::error(AUTH_WITHOUT_PASSWORD)),
         2 => (Users::DEFAULT.as_bytes(), args.at(1)),
         3 => (args.at(1), args.at(2)),
         _ => return Err(syntax_error()),

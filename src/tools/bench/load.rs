@@ -322,8 +322,12 @@ impl<'a> LoadWorker<'a> {
         {
             if connection.greeting > 0 {
                 if seen == ReplyKind::Error {
-                    let text = String::from_utf8_lossy(connection.scanner.text()).into_owned();
-                    return Err(format!("refused: {text}"));
+                    let text = String::from_utf8_lossy(connection.scanner.text());
+                    let why = format!("refused: {text}");
+                    if !self.shared.is_killed(connection.node) {
+                        self.tally.error(connection.node, false, &why);
+                    }
+                    return Err(why);
                 }
                 connection.greeting -= 1;
                 if connection.greeting == 0 {
@@ -407,10 +411,6 @@ impl<'a> LoadWorker<'a> {
         let connection = &mut self.connections[at];
         let killed = self.shared.is_killed(connection.node);
         self.opening -= usize::from(connection.is_open() && connection.greeting > 0);
-        let refused = why.starts_with("refused: ");
-        if refused && !killed {
-            self.tally.error(connection.node, killed, why);
-        }
         for operation in connection.waiting() {
             self.tally.error(connection.node, killed, &format!("connection lost: {why}"));
             self.tally.fail(operation.read, since, killed);

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use crate::client::{Connection, Error, Options, Reply, host_of};
-use crate::config::with_remedy;
 use crate::rng::Rng;
 use crate::tools::Port;
 use crate::tools::bench::args::{BenchPlan, To};
@@ -18,7 +17,7 @@ use crate::tools::bench::request::{Numbers, RequestTemplate};
 use crate::tools::bench::scan::WireProtocol;
 use crate::tools::exit::{IO, ToolError, USAGE};
 use crate::tools::process::{self, NodeProcess};
-use crate::tools::status::{ClusterView, Member, ask};
+use crate::tools::status::{ClusterView, Member, ask, ping};
 use crate::tools::watch::Watch;
 
 /// Longest time until a new cluster, or one with a killed node, serves at all nodes.
@@ -76,7 +75,7 @@ impl Nodes {
         };
         for name in &plan.peers {
             if let Err(error) = nodes.add(name) {
-                eprintln!("nodesync bench: cannot talk to {name}: {}", with_remedy(error));
+                eprintln!("nodesync bench: cannot talk to {name}: {error}");
             }
         }
         nodes.named = nodes.names.len();
@@ -144,11 +143,7 @@ impl Nodes {
     }
 
     fn ping(&self, name: &str) -> Result<(), String> {
-        let timeout = self.options(Duration::from_secs(2));
-        let reply =
-            Connection::connect(name, &timeout).and_then(|mut client| client.call(&["PING"]));
-        let reply = reply.map_err(|error| error.to_string())?;
-        reply.error().map_or(Ok(()), |text| Err(text.into()))
+        ping(name, &self.options(Duration::from_secs(2))).map_err(|error| error.to_string())
     }
 
     /// The node that claims to lead, if any. Of servers without Raft (Redis) it is the primary.

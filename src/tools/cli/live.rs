@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::print::{Format, printed, quoted};
 use super::session::Session;
 use crate::client::{Change, ClientError, Reply};
+use crate::config::CallError;
 use crate::tools::exit::VIOLATION;
 use crate::tools::table::span;
 
@@ -63,7 +64,7 @@ pub fn run(
                 }),
             });
             match (heard, refused) {
-                (_, Some(text)) => return Err(text),
+                (_, Some(text)) => return Err(CallError::reply(&text).to_string()),
                 (Ok(()), None) => return Ok(()),
                 (Err((VIOLATION, text)), None) => return Err(text),
                 (Err((_, lost)), None) => eprintln!("{lost}"),
@@ -78,10 +79,15 @@ pub fn run(
 
 /// Shows the changes from now on, at whatever node.
 fn follow(
-    session: &Session,
+    session: &mut Session,
     filter: &[Vec<u8>],
     mut show: impl FnMut(&Change),
 ) -> Result<(), String> {
+    // The errors of a `Client` do not say why a node denies access.
+    let reply = session.call(&["PING"]).map_err(|(_, text)| text)?;
+    if let Some(error) = reply.error().map(CallError::reply).filter(|it| it.denial.is_some()) {
+        return Err(error.to_string());
+    }
     let mut changes = session.client()?.changes(None).map_err(|error| error.to_string())?;
     match filter {
         [] => {}

@@ -24,7 +24,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 
 use crate::client::Reply;
-use crate::config::with_remedy;
+use crate::config::CallError;
 use crate::protocol::split_words;
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
 pub use args::CliArgs;
@@ -91,7 +91,7 @@ fn execute_lines(session: &mut Session, format: Format) -> Result<(), ToolError>
         let words = split_words(&line).ok_or((VIOLATION, UNBALANCED.to_owned()));
         match words.and_then(|words| execute(session, &words, format)) {
             Err((VIOLATION, text)) => {
-                eprintln!("line {}: {}", at + 1, with_remedy(text));
+                eprintln!("line {}: {text}", at + 1);
                 failed += 1;
             }
             result => result?,
@@ -113,7 +113,7 @@ fn execute(session: &mut Session, words: &[Vec<u8>], format: Format) -> Result<(
         return live::run(session, words, format, write).map_err(|text| (VIOLATION, text));
     }
     match session.call(words)? {
-        Reply::Error(text) => Err((VIOLATION, text)),
+        Reply::Error(text) => Err((VIOLATION, CallError::reply(&text).to_string())),
         reply => {
             write(&shown(words, &reply, format));
             Ok(())

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::{Client, Connection, Error, Options, Reply, encode};
 use crate::config::ConnectionInfo;
+use crate::config::{CallError, Denial};
 use crate::tools::exit::{IO, ToolError, VIOLATION};
 use crate::tools::status::Report;
 
@@ -221,8 +222,10 @@ impl Session {
                     return Ok(connection);
                 }
                 // Another node would say the same.
-                Err(Error::Refused(text)) => return Err((VIOLATION, text)),
-                Err(error) => last = format!("{}: {error}", self.nodes[at]),
+                Err(Error::Refused(text)) => {
+                    return Err((VIOLATION, CallError::reply(&text).to_string()));
+                }
+                Err(error) => last = format!("{}: {}", self.nodes[at], CallError::from(error)),
             }
         }
         let text = match self.nodes.len() {
@@ -233,7 +236,8 @@ impl Session {
     }
 
     fn lost(&self, error: &Error) -> ToolError {
-        (IO, format!("{}: {error}; the command may have been executed", self.address()))
+        let text = format!("{}: {error}; the command may have been executed", self.address());
+        (IO, CallError { text, denial: Denial::of(error) }.to_string())
     }
 
     /// Remembers what the next connection must know.

@@ -21,7 +21,6 @@ use super::catalogue::Catalogue;
 use super::print::Format;
 use super::session::{Held, Session};
 use super::{UNBALANCED, live, shown, write};
-use crate::config::with_remedy;
 use crate::protocol::split_words;
 use crate::tools::exit::{IO, ToolError};
 
@@ -142,7 +141,7 @@ fn prompt(session: &mut Session, assistant: Option<&mut Assistant>) -> String {
                 if assistant
                     .is_some_and(|assistant| !std::mem::replace(&mut assistant.has_warned, true))
                 {
-                    say(&with_remedy(text));
+                    say(&text);
                 }
                 " (not connected)".into()
             }
@@ -180,7 +179,7 @@ fn execute(session: &mut Session, line: &str, format: Format, catalogue: Option<
     let begun = Instant::now();
     match session.call(&words) {
         Ok(reply) => write(&shown(&words, &reply, format)),
-        Err((_, text)) => say(&with_remedy(text)),
+        Err((_, text)) => say(&text),
     }
     if begun.elapsed() > SLOW {
         say(&format!("({:.2} s)", begun.elapsed().as_secs_f64()));

@@ -19,7 +19,7 @@ use clap::Subcommand;
 use rustix::process::Signal;
 
 use crate::client::{Connection, Options, Reply};
-use crate::config::AccessArgs;
+use crate::config::{AccessArgs, CallError};
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
 use crate::tools::status::{ClusterView, GroupReport, ask};
 use crate::tools::table::{Column, table};
@@ -266,11 +266,11 @@ fn heal(nodes: &[&LocalNode], options: &Options) -> Result<String, ToolError> {
 /// Sends `DEBUG LINK` to a node.
 fn ask_node(node: &LocalNode, words: &[&str], options: &Options) -> Result<(), ToolError> {
     let LocalNode { id, port, .. } = node;
-    let failed = |error| (IO, format!("node {id}: {error}"));
+    let failed = |error| (IO, format!("node {id}: {}", CallError::from(error)));
     let mut client = Connection::connect(&format!("127.0.0.1:{port}"), options).map_err(failed)?;
     let words: Vec<&str> = ["DEBUG", "LINK"].iter().chain(words).copied().collect();
     match client.call(&words).map_err(failed)? {
-        Reply::Error(text) => Err((VIOLATION, format!("node {id}: {text}"))),
+        Reply::Error(text) => Err((VIOLATION, format!("node {id}: {}", CallError::reply(&text)))),
         _ => Ok(()),
     }
 }

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use super::POLL;
 use super::local::{LocalNode, Process};
+use crate::config::MARK_ROUTINE;
 use crate::platform::processes;
 
 /// Longest time until a listening node answers, before it is asked again.
@@ -48,6 +49,8 @@ pub fn start(node: &LocalNode, model: &LocalNode, process: Process) -> io::Resul
     let log_file = File::options().create(true).append(true).open(&log)?;
     let mut command = Command::new(std::env::current_exe()?);
     command.args(words).envs(settings.map(|[name, value]| (name, value)));
+    // This log goes to a file, where `nodesync up` cannot remove the marks.
+    command.env_remove(MARK_ROUTINE);
     command.current_dir(dir).process_group(0);
     command.stdin(Stdio::null()).stdout(log_file.try_clone()?).stderr(log_file);
     let mut child = command.spawn()?;

@@ -88,7 +88,9 @@ pub fn member(visit: &Visit) -> Vec<Finding> {
     let subject = format!("node {}", visit.address);
     let (_, network) = match &visit.found {
         Ok(found) => found,
-        Err(error) => return vec![finding(false, subject, error.clone(), "nothing was measured")],
+        Err(error) => {
+            return vec![finding(false, subject, error.to_string(), "nothing was measured")];
+        }
     };
     let (offset, error) = network.clock_offset;
     let way = format!("{} round trip", spread(&network.round_trips));
@@ -151,6 +153,7 @@ fn milliseconds(time: Duration) -> String {
 mod tests {
     use super::super::network::Network;
     use super::*;
+    use crate::config::CallError;
     use crate::tools::status::Report;
 
     fn ms(times: &[u64]) -> Vec<Duration> {
@@ -191,7 +194,7 @@ mod tests {
     fn a_clock_that_differs_needs_care() {
         let is_well = |offset| member(&visit(1, offset)).iter().all(|finding| finding.is_well);
         assert!(is_well(101) && !is_well(200));
-        let silent = Visit { address: "h:1".into(), found: Err("timed out".into()) };
+        let silent = Visit { address: "h:1".into(), found: Err(CallError::other("timed out")) };
         assert!(!member(&silent)[0].is_well);
     }
 }

@@ -14,7 +14,7 @@ mod network;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::config::{ConnectionArgs, NodeList, remedy};
+use crate::config::{ConnectionArgs, NodeList};
 use crate::tools::disk::sync_times;
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE};
 use crate::tools::paint;
@@ -65,7 +65,7 @@ fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, ToolError> {
     let mut members = network::visit(answers, &info.options);
     if info.is_default {
         // The machine may have no node yet. One that denies access is there, and is reported.
-        members.retain(|visit| visit.found.as_ref().err().is_none_or(|it| remedy(it).is_some()));
+        members.retain(|visit| visit.found.as_ref().err().is_none_or(|it| it.denial.is_some()));
     }
     let step = clock_step(begun, clocks());
     let mut findings = vec![

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::client::{Connection, Error, Options, Reply};
+use crate::config::CallError;
 use crate::tools::status::{Answer, Report};
 
 /// The questions to each member. The quickest answer tells most about its clock.
@@ -14,7 +15,7 @@ pub struct Visit {
     /// Its address.
     pub address: String,
     /// What it says of itself, and the measurement; or the reason why there is none.
-    pub found: Result<(Report, Network), String>,
+    pub found: Result<(Report, Network), CallError>,
 }
 
 /// The way to a member.
@@ -31,7 +32,7 @@ pub struct Network {
 pub fn visit(answers: Vec<Answer>, options: &Options) -> Vec<Visit> {
     let visits = answers.into_iter().map(|(address, answer)| {
         let found = answer.and_then(|report| {
-            let network = measure(&address, options).map_err(|error| error.to_string())?;
+            let network = measure(&address, options)?;
             Ok((report, network))
         });
         Visit { address, found }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::PAUSE;
 use crate::client::{Connection, Error, Options, Reply};
+use crate::config::CallError;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
 use crate::tools::status::GroupReport;
 
@@ -81,11 +82,11 @@ impl Nodes {
             let address = self.addresses[0].clone();
             let failure = match self.call_at(&address, words) {
                 Ok(Reply::Error(text)) if FINAL.iter().any(|kind| text.starts_with(kind)) => {
-                    return Err((VIOLATION, text.trim_start_matches("ERR ").into()));
+                    return Err((VIOLATION, CallError::refusal(&text).to_string()));
                 }
-                Ok(Reply::Error(text)) => (VIOLATION, text),
+                Ok(Reply::Error(text)) => (VIOLATION, CallError::reply(&text).to_string()),
                 Ok(reply) => return Ok(reply),
-                Err(error) => (IO, format!("{address}: {error}")),
+                Err(error) => (IO, format!("{address}: {}", CallError::from(error))),
             };
             // A mistyped address must not keep the user waiting.
             if !self.has_listed || begun.elapsed() > PATIENCE {

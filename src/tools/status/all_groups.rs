@@ -18,6 +18,7 @@ impl ClusterView {
             id: "none".into(),
             leader: None,
             health: Health::Healthy,
+            is_denied: false,
             concerns: Vec::new(),
             members: Vec::new(),
             groups: Vec::new(),

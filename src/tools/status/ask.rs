@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::groups::GroupReport;
 use crate::client::{Connection, Error, Options, Reply};
-use crate::config::with_remedy;
+use crate::config::{CallError, Denial};
 
 /// Longest time until all answers are there. A node that needs longer counts as silent.
 const ANSWER_MAX: Duration = Duration::from_millis(900);
@@ -113,7 +113,7 @@ fn parts(value: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// The address of a node, and its report or the reason why there is none.
-pub type Answer = (String, Result<Report, String>);
+pub type Answer = (String, Result<Report, CallError>);
 
 /// Asks the nodes at these addresses, and the other members of their group, for their state and for
 /// `more` sections of INFO.
@@ -185,30 +185,40 @@ fn send(
     options: &Options,
     question: &[&'static str],
     deadline: Instant,
-    sender: &Sender<(usize, Result<Report, String>)>,
+    sender: &Sender<(usize, Result<Report, CallError>)>,
     answers: &mut Vec<Answer>,
 ) {
     let at = answers.len();
-    answers.push((address.into(), Err("no answer in time".into())));
+    answers.push((address.into(), Err(CallError::other("no answer in time"))));
     let (address, options, question) = (address.to_owned(), options.clone(), question.to_vec());
     let sender = sender.clone();
     thread::spawn(move || {
         let timeout = deadline.saturating_duration_since(Instant::now());
         let options = Options { connect_timeout: timeout, timeout, ..options };
         // Fails only if the answer comes too late.
-        let _ = sender.send((at, report(&address, &options, &question).map_err(with_remedy)));
+        let _ = sender.send((at, report(&address, &options, &question)));
     });
 }
 
-fn report(address: &str, options: &Options, question: &[&str]) -> Result<Report, String> {
+fn report(address: &str, options: &Options, question: &[&str]) -> Result<Report, CallError> {
     let reply = Connection::connect(address, options).and_then(|mut client| client.call(question));
-    let reply = reply.map_err(|error| match error {
-        Error::NotSent(error) | Error::Lost(error) => error.to_string(),
-        Error::Refused(text) => text,
+    let reply = reply.map_err(|error| CallError {
+        denial: Denial::of(&error),
+        text: match error {
+            Error::NotSent(error) | Error::Lost(error) => error.to_string(),
+            Error::Refused(text) => text,
+        },
     });
     match reply? {
         Reply::Bulk(text) => Ok(Report::parse(&String::from_utf8_lossy(&text))),
-        Reply::Error(text) => Err(text),
-        _ => Err("not a NodeSync node".into()),
+        Reply::Error(text) => Err(CallError::reply(&text)),
+        _ => Err(CallError::other("not a NodeSync node")),
     }
+}
+
+/// Checks that the server at `address` answers, and that it lets this login in.
+#[cfg(feature = "tools")]
+pub fn ping(address: &str, options: &Options) -> Result<(), CallError> {
+    let reply = Connection::connect(address, options)?.call(&["PING"])?;
+    reply.error().map_or(Ok(()), |text| Err(CallError::reply(text)))
 }

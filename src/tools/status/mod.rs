@@ -21,6 +21,8 @@ use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
 use crate::tools::table::terminal_width;
+#[cfg(feature = "tools")]
+pub use ask::ping;
 pub use ask::{Answer, Report, ask, ask_all_groups};
 pub use groups::{GroupReport, group_table, ranges, speed};
 pub use page::member_table;

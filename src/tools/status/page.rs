@@ -1,6 +1,5 @@
 //! The state of a cluster as a table for people, and as JSON for programs.
 
-use crate::config::remedy;
 use crate::tools::json::quoted;
 use crate::tools::table::{Column, fitting_table, size, span};
 use crate::types::groups::SlotSet;
@@ -33,8 +32,7 @@ const LEAST: [&str; 8] =
 /// columns its lines do not wrap.
 pub fn page(view: &ClusterView, width: Option<usize>) -> String {
     if view.members.is_empty() {
-        let is_denied = view.concerns.iter().any(|error| remedy(error).is_some());
-        let health = if is_denied { "access denied" } else { view.health.as_str() };
+        let health = if view.is_denied { "access denied" } else { view.health.as_str() };
         return format!("{health}\n{}", view.concern_lines(width));
     }
     let rows: Vec<Vec<String>> = view.members.iter().map(row).collect();

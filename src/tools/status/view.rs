@@ -68,6 +68,8 @@ pub struct ClusterView {
     pub leader: Option<u32>,
     /// Its health.
     pub health: Health,
+    /// True if no node has sent a report, and one has denied access.
+    pub is_denied: bool,
     /// What needs care, one sentence each.
     pub concerns: Vec<String>,
     /// Its members by group and id.
@@ -126,7 +128,16 @@ impl ClusterView {
             true => Health::Healthy,
             false => Health::Degraded,
         };
-        ClusterView { name, id, leader, health, concerns, members, groups: Vec::new() }
+        ClusterView {
+            name,
+            id,
+            leader,
+            health,
+            is_denied: false,
+            concerns,
+            members,
+            groups: Vec::new(),
+        }
     }
 
     /// The link of REPLICAOF, if the cluster has one.
@@ -203,6 +214,7 @@ fn unreachable(answers: &[Answer]) -> ClusterView {
         id: String::new(),
         leader: None,
         health: Health::Unreachable,
+        is_denied: answers.iter().any(|(_, it)| it.as_ref().is_err_and(|it| it.denial.is_some())),
         concerns: reasons.collect(),
         members: Vec::new(),
         groups: Vec::new(),
@@ -277,7 +289,7 @@ impl Member {
         let Some(report) = &self.report else {
             let reason = answers.iter().find(|(address, _)| *address == self.address);
             let reason = reason.and_then(|(_, answer)| answer.as_ref().err());
-            let reason = reason.map_or("it was not asked", String::as_str);
+            let reason = reason.map_or("it was not asked".into(), ToString::to_string);
             concerns.push(match self.is_heard {
                 true => {
                     format!("{id} is unreachable from here, but other members reach it: {reason}")
@@ -316,6 +328,7 @@ impl Member {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::CallError;
     use crate::tools::status::page::{json, page};
 
     /// The answer of node `id` of three, which differs from that of a healthy one in `changes`.
@@ -336,7 +349,7 @@ mod tests {
     }
 
     fn silent(id: u32) -> Answer {
-        (format!("h:{id}"), Err("timed out".into()))
+        (format!("h:{id}"), Err(CallError::other("timed out")))
     }
 
     #[test]
@@ -381,7 +394,7 @@ last contact
         let groups = "group1:state=serving,slots=0-99,members=1@h:1 2@h:2 3@h:3\n\
                       group2:state=silent,slots=100-16383,members=1@i:1\n";
         let mut answers = [1, 2, 3].map(|id| answer(id, groups)).to_vec();
-        answers.push(("i:1".into(), Err("timed out".into())));
+        answers.push(("i:1".into(), Err(CallError::other("timed out"))));
         let view = ClusterView::of_all_groups(&answers);
         assert_eq!(view.headline(), "no majority: cluster c 00ab, 2 groups");
         assert_eq!(view.concerns, ["group 2: i:1: timed out", "group 2 is silent"]);

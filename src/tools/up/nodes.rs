@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::output::Output;
 use super::{POLL, UpArgs};
+use crate::config::MARK_ROUTINE;
 use crate::platform::processes;
 use crate::tools::exit::VIOLATION;
 use crate::tools::running_nodes::nodes_in;
@@ -70,6 +71,7 @@ impl<'a> Nodes<'a> {
                 command.arg("--extend").arg(address(args.port));
             }
             command.args(&args.flags).envs(SETTINGS.into_iter().filter(|(name, _)| !is_set(*name)));
+            command.env(MARK_ROUTINE, "yes");
             // The node writes into a pipe, so it cannot see that its lines end at a terminal.
             if io::stdout().is_terminal() && !is_set("NO_COLOR") {
                 command.env("CLICOLOR_FORCE", "1");

@@ -1,33 +1,14 @@
 //! The logs of the nodes, as `nodesync up` shows them.
 //!
 //! While all nodes start or stop together, they log dozens of routine lines, and each reports the
-//! others as failed. These lines are held back. Any other line, such as a warning or the cause of a
-//! failed start, is always shown at once.
+//! others as failed. The nodes mark these lines, and they are held back. Any other line, such as a
+//! warning or the cause of a failed start, is always shown at once.
 
 use std::io::{self, BufRead, BufReader, PipeReader, Write};
 
 use parking_lot::Mutex;
 
-/// Parts of the lines that every start or stop of a whole cluster may cause.
-const ROUTINE: &[&str] = &[
-    " listening on ",
-    "Recovered up to index ",
-    "Up to ",
-    "the cluster is founded",
-    "This is cluster ",
-    "This is group ",
-    "All groups agree",
-    "The members are ",
-    "Caught up with the log",
-    "ELECTION",
-    "No majority of the members",
-    " is alive",
-    " is down: ",
-    " is suspected: ",
-    "No link to ",
-    "Stopping (",
-    "Stopped",
-];
+use crate::config::ROUTINE_MARK;
 
 /// Standard output, shared by the threads that read the nodes' logs.
 #[derive(Default)]
@@ -50,8 +31,9 @@ impl Output {
     /// Shows the log of a node until it ends, each line after the node's port.
     pub fn follow(&self, port: u16, log: PipeReader) {
         for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {
-            let line = [format!("[{port}] ").as_bytes(), &line, b"\n"].concat();
-            if is_routine(&line)
+            let routine = line.strip_prefix(ROUTINE_MARK);
+            let line = [format!("[{port}] ").as_bytes(), routine.unwrap_or(&line), b"\n"].concat();
+            if routine.is_some()
                 && let Some(held) = &mut *self.held.lock()
             {
                 held.extend(line);
@@ -67,11 +49,4 @@ impl Output {
 /// gone.
 pub fn print(text: impl AsRef<[u8]>) {
     let _ = io::stdout().write_all(text.as_ref());
-}
-
-fn is_routine(line: &[u8]) -> bool {
-    let line = String::from_utf8_lossy(line);
-    // The cause of a node's end may quote anything.
-    let is_fatal = line.contains("nodesync: ") || line.contains("fatal: ");
-    !is_fatal && ROUTINE.iter().any(|part| line.contains(part))
 }

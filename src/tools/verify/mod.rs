@@ -37,13 +37,14 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::client::{Connection, Options};
+use crate::client::Options;
 use crate::config::ConnectionArgs;
 use crate::rng::Rng;
 use crate::testing::linearizability::{Action, Seen};
 use crate::testing::name_of;
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::paint;
+use crate::tools::status::ping;
 use crate::tools::watch::Watch;
 use bank::Teller;
 use cluster::Cluster;
@@ -216,10 +217,7 @@ pub fn run(args: &VerifyArgs) -> Result<u8, ToolError> {
 fn live(plan: &VerifyPlan, mut watch: Watch) -> Result<VerdictPage, ToolError> {
     let mut board = plan.board(plan.addresses.clone(), LIVE_TIMEOUT);
     for address in &board.addresses {
-        Connection::connect(address, &board.options)
-            .and_then(|mut client| client.call(&["PING"]))
-            .map_err(|error| error.to_string())
-            .and_then(|reply| reply.error().map_or(Ok(()), |text| Err(text.into())))
+        ping(address, &board.options)
             .map_err(|error| (IO, format!("cannot talk to {address}: {error}")))?;
     }
     ending::within(&watch, STOP_LIMIT, || ending::all_well(&board))
