@@ -3,7 +3,7 @@
 #
 #   ./run_cluster.sh [--nodes N] [--groups G] [--port BASE] [--dir DIR] [--clean] [--release] [-- extra node flags]
 #
-# It runs a quick build: ready in two or three minutes, but unoptimized, and without the tools that
+# It runs an up-to-date release build, or else a quick one: lightly optimized, and without the tools that
 # measure and teach. --release builds and runs the whole program at full speed: about ten minutes.
 #
 # Nodes listen on 127.0.0.1, ports BASE to BASE+N-1; the one with the highest port leads. Ctrl-C stops
@@ -35,7 +35,14 @@ done
     { say "--port takes a port; all nodes' ports must be below 65536"; exit 2; }
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-binary=${CARGO_TARGET_DIR:-$root/target}/$profile/nodesync
+target=${CARGO_TARGET_DIR:-$root/target}
+# A release build counts if it has `up`, and no source is newer. Cargo still has the last word below.
+has_release=''
+if "$target/release/nodesync" up --help >/dev/null 2>&1 &&
+    [[ -z $(find "$root"/{src,build.rs,Cargo.toml,Cargo.lock,.cargo} -newer "$target/release/nodesync") ]]; then
+    has_release=yes profile=release
+fi
+binary=$target/$profile/nodesync
 up=(up --called run_cluster.sh --nodes "$nodes" --groups "$groups" --port "$base" --dir="$dir")
 # The program of an earlier build can name what is in the way, before the user has waited for this one.
 if "$binary" up --help >/dev/null 2>&1; then "$binary" "${up[@]}" --check; fi
@@ -44,11 +51,17 @@ if "$binary" up --help >/dev/null 2>&1; then "$binary" "${up[@]}" --check; fi
 features=()
 if [[ $profile == quick ]]; then
     features=(--no-default-features --features console)
-    echo "Making a quick, unoptimized build: two or three minutes at first. To measure or deploy, use --release." >&2
+    echo "Making a quick build: a few minutes at first. For full speed, and to deploy, use --release." >&2
+elif [[ -n $has_release ]]; then
+    echo "Using the release build." >&2
 else
     echo "Building the program for use: the first time takes about ten minutes." >&2
 fi
 cargo build --profile "$profile" ${features[@]+"${features[@]}"} --bin nodesync \
     --manifest-path "$root/Cargo.toml" --config "$root/.cargo/config.toml"
+# The README puts this directory on the PATH. Cargo's next quick build replaces the link.
+if [[ $profile == release ]]; then
+    mkdir -p "$target/quick" && ln -sf ../release/nodesync "$target/quick/nodesync"
+fi
 
 exec "$binary" "${up[@]}" ${clean:+--clean} -- "$@"

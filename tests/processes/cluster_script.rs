@@ -8,7 +8,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::common::client::{Line, Reply, Resp};
 use crate::common::tool::{command, run, wait};
@@ -396,4 +396,22 @@ fn a_node_is_found_under_any_file_name_and_with_its_port_in_a_variable() {
     assert_eq!((code, said), (Some(0), format!("killed node {port} (process {pid})\n")));
     assert!(!wait(&mut node.0).success());
     assert!(act("list").1.contains("down"));
+}
+
+#[test]
+fn a_release_build_is_used_unless_the_source_is_newer() {
+    let _shared = shared();
+    let place = Place::new();
+    let release = place.path("target/release/nodesync");
+    fs::create_dir(place.path("target/release")).unwrap();
+    // A child writes it: a file that this process holds open during a fork cannot be executed.
+    assert!(Command::new("cp").arg(binary()).arg(&release).status().unwrap().success());
+    let tomorrow = SystemTime::now() + Duration::from_secs(86_400);
+    for (built_at, is_used) in [(SystemTime::UNIX_EPOCH, false), (tomorrow, true)] {
+        File::open(&release).unwrap().set_modified(built_at).unwrap();
+        let _script = place.ready();
+        assert_eq!(place.said().contains("target/release"), is_used, "{}", place.said());
+        let on_path = place.path("target/quick/nodesync").canonicalize().unwrap();
+        assert_eq!(on_path.ends_with("release/nodesync"), is_used);
+    }
 }
