@@ -9,14 +9,13 @@ cd "$(dirname "${BASH_SOURCE[0]}")"
 scratch=$(mktemp -d)
 trap 'rm -r "$scratch"' EXIT
 failed=0
-skipped=()
 
 # check TOOL WHAT COMMAND...: runs the command if TOOL is installed.
 check() {
     local tool=$1 what=$2
     shift 2
     if ! command -v "$tool" >/dev/null; then
-        skipped+=("$what: $tool is not installed")
+        ../.ci/skip "$what" "$tool" || failed=1
     elif "$@"; then
         echo "ok       $what"
     else
@@ -62,7 +61,4 @@ check promtool "alert rules" promtool test rules alerts.test.yml
 check hadolint "Dockerfile" hadolint Dockerfile
 check shellcheck "scripts" shellcheck --severity=warning ./*.sh debian/*
 
-for reason in "${skipped[@]}"; do
-    echo "SKIPPED  $reason"
-done
 exit "$failed"

@@ -16,6 +16,7 @@ mod circles;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
@@ -607,4 +608,25 @@ fn each_module_on_a_circle_is_named_with_the_imports_that_close_it() {
         format!("src/wal/b needs itself:\n  {b_to_a}\n  {a_to_b}"),
     ];
     assert_eq!(wrong_circles(&[&wal, &a, &b]), expected);
+}
+
+#[test]
+fn tests_skip_in_one_way_and_ci_allows_only_listed_skips() {
+    let has_own_way = |it: &Source| it.text.contains(concat!("\"SKIP", "PED: "));
+    let wrong: Vec<_> = sources().into_iter().filter(has_own_way).map(|it| it.name).collect();
+    assert_none("a test does not call `common::skip`", &wrong);
+
+    for (ci, nightly, missing, passes) in [
+        ("", "", "Chromium", true),
+        ("true", "", "Chromium", false),
+        ("true", "", "haproxy", true),
+        ("true", "true", "haproxy", false),
+        ("true", "true", "IPv6", true),
+    ] {
+        let mut skip = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.ci/skip"));
+        skip.args(["a test", missing]).env("CI", ci).env("NIGHTLY", nightly);
+        let output = skip.output().unwrap();
+        assert_eq!(output.status.success(), passes, "{skip:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(&format!("needs {missing}")));
+    }
 }

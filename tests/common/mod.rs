@@ -125,6 +125,18 @@ pub fn cache_python_modules(command: &mut Command) {
     command.env_remove("PYTHONDONTWRITEBYTECODE");
 }
 
+/// Reports that the running test, or a part of it, is skipped because this is missing.
+///
+/// # Panics
+/// With `CI=true`, unless `.ci/allowed-skips` lists it.
+#[track_caller]
+pub fn skip(missing: &str) {
+    // The harness hides the output of `eprintln!`, but not that of a child process.
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.ci/skip"));
+    script.args([std::thread::current().name().unwrap_or("a test"), missing]);
+    assert!(script.status().unwrap().success(), "CI lacks {missing}");
+}
+
 /// True if `NODESYNC_LONG=1` selects the long version of a test.
 pub fn long() -> bool {
     std::env::var("NODESYNC_LONG").is_ok_and(|value| value == "1")

@@ -11,7 +11,7 @@ use tungstenite::WebSocket;
 use tungstenite::stream::MaybeTlsStream;
 
 use crate::common::cluster::KillOnDrop;
-use crate::common::eventually;
+use crate::common::{eventually, skip};
 
 /// Longest time until a page shows something, on a busy machine.
 const SHOW_MAX: Duration = Duration::from_secs(60);
@@ -47,9 +47,7 @@ impl Browser {
         };
         let process = ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(start);
         if process.is_none() {
-            // The test harness hides the output of `eprintln!`.
-            let text = b"SKIPPED: the live page was not opened, because there is no Chromium\n";
-            std::io::stderr().write_all(text).unwrap();
+            skip("Chromium");
         }
         Some(Browser { process: KillOnDrop(process?), profile })
     }

@@ -113,11 +113,11 @@ fn import_and_export_keep_the_databases() {
     };
     let done = |line: String| assert_eq!(run(&line).0, Some(0), "{line}");
     match start_redis(&[]) {
-        Ok((_redis, port)) => {
+        Some((_redis, port)) => {
             say(&mut Resp::connect(port.number).unwrap(), fill);
             done(format!("import --to {to} --from-redis 127.0.0.1:{}", port.number));
         }
-        Err(_) => _ = say(&mut node, fill),
+        None => _ = say(&mut node, fill),
     }
     check(&mut node);
     for form in ["json", "resp"] {

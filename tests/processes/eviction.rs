@@ -1,7 +1,7 @@
 //! Eviction: the policy of each database, caches under load, and their hit rate beside Redis's.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io;
 use std::process::Command;
 
 use nodesync::rng::Rng;
@@ -9,7 +9,7 @@ use nodesync::rng::Rng;
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::Groups;
-use crate::common::{SOON, busy, eventually, shared};
+use crate::common::{SOON, busy, eventually, shared, skip};
 use crate::real_redis::Program;
 
 fn number(client: &mut Resp, field: &str) -> u64 {
@@ -251,7 +251,7 @@ fn every_node_knows_the_reads_at_all_nodes() {
     }
     let port = cluster.nodes[2].port.to_string();
     let Ok(output) = Command::new("redis-cli").args(["-p", &port, "--hotkeys"]).output() else {
-        return writeln!(io::stderr(), "SKIPPED: no redis-cli to find hot keys").unwrap();
+        return skip("redis-cli");
     };
     let text = String::from_utf8_lossy(&output.stdout);
     let hottest = text.lines().find(|line| line.starts_with("hot key found"));

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use crate::common::client::Resp;
 use crate::common::cluster::{Cluster, KillOnDrop};
-use crate::common::{SOON, binary, cache_python_modules, eventually, shared};
+use crate::common::{SOON, binary, cache_python_modules, eventually, shared, skip};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
 
@@ -56,7 +56,7 @@ fn is_there(program: &str, probe: &[&str]) -> bool {
     command.args(&probe[1..]).current_dir(EXAMPLES).stdout(Stdio::null()).stderr(Stdio::null());
     let is_there = command.status().is_ok_and(|status| status.success());
     if !is_there {
-        eprintln!("SKIPPED: {program} cannot be run here: {probe:?} fails");
+        skip(&format!("the runtime and the libraries of {program}"));
     }
     is_there
 }

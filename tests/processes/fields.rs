@@ -1,13 +1,11 @@
 //! Fields of a hash with deadlines, on real clusters: through the death of a leader, an export, a
 //! copy of the changes, and an import from a running server.
 
-use std::io::{self, Write as _};
-
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::Cluster;
 use crate::common::tool::run;
-use crate::common::{Port, SOON, eventually, shared};
-use crate::redis_twin::start_redis;
+use crate::common::{SOON, eventually, shared, skip};
+use crate::real_redis::Program;
 use nodesync::client::Client;
 
 /// Deadlines count on from here, far ahead.
@@ -108,16 +106,13 @@ fn deadlines_travel_through_changes_exports_and_imports() {
 #[test]
 fn an_import_from_a_redis_brings_the_deadlines() {
     let _shared = shared();
-    let connect = |port: &Port| Resp::connect(port.number).unwrap();
-    let knows = |port| ask(&mut connect(port), "HTTL none FIELDS 1 f").error().is_none();
-    let started = start_redis(&[]);
-    let Some((_, port)) = started.as_ref().ok().filter(|(_, port)| knows(port)) else {
-        return writeln!(io::stderr(), "SKIPPED: no redis-server 7.4 with expiring fields")
-            .unwrap();
+    let Some(program) = Program::all().into_iter().find(Program::has_field_expiries) else {
+        return skip("redis-server 7.4 or valkey-server 9");
     };
-    fill(&mut connect(port));
+    let redis = program.start(&[]);
+    fill(&mut redis.resp());
     let cluster = Cluster::start(1, &[]);
-    let (to, from) = (cluster.nodes[0].port, port.number);
+    let (to, from) = (cluster.nodes[0].port, redis.port.number);
     let (code, _, lines) =
         run(&format!("import --to 127.0.0.1:{to} --from-redis 127.0.0.1:{from}"));
     assert_eq!(code, Some(0), "{lines}");

@@ -1,7 +1,6 @@
 //! Libraries of functions through real nodes: restarts, rivals, groups, limits and transfers. Also
 //! HOTKEYS, which needs a real node too.
 
-use std::io::{self, Write as _};
 use std::thread::scope;
 
 use crate::common::client::{Reply, Resp, ask};
@@ -139,9 +138,7 @@ fn functions_keep_to_their_flags_and_limits() {
 #[test]
 fn libraries_go_from_redis_through_snapshots_and_exports() {
     let _shared = shared();
-    let Ok((_redis, port)) = start_redis(&[]) else {
-        return writeln!(io::stderr(), "SKIPPED: no redis-server 7.0 with functions").unwrap();
-    };
+    let Some((_redis, port)) = start_redis(&[]) else { return };
     let (cluster, dir) = (Cluster::start(1, &[]), tempfile::tempdir().unwrap());
     cluster.wait_until_ready();
     let (mut redis, mut client) = (Resp::connect(port.number).unwrap(), cluster.nodes[0].resp());

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, KillOnDrop};
-use crate::common::{Port, SOON, eventually, shared};
+use crate::common::{Port, SOON, eventually, shared, skip};
 
 const CONFIGURATION: &str = include_str!("../../contrib/haproxy.cfg");
 
@@ -71,8 +71,7 @@ fn connect_to(node: u16, proxy: u16) -> Resp {
 fn haproxy_leads_clients_past_a_killed_node_and_a_silent_one() {
     let _shared = shared();
     let Some(haproxy) = find_haproxy() else {
-        eprintln!("SKIPPED: haproxy is not installed (.ci/install --libraries)");
-        return;
+        return skip("haproxy");
     };
     let mut cluster = Cluster::start(3, &[]);
     let (second, highest) = (cluster.nodes[1].port, cluster.nodes[2].port);

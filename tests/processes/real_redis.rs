@@ -1,14 +1,13 @@
 //! Real servers of Redis and Valkey: the `redis-server` on the path, and each program that
 //! `NODESYNC_REDIS_SERVERS` names, with commas between the paths.
 
-use std::io::{self, Write as _};
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::KillOnDrop;
-use crate::common::{Port, SOON, eventually};
+use crate::common::{Port, SOON, eventually, skip};
 
 /// The Redis on the path.
 pub const REDIS: &str = "redis-server";
@@ -37,11 +36,7 @@ impl Program {
 
     /// The Redis on the path. If there is none, says that the test is skipped.
     pub fn on_path() -> Option<Program> {
-        let skip = |reason: &String| {
-            // Past the capture of the test's output.
-            io::stderr().write_all(format!("SKIPPED: {reason}\n").as_bytes()).unwrap();
-        };
-        Program::at(REDIS).inspect_err(skip).ok()
+        Program::at(REDIS).inspect_err(|_| skip("redis-server 7.0")).ok()
     }
 
     /// The Redis on the path and the programs of `NODESYNC_REDIS_SERVERS`, which must all exist.

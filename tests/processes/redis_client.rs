@@ -11,7 +11,7 @@ use std::process::{Command, Output, Stdio};
 use crate::common::client::request;
 use crate::common::cluster::{Cluster, Node};
 use crate::common::tool::output_of;
-use crate::common::{SOON, shared};
+use crate::common::{SOON, shared, skip};
 use redis::{Commands, Connection, ExistenceCheck, FromRedisValue, SetOptions, Value};
 
 /// Connects to a node, with RESP3 if `three`.
@@ -199,13 +199,7 @@ fn run(program: &str, node: &Node, args: &[&str], input: &[u8]) -> Option<Output
     let mut command = Command::new(program);
     command.args(["-h", "127.0.0.1", "-p", &node.port.to_string()]).args(args);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = match command.spawn() {
-        Ok(child) => child,
-        Err(error) => {
-            eprintln!("SKIPPED: {program} cannot be run here: {error}");
-            return None;
-        }
-    };
+    let mut child = command.spawn().inspect_err(|_| skip(program)).ok()?;
     child.stdin.take().unwrap().write_all(input).unwrap();
     let output = output_of(child);
     assert!(output.status.success(), "{program} {args:?}: {output:?}");

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use crate::common::client::Reply;
 use crate::common::cluster::{Cluster, KillOnDrop, Node};
 use crate::common::groups::Groups;
-use crate::common::{SOON, cache_python_modules, eventually, shared};
+use crate::common::{SOON, cache_python_modules, eventually, shared, skip};
 use crate::examples::can_load;
 
 /// Runtime, a statement that needs the library, the program in `cut_off/`, and its key.
@@ -215,8 +215,7 @@ fn redis_cli_finds_a_sound_cluster() {
     let cluster = Cluster::start(3, &[]);
     let address = format!("127.0.0.1:{}", cluster.nodes[0].port);
     let Ok(_) = Command::new("redis-cli").arg("--version").output() else {
-        eprintln!("SKIPPED: there is no redis-cli here");
-        return;
+        return skip("redis-cli");
     };
     eventually("all nodes agree", SOON, || {
         let output = Command::new("redis-cli").args(["--cluster", "check", &address]).output();

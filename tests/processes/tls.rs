@@ -15,7 +15,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use crate::common::cluster::{Cluster, run_to_end};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::tool::run;
-use crate::common::{SOON, eventually, shared};
+use crate::common::{SOON, eventually, shared, skip};
 use crate::page_socket::open_over;
 
 /// An authority, with its certificate in a file.
@@ -296,7 +296,7 @@ fn stock_clients(port: u16, files: &Files) {
         ("node", ["-e", "require('redis')"], &["-e", &node], "PONG"),
     ] {
         if !Command::new(program).args(probe).output().is_ok_and(|output| output.status.success()) {
-            eprintln!("SKIPPED: {program} cannot be asked by TLS here: {probe:?} fails");
+            skip(&format!("a Redis client with TLS in {program}"));
             continue;
         }
         let output = Command::new(program).args(words).output().unwrap();

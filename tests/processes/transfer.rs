@@ -12,7 +12,7 @@ mod sources;
 mod way_back;
 
 use std::fs;
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::path::Path;
 
 use crate::common::client::{Reply, Resp, ask, request};
@@ -110,10 +110,10 @@ fn random_change(rng: &mut Rng) -> Vec<String> {
 #[test]
 fn a_redis_that_repeats_all_changes_has_equal_values() {
     let _shared = shared();
-    let (Ok((_first, first)), Ok((_second, second))) =
+    let (Some((_first, first)), Some((_second, second))) =
         (start_redis(&DIGESTS), start_redis(&DIGESTS))
     else {
-        return writeln!(io::stderr(), "SKIPPED: no redis-server 7.0 to repeat changes").unwrap();
+        return;
     };
     let cluster = Cluster::start(1, &["--feed-memory", "64mb"]);
     let node = &cluster.nodes[0];
@@ -182,10 +182,10 @@ fn pipe(file: &Path, port: &Port) {
 #[test]
 fn all_types_go_from_a_redis_through_a_cluster_into_another_one_unchanged() {
     let _shared = shared();
-    let (Ok((_source, source)), Ok((_copy, copy))) = (start_redis(&DIGESTS), start_redis(&DIGESTS))
+    let (Some((_source, source)), Some((_copy, copy))) =
+        (start_redis(&DIGESTS), start_redis(&DIGESTS))
     else {
-        // Past the capture of the test's output.
-        return writeln!(io::stderr(), "SKIPPED: no redis-server 7.0 to move data from").unwrap();
+        return;
     };
     let mut redis = Resp::connect(source.number).unwrap();
     let mut keys = fill(&mut redis);

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use crate::common::client::Reply;
 use crate::common::cluster::{Cluster, Node, run_to_end};
-use crate::common::{SOON, eventually, shared};
+use crate::common::{SOON, eventually, shared, skip};
 
 /// NODES: each member's map, as pairs of a name and a value.
 fn nodes(node: &Node) -> Vec<Vec<(String, Reply)>> {
@@ -32,8 +32,7 @@ fn field(node: &Node, name: &str) -> Vec<Reply> {
 fn hosts_have_no_brackets_and_addresses_do() {
     let _shared = shared();
     if TcpListener::bind("[::1]:0").is_err() {
-        eprintln!("this machine has no IPv6");
-        return;
+        return skip("IPv6");
     }
     let mut cluster = Cluster::new(2, &[]);
     cluster.nodes.iter_mut().for_each(|node| node.peer_host = "[::ffff:127.0.0.1]".into());

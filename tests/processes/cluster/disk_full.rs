@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node};
-use crate::common::{SOON, eventually, shared};
+use crate::common::{SOON, eventually, shared, skip};
 
 /// Shell command that mounts a file system of so many megabytes on the directory `$0`, and becomes
 /// the command behind it.
@@ -27,11 +27,8 @@ fn may_mount(scratch: &Path) -> bool {
     command.output().is_ok_and(|output| output.status.success())
 }
 
-/// Reports the skip past the capture of the test's output.
-fn skipped() {
-    let _ = std::io::stderr()
-        .write_all(b"SKIPPED: only root can make a small disk, with unshare(1) and mount(8)\n");
-}
+/// What it takes to make a small disk.
+const SMALL_DISK: &str = "root, unshare and mount";
 
 /// Starts a node whose directory is a file system of its own.
 fn start_on_disk_of(mb: u32, node: &mut Node) {
@@ -79,7 +76,7 @@ fn on_a_full_disk_writes_are_refused_and_reads_served_until_there_is_room() {
     let _shared = shared();
     let mut cluster = Cluster::new(1, &FLAGS);
     if !may_mount(cluster.scratch.path()) {
-        return skipped();
+        return skip(SMALL_DISK);
     }
     start_on_disk_of(4, &mut cluster.nodes[0]);
     cluster.wait_until_ready();
@@ -137,7 +134,7 @@ fn a_follower_with_a_full_disk_delays_no_client_and_catches_up_when_there_is_roo
     let _shared = shared();
     let mut cluster = Cluster::new(3, &FLAGS);
     if !may_mount(cluster.scratch.path()) {
-        return skipped();
+        return skip(SMALL_DISK);
     }
     start_on_disk_of(4, &mut cluster.nodes[0]);
     cluster.start_all();
@@ -172,7 +169,7 @@ fn a_node_with_a_full_disk_serves_its_clients() {
     let _shared = shared();
     let mut cluster = Cluster::new(3, &["--segment-size", "64kb", "--snapshot-log", "256kb"]);
     if !may_mount(cluster.scratch.path()) {
-        return skipped();
+        return skip(SMALL_DISK);
     }
     // The highest: it leads until its disk is full.
     start_on_disk_of(4, &mut cluster.nodes[2]);
@@ -207,7 +204,7 @@ fn a_node_whose_memory_is_full_as_well_refuses_at_once() {
     let _shared = shared();
     let mut cluster = Cluster::new(3, &["--segment-size", "1mb", "--snapshot-log", "4mb"]);
     if !may_mount(cluster.scratch.path()) {
-        return skipped();
+        return skip(SMALL_DISK);
     }
     start_on_disk_of(128, &mut cluster.nodes[0]);
     cluster.start_all();

@@ -1,6 +1,5 @@
 //! A client cannot tell how many groups there are: by replies, or by the order of a pipeline.
 
-use std::io::{self, Write as _};
 use std::thread::scope;
 
 use super::{Side, ask};
@@ -65,10 +64,7 @@ fn forwarded_commands_have_the_replies_of_a_single_node() {
 #[test]
 fn keys_of_two_groups_and_of_the_other_one_have_the_replies_of_redis() {
     let _shared = shared();
-    let Ok((_redis, port)) = start_redis(&QUICK_TIMEOUTS) else {
-        // Past the capture of the test's output.
-        return writeln!(io::stderr(), "SKIPPED: no comparison of groups with a Redis").unwrap();
-    };
+    let Some((_redis, port)) = start_redis(&QUICK_TIMEOUTS) else { return };
     let (groups, version) = (Groups::halved([1, 1], &[]), Program::at(REDIS).unwrap().version);
     let mut differences = String::new();
     let mut compare = |placement: &str, language: Language| {
