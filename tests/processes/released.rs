@@ -11,10 +11,12 @@
 //!
 //! What it stored opens whole. `COMMIT.data` has a data directory and a backup of that program as
 //! text: each file's name, its length, and its bytes in base64 without the zeros at their end.
-//! `COMMIT.jsonl` is the sorted export of the same keys. Since 17d770e the text also has the
+//! `COMMIT.jsonl` is the export of the same keys. Since 17d770e the text also has the
 //! directories of two groups after moves, and a backup of one of them. `COMMIT.replies` has
 //! commands with that program's replies for these data, `DUMP` payloads among them: a JSON array
 //! on each line, in which a character stands for the byte with its number.
+//! Since 57783fee there are also a backup of both groups, and two groups with a transaction in
+//! doubt. `tests/released/record.py` writes these three files.
 //!
 //! `tests/core/released_bytes.rs` pins the bytes of each logged operation and of each message.
 
@@ -31,6 +33,7 @@ use nodesync::types::dump::{Dumped, unpack as unpack_payload};
 use nodesync::types::libraries::Libraries;
 use nodesync::types::{Record, Version};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node};
@@ -49,6 +52,19 @@ fn released(extension: &str) -> Vec<PathBuf> {
     paths.retain(|path| path.extension().is_some_and(|found| found == extension));
     assert!(!paths.is_empty(), "there is no release");
     paths
+}
+
+/// The data of each release that has recorded this file or directory: their text's path, and a
+/// folder with the files.
+fn data_with(name: &str) -> Vec<(PathBuf, TempDir)> {
+    let unpacked = released("data").into_iter().map(|data| {
+        let scratch = tempfile::tempdir().unwrap();
+        unpack(&fs::read_to_string(&data).unwrap(), scratch.path());
+        (data, scratch)
+    });
+    let found: Vec<_> = unpacked.filter(|(_, files)| files.path().join(name).exists()).collect();
+    assert!(!found.is_empty(), "no release has {name}");
+    found
 }
 
 /// The pages of the port that speaks HTTP.
@@ -93,11 +109,9 @@ fn what_was_released_stays() {
 #[test]
 fn what_was_stored_opens_whole() {
     let _shared = shared();
-    for data in released("data") {
+    for (data, scratch) in data_with("directory") {
         let export = data.with_extension("jsonl");
-        let expected = fs::read_to_string(&export).unwrap();
-        let scratch = tempfile::tempdir().unwrap();
-        unpack(&fs::read_to_string(&data).unwrap(), scratch.path());
+        let expected = sorted(&fs::read_to_string(&export).unwrap());
 
         // The directory knows its node.
         let mut cluster = Cluster::new(1, &["--id", "22001"]);
@@ -122,21 +136,27 @@ fn what_was_stored_opens_whole() {
     }
 }
 
+/// Waits until no other test uses [`GROUP_PORTS`], and keeps them until the result is dropped.
+fn lock_group_ports() -> TcpListener {
+    let lock = || TcpListener::bind(("127.0.0.1", LOCK_PORT)).ok();
+    eventually("the ports of the released groups are free", 10 * SOON, lock)
+}
+
+/// Two groups with these directories at the released ports, not yet started.
+fn released_groups(scratch: &TempDir, directories: [&str; 2]) -> Groups {
+    let [first, second] = [0, 1].map(|at| {
+        let mut cluster = Cluster::at(vec![Port::bind(GROUP_PORTS[at]).unwrap()], &[]);
+        cluster.nodes[0].dir = scratch.path().join(directories[at]);
+        cluster
+    });
+    Groups { first, second }
+}
+
 #[test]
 fn released_groups_find_each_other_and_move_their_slots() {
-    let _shared = shared();
-    let lock = || TcpListener::bind(("127.0.0.1", LOCK_PORT)).ok();
-    let _lock = eventually("the ports of the released groups are free", 10 * SOON, lock);
-    for replies in released("replies") {
-        let (data, scratch) = (replies.with_extension("data"), tempfile::tempdir().unwrap());
-        unpack(&fs::read_to_string(&data).unwrap(), scratch.path());
-        let [first, second] = [1, 2].map(|group| {
-            let port = Port::bind(GROUP_PORTS[group - 1]).unwrap();
-            let mut cluster = Cluster::at(vec![port], &[]);
-            cluster.nodes[0].dir = scratch.path().join(format!("group-{group}"));
-            cluster
-        });
-        let mut groups = Groups { first, second };
+    let (_shared, _lock) = (shared(), lock_group_ports());
+    for (data, scratch) in data_with("group-1") {
+        let mut groups = released_groups(&scratch, ["group-1", "group-2"]);
         groups.start_all();
         groups.wait_until_ready();
         groups.node(1).resp().call(&["DEL", "ready"]).unwrap();
@@ -158,6 +178,58 @@ fn released_groups_find_each_other_and_move_their_slots() {
     }
 }
 
+#[test]
+fn a_released_backup_of_two_groups_founds_a_cluster_or_replaces_a_group() {
+    let _shared = shared();
+    for (data, scratch) in data_with("groups.backup") {
+        let backup = scratch.path().join("groups.backup");
+        let expected = sorted(&fs::read_to_string(data.with_extension("jsonl")).unwrap());
+        let assert_whole = |groups: &Groups| {
+            groups.wait_until_ready();
+            groups.node(1).resp().call(&["DEL", "ready"]).unwrap();
+            assert_eq!(exported(groups.node(1)), expected);
+            assert_replies(groups.node(2), &data);
+        };
+        let mut groups = Groups::new([1, 1], &[]);
+        restore(&mut groups.first.nodes[0], &backup, "--groups 2 --group 1");
+        restore(&mut groups.second.nodes[0], &backup, "--groups 2 --group 2");
+        assert_whole(&groups);
+
+        let _lock = lock_group_ports();
+        let mut groups = released_groups(&scratch, ["group-1", "restored"]);
+        restore(&mut groups.second.nodes[0], &backup, "--single-group 2");
+        groups.start_all();
+        assert_whole(&groups);
+    }
+}
+
+/// Group 1 has committed `MSET a new b new` and answered it. Group 2 has only prepared its key `a`.
+#[test]
+fn a_released_transaction_in_doubt_ends_as_its_decider_has_logged() {
+    let (_shared, _lock) = (shared(), lock_group_ports());
+    for (_, scratch) in data_with("in-doubt") {
+        let mut groups = released_groups(&scratch, ["decider", "in-doubt"]);
+        groups.second.start_all();
+
+        // A separate cluster has no decider to ask.
+        let mut alone = Cluster::new(1, &[]);
+        restore(&mut alone.nodes[0], &scratch.path().join("in-doubt.backup"), "--alone");
+        alone.wait_until_ready();
+        assert_eq!(alone.nodes[0].resp().get("a").as_deref(), Some("old"));
+
+        groups.second.wait_until_led_by(GROUP_PORTS[1]);
+        let mut client = groups.node(2).resp();
+        let is_in_doubt = || (client.info("transactions_in_doubt") == "1").then_some(());
+        eventually("the transaction is in doubt", SOON, is_in_doubt);
+        groups.start_all();
+        groups.wait_until_ready();
+        for key in ["a", "b"] {
+            assert_eq!(client.get(key).as_deref(), Some("new"));
+            client.set(key, "unlocked");
+        }
+    }
+}
+
 /// Starts a new node from a backup.
 fn restore(node: &mut Node, backup: &Path, flags: &str) {
     let (backup, dir) = (backup.display(), node.dir.display());
@@ -175,13 +247,16 @@ fn assert_replies(node: &Node, data: &Path) {
     if !path.exists() {
         return;
     }
+    let has_own_payloads = path.ends_with("17d770e.replies");
     let mut client = node.resp();
     for line in fs::read_to_string(path).unwrap().lines() {
         let (words, expected): (Vec<String>, Value) = serde_json::from_str(line).unwrap();
         let bytes = |word: &str| word.chars().map(|c| u8::try_from(c).unwrap()).collect::<Vec<_>>();
         let reply = client.call(&words.iter().map(|word| bytes(word)).collect::<Vec<_>>()).unwrap();
         let expected = match expected.as_str() {
-            Some(released) if words.iter().take(2).any(|word| word == "DUMP") => {
+            Some(released)
+                if has_own_payloads && words.iter().take(2).any(|word| word == "DUMP") =>
+            {
                 as_json(&Reply::Bulk(as_in_redis(&bytes(released))))
             }
             _ => expected,
@@ -247,7 +322,11 @@ fn unpack(text: &str, root: &Path) {
 fn exported(node: &Node) -> String {
     let (code, keys, lines) = run(&format!("export --from 127.0.0.1:{} -", node.port));
     assert_eq!(code, Some(0), "{lines}");
-    let mut keys: Vec<&str> = keys.lines().collect();
+    sorted(&keys)
+}
+
+fn sorted(export: &str) -> String {
+    let mut keys: Vec<&str> = export.lines().collect();
     keys.sort_unstable();
     keys.join("\n") + "\n"
 }
