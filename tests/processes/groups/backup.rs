@@ -28,7 +28,7 @@ fn back_up(node: &Node, file: &str) -> String {
 
 #[track_caller]
 fn restore(file: &str, flags: &str, node: &Node) -> String {
-    let words: Vec<&str> = ["restore", file].into_iter().chain(flags.split(' ')).collect();
+    let words: Vec<&str> = ["restore", file].into_iter().chain(flags.split_whitespace()).collect();
     let (code, page, lines) = for_node(&words, node);
     assert_eq!(code, Some(0), "{page}{lines}");
     page
@@ -71,14 +71,14 @@ fn a_backup_of_all_groups_is_restored_elsewhere_to_any_number_of_groups() {
     client.set(&far, &long);
     expect(client, &format!("EXPIRE {far} 100000"), ":1");
     let file = &groups.first.scratch.path().join("backup").display().to_string();
-    let said = back_up(groups.node(2), file);
+    let said = back_up(groups.node(1), file);
     assert!(said.contains("201 keys") && said.contains("of 2 groups at one instant"), "{said}");
     for tool in ["backup inspect", "check"] {
         let (code, page, _) = run(&format!("{tool} {file}"));
         assert!(code == Some(0) && page.contains("slots: 100-199,8192-16383\n"), "{page}");
     }
 
-    for source in [format!("--backup {file}"), format!("--node {}", groups.node(1).port)] {
+    for source in [format!("--backup {file}"), format!("--node {}", groups.node(2).port)] {
         let (code, _, lines) = run(&format!("export --form rdb {source} {file}.rdb"));
         assert!(code == Some(0) && lines.starts_with("exported 201 keys\nexported 1 "), "{lines}");
     }
@@ -111,6 +111,57 @@ fn a_backup_of_all_groups_is_restored_elsewhere_to_any_number_of_groups() {
     assert_eq!(groups.node(2).resp().get(&near).as_deref(), Some("after the backup"));
 }
 
+#[test]
+fn a_plain_restore_replaces_the_group_that_was_asked_for_the_backup() {
+    let _shared = shared();
+    let mut groups = Groups::halved([1, 1], &[]);
+    let [near, far] = [LOWER, UPPER].map(|slots| key_in(slots, "key"));
+    let both = format!("MGET {near} {far}");
+    expect(&mut groups.node(1).resp(), &format!("MSET {near} old {far} old"), "+OK");
+    let [first, second] = [1, 2].map(|group| {
+        let file = format!("{}/{group}.backup", groups.first.scratch.path().display());
+        back_up(groups.node(group), &file);
+        let page = run(&format!("backup inspect {file}")).1;
+        assert!(page.contains(&format!("\nmade at     group {group},")), "{page}");
+        file
+    });
+    for (group, file, wrong_file, values) in
+        [(2, &second, &first, r#"["new", "old"]"#), (1, &first, &second, r#"["old", "new"]"#)]
+    {
+        expect(&mut groups.node(1).resp(), &format!("MSET {near} new {far} new"), "+OK");
+        // The read waits until both groups have finished that transaction.
+        expect(&mut groups.node(1).resp(), &both, r#"["new", "new"]"#);
+        let lost = if group == 1 { &mut groups.first } else { &mut groups.second };
+        let node = &mut lost.nodes[0];
+        node.kill();
+        fs::remove_dir_all(&node.dir).unwrap();
+        let (code, _, lines) = for_node(&["restore", wrong_file], node);
+        assert!(code == Some(2) && lines.contains(&format!("belong to group {group}")), "{lines}");
+        let page = restore(file, "", node);
+        assert!(page.contains(&format!("takes the place of group {group}")), "{page}");
+        groups.start_all();
+        groups.wait_until_ready();
+        groups.nodes().for_each(|node| expect(&mut node.resp(), &both, values));
+    }
+    let page = restore(&second, "--alone", &Cluster::new(1, &[]).nodes[0]);
+    assert!(page.starts_with("Restored 1 key ") && page.contains("owns all slots"), "{page}");
+}
+
+#[test]
+fn a_backup_names_no_group_while_one_may_go_back_to_an_older_program() {
+    let _shared = shared();
+    let mut groups = Groups::new([1, 1], &[]);
+    groups.first.nodes[0].flags.push("--feature-level=8".into());
+    groups.start_all();
+    groups.wait_until_ready();
+    let file = &groups.first.scratch.path().join("backup").display().to_string();
+    for node in groups.nodes() {
+        back_up(node, file);
+        let (code, _, lines) = for_node(&["restore", file], &Cluster::new(1, &[]).nodes[0]);
+        assert!(code == Some(2) && lines.contains("holds 2 groups. For a new"), "{lines}");
+    }
+}
+
 fn assert_doubtful_restores_are_refused(file: &str) {
     let (cluster, damaged) = (Cluster::new(1, &[]), &format!("{file}.damaged"));
     let assert_refused = |words: &[&str], code, text: &str| {
@@ -118,7 +169,6 @@ fn assert_doubtful_restores_are_refused(file: &str) {
         assert!(found == Some(code) && lines.contains(text), "{words:?}: {found:?} {lines}");
         assert!(!cluster.nodes[0].dir.exists());
     };
-    assert_refused(&[file], 2, "holds 2 groups");
     assert_refused(&[file, "--groups=2"], 2, "needs --group, from 1 to 2");
     assert_refused(&[file, "--groups=2", "--group=3"], 2, "needs --group, from 1 to 2");
     assert_refused(&[file, "--single-group=3"], 2, "lacks that group");
