@@ -403,7 +403,7 @@ pub fn describe(path: &Path) -> Result<(), Failure> {
     let all = || contents.snapshots.iter();
     println!("last write  {}", all().map(|it| it.written).max().unwrap_or_default());
     println!("keys        {}", contents.keys());
-    if let count @ 1.. = contents.snapshots[0].catalog.definitions().len() {
+    if let count @ 1.. = contents.snapshots[0].metadata.catalog.definitions().len() {
         println!("indexes     {count}");
     }
     println!("bytes       {} of keys and values", all().map(|it| it.stats.bytes).sum::<u64>());

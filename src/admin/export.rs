@@ -97,20 +97,20 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
             }
         };
         // Every group has all indexes and libraries.
-        let has_catalog = export.out.catalog(&contents.snapshots[0].catalog)?;
-        let libraries = &contents.snapshots[0].libraries;
+        let has_catalog = export.out.catalog(&contents.snapshots[0].metadata.catalog)?;
+        let libraries = &contents.snapshots[0].metadata.libraries;
         let keys = export.out.finish(libraries.iter().map(|library| &library.code[..]))?;
         Ok((keys, export.losses, contents, has_catalog))
     })?;
     eprintln!("exported {}", counted_keys(keys));
-    let catalog = &contents.snapshots[0].catalog;
+    let catalog = &contents.snapshots[0].metadata.catalog;
     let indexes = counted(catalog.definitions().len(), "index", "indexes");
     if !has_catalog {
         eprintln!("not exported: {indexes}: the forms `json` and `resp` hold their definitions");
     } else if !catalog.is_empty() {
         eprintln!("exported {indexes}");
     }
-    if let count @ 1.. = contents.snapshots[0].libraries.iter().len() {
+    if let count @ 1.. = contents.snapshots[0].metadata.libraries.iter().len() {
         let libraries = counted(count, "library", "libraries");
         eprintln!("exported {libraries} of functions");
     }

@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Definition, Error};
 use crate::codec::{ByteForm, Malformed, Reader, put_count};
+use crate::types::{Level, Metadata};
 
 /// The seeds that keep the digest of a definition apart from that of an alias.
 const DEFINITION_SEED: u64 = 1;
@@ -97,16 +98,6 @@ impl Catalog {
         self.definitions.is_empty()
     }
 
-    /// The length of all definitions and aliases, which is about their memory.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// A digest of all definitions and aliases; 0 if there is none.
-    pub fn digest(&self) -> u64 {
-        self.digest
-    }
-
     /// FT.CREATE.
     ///
     /// # Errors
@@ -179,16 +170,6 @@ impl Catalog {
         let (alias, index) = removed.ok_or_else(|| Error::new(NO_ALIAS))?;
         self.subtract(Contribution::of_alias(&alias, &index));
         Ok(())
-    }
-
-    /// Takes over the allocations of the definitions that `former` has too. Whoever compares the
-    /// two catalogs then finds the unchanged definitions by their addresses.
-    pub fn share_with(&mut self, former: &Catalog) {
-        for (name, definition) in &mut self.definitions {
-            if let Some(same) = former.definitions.get(name).filter(|it| *it == definition) {
-                *definition = Arc::clone(same);
-            }
-        }
     }
 
     /// The name of an index that may get an alias.
@@ -271,6 +252,34 @@ fn check_room(count: usize, count_max: usize, plural: &str) -> Result<(), Error>
         return Err(Error::new(format!("ERR a cluster may have at most {count_max} {plural}")));
     }
     Ok(())
+}
+
+impl Metadata for Catalog {
+    const LEVEL: Level = Level::SEARCH;
+    const TRIGGERS_GOSSIP: bool = true;
+
+    type Local = ();
+
+    fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    fn memory(&self) -> usize {
+        self.bytes
+    }
+
+    /// An index knows its definition by its address, so an unchanged one is not built again.
+    fn share_with(mut self: Arc<Catalog>, former: &Arc<Catalog>) -> Arc<Catalog> {
+        if self == *former {
+            return Arc::clone(former);
+        }
+        for (name, definition) in &mut Arc::make_mut(&mut self).definitions {
+            if let Some(same) = former.definitions.get(name).filter(|it| *it == definition) {
+                *definition = Arc::clone(same);
+            }
+        }
+        self
+    }
 }
 
 impl ByteForm for Catalog {

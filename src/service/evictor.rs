@@ -20,7 +20,7 @@ use crate::rng::Rng;
 use crate::store::{EvictingDatabase, PURGED_MAX, Store};
 use crate::types::groups::SLOTS;
 use crate::types::{
-    Evictable, EvictionOrder, Index, Key, Level, PolicyChange, Record, UnixTime, Version,
+    Evictable, EvictionOrder, Index, Key, Level, Metadata, PolicyChange, Record, UnixTime, Version,
 };
 
 /// The pause while writes come and memory is nearly full.
@@ -119,7 +119,7 @@ impl Evictor {
     fn initial_policy(&mut self, level: Level, store: &Store) -> Option<Sweep> {
         // The other groups copy the policies of the metadata group.
         let is_too_late = |_: &mut PolicyChange| {
-            store.policies().get().is_some()
+            !store.policies().get().is_default()
                 || store.layout().is_some_and(|layout| !layout.keeps_metadata())
         };
         self.configured.take_if(is_too_late);

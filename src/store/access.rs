@@ -59,7 +59,7 @@ impl Store {
     /// True if callers must report commands to [`Store::note_access`].
     #[inline]
     pub fn tracks_access(&self) -> bool {
-        self.policies.any_tracks_access()
+        self.metadata.policies.any_tracks_access()
     }
 
     /// Notes that a client of this node uses the keys of a command. No slot may be locked.
@@ -71,7 +71,7 @@ impl Store {
     }
 
     fn note_key(&self, key: &[u8], now: UnixTime) {
-        let policy = self.policies.of(Database::of(key));
+        let policy = self.metadata.policies.of(Database::of(key));
         if !policy.tracks_access() {
             return;
         }
@@ -101,7 +101,7 @@ impl Store {
     pub fn receive_hints(&self, batch: &[u8], clock: UnixTime) {
         let (mut reader, now) = (Reader::new(batch), clock.max(self.time()));
         while let Ok((key, frequency)) = <(&[u8], u8)>::decode(&mut reader) {
-            if self.policies.of(Database::of(key)).tracks_access() {
+            if self.metadata.policies.of(Database::of(key)).tracks_access() {
                 self.with_value(key, |record| record.note_access(now, frequency));
             }
         }

@@ -22,8 +22,8 @@ use crate::commands::{
 };
 use crate::types::groups::Layout;
 use crate::types::{
-    Database, Expiry, Failure, KeyState, Level, MemoryLimit, Outcome, Publication, Record,
-    ReplyBudget, RuleError, UnixTime, is_user_name,
+    Database, Expiry, Failure, KeyState, Level, MemoryLimit, Metadata, Outcome, Publication,
+    Record, ReplyBudget, RuleError, UnixTime, is_user_name,
 };
 
 /// The result of a merged write.
@@ -237,19 +237,21 @@ impl<'a> Batch<'a> {
                 {
                     return Ok(Outcome::OUT_OF_MEMORY);
                 }
-                // Locked until the keys have changed too: no function sees half of the entry.
-                let _locked = libraries.as_ref().filter(|it| !it.changes.is_empty()).map(|it| {
-                    let mut locked = store.libraries.write();
-                    it.changes.iter().for_each(|change| Arc::make_mut(&mut locked).change(change));
-                    locked
-                });
-                self.atomically(|batch| {
+                let write_keys = |batch: &mut Self| {
                     Command::decode_all(commands).try_for_each(|command| {
                         let mut command = command?;
                         keep_ahead(&mut command, batch.now());
                         batch.run(&command).map(drop)
                     })
-                })?;
+                };
+                match libraries.as_ref().filter(|it| !it.changes.is_empty()) {
+                    // Locked until the keys have changed too: no function sees half of the entry.
+                    Some(effects) => store.metadata.libraries.change(|libraries| {
+                        effects.changes.iter().for_each(|change| libraries.change(change));
+                        self.atomically(write_keys)
+                    })?,
+                    None => self.atomically(write_keys)?,
+                }
             }
             Scripted::Claim { .. } | Scripted::LongClaim { .. } => {}
             &Scripted::Publish { is_sharded, channel, message } => {
@@ -269,7 +271,7 @@ impl<'a> Batch<'a> {
     /// Moves the writes of a transaction into their slots, which `were_empty` before it or not.
     pub fn publish(&mut self, mut stage: Stage, were_empty: bool) {
         if let Some(catalog) = stage.catalog.take() {
-            self.store.set_catalog(catalog);
+            self.store.metadata.catalog.set(catalog);
         }
         let cleared = match stage.is_cleared {
             true => self.store.used_databases(),
@@ -368,7 +370,7 @@ impl<'a> Batch<'a> {
         let Some(name) = std::str::from_utf8(name).ok().filter(|name| is_user_name(name)) else {
             return Outcome::Failed(Failure::Rule(RuleError::Syntax));
         };
-        self.store.users.change(|users| match rules {
+        self.store.metadata.users.change(|users| match rules {
             None => Outcome::Integer(users.delete(name).into()),
             Some(rules) => match users.change(name, rules.iter().copied()) {
                 Ok(()) => Outcome::Done,

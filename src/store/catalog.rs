@@ -4,11 +4,10 @@
 //! definition that stays the same keeps its address too.
 //!
 //! With several groups the catalog changes in the log of the metadata group alone, also by a flush.
-//! The other groups take a copy (`groups/common.rs`). A flush goes to the owners of slots, so it
+//! The other groups take a copy (`metadata/copy.rs`). A flush goes to the owners of slots, so it
 //! leaves the indexes, without documents, while the metadata group owns none.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::Store;
 use super::apply::Batch;
@@ -19,28 +18,7 @@ use crate::types::{Database, Outcome};
 impl Store {
     /// The definitions of indexes as of the last applied entry, or a later one.
     pub fn catalog(&self) -> Arc<Catalog> {
-        Arc::clone(&self.catalog.read())
-    }
-
-    /// A number that grows with each new catalog. Only the writer's thread may ask.
-    #[inline]
-    pub(super) fn catalog_revision(&self) -> u64 {
-        self.catalog_revision.load(Ordering::Relaxed)
-    }
-
-    /// Replaces the catalog by one from a snapshot or from another group.
-    pub(super) fn take_catalog(&self, mut next: Catalog) {
-        let former = self.catalog();
-        if next != *former {
-            next.share_with(&former);
-            self.set_catalog(Arc::new(next));
-        }
-    }
-
-    pub(super) fn set_catalog(&self, next: Arc<Catalog>) {
-        // The former one is freed after the lock is released.
-        let _former = std::mem::replace(&mut *self.catalog.write(), next);
-        self.catalog_revision.fetch_add(1, Ordering::Relaxed);
+        self.metadata.catalog.get()
     }
 }
 
@@ -78,7 +56,7 @@ impl Batch<'_> {
     fn put_catalog(&mut self, catalog: Catalog) {
         match &mut self.stage {
             Some(stage) => stage.catalog = Some(Arc::new(catalog)),
-            None => self.store.set_catalog(Arc::new(catalog)),
+            None => self.store.metadata.catalog.set(Arc::new(catalog)),
         }
     }
 }

@@ -62,9 +62,8 @@ pub struct StateDigest {
     pub(super) latest: Version,
     /// The digest of the users. Without users the whole is the digest that older programs compute.
     pub(super) users: Option<u64>,
-    /// The digests of the scripts, libraries, eviction policies, catalog, layout and source; 0
-    /// without them.
-    pub(super) scripts: u64,
+    /// The digests of the other metadata, the scripts, the layout and the source; 0 without them.
+    pub(super) others: u64,
     /// The records whose digests the sum lacks.
     pub(super) unread: Vec<Record>,
 }
@@ -83,7 +82,7 @@ impl StateDigest {
         for (place, number) in bytes.chunks_exact_mut(8).zip(numbers) {
             place.copy_from_slice(&number.to_le_bytes());
         }
-        let records = xxh3_64(&bytes) ^ self.scripts;
+        let records = xxh3_64(&bytes) ^ self.others;
         self.users.map_or(records, |users| records.rotate_left(1) ^ users)
     }
 }

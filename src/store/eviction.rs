@@ -14,7 +14,9 @@ use super::apply::Batch;
 use super::slot::{slot_number, slots_of};
 use super::{Stats, Store};
 use crate::commands::{Event, Evict, Keyspace, Records, SetEvictionPolicy};
-use crate::types::{Database, Evictable, EvictionPolicy, Outcome, Record, SharedPolicies, Version};
+use crate::types::{
+    Database, Evictable, EvictionPolicy, Metadata, Outcome, Record, SharedPolicies, Version,
+};
 
 /// The most tombstones that one eviction forgets. Frozen for feature level 8.
 pub const PURGED_MAX: u64 = 16 << 10;
@@ -38,7 +40,7 @@ pub struct EvictingDatabase {
 impl Store {
     /// The eviction policies as of the last applied entry; whoever holds this sees later ones too.
     pub fn policies(&self) -> &SharedPolicies {
-        &self.policies
+        &self.metadata.policies
     }
 
     /// The number of keys evicted since the process started.
@@ -49,7 +51,8 @@ impl Store {
     /// The databases in which eviction can free memory.
     pub fn evicting_databases(&self) -> impl Iterator<Item = EvictingDatabase> {
         self.slots.used().filter_map(|(database, _)| {
-            let policy = Some(self.policies.of(database)).filter(|policy| policy.evicts())?;
+            let policy =
+                Some(self.metadata.policies.of(database)).filter(|policy| policy.evicts())?;
             let Stats { keys, expires, tombstones, .. } = self.stats_of(database);
             let keys = if policy.allows(false) { keys } else { expires };
             (keys + tombstones > 0).then_some(EvictingDatabase {
@@ -65,7 +68,7 @@ impl Store {
     #[inline]
     pub fn evictable(&self) -> Evictable {
         // Only the source of REPLICAOF evicts, or its next write might miss a key.
-        if !self.policies.any_evicts() || self.is_following() {
+        if !self.metadata.policies.any_evicts() || self.is_following() {
             Evictable::Off
         } else if self.evicting_databases().next().is_none() {
             Evictable::NoKeys
@@ -87,11 +90,11 @@ impl Store {
 impl Batch<'_> {
     /// Changes the policies.
     pub(super) fn set_policy(&self, set: &SetEvictionPolicy) -> Outcome {
-        let before = self.store.policies.get();
-        if set.is_initial && before.is_some() {
+        let policies = self.store.policies();
+        if set.is_initial && !policies.get().is_default() {
             return Outcome::Nil;
         }
-        self.store.policies.set(Some(before.unwrap_or_default().after(&set.change)));
+        policies.change(|policies| policies.change(&set.change));
         Outcome::Done
     }
 
@@ -106,7 +109,7 @@ impl Batch<'_> {
             // The destination of a frozen slot may have its records already.
             let is_served = self.layout.as_ref().is_none_or(|it| it.serves(slot_number(key)));
             // The key may have been written, or its policy changed, since the leader chose it.
-            let policy = self.store.policies.of(Database::of(key));
+            let policy = self.store.metadata.policies.of(Database::of(key));
             let is_victim =
                 |it: Record| it.version() == version && policy.allows(it.deadline().is_some());
             if is_served && !self.store.is_locked(key) && self.find(key).is_some_and(is_victim) {
@@ -123,7 +126,7 @@ impl Batch<'_> {
 
     /// Raises the floor of each database that evicts, and forgets its oldest tombstones.
     fn purge_evicting(&mut self, floor: Version) {
-        let evicts = |database: &Database| self.store.policies.of(*database).evicts();
+        let evicts = |database: &Database| self.store.metadata.policies.of(*database).evicts();
         let databases: Vec<Database> = self.ledger.databases().filter(evicts).collect();
         let mut left = PURGED_MAX;
         for database in databases {

@@ -202,7 +202,7 @@ impl Batch<'_> {
         store.following.replace(None, || {
             if is_partial {
                 self.flush(None);
-                *store.libraries.write() = Arc::default();
+                store.metadata.libraries.set(Arc::default());
                 store.publish_sizes(self.ledger);
             }
         });
@@ -248,7 +248,7 @@ impl Batch<'_> {
             let mut libraries = Libraries::clone(&store.libraries());
             batch.libraries.iter().for_each(|change| libraries.change(change));
             match libraries.fit() {
-                true => *store.libraries.write() = Arc::new(libraries),
+                true => store.metadata.libraries.set(Arc::new(libraries)),
                 false => failure = Some("the libraries of functions exceed their limits".into()),
             }
         }

@@ -48,11 +48,11 @@
 //! - [`Store::put_overlay`]: each write is a moment of its own. A session that has put a write in
 //!   sees it, or a later one, in every newest read from then on.
 //!
-//! # Users and scripts
-//! Who may do what ([`Users`](crate::types::Users)) is a part of the state, in snapshots and in the
-//! digest, but no key. Sessions read it from [`Store::users`]. So are the texts of scripts
-//! (`scripts.rs`) and the libraries of functions. Both run beside the writer, in an
-//! [`OptimisticTransaction`]. The definitions of indexes are such a part too (`catalog.rs`).
+//! # Metadata and scripts
+//! Users, libraries of functions, eviction policies and the definitions of indexes are a part of
+//! the state, in snapshots and in the digest, but no keys (`metadata/`). So are the texts of
+//! scripts (`scripts.rs`). Scripts and functions run beside the writer, in an
+//! [`OptimisticTransaction`].
 //!
 //! # Groups
 //! In a cluster of several groups a store holds only the slots that its group owns. A command for
@@ -70,8 +70,8 @@
 //! replicas alike (`admission.rs`).
 //!
 //! # Eviction
-//! The policy of each database is a part of the state, too. The leader names victims in the log
-//! (`eviction.rs`). The time and the frequency of reads are no part of it (`access.rs`).
+//! The leader names victims in the log (`eviction.rs`). The time and the frequency of reads are no
+//! part of the state (`access.rs`).
 //!
 //! # Indexes
 //! The indexes of search follow the records beside the writer (`indexes/`).
@@ -136,6 +136,7 @@ mod key_order;
 mod keyspace;
 mod ledger;
 mod map;
+mod metadata;
 mod optimistic;
 mod optimistic_fields;
 mod overlay;
@@ -166,11 +167,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
-use crate::search::Catalog;
 use crate::types::libraries::Libraries;
-use crate::types::{
-    Database, Index, Record, SharedPolicies, SharedUsers, UnixTime, Value, Version,
-};
+use crate::types::{Database, Index, Record, SharedUsers, UnixTime, Value, Version};
 use access::Hints;
 use databases::{BySlot, Published};
 use due::Due;
@@ -187,6 +185,7 @@ pub use eviction::{EvictingDatabase, PURGED_MAX};
 pub use garbage::Garbage;
 pub use groups::{CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict};
 pub use indexes::{DerivedIndex, IndexVersion, Indexes, Lag, LogPosition};
+pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
 pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint};
 pub use pop_attempts::{Found, PopAttempt};
 pub use ranges::slots_of_range;
@@ -232,16 +231,10 @@ pub struct Store {
     /// seen and discounted after it is gone.
     overlaid: AtomicU64,
     late: AtomicU64,
-    users: SharedUsers,
+    metadata: SharedMetadata,
     /// Snapshots share them.
     scripts: RwLock<Arc<Scripts>>,
-    /// The writer holds this lock for all of an entry that changes them. Readers hold no other.
-    libraries: RwLock<Arc<Libraries>>,
-    /// Readers hold no other lock.
-    catalog: RwLock<Arc<Catalog>>,
-    catalog_revision: AtomicU64,
     groups: Groups,
-    policies: SharedPolicies,
     /// Keys evicted since the process started.
     evicted: AtomicU64,
     hints: Hints,
@@ -317,13 +310,9 @@ impl Store {
             databases: Database::all().map(|_| Published::default()).collect(),
             overlaid: AtomicU64::new(0),
             late: AtomicU64::new(0),
-            users: SharedUsers::default(),
+            metadata: SharedMetadata::default(),
             scripts: RwLock::default(),
-            libraries: RwLock::default(),
-            catalog: RwLock::default(),
-            catalog_revision: AtomicU64::new(0),
             groups: Groups::default(),
-            policies: SharedPolicies::default(),
             evicted: AtomicU64::new(0),
             hints: Hints::default(),
             following: Following::default(),
@@ -338,9 +327,14 @@ impl Store {
         self.applied.load(Ordering::Acquire)
     }
 
+    /// All metadata as of the last applied entry.
+    pub fn metadata(&self) -> &SharedMetadata {
+        &self.metadata
+    }
+
     /// The users as of the last applied entry; whoever holds this sees later ones too.
     pub fn users(&self) -> &SharedUsers {
-        &self.users
+        &self.metadata.users
     }
 
     /// The number of known scripts.
@@ -355,11 +349,10 @@ impl Store {
 
     /// The libraries of functions.
     pub fn libraries(&self) -> Arc<Libraries> {
-        Arc::clone(&self.libraries.read())
+        self.metadata.libraries.get()
     }
 
-    /// About the memory of records, scripts, libraries and the catalog, and of what other groups
-    /// have sent.
+    /// About the memory of records, scripts and metadata, and of what other groups have sent.
     pub fn memory(&self) -> u64 {
         let derived = self.indexes.memory() + self.key_orders.memory();
         self.stats().memory() + derived + self.memory_beside_data()
@@ -378,8 +371,7 @@ impl Store {
 
     /// The part of [`Store::memory`] that is neither in records nor derived from them.
     fn memory_beside_data(&self) -> u64 {
-        let texts = self.libraries().bytes() + self.scripts.read().bytes() + self.catalog().bytes();
-        texts as u64 + self.groups.memory()
+        (self.metadata.memory() + self.scripts.read().bytes()) as u64 + self.groups.memory()
     }
 
     /// The size of all databases as of the last applied entry. Takes no lock.

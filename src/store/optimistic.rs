@@ -39,7 +39,8 @@ use crate::commands::{
 };
 use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
 use crate::types::{
-    Database, Expiry, Failure, Key, KeyState, Level, Outcome, Record, UnixTime, Value, Version,
+    Database, Expiry, Failure, Key, KeyState, Level, Metadata, Outcome, Record, UnixTime, Value,
+    Version,
 };
 
 /// About the memory of a touched key beside its name: its state and its place in the stage.

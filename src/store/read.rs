@@ -89,7 +89,7 @@ impl Records for View<'_> {
     }
 
     fn eviction_policy(&self, database: Database) -> EvictionPolicy {
-        self.store.policies.of(database)
+        self.store.metadata.policies.of(database)
     }
 
     fn random(&self) -> u64 {

@@ -95,7 +95,7 @@ impl Totals {
     /// that were added without their digests.
     pub fn digest(&self, unread: Vec<Record>) -> StateDigest {
         let Totals { sum, floor, latest, .. } = *self;
-        StateDigest { sum, floor, latest, users: None, scripts: 0, unread }
+        StateDigest { sum, floor, latest, users: None, others: 0, unread }
     }
 }
 

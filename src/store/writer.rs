@@ -23,8 +23,8 @@ use super::snapshot::Snapshot;
 use crate::codec::{Malformed, Reader};
 use crate::commands::Command;
 use crate::types::{
-    Entry, Founding, Index, Key, Members, Outcome, Payload, Publication, ReplyBudget, SnapshotMeta,
-    Stamp, Version, Write,
+    Entry, Founding, Index, Key, Level, Members, Metadata, Outcome, Payload, Publication,
+    ReplyBudget, SnapshotMeta, Stamp, Version, Write,
 };
 
 /// The right to change a store's base: one for each store.
@@ -126,7 +126,7 @@ impl Writer {
         &self.requests
     }
 
-    /// The digest of the records, the floor, the latest version and the users. Replicas that have
+    /// The digest of the records, the floor, the latest version and the metadata. Replicas that have
     /// applied the same entries have the same. It is kept with every write; only long values that
     /// were edited have to be read for it.
     pub fn digest(&self) -> u64 {
@@ -134,13 +134,14 @@ impl Writer {
     }
 
     pub(super) fn state_digest(&self) -> StateDigest {
-        let users = &self.store.users;
-        let users = (!users.get().are_none()).then(|| users.digest());
-        let scripts = self.store.scripts.read().digest() ^ self.store.groups.digest();
-        let scripts = scripts ^ self.store.libraries().digest() ^ self.store.policies.digest();
-        let scripts = scripts ^ self.store.catalog().digest();
-        let scripts = scripts ^ self.store.source().map_or(0, |source| source.digest());
-        StateDigest { users, scripts, ..self.ledger.totals.digest(self.ledger.unread()) }
+        let (store, metadata) = (&self.store, &self.store.metadata);
+        let users = (!metadata.users.get().is_default()).then(|| metadata.users.digest());
+        let scripts = store.scripts.read().digest();
+        let others = scripts
+            ^ metadata.digest(Level::SCRIPTS..)
+            ^ store.groups.digest()
+            ^ store.source().map_or(0, |source| source.digest());
+        StateDigest { users, others, ..self.ledger.totals.digest(self.ledger.unread()) }
     }
 
     /// The latest version and time that the applied log has held. A write that a node stamps from
@@ -284,7 +285,7 @@ impl Writer {
         // Before the index is published: a query that has seen it then need not wait for this.
         self.feed_indexes();
         self.store.publish(&self.ledger, entry.index);
-        self.store.users.applied(entry.index);
+        self.store.metadata.users.applied(entry.index);
         if self.store.key_orders.are_used() {
             self.store.tidy_key_orders(&mut self.ledger.garbage);
         }
@@ -374,17 +375,14 @@ impl Writer {
         let parts = self.ledger.parts.clone();
         let (requests, totals) = (self.requests.clone(), self.ledger.totals);
         let (meta, founding, members) = (self.applied, self.founding, self.members.clone());
-        let (users, unread) = (self.store.users.get(), self.ledger.unread());
+        let (metadata, unread) = (self.store.metadata.snapshot(), self.ledger.unread());
         let scripts = Arc::clone(&self.store.scripts.read());
         Snapshot {
             meta,
             founding,
             members,
-            users,
+            metadata,
             scripts,
-            libraries: self.store.libraries(),
-            policies: self.store.policies.get(),
-            catalog: self.store.catalog(),
             groups: self.store.groups.snapshot(),
             source: self.store.source().map(Arc::unwrap_or_clone),
             requests,
@@ -409,11 +407,8 @@ impl Writer {
             meta,
             founding,
             members,
-            users,
+            metadata,
             scripts,
-            libraries,
-            policies,
-            catalog,
             groups,
             source,
             requests,
@@ -434,11 +429,8 @@ impl Writer {
         // Before the locks are released: no reader takes a restored key for a live one.
         let publish = || {
             *self.store.scripts.write() = scripts;
-            *self.store.libraries.write() = libraries;
-            self.store.policies.set(policies);
-            self.store.take_catalog(Arc::unwrap_or_clone(catalog));
-            self.store.users.set(users);
-            self.store.users.applied(meta.index);
+            self.store.metadata.restore(metadata);
+            self.store.metadata.users.applied(meta.index);
             self.store.publish(&self.ledger, meta.index);
         };
         self.store.due.note_all(&slots);

@@ -9,10 +9,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-use parking_lot::RwLock;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Database;
+use super::{Database, Level, Metadata, Replicated};
 use crate::codec::{BorrowedForm, ByteForm, Malformed, Reader, byte_form, owned_form};
 
 /// The order in which a policy evicts keys.
@@ -152,36 +151,71 @@ impl FromStr for PolicyChange {
 
 /// The policies of all databases.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EvictionPolicies([EvictionPolicy; Database::COUNT_MAX]);
+pub struct EvictionPolicies {
+    by_database: [EvictionPolicy; Database::COUNT_MAX],
+    /// False until the first change, even one to `noeviction`. A node's flag counts only before it.
+    is_set: bool,
+}
 
 impl Default for EvictionPolicies {
     fn default() -> EvictionPolicies {
-        EvictionPolicies([EvictionPolicy::default(); Database::COUNT_MAX])
+        let by_database = [EvictionPolicy::default(); Database::COUNT_MAX];
+        EvictionPolicies { by_database, is_set: false }
     }
 }
 
 impl EvictionPolicies {
-    /// The policies after a change.
-    pub fn after(mut self, change: &PolicyChange) -> EvictionPolicies {
+    /// Makes a change.
+    pub fn change(&mut self, change: &PolicyChange) {
+        self.is_set = true;
         for (database, policy) in &change.0 {
             match database {
-                Some(database) => self.0[usize::from(database.0)] = *policy,
-                None => self.0.fill(*policy),
+                Some(database) => self.by_database[usize::from(database.0)] = *policy,
+                None => self.by_database.fill(*policy),
             }
         }
-        self
+    }
+
+    /// True if some database has another policy in `other`.
+    pub fn differ_from(&self, other: &EvictionPolicies) -> bool {
+        self.by_database != other.by_database
+    }
+}
+
+impl Metadata for EvictionPolicies {
+    const LEVEL: Level = Level::BOUNDS;
+    const TRIGGERS_GOSSIP: bool = true;
+
+    type Local = AtomicPolicies;
+
+    fn digest(&self) -> u64 {
+        if self.is_set { xxh3_64(&self.to_bytes()) } else { 0 }
+    }
+
+    /// Their size is fixed.
+    fn memory(&self) -> usize {
+        0
+    }
+
+    fn publish(&self, local: &AtomicPolicies) {
+        let all = &self.by_database;
+        for (atomic, policy) in local.by_database.iter().zip(all) {
+            atomic.store(policy.0, Ordering::Relaxed);
+        }
+        local.any_evicts.store(all.iter().any(|it| it.evicts()), Ordering::Relaxed);
+        local.any_tracks_access.store(all.iter().any(|it| it.tracks_access()), Ordering::Relaxed);
     }
 }
 
 /// One byte for each database.
 impl ByteForm for EvictionPolicies {
     fn put(&self, out: &mut Vec<u8>) {
-        self.0.iter().for_each(|policy| policy.put(out));
+        self.by_database.iter().for_each(|policy| policy.put(out));
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<EvictionPolicies, Malformed> {
-        let mut policies = EvictionPolicies::default();
-        for policy in &mut policies.0 {
+        let mut policies = EvictionPolicies { is_set: true, ..EvictionPolicies::default() };
+        for policy in &mut policies.by_database {
             *policy = EvictionPolicy::take(reader)?;
         }
         Ok(policies)
@@ -191,75 +225,52 @@ impl ByteForm for EvictionPolicies {
 /// The value of `maxmemory-policy` that sets them: the most common policy, then the others.
 impl fmt::Display for EvictionPolicies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let count = |policy: &EvictionPolicy| self.0.iter().filter(|it| *it == policy).count();
+        let count =
+            |policy: &EvictionPolicy| self.by_database.iter().filter(|it| *it == policy).count();
         let common = EvictionPolicy::all().max_by_key(count).unwrap_or_default();
         f.write_str(common.name())?;
-        let mut others = Database::all().zip(self.0).filter(|(_, policy)| *policy != common);
+        let mut others =
+            Database::all().zip(self.by_database).filter(|(_, policy)| *policy != common);
         others.try_for_each(|(database, policy)| write!(f, ",{database}:{}", policy.name()))
     }
 }
 
 /// The policies as of the last applied entry, for all threads of a node.
-#[derive(Clone, Debug, Default)]
-pub struct SharedPolicies(Arc<Shared>);
+pub type SharedPolicies = Arc<Replicated<EvictionPolicies>>;
 
 /// The atomics repeat the policies for readers that must not take a lock. All accesses are relaxed:
 /// only the writer decides by them, and it has stored them itself.
 #[derive(Debug)]
-struct Shared {
-    policies: RwLock<Option<EvictionPolicies>>,
+pub struct AtomicPolicies {
     by_database: [AtomicU8; Database::COUNT_MAX],
     any_evicts: AtomicBool,
     any_tracks_access: AtomicBool,
 }
 
-impl Default for Shared {
-    fn default() -> Shared {
-        let (policies, any_evicts, any_tracks_access) = Default::default();
+impl Default for AtomicPolicies {
+    fn default() -> AtomicPolicies {
+        let (any_evicts, any_tracks_access) = Default::default();
         let by_database = [const { AtomicU8::new(0) }; Database::COUNT_MAX];
-        Shared { policies, by_database, any_evicts, any_tracks_access }
+        AtomicPolicies { by_database, any_evicts, any_tracks_access }
     }
 }
 
-impl SharedPolicies {
-    /// The policies; `None` if the cluster has never been given any.
-    pub fn get(&self) -> Option<EvictionPolicies> {
-        self.0.policies.read().clone()
-    }
-
-    /// Replaces the policies.
-    pub fn set(&self, policies: Option<EvictionPolicies>) {
-        // Lock first: a thread that has seen a new policy by `of` must see it by `get` too.
-        let mut held = self.0.policies.write();
-        let all = policies.clone().unwrap_or_default().0;
-        for (shared, policy) in self.0.by_database.iter().zip(all) {
-            shared.store(policy.0, Ordering::Relaxed);
-        }
-        self.0.any_evicts.store(all.iter().any(|it| it.evicts()), Ordering::Relaxed);
-        self.0.any_tracks_access.store(all.iter().any(|it| it.tracks_access()), Ordering::Relaxed);
-        *held = policies;
-    }
-
+impl Replicated<EvictionPolicies> {
     /// The policy of a database.
     pub fn of(&self, database: Database) -> EvictionPolicy {
-        EvictionPolicy(self.0.by_database[usize::from(database.0)].load(Ordering::Relaxed))
+        EvictionPolicy(self.local.by_database[usize::from(database.0)].load(Ordering::Relaxed))
     }
 
     /// True if any database evicts.
     #[inline]
     pub fn any_evicts(&self) -> bool {
-        self.0.any_evicts.load(Ordering::Relaxed)
+        self.local.any_evicts.load(Ordering::Relaxed)
     }
 
     /// True if the policy of any database depends on reads.
     #[inline]
     pub fn any_tracks_access(&self) -> bool {
-        self.0.any_tracks_access.load(Ordering::Relaxed)
-    }
-
-    /// The digest of the policies; 0 if there are none, as in older programs.
-    pub fn digest(&self) -> u64 {
-        self.0.policies.read().as_ref().map_or(0, |policies| xxh3_64(&policies.to_bytes()))
+        self.local.any_tracks_access.load(Ordering::Relaxed)
     }
 }
 
@@ -279,8 +290,9 @@ pub enum Evictable {
 mod tests {
     use super::*;
 
-    fn after(policies: EvictionPolicies, text: &str) -> EvictionPolicies {
-        policies.after(&text.parse().unwrap())
+    fn after(mut policies: EvictionPolicies, text: &str) -> EvictionPolicies {
+        policies.change(&text.parse().unwrap());
+        policies
     }
 
     #[test]

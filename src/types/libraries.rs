@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Value;
 use super::dump::{pack_libraries, unpack_libraries};
+use super::{Level, Metadata, Value};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_count};
 
 /// The most libraries, …
@@ -134,16 +134,6 @@ impl Libraries {
         self.by_function.len()
     }
 
-    /// The length of the byte forms of all libraries, which is about their memory.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// A digest of all; 0 if there is none.
-    pub fn digest(&self) -> u64 {
-        self.digest
-    }
-
     /// True if they are within the limits.
     pub fn fit(&self) -> bool {
         self.by_name.len() <= LIBRARIES_MAX
@@ -200,6 +190,23 @@ impl Libraries {
         // Empty texts would take several times their bytes as a list.
         let codes = unpack_libraries(payload).filter(|codes| codes.len() <= BYTES_MAX)?;
         ByteForm::from_bytes(codes).ok()
+    }
+}
+
+impl Metadata for Libraries {
+    const LEVEL: Level = Level::STREAMS;
+    // FUNCTION LOAD writes the copy to every group before it replies.
+    const TRIGGERS_GOSSIP: bool = false;
+
+    type Local = ();
+
+    fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// The length of the byte forms of all libraries.
+    fn memory(&self) -> usize {
+        self.bytes
     }
 }
 

@@ -11,8 +11,8 @@ use crate::types::groups::{Layout, Ownership, SlotSet};
 /// The state that the apply thread has reported last.
 #[derive(Default)]
 pub struct LayoutNews {
-    /// The revisions of layout and users, the digest of the catalog, and the term.
-    seen: (u64, u64, u64, Term),
+    /// The revisions of layout and metadata, and the term.
+    seen: (u64, u64, Term),
     locks_revision: u64,
     layout: Option<Arc<Layout>>,
     restored_empty: SlotSet,
@@ -33,8 +33,7 @@ impl LayoutNews {
             shared.groups.poke();
         }
         // A new term may mean that this node leads now, and has a move to end.
-        let seen =
-            (revision, shared.store.users().revision(), shared.store.catalog().digest(), term);
+        let seen = (revision, shared.store.metadata().gossip_revision(), term);
         if std::mem::replace(&mut self.seen, seen) == seen {
             return;
         }

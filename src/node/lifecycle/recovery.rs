@@ -13,7 +13,7 @@ use crate::node::process::files::{FileSnapshots, FileWal};
 use crate::node::threading::stop::Fatal;
 use crate::replica::{HardState, Recovered, WalRecord};
 use crate::store::{Snapshot, SnapshotError, Writer};
-use crate::types::{Entry, Index, Level, Members, NodeId, Payload, SnapshotMeta};
+use crate::types::{Entry, Index, Level, Members, Metadata, NodeId, Payload, SnapshotMeta};
 use crate::wal::{DataDir, DataDirError, FileDisk, Identity, WalError, WalOptions};
 
 /// A node's durable state, opened.
@@ -73,7 +73,7 @@ impl Recovery {
         writer.store().put_overlay(&recovered.held);
         // The users may have changed while this node was down, so do not use their old rights.
         let users = writer.store().users().clone();
-        if !users.get().are_none() || recovered.entries.iter().any(changes_users) {
+        if !users.get().is_default() || recovered.entries.iter().any(changes_users) {
             users.wait_for(Index::MAX);
         }
         // New versions of this node must be higher than all that it has given or seen (hybrid

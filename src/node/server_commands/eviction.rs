@@ -1,5 +1,6 @@
 //! The cluster's eviction policies in the node's log, and a warning if its flag names others.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::node::state::shared::Shared;
@@ -10,14 +11,15 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The policies of this node's `--maxmemory-policy`, if the cluster has others.
 pub fn ignored_flag(shared: &Shared) -> Option<EvictionPolicies> {
-    let flag = EvictionPolicies::default().after(shared.config.eviction_policy.as_ref()?);
-    (flag != shared.store.policies().get().unwrap_or_default()).then_some(flag)
+    let mut flag = EvictionPolicies::default();
+    flag.change(shared.config.eviction_policy.as_ref()?);
+    flag.differ_from(&shared.store.policies().get()).then_some(flag)
 }
 
 /// Logs each change of the policies.
 #[derive(Default)]
 pub struct PolicyWatch {
-    logged: Option<EvictionPolicies>,
+    logged: Arc<EvictionPolicies>,
     /// The time since which the flag differs from these policies.
     differs_since: Option<Instant>,
     has_warned: bool,
@@ -33,7 +35,6 @@ impl PolicyWatch {
         let policies = shared.store.policies().get();
         if policies != self.logged {
             *self = PolicyWatch { logged: policies.clone(), ..PolicyWatch::default() };
-            let policies = policies.clone().unwrap_or_default();
             log::info!(target: "NodeSync", "The cluster's maxmemory-policy is {policies}");
         }
         let Some(flag) = ignored_flag(shared).filter(|_| !self.has_warned) else { return };
@@ -47,7 +48,7 @@ impl PolicyWatch {
             log::warn!(
                 target: "NodeSync",
                 "This node's --maxmemory-policy {flag} is ignored: the cluster has {}; {remedy}",
-                policies.unwrap_or_default()
+                policies
             );
         }
     }

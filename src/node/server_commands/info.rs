@@ -291,7 +291,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
 fn eviction(shared: &Shared, database: Database, out: &mut String) {
     let policies = shared.store.policies();
     line(out, "maxmemory_policy", policies.of(database).name());
-    line(out, "maxmemory_policies", policies.get().unwrap_or_default());
+    line(out, "maxmemory_policies", policies.get());
     let is_ignored = ignored_flag(shared).is_some();
     line(out, "maxmemory_policy_flag_ignored", if is_ignored { "yes" } else { "no" });
     line(out, "evictable_keys", shared.store.evicting_databases().map(|it| it.keys).sum::<u64>());

@@ -160,10 +160,10 @@ impl Conversion<'_> {
         if !has_all_slots(summary.layout.as_ref()) {
             return Err(io::Error::other(SEVERAL_GROUPS));
         }
-        if !summary.catalog.is_empty() {
+        if !summary.metadata.catalog.is_empty() {
             return Ok(Some(LeftOut { key: None, reason: Reason::OwnIndexes }));
         }
-        summary.libraries.iter().try_for_each(|library| encoder.library(&library.code))?;
+        summary.metadata.libraries.iter().try_for_each(|library| encoder.library(&library.code))?;
         encoder.finish().map(|_| None)
     }
 }

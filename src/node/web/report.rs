@@ -120,7 +120,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "keys": stats.keys,
         "keys_with_deadline": stats.expires,
         "evicted_keys": shared.store.evicted(),
-        "maxmemory_policies": shared.store.policies().get().unwrap_or_default().to_string(),
+        "maxmemory_policies": shared.store.policies().get().to_string(),
         "eventual_backlog": status.backlog.0,
         "clients": shared.clients.count(),
         "commands": {"count": usage.calls, "us": usage.micros, "errors": usage.failed},

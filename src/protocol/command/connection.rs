@@ -16,7 +16,7 @@ use crate::protocol::server::access::Reason;
 use crate::protocol::server::info::Password;
 use crate::types::error_replies::AUTH_WITHOUT_PASSWORD;
 use crate::types::groups::{self, SLOTS};
-use crate::types::{Consistency, Database, User, Users, parse_integer};
+use crate::types::{Consistency, Database, Metadata, User, Users, parse_integer};
 
 /// Longest client name, library name or library version, in bytes. Redis has no such limit.
 const NAME_BYTES_MAX: usize = 1024;
@@ -160,7 +160,7 @@ pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Resul
         |(_, user): &(&str, Arc<User>)| user.is_on && user.accepts(&guess.digest(), node.as_ref());
     let Some((name, user)) = user.filter(is_right) else {
         // Without passwords there is nothing to guess.
-        if !users.are_none() || !is_open(conn) {
+        if !users.is_default() || !is_open(conn) {
             conn.note_wrong_password();
             conn.note_refusal(Reason::Auth, b"AUTH", name);
         }

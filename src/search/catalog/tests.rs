@@ -67,7 +67,7 @@ fn each_limit_refuses_and_changes_nothing() {
     };
     let refusal = (0..).find_map(|number| catalog.create(large(number)).err());
     assert_eq!(refusal, Some(Catalog::too_large()));
-    assert!((Catalog::BYTES_MAX - 9_000..=Catalog::BYTES_MAX).contains(&catalog.bytes()));
+    assert!((Catalog::BYTES_MAX - 9_000..=Catalog::BYTES_MAX).contains(&catalog.memory()));
 }
 
 #[test]
@@ -113,7 +113,8 @@ fn a_copy_shares_only_the_unchanged_definitions() {
     let former = catalog_of(&["a", "b"]);
     let mut copy = catalog_of(&["a"]);
     copy.create(definition("b", "other")).unwrap();
-    copy.share_with(&former);
+    let former = Arc::new(former);
+    let copy = Arc::new(copy).share_with(&former);
     let is_shared = |name: &[u8]| Arc::ptr_eq(copy.get(name).unwrap(), former.get(name).unwrap());
     assert!(is_shared(b"a") && !is_shared(b"b"));
 }

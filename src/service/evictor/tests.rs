@@ -174,9 +174,9 @@ fn the_policy_is_in_snapshots_and_the_digest_and_no_flag_replaces_it() {
     leader.writer.snapshot().write(&mut bytes).unwrap();
     restored.restore(Snapshot::read(&mut &bytes[..]).unwrap());
     let policies = restored.store().policies().clone();
-    assert_eq!(policies.get().unwrap().to_string(), "allkeys-lru,3:volatile-ttl");
+    assert_eq!(policies.get().to_string(), "allkeys-lru,3:volatile-ttl");
     assert_eq!(restored.digest(), leader.writer.digest());
-    policies.set(None);
+    policies.set(Default::default());
     assert_ne!(restored.digest(), leader.writer.digest());
 }
 

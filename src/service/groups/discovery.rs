@@ -63,7 +63,7 @@ impl Discovery {
         let Some(mut own) = describe(cx, None).filter(|own| own.level >= Level::BOUNDS) else {
             return;
         };
-        own.report.users = None;
+        own.report.metadata = None;
         let members = own.report.group.members.iter().filter(|(id, _)| *id != cx.settings.id);
         let members = members.map(|(_, address)| address.clone());
         let knows_call = |group: &&GroupId| cx.hints.level(**group) >= Some(Level::BOUNDS);

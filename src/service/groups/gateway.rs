@@ -172,7 +172,7 @@ impl Gateway {
                 }
                 self.ask(cx, origin, Request::Read, then)
             }
-            Call::Common => self.ask(cx, origin, Request::Read, Then::Describe),
+            Call::Metadata => self.ask(cx, origin, Request::Read, Then::Describe),
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
             Call::Watch { wants, millis } => {
                 let until = cx.deadline().min(cx.node.now() + Duration::from_millis(millis));

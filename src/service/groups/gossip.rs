@@ -1,7 +1,7 @@
 //! Groups describe themselves to each other. Each node asks each other group now and then, and a
-//! leader does so at once when its layout or its users have changed. A node that hears what its log
-//! does not say yet proposes it. That is how a destination learns of `give`, a source of `own`, all
-//! groups of users and libraries, and a restored group whether its slots are still its own.
+//! leader does so at once when its layout or its metadata has changed. A node that hears what its
+//! log does not say yet proposes it. That is how a destination learns of `give`, a source of `own`,
+//! all groups of the metadata, and a restored group whether its slots are still its own.
 //!
 //! A new group has no layout. Its leader asks the metadata group for a number, and proposes the
 //! layout that comes back.
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::calls::{Context, Ended, OWN, Purpose, Talk};
 use super::message::{Addressed, Body, Call, Description};
 use crate::clock::Now;
-use crate::store::Store;
+use crate::store::{completes_metadata, downgrade_metadata};
 use crate::types::groups::{GossipReport, GroupStep, Layout, Ownership, Stage};
 use crate::types::{GroupId, Level};
 
@@ -36,9 +36,8 @@ pub(super) struct Gossip {
     unread: BTreeSet<GroupId>,
     /// The groups whose report is on its way through the log.
     learning: BTreeSet<GroupId>,
-    /// The revisions of layout and users, and the digest of eviction policies and catalog, that the
-    /// other groups were told.
-    announced: (u64, u64, u64),
+    /// The revisions of layout and metadata that the other groups were told.
+    announced: (u64, u64),
     /// The time of the next look for slots to report.
     report_at: Now,
     entry: Entry,
@@ -64,28 +63,28 @@ struct Entry {
 /// without a layout. The metadata group adds its metadata unless the other
 /// group has them. Any group adds its copy for one that has missed a removal.
 pub(super) fn describe(cx: &Context<'_>, theirs: Option<&Description>) -> Option<Description> {
-    let users_digest = theirs.map(|theirs| theirs.users_digest);
+    let metadata_digest = theirs.map(|theirs| theirs.metadata_digest);
     let level = theirs.map_or(Level::FIRST, |theirs| theirs.level);
     let (store, facts) = (cx.node.store(), cx.node.facts());
     // The index first: the layout must be at least as new.
     let (applied, layout) = (store.applied(), Layout::clone(&*store.layout()?));
     // No group below this level reads such a layout, so the copy may be whole.
     let level = if layout.has_removals() { level.max(Level::BOUNDS) } else { level };
-    let (common, own_digest) = (store.common(level), store.common_digest(level));
-    let is_wanted = layout.keeps_metadata() && users_digest != Some(own_digest)
+    let (own, own_digest) = (store.metadata().snapshot(), store.metadata().copy_digest(level));
+    let is_wanted = layout.keeps_metadata() && metadata_digest != Some(own_digest)
         || theirs.is_some_and(|theirs| theirs.report.layout.lacks_removals_of(&layout));
-    // Users of a later index would let an older copy replace a newer one.
-    let users = (is_wanted && store.applied() == applied).then(|| common.encode());
+    // Metadata of a later index would let an older copy replace a newer one.
+    let metadata = (is_wanted && store.applied() == applied).then(|| own.encode_copy(level));
     let group = facts.group.filter(|group| Some(group.founding.id) == layout.id_of(layout.own))?;
     Some(Description {
-        report: GossipReport { layout, applied, group, users },
+        report: GossipReport { layout, applied, group, metadata },
         leader: facts.leader,
         away: facts.away,
         level: facts.level,
         time: store.time().max(cx.node.clock()),
         room: facts.room,
         keys: store.stats().keys,
-        users_digest: own_digest,
+        metadata_digest: own_digest,
         waits_for: cx.hints.waits_for().to_owned(),
     })
 }
@@ -110,8 +109,7 @@ impl Gossip {
         let Some(layout) = cx.hints.layout().cloned() else { return self.enter(cx) };
         self.entry = Entry::default();
         let (now, store) = (cx.node.now(), cx.node.store());
-        let digest = store.policies().digest() ^ store.catalog().digest();
-        let revisions = (store.layout_revision(), store.users().revision(), digest);
+        let revisions = (store.layout_revision(), store.metadata().gossip_revision());
         let has_news = std::mem::replace(&mut self.announced, revisions) != revisions;
         self.partners.retain(|group, _| !layout.is_removed(*group));
         for group in layout.groups.keys().copied().filter(|group| *group != layout.own) {
@@ -159,12 +157,13 @@ impl Gossip {
             let Some((_, heard)) = cx.hints.heard(group) else { continue };
             let mut report = heard.report.clone();
             // With a removal even an equal copy counts: its version may be newer.
-            let is_equal = heard.users_digest == cx.node.store().common_digest(Level::NEWEST);
+            let is_equal =
+                heard.metadata_digest == cx.node.store().metadata().copy_digest(Level::NEWEST);
             if is_equal && !layout.lacks_removals_of(&report.layout) {
-                report.users = None;
+                report.metadata = None;
             }
-            report.users = report.users.and_then(|common| new_part(cx, common));
-            if layout.after(&report) != *layout || Store::completes_common(layout, &report) {
+            report.metadata = report.metadata.and_then(|copy| new_part(cx, &copy));
+            if layout.after(&report) != *layout || completes_metadata(layout, &report) {
                 self.learning.insert(group);
                 let step = GroupStep::Learn(Box::new(report)).command();
                 cx.write(layout.own, step, Purpose::Gossip(Talk::Learn(group)), cx.deadline());
@@ -228,15 +227,15 @@ impl Gossip {
         let members = keeper.into_iter().flat_map(|it| &it.members);
         self.entry.metadata_members = members.map(|(_, address)| address.clone()).collect();
         // With the users, or the group would serve clients by the wrong rights.
-        let has_users = report.layout.keeps_metadata() && report.users.is_some();
+        let has_metadata = report.layout.keeps_metadata() && report.metadata.is_some();
         let facts = cx.node.facts();
         if report.layout.has_removals() && facts.level < Level::BOUNDS {
             let line = "Waiting for feature level 8: the cluster has removed a group";
             return cx.node.log(line.into());
         }
         let id = facts.group.map_or(0, |own| own.founding.id);
-        report.users = report.users.map(|common| Store::downgrade_common(common, facts.level));
-        if has_users && report.layout.for_newcomer(id).is_some() {
+        report.metadata = report.metadata.map(|copy| downgrade_metadata(&copy, facts.level));
+        if has_metadata && report.layout.for_newcomer(id).is_some() {
             (self.entry.is_calling, self.entry.call_at) = (true, None);
             let call = Addressed { to: 0, call: Call::Enter { id, report: Box::new(report) } };
             cx.call_at(vec![OWN.into()], call, Purpose::Gossip(Talk::Enter), cx.deadline());
@@ -252,11 +251,12 @@ impl Gossip {
 
 /// The part of the metadata that this group's log may hold, unless the store has that part already.
 /// A group that is too old for libraries still needs the users.
-fn new_part(cx: &Context<'_>, common: Bytes) -> Option<Bytes> {
+fn new_part(cx: &Context<'_>, copy: &Bytes) -> Option<Bytes> {
     // A restored group has no level yet, and must not drop the libraries of its backup for that.
     let level = Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS)?;
-    let part = Store::downgrade_common(common.clone(), level);
-    (part.len() == common.len() || part != cx.node.store().common(level).encode()).then_some(part)
+    let part = downgrade_metadata(copy, level);
+    let own = cx.node.store().metadata().snapshot();
+    (part.len() == copy.len() || part != own.encode_copy(level)).then_some(part)
 }
 
 /// True if slots are without a group that serves them until this group and `other` have talked.

@@ -71,7 +71,7 @@ impl Hints {
         self.layout.as_ref().map_or(GroupId::FIRST, |layout| layout.own)
     }
 
-    /// The group to ask for a change of users, libraries or eviction policies.
+    /// The group to ask for a change of the metadata.
     pub fn metadata_group(&self) -> GroupId {
         self.layout.as_ref().map_or(GroupId::FIRST, |layout| layout.metadata_group())
     }
@@ -264,7 +264,7 @@ mod tests {
                 layout: Layout::first(group.clone()),
                 applied: 1,
                 group,
-                users: None,
+                metadata: None,
             },
             leader,
             away: Vec::new(),
@@ -272,7 +272,7 @@ mod tests {
             time: UnixTime(time_ms),
             room: 0,
             keys: 0,
-            users_digest: 0,
+            metadata_digest: 0,
             waits_for: String::new(),
         }
     }

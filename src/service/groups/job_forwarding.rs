@@ -117,7 +117,7 @@ impl JobForwarding {
             Some(Spreading { learn: Some(learn), groups, .. }) => {
                 cx.write(groups[0], learn.clone(), purpose, deadline);
             }
-            Some(_) => cx.call(cx.hints.metadata_group(), Call::Common, purpose, deadline),
+            Some(_) => cx.call(cx.hints.metadata_group(), Call::Metadata, purpose, deadline),
             None => {
                 let call = self.forwarded(cx)?;
                 cx.call(self.asked, call, purpose, deadline);
@@ -194,7 +194,7 @@ impl Spreading {
     fn ended(&mut self, hints: &Hints, ended: Ended) -> Option<Vec<Reply>> {
         match ended {
             // Only the group with the role is sure to have the change. Others send no copy here.
-            Ok(Body::Description(keeper)) if keeper.report.users.is_some() => {
+            Ok(Body::Description(keeper)) if keeper.report.metadata.is_some() => {
                 let GossipReport { layout, .. } = &keeper.report;
                 self.groups = layout.remaining().filter(|group| *group != layout.own).collect();
                 // The client's next call runs at this node.

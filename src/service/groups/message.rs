@@ -61,7 +61,7 @@ pub enum Call {
     /// → `Done`, with true once this very member has drained the slots of this `freeze`
     Drain { freeze: Index, slots: SlotRange },
     /// → `Description` after a ReadIndex, with the metadata if this group keeps it
-    Common,
+    Metadata,
     /// → `Elements`, or `Done` if this member lacks the caller's wants. The changes are to those of
     /// the earlier calls on this link, unless it `is_first`. From level 8 on
     AwaitElements { is_first: bool, changes: Vec<WantsChange> },
@@ -267,8 +267,8 @@ pub struct Description {
     pub room: u64,
     /// The number of its keys.
     pub keys: u64,
-    /// The digest of its users and libraries.
-    pub users_digest: u64,
+    /// The digest of its metadata.
+    pub metadata_digest: u64,
     /// From its leader: what its order waits for; else empty.
     pub waits_for: String,
 }
@@ -285,7 +285,7 @@ byte_form!(enum Call {
     7 Admit(newcomer),
     8 Enter { id, report },
     9 Drain { freeze, slots },
-    50 Common,
+    50 Metadata,
     70 Execute { execute, is_fresh },
     71 Validate { holder, read_set },
     72 ReadPastLocks(commands),
@@ -334,5 +334,5 @@ byte_form!(enum BackupReply {
 });
 byte_form!(struct Held { node, index, layout, committed });
 byte_form!(struct Description {
-    report, leader, away, level, time, room, keys, users_digest, waits_for,
+    report, leader, away, level, time, room, keys, metadata_digest, waits_for,
 });

@@ -67,7 +67,7 @@ use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency};
 use crate::script::Engine;
 use crate::store::{ReadWriteSet, Store};
 use crate::types::groups::{GroupStep, Receipt};
-use crate::types::{Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved, Version};
+use crate::types::{Key, KeyState, Level, Metadata, Outcome, Rejected, Unknown, Unserved, Version};
 
 /// With this many requests under way no round begins. So rounds grow with the load.
 const REQUESTS_MAX: usize = 3;

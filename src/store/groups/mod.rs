@@ -7,7 +7,6 @@
 //! | `verdict` | whether a command is done here |
 //! | `steps` | applies the steps of groups, and moves records when the layout changes |
 //! | `copy` | the records of a portion: at the source, as bytes, and at the destination |
-//! | `common` | the copy of the metadata: users, libraries and eviction policies |
 //! | `foreign` | the requests of other groups, each done once |
 //! | `locks` | the keys that transactions have locked, and their decisions |
 //! | `transactions` | applies the steps of transactions across groups |
@@ -16,7 +15,6 @@
 //! the read lock ([`Store::hold_layout`]) finds every record of each slot that the layout serves.
 //! That lock comes before those of slots.
 
-mod common;
 mod copy;
 mod copy_stream;
 mod foreign;

@@ -7,9 +7,9 @@ use super::copy::Arrived;
 use super::{Arrival, Verdict, verdict};
 use crate::codec::{ByteForm, Malformed, Reader};
 use crate::commands::{Command, Event, Keyspace, Scripted};
-use crate::store::Store;
 use crate::store::apply::Batch;
 use crate::store::changes::{Handover, Modification};
+use crate::store::metadata::{MetadataSnapshot, completes_metadata};
 use crate::store::pop_attempts::PopAttempt;
 use crate::store::slot::slot_number;
 use crate::types::groups::{
@@ -176,9 +176,9 @@ impl Batch<'_> {
     fn learn(&mut self, layout: &Layout, report: &GossipReport) -> Result<Layout, Malformed> {
         let next = layout.after(report);
         let is_news = next.metadata_version() > layout.metadata_version()
-            || Store::completes_common(layout, report);
-        if let Some(users) = report.users.as_ref().filter(|_| is_news) {
-            self.store.take_common(users)?;
+            || completes_metadata(layout, report);
+        if let Some(copy) = report.metadata.as_ref().filter(|_| is_news) {
+            self.store.metadata.restore(MetadataSnapshot::decode_copy(copy)?);
         }
         Ok(next)
     }

@@ -25,7 +25,7 @@ use crate::values::{Kind, ObjectType};
 pub(in crate::store) struct Feeder {
     /// False if this store derives no indexes.
     is_started: bool,
-    /// The catalog as of the previous entry, and its [revision](Store::catalog_revision).
+    /// The catalog as of the previous entry, and its revision.
     catalog: Arc<Catalog>,
     catalog_revision: u64,
     /// By the name of the index. Only the latest record of a key: a long transaction may write one
@@ -82,7 +82,7 @@ impl Feeder {
     /// Hands the changes of an entry or a snapshot to the indexes, and follows the catalog.
     #[inline]
     pub fn end_entry(&mut self, store: &Store, applied: Index, ledger: &Ledger) {
-        let has_new_catalog = store.catalog_revision() != self.catalog_revision;
+        let has_new_catalog = store.metadata.catalog.revision() != self.catalog_revision;
         if self.is_started && (self.is_active() || has_new_catalog) {
             let position = LogPosition {
                 applied,
@@ -133,7 +133,7 @@ impl Feeder {
 
     /// Takes the store's catalog. Returns the definitions that it drops, and the new ones.
     fn follow(&mut self, store: &Store) -> (Vec<Arc<Definition>>, Vec<Arc<Definition>>) {
-        self.catalog_revision = store.catalog_revision();
+        self.catalog_revision = store.metadata.catalog.revision();
         let former = mem::replace(&mut self.catalog, store.catalog());
         (only_in(&former, &self.catalog), only_in(&self.catalog, &former))
     }

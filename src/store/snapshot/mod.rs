@@ -20,11 +20,9 @@
 //! | content | |
 //!
 //! The sections: one of *requests* (layout: `requests.rs`); one of *members* ([`Members::encode`]),
-//! if they have changed since the founding; one of *users* ([`Users::encode`]), if any has ever
-//! been changed; one for each *script* (layout: `scripts.rs`); one of *libraries* (50, layout:
-//! `types/libraries.rs`), if there are any; one of *eviction policies* (10, a byte for each
-//! database), if any were ever set; one of the *catalog* (13, layout: `search/catalog.rs`), if
-//! there are indexes; as many of *records* as it takes,
+//! if they have changed since the founding; one of *users*, if any has ever been changed; one for
+//! each *script* (layout: `scripts.rs`); one for each other kind of *metadata* that is in use
+//! (numbers and order: `metadata/mod.rs`); as many of *records* as it takes,
 //! each at most 256 KiB long unless a single text or element is longer; one of *databases*, if any
 //! but 0 has records or any has a floor of its own: number u8 and floor u64 of each with such a
 //! floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a *copy*
@@ -70,6 +68,7 @@ mod section;
 
 use std::fmt;
 use std::io::{self, Read, Write};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use thiserror::Error;
@@ -77,18 +76,14 @@ use thiserror::Error;
 use super::Stats;
 use super::groups::{GroupsSnapshot, Locks, OpenTransaction};
 use super::ledger::Parts;
+use super::metadata::{MetadataSnapshot, kinds};
 use super::requests::AppliedRequests;
 use super::scripts::Scripts;
 use super::slot::Maps;
 use super::totals::Totals;
 use crate::codec::{ByteForm, Malformed, Reader};
-use crate::search::Catalog;
 use crate::types::groups::{Layout, SlotSet};
-use crate::types::libraries::Libraries;
-use crate::types::{
-    EvictionPolicies, Founding, Index, Level, Members, Record, SnapshotMeta, Source, UnixTime,
-    Users,
-};
+use crate::types::{Founding, Index, Level, Members, Record, SnapshotMeta, Source, UnixTime};
 
 pub use backup_file::{BackupFile, Manifest, ManifestEntry};
 use records::SlotsBuilder;
@@ -98,20 +93,17 @@ const MAGIC: [u8; 8] = *b"NSIMAGE\n";
 const FORMAT: u8 = 3;
 const FORMAT_WITHOUT_FOUNDING: u8 = 2;
 
+// `metadata/mod.rs` has the numbers of the other sections.
 const REQUESTS: u8 = 1;
 const RECORDS: u8 = 2;
 const END: u8 = 3;
 const MEMBERS: u8 = 4;
-const USERS: u8 = 5;
 const SCRIPT: u8 = 6;
 const DATABASES: u8 = 7;
 const GROUPS: u8 = 8;
 const COPY: u8 = 9;
-const POLICIES: u8 = 10;
 const SOURCE: u8 = 11;
 const LOCKS: u8 = 12;
-const CATALOG: u8 = 13;
-const LIBRARIES: u8 = 50;
 
 /// A section of records is closed before it would become longer than this.
 const SECTION_LEN: usize = 256 << 10;
@@ -124,11 +116,8 @@ pub struct Snapshot {
     pub(super) meta: SnapshotMeta,
     pub(super) founding: Option<Founding>,
     pub(super) members: Option<Members>,
-    pub(super) users: Arc<Users>,
+    pub(super) metadata: MetadataSnapshot,
     pub(super) scripts: Arc<Scripts>,
-    pub(super) libraries: Arc<Libraries>,
-    pub(super) policies: Option<EvictionPolicies>,
-    pub(super) catalog: Arc<Catalog>,
     pub(super) groups: Option<GroupsSnapshot>,
     pub(super) source: Option<Source>,
     pub(super) requests: AppliedRequests,
@@ -154,10 +143,8 @@ pub struct Summary {
     pub stats: Stats,
     /// The time of the latest write.
     pub written: UnixTime,
-    /// The libraries of functions.
-    pub libraries: Arc<Libraries>,
-    /// The definitions of indexes.
-    pub catalog: Arc<Catalog>,
+    /// The users, and the other metadata.
+    pub metadata: MetadataSnapshot,
     /// The layout, which names the group and its slots; `None` in a cluster of one group.
     pub layout: Option<Layout>,
     /// The slots that came back empty in a restore, and whose loss no operator has accepted.
@@ -278,7 +265,7 @@ impl Snapshot {
     /// Writes the byte form, in pieces of at least a section, and returns its length in bytes. Does
     /// not flush.
     pub fn write(self, out: &mut dyn Write) -> io::Result<u64> {
-        let Snapshot { meta, founding, members, users, requests, slots, totals, unread, .. } = self;
+        let Snapshot { meta, founding, members, requests, slots, totals, unread, .. } = self;
         let mut sink = SectionWriter { out, offset: 0 };
         sink.head(meta, founding)?;
         let mut content = Vec::with_capacity(SECTION_LEN);
@@ -288,25 +275,11 @@ impl Snapshot {
             members.encode(&mut content);
             sink.section(MEMBERS, &mut content)?;
         }
-        if !users.are_none() {
-            users.encode(&mut content);
-            sink.section(USERS, &mut content)?;
-        }
+        sink.metadata(&self.metadata, ..Level::SCRIPTS)?;
         for mut script in self.scripts.encoded() {
             sink.section(SCRIPT, &mut script)?;
         }
-        if !self.libraries.is_empty() {
-            self.libraries.put(&mut content);
-            sink.section(LIBRARIES, &mut content)?;
-        }
-        if let Some(policies) = self.policies {
-            policies.put(&mut content);
-            sink.section(POLICIES, &mut content)?;
-        }
-        if !self.catalog.is_empty() {
-            self.catalog.put(&mut content);
-            sink.section(CATALOG, &mut content)?;
-        }
+        sink.metadata(&self.metadata, Level::SCRIPTS..)?;
         // Each slot's map is released as soon as it is written: from then on the store changes it
         // in place again.
         for slot in slots.into_values().flatten().filter(|slot| !slot.is_empty()) {
@@ -364,15 +337,14 @@ impl Snapshot {
     fn summary(self) -> Summary {
         let (written, layout, in_doubt) = (self.written(), self.layout().cloned(), self.in_doubt());
         let (stats, restored_empty) = (self.stats(), self.restored_empty());
-        let Snapshot { meta, founding, members, libraries, catalog, .. } = self;
+        let Snapshot { meta, founding, members, metadata, .. } = self;
         Summary {
             members,
             meta,
             founding,
             stats,
             written,
-            libraries,
-            catalog,
+            metadata,
             layout,
             restored_empty,
             in_doubt,
@@ -391,15 +363,14 @@ impl Snapshot {
         let requests = source.sound(decode_whole(&source.content, AppliedRequests::decode))?;
         let mut section = source.section()?;
         let members = source.optional(&mut section, MEMBERS, Members::decode)?;
-        let users = source.optional(&mut section, USERS, Users::decode)?.unwrap_or_default();
+        let mut metadata = MetadataSnapshot::default();
+        source.metadata(&mut section, &mut metadata, ..Level::SCRIPTS)?;
         let mut scripts = Scripts::default();
         while section == SCRIPT {
             source.sound(decode_whole(&source.content, |reader| scripts.decode(reader)))?;
             section = source.section()?;
         }
-        let libraries = source.optional(&mut section, LIBRARIES, Libraries::take)?;
-        let policies = source.optional(&mut section, POLICIES, EvictionPolicies::take)?;
-        let catalog = source.optional(&mut section, CATALOG, Catalog::take)?;
+        source.metadata(&mut section, &mut metadata, Level::SCRIPTS..)?;
         while section == RECORDS {
             source.sound(decode_whole(&source.content, |reader| builder.push_all(reader)))?;
             section = source.section()?;
@@ -428,16 +399,13 @@ impl Snapshot {
         // The totals of the records that were read must be those that the writer counted.
         let totals = source.sound(decode_whole(&source.content, |reader| totals.check(reader)))?;
         source.finish()?;
-        let (users, unread, freed) = (Arc::new(users), Vec::new(), Vec::new());
+        let (unread, freed) = (Vec::new(), Vec::new());
         Ok(Snapshot {
             meta,
             founding,
             members,
-            users,
+            metadata,
             scripts: Arc::new(scripts),
-            libraries: Arc::new(libraries.unwrap_or_default()),
-            policies,
-            catalog: Arc::new(catalog.unwrap_or_default()),
             groups,
             source: followed,
             requests,
@@ -450,7 +418,36 @@ impl Snapshot {
     }
 }
 
+impl SectionWriter<'_> {
+    /// Writes a section for each kind of metadata of these feature levels that is in use.
+    fn metadata(
+        &mut self,
+        metadata: &MetadataSnapshot,
+        levels: impl RangeBounds<Level>,
+    ) -> io::Result<()> {
+        let mut content = Vec::new();
+        for kind in kinds(levels).filter(|kind| !(kind.is_default)(metadata)) {
+            (kind.encode)(metadata, &mut content);
+            self.section(kind.section, &mut content)?;
+        }
+        Ok(())
+    }
+}
+
 impl SectionReader<'_> {
+    /// Reads the metadata of these feature levels, from the current `section` on.
+    fn metadata(
+        &mut self,
+        section: &mut u8,
+        metadata: &mut MetadataSnapshot,
+        levels: impl RangeBounds<Level>,
+    ) -> Result<(), SnapshotError> {
+        for kind in kinds(levels) {
+            self.optional(section, kind.section, |reader| (kind.decode)(metadata, reader))?;
+        }
+        Ok(())
+    }
+
     /// Decodes the current `section` if it is of this `kind`, and then goes on to the next one.
     fn optional<T>(
         &mut self,

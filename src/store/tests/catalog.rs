@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{apply, set, snapshot_bytes};
 use crate::commands::*;
-use crate::store::{OptimisticTransaction, Snapshot, Store, Writer};
+use crate::store::{OptimisticTransaction, Snapshot, Writer, downgrade_metadata};
 use crate::types::groups::{GossipReport, Group, GroupStep};
 use crate::types::{Database, Founding, Level, Outcome, UnixTime};
 
@@ -40,9 +40,9 @@ fn group(id: u64) -> Group {
 /// What the first group tells one at this level.
 fn gossip_report(first: &Writer, level: Level) -> Box<GossipReport> {
     let store = first.store();
-    let (layout, users) = (Arc::unwrap_or_clone(store.layout().unwrap()), store.common(level));
-    let (applied, users) = (store.applied(), Some(users.encode()));
-    Box::new(GossipReport { layout, applied, group: group(1), users })
+    let (layout, applied) = (Arc::unwrap_or_clone(store.layout().unwrap()), store.applied());
+    let metadata = Some(store.metadata().snapshot().encode_copy(level));
+    Box::new(GossipReport { layout, applied, group: group(1), metadata })
 }
 
 /// Two groups. The second one has entered with the metadata for this level.
@@ -141,12 +141,12 @@ fn only_the_metadata_group_changes_the_catalog_and_the_others_copy_it() {
 #[test]
 fn a_group_below_the_level_gets_no_catalog_until_it_has_risen() {
     let [first, mut second] = two_groups(&["a"], Level::STREAMS);
-    let digest = |writer: &Writer, level| writer.store().common_digest(level);
+    let digest = |writer: &Writer, level| writer.store().metadata().copy_digest(level);
     assert_eq!(names(&second), "");
     assert_eq!(digest(&first, Level::STREAMS), digest(&second, Level::STREAMS));
     assert_ne!(digest(&first, Level::NEWEST), digest(&second, Level::NEWEST));
-    let whole = first.store().common(Level::NEWEST).encode();
-    assert_eq!(Store::downgrade_common(whole, Level::STREAMS), "");
+    let whole = first.store().metadata().snapshot().encode_copy(Level::NEWEST);
+    assert_eq!(downgrade_metadata(&whole, Level::STREAMS), "");
 
     // The first group has applied nothing since, so this copy is no newer.
     step(&mut second, GroupStep::Learn(gossip_report(&first, Level::NEWEST)));

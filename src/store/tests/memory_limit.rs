@@ -7,7 +7,9 @@ use crate::commands::*;
 use crate::store::slot::slot_of;
 use crate::store::{Applied, AppliedSizes, Writer};
 use crate::types::libraries::LibraryEffects;
-use crate::types::{ExpireWhen, Expiry, MemoryLimit, Outcome, Payload, ReplyBudget, ReplyFormat};
+use crate::types::{
+    ExpireWhen, Expiry, MemoryLimit, Metadata, Outcome, Payload, ReplyBudget, ReplyFormat,
+};
 use crate::values::geo::{Area, Unit};
 use crate::values::{Kind, Score, StreamId};
 

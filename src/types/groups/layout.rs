@@ -148,13 +148,13 @@ pub struct Layout {
     pub offered: BTreeMap<GroupId, Index>,
     /// The age of this group's copy of the metadata: the time of its source's founding, and an
     /// index of that log.
-    pub users_from: (u64, Index),
+    pub metadata_age: (u64, Index),
     /// The ids of the latest logs that were replaced by restored copies or removed, oldest first.
     pub retired: Vec<u64>,
     /// The highest number of a removed group; 0 if none is removed.
     pub last_removed: GroupId,
     /// The group from whose log this group's copy of the metadata stems.
-    pub users_source: GroupId,
+    pub metadata_source: GroupId,
 }
 
 /// What a node says of its group's applied log.
@@ -166,9 +166,9 @@ pub struct GossipReport {
     pub applied: Index,
     /// The group with its present members.
     pub group: Group,
-    /// The encoded metadata as of `applied`: see `store/groups/common.rs`. From the metadata group
+    /// The encoded metadata as of `applied`: see `store/metadata/copy.rs`. From the metadata group
     /// to one whose copy differs, and from any group to one that has missed a removal.
-    pub users: Option<Bytes>,
+    pub metadata: Option<Bytes>,
 }
 
 byte_form!(struct Owner { group, epoch });
@@ -178,7 +178,7 @@ byte_form!(struct Order { slots, to, rate });
 byte_form!(struct Leaving { attempt, slots, to, stage });
 byte_form!(enum Stage { 0 Copying, 1 Frozen { index, time }, 2 Given });
 byte_form!(struct Arriving { from, attempt, slots, epoch, since, ready });
-byte_form!(struct GossipReport { layout, applied, group, users });
+byte_form!(struct GossipReport { layout, applied, group, metadata });
 
 /// Replaces the tag of [`Ownership`], before the fields that only removals need. So a layout
 /// without removals has the bytes that a program below feature level 8 reads.
@@ -188,7 +188,7 @@ impl ByteForm for Layout {
     fn put(&self, out: &mut Vec<u8>) {
         (self.cluster, self.own).put(out);
         if self.has_removals() {
-            (REMOVALS, (self.last_removed, self.users_source)).put(out);
+            (REMOVALS, (self.last_removed, self.metadata_source)).put(out);
         }
         self.ownership.put(out);
         self.groups.put(out);
@@ -197,7 +197,7 @@ impl ByteForm for Layout {
         self.failure.put(out);
         (self.leaving, self.arriving).put(out);
         self.offered.put(out);
-        self.users_from.put(out);
+        self.metadata_age.put(out);
         self.retired.put(out);
     }
 
@@ -205,11 +205,11 @@ impl ByteForm for Layout {
         let (cluster, own) = ByteForm::take(reader)?;
         let has_removals = reader.rest().first() == Some(&REMOVALS);
         let none = (REMOVALS, (GroupId(0), GroupId::FIRST));
-        let (_, (last_removed, users_source)) =
+        let (_, (last_removed, metadata_source)) =
             if has_removals { ByteForm::take(reader)? } else { none };
         let (ownership, (groups, owners)) = ByteForm::take(reader)?;
         let ((order, order_from), failure) = ByteForm::take(reader)?;
-        let ((leaving, arriving), (offered, (users_from, retired))) = ByteForm::take(reader)?;
+        let ((leaving, arriving), (offered, (metadata_age, retired))) = ByteForm::take(reader)?;
         let layout = Layout {
             cluster,
             own,
@@ -222,10 +222,10 @@ impl ByteForm for Layout {
             leaving,
             arriving,
             offered,
-            users_from,
+            metadata_age,
             retired,
             last_removed,
-            users_source,
+            metadata_source,
         };
         let is_sound = layout.has_removals() == has_removals
             && (layout.ownership != Ownership::Removed || own <= last_removed && has_removals);
@@ -247,7 +247,7 @@ impl Layout {
         groups: BTreeMap<GroupId, Group>,
         owners: SlotMap<Owner>,
     ) -> Layout {
-        let (order, failure, leaving, arriving, offered, users_from) = Default::default();
+        let (order, failure, leaving, arriving, offered, metadata_age) = Default::default();
         let ownership = Ownership::Valid;
         Layout {
             cluster,
@@ -261,10 +261,10 @@ impl Layout {
             leaving,
             arriving,
             offered,
-            users_from,
+            metadata_age,
             retired: Vec::new(),
             last_removed: GroupId(0),
-            users_source: GroupId::FIRST,
+            metadata_source: GroupId::FIRST,
         }
     }
 
@@ -381,7 +381,7 @@ impl Layout {
         let (teller, theirs) = (report.layout.own, &report.layout);
         // This group may be the next to keep the metadata, so it takes no removal without a copy.
         let has_removals = self.lacks_removals_of(theirs);
-        if !self.believes(report) || has_removals && report.users.is_none() {
+        if !self.believes(report) || has_removals && report.metadata.is_none() {
             return next;
         }
         let known = self.groups.get(&teller);
@@ -412,9 +412,9 @@ impl Layout {
             next.take_removals(theirs);
         }
         next.judge_ownership(report);
-        let has_copy = report.users.is_some() && (theirs.keeps_metadata() || has_removals);
+        let has_copy = report.metadata.is_some() && (theirs.keeps_metadata() || has_removals);
         if has_copy && !(self.keeps_metadata() && next.keeps_metadata()) {
-            (next.users_source, next.users_from) =
+            (next.metadata_source, next.metadata_age) =
                 self.metadata_version().max(report.metadata_version());
         }
         next
@@ -484,7 +484,7 @@ mod tests {
         first.admit(group(2));
         let layout = first.for_newcomer(2).unwrap().restored(group(3).founding);
         let mut first =
-            first.after(&GossipReport { layout, applied: 1, group: group(3), users: None });
+            first.after(&GossipReport { layout, applied: 1, group: group(3), metadata: None });
         first.admit(group(2));
         first.admit(group(4));
         let ids: Vec<u64> = first.groups.values().map(|group| group.founding.id).collect();

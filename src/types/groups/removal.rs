@@ -37,8 +37,7 @@ impl Layout {
         theirs.last_removed > self.last_removed || self.remaining().any(|it| theirs.is_removed(it))
     }
 
-    /// The group whose log has the users, the libraries and the eviction policies, and which gives
-    /// new groups their numbers: the one with the lowest number. Never assume [`GroupId::FIRST`].
+    /// The group whose log has the metadata, and which gives new groups their numbers: the one with the lowest number. Never assume [`GroupId::FIRST`].
     pub fn metadata_group(&self) -> GroupId {
         self.remaining().next().unwrap_or(self.own)
     }
@@ -50,7 +49,7 @@ impl Layout {
 
     /// The version of this group's copy, unless it keeps the metadata itself.
     pub fn metadata_version(&self) -> MetadataVersion {
-        (self.users_source, self.users_from)
+        (self.metadata_source, self.metadata_age)
     }
 
     /// This group leaves the cluster with the entry at `index`.
@@ -58,7 +57,7 @@ impl Layout {
         // Its metadata is final, and newer than any copy that another group has.
         if self.keeps_metadata() {
             let founded = self.groups.get(&self.own).map_or(0, |own| own.founding.at_ms);
-            (self.users_source, self.users_from) = (self.own, (founded, index));
+            (self.metadata_source, self.metadata_age) = (self.own, (founded, index));
         }
         (self.ownership, self.order) = (Ownership::Removed, None);
         self.last_removed = self.last_removed.max(self.own);
@@ -93,7 +92,7 @@ impl Layout {
 }
 
 impl GossipReport {
-    /// The version of [`GossipReport::users`].
+    /// The version of [`GossipReport::metadata`].
     pub fn metadata_version(&self) -> MetadataVersion {
         if self.layout.keeps_metadata() {
             return (self.layout.own, (self.group.founding.at_ms, self.applied));

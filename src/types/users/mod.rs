@@ -13,18 +13,16 @@
 mod rules;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use bytes::BufMut;
-use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Index;
 use super::patterns::Patterns;
-use crate::codec::{Malformed, Reader, put_bytes};
+use super::{Index, Level, Metadata, Replicated};
+use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
 
 pub use rules::{
     RuleError, hashed_rule, is_removal_at_node, is_user_name, removal_at_node, split_rules,
@@ -214,11 +212,6 @@ impl Users {
     /// The name of the user that every connection begins with.
     pub const DEFAULT: &str = "default";
 
-    /// True if no user has ever been changed.
-    pub fn are_none(&self) -> bool {
-        self.list.is_empty() && self.lives == 0
-    }
-
     /// The user `name`.
     pub fn get(&self, name: &str) -> Option<Arc<User>> {
         let initial = || (name == Users::DEFAULT).then(|| Arc::clone(&INITIAL));
@@ -286,17 +279,29 @@ impl Users {
     pub fn delete(&mut self, name: &str) -> bool {
         name != Users::DEFAULT && self.list.remove(name).is_some()
     }
+}
 
-    /// A digest by which replicas compare their users.
-    pub fn digest(&self) -> u64 {
-        let mut bytes = Vec::new();
-        self.encode(&mut bytes);
-        xxh3_64(&bytes)
+impl Metadata for Users {
+    const LEVEL: Level = Level::USERS;
+    const TRIGGERS_GOSSIP: bool = true;
+
+    /// The index of [`Replicated::wait_for`]; 0 if the users are known.
+    type Local = AtomicU64;
+
+    fn digest(&self) -> u64 {
+        xxh3_64(&self.to_bytes())
     }
 
+    /// Users have limits of their own.
+    fn memory(&self) -> usize {
+        0
+    }
+}
+
+impl ByteForm for Users {
     /// Appends the byte form: number of lives u64, count u32; then for each user its life u64, its
     /// name and its rules, both behind their lengths u32.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.lives);
         out.put_u32_le(self.list.len() as u32);
         for (name, user) in &self.list {
@@ -306,11 +311,7 @@ impl Users {
         }
     }
 
-    /// Reads what [`Users::encode`] has written.
-    ///
-    /// # Errors
-    /// If the bytes hold no users in order.
-    pub fn decode(reader: &mut Reader<'_>) -> Result<Users, Malformed> {
+    fn take(reader: &mut Reader<'_>) -> Result<Users, Malformed> {
         let mut list = BTreeMap::<Arc<str>, Arc<User>>::new();
         let lives = reader.u64("lives of users")?;
         for _ in 0..reader.count(16, "users")? {
@@ -331,96 +332,43 @@ impl Users {
         }
         // Without users there is nothing to be written.
         let users = Users { list, lives };
-        if users.are_none() { Err(Malformed("users")) } else { Ok(users) }
+        if users.is_default() { Err(Malformed("users")) } else { Ok(users) }
     }
 }
 
 /// The users as of the last applied entry, which every session of a node reads.
-#[derive(Clone, Default)]
-pub struct SharedUsers(Arc<Shared>);
+pub type SharedUsers = Arc<Replicated<Users>>;
 
-#[derive(Default)]
-struct Shared {
-    users: RwLock<Arc<Users>>,
-    /// Grows with each change, so that a session that looks at this number alone misses none.
-    revision: AtomicU64,
-    /// See [`SharedUsers::wait_for`]; 0 if the users are known.
-    awaited: AtomicU64,
-    /// The revision for which the digest was asked last, and the digest.
-    digest: Mutex<Option<(u64, u64)>>,
-}
-
-impl SharedUsers {
-    /// The users at this moment.
-    pub fn get(&self) -> Arc<Users> {
-        Arc::clone(&self.0.users.read())
-    }
-
-    /// The number of changes so far. Ask for it before [`SharedUsers::get`]: then a change in
-    /// between is seen as a new one.
-    pub fn revision(&self) -> u64 {
-        // Pairs with the release in `set`: whoever sees the number sees the users.
-        self.0.revision.load(Ordering::Acquire)
-    }
-
-    /// See [`Users::digest`]. It is computed once for each change, not for each checkpoint of the
-    /// log. Only the thread that changes the users may ask.
-    pub fn digest(&self) -> u64 {
-        let (revision, mut latest) = (self.revision(), self.0.digest.lock());
-        match *latest {
-            Some((known, digest)) if known == revision => digest,
-            _ => latest.insert((revision, self.get().digest())).1,
-        }
-    }
-
+impl Replicated<Users> {
     /// The users are not known before the log is applied up to `index`, because it may hold a later
     /// change; with `Index::MAX` not before somebody knows that index.
     pub fn wait_for(&self, index: Index) {
-        self.0.awaited.store(index, Ordering::Relaxed);
-        self.0.revision.fetch_add(1, Ordering::Release);
+        self.local.store(index, Ordering::Relaxed);
+        self.advance_revision();
     }
 
     /// True while nobody knows up to which index the log must be applied.
     pub fn waits_for_all(&self) -> bool {
-        self.0.awaited.load(Ordering::Relaxed) == Index::MAX
+        self.local.load(Ordering::Relaxed) == Index::MAX
     }
 
     /// True unless the users may be older than those that the node has had before.
     pub fn are_known(&self) -> bool {
-        self.0.awaited.load(Ordering::Relaxed) == 0
+        self.local.load(Ordering::Relaxed) == 0
     }
 
     /// The log is applied up to `index`.
     pub fn applied(&self, index: Index) {
-        if !self.are_known() && index >= self.0.awaited.load(Ordering::Relaxed) {
+        if !self.are_known() && index >= self.local.load(Ordering::Relaxed) {
             self.complete();
         }
     }
 
     /// This node has all that the cluster knew when the node joined it.
     pub fn complete(&self) {
-        self.0.awaited.store(0, Ordering::Relaxed);
+        self.local.store(0, Ordering::Relaxed);
         // Sessions look again.
-        self.0.revision.fetch_add(1, Ordering::Release);
-    }
-
-    /// Replaces the users.
-    pub fn set(&self, users: Arc<Users>) {
-        *self.0.users.write() = users;
-        self.0.revision.fetch_add(1, Ordering::Release);
-    }
-
-    /// Changes the users; all of them are copied only if somebody has them in hand.
-    pub fn change<T>(&self, change: impl FnOnce(&mut Users) -> T) -> T {
-        let result = change(Arc::make_mut(&mut self.0.users.write()));
-        self.0.revision.fetch_add(1, Ordering::Release);
-        result
-    }
-}
-
-impl fmt::Debug for SharedUsers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("SharedUsers").field(&self.revision()).finish()
+        self.advance_revision();
     }
 }
 

@@ -175,11 +175,11 @@ proptest! {
         for (name, rule) in rules {
             let _ = users.change(&name, [rule.as_bytes()]);
         }
-        prop_assume!(!users.are_none());
+        prop_assume!(!users.is_default());
         let mut bytes = Vec::new();
-        users.encode(&mut bytes);
+        users.put(&mut bytes);
         let mut reader = Reader::new(&bytes);
-        prop_assert_eq!(Users::decode(&mut reader), Ok(users));
+        prop_assert_eq!(Users::take(&mut reader), Ok(users));
         prop_assert!(reader.is_empty());
     }
 }

@@ -62,5 +62,5 @@ fn check(layout: &Layout, all: &BTreeMap<GroupId, &Held>) -> Result<(), String> 
 
 fn gossip_report(held: &Held) -> Option<GossipReport> {
     let group = held.layout.groups.get(&held.layout.own)?.clone();
-    Some(GossipReport { layout: held.layout.clone(), applied: held.index, group, users: None })
+    Some(GossipReport { layout: held.layout.clone(), applied: held.index, group, metadata: None })
 }

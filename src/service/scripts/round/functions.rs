@@ -14,7 +14,7 @@ use crate::types::glob::Glob;
 use crate::types::libraries::{
     BYTES_MAX, FUNCTIONS_MAX, Function, LIBRARIES_MAX, Libraries, Library, LibraryChange,
 };
-use crate::types::{Database, Level, Rejected};
+use crate::types::{Database, Level, Metadata, Rejected};
 
 /// The longest name of a library or a function.
 const NAME_BYTES_MAX: usize = 256;
@@ -78,15 +78,15 @@ impl Round {
         let libraries = self.with(|it| it.transaction.libraries());
         let (reply, bytes) = match step {
             LibraryStep::List { pattern, with_code } => {
-                (list(&libraries, pattern.as_deref(), *with_code), libraries.bytes())
+                (list(&libraries, pattern.as_deref(), *with_code), libraries.memory())
             }
             // An older node could not restore the payload of Redis.
             LibraryStep::Dump if caller.level < Level::RDB => {
-                (Reply::Bulk(libraries.dump()), libraries.bytes())
+                (Reply::Bulk(libraries.dump()), libraries.memory())
             }
             LibraryStep::Dump => {
                 let codes = libraries.iter().map(|library| &library.code[..]);
-                (Reply::Bulk(payload::dump_libraries(codes)), libraries.bytes())
+                (Reply::Bulk(payload::dump_libraries(codes)), libraries.memory())
             }
             _ if self.with(|it| it.transaction.is_following()) => {
                 self.with(|it| it.check_fresh())?;

@@ -13,7 +13,7 @@ use crate::testing::sim::node::sweeps::Nobody;
 use crate::testing::sim::plan::Plan;
 use crate::testing::sim::world::World;
 use crate::types::libraries::LibraryEffects;
-use crate::types::{Entry, Level, Outcome, Payload};
+use crate::types::{Entry, Level, Metadata, Outcome, Payload};
 
 /// The lowest bound of a node, in bytes. Each further node has a tenth more.
 const MEMORY_MAX: u64 = 60_000;

@@ -14,8 +14,8 @@ use crate::testing::sim::report::Report;
 use crate::testing::sim::state::RequestState;
 use crate::testing::sim::trace::mix;
 use crate::testing::sim::world::{SKEW_MICROS, World};
-use crate::types::Level;
 use crate::types::groups::{GroupStep, Layout, Order, SlotRange, SlotSet, Stage};
+use crate::types::{Level, Metadata};
 
 /// The time that new groups need to enter the cluster if no fault strikes.
 const ENTRY: Duration = Duration::from_secs(2);

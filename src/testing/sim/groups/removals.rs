@@ -91,7 +91,7 @@ impl Federation {
         if let Some((slots, _)) = after.owners.runs().find(|(_, it)| after.is_removed(it.group)) {
             self.fail("no slot belongs to a removed group", format!("group {place}: {slots}"));
         }
-        let metadata = self.ownership.states[place].store().common_digest(Level::NEWEST);
+        let metadata = self.ownership.states[place].store().metadata().copy_digest(Level::NEWEST);
         if before.ownership == Ownership::Valid && after.ownership == Ownership::Removed {
             self.coverage.count("groups removed");
             self.check_not_needed(place, after);

@@ -71,8 +71,8 @@ fn spoil_step(mutant: Mutant, store: &Store, layout: &Layout, step: GroupStep) -
         (Mutant::MetadataLeftBehind, GroupStep::Learn(report))
             if layout.lacks_removals_of(&report.layout) =>
         {
-            let users = Some(store.common(Level::NEWEST).encode());
-            let report = GossipReport { users, ..GossipReport::clone(report) };
+            let metadata = Some(store.metadata().snapshot().encode_copy(Level::NEWEST));
+            let report = GossipReport { metadata, ..GossipReport::clone(report) };
             return Some(GroupStep::Learn(Box::new(report)).command().to_vec());
         }
         _ => return None,
@@ -89,7 +89,7 @@ fn forged(layout: &Layout, teller: GroupId, slots: SlotRange, epoch: u64) -> Opt
         layout: theirs,
         applied: 0,
         group,
-        users: None,
+        metadata: None,
     })))
 }
 

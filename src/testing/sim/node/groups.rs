@@ -212,10 +212,9 @@ impl GroupNode for Turn<'_> {
 }
 
 /// The numbers whose change wakes the thread.
-fn revisions(process: &Process) -> (u64, u64, u64, Term) {
+fn revisions(process: &Process) -> (u64, u64, Term) {
     let store = process.writer.store();
-    let catalog = store.catalog().digest();
-    (store.layout_revision(), store.users().revision(), catalog, process.writer.applied().term)
+    (store.layout_revision(), store.metadata().gossip_revision(), process.writer.applied().term)
 }
 
 impl World {

@@ -71,7 +71,7 @@ pub struct GroupThread {
     /// The true time of its next turn.
     pub turn_at: Option<Now>,
     /// The revisions of layout and users, and the applied term, at its latest turn, …
-    pub seen: (u64, u64, u64, Term),
+    pub seen: (u64, u64, Term),
     /// … and the moment at which they last changed, on the node's clock.
     pub seen_since: Now,
     /// The moment at which a mutant first saw each transaction.
