@@ -38,7 +38,6 @@
 //! | `connection` | what commands see and change of one connection |
 //! | `command` | the table, and the commands that need no store |
 //! | `admission` | whether a client may call a command now |
-//! | `search` | the replies to the commands that read an index |
 //! | `replicated` | the commands of a source's replication stream as operations |
 //! | `scripting` | what a session hands to the interpreter of scripts |
 //! | `session` | the pipeline of one client: its runs and its transaction |
@@ -94,7 +93,6 @@ mod connection;
 mod framing;
 mod replicated;
 mod scripting;
-mod search;
 mod server;
 mod session;
 
@@ -103,8 +101,8 @@ pub use admission::http::Visit;
 pub use command::Migration;
 pub use command::{
     BlockingPop, ClientKind, ClusterPosition, HotKeysOptions, HotKeysQuestion, LibraryStep,
-    MODULES, Position, Question, Queued, Reach, ScriptCall, SearchCall, SearchKind, SearchQuery,
-    Step, Unblocked, Victims,
+    MODULES, Position, Question, Queued, Reach, ScriptCall, SearchCall, SearchQuery, Step,
+    Unblocked, Victims,
 };
 pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine, SlowCall};
 pub use connection::state::{Account, MoveNotice, Profile};
@@ -119,7 +117,6 @@ pub use scripting::caller::{Caller, Permits, ScriptConn, Target};
 pub use scripting::forward::ForwardedEnd;
 pub use scripting::job::{Job, JobEnd, ReadConsistency};
 pub use scripting::values::result_bytes;
-pub use search::reply as search_reply;
 pub use server::access::{Access, Reason};
 pub use server::event_classes::EventClasses;
 pub use server::info::{Awaited, Limits, Password, REDIS_VERSION, ServerInfo};

@@ -1,6 +1,6 @@
 //! Search: the definitions of indexes, indexes as data structures, and the queries that read them.
 //! All of it is pure. The store feeds the indexes (`store/indexes`), and the node's threads run the
-//! queries.
+//! queries. The FT commands are in `commands/search`.
 //!
 //! | module | holds |
 //! |---|---|
@@ -16,7 +16,6 @@
 //! | `words` | the reader of a command's arguments |
 //! | `schema` | the definition of an index, and the words of FT.CREATE |
 //! | `query` | the query language: its tree, its parser, FT.EXPLAIN |
-//! | `request` | the commands that read an index, and their results |
 //! | `catalog` | all definitions, and their aliases |
 
 pub mod aggregate;
@@ -27,7 +26,6 @@ mod error;
 pub mod expression;
 pub mod index;
 pub mod query;
-pub mod request;
 pub mod schema;
 pub mod shared;
 pub mod text;
@@ -40,5 +38,4 @@ pub use catalog::Catalog;
 pub use error::Error;
 pub use index::{Index, KeyScope};
 pub use query::Query;
-pub use request::{Partial, SearchRequest, SearchResponse};
 pub use schema::Definition;

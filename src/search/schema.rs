@@ -11,7 +11,7 @@
 mod field;
 mod language;
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;
 mod vector;
 
 use std::collections::BTreeSet;

@@ -3,9 +3,21 @@
 use std::time::Duration;
 
 use crate::clock::Now;
+use crate::commands::SearchCaller;
 use crate::search::Cursors;
+use crate::search::aggregate::CursorOwner;
 use crate::service::{SearchContext, SearchEnd, SearchJob, SearchProgress};
 use crate::store::Store;
+
+/// A client at a node without cursors. A cursor that it opens is lost.
+pub fn caller(is_resp3: bool) -> SearchCaller<'static> {
+    SearchCaller {
+        is_resp3,
+        cursor_owner: &|index| CursorOwner { user: "default".into(), index: index.to_vec().into() },
+        cursors: &|| Box::new(Box::new(Cursors::new(0, usize::MAX))),
+        now_ms: &|| 0,
+    }
+}
 
 /// Brings all indexes up to date, and runs a job at the moment of its beginning.
 pub fn run_at_once(mut job: SearchJob, store: &Store, now: Now) -> SearchEnd {

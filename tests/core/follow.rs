@@ -4,9 +4,7 @@
 use bytes::Bytes;
 use nodesync::clock::Now;
 use nodesync::codec::ByteForm;
-use nodesync::commands::{
-    CatalogChange, ChangeCatalog, Command, DeleteExpired, Evict, FollowStep, Get,
-};
+use nodesync::commands::{ChangeCatalog, Command, DeleteExpired, Evict, FollowStep, FtCreate, Get};
 use nodesync::protocol::{Reply, SearchQuery, ServerInfo, Translator};
 use nodesync::psync::{Position, Resync};
 use nodesync::rdb::{Content, Item, Key};
@@ -197,7 +195,7 @@ fn a_query_does_not_answer_from_a_part_of_a_copy() {
     log.writer.derive_indexes();
     log.streaming();
     let words = ["docs", "SCHEMA", "n", "TAG"].map(str::as_bytes).into();
-    assert_eq!(log.run(ChangeCatalog { change: CatalogChange::Create { words } }), Outcome::Done);
+    assert_eq!(log.run(ChangeCatalog::new(FtCreate { words })), Outcome::Done);
     let search = |log: &Log| {
         let store = log.writer.store();
         let words = ["FT.SEARCH", "docs", "*"].map(Bytes::from).into();

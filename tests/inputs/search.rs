@@ -8,10 +8,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use nodesync::codec::ByteForm;
-use nodesync::search::{
-    Budget, Definition, Error, Index, KeyScope, Partial, SearchRequest, SearchResponse,
+use nodesync::commands::{
+    IndexShard, ParsedRequest, SearchRequest, SearchResponse, SearchTarget, search_row,
 };
+use nodesync::search::{Budget, Definition, Error, Index, KeyScope};
+use nodesync::testing::search::caller;
 use nodesync::types::{Record, UnixTime, Version};
 use nodesync::values::Listed;
 use nodesync::values::json::Json;
@@ -66,20 +69,24 @@ pub fn run(case: &Case<'_>) -> bool {
     let [schema, command]: [Vec<_>; 2] = [words(), words()];
     let Ok(definition) = Definition::parse(&schema).map(Arc::new) else { return false };
     assert_eq!(Definition::from_bytes(&definition.to_bytes()).as_ref(), Ok(&*definition));
-    let parse = || SearchRequest::parse(&command, &definition);
-    let (Ok(alone), Ok(split)) = (parse().map(SearchRequest::alone), parse()) else { return false };
-    if let Some(Ok(foreign)) = lines.next().map(Partial::from_bytes) {
-        _ = split.merge(vec![foreign], &mut budget());
+    let requests = [true, false].map(|is_single| parse(&command, &definition, is_single));
+    let [Ok(alone), Ok(split)] = requests else { return false };
+    if let Some(foreign) = lines.next().map(Bytes::copy_from_slice) {
+        _ = split.merge_encoded(&[foreign], &caller(false), &mut budget());
     }
     let index = index(&definition);
-    let whole = respond(&alone, &index, 1);
+    let whole = respond(&*alone, &index, 1);
     // Both groups have the whole index here, so FT.INFO counts it twice.
-    if let (Ok(whole), Ok(merged)) = (&whole, respond(&split, &index, 2))
-        && !matches!(whole, SearchResponse::Info(..))
+    if let (Ok(whole), Ok(merged)) = (&whole, respond(&*split, &index, 2))
+        && !command[0].eq_ignore_ascii_case(b"ft.info")
     {
         assert_eq!(*whole, merged);
     }
-    whole.map(|response| nodesync::protocol::search_reply(response, true)).is_ok()
+    whole.is_ok()
+}
+
+fn parse(words: &[&[u8]], definition: &Arc<Definition>, is_single_shard: bool) -> ParsedRequest {
+    search_row(words[0])?.parse(words, SearchTarget { definition, is_single_shard })
 }
 
 fn budget() -> Budget<'static> {
@@ -96,24 +103,22 @@ fn index(definition: &Arc<Definition>) -> Index {
 }
 
 fn partial(
-    request: &SearchRequest,
+    request: &dyn SearchRequest,
     index: &Index,
     is_own: &dyn Fn(&[u8]) -> bool,
-) -> Result<Vec<u8>, Error> {
+) -> Result<Bytes, Error> {
     let scope = KeyScope { may_read: Some(is_own), slots: None };
-    request.run(index, &scope, 1.0, &mut budget()).map(|partial| partial.to_bytes().into())
+    request.run_encoded(&IndexShard { index, scope: &scope, progress: 1.0 }, &mut budget())
 }
 
 fn respond(
-    request: &SearchRequest,
+    request: &dyn SearchRequest,
     index: &Index,
     group_count: u8,
 ) -> Result<SearchResponse, Error> {
-    let partials = (0..group_count).map(|group| {
-        let bytes = partial(request, index, &|key| key[0] % group_count == group)?;
-        Ok(Partial::from_bytes(&bytes).unwrap())
-    });
-    request.merge(partials.collect::<Result<_, Error>>()?, &mut budget())
+    let partial = |group| partial(request, index, &|key| key[0] % group_count == group);
+    let partials = (0..group_count).map(partial).collect::<Result<Vec<_>, _>>()?;
+    request.merge_encoded(&partials, &caller(true), &mut budget())
 }
 
 pub fn seeds() -> Seeds {
@@ -130,9 +135,9 @@ pub fn seeds() -> Seeds {
         let words: Vec<_> = command.split('\t').map(str::as_bytes).collect();
         // Scores and the figures of FT.INFO would change the corpus with each change of the index.
         let is_stable = ["tags", "aggregate", "reducers", "tag-values"].contains(&name);
-        let request = SearchRequest::parse(&words, &definition).ok().filter(|_| is_stable);
+        let request = parse(&words, &definition, false).ok().filter(|_| is_stable);
         let foreign =
-            request.map(|it| partial(&it, &index(&definition), &|key| key == b"a").unwrap());
+            request.map(|it| partial(&*it, &index(&definition), &|key| key == b"a").unwrap());
         let lines = [schema.as_bytes(), command.as_bytes(), &foreign.unwrap_or_default()];
         (name.to_owned(), lines.join(&b'\n'))
     };

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::json_text::{bytes_of, field, name, text};
 use crate::client::encode;
-use crate::commands::CatalogChange;
+use crate::commands::{CatalogChange, FtAliasAdd, FtCreate};
 use crate::search::Catalog;
 
 /// The name of each command, with its field in JSON.
@@ -55,11 +55,9 @@ pub fn command_of(object: &Map<String, Value>) -> Option<Result<Vec<Vec<u8>>, St
 pub fn add(command: &[Vec<u8>], catalog: &mut Catalog) -> Option<Result<(), String>> {
     let (name, arguments) = command.split_first()?;
     let is = |(command, _): (&str, &str)| name.eq_ignore_ascii_case(command.as_bytes());
-    let change = match arguments {
-        _ if is(CREATE) => {
-            CatalogChange::Create { words: arguments.iter().map(Vec::as_slice).collect() }
-        }
-        [alias, index] if is(ALIAS) => CatalogChange::AddAlias { alias, index },
+    let change: CatalogChange<'_> = match arguments {
+        _ if is(CREATE) => FtCreate { words: arguments.iter().map(Vec::as_slice).collect() }.into(),
+        [alias, index] if is(ALIAS) => FtAliasAdd { alias, index }.into(),
         _ if is(ALIAS) => return Some(Err("an alias has its name, and that of its index".into())),
         _ => return None,
     };

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Now;
 use crate::commands::Command;
-use crate::protocol::{Question, SearchKind, Work};
+use crate::protocol::{Question, Work};
 
 /// The end of the current CLIENT PAUSE, and what it holds back.
 #[derive(Default)]
@@ -54,7 +54,7 @@ impl Pause {
                 (true, true)
             }
             Work::Ask(Question::Migrate(_)) => (true, true),
-            Work::Ask(Question::Search(call)) => (call.kind == SearchKind::DropWithDocuments, true),
+            Work::Ask(Question::Search(call)) => (call.row.is_write(), true),
             Work::Ask(Question::Unpause) => (false, false),
             Work::Read | Work::ReadLocal | Work::Ask(_) => (false, true),
             Work::Wait

@@ -55,11 +55,12 @@ pub use question::Migration;
 pub use question::{ClientKind, HotKeysOptions, HotKeysQuestion, Question, Unblocked, Victims};
 pub use reach::Reach;
 pub(super) use rights::{Denied, check, check_patterns};
-pub use search_call::{SearchCall, SearchKind, SearchQuery};
+pub(super) use search::variant;
+pub use search_call::{SearchCall, SearchQuery};
 pub(super) use sentinel::is_open_for_discovery;
 pub(super) use spec::{CommandSpec, Handler, Response, TransactionStep, WITH_WORDS};
 pub use step::{LibraryStep, Queued, ScriptCall, Step};
-pub(super) use table::{TABLE, find, variant};
+pub(super) use table::{TABLE, find};
 
 #[cfg(test)]
 mod tests;

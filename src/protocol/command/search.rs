@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::commands::table::{Args, Reply};
+use crate::commands::{DROP_DOCUMENTS_ROWS, SearchRow, drop_documents_row, search_row};
 use crate::protocol::command::connection::ask;
 use crate::protocol::command::question::Question;
 use crate::protocol::command::rights::key_patterns;
-use crate::protocol::command::search_call::{SearchCall, SearchKind, SearchQuery};
-use crate::protocol::command::spec::{CommandSpec, Handled};
+use crate::protocol::command::search_call::{SearchCall, SearchQuery};
+use crate::protocol::command::spec::{CommandSpec, Handled, Handler};
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::framing::Protocol;
 use crate::types::{Consistency, Database, KeyAccess};
@@ -17,36 +18,27 @@ use crate::types::{Consistency, Database, KeyAccess};
 /// The longest command. Each group gets a copy of it.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 
-/// FT.SEARCH, FT.AGGREGATE, FT.INFO, FT.TAGVALS, FT.EXPLAIN and FT.EXPLAINCLI.
-pub fn query(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> Handled {
-    call(SearchKind::Query, args, conn, table)
+static DROP_DOCUMENTS: [CommandSpec; 2] =
+    [table_row(&DROP_DOCUMENTS_ROWS[0]), table_row(&DROP_DOCUMENTS_ROWS[1])];
+
+/// A command of search as the table of all commands holds it.
+pub const fn table_row(row: &SearchRow) -> CommandSpec {
+    row.served_by(Handler::Access(call))
 }
 
-/// `FT._LIST`
-pub fn list(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> Handled {
-    call(SearchKind::List, args, conn, table)
+/// The row that serves a request whose name has found `spec`.
+#[inline]
+pub fn variant(spec: &'static CommandSpec, args: Args<'_>) -> &'static CommandSpec {
+    drop_documents_row(spec.name, args).map_or(spec, |position| &DROP_DOCUMENTS[position])
 }
 
-/// `FT.CURSOR READ|DEL index cursor [COUNT count]`
-pub fn cursor(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> Handled {
-    call(SearchKind::Cursor, args, conn, table)
-}
-
-/// `FT.DROPINDEX index DD`, and `FT.DROP index`
-pub fn drop_with_documents(
-    args: Args<'_>,
-    conn: &mut ConnState,
-    table: &'static [CommandSpec],
-) -> Handled {
-    call(SearchKind::DropWithDocuments, args, conn, table)
-}
-
-fn call(kind: SearchKind, args: Args<'_>, conn: &ConnState, table: &[CommandSpec]) -> Handled {
+fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> Handled {
     if args.end() > REQUEST_BYTES_MAX {
         let text = format!("ERR a command of search may have at most {REQUEST_BYTES_MAX} bytes");
         return Err(Reply::error(text));
     }
-    let deletes = kind == SearchKind::DropWithDocuments;
+    let row = search_row(args.at(0)).map_err(|error| Reply::error(error.0))?;
+    let deletes = row.is_write();
     // The client would not expect to lose keys of another database.
     if deletes && conn.profile.database != Database::ZERO {
         return Err(Reply::error("ERR the documents of an index are in database 0: select it"));
@@ -64,5 +56,5 @@ fn call(kind: SearchKind, args: Args<'_>, conn: &ConnState, table: &[CommandSpec
     let words = args.rest(0).map(Bytes::copy_from_slice).collect();
     let query = SearchQuery { words, readable, is_strong: deletes || !is_eventual };
     let is_resp3 = conn.profile.protocol == Protocol::Resp3;
-    ask(Question::Search(Arc::new(SearchCall { query, kind, user, deletable, is_resp3 })))
+    ask(Question::Search(Arc::new(SearchCall { query, row, user, deletable, is_resp3 })))
 }

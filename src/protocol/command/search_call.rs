@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use crate::codec::byte_form;
+use crate::commands::SearchRow;
 use crate::protocol::connection::state::Account;
 
 /// A command of search, as each group gets it.
@@ -24,27 +25,14 @@ byte_form!(struct SearchQuery { words, readable, is_strong });
 pub struct SearchCall {
     /// The command.
     pub query: SearchQuery,
-    /// What it needs.
-    pub kind: SearchKind,
+    /// Its row.
+    pub row: &'static SearchRow,
     /// The client's user, who owns its cursors.
     pub user: Account,
     /// The patterns of the keys that it may delete. `None` for all keys.
     pub deletable: Option<Vec<Bytes>>,
     /// True if the reply has the shape of RESP3.
     pub is_resp3: bool,
-}
-
-/// What a command of search needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SearchKind {
-    /// The index that its second word names.
-    Query,
-    /// The catalog: FT._LIST.
-    List,
-    /// The cursors of this node: FT.CURSOR.
-    Cursor,
-    /// The keys in the index, to delete them: FT.DROPINDEX with DD, and FT.DROP.
-    DropWithDocuments,
 }
 
 impl SearchQuery {

@@ -1,7 +1,7 @@
 //! The table: a row for each command, and the lookup by name.
 //!
-//! `commands` has the rows of the commands on data, and each group of the others has a file here.
-//! Rows may stand in any order, and a subcommand such as `client|id` in any file.
+//! `commands` has the rows of the commands on data and on indexes. Each other group has a file
+//! here. Rows may stand in any order, and a subcommand such as `client|id` in any file.
 
 mod acl;
 mod client;
@@ -9,17 +9,15 @@ mod cluster;
 mod connection;
 mod pubsub;
 mod scripting;
-mod search;
 mod sentinel;
 mod server;
 mod subcommands;
 mod transactions;
 
-pub use self::search::variant;
-use super::catalog;
 use super::spec::{CommandSpec, Handler};
-use crate::commands::ROWS;
+use super::{catalog, search};
 use crate::commands::table::{ABOUT, LOCAL, NO_KEY, Parser};
+use crate::commands::{ROWS, SEARCH_ROWS};
 
 /// The rows of the commands that need no store. Names, arities, flags and key specifications are
 /// Redis 7's, because clients read them with COMMAND.
@@ -36,7 +34,6 @@ const GROUPS: &[&[CommandSpec]] = &[
     scripting::FUNCTION,
     scripting::SCRIPTING,
     scripting::SCRIPTS,
-    search::SEARCH,
     sentinel::SENTINEL,
     server::SERVER,
     subcommands::COMMAND,
@@ -100,6 +97,14 @@ const fn gather(are_subcommands: bool, rows: &mut [CommandSpec]) -> usize {
             files = other_files;
         }
         families = others;
+    }
+    let mut files = SEARCH_ROWS;
+    while let [file, others @ ..] = files {
+        let mut rest = *file;
+        while let [row, later @ ..] = rest {
+            (count, rest) = (insert(search::table_row(row), are_subcommands, rows, count), later);
+        }
+        files = others;
     }
     count
 }

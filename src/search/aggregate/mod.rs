@@ -35,7 +35,7 @@ mod result;
 mod rows;
 mod sum;
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;
 
 pub use clauses::Clauses;
 pub use cursors::{CURSORS_MAX, CursorOptions, CursorOwner, CursorRead, Cursors};

@@ -10,6 +10,7 @@ use super::matches::{Matches, Order};
 use super::options::{KeyScope, Options};
 use super::scores::scores;
 use super::table::RECORD_WORK;
+use crate::codec::{ByteForm, Malformed, Reader};
 use crate::search::query::{Knn, Query};
 use crate::search::schema::FieldId;
 use crate::search::shared::Union;
@@ -43,6 +44,28 @@ pub struct Misfits {
     pub count: usize,
     /// The lowest of them that the scope may read, with the reason.
     pub first: Option<(Bytes, Error)>,
+}
+
+impl Misfits {
+    /// Adds those of another field or group. The lowest key stays, so the order does not matter.
+    pub fn add(&mut self, other: &Misfits) {
+        self.count = self.count.saturating_add(other.count);
+        let firsts = [self.first.take(), other.first.clone()].into_iter().flatten();
+        self.first = firsts.min_by(|a, b| a.0.cmp(&b.0));
+    }
+}
+
+impl ByteForm for Misfits {
+    fn put(&self, out: &mut Vec<u8>) {
+        let first = self.first.as_ref().map(|(key, reason)| (key.clone(), reason.to_string()));
+        (self.count as u64, first).put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Misfits, Malformed> {
+        let (count, first) = <(u64, Option<(Bytes, String)>)>::take(reader)?;
+        let first = first.map(|(key, reason)| (key, Error::new(reason)));
+        Ok(Misfits { count: usize::try_from(count).unwrap_or(usize::MAX), first })
+    }
 }
 
 impl Index {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Activity, Next, SessionDriver, administered, layout_revision};
-use crate::commands::{ChangeCatalog, Command, Del};
-use crate::protocol::{Reply, SearchCall, SearchKind};
+use crate::commands::{Command, Del, FtDropIndex, SearchHandler};
+use crate::protocol::{Reply, SearchCall};
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::ForwardedRequest;
 use crate::service::node_view::NodeView;
@@ -38,8 +38,8 @@ impl SessionDriver {
         view: &impl NodeView,
         call: Arc<SearchCall>,
     ) -> Option<Next> {
-        let request = match call.kind {
-            SearchKind::Cursor => None,
+        let request = match call.row.handler {
+            SearchHandler::Local(_) => None,
             _ if layout_revision(view) > 0 => {
                 Some(Request::Forwarded(ForwardedRequest::Search(Arc::clone(&call))))
             }
@@ -82,7 +82,7 @@ impl SessionDriver {
                 }
             },
             Searching::Deleting { keys, index, is_asked: false, .. } if keys.is_empty() => {
-                let drop = ChangeCatalog::drop_index(index).to_vec();
+                let drop = FtDropIndex::command(index).to_vec();
                 self.ask(Activity::Administer(1), Request::Write(drop.into()))
             }
             Searching::Deleting { keys, is_asked: is_asked @ false, .. } => {

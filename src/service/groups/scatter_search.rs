@@ -18,9 +18,9 @@ use super::calls::{Context, Ended, Purpose, retry_pause};
 use super::message::{Body, Call};
 use crate::clock::Now;
 use crate::codec::ByteForm;
-use crate::protocol::{Reply, SearchCall, SearchKind, SearchQuery, search_reply};
-use crate::search::SearchResponse;
-use crate::service::search::{Share, query_time, unknown_index};
+use crate::commands::SearchHandler;
+use crate::protocol::{Reply, SearchCall, SearchQuery};
+use crate::service::search::{Share, query_time};
 use crate::service::{Answer, Answers, ReplyTo};
 use crate::store::Store;
 use crate::types::groups::SlotSet;
@@ -115,7 +115,8 @@ impl ScatterSearch {
         self.rounds += 1;
         if self.needs_definition {
             let group = cx.hints.metadata_group();
-            let index = (self.call.kind != SearchKind::List).then(|| query.index().to_vec().into());
+            let names_index = matches!(self.call.row.handler, SearchHandler::Index(_));
+            let index = names_index.then(|| query.index().to_vec().into());
             // An eventual session reads its own group without a ReadIndex.
             let is_local = group == cx.hints.own() && !query.is_strong;
             let found = match cx.hints.level(group) {
@@ -154,12 +155,17 @@ impl ScatterSearch {
 
     /// Takes the end of a call. Returns the client's answer if that is known now.
     fn take(&mut self, cx: &mut Context<'_>, ended: Ended) -> Option<Answer> {
+        let handler = self.call.row.handler;
         match ended {
-            Ok(Body::Definitions(names)) if self.call.kind == SearchKind::List => {
-                return Some(reply(search_reply(SearchResponse::Names(names), self.call.is_resp3)));
+            Ok(Body::Definitions(names)) if let SearchHandler::Names(list) = handler => {
+                return Some(reply(list(&names)));
             }
-            Ok(Body::Definitions(found)) if found.is_empty() => {
-                return Some(reply(unknown_index(&self.call.query)));
+            Ok(Body::Definitions(found))
+                if found.is_empty()
+                    && let SearchHandler::Index(handler) = handler =>
+            {
+                let error = (handler.unknown_index)(self.call.query.index());
+                return Some(reply(Reply::error(error.0)));
             }
             Ok(Body::Definitions(found)) => {
                 if self.parts.first() != found.first() {

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::cursors::{self, cursor_time};
 use super::key_filter::KeyFilter;
 use super::readiness::{Obstacle, Readiness, Share};
 use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::protocol::{Reply, SearchCall, SearchKind, SearchQuery, search_reply};
-use crate::search::{
-    Budget, Cursors, Definition, Error, KeyScope, Partial, SearchRequest, SearchResponse,
+use crate::commands::{
+    IndexHandler, IndexShard, SearchCaller, SearchHandler, SearchRequest, SearchResponse,
+    SearchTarget, decode_query_part, search_row,
 };
+use crate::protocol::{Reply, SearchCall, SearchQuery};
+use crate::search::aggregate::CursorOwner;
+use crate::search::words::Words;
+use crate::search::{Budget, Cursors, Definition, Error, KeyScope};
 use crate::store::{Lag, Store};
 use crate::types::Rejected;
 use crate::types::groups::SlotSet;
@@ -153,23 +155,32 @@ struct Run<'a, 'c> {
 
 impl Run<'_, '_> {
     fn whole(&mut self, call: &SearchCall) -> Result<SearchEnd, Stop> {
-        if call.kind == SearchKind::Cursor {
-            return self.cursor(call);
-        }
-        let catalog = self.cx.store.catalog();
-        if call.kind == SearchKind::List {
-            let names = SearchResponse::Names(catalog.names());
-            return Ok(SearchEnd::Reply(search_reply(names, call.is_resp3)));
-        }
-        let definition = catalog.get(call.query.index());
-        let definition = definition.ok_or_else(|| Stop::Fail(unknown_index(&call.query)))?;
-        let request = parse(&call.query, definition)?.alone();
+        let reply = match call.row.handler {
+            SearchHandler::Index(handler) => return self.query(call, handler),
+            SearchHandler::Names(list) => list(&self.cx.store.catalog().names()),
+            SearchHandler::Local(serve) => {
+                let (words, catalog) = (slices(&call.query.words[1..]), self.cx.store.catalog());
+                self.with_caller(call, |caller| serve(Words::new(&words), &catalog, caller))?
+            }
+        };
+        Ok(SearchEnd::Reply(reply))
+    }
+
+    /// Runs both halves of a query in a cluster of one group.
+    fn query(&mut self, call: &SearchCall, handler: IndexHandler) -> Result<SearchEnd, Stop> {
+        let (query, catalog) = (&call.query, self.cx.store.catalog());
+        let definition = catalog.get(query.index());
+        let definition = definition.ok_or_else(|| (handler.unknown_index)(query.index()))?;
+        let target = SearchTarget { definition, is_single_shard: true };
+        let request = &*call.row.parse(&slices(&query.words), target)?;
         let all = SlotSet::new(true);
-        let (partial, slots) = self.partial(&call.query, (&request, definition), &all)?;
+        let (merge, slots) = self.partial(query, request, definition, &all, |shard, budget| {
+            request.run_local(shard, budget)
+        })?;
         if slots != all {
             return Ok(SearchEnd::Elsewhere);
         }
-        self.respond(call, (&request, definition), vec![partial])
+        self.respond(call, request, definition, merge)
     }
 
     fn share(
@@ -178,28 +189,39 @@ impl Run<'_, '_> {
         of: &[u8],
         slots: &SlotSet,
     ) -> Result<SearchEnd, Stop> {
-        let (wanted, catalog) = (decode::<Definition>(of)?, self.cx.store.catalog());
+        let (wanted, catalog) = (decode_query_part::<Definition>(of)?, self.cx.store.catalog());
         let Some(definition) = catalog.get(&wanted.name).filter(|it| ***it == wanted) else {
             return Ok(SearchEnd::Share(Share::OtherDefinition));
         };
-        let request = parse(query, definition)?;
-        let (partial, slots) = self.partial(query, (&request, definition), slots)?;
-        Ok(SearchEnd::Share(Share::Done { slots, partial: partial.to_bytes() }))
+        let (words, target) =
+            (slices(&query.words), SearchTarget { definition, is_single_shard: false });
+        let request =
+            &*search_row(words.first().copied().unwrap_or_default())?.parse(&words, target)?;
+        let (partial, slots) =
+            self.partial(query, request, definition, slots, |shard, budget| {
+                request.run_encoded(shard, budget)
+            })?;
+        Ok(SearchEnd::Share(Share::Done { slots, partial }))
     }
 
     fn merge(&mut self, call: &SearchCall, parts: &[Bytes]) -> Result<SearchEnd, Stop> {
-        let definition = Arc::new(decode(parts.first().map_or(&[], |first| &first[..]))?);
-        let partials = parts.iter().skip(1).map(|part| decode(part)).collect::<Result<_, _>>()?;
-        self.respond(call, (&parse(&call.query, &definition)?, &definition), partials)
+        let definition = &Arc::new(decode_query_part(parts.first().map_or(&[], |it| &it[..]))?);
+        let target = SearchTarget { definition, is_single_shard: false };
+        let request = &*call.row.parse(&slices(&call.query.words), target)?;
+        self.respond(call, request, definition, |caller, budget| {
+            request.merge_encoded(&parts[1..], caller, budget)
+        })
     }
 
-    /// Runs a request on the `wanted` slots that this group serves. Returns these too.
-    fn partial(
+    /// Calls `run` on the `wanted` slots that this group serves. Returns these too.
+    fn partial<T>(
         &mut self,
         query: &SearchQuery,
-        (request, definition): (&SearchRequest, &Arc<Definition>),
+        request: &dyn SearchRequest,
+        definition: &Arc<Definition>,
         wanted: &SlotSet,
-    ) -> Result<(Partial, SlotSet), Stop> {
+        run: impl FnOnce(&IndexShard<'_>, &mut Budget<'_>) -> Result<T, Error>,
+    ) -> Result<(T, SlotSet), Stop> {
         let (store, needs_documents) = (self.cx.store, request.needs_documents());
         let awaits_locks = query.is_strong && needs_documents;
         let (version, progress) = match self.readiness.version(store, definition, awaits_locks) {
@@ -224,59 +246,48 @@ impl Run<'_, '_> {
             slots: is_part.then_some(&slots),
             may_read: may_read.as_ref().map(|it| it as &dyn Fn(&[u8]) -> bool),
         };
-        let partial = self.limited(request, |it| request.run(&version.index, &scope, progress, it));
-        Ok((partial?, slots))
+        let shard = IndexShard { index: &version.index, scope: &scope, progress };
+        let partial = self.limited(request, |budget| run(&shard, budget))?;
+        Ok((partial, slots))
     }
 
-    /// Merges partials into the end of a client's command.
+    /// Ends a client's command with the result of `merge`.
     fn respond(
         &self,
         call: &SearchCall,
-        (request, definition): (&SearchRequest, &Definition),
-        partials: Vec<Partial>,
+        request: &dyn SearchRequest,
+        definition: &Definition,
+        merge: impl FnOnce(&SearchCaller<'_>, &mut Budget<'_>) -> Result<SearchResponse, Error>,
     ) -> Result<SearchEnd, Stop> {
-        let response = match self.limited(request, |budget| request.merge(partials, budget))? {
-            SearchResponse::Keys(keys) => {
+        match self.with_caller(call, |caller| self.limited(request, |it| merge(caller, it)))? {
+            SearchResponse::Reply(reply) => Ok(SearchEnd::Reply(reply)),
+            SearchResponse::DropDocuments(keys) => {
                 let filter = call.deletable.as_deref().map(KeyFilter::new);
                 if filter.is_some_and(|filter| !keys.iter().all(|key| filter.allows(key))) {
                     return Err(Stop::Fail(Reply::error("NOPERM No permissions to access a key")));
                 }
-                return Ok(SearchEnd::Keys(keys, definition.name.clone()));
+                Ok(SearchEnd::Keys(keys, definition.name.clone()))
             }
-            SearchResponse::Aggregate(rows) if let Some(options) = request.cursor() => {
-                let (owner, now) = (cursors::owner(call, &definition.name), (self.cx.now)());
-                SearchResponse::Cursor((self.cx.cursors)().open(
-                    rows,
-                    options,
-                    owner,
-                    cursor_time(now),
-                )?)
-            }
-            SearchResponse::Info(definition, mut figures) => {
-                let cursors = (self.cx.cursors)();
-                figures.all_cursors = cursors.owners().len() as u64;
-                let own = cursors.owners().filter(|owner| owner.index == definition.name);
-                figures.cursors = own.count() as u64;
-                SearchResponse::Info(definition, figures)
-            }
-            response => response,
-        };
-        Ok(SearchEnd::Reply(search_reply(response, call.is_resp3)))
+        }
     }
 
-    fn cursor(&self, call: &SearchCall) -> Result<SearchEnd, Stop> {
-        let words = slices(&call.query.words[1..]);
-        let catalog = self.cx.store.catalog();
-        // This group's copy of the catalog may lack the index, and then a name is no alias.
-        let index = catalog.get(words[1]).map_or(words[1], |definition| &definition.name);
-        let (owner, mut open) = (cursors::owner(call, index), (self.cx.cursors)());
-        Ok(SearchEnd::Reply(cursors::serve(&mut open, call, (&words, owner), (self.cx.now)())?))
+    fn with_caller<T>(&self, call: &SearchCall, run: impl FnOnce(&SearchCaller<'_>) -> T) -> T {
+        run(&SearchCaller {
+            is_resp3: call.is_resp3,
+            cursor_owner: &|index| {
+                // A user who was deleted or disabled in between is another one.
+                let user = format!("{} {}", call.user.name(), call.user.rights().life);
+                CursorOwner { user: user.into(), index: Bytes::copy_from_slice(index) }
+            },
+            cursors: &|| (self.cx.cursors)(),
+            now_ms: &|| cursor_time((self.cx.now)()),
+        })
     }
 
     /// Runs a part of a request within its limits. The wait for the index does not count, so that a
     /// query which has waited for a build still gets its time.
-    fn limited<T>(&self, request: &SearchRequest, run: impl FnOnce(&mut Budget<'_>) -> T) -> T {
-        let time = request.timeout_ms().map_or(self.cx.query_time, query_time);
+    fn limited<T>(&self, request: &dyn SearchRequest, run: impl FnOnce(&mut Budget<'_>) -> T) -> T {
+        let time = request.time_limit_ms().map_or(self.cx.query_time, query_time);
         let deadline = Now((self.cx.now)().0.saturating_add(time.as_micros() as u64));
         run(&mut Budget::new(&|| (self.cx.now)() >= deadline, self.cx.bytes_max))
     }
@@ -287,28 +298,11 @@ pub fn query_time(millis: u64) -> Duration {
     if millis == 0 { TIME_MAX } else { Duration::from_millis(millis).min(TIME_MAX) }
 }
 
-fn parse(query: &SearchQuery, definition: &Arc<Definition>) -> Result<SearchRequest, Error> {
-    SearchRequest::parse(&slices(&query.words), definition)
+/// The time as cursors count it.
+pub fn cursor_time(now: Now) -> u64 {
+    now.0 / 1_000
 }
 
 fn slices(words: &[Bytes]) -> Vec<&[u8]> {
     words.iter().map(|word| &word[..]).collect()
-}
-
-/// Reads what another group has sent.
-fn decode<T: ByteForm>(bytes: &[u8]) -> Result<T, Error> {
-    T::from_bytes(bytes).map_err(|_| Error::new("ERR another group's part of the query is damaged"))
-}
-
-/// The error of a command whose index does not exist. Libraries compare these texts of Redis.
-pub fn unknown_index(query: &SearchQuery) -> Reply {
-    let is = |name: &str| query.words[0].eq_ignore_ascii_case(name.as_bytes());
-    if is("ft.info") {
-        Reply::error("Unknown index name")
-    } else if is("ft.tagvals") || is("ft.dropindex") || is("ft.drop") {
-        Reply::error("Unknown Index name")
-    } else {
-        let name = String::from_utf8_lossy(&query.index()[..query.index().len().min(1 << 10)]);
-        Reply::error(Error::new(format!("{name}: no such index")).0)
-    }
 }

@@ -9,17 +9,15 @@
 //! |---|---|
 //! | `job` | one piece of work for a thread of search, and its result |
 //! | `readiness` | waits until an index has all that a query must see |
-//! | `cursors` | FT.CURSOR |
 //! | `key_filter` | the keys that a user's patterns allow |
 //!
 //! The driver's part is `driver/searching.rs`, that of several groups `groups/scatter_search.rs`.
+//! The commands themselves are in `commands/search`.
 
-mod cursors;
 mod job;
 mod key_filter;
 mod readiness;
 
-pub use cursors::cursor_time;
-pub use job::{SearchContext, SearchEnd, SearchJob, SearchProgress};
-pub(super) use job::{query_time, unknown_index};
+pub(super) use job::query_time;
+pub use job::{SearchContext, SearchEnd, SearchJob, SearchProgress, cursor_time};
 pub use readiness::Share;

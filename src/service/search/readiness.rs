@@ -23,7 +23,7 @@ pub enum Share {
     Done {
         /// The wanted slots that the group served.
         slots: SlotSet,
-        /// The encoded [`Partial`](crate::search::Partial).
+        /// The encoded partial.
         partial: Bytes,
     },
     /// The group has no index with the caller's definition: its copy of the catalog lags, or the

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::{IndexVersion, Lag, LogPosition};
-use crate::commands::{CatalogChange, ChangeCatalog, Command, Event, Put};
+use crate::commands::{ChangeCatalog, Command, Event, FtCreate, Put};
 use crate::rng::Rng;
 use crate::search::index::tests::{check_against_scan, sample};
 use crate::search::schema::Source;
@@ -174,7 +174,7 @@ fn queries_equal_a_scan_through_writes_expiries_snapshots_and_restarts() {
         let (mut writer, rng, mut matches) = (writer(), &mut Rng::new(source as u64), 0);
         let words = sample::definition(source).words();
         let words = words.iter().map(Vec::as_slice).collect();
-        let create = Command::from(ChangeCatalog { change: CatalogChange::Create { words } });
+        let create = Command::from(ChangeCatalog::new(FtCreate { words }));
         for step in 1..=600 {
             let (time, key) = (1_000 + step, sample::key(rng, 60));
             let record = sample::record(rng, source, &key, UnixTime(time));

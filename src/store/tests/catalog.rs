@@ -11,7 +11,7 @@ use crate::types::{Database, Founding, Level, Outcome, UnixTime};
 
 fn create(name: &str) -> Command<'_> {
     let words = [name, "SCHEMA", "f", "TAG"].map(str::as_bytes).into();
-    ChangeCatalog { change: CatalogChange::Create { words } }.into()
+    ChangeCatalog::new(FtCreate { words }).into()
 }
 
 fn writer_with(names: &[&str]) -> Writer {
@@ -73,7 +73,7 @@ fn only_a_change_replaces_the_catalog_and_only_a_changed_definition_is_replaced(
 #[test]
 fn snapshot_digest_and_memory_have_the_catalog_and_no_trace_of_a_dropped_one() {
     let (mut with, mut without) = (writer_with(&["a"]), Writer::new());
-    apply(&mut without, ChangeCatalog::drop_index(b"a"));
+    apply(&mut without, FtDropIndex::command(b"a"));
     assert_ne!(with.digest(), without.digest());
     assert!(with.store().memory() > without.store().memory());
     let mut restored = Writer::new();
@@ -84,7 +84,7 @@ fn snapshot_digest_and_memory_have_the_catalog_and_no_trace_of_a_dropped_one() {
     );
 
     for writer in [&mut with, &mut without] {
-        apply(writer, ChangeCatalog::drop_index(b"a"));
+        apply(writer, FtDropIndex::command(b"a"));
     }
     assert_eq!(
         (with.digest(), snapshot_bytes(&with)),

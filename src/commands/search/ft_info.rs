@@ -1,17 +1,131 @@
-//! The reply to FT.INFO. Clients read it by position, so it has every entry of Redis in its place.
-//! The entries for parts that NodeSync lacks, such as a garbage collector, are zero.
+//! FT.INFO. Clients read its reply by position, so it has every entry of Redis in its place. The
+//! entries for parts that NodeSync lacks, such as a garbage collector, are zero.
 
-use super::{count, double, map, name};
+use std::sync::Arc;
+
+use super::replies::{count, double, map, name};
+use super::request::*;
+use crate::codec::byte_form;
 use crate::commands::table::Reply;
 use crate::search::aggregate::CURSORS_MAX;
-use crate::search::index::Misfits;
-use crate::search::request::Figures;
+use crate::search::index::{Misfits, Statistics};
 use crate::search::schema::{Definition, Field, FieldKind, Language, algorithm_name};
 use crate::search::vector::{Algorithm, HnswOptions};
+use crate::search::words::Words;
+use crate::search::{Budget, Error};
+
+#[rustfmt::skip]
+pub const ROWS: &[SearchRow] = &[
+    read_row("ft.info", 2, FtInfo::HANDLER,
+        "Returns the definition and the statistics of an index.")
+        .syntax("name"),
+];
+
+struct FtInfo {
+    definition: Arc<Definition>,
+}
+
+impl IndexQuery for FtInfo {
+    type Partial = IndexStats;
+
+    const PARTIAL_TAG: u8 = 2;
+    const NEEDS_DOCUMENTS: bool = false;
+
+    fn parse(_: Words<'_>, target: SearchTarget<'_>) -> Result<Self, Error> {
+        Ok(FtInfo { definition: Arc::clone(target.definition) })
+    }
+
+    fn run(&self, shard: &IndexShard<'_>, budget: &mut Budget<'_>) -> Result<Self::Partial, Error> {
+        Ok(IndexStats::of(shard.index.statistics(shard.scope, budget)?, shard.progress))
+    }
+
+    fn merge(
+        &self,
+        partials: Vec<Self::Partial>,
+        caller: &SearchCaller<'_>,
+        _: &mut Budget<'_>,
+    ) -> Result<SearchResponse, Error> {
+        let misfits = vec![Misfits::default(); self.definition.fields.len()];
+        let mut sum = IndexStats { misfits, progress: 1.0, ..IndexStats::default() };
+        partials.into_iter().for_each(|partial| sum.add(partial));
+        for owner in (caller.cursors)().owners() {
+            sum.all_cursors += 1;
+            sum.cursors += u64::from(owner.index == self.definition.name);
+        }
+        Ok(SearchResponse::Reply(reply(&self.definition, &sum, caller.is_resp3)))
+    }
+
+    fn unknown_index(_: &[u8]) -> Error {
+        Error::new("Unknown index name")
+    }
+}
+
+/// The statistics of FT.INFO. With several groups, the counts are sums over the groups.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct IndexStats {
+    /// The documents in the index.
+    documents: u64,
+    /// The different words of the TEXT fields.
+    terms: u64,
+    /// The words, stems, tags, numbers and vectors, each counted once for each document.
+    postings: u64,
+    /// The bytes of the words, tags, numbers and places.
+    inverted_bytes: u64,
+    /// The bytes of the vectors and their graphs.
+    vector_bytes: u64,
+    /// The bytes of the table of documents, without the documents.
+    table_bytes: u64,
+    /// For each field, the documents that are left out because of their value in it.
+    misfits: Vec<Misfits>,
+    /// The progress of the build, from 0 to 1.
+    progress: f64,
+    /// The open cursors on this index. The asked node puts in its own.
+    cursors: u64,
+    /// All open cursors of the asked node.
+    all_cursors: u64,
+}
+
+byte_form!(struct IndexStats {
+    documents, terms, postings, inverted_bytes, vector_bytes, table_bytes, misfits, progress,
+    cursors, all_cursors
+});
+
+impl IndexStats {
+    /// The statistics of one group's index.
+    fn of(statistics: Statistics, progress: f64) -> IndexStats {
+        IndexStats {
+            documents: statistics.documents as u64,
+            terms: statistics.terms as u64,
+            postings: statistics.records as u64,
+            inverted_bytes: statistics.inverted_bytes as u64,
+            vector_bytes: statistics.vector_bytes as u64,
+            table_bytes: statistics.table_bytes as u64,
+            misfits: statistics.misfits,
+            progress,
+            ..IndexStats::default()
+        }
+    }
+
+    /// Adds the statistics of another group. The slowest group decides the progress.
+    fn add(&mut self, other: IndexStats) {
+        for (sum, more) in [
+            (&mut self.documents, other.documents),
+            (&mut self.terms, other.terms),
+            (&mut self.postings, other.postings),
+            (&mut self.inverted_bytes, other.inverted_bytes),
+            (&mut self.vector_bytes, other.vector_bytes),
+            (&mut self.table_bytes, other.table_bytes),
+        ] {
+            *sum = sum.saturating_add(more);
+        }
+        self.misfits.iter_mut().zip(&other.misfits).for_each(|(sum, more)| sum.add(more));
+        self.progress = self.progress.min(other.progress);
+    }
+}
 
 type Pairs = Vec<(&'static str, Reply)>;
 
-pub fn reply(definition: &Definition, figures: &Figures, is_resp3: bool) -> Reply {
+fn reply(definition: &Definition, stats: &IndexStats, is_resp3: bool) -> Reply {
     let attributes = definition.fields.iter().map(|field| attribute(field, is_resp3));
     let mut pairs = vec![
         ("index_name", name(&definition.name)),
@@ -20,16 +134,16 @@ pub fn reply(definition: &Definition, figures: &Figures, is_resp3: bool) -> Repl
         ("attributes", Reply::Array(attributes.collect())),
     ];
     let mut misfits = Misfits::default();
-    figures.misfits.iter().for_each(|of_field| misfits.add(of_field));
-    pairs.extend(sizes(figures));
-    pairs.extend(activity(figures, &misfits));
+    stats.misfits.iter().for_each(|of_field| misfits.add(of_field));
+    pairs.extend(sizes(stats));
+    pairs.extend(activity(stats, &misfits));
     if let Some(words) = &definition.stop_words {
         pairs.push((
             "stopwords_list",
             Reply::Array(words.iter().map(|it| Reply::bulk(it)).collect()),
         ));
     }
-    let fields = definition.fields.iter().zip(&figures.misfits).map(|(field, misfits)| {
+    let fields = definition.fields.iter().zip(&stats.misfits).map(|(field, misfits)| {
         let (path, alias) = (name(&field.path), name(&field.name));
         map(vec![("identifier", path), ("attribute", alias), ("Index Errors", errors(misfits))])
     });
@@ -95,17 +209,17 @@ fn attribute(field: &Field, is_resp3: bool) -> Reply {
     Reply::Array(items.chain(field.flags().into_iter().map(Reply::Simple)).collect())
 }
 
-fn sizes(figures: &Figures) -> Pairs {
+fn sizes(stats: &IndexStats) -> Pairs {
     let ratio = |a: u64, b: u64| double(a as f64 / b as f64);
     let megabytes = |bytes: u64| ratio(bytes, 1 << 20);
-    let Figures { inverted_bytes, vector_bytes, table_bytes, .. } = *figures;
+    let IndexStats { inverted_bytes, vector_bytes, table_bytes, .. } = *stats;
     let bytes = inverted_bytes.saturating_add(vector_bytes).saturating_add(table_bytes);
     let mut pairs = vec![
-        ("num_docs", count(figures.documents)),
+        ("num_docs", count(stats.documents)),
         // The ids of documents differ between nodes.
-        ("max_doc_id", count(figures.documents)),
-        ("num_terms", count(figures.terms)),
-        ("num_records", count(figures.postings)),
+        ("max_doc_id", count(stats.documents)),
+        ("num_terms", count(stats.terms)),
+        ("num_records", count(stats.postings)),
         ("inverted_sz_mb", megabytes(inverted_bytes)),
         ("vector_index_sz_mb", megabytes(vector_bytes)),
         ("total_inverted_index_blocks", count(0)),
@@ -121,14 +235,14 @@ fn sizes(figures: &Figures) -> Pairs {
     pairs.extend([
         ("total_index_memory_sz_mb", megabytes(bytes)),
         ("geoshapes_sz_mb", double(0.0)),
-        ("records_per_doc_avg", ratio(figures.postings, figures.documents)),
-        ("bytes_per_record_avg", ratio(inverted_bytes, figures.postings)),
+        ("records_per_doc_avg", ratio(stats.postings, stats.documents)),
+        ("bytes_per_record_avg", ratio(inverted_bytes, stats.postings)),
     ]);
     pairs.extend(zeros(&["offsets_per_term_avg", "offset_bits_per_record_avg"]));
     pairs
 }
 
-fn activity(figures: &Figures, misfits: &Misfits) -> Pairs {
+fn activity(stats: &IndexStats, misfits: &Misfits) -> Pairs {
     let collector = zeros(&[
         "bytes_collected",
         "total_ms_run",
@@ -139,16 +253,16 @@ fn activity(figures: &Figures, misfits: &Misfits) -> Pairs {
         "gc_blocks_denied",
     ]);
     let cursors = vec![
-        ("global_idle", count(figures.all_cursors)),
-        ("global_total", count(figures.all_cursors)),
+        ("global_idle", count(stats.all_cursors)),
+        ("global_total", count(stats.all_cursors)),
         ("index_capacity", count(CURSORS_MAX as u64)),
-        ("index_total", count(figures.cursors)),
+        ("index_total", count(stats.cursors)),
     ];
     vec![
         ("hash_indexing_failures", count(misfits.count as u64)),
         ("total_indexing_time", double(0.0)),
-        ("indexing", count((figures.progress < 1.0).into())),
-        ("percent_indexed", double(figures.progress)),
+        ("indexing", count((stats.progress < 1.0).into())),
+        ("percent_indexed", double(stats.progress)),
         ("number_of_uses", count(0)),
         ("cleaning", count(0)),
         ("gc_stats", map(collector)),

@@ -1,37 +1,49 @@
 //! The commands from their words to their results, in one group and in several.
 
 use super::*;
-use crate::codec::ByteForm;
+use crate::commands::table::Reply;
 use crate::rng::Rng;
 use crate::search::aggregate::tests::index;
 use crate::search::schema::tests::{slices, split};
+use crate::search::{Budget, Index, KeyScope};
+use crate::testing::search::caller;
 
-fn request(index: &Index, line: &str) -> Result<SearchRequest, Error> {
-    SearchRequest::parse(&slices(&split(line)), index.definition())
+fn request(index: &Index, line: &str, is_single_shard: bool) -> ParsedRequest {
+    let (words, definition) = (split(line), index.definition());
+    search_row(&words[0])?.parse(&slices(&words), SearchTarget { definition, is_single_shard })
 }
 
 /// The result of a cluster with one group.
 fn respond(index: &Index, line: &str, budget: &mut Budget<'_>) -> Result<SearchResponse, Error> {
-    let request = request(index, line)?.alone();
-    let partial = request.run(index, &KeyScope::default(), 1.0, budget)?;
-    request.merge(vec![partial], budget)
+    let shard = IndexShard { index, scope: &KeyScope::default(), progress: 1.0 };
+    request(index, line, true)?.run_local(&shard, budget)?(&caller(false), budget)
 }
 
 /// The result of FT.SEARCH as `total: key name=value …; …`, or its error.
 fn search(index: &Index, arguments: &str) -> String {
-    let results =
-        match respond(index, &format!("FT.SEARCH i {arguments}"), &mut Budget::unlimited()) {
-            Ok(SearchResponse::Results(results)) => results,
-            other => return other.unwrap_err().to_string(),
-        };
-    let hits = results.hits.iter().map(|hit| {
-        let fields = hit
-            .fields
-            .iter()
-            .map(|(name, value)| [b" ", &name[..], b"=", &value.text().unwrap()].concat());
-        String::from_utf8([hit.key.to_vec(), fields.flatten().collect()].concat()).unwrap()
-    });
-    format!("{}: {}", results.total, hits.collect::<Vec<_>>().join("; "))
+    let line = format!("FT.SEARCH i {arguments}");
+    let items = match respond(index, &line, &mut Budget::unlimited()) {
+        Ok(SearchResponse::Reply(Reply::Array(items))) => items,
+        other => return other.unwrap_err().to_string(),
+    };
+    let hits = items[1..].chunk_by(|_, next| matches!(next, Reply::Map(_)));
+    let hits: Vec<String> = hits.map(|hit| hit.iter().map(text).collect()).collect();
+    format!("{}: {}", text(&items[0]), hits.join("; "))
+}
+
+fn text(reply: &Reply) -> String {
+    match reply {
+        Reply::Simple(word) => word.to_string(),
+        Reply::Status(line) | Reply::Decimal(line) => line.clone(),
+        Reply::Integer(number) => number.to_string(),
+        Reply::Double(number) => number.to_string(),
+        Reply::Bulk(bytes) => String::from_utf8(bytes.to_vec()).unwrap(),
+        Reply::Array(items) => items.iter().map(text).collect(),
+        Reply::Map(pairs) => {
+            pairs.iter().map(|(name, value)| format!(" {}={}", text(name), text(value))).collect()
+        }
+        other => panic!("{other:?}"),
+    }
 }
 
 const SCHEMA: &str = "i SCHEMA t TEXT u TEXT g TAG number AS n NUMERIC \
@@ -147,13 +159,13 @@ fn any_split_into_groups_has_the_result_of_one_group() {
         for order in ["WITHSCORES", "SORTBY n", "SORTBY g DESC", "SORTBY d DESC", "SORTBY t"] {
             for page in ["0 0", "0 5", "13 9", "0 100"] {
                 lines.push(format!(
-                    "FT.SEARCH i {query} {order} LIMIT {page} PARAMS 2 v 2 DIALECT 2"
+                    "FT.SEARCH i {query} {order} WITHSORTKEYS LIMIT {page} PARAMS 2 v 2 DIALECT 2"
                 ));
             }
         }
     }
     for line in lines.iter().filter(|line| !line.contains("red|x SORTBY d")) {
-        let (request, budget) = (request(&index, line).unwrap(), &mut Budget::unlimited());
+        let (request, budget) = (request(&index, line, false).unwrap(), &mut Budget::unlimited());
         // The groups share the index here, so that they share the statistics of the scores.
         let salt = rng.below(100) as u8;
         let partials = (0..3).map(|group| {
@@ -161,11 +173,11 @@ fn any_split_into_groups_has_the_result_of_one_group() {
                 key.iter().fold(salt, |sum, byte| sum.wrapping_mul(7) ^ byte) % 3 == group
             };
             let scope = KeyScope { may_read: Some(&is_own), slots: None };
-            let partial = request.run(&index, &scope, 1.0, &mut Budget::unlimited()).unwrap();
-            Partial::from_bytes(&partial.to_bytes()).unwrap()
+            let shard = IndexShard { index: &index, scope: &scope, progress: 1.0 };
+            request.run_encoded(&shard, &mut Budget::unlimited()).unwrap()
         });
         assert_eq!(
-            request.merge(partials.collect(), budget),
+            request.merge_encoded(&partials.collect::<Vec<_>>(), &caller(false), budget),
             respond(&index, line, budget),
             "{line}"
         );
@@ -175,17 +187,53 @@ fn any_split_into_groups_has_the_result_of_one_group() {
 #[test]
 fn info_adds_the_groups_and_waits_for_the_slowest() {
     let groups = [index(SCHEMA, ["a t x", "z number x"]), index(SCHEMA, ["b t x", "y number x"])];
-    let (info, budget) = (request(&groups[0], "FT.INFO i").unwrap(), &mut Budget::unlimited());
-    let partials = groups.iter().zip([0.5, 1.0]).map(|(index, progress)| {
-        let partial = info.run(index, &KeyScope::default(), progress, &mut Budget::unlimited());
-        Partial::from_bytes(&partial.unwrap().to_bytes()).unwrap()
+    let info = request(&groups[0], "FT.INFO i", false).unwrap();
+    let budget = &mut Budget::unlimited();
+    let partials = [(&groups[0], 0.5), (&groups[1], 1.0)].map(|(index, progress)| {
+        let shard = IndexShard { index, scope: &KeyScope::default(), progress };
+        info.run_encoded(&shard, budget).unwrap()
     });
-    let Ok(SearchResponse::Info(_, figures)) = info.merge(partials.collect(), budget) else {
-        panic!()
-    };
-    assert_eq!((figures.documents, figures.progress, figures.misfits[3].count), (2, 0.5, 2));
-    assert_eq!(figures.misfits[3].first.as_ref().unwrap().0, "y");
-    assert!(info.merge(vec![Partial(PartialKind::Nothing)], budget).is_err());
+    let merged = info.merge_encoded(&partials, &caller(false), budget);
+    let Ok(SearchResponse::Reply(reply)) = merged else { panic!("{merged:?}") };
+    for part in [
+        " num_docs=2 ",
+        " percent_indexed=0.5 ",
+        " attribute=n Index Errors= indexing failures=2 ",
+        " last indexing error key=y ",
+    ] {
+        assert!(text(&reply).contains(part), "{part} in {}", text(&reply));
+    }
+}
+
+#[test]
+fn a_partial_has_its_released_tag_and_no_other_command_takes_it() {
+    let (index, budget) = (index(SCHEMA, ["a t x g y"]), &mut Budget::unlimited());
+    let shard = IndexShard { index: &index, scope: &KeyScope::default(), progress: 1.0 };
+    let requests = [
+        ("FT.SEARCH i x", 0),
+        ("FT.AGGREGATE i x", 1),
+        ("FT.INFO i", 2),
+        ("FT.TAGVALS i g", 3),
+        ("FT.DROP i", 3),
+        ("FT.EXPLAIN i x", 4),
+    ]
+    .map(|(line, tag)| (request(&index, line, false).unwrap(), tag));
+    for (sender, tag) in &requests {
+        let partials = [sender.run_encoded(&shard, budget).unwrap()];
+        assert_eq!(partials[0][0], *tag);
+        for (receiver, own_tag) in &requests {
+            let merged = receiver.merge_encoded(&partials, &caller(true), budget);
+            assert_eq!(merged.is_ok(), tag == own_tag, "{tag} at {own_tag}");
+        }
+    }
+}
+
+#[test]
+fn words_of_another_group_that_are_no_query_are_refused() {
+    let index = index(SCHEMA, ["a t x"]);
+    for line in ["FT.SEARCH", "FT.SEARCH i", "FT.INFO i x", "FT.CURSOR READ i 1", "FT.NEW i"] {
+        assert!(request(&index, line, false).is_err(), "{line}");
+    }
 }
 
 #[test]

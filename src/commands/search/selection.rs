@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::search::index::{Index, KeyScope, Matches, Options, Scorer};
+use super::request::IndexShard;
+use crate::search::index::{Matches, Options, Scorer};
 use crate::search::query::{Query, Syntax, TextFields, geo_filter, numeric_filter};
 use crate::search::schema::{Definition, FIELDS_MAX, Language};
 use crate::search::words::{Words, keyword, quoted, unsupported};
@@ -143,19 +144,10 @@ impl Selection {
 
     pub fn find<'a>(
         &self,
-        index: &'a Index,
-        scope: &KeyScope<'_>,
+        shard: &IndexShard<'a>,
         budget: &mut Budget<'_>,
     ) -> Result<Matches<'a>, Error> {
-        index.find(&self.query, &self.options, scope, budget)
-    }
-
-    pub fn explain(
-        &self,
-        definition: &Definition,
-        budget: &mut Budget<'_>,
-    ) -> Result<String, Error> {
-        self.query.explain(definition, self.language(definition), budget)
+        shard.index.find(&self.query, &self.options, shard.scope, budget)
     }
 }
 

@@ -1,4 +1,4 @@
-//! FT.SEARCH: its options, its order and its page.
+//! FT.SEARCH: its options, its order, its page and its reply.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -7,9 +7,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::excerpts::{Excerpts, Writer};
-use super::response::{Hit, Results, Shown};
+use super::replies::{counted, double, envelope, result, row};
+use super::request::*;
 use super::returned::{Returned, read_columns};
 use super::selection::{Selection, SelectionWords};
+use crate::codec::byte_form;
+use crate::commands::table::Reply;
 use crate::search::aggregate::NamedRow;
 use crate::search::document::DIALECT_OF_ARRAYS;
 use crate::search::expression::Datum;
@@ -18,21 +21,64 @@ use crate::search::query::{Knn, Query};
 use crate::search::schema::{Definition, Language, Source};
 use crate::search::words::{Words, keyword, quoted};
 use crate::search::{Budget, Error};
+use crate::values::Score;
+
+#[rustfmt::skip]
+pub const ROWS: &[SearchRow] = &[
+    read_row("ft.search", -3, FtSearch::HANDLER, "Returns the documents that match a query.")
+        .syntax("name query [NOCONTENT] [WITHSCORES] [RETURN count field...] \
+                 [SORTBY field [ASC|DESC]] [LIMIT offset count] [PARAMS count name value...] \
+                 [DIALECT dialect]"),
+];
 
 /// The greatest offset and the greatest count of LIMIT, as in Redis.
 const RESULTS_MAX: u64 = 1_000_000;
 
 /// A parsed FT.SEARCH.
 #[derive(Debug)]
-pub struct Search {
+pub struct FtSearch {
     pub selection: Selection,
     definition: Arc<Definition>,
     order: Order,
     page: Range<usize>,
-    shown: Shown,
+    format: HitFormat,
     returned: Returned,
     excerpts: Excerpts,
+    /// True if only the documents of the page are read, and not those of the pages before.
+    is_single_shard: bool,
 }
+
+/// The parts of a [`Hit`] that a reply has beside the key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct HitFormat {
+    /// WITHSCORES.
+    score: bool,
+    /// WITHPAYLOADS.
+    payload: bool,
+    /// WITHSORTKEYS.
+    sort_key: bool,
+    /// False after NOCONTENT or RETURN 0.
+    fields: bool,
+}
+
+/// One document in the results of FT.SEARCH.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Hit {
+    /// Its key.
+    key: Bytes,
+    /// Its score.
+    score: f64,
+    /// Its distance in a KNN query; 0 in any other.
+    distance: f64,
+    /// The value of PAYLOAD_FIELD.
+    payload: Option<Bytes>,
+    /// The value by which SORTBY orders it.
+    sort_key: Option<Datum>,
+    /// The fields that it has of those that the client has asked for.
+    fields: NamedRow,
+}
+
+byte_form!(struct Hit { key, score, distance, payload, sort_key, fields });
 
 /// The words after SORTBY.
 struct SortBy {
@@ -40,21 +86,27 @@ struct SortBy {
     is_descending: bool,
 }
 
-impl Search {
-    /// Reads the words after the index's name.
-    pub fn parse(mut words: Words<'_>, definition: &Arc<Definition>) -> Result<Search, Error> {
+impl IndexQuery for FtSearch {
+    /// The number of matches, and the hits that may be on the page.
+    type Partial = (u64, Vec<Hit>);
+
+    const PARTIAL_TAG: u8 = 0;
+    const NEEDS_DOCUMENTS: bool = true;
+
+    fn parse(mut words: Words<'_>, target: SearchTarget<'_>) -> Result<Self, Error> {
+        let SearchTarget { definition, is_single_shard } = target;
         let mut selection = SelectionWords::new(&mut words)?;
         let (mut page, mut sort_by, mut columns) = (0..10, None, None);
-        let (mut shown, mut excerpts) =
-            (Shown { fields: true, ..Shown::default() }, Excerpts::default());
+        let (mut format, mut excerpts) =
+            (HitFormat { fields: true, ..HitFormat::default() }, Excerpts::default());
         loop {
             let mut rest = words;
             let Some(option) = rest.next() else { break };
             match keyword(option).as_str() {
-                "NOCONTENT" => shown.fields = false,
-                "WITHSCORES" => shown.score = true,
-                "WITHPAYLOADS" => shown.payload = true,
-                "WITHSORTKEYS" => shown.sort_key = true,
+                "NOCONTENT" => format.fields = false,
+                "WITHSCORES" => format.score = true,
+                "WITHPAYLOADS" => format.payload = true,
+                "WITHSORTKEYS" => format.sort_key = true,
                 "LIMIT" => page = read_page(&mut rest)?,
                 "RETURN" => columns = Some(read_columns(&mut rest)?),
                 "SORTBY" if sort_by.is_some() => {
@@ -74,11 +126,11 @@ impl Search {
         let order = sort_by
             .as_ref()
             .map_or(Ok(Order::Score), |it| it.order(definition, &selection.query))?;
-        selection.set_scored(!page.is_empty() && (shown.score || order == Order::Score));
-        shown.fields &= columns.as_ref().is_none_or(|columns| !columns.is_empty());
+        selection.set_scored(!page.is_empty() && (format.score || order == Order::Score));
+        format.fields &= columns.as_ref().is_none_or(|columns| !columns.is_empty());
         // These replies hold the text of JSON, and a tag or a cut would break it.
         let is_json_text = columns.is_none() || selection.dialect >= DIALECT_OF_ARRAYS;
-        if definition.source == Source::Json && is_json_text && shown.fields && excerpts.is_asked()
+        if definition.source == Source::Json && is_json_text && format.fields && excerpts.is_asked()
         {
             return Err(Error::new(
                 "HIGHLIGHT and SUMMARIZE on JSON need RETURN, and DIALECT 1 or 2",
@@ -86,47 +138,35 @@ impl Search {
         }
         let returned = Returned::new(columns, sort_by.as_ref().map(|it| &it.name), &selection);
         let definition = Arc::clone(definition);
-        Ok(Search { selection, definition, order, page, shown, returned, excerpts })
+        Ok(FtSearch {
+            selection,
+            definition,
+            order,
+            page,
+            format,
+            returned,
+            excerpts,
+            is_single_shard,
+        })
     }
 
-    /// The hits of one group that may be on the page. If the group is alone, they are the page.
-    pub fn run(
-        &self,
-        matches: &Matches<'_>,
-        is_alone: bool,
-        budget: &mut Budget<'_>,
-    ) -> Result<Vec<Hit>, Error> {
-        if self.page.is_empty() {
-            return Ok(Vec::new());
-        }
-        let mut first = match self.knn() {
-            // Which of them are among the nearest of all groups is known only at the merge.
-            Some(_) => matches.iter().collect(),
-            None => matches.first(self.page.end, &self.order, budget)?,
-        };
-        if is_alone && self.knn().is_none() {
-            self.cut(&mut first);
-        }
-        let mut ranked = Vec::with_capacity(first.len());
-        for found in first {
-            ranked.push((self.ranked(&found, budget)?, found));
-        }
-        if is_alone && self.knn().is_some() {
-            budget.sort(&mut ranked, &|a, b| self.compare(&a.0, &b.0))?;
-            self.cut(&mut ranked);
-        }
-        self.loaded(ranked, budget)
+    fn run(&self, shard: &IndexShard<'_>, budget: &mut Budget<'_>) -> Result<Self::Partial, Error> {
+        let matches = self.selection.find(shard, budget)?;
+        Ok((matches.count() as u64, self.hits(&matches, budget)?))
     }
 
-    /// The page among the hits of all groups.
-    pub fn merge(
+    fn merge(
         &self,
-        mut total: u64,
-        mut hits: Vec<Hit>,
-        is_alone: bool,
+        partials: Vec<Self::Partial>,
+        caller: &SearchCaller<'_>,
         budget: &mut Budget<'_>,
-    ) -> Result<Results, Error> {
-        if !is_alone {
+    ) -> Result<SearchResponse, Error> {
+        let (mut total, mut hits) = (0_u64, Vec::new());
+        for (count, more) in partials {
+            total = total.saturating_add(count);
+            hits.extend(more);
+        }
+        if !self.is_single_shard {
             if let Some(knn) = self.knn() {
                 budget.sort(&mut hits, &by_distance)?;
                 hits.truncate(knn.k);
@@ -135,7 +175,42 @@ impl Search {
             budget.sort(&mut hits, &|a, b| self.compare(a, b))?;
             self.cut(&mut hits);
         }
-        Ok(Results { total, shown: self.shown, hits })
+        let hits = hits.into_iter().map(|hit| parts(hit, self.format));
+        Ok(SearchResponse::Reply(if caller.is_resp3 {
+            envelope(total, hits.map(result))
+        } else {
+            counted(total, hits.flatten().map(|(_, part)| part))
+        }))
+    }
+
+    fn timeout_ms(&self) -> Option<u64> {
+        self.selection.timeout_ms
+    }
+}
+
+impl FtSearch {
+    /// The hits of one group that may be on the page. Those of a single shard are the page.
+    fn hits(&self, matches: &Matches<'_>, budget: &mut Budget<'_>) -> Result<Vec<Hit>, Error> {
+        if self.page.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut first = match self.knn() {
+            // Which of them are among the nearest of all groups is known only at the merge.
+            Some(_) => matches.iter().collect(),
+            None => matches.first(self.page.end, &self.order, budget)?,
+        };
+        if self.is_single_shard && self.knn().is_none() {
+            self.cut(&mut first);
+        }
+        let mut ranked = Vec::with_capacity(first.len());
+        for found in first {
+            ranked.push((self.ranked(&found, budget)?, found));
+        }
+        if self.is_single_shard && self.knn().is_some() {
+            budget.sort(&mut ranked, &|a, b| self.compare(&a.0, &b.0))?;
+            self.cut(&mut ranked);
+        }
+        self.loaded(ranked, budget)
     }
 
     fn knn(&self) -> Option<&Knn> {
@@ -174,13 +249,13 @@ impl Search {
         let mut writer = self.excerpts.writer(&self.selection.query, language, budget)?;
         let mut hits = Vec::with_capacity(ranked.len());
         for (mut hit, found) in ranked {
-            if self.shown.payload
+            if self.format.payload
                 && let Some(payload) = found.document().payload()
             {
                 budget.hold(payload.len())?;
                 hit.payload = Some(payload.into_owned().into());
             }
-            if self.shown.fields {
+            if self.format.fields {
                 hit.fields = self.returned.load(&found, budget)?;
             }
             if let Some(writer) = &mut writer {
@@ -244,6 +319,35 @@ impl SortBy {
                 Err(Error::new(format!("Property `{}` not loaded nor in schema", quoted(name))))
             }
         }
+    }
+}
+
+/// The parts of a hit, each with its name in RESP3.
+fn parts(hit: Hit, format: HitFormat) -> Vec<(&'static str, Reply)> {
+    let mut parts = vec![("id", Reply::bulk(&hit.key))];
+    if format.score {
+        parts.push(("score", double(hit.score)));
+    }
+    if format.payload {
+        parts.push(("payload", hit.payload.map_or(Reply::Null, |it| Reply::bulk(&it))));
+    }
+    if format.sort_key {
+        parts.push(("sortkey", hit.sort_key.map_or(Reply::Null, sort_key)));
+    }
+    if format.fields {
+        parts.push(("extra_attributes", row(hit.fields)));
+    }
+    parts
+}
+
+/// A sort key starts with a sign of its type.
+fn sort_key(key: Datum) -> Reply {
+    match key {
+        Datum::Number(number) => {
+            Score::new(number).map_or(Reply::Null, |it| Reply::text(format!("#{it}")))
+        }
+        Datum::String(string) => Reply::bulk(&[b"$", &string[..]].concat()),
+        Datum::Null | Datum::List(_) => Reply::Null,
     }
 }
 

@@ -1,0 +1,42 @@
+//! FT.CREATE. Snapshots hold its words too, so `search/schema.rs` has their grammar.
+
+use super::change::*;
+use crate::commands::prelude::*;
+use crate::search::{Catalog, Definition, Error};
+
+#[rustfmt::skip]
+pub const ROWS: &[Row] = &[
+    row("ft.create", -5, ADDS, NO_KEY, create, "Creates an index of hashes or JSON documents.")
+        .shows(ShownKeys::Prefixes)
+        .syntax("name [ON HASH|JSON] [PREFIX count prefix [prefix ...]] [FILTER expression] \
+                 SCHEMA field type [field type ...]"),
+];
+
+fn create(args: Args<'_>) -> Parsed<'_> {
+    let words = bounded(args)?.rest(1).collect::<Vec<_>>();
+    // A wrong definition needs no entry.
+    Definition::parse(&words).map_err(refusal)?;
+    plain(ChangeCatalog::new(FtCreate { words }))
+}
+
+/// FT.CREATE, with the words after the command's name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FtCreate<'a> {
+    pub words: Vec<&'a [u8]>,
+}
+
+encoding!(FtCreate<'a> = 0 { words });
+
+impl CatalogEdit for FtCreate<'_> {
+    fn level(&self) -> Level {
+        Level::SEARCH
+    }
+
+    fn grows(&self) -> bool {
+        true
+    }
+
+    fn apply(&self, catalog: &mut Catalog) -> Result<(), Error> {
+        catalog.create(Definition::parse(&self.words)?)
+    }
+}
