@@ -1,10 +1,11 @@
 //! The bytes of a release keep their meaning: entries and commands of the log, frames between
-//! nodes, calls between groups, and handshakes.
+//! nodes, calls between groups, handshakes, and snapshots with their digests.
 //!
 //! `tests/released/COMMIT.bytes` has a line for each variant: the form, the bytes in hexadecimal,
 //! the feature level of a command, and the value as that commit has decoded it. Today's program
 //! must decode the same value and encode the same bytes. A value may gain fields. After a type or a
 //! field is renamed, rename it in these lines, too; their bytes and levels never change.
+//! A file leaves out the variants of earlier releases.
 //!
 //! No variant can be forgotten, because a second test tries all 256 values of each tag in these
 //! lines. It prints the lines that are missing, which are those for the file of the next release.
@@ -21,57 +22,16 @@ use nodesync::commands::Command;
 use nodesync::protocol::{ForwardedEnd, Job, REDIS_VERSION, ServerInfo};
 use nodesync::replica::{Claim, Envelope, Greeting, Message};
 use nodesync::service::groups::{Addressed, Response};
+use nodesync::store::{Snapshot, Writer};
 use nodesync::types::{
     Entry, Founding, Level, Members, NodeId, Outcome, Proposal, RequestId, UnixTime,
 };
 use nodesync::wire::handshake::{self, Acceptor, Credentials, Dialer, HandshakeError, groups};
 use nodesync::wire::{self, Frame, LongMessage};
 
-/// The newest level of the last release.
-const RELEASED: Level = Level(7);
-
-/// Variants outside of commands that came after the last release. A node may write one only once
-/// its cluster has a level above [`RELEASED`]. (A command states its level itself.)
-const UNRELEASED: &[&str] = &[
-    // It never travels: a node refuses its own client with it.
-    "OwnerNotUpgraded",
-    // A record has such a value only after a command of level 8.
-    "Json",
-    // `service/groups/remote_waits.rs` sends it only to a group of level 8.
-    "AwaitElements",
-    // `script_cache.rs` and `relay.rs` of `service/groups/` do the same.
-    "Scripts",
-    "Deliver",
-    // `node/state/core.rs` sends them only at level 8.
-    "AccessHints",
-    // `service/groups/move_poll.rs` asks only a group of level 8.
-    "MoveProgress",
-    // `service/groups/transactions/` calls only groups of level 8, and they respond so.
-    "Execute",
-    "Validate",
-    "Executed",
-    "Setback",
-    "TransactionTooLarge",
-    // `service/groups/router.rs` sends them only to its own node, or to a group of level 8.
-    "ReadPastLocks",
-    "ScatterReadPastLocks",
-    // `service/groups/gateway.rs` sends it only if all groups have level 8.
-    "Locked",
-    // `listening/` and `backup/` of `service/groups/` call only groups of level 8.
-    "Listen",
-    "Backup",
-    // `service/groups/scatter_search.rs` does the same, and they respond so.
-    "Definitions",
-    "Search",
-    "Searched",
-    // The responses to calls that no release makes.
-    "Listened",
-    "Located",
-    "Elements",
-    // They never travel: only a cluster of one group follows a source.
-    "Copying",
-    "ReadOnly",
-];
+/// Variants outside of commands that came after the last release, each with the file that guards
+/// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
+const UNRELEASED: &[&str] = &[];
 
 /// Bytes of a frame's length and checksum.
 const FRAME_HEAD_LEN: usize = 8;
@@ -111,7 +71,10 @@ impl Sample {
         let (mut variants, mut places) = (BTreeSet::new(), vec![self.form.clone()]);
         let mut name = "";
         let is_mark = |c: char| !c.is_alphanumeric() && c != '_';
-        for piece in self.value.split_inclusive(is_mark) {
+        // Capitals and brackets within quotes are data.
+        let unescaped = self.value.replace(r"\\", "").replace(r#"\""#, "");
+        let unquoted: String = unescaped.split('"').step_by(2).collect();
+        for piece in unquoted.split_inclusive(is_mark) {
             let (word, place) = (piece.trim_end_matches(is_mark), places.last_mut().unwrap());
             if word.starts_with(char::is_uppercase) {
                 variants.insert(format!("{place}={word}"));
@@ -178,8 +141,23 @@ fn recode(form: &str, bytes: &[u8]) -> Result<Sample, Malformed> {
         "outcome" => by_form::<Outcome>(form, bytes),
         "job" => recode_job(bytes),
         "job-end" => by_form::<ForwardedEnd>(form, bytes),
+        "snapshot" => Ok(recode_snapshot(bytes)),
         _ => panic!("there is no form {form}"),
     }
+}
+
+/// The value of a snapshot is the digest that replicas compare. Then follow, for each level, the
+/// digest and the checksum of the metadata that its group sends to other groups.
+fn recode_snapshot(mut bytes: &[u8]) -> Sample {
+    let (mut writer, mut again) = (Writer::new(), Vec::new());
+    drop(writer.restore(Snapshot::read(&mut bytes).unwrap()));
+    writer.snapshot().write(&mut again).unwrap();
+    let store = writer.store();
+    let copies = [Level(6), Level(7), Level(8)].map(|level| {
+        let copy = store.metadata().snapshot().encode_copy(level);
+        (store.metadata().copy_digest(level), crc32fast::hash(&copy))
+    });
+    Sample::new("snapshot", again, &(writer.digest(), copies))
 }
 
 fn recode_frame(bytes: &[u8]) -> Result<Sample, Malformed> {
@@ -210,7 +188,7 @@ fn envelope(term: u64, message: Message) -> Envelope {
 
 fn recode_job(bytes: &[u8]) -> Result<Sample, Malformed> {
     let server_info = Arc::new(ServerInfo::new(NodeId(1), REDIS_VERSION));
-    let job = Job::of_forwarded(bytes, None, server_info, (RELEASED, UnixTime(1), false));
+    let job = Job::of_forwarded(bytes, None, server_info, (Level::RELEASED, UnixTime(1), false));
     let job = job.ok_or(Malformed("job"))?;
     let value = (&job.steps, job.is_transaction, &job.watched, job.consistency);
     Ok(Sample::new("job", job.forward(true, &|_| None).into(), &value))
@@ -251,8 +229,8 @@ fn tags_of(sample: &Sample) -> Vec<usize> {
 #[test]
 fn every_variant_is_pinned_or_needs_a_newer_level() {
     let today = |sample: &Sample| recode(&sample.form, &sample.bytes).ok();
-    let samples: Vec<Sample> =
-        pinned().iter().filter(|sample| sample.form != "link").filter_map(today).collect();
+    let has_tags = |sample: &&Sample| !["link", "snapshot"].contains(&&*sample.form);
+    let samples: Vec<Sample> = pinned().iter().filter(has_tags).filter_map(today).collect();
     let mut known: BTreeSet<String> = samples.iter().flat_map(Sample::variants).collect();
     let (mut tried, mut missing) = (BTreeSet::new(), String::new());
     for sample in &samples {
@@ -263,7 +241,7 @@ fn every_variant_is_pinned_or_needs_a_newer_level() {
                 for tag in 0..=u8::MAX {
                     bytes[head.len()] = tag;
                     let Ok(found) = recode(&sample.form, &bytes) else { continue };
-                    let is_unreleased = found.level > Some(RELEASED)
+                    let is_unreleased = found.level > Some(Level::RELEASED)
                         || UNRELEASED.iter().any(|name| holds_all_of(&found.value, name));
                     let variants = found.variants();
                     if !is_unreleased && !variants.is_subset(&known) {
@@ -290,7 +268,7 @@ fn credentials(node: NodeId) -> Credentials {
         last: 9,
         claim: Claim::All,
         members: Members::founders(&founders),
-        level_known: RELEASED,
+        level_known: Level(7),
         level_max: Level(6),
     };
     let (cluster, advertised) = ("name".into(), "host:10".into());
