@@ -19,6 +19,7 @@ use nodesync::replica::{
     Recovered, Replica, Settings, Standing, VoteReply, WalRecord,
 };
 use nodesync::rng::Rng;
+use nodesync::service::CommandClassifier;
 use nodesync::store::Writer;
 use nodesync::testing::MemoryDisk;
 use nodesync::types::{
@@ -90,7 +91,7 @@ impl BenchLeader {
         };
         let recovered = Recovered { hard, ..Recovered::default() };
         let now = Now(3_600_000_000);
-        let replica = Replica::new(now, settings, recovered, Rng::new(1));
+        let replica = Replica::new(now, settings, recovered, Rng::new(1), &CommandClassifier);
         let mut leader = BenchLeader { replica, effects: Effects::default(), now };
         leader.now = leader.replica.deadline(Alarm::Election) + Duration::from_millis(1);
         leader.step(Input::Alarm(Alarm::Election));

@@ -41,7 +41,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("search", "types codec rng values"),
     ("commands", "types codec rng values rdb search"),
     ("protocol", "types codec values script commands rdb psync search"),
-    ("replica", "types codec clock rng commands"),
+    ("replica", "types codec clock rng"),
     ("store", "types codec clock rng replica values commands search"),
     ("wal", "types codec clock rng replica platform"),
     ("wire", "types codec clock rng replica"),

@@ -17,8 +17,7 @@ use std::time::Duration;
 use super::memory::COPIES;
 use super::{Effects, Replica};
 use crate::clock::Now;
-use crate::commands::Command;
-use crate::types::{Evictable, Level, MemoryLimit, Proposal, Rejected, Version};
+use crate::types::{Evictable, Level, MemoryLimit, Proposal, Rejected, Version, control};
 
 /// A proposal that has waited this long is refused. That bounds the queue, and comes before the
 /// default time-out of its client.
@@ -101,7 +100,9 @@ impl Replica {
         // Small writes must not overtake a large one for ever.
         let is_short = !self.eviction.waiting.is_empty() || self.awaits_eviction(commands.len());
         // An eviction waits for a claim of everything, so the end of that claim must not wait.
-        if !is_short || !Command::any_grows(commands) || Command::long_claim_in(commands).is_some()
+        if !is_short
+            || !self.classifier.grows(commands)
+            || control::long_claim_in(commands).is_some()
         {
             return Some(proposal);
         }

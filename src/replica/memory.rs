@@ -18,7 +18,6 @@
 use super::detector::Liveness;
 use super::{Effects, Event, Heartbeat, Replica};
 use crate::clock::Now;
-use crate::commands::Command;
 use crate::types::{Entry, Evictable, Index, Level, MemoryLimit, Rejected};
 
 /// Memory counts as full when less than the bound divided by this is left. So a session refuses
@@ -223,8 +222,8 @@ impl Replica {
 
     /// The refusal of a proposal that there is no memory for.
     pub(super) fn memory_refusal(&self, commands: &[u8]) -> Option<Rejected> {
-        // The commands are decoded only now: with memory left they need no look.
-        let is_refused = self.lacks_memory_for(commands.len()) && Command::any_grows(commands);
+        // Ask the classifier last, because it decodes the commands.
+        let is_refused = self.lacks_memory_for(commands.len()) && self.classifier.grows(commands);
         is_refused.then_some(Rejected::OutOfMemory)
     }
 

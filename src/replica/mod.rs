@@ -20,7 +20,11 @@
 //! | `durability` | disk jobs: which part of the log is durable here |
 //! | `disk_watch` | disks that are full or do not answer: what a node can still do |
 //! | `contract` | inputs and effects: the interface to the node's threads |
+//! | `classifier` | the facts about a proposal that admission needs from the state machine |
 //! | `message` | messages between replicas, and their persistent state |
+//!
+//! The commands of a proposal are opaque here. The replica reads only its own
+//! [control records](crate::types::control), and asks a [`Classifier`] about the rest.
 //!
 //! Only `step` decides. `cancel`, `cancel_stamp`, `restored` and `next_*` change bookkeeping alone.
 //!
@@ -28,6 +32,7 @@
 //! [`Effects::after_persist`]. A broken invariant is reported as [`Effects::fatal`], and the node
 //! stops.
 
+mod classifier;
 mod contract;
 pub mod detector;
 mod disk_watch;
@@ -53,9 +58,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::clock::Now;
-use crate::commands::Command;
 use crate::rng::Rng;
 use crate::types::{Index, NodeId, Rejected, RequestId, SnapshotMeta, Stamp, Term, Unknown};
+pub use classifier::{Classifier, IsClaimed};
 pub use contract::*;
 use detector::Liveness;
 use disk_watch::DiskWatch;
@@ -99,6 +104,7 @@ pub(crate) struct PeerState {
 #[derive(Debug)]
 pub struct Replica {
     settings: Settings,
+    classifier: &'static dyn Classifier,
     rng: Rng,
     hard: HardState,
     log: Log,
@@ -167,7 +173,13 @@ pub struct Replica {
 
 impl Replica {
     /// A replica that continues from its recovered state.
-    pub fn new(now: Now, settings: Settings, recovered: Recovered, rng: Rng) -> Replica {
+    pub fn new(
+        now: Now,
+        settings: Settings,
+        recovered: Recovered,
+        rng: Rng,
+        classifier: &'static dyn Classifier,
+    ) -> Replica {
         let Recovered { hard, snapshot, entries, held, clock, logged, commit } = recovered;
         let seed = rng.clone().fork().bits();
         let mut eventual = Eventual::new(now, &settings, &held, (clock, logged), seed);
@@ -190,6 +202,7 @@ impl Replica {
             eventual,
             follower_reads: FollowerReads::new(settings.boot << 20),
             membership,
+            classifier,
             rng,
             hard,
             log,
@@ -442,7 +455,7 @@ impl Replica {
             // Its own length does not count: a stream of short requests would starve a long one.
             && self.pending.bytes() >= self.settings.pending_bytes_max
             // The pending writes may be waiting for this very eviction.
-            && !Command::is_eviction(&commands)
+            && !self.classifier.is_eviction(&commands)
         {
             Some(Rejected::Busy)
         } else {

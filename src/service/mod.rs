@@ -27,6 +27,7 @@
 //! | `commit_delay` | whether a small request waits for the answer to the requests under way |
 //! | `gathering` | whether a loop looks for more requests before it sends them |
 //! | `shell` | one node: steps the replica, keeps its waiting requests, routes effects |
+//! | `classifier` | the facts about commands that the replica needs to admit a proposal |
 //! | `completion` | answers and where they go; why three tables keep a waiting request |
 //! | `parked_reads` | reads that wait until their index is applied |
 //! | `pops` | the clients that wait for elements of keys: BLPOP and its relatives |
@@ -50,6 +51,7 @@
 //! | `wait` | the command WAIT |
 
 mod chunks;
+mod classifier;
 mod coalescer;
 mod commit_delay;
 mod completion;
@@ -79,6 +81,7 @@ mod wait;
 mod wait_queues;
 mod write_chunks;
 
+pub use classifier::CommandClassifier;
 pub use coalescer::{Coalescer, Requester, SharedAnswer, SharedInbox};
 pub use completion::{
     Answer, Answers, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket, consequence,

@@ -515,6 +515,7 @@ mod tests {
     use crate::commands::{Command, Merge};
     use crate::replica::{Envelope, JobNo, Recovered, Settings, WalRecord};
     use crate::rng::Rng;
+    use crate::service::CommandClassifier;
     use crate::store::Writer;
     use crate::types::{Entry, Payload, Proposal};
 
@@ -547,7 +548,8 @@ mod tests {
     /// The shell of a cluster's only member, which founds the cluster and leads at its first alarm.
     fn shell() -> Shell {
         let settings = Settings::new(NodeId(1), vec![NodeId(1)]);
-        let replica = Replica::new(Now(0), settings, Recovered::default(), Rng::new(1));
+        let replica =
+            Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
         Shell::new(replica, Writer::new().store())
     }
 

@@ -112,6 +112,7 @@ mod tests {
     use super::*;
     use crate::replica::{Recovered, Replica, Settings};
     use crate::rng::Rng;
+    use crate::service::CommandClassifier;
     use crate::types::NodeId;
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -119,7 +120,8 @@ mod tests {
     #[test]
     fn the_limit_bounds_every_wait() {
         let settings = Settings::new(NodeId(1), vec![NodeId(1)]);
-        let replica = Replica::new(Now(0), settings, Recovered::default(), Rng::new(1));
+        let replica =
+            Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
         let status = replica.status();
         for timeout_ms in [0, 1_000, 100_000] {
             let wait = Wait::new(Now(0), &status, 0, timeout_ms, SECOND);

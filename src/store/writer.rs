@@ -24,7 +24,7 @@ use crate::codec::{Malformed, Reader};
 use crate::commands::Command;
 use crate::types::{
     Entry, Founding, Index, Key, Level, Members, Metadata, Outcome, Payload, Publication,
-    ReplyBudget, SnapshotMeta, Stamp, Version, Write,
+    ReplyBudget, SnapshotMeta, Stamp, Version, Write, control,
 };
 
 /// The right to change a store's base: one for each store.
@@ -260,7 +260,7 @@ impl Writer {
             Payload::Batch { stamp, proposal } => {
                 // A list of members counts even in a request that is dropped: replicas use it as
                 // soon as it is in their logs.
-                let members = Command::members_in(&proposal.commands);
+                let members = control::members_in(&proposal.commands);
                 let is_next = members.map(|members| self.change_members(members));
                 // The log may hold a proposal twice; only its first copy runs: see `requests.rs`.
                 match self.requests.admit(proposal.id, proposal.floor) {

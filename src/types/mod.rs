@@ -3,6 +3,7 @@
 //! Plain values and their byte forms; no behaviour.
 
 mod awaited;
+pub mod control;
 mod database;
 mod date;
 pub mod dump;

@@ -6,6 +6,7 @@ use nodesync::replica::{
     VoteReply, WalRecord,
 };
 use nodesync::rng::Rng;
+use nodesync::service::CommandClassifier;
 use nodesync::types::{NodeId, Unserved, Version};
 
 pub const VOTER: NodeId = NodeId(1);
@@ -41,7 +42,7 @@ impl TestReplica {
         let settings =
             Settings { incarnation, directory, boot, boots, ..Settings::new(id, members) };
         let (now, clock) = (Now(10_000_000), recovered.clock);
-        let replica = Replica::new(now, settings, recovered, Rng::new(1));
+        let replica = Replica::new(now, settings, recovered, Rng::new(1), &CommandClassifier);
         TestReplica {
             replica,
             now,

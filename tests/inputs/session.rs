@@ -31,10 +31,10 @@ use nodesync::protocol::{
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
-    Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, Compacted,
-    KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, PopState, Prefetching,
-    Request, SearchEnd, SearchJob, SessionDriver, Signal, StoreReads, Throttling, WakeUps,
-    WorkPermit,
+    Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, CommandClassifier,
+    Compacted, KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, PopState,
+    Prefetching, Request, SearchEnd, SearchJob, SessionDriver, Signal, StoreReads, Throttling,
+    WakeUps, WorkPermit,
 };
 use nodesync::store::Store;
 use nodesync::store::Writer;
@@ -312,7 +312,8 @@ impl<'a> Conversation<'a> {
         let session = Session::new(7, Arc::clone(&setting.server_info));
         let driver = SessionDriver::new(session, Duration::from_secs(1));
         let settings = Settings::new(NodeId(5001), vec![NodeId(5001)]);
-        let replica = Replica::new(Now(0), settings, Recovered::default(), Rng::new(1));
+        let replica =
+            Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
         let (trace, is_update) = (RefCell::default(), Cell::default());
         let node = FakeNode { setting, status: replica.status(), trace, is_update };
         let mut conversation =

@@ -15,10 +15,10 @@ use nodesync::protocol::{
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
 use nodesync::service::{
-    Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, Compacted, Feed,
-    KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, PopState, Prefetching,
-    Request, SearchEnd, SearchJob, SessionDriver, Signal, StoreReads, Throttling, WakeUps,
-    WorkPermit,
+    Administration, Answer, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, CommandClassifier,
+    Compacted, Feed, KeyTracking, Kind, Monitoring, Next, NodeCommands, NodeState, Page, PopState,
+    Prefetching, Request, SearchEnd, SearchJob, SessionDriver, Signal, StoreReads, Throttling,
+    WakeUps, WorkPermit,
 };
 use nodesync::store::{Applied, AppliedSizes, Change, Store, Writer};
 use nodesync::testing::search::run_at_once;
@@ -178,7 +178,8 @@ impl FakeNode {
 
     fn new() -> FakeNode {
         let settings = Settings::new(NodeId(5001), (5001..=5005).map(NodeId).collect());
-        let replica = Replica::new(Now(0), settings, Recovered::default(), Rng::new(1));
+        let replica =
+            Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
         FakeNode {
             store: RefCell::default(),
             leader: Some(NodeId(5003)),

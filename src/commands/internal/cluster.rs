@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::transaction::decoded;
 use crate::commands::prelude::*;
 use crate::types::groups::{Action, ForeignId, GroupStep, TransactionStep};
-use crate::types::{Members, is_removal_at_node};
+use crate::types::{Members, control, is_removal_at_node};
 
 /// Changes the members → `Done`, or `Nil` if another change was faster. It is alone in its batch,
 /// and a replica goes by it as soon as it is in its log.
@@ -14,15 +14,12 @@ pub struct ChangeMembers {
     pub members: Members,
 }
 
-const MEMBERS: u8 = 35;
-
 keys!(ChangeMembers {});
-opcodes!(ChangeMembers = MEMBERS);
+opcodes!(ChangeMembers = control::MEMBERS);
 
 impl BorrowedForm<'_> for ChangeMembers {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.push(MEMBERS);
-        self.members.encode(out);
+        control::put_members(out, &self.members);
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<ChangeMembers, Malformed> {
@@ -190,13 +187,6 @@ impl GroupStep {
 }
 
 impl Command<'_> {
-    /// The members that a batch brings, if it brings nothing else.
-    pub fn members_in(commands: &[u8]) -> Option<Members> {
-        // Nearly every batch shows by its first byte that it is another one.
-        let mut reader = Reader::new(commands.strip_prefix(&[MEMBERS])?);
-        Members::decode(&mut reader).ok().filter(|_| reader.is_empty())
-    }
-
     /// True if a batch changes users. Only in another group's request is such a change after
     /// another command.
     pub fn changes_users(commands: &[u8]) -> bool {

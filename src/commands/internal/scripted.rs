@@ -3,8 +3,8 @@
 
 use super::transaction::decoded;
 use crate::commands::prelude::*;
-use crate::types::KeyState;
 use crate::types::libraries::LibraryEffects;
+use crate::types::{KeyState, control};
 
 /// An operation of the store on behalf of scripts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,16 +31,18 @@ pub enum Scripted<'a> {
     Flush,
 }
 
-const SCRIPTED: u8 = 48;
+const SCRIPTED: u8 = control::CLAIM[0];
 
 mod tag {
+    use crate::types::control;
+
     pub const EFFECTS: u8 = 0;
-    pub const CLAIM: u8 = 1;
+    pub const CLAIM: u8 = control::CLAIM[1];
     pub const PUBLISH: u8 = 2;
     pub const LOAD: u8 = 3;
     pub const FLUSH: u8 = 4;
     pub const EFFECTS_OF_FUNCTIONS: u8 = 50;
-    pub const LONG_CLAIM: u8 = 60;
+    pub const LONG_CLAIM: u8 = control::LONG_CLAIM[1];
 }
 
 opcodes!(Scripted<'a> = SCRIPTED);
@@ -48,30 +50,23 @@ owned_form!(LibraryEffects);
 
 impl<'a> BorrowedForm<'a> for Scripted<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.push(SCRIPTED);
         match *self {
             Scripted::Effects { ref watched, commands, ref libraries } => {
+                out.push(SCRIPTED);
                 out.push(libraries.as_ref().map_or(tag::EFFECTS, |_| tag::EFFECTS_OF_FUNCTIONS));
                 watched.encode(out);
                 commands.encode(out);
                 libraries.iter().for_each(|libraries| libraries.encode(out));
             }
-            Scripted::Claim { ref keys } => {
-                out.push(tag::CLAIM);
-                keys.encode(out);
-            }
-            Scripted::LongClaim { ref keys, millis } => {
-                out.push(tag::LONG_CLAIM);
-                keys.encode(out);
-                millis.encode(out);
-            }
+            Scripted::Claim { ref keys } => control::put_claim(out, keys),
+            Scripted::LongClaim { ref keys, millis } => control::put_long_claim(out, keys, millis),
             Scripted::Publish { is_sharded, channel, message } => {
-                ((tag::PUBLISH, is_sharded), [channel, message]).encode(out);
+                (((SCRIPTED, tag::PUBLISH), is_sharded), [channel, message]).encode(out);
             }
             Scripted::Load { sha, text, is_kept } => {
-                ((tag::LOAD, is_kept), [sha, text]).encode(out)
+                (((SCRIPTED, tag::LOAD), is_kept), [sha, text]).encode(out)
             }
-            Scripted::Flush => out.push(tag::FLUSH),
+            Scripted::Flush => out.extend([SCRIPTED, tag::FLUSH]),
         }
     }
 
@@ -150,18 +145,5 @@ impl<'a> Operation<'a> for Scripted<'a> {
             Scripted::Claim { .. } | Scripted::LongClaim { .. } => Cost::BY_LENGTH,
             Scripted::Publish { .. } | Scripted::Flush => Cost::BY_LENGTH,
         }
-    }
-}
-
-impl<'a> Command<'a> {
-    /// The keys of the [claim](Scripted::Claim) at the head of a batch, if there is one.
-    pub fn claim_in(commands: &'a [u8]) -> Option<Vec<&'a [u8]>> {
-        Vec::decode(&mut Reader::new(commands.strip_prefix(&[SCRIPTED, tag::CLAIM])?)).ok()
-    }
-
-    /// The keys and milliseconds of the [long claim](Scripted::LongClaim) at the head of a batch.
-    pub fn long_claim_in(commands: &'a [u8]) -> Option<(Vec<&'a [u8]>, u32)> {
-        let encoded = commands.strip_prefix(&[SCRIPTED, tag::LONG_CLAIM])?;
-        BorrowedForm::decode(&mut Reader::new(encoded)).ok()
     }
 }

@@ -55,7 +55,7 @@ use crate::protocol::{
 use crate::replica::detector::FailureDetector;
 use crate::replica::{Alarm, Input, Replica, RoleName, Settings, Standing};
 use crate::rng::Rng;
-use crate::service::{Feed, Shell};
+use crate::service::{CommandClassifier, Feed, Shell};
 use crate::store::Writer;
 use crate::tls::Certificates;
 use crate::types::{Index, Members, ReplyBudget};
@@ -369,7 +369,7 @@ fn replica(
     let settings = Settings { heard_members, wall_micros, ..settings(config, memory, recovery) };
     let joins = config.join.is_some() || recovery.recovered.hard.founding.is_some();
     let recovered = std::mem::take(&mut recovery.recovered);
-    let replica = Replica::new(now, settings, recovered, random()?);
+    let replica = Replica::new(now, settings, recovered, random()?, &CommandClassifier);
     // The cluster has users that this node does not know yet, or no longer knows.
     if joins && replica.status().role == RoleName::Joining {
         recovery.writer.store().users().wait_for(Index::MAX);

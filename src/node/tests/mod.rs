@@ -33,7 +33,7 @@ use crate::replica::{
     Envelope, HardState, Heartbeat, Input, Message, Recovered, Replica, Settings, Standing,
 };
 use crate::rng::Rng;
-use crate::service::{Answer, Request, Shell};
+use crate::service::{Answer, CommandClassifier, Request, Shell};
 use crate::store::Writer;
 use crate::types::{NodeId, Outcome, Rejected, Unknown, Unserved, Version, Write};
 use harness::{ask, start, wait_until_it_serves};
@@ -200,7 +200,7 @@ fn follower() -> Core {
     let recovered = Recovered { hard, ..Recovered::default() };
     let clock = Clock::start();
     let settings = Settings::new(NodeId(1), members);
-    let replica = Replica::new(clock.now(), settings, recovered, Rng::new(1));
+    let replica = Replica::new(clock.now(), settings, recovered, Rng::new(1), &CommandClassifier);
     // The receiving ends are dropped: a send to a closed queue does nothing.
     let queues = Queues {
         wal: unbounded().0,

@@ -16,16 +16,16 @@ use std::time::Duration;
 use super::Role;
 use super::long_claims::{LongClaims, Ready};
 use crate::clock::Now;
-use crate::commands::Command;
-use crate::replica::{Effects, Replica};
-use crate::types::{Key, NodeId, Proposal};
+use crate::replica::{Classifier, Effects, Replica};
+use crate::types::{Key, NodeId, Proposal, control};
 
 /// The longest life of a claim, and the longest wait of a proposal.
 const HOLD: Duration = Duration::from_millis(50);
 
 /// The claims at a leader, and the proposals that wait for their ends.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Claims {
+    classifier: &'static dyn Classifier,
     granted: Vec<Claim>,
     /// In the order of their arrival, each with the end of its wait.
     held: Vec<(Proposal, Now)>,
@@ -41,17 +41,23 @@ struct Claim {
 }
 
 impl Claims {
+    /// The state of a new leader: nothing is claimed.
+    pub fn new(classifier: &'static dyn Classifier) -> Claims {
+        let long = LongClaims::new(classifier);
+        Claims { classifier, granted: Vec::new(), held: Vec::new(), long }
+    }
+
     /// True if a proposal has to pass [`Claims::offer`]. Nearly none has.
     pub fn concern(&self, proposal: &Proposal) -> bool {
         !self.granted.is_empty()
-            || Command::claim_in(&proposal.commands).is_some()
+            || control::claim_in(&proposal.commands).is_some()
             || self.long.concern(proposal)
     }
 
     /// Takes a new proposal. Returns the proposals to append now, in order.
     pub fn offer(&mut self, now: Now, proposal: Proposal) -> Vec<Proposal> {
         let mut ready = Vec::new();
-        let ends_claim = Command::claim_in(&proposal.commands).is_some_and(|keys| keys.is_empty());
+        let ends_claim = control::claim_in(&proposal.commands).is_some_and(|keys| keys.is_empty());
         if !ends_claim {
             self.pass_or_hold(now, (proposal, now + HOLD), &mut ready);
             return ready;
@@ -78,10 +84,11 @@ impl Claims {
 
     fn pass_or_hold(&mut self, now: Now, waiting: (Proposal, Now), ready: &mut Vec<Proposal>) {
         let (proposal, until) = waiting;
-        if now < until && self.are_met_by(&proposal.commands) {
+        let is_claimed = |key: &[u8]| self.is_claimed(key);
+        if now < until && self.classifier.waits_for_claim(&proposal.commands, &is_claimed) {
             return self.held.push((proposal, until));
         }
-        if let Some(keys) = Command::claim_in(&proposal.commands).filter(|keys| !keys.is_empty()) {
+        if let Some(keys) = control::claim_in(&proposal.commands).filter(|keys| !keys.is_empty()) {
             let mut keys: Vec<Key> = keys.into_iter().map(Key::from).collect();
             keys.sort_unstable();
             self.granted.push(Claim { node: proposal.id.node, keys, until: now + HOLD });
@@ -89,16 +96,8 @@ impl Claims {
         ready.push(proposal);
     }
 
-    /// True if one of these encoded commands names a claimed key.
-    fn are_met_by(&self, commands: &[u8]) -> bool {
-        let mut are_met = false;
-        for command in Command::decode_all(commands).map_while(Result::ok) {
-            command.for_each_key(&mut |key| {
-                let has_key = |it: &Claim| it.keys.binary_search_by(|own| own[..].cmp(key)).is_ok();
-                are_met = are_met || self.granted.iter().any(has_key);
-            });
-        }
-        are_met
+    fn is_claimed(&self, key: &[u8]) -> bool {
+        self.granted.iter().any(|claim| claim.keys.binary_search_by(|own| own[..].cmp(key)).is_ok())
     }
 }
 
@@ -131,7 +130,7 @@ impl Replica {
     /// Ends all claims, and appends all that has waited for them.
     pub(super) fn end_claims(&mut self, now: Now, effects: &mut Effects) {
         self.change_claims(now, effects, |claims, ready| {
-            let Claims { held, long, .. } = mem::take(claims);
+            let Claims { held, long, .. } = mem::replace(claims, Claims::new(claims.classifier));
             let all = long.into_held().into_iter().chain(held.into_iter().map(|(it, _)| it));
             ready.extend(all.map(|proposal| Ready { proposal, keeps_time: false }));
         });
@@ -162,14 +161,18 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::Scripted;
+    use crate::replica::classifier::tests::{WordClassifier, set};
     use crate::types::RequestId;
 
-    fn claim(key: &[u8]) -> Command<'_> {
-        Command::Scripted(Scripted::Claim { keys: vec![key] })
+    fn claim(keys: &[&[u8]]) -> Vec<u8> {
+        let mut record = Vec::new();
+        control::put_claim(&mut record, &keys.to_vec());
+        record
     }
 
-    const END: Command<'_> = Command::Scripted(Scripted::Claim { keys: Vec::new() });
+    fn end() -> Vec<u8> {
+        claim(&[])
+    }
 
     const NONE: [u64; 0] = [];
 
@@ -182,38 +185,31 @@ mod tests {
     }
 
     /// Offers the proposal `seq` of a node. Returns the numbers of those that are appended.
-    fn offer(
-        claims: &mut Claims,
-        at: u64,
-        (node, seq): (u32, u64),
-        all: &[Command<'_>],
-    ) -> Vec<u64> {
-        let mut commands = Vec::new();
-        all.iter().for_each(|command| command.encode(&mut commands));
+    fn offer(claims: &mut Claims, at: u64, (node, seq): (u32, u64), all: &[Vec<u8>]) -> Vec<u64> {
         let id = RequestId { node: NodeId(node), boot: 1, seq };
-        numbers(claims.offer(millis(at), Proposal { id, floor: 0, commands: commands.into() }))
+        numbers(claims.offer(millis(at), Proposal { id, floor: 0, commands: all.concat().into() }))
     }
 
     #[test]
     fn claims_and_writes_take_turns_in_the_order_of_their_arrival() {
-        let (claims, set) = (&mut Claims::default(), |key| Command::set(key, b""));
-        assert_eq!(offer(claims, 0, (1, 1), &[claim(b"hot")]), [1]);
+        let claims = &mut Claims::new(&WordClassifier);
+        assert_eq!(offer(claims, 0, (1, 1), &[claim(&[b"hot"])]), [1]);
         assert_eq!(offer(claims, 1, (2, 2), &[set(b"hot")]), NONE);
-        assert_eq!(offer(claims, 1, (2, 3), &[claim(b"hot")]), NONE);
+        assert_eq!(offer(claims, 1, (2, 3), &[claim(&[b"hot"])]), NONE);
         assert_eq!(offer(claims, 1, (3, 4), &[set(b"other"), set(b"hot")]), NONE);
         assert_eq!(offer(claims, 1, (3, 5), &[set(b"other")]), [5]);
-        assert_eq!(offer(claims, 2, (3, 6), &[END]), [6], "only its own node ends a claim");
-        assert_eq!(offer(claims, 2, (1, 7), &[END, set(b"hot")]), [7, 2, 3]);
-        assert_eq!(offer(claims, 3, (2, 8), &[END, set(b"hot")]), [8, 4]);
+        assert_eq!(offer(claims, 2, (3, 6), &[end()]), [6], "only its own node ends a claim");
+        assert_eq!(offer(claims, 2, (1, 7), &[end(), set(b"hot")]), [7, 2, 3]);
+        assert_eq!(offer(claims, 3, (2, 8), &[end(), set(b"hot")]), [8, 4]);
         assert_eq!(claims.deadline(), Now(u64::MAX));
     }
 
     #[test]
     fn nothing_waits_for_long_behind_nodes_that_never_end_their_claims() {
-        let claims = &mut Claims::default();
-        assert_eq!(offer(claims, 0, (1, 1), &[claim(b"hot")]), [1]);
-        assert_eq!(offer(claims, 10, (2, 2), &[claim(b"hot")]), NONE);
-        assert_eq!(offer(claims, 20, (3, 3), &[Command::set(b"hot", b"")]), NONE);
+        let claims = &mut Claims::new(&WordClassifier);
+        assert_eq!(offer(claims, 0, (1, 1), &[claim(&[b"hot"])]), [1]);
+        assert_eq!(offer(claims, 10, (2, 2), &[claim(&[b"hot"])]), NONE);
+        assert_eq!(offer(claims, 20, (3, 3), &[set(b"hot")]), NONE);
         for (at, appended) in [(50, vec![2]), (70, vec![3]), (100, vec![])] {
             assert_eq!(claims.deadline(), millis(at));
             assert_eq!(numbers(claims.release(millis(at))), appended);

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::claims::Claims;
 use super::read::LeaderReads;
 use super::{Follower, Leader, Role, Votes};
 use crate::clock::Now;
@@ -283,7 +284,7 @@ impl Replica {
             held: Vec::new(),
             no_transfer_before: now,
             transfers_failed: 0,
-            claims: Default::default(),
+            claims: Claims::new(self.classifier),
             uncommitted: BTreeSet::new(),
             uncommitted_bytes: 0,
         });

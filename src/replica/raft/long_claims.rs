@@ -15,16 +15,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::clock::Now;
-use crate::commands::Command;
-use crate::types::{Key, NodeId, Proposal, RequestId};
+use crate::replica::Classifier;
+use crate::types::{Key, NodeId, Proposal, RequestId, control};
 
 /// A claim ends once this many bytes wait for it. Nodes bound their pending proposals, but each
 /// proposal whose client has timed out makes way for another.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// The long claim at a leader, and the proposals that wait for its end.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct LongClaims {
+    classifier: &'static dyn Classifier,
     granted: Option<LongClaim>,
     /// Each node's latest long claim, or end of one. Its earlier claims are void.
     latest: BTreeMap<NodeId, RequestId>,
@@ -51,9 +52,14 @@ pub struct Ready {
 }
 
 impl LongClaims {
+    /// The state of a new leader: nothing is claimed.
+    pub fn new(classifier: &'static dyn Classifier) -> LongClaims {
+        LongClaims { classifier, granted: None, latest: BTreeMap::new() }
+    }
+
     /// True if a proposal has to pass [`LongClaims::offer`].
     pub fn concern(&self, proposal: &Proposal) -> bool {
-        self.granted.is_some() || Command::long_claim_in(&proposal.commands).is_some()
+        self.granted.is_some() || control::long_claim_in(&proposal.commands).is_some()
     }
 
     /// True while everything is claimed.
@@ -69,7 +75,7 @@ impl LongClaims {
     /// Takes a new proposal. Adds the proposals to append now to `ready`, in order.
     pub fn offer(&mut self, now: Now, proposal: Proposal, ready: &mut Vec<Ready>) {
         let id = proposal.id;
-        if let Some((_, millis)) = Command::long_claim_in(&proposal.commands) {
+        if let Some((_, millis)) = control::long_claim_in(&proposal.commands) {
             let latest = self.latest.entry(id.node).or_insert(id);
             *latest = id.max(*latest);
             // A late copy of an earlier request must not end the node's present claim.
@@ -117,13 +123,15 @@ impl LongClaims {
 
     fn pass_or_hold(&mut self, now: Now, proposal: Proposal, ready: &mut Vec<Ready>) {
         let Proposal { id, commands, .. } = &proposal;
-        let wanted = Command::long_claim_in(commands)
+        let wanted = control::long_claim_in(commands)
             .filter(|(_, millis)| *millis > 0 && self.latest.get(&id.node) == Some(id));
         let mut keeps_time = false;
         match (&mut self.granted, wanted) {
             // A copy of the claim itself: its node has not heard of the commit yet.
             (Some(claim), _) if claim.id == *id => keeps_time = claim.keys.is_empty(),
-            (Some(claim), wanted) if wanted.is_some() || claim.is_met_by(commands) => {
+            (Some(claim), wanted)
+                if wanted.is_some() || claim.blocks(commands, self.classifier) =>
+            {
                 claim.held_bytes += commands.len();
                 return claim.held.push(proposal);
             }
@@ -143,89 +151,74 @@ impl LongClaims {
 
 impl LongClaim {
     /// True if these encoded commands have to wait for it.
-    fn is_met_by(&self, commands: &[u8]) -> bool {
+    fn blocks(&self, commands: &[u8], classifier: &dyn Classifier) -> bool {
         if self.keys.is_empty() {
             // Thesis §4.1: a change of members was checked against the log as it is now.
-            return Command::members_in(commands).is_none();
+            return control::members_in(commands).is_none();
         }
-        let mut is_met = false;
-        for command in Command::decode_all(commands).map_while(Result::ok) {
-            // A sweep removes only what has expired, and all other expiry would wait with it.
-            if matches!(command, Command::DeleteExpired(_)) {
-                continue;
-            }
-            is_met |= command.is_write() && command.concerns_all_keys();
-            command.for_each_key(&mut |key| {
-                is_met = is_met || self.keys.binary_search_by(|own| own[..].cmp(key)).is_ok();
-            });
-        }
-        is_met
+        let is_claimed = |key: &[u8]| self.keys.binary_search_by(|own| own[..].cmp(key)).is_ok();
+        classifier.waits_for_long_claim(commands, &is_claimed)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::{DeleteExpired, FlushAll, Scripted};
-
-    const END: Command<'_> = Command::Scripted(Scripted::LongClaim { keys: Vec::new(), millis: 0 });
+    use crate::replica::classifier::tests::{WordClassifier, set};
 
     const NONE: [u64; 0] = [];
 
-    fn claim<'a>(keys: &[&'a [u8]]) -> Command<'a> {
-        Command::Scripted(Scripted::LongClaim { keys: keys.to_vec(), millis: 5_000 })
+    fn record(keys: &[&[u8]], millis: u32) -> Vec<u8> {
+        let mut record = Vec::new();
+        control::put_long_claim(&mut record, &keys.to_vec(), millis);
+        record
     }
 
-    fn set(key: &[u8]) -> Command<'_> {
-        Command::set(key, b"")
+    fn claim(keys: &[&[u8]]) -> Vec<u8> {
+        record(keys, 5_000)
+    }
+
+    fn end() -> Vec<u8> {
+        record(&[], 0)
     }
 
     fn numbers(ready: &[Ready]) -> Vec<u64> {
         ready.iter().map(|it| it.proposal.id.seq).collect()
     }
 
-    fn offered(
-        claims: &mut LongClaims,
-        (node, seq): (u32, u64),
-        all: &[Command<'_>],
-    ) -> Vec<Ready> {
-        let (mut commands, mut ready) = (Vec::new(), Vec::new());
-        all.iter().for_each(|command| command.encode(&mut commands));
+    fn offered(claims: &mut LongClaims, (node, seq): (u32, u64), all: &[Vec<u8>]) -> Vec<Ready> {
+        let mut ready = Vec::new();
         let id = RequestId { node: NodeId(node), boot: 1, seq };
-        claims.offer(Now(0), Proposal { id, floor: 0, commands: commands.into() }, &mut ready);
+        claims.offer(Now(0), Proposal { id, floor: 0, commands: all.concat().into() }, &mut ready);
         ready
     }
 
     /// Offers the proposal `seq` of a node. Returns the numbers of those that are appended.
-    fn offer(claims: &mut LongClaims, id: (u32, u64), all: &[Command<'_>]) -> Vec<u64> {
+    fn offer(claims: &mut LongClaims, id: (u32, u64), all: &[Vec<u8>]) -> Vec<u64> {
         numbers(&offered(claims, id, all))
     }
 
     #[test]
     fn long_claims_and_writes_take_turns_in_the_order_of_their_arrival() {
-        let claims = &mut LongClaims::default();
+        let claims = &mut LongClaims::new(&WordClassifier);
         assert_eq!(offer(claims, (1, 1), &[claim(&[b"hot"])]), [1]);
         assert_eq!(offer(claims, (1, 2), &[set(b"hot")]), NONE, "its own node's writes wait too");
         assert_eq!(offer(claims, (2, 3), &[claim(&[b"hot", b"other"])]), NONE);
-        assert_eq!(offer(claims, (3, 4), &[Command::FlushAll(FlushAll)]), NONE);
+        assert_eq!(offer(claims, (3, 4), &[set(b"other"), set(b"hot")]), NONE);
         assert_eq!(offer(claims, (3, 5), &[set(b"other")]), [5]);
-        assert_eq!(
-            offer(claims, (3, 6), &[Command::DeleteExpired(DeleteExpired { keys: vec![b"hot"] })]),
-            [6]
-        );
-        assert_eq!(offer(claims, (3, 7), &[END]), [7], "only its own node ends a claim");
-        assert_eq!(offer(claims, (1, 8), &[END, set(b"hot")]), [8, 2, 3]);
-        assert_eq!(offer(claims, (2, 9), &[END, set(b"hot")]), [9, 4]);
+        assert_eq!(offer(claims, (3, 7), &[end()]), [7], "only its own node ends a claim");
+        assert_eq!(offer(claims, (1, 8), &[end(), set(b"hot")]), [8, 2, 3]);
+        assert_eq!(offer(claims, (2, 9), &[end(), set(b"hot")]), [9, 4]);
         assert_eq!(claims.deadline(), Now(u64::MAX));
     }
 
     #[test]
     fn only_the_script_of_a_claim_of_everything_gets_the_time_of_its_claim() {
         for keys in [&[][..], &[&b"a"[..]]] {
-            let claims = &mut LongClaims::default();
+            let claims = &mut LongClaims::new(&WordClassifier);
             assert!(!offered(claims, (1, 1), &[claim(keys)])[0].keeps_time);
             assert_eq!(offer(claims, (2, 2), &[set(b"a")]), NONE);
-            let ready = offered(claims, (1, 3), &[END, set(b"a")]);
+            let ready = offered(claims, (1, 3), &[end(), set(b"a")]);
             let keep_time: Vec<bool> = ready.iter().map(|it| it.keeps_time).collect();
             assert_eq!(keep_time, [keys.is_empty(), false]);
         }
@@ -233,26 +226,26 @@ mod tests {
 
     #[test]
     fn late_copies_neither_begin_nor_end_a_claim() {
-        let claims = &mut LongClaims::default();
+        let claims = &mut LongClaims::new(&WordClassifier);
         assert_eq!(offer(claims, (1, 1), &[claim(&[])]), [1]);
         assert_eq!(offer(claims, (1, 1), &[claim(&[])]), [1]);
-        assert_eq!(offer(claims, (1, 2), &[END]), [2]);
+        assert_eq!(offer(claims, (1, 2), &[end()]), [2]);
         assert_eq!(offer(claims, (1, 1), &[claim(&[])]), [1]);
         assert!(!claims.holds_everything());
         assert_eq!(offer(claims, (1, 3), &[claim(&[])]), [3]);
-        assert_eq!(offer(claims, (1, 2), &[END]), NONE);
+        assert_eq!(offer(claims, (1, 2), &[end()]), NONE);
         assert!(claims.holds_everything());
     }
 
     #[test]
     fn nothing_waits_for_a_claim_that_nobody_will_end() {
-        let (claims, mut ready) = (&mut LongClaims::default(), Vec::new());
+        let (claims, mut ready) = (&mut LongClaims::new(&WordClassifier), Vec::new());
         for node in 1..=4 {
             offer(claims, (node, node.into()), &[claim(&[])]);
         }
         assert_eq!(offer(claims, (5, 5), &[set(b"a")]), NONE);
         // Node 3 gives up, and node 4 dies, before their turns.
-        assert_eq!(offer(claims, (3, 6), &[END]), NONE);
+        assert_eq!(offer(claims, (3, 6), &[end()]), NONE);
         claims.forget(Now(0), NodeId(4), &mut ready);
         claims.forget(Now(0), NodeId(1), &mut ready);
         claims.release(Now(4_999_999), &mut ready);
@@ -264,9 +257,9 @@ mod tests {
 
     #[test]
     fn the_proposals_that_wait_have_a_bound() {
-        let (claims, value) = (&mut LongClaims::default(), vec![0; HELD_BYTES_MAX / 2]);
+        let (claims, value) = (&mut LongClaims::new(&WordClassifier), vec![0; HELD_BYTES_MAX / 2]);
         assert_eq!(offer(claims, (1, 1), &[claim(&[b"a"])]), [1]);
-        assert_eq!(offer(claims, (2, 2), &[Command::set(b"a", &value)]), NONE);
-        assert_eq!(offer(claims, (2, 3), &[Command::set(b"a", &value)]), [2, 3]);
+        assert_eq!(offer(claims, (2, 2), &[set(b"a"), value.clone()]), NONE);
+        assert_eq!(offer(claims, (2, 3), &[set(b"a"), value]), [2, 3]);
     }
 }

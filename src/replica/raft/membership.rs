@@ -41,12 +41,12 @@ use bytes::Bytes;
 
 use super::Role;
 use crate::clock::Now;
-use crate::commands::{ChangeMembers, Command};
 use crate::replica::detector::Liveness;
 use crate::replica::progress::Progress;
 use crate::replica::{Effects, PeerState, Replica, quorum};
 use crate::types::{
     Entry, Index, Level, MemberChange, Members, NodeId, Payload, Proposal, Rejected, Unchangeable,
+    control,
 };
 
 /// The members by a replica's own log.
@@ -144,7 +144,7 @@ pub fn members_by(list: Members, entries: &[Entry]) -> Members {
 /// The list of members that an entry brings.
 fn list_in(entry: &Entry) -> Option<Members> {
     let Payload::Batch { proposal, .. } = &entry.payload else { return None };
-    Command::members_in(&proposal.commands)
+    control::members_in(&proposal.commands)
 }
 
 impl Replica {
@@ -190,7 +190,7 @@ impl Replica {
             members.complete(address_of);
         }
         let mut commands = Vec::new();
-        Command::ChangeMembers(ChangeMembers { members }).encode(&mut commands);
+        control::put_members(&mut commands, &members);
         Ok(commands.into())
     }
 
@@ -350,7 +350,7 @@ impl Replica {
         effects: &mut Effects,
     ) -> Option<Rejected> {
         let Role::Leader(leader) = &self.role else { return None };
-        let members = Command::members_in(&proposal.commands)?;
+        let members = control::members_in(&proposal.commands)?;
         if leader.uncommitted.contains(&proposal.id) {
             return None;
         }

@@ -62,12 +62,13 @@ use super::completion::{Answer, Ticket};
 use super::shell::{Request, RequestHandle};
 use super::speculation::Speculation;
 use crate::clock::Now;
-use crate::commands::Command;
 use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency};
 use crate::script::Engine;
 use crate::store::{ReadWriteSet, Store};
 use crate::types::groups::{GroupStep, Receipt};
-use crate::types::{Key, KeyState, Level, Metadata, Outcome, Rejected, Unknown, Unserved, Version};
+use crate::types::{
+    Key, KeyState, Level, Metadata, Outcome, Rejected, Unknown, Unserved, Version, control,
+};
 
 /// With this many requests under way no round begins. So rounds grow with the load.
 const REQUESTS_MAX: usize = 3;
@@ -496,7 +497,7 @@ impl<L> Scripts<L> {
         let (ticket, deadline, behind) = (self.next_ticket, now + self.timeout, Vec::new());
         self.next_ticket += 1;
         let has_long_claim = !jobs.is_empty()
-            && matches!(&request, Request::Write(it) if Command::long_claim_in(it).is_some());
+            && matches!(&request, Request::Write(it) if control::long_claim_in(it).is_some());
         let handle = shell.ask(request, ticket, deadline);
         self.under_way.push(UnderWay {
             ticket,

@@ -10,7 +10,7 @@ use nodesync::replica::detector::FailureDetector;
 use nodesync::replica::{Heartbeat, Recovered, Replica, Settings};
 use nodesync::rng::Rng;
 use nodesync::service::{
-    Answer, ApplyWork, Inbox, ParkedReads, ReplyTo, RequestHandle, Shell, Ticket,
+    Answer, ApplyWork, CommandClassifier, Inbox, ParkedReads, ReplyTo, RequestHandle, Shell, Ticket,
 };
 use nodesync::store::{Snapshot, Writer};
 use nodesync::testing::LogJob;
@@ -46,7 +46,10 @@ impl Process {
         let detector = FailureDetector::new(now, settings.election_timeout, settings.peers());
         let rng = Rng::new(u64::from(settings.id.0));
         Process {
-            shell: Shell::new(Replica::new(now, settings, recovered, rng), writer.store()),
+            shell: Shell::new(
+                Replica::new(now, settings, recovered, rng, &CommandClassifier),
+                writer.store(),
+            ),
             writer,
             detector,
             jobs: VecDeque::new(),

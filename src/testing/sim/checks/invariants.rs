@@ -1,6 +1,5 @@
 //! The promises of Raft and of the node, checked after each step. The checks see all nodes at once.
 
-use crate::commands::Command;
 use crate::replica::{Envelope, Input, Message, Status, WalRecord};
 use crate::service::{
     Answers, ApplyWork, Consequence, ReplyTo, RequestHandle, Superseded, consequence, own_request,
@@ -10,7 +9,9 @@ use crate::testing::sim::state::oracle::{Committed, hash, hash_applied, versions
 use crate::testing::sim::trace::{mix, mix_bytes};
 use crate::testing::sim::words;
 use crate::testing::sim::world::{SimNode, World};
-use crate::types::{Entry, Index, Member, Members, NodeId, Payload, RequestId, SnapshotMeta, Term};
+use crate::types::{
+    Entry, Index, Member, Members, NodeId, Payload, RequestId, SnapshotMeta, Term, control,
+};
 
 impl World {
     /// A vote leaves its node. It must be that node's only one in its term, in all its lives
@@ -150,7 +151,7 @@ impl World {
     /// The members have changed, if this newly committed entry says so.
     fn note_change(&mut self, entry: &Entry) {
         let Payload::Batch { proposal, .. } = &entry.payload else { return };
-        if let Some(members) = Command::members_in(&proposal.commands)
+        if let Some(members) = control::members_in(&proposal.commands)
             && members.epoch() == self.oracle.members.epoch() + 1
         {
             if !members.follow(&self.oracle.members) {
@@ -371,7 +372,7 @@ impl World {
         self.note_searchable(node, entry.index);
         if let (Payload::Batch { proposal, .. }, Applied::Done(_)) = (&entry.payload, &applied) {
             self.check_executed(proposal.id, entry.index);
-            self.coverage.claims += u64::from(Command::claim_in(&proposal.commands).is_some());
+            self.coverage.claims += u64::from(control::claim_in(&proposal.commands).is_some());
         }
         // A client still waits, so no earlier copy of its request may have been executed: that one
         // would have answered it.

@@ -10,13 +10,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::commands::Command;
 use crate::service::{ReplyTo, Request};
 use crate::testing::sim::node::sweeps::Nobody;
 use crate::testing::sim::state::{Death, SimDisk, SimEvent};
 use crate::testing::sim::words;
 use crate::testing::sim::world::{SimNode, World, local};
-use crate::types::{Level, MemberChange, Members, NodeId};
+use crate::types::{Level, MemberChange, Members, NodeId, control};
 
 /// The time between two looks of the operators.
 const LOOK: Duration = Duration::from_millis(50);
@@ -66,7 +65,7 @@ impl World {
         // A leader may append it until its client gives up, and a little later.
         self.asked.retain(|(until, _)| *until > self.now);
         self.asked
-            .extend(Command::members_in(&commands).map(|list| (self.now + 2 * PATIENCE, list)));
+            .extend(control::members_in(&commands).map(|list| (self.now + 2 * PATIENCE, list)));
         self.note(asked, [34, 0, 0], || format!("is asked to {}", words::change(&change)));
         let deadline = now + PATIENCE;
         let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline };

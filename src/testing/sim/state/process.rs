@@ -17,8 +17,8 @@ use crate::replica::detector::FailureDetector;
 use crate::replica::{Input, Recovered, Replica, Settings};
 use crate::rng::Rng;
 use crate::service::{
-    ApplyWork, Evictor, Feed, Heard, ParkedReads, ReplyTo, Request, RequestHandle, Scripts, Shell,
-    Subscriptions, Sweeper, Ticket, WaitingPops,
+    ApplyWork, CommandClassifier, Evictor, Feed, Heard, ParkedReads, ReplyTo, Request,
+    RequestHandle, Scripts, Shell, Subscriptions, Sweeper, Ticket, WaitingPops,
 };
 use crate::store::{StoreMemory, Writer};
 use crate::testing::sim::plan::Plan;
@@ -144,7 +144,7 @@ impl Process {
             writer.store().indexes().shorten_turns();
             writer.derive_indexes();
         }
-        let replica = Replica::new(now, settings, recovered, rng);
+        let replica = Replica::new(now, settings, recovered, rng, &CommandClassifier);
         Process {
             life,
             shell: Shell::new(replica, writer.store()),

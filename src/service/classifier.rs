@@ -1,0 +1,66 @@
+//! Answers the replica's questions about a proposal by decoding its commands.
+
+use crate::commands::Command;
+use crate::replica::{Classifier, IsClaimed};
+
+/// The [`Classifier`] for proposals of encoded [`Command`]s.
+#[derive(Debug)]
+pub struct CommandClassifier;
+
+impl Classifier for CommandClassifier {
+    fn grows(&self, commands: &[u8]) -> bool {
+        Command::any_grows(commands)
+    }
+
+    fn is_eviction(&self, commands: &[u8]) -> bool {
+        Command::is_eviction(commands)
+    }
+
+    fn waits_for_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {
+        Command::decode_all(commands).flatten().any(|it| names_claimed_key(&it, is_claimed))
+    }
+
+    fn waits_for_long_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {
+        Command::decode_all(commands).flatten().any(|command| {
+            // A sweep removes only expired keys, and all other expiry would wait with it.
+            let is_sweep = matches!(command, Command::DeleteExpired(_));
+            let writes_all_keys = command.is_write() && command.concerns_all_keys();
+            !is_sweep && (writes_all_keys || names_claimed_key(&command, is_claimed))
+        })
+    }
+}
+
+fn names_claimed_key(command: &Command<'_>, is_claimed: IsClaimed<'_>) -> bool {
+    let mut names_one = false;
+    command.for_each_key(&mut |key| names_one = names_one || is_claimed(key));
+    names_one
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::{DbSize, DeleteExpired, Evict, FlushAll, Scripted};
+    use crate::types::Version;
+
+    #[test]
+    fn a_long_claim_holds_back_flushes_too_but_no_sweeps() {
+        let (hot, version) = (&b"hot"[..], Version::default());
+        let cases = [
+            (Command::set(hot, b""), (true, true)),
+            (Command::set(b"cold", hot), (false, false)),
+            (Scripted::Claim { keys: vec![hot, b"cold"] }.into(), (true, true)),
+            (FlushAll.into(), (false, true)),
+            (DbSize.into(), (false, false)),
+            (DeleteExpired { keys: vec![hot] }.into(), (true, false)),
+            (Evict { victims: vec![(hot, version)], floor: version }.into(), (false, false)),
+        ];
+        for (command, expected) in cases {
+            let commands = [Command::set(b"first", b"").to_vec(), command.to_vec()].concat();
+            let waits = (
+                CommandClassifier.waits_for_claim(&commands, &|key| key == hot),
+                CommandClassifier.waits_for_long_claim(&commands, &|key| key == hot),
+            );
+            assert_eq!(waits, expected, "{command:?}");
+        }
+    }
+}
