@@ -93,6 +93,53 @@ impl<'a> Command<'a> {
         Command::cost_flags_of_all(commands).grows
     }
 
+    /// True if it concerns all keys of a database, or runs atomically with a command that does.
+    pub fn concerns_all_keys(&self) -> bool {
+        match self.scope() {
+            Scope::AllKeys(_) => true,
+            Scope::Envelope(EnvelopeKind::Transaction(inner) | EnvelopeKind::Source(inner)) => {
+                Command::decode_all(inner).flatten().any(|it| it.concerns_all_keys())
+            }
+            // Each of their commands is judged by itself.
+            Scope::Envelope(EnvelopeKind::Forwarded | EnvelopeKind::GroupStep) => false,
+            Scope::NamedKeys | Scope::Cleanup => false,
+            Scope::Metadata | Scope::Control | Scope::Preamble => false,
+        }
+    }
+
+    /// True if it names a key, or concerns all keys.
+    pub fn is_on_keys(&self) -> bool {
+        let mut names_key = false;
+        self.for_each_key(&mut |_| names_key = true);
+        names_key || self.concerns_all_keys()
+    }
+
+    /// True if it counts or lists the keys of a database.
+    #[inline]
+    pub fn is_listing(&self) -> bool {
+        // Every request is asked. Compared within each arm, the scope folds to a constant.
+        each_command!(self, it => matches!(it.scope(), Scope::AllKeys(AllKeysKind::Listing)))
+    }
+
+    /// True if it deletes all keys of a database, or of all databases.
+    pub fn is_flush(&self) -> bool {
+        matches!(self.scope(), Scope::AllKeys(AllKeysKind::Flush))
+    }
+
+    /// False for the commands that only prepare the store for others.
+    pub fn has_outcome(&self) -> bool {
+        !matches!(self.scope(), Scope::Preamble)
+    }
+
+    /// True if several groups may each do a part of it where no transaction is at hand.
+    pub fn is_divisible(&self) -> bool {
+        use Command::{Del, Exists, MGet, Watch};
+        // Any other command on named keys stays whole, and so atomic.
+        matches!(self, MGet(_) | Exists(_) | Watch(_) | Del(_))
+            || self.is_listing()
+            || self.is_flush()
+    }
+
     /// Runs a command that reads.
     #[inline]
     pub fn read(&self, keys: &impl Records) -> Outcome {
@@ -106,7 +153,7 @@ impl<'a> Command<'a> {
     }
 }
 
-/// Gives [`Command`] methods of [`Operation`] and [`NamedKeys`].
+/// Gives [`Command`] methods of [`Operation`] and [`Scoped`].
 macro_rules! forward {
     ($($trait:ident::$method:ident($this:ident: $type:ty $(, $name:ident: $argument:ty)*)
         $(-> $result:ty)?;
@@ -122,9 +169,9 @@ macro_rules! forward {
 }
 
 forward! {
-    NamedKeys::for_each_key(self: &Self, visit: &mut dyn FnMut(&'a [u8]));
-    NamedKeys::change_keys(self: &mut Self, change: &mut dyn FnMut(&mut &'a [u8]));
-    NamedKeys::concerns_all_keys(self: &Self) -> bool;
+    Scoped::for_each_key(self: &Self, visit: &mut dyn FnMut(&'a [u8]));
+    Scoped::change_keys(self: &mut Self, change: &mut dyn FnMut(&mut &'a [u8]));
+    Scoped::scope(self: &Self) -> Scope<'a>;
     Operation::access(self: &Self) -> Access;
     Operation::cost_flags(self: &Self) -> CostFlags;
     Operation::cost(self: &Self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost;

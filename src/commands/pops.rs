@@ -138,7 +138,7 @@ pub struct PopFirst<'a> {
     pub count: u64,
 }
 
-keys!(PopFirst<'a> { keys });
+scope!(PopFirst<'a> = keys { keys });
 encoding!(PopFirst<'a> = MULTI_KEY {} 0 { kind as no_stream, keys, end, count });
 
 impl<'a> Operation<'a> for PopFirst<'a> {

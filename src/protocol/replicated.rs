@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::commands::table::{Args, ParsedCommand, Reply, ReplyShape};
 use crate::commands::{Command, Edit, EditCollection, Idmp, Scripted, StreamChange};
-use crate::protocol::admission::databases::Scope;
+use crate::protocol::admission::databases::RequestContext;
 use crate::protocol::admission::read_in;
 use crate::protocol::command::{self, Handler, LibraryStep, Step};
 use crate::protocol::connection::state::ConnState;
@@ -103,8 +103,9 @@ impl Translator {
             _ => return Err("it is no write".into()),
         }
         let (database, log) = (self.database(source.database)?, self.conn.level);
-        let (scope, mut names) = (Scope { database, limits: self.limits(), log }, Vec::new());
-        let parsed = read_in(spec, args, scope, &mut names).map_err(text_of)?;
+        let (context, mut names) =
+            (RequestContext { database, limits: self.limits(), log }, Vec::new());
+        let parsed = read_in(spec, args, context, &mut names).map_err(text_of)?;
         let ParsedCommand { mut command, shape } = parsed;
         match shape {
             ReplyShape::Late(error, _) => return Err(error.into()),

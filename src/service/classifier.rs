@@ -1,6 +1,6 @@
 //! Answers the replica's questions about a proposal by decoding its commands.
 
-use crate::commands::Command;
+use crate::commands::{Command, Scope};
 use crate::replica::{Classifier, IsClaimed};
 
 /// The [`Classifier`] for proposals of encoded [`Command`]s.
@@ -23,9 +23,9 @@ impl Classifier for CommandClassifier {
     fn waits_for_long_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {
         Command::decode_all(commands).flatten().any(|command| {
             // A sweep removes only expired keys, and all other expiry would wait with it.
-            let is_sweep = matches!(command, Command::DeleteExpired(_));
+            let is_cleanup = matches!(command.scope(), Scope::Cleanup);
             let writes_all_keys = command.is_write() && command.concerns_all_keys();
-            !is_sweep && (writes_all_keys || names_claimed_key(&command, is_claimed))
+            !is_cleanup && (writes_all_keys || names_claimed_key(&command, is_claimed))
         })
     }
 }

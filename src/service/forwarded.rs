@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::completion::ReplyTo;
 use crate::clock::Now;
 use crate::codec::{Reader, byte_form};
-use crate::commands::{Command, Scan};
+use crate::commands::{AllKeysKind, Command, Scan, Scope};
 use crate::protocol::{ClusterPosition, Job, Question, Reply, SearchCall};
 use crate::store::slot::slot_number;
 use crate::store::{Verdict, slots_of_range, verdict};
@@ -204,15 +204,24 @@ pub(super) fn with_bytes(batch: &[u8]) -> impl Iterator<Item = (Command<'_>, &[u
 
 impl Target {
     fn of(command: &Command<'_>) -> Target {
-        let all_slots = |outcome| Target::Slots(SlotSet::of(SlotRange::ALL), outcome);
-        match command.without_database().1 {
-            Command::Merge(_) => Target::Merge,
-            Command::ChangeUser(_) | Command::SetEvictionPolicy(_) | Command::ChangeCatalog(_) => {
-                Target::MetadataGroup
+        match command.scope() {
+            Scope::NamedKeys | Scope::AllKeys(AllKeysKind::Indivisible) => Target::of_keys(command),
+            Scope::AllKeys(AllKeysKind::Listing) => Target::of_listing(command),
+            Scope::AllKeys(AllKeysKind::Flush) => Target::all_slots(Outcome::Done),
+            Scope::Metadata => Target::MetadataGroup,
+            Scope::Envelope(_) if let Command::Group(group) = command => {
+                Target::of_step(&group.step)
             }
-            Command::DbSize(_) => all_slots(Outcome::Integer(0)),
-            Command::Keys(_) => all_slots(Outcome::Names(Vec::new())),
-            Command::RandomKey(_) => all_slots(Outcome::Nil),
+            Scope::Envelope(_) | Scope::Cleanup | Scope::Control => Target::of_keys(command),
+            Scope::Preamble => Target::Merge,
+        }
+    }
+
+    fn of_listing(command: &Command<'_>) -> Target {
+        match command.without_database().1 {
+            Command::DbSize(_) => Target::all_slots(Outcome::Integer(0)),
+            Command::Keys(_) => Target::all_slots(Outcome::Names(Vec::new())),
+            Command::RandomKey(_) => Target::all_slots(Outcome::Nil),
             Command::KeyRange(range) => {
                 Target::Slots(slots_of_range(range), Outcome::All(Vec::new()))
             }
@@ -222,23 +231,31 @@ impl Target {
                 let slots = rest.map(SlotSet::of).unwrap_or_default();
                 Target::Slots(slots, Outcome::Page(0, Vec::new()))
             }
-            Command::FlushAll(_) | Command::FlushDb(_) => all_slots(Outcome::Done),
-            Command::Group(group) => match *group.step {
-                GroupStep::Order(order) => Target::Slots(SlotSet::of(order.slots), Outcome::Done),
-                GroupStep::Leave(group) => Target::Leaver(group),
-                _ => all_slots(Outcome::Done),
-            },
-            _ => {
-                let (mut first_slot, mut other_slots) = (None, Vec::new());
-                command.for_each_key(&mut |key| {
-                    let slot = slot_number(key);
-                    if *first_slot.get_or_insert(slot) != slot {
-                        other_slots.push(slot);
-                    }
-                });
-                let concerns_all_keys = command.concerns_all_keys();
-                Target::Keys { first_slot, other_slots, concerns_all_keys }
-            }
+            other => unreachable!("{other:?} is no listing"),
         }
+    }
+
+    fn of_step(step: &GroupStep) -> Target {
+        match *step {
+            GroupStep::Order(order) => Target::Slots(SlotSet::of(order.slots), Outcome::Done),
+            GroupStep::Leave(group) => Target::Leaver(group),
+            _ => Target::all_slots(Outcome::Done),
+        }
+    }
+
+    fn of_keys(command: &Command<'_>) -> Target {
+        let (mut first_slot, mut other_slots) = (None, Vec::new());
+        command.for_each_key(&mut |key| {
+            let slot = slot_number(key);
+            if *first_slot.get_or_insert(slot) != slot {
+                other_slots.push(slot);
+            }
+        });
+        let concerns_all_keys = command.concerns_all_keys();
+        Target::Keys { first_slot, other_slots, concerns_all_keys }
+    }
+
+    fn all_slots(outcome: Outcome) -> Target {
+        Target::Slots(SlotSet::of(SlotRange::ALL), outcome)
     }
 }

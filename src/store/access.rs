@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::Store;
 use super::slot::slot_of;
 use crate::codec::{BorrowedForm, Reader};
-use crate::commands::Command;
+use crate::commands::{Command, EnvelopeKind, Scope};
 use crate::rng::Rng;
 use crate::types::{Database, EvictionOrder, Record, UnixTime};
 
@@ -48,11 +48,20 @@ impl Hints {
 
 /// True if a command counts as a use of the keys that it names.
 fn is_access(command: &Command<'_>) -> bool {
-    use Command::*;
-    // OBJECT IDLETIME is a `Ttl`. The commands within others are noted one by one.
-    let only_asks = matches!(command, Ttl(_) | ObjectFreq(_) | Type(_) | Watch(_));
-    let holds_others = matches!(command, Exec(_) | Scripted(_) | Foreign(_));
-    !(only_asks || holds_others || matches!(command, Del(_) | DeleteExpired(_)))
+    use Command::{Del, ObjectFreq, Ttl, Type, Watch};
+    match command.scope() {
+        // These only ask about a key, or delete it. OBJECT IDLETIME is a `Ttl`.
+        Scope::NamedKeys => {
+            !matches!(command, Ttl(_) | ObjectFreq(_) | Type(_) | Watch(_) | Del(_))
+        }
+        Scope::AllKeys(_) => true,
+        // The writes of a source bypass `Batch::run`, which notes those of other envelopes.
+        Scope::Envelope(EnvelopeKind::Source(_)) => true,
+        Scope::Envelope(
+            EnvelopeKind::Transaction(_) | EnvelopeKind::Forwarded | EnvelopeKind::GroupStep,
+        ) => false,
+        Scope::Metadata | Scope::Cleanup | Scope::Control | Scope::Preamble => false,
+    }
 }
 
 impl Store {

@@ -23,7 +23,9 @@ use std::sync::atomic::Ordering;
 use super::Store;
 use super::apply::{Batch, keep_ahead};
 use super::stage::Stage;
-use crate::commands::{Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scripted, Size, Sizes};
+use crate::commands::{
+    Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
+};
 use crate::types::{CHUNKED_LEN_MIN, Level, Outcome};
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
@@ -154,28 +156,26 @@ impl Batch<'_> {
             // The values that a transaction replaces stay in memory until its end.
             let taken = before.max(self.used() + staged.bytes);
             batch.headroom = Headroom(limit.saturating_sub(taken));
-            match &command {
-                Command::Scripted(Scripted::Load { text, .. }) => {
-                    if batch.headroom.take(text.len() as u64).is_err() {
-                        return false;
-                    }
-                    limit -= text.len() as u64;
+            if let Command::Scripted(Scripted::Load { text, .. }) = command {
+                if batch.headroom.take(text.len() as u64).is_err() {
+                    return false;
                 }
+                limit -= text.len() as u64;
+            }
+            match command.scope() {
                 // A dry run must change nothing beside its stage.
-                Command::Scripted(_) | Command::ChangeUser(_) | Command::Merge(_) => {}
-                Command::SetEvictionPolicy(_) | Command::Boundary(_) => {}
+                Scope::Metadata | Scope::Cleanup | Scope::Control | Scope::Preamble => {}
                 // The real run reports these as malformed.
-                Command::Exec(_) | Command::Foreign(_) | Command::Group(_) | Command::Follow(_) => {
-                }
-                command if !command.is_write() => {}
-                command => {
-                    let may_grow = Estimate::new(&batch).next(command).growth > 0;
+                Scope::Envelope(_) => {}
+                Scope::NamedKeys | Scope::AllKeys(_) if !command.is_write() => {}
+                Scope::NamedKeys | Scope::AllKeys(_) => {
+                    let may_grow = Estimate::new(&batch).next(&command).growth > 0;
                     batch.ledger.matches = 0;
-                    let is_refused = batch.write(command) == Outcome::OUT_OF_MEMORY;
+                    let is_refused = batch.write(&command) == Outcome::OUT_OF_MEMORY;
                     if is_refused || may_grow && batch.used() > limit.max(before) {
                         return false;
                     }
-                    staged.follow(command, self, &batch);
+                    staged.follow(&command, self, &batch);
                     if staged.bytes > limit.saturating_sub(self.used()).max(COPIES_MIN) {
                         return false;
                     }

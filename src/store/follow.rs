@@ -19,7 +19,9 @@ use super::Store;
 use super::apply::Batch;
 use crate::codec::Malformed;
 use crate::commands::table::{Reply, excerpt};
-use crate::commands::{Command, FollowStep, Keyspace, Scripted, SourceBatch, error};
+use crate::commands::{
+    Command, EnvelopeKind, FollowStep, Keyspace, Scope, Scripted, SourceBatch, error,
+};
 use crate::search::Catalog;
 use crate::types::libraries::Libraries;
 use crate::types::{Database, LinkStatus, Outcome, Progress, Rejected, Source};
@@ -98,27 +100,25 @@ impl Store {
         if !self.is_following() {
             return None;
         }
-        let first_of = |commands| {
-            let mut commands = Command::decode_all(commands).map_while(Result::ok);
-            commands.find_map(|command| self.refusal_while_following(&command))
-        };
-        match command {
-            _ if !command.is_write() => self.is_copying().then_some(Rejected::Copying),
-            Command::Exec(exec) => first_of(exec.commands),
-            Command::Scripted(Scripted::Effects { libraries: Some(it), .. })
-                if !it.changes.is_empty() =>
-            {
-                Some(Rejected::ReadOnly)
-            }
-            Command::Scripted(Scripted::Effects { commands, .. }) => first_of(commands),
-            Command::Scripted(_) | Command::Follow(_) => None,
-            // No second group may come: the source's writes would belong to both.
-            Command::Group(_) => Some(Rejected::ReadOnly),
-            // It names no keys, and may have been proposed before REPLICAOF.
-            Command::Evict(_) => Some(Rejected::ReadOnly),
-            // Users, members and settings may change.
-            _ => command.is_on_keys().then_some(Rejected::ReadOnly),
+        if !command.is_write() {
+            return self.is_copying().then_some(Rejected::Copying);
         }
+        let is_refused = match command.scope() {
+            // An eviction may have been proposed before REPLICAOF.
+            Scope::NamedKeys | Scope::AllKeys(_) | Scope::Cleanup => true,
+            Scope::Envelope(EnvelopeKind::Transaction(_)) if command.changes_libraries() => true,
+            Scope::Envelope(EnvelopeKind::Transaction(commands)) => {
+                let mut commands = Command::decode_all(commands).map_while(Result::ok);
+                return commands.find_map(|command| self.refusal_while_following(&command));
+            }
+            Scope::Envelope(EnvelopeKind::Forwarded) => command.is_on_keys(),
+            // No second group may come: the source's writes would belong to both.
+            Scope::Envelope(EnvelopeKind::GroupStep) => true,
+            Scope::Envelope(EnvelopeKind::Source(_)) => false,
+            // Users, members and settings may change. The store drops a merged write by itself.
+            Scope::Metadata | Scope::Control | Scope::Preamble => false,
+        };
+        is_refused.then_some(Rejected::ReadOnly)
     }
 }
 
@@ -270,17 +270,19 @@ impl Batch<'_> {
         let mut first_failure = None;
         for command in Command::decode_all(commands) {
             let command = command?;
-            let outcome = match &command {
-                Command::Scripted(publish @ Scripted::Publish { .. }) => self.scripted(publish)?,
-                Command::Scripted(_)
-                | Command::Merge(_)
-                | Command::Boundary(_)
-                | Command::Exec(_)
-                | Command::Foreign(_)
-                | Command::Group(_)
-                | Command::Follow(_) => return Err(Malformed("command of a source")),
-                command if !command.is_write() => return Err(Malformed("read of a source")),
-                command => self.write(command),
+            if !command.is_write() {
+                return Err(Malformed("read of a source"));
+            }
+            let outcome = match command.scope() {
+                Scope::NamedKeys | Scope::AllKeys(_) | Scope::Metadata => self.write(&command),
+                Scope::Control
+                    if let Command::Scripted(it @ Scripted::Publish { .. }) = &command =>
+                {
+                    self.scripted(it)?
+                }
+                Scope::Envelope(_) | Scope::Cleanup | Scope::Control | Scope::Preamble => {
+                    return Err(Malformed("command of a source"));
+                }
             };
             // This cluster lacks the indexes that are older than its copy, or has them by hand.
             let is_moot = matches!(&outcome, Outcome::Error(text)

@@ -35,7 +35,7 @@ use super::optimistic_fields::TimedHashes;
 use super::slot::slot_of;
 use super::stage::Stage;
 use crate::commands::{
-    Command, DbSize, Merge, Put, Restore, Scripted, Sort, Sorted, error, unless_expired,
+    Command, DbSize, Merge, Put, Restore, Scope, Scripted, Sort, Sorted, error, unless_expired,
 };
 use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
 use crate::types::{
@@ -181,8 +181,8 @@ impl OptimisticTransaction {
             _ if matches!(command, Command::SwapDb(_)) => {
                 return Ok(Outcome::Failed(Failure::SwapInScript));
             }
-            // A MULTI with a script may hold it. The entry would not notice a changed catalog.
-            _ if matches!(command, Command::ChangeCatalog(_)) => {
+            // The entry would not notice changed metadata. Of that, MULTI may change only indexes.
+            _ if matches!(command.scope(), Scope::Metadata) => {
                 return Ok(error("ERR indexes cannot be changed inside a MULTI with a script"));
             }
             // The patterns of a SORT may name the keys of any group.

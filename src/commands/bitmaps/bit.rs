@@ -51,7 +51,7 @@ pub struct GetBit<'a> {
     pub offset: u32,
 }
 
-keys!(GetBit<'a> { key });
+scope!(GetBit<'a> = keys { key });
 encoding!(GetBit<'a> = STRING_READ { key } 5 { offset });
 
 impl<'a> Operation<'a> for GetBit<'a> {
@@ -88,7 +88,7 @@ pub struct SetBit<'a> {
     pub bit: bool,
 }
 
-keys!(SetBit<'a> { key });
+scope!(SetBit<'a> = keys { key });
 encoding!(SetBit<'a> = STRING_EDIT { key } 2 { offset, bit });
 
 impl<'a> Operation<'a> for SetBit<'a> {

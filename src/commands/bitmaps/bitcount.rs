@@ -105,7 +105,7 @@ pub struct BitCount<'a> {
     pub span: BitSpan,
 }
 
-keys!(BitCount<'a> { key });
+scope!(BitCount<'a> = keys { key });
 encoding!(BitCount<'a> = STRING_READ { key } 6 { span });
 
 impl<'a> Operation<'a> for BitCount<'a> {
@@ -171,7 +171,7 @@ pub struct BitPos<'a> {
     pub span: BitSpan,
 }
 
-keys!(BitPos<'a> { key });
+scope!(BitPos<'a> = keys { key });
 encoding!(BitPos<'a> = STRING_READ { key } 7 { bit, span });
 
 impl<'a> Operation<'a> for BitPos<'a> {

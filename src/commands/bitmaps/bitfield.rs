@@ -105,7 +105,7 @@ pub struct BitFieldRo<'a> {
     pub operations: Vec<BitOperation>,
 }
 
-keys!(BitFieldRo<'a> { key });
+scope!(BitFieldRo<'a> = keys { key });
 encoding!(BitFieldRo<'a> = STRING_READ { key } 3 { operations });
 
 impl<'a> Operation<'a> for BitFieldRo<'a> {
@@ -134,7 +134,7 @@ pub struct BitField<'a> {
     pub operations: Vec<BitOperation>,
 }
 
-keys!(BitField<'a> { key });
+scope!(BitField<'a> = keys { key });
 encoding!(BitField<'a> = STRING_EDIT { key } 3 { operations });
 
 impl<'a> Operation<'a> for BitField<'a> {

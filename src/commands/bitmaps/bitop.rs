@@ -42,7 +42,7 @@ pub enum Combine {
     Not,
 }
 
-keys!(BitOp<'a> { to, from });
+scope!(BitOp<'a> = keys { to, from });
 encoding!(BitOp<'a> = 34 { from, to, how });
 borrowed_form!(enum Combine { 0 And, 1 Or, 2 Xor, 3 Not });
 

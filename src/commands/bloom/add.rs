@@ -84,7 +84,7 @@ pub struct BfAdd<'a> {
     pub options: Option<BloomOptions>,
 }
 
-keys!(BfAdd<'a> { key });
+scope!(BfAdd<'a> = keys { key });
 encoding!(BfAdd<'a> = BLOOM {} 1 { key, items, options });
 
 impl<'a> BfAdd<'a> {

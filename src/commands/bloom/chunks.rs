@@ -29,10 +29,10 @@ fn loadchunk(args: Args<'_>) -> Parsed<'_> {
 
 pub type BfScanDump<'a> = ScanDump<'a, Bloom>;
 
-keys!(BfScanDump<'a> { key });
+scope!(BfScanDump<'a> = keys { key });
 encoding!(BfScanDump<'a> = BLOOM {} 4 { key, iterator, family });
 
 pub type BfLoadChunk<'a> = LoadChunk<'a, Bloom>;
 
-keys!(BfLoadChunk<'a> { key });
+scope!(BfLoadChunk<'a> = keys { key });
 encoding!(BfLoadChunk<'a> = BLOOM {} 5 { key, iterator, chunk, family });

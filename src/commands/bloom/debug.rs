@@ -17,7 +17,7 @@ pub struct BfDebug<'a> {
     pub key: &'a [u8],
 }
 
-keys!(BfDebug<'a> { key });
+scope!(BfDebug<'a> = keys { key });
 encoding!(BfDebug<'a> = BLOOM {} 6 { key });
 
 /// A rate between 0 and 1 as C prints it with `%g`: at most six digits, and an exponent below 1e-4.

@@ -30,7 +30,7 @@ pub struct BfExists<'a> {
     pub items: Vec<&'a [u8]>,
 }
 
-keys!(BfExists<'a> { key });
+scope!(BfExists<'a> = keys { key });
 encoding!(BfExists<'a> = BLOOM {} 2 { key, items });
 
 impl<'a> Operation<'a> for BfExists<'a> {

@@ -71,7 +71,7 @@ pub struct BfInfo<'a> {
     pub key: &'a [u8],
 }
 
-keys!(BfInfo<'a> { key });
+scope!(BfInfo<'a> = keys { key });
 encoding!(BfInfo<'a> = BLOOM {} 3 { key });
 
 impl<'a> Operation<'a> for BfInfo<'a> {

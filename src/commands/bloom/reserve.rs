@@ -45,5 +45,5 @@ fn reserve(args: Args<'_>) -> Parsed<'_> {
 
 pub type BfReserve<'a> = Reserve<'a, Bloom>;
 
-keys!(BfReserve<'a> { key });
+scope!(BfReserve<'a> = keys { key });
 encoding!(BfReserve<'a> = BLOOM {} 0 { key, options });

@@ -177,7 +177,7 @@ pub struct EditCollection<'a> {
     pub edit: Edit<'a>,
 }
 
-keys!(EditCollection<'a> { key });
+scope!(EditCollection<'a> = keys { key });
 encoding!(EditCollection<'a> = 38 { key, edit });
 
 /// Parses to an edit of the collection at the first argument.

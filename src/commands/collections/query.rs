@@ -125,7 +125,7 @@ pub struct QueryCollection<'a> {
     pub query: Query<'a>,
 }
 
-keys!(QueryCollection<'a> { key });
+scope!(QueryCollection<'a> = keys { key });
 opcodes!(QueryCollection<'a> = QueryCollection::TAG);
 
 impl QueryCollection<'_> {

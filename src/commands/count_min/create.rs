@@ -41,10 +41,10 @@ fn init(args: Args<'_>, options: Dimensions) -> Parsed<'_> {
 
 pub type CmsInit<'a> = Reserve<'a, CountMin>;
 
-keys!(CmsInit<'a> { key });
+scope!(CmsInit<'a> = keys { key });
 encoding!(CmsInit<'a> = COUNT_MIN {} 0 { key, options });
 
 pub type CmsLoadChunk<'a> = LoadChunk<'a, CountMin>;
 
-keys!(CmsLoadChunk<'a> { key });
+scope!(CmsLoadChunk<'a> = keys { key });
 encoding!(CmsLoadChunk<'a> = COUNT_MIN {} 5 { key, iterator, chunk, family });

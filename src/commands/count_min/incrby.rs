@@ -32,7 +32,7 @@ pub struct CmsIncrBy<'a> {
     pub increments: Vec<Increment<'a>>,
 }
 
-keys!(CmsIncrBy<'a> { key });
+scope!(CmsIncrBy<'a> = keys { key });
 encoding!(CmsIncrBy<'a> = COUNT_MIN {} 1 { key, increments });
 
 impl<'a> Operation<'a> for CmsIncrBy<'a> {

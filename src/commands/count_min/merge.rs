@@ -54,7 +54,7 @@ pub struct CmsMerge<'a> {
     pub from: Vec<(&'a [u8], i64)>,
 }
 
-keys!(CmsMerge<'a> { to, from });
+scope!(CmsMerge<'a> = keys { to, from });
 encoding!(CmsMerge<'a> = COUNT_MIN {} 4 { to, from });
 
 impl CmsMerge<'_> {

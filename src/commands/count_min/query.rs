@@ -27,7 +27,7 @@ pub struct CmsQuery<'a> {
     pub items: Vec<&'a [u8]>,
 }
 
-keys!(CmsQuery<'a> { key });
+scope!(CmsQuery<'a> = keys { key });
 encoding!(CmsQuery<'a> = COUNT_MIN {} 2 { key, items });
 
 impl<'a> Operation<'a> for CmsQuery<'a> {
@@ -58,7 +58,7 @@ pub struct CmsInfo<'a> {
     pub key: &'a [u8],
 }
 
-keys!(CmsInfo<'a> { key });
+scope!(CmsInfo<'a> = keys { key });
 encoding!(CmsInfo<'a> = COUNT_MIN {} 3 { key });
 
 impl<'a> Operation<'a> for CmsInfo<'a> {

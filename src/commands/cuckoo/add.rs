@@ -64,7 +64,7 @@ pub struct CfAdd<'a> {
     pub is_nx: bool,
 }
 
-keys!(CfAdd<'a> { key });
+scope!(CfAdd<'a> = keys { key });
 encoding!(CfAdd<'a> = CUCKOO {} 1 { key, items, options, is_nx });
 
 impl<'a> CfAdd<'a> {

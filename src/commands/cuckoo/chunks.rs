@@ -39,10 +39,10 @@ fn loadchunk(args: Args<'_>) -> Parsed<'_> {
 
 pub type CfScanDump<'a> = ScanDump<'a, Cuckoo>;
 
-keys!(CfScanDump<'a> { key });
+scope!(CfScanDump<'a> = keys { key });
 encoding!(CfScanDump<'a> = CUCKOO {} 4 { key, iterator, family });
 
 pub type CfLoadChunk<'a> = LoadChunk<'a, Cuckoo>;
 
-keys!(CfLoadChunk<'a> { key });
+scope!(CfLoadChunk<'a> = keys { key });
 encoding!(CfLoadChunk<'a> = CUCKOO {} 5 { key, iterator, chunk, family });

@@ -29,7 +29,7 @@ pub struct CfCount<'a> {
     pub items: Vec<&'a [u8]>,
 }
 
-keys!(CfCount<'a> { key });
+scope!(CfCount<'a> = keys { key });
 encoding!(CfCount<'a> = CUCKOO {} 2 { key, items });
 
 impl<'a> CfCount<'a> {

@@ -34,7 +34,7 @@ pub struct CfDel<'a> {
     pub item: &'a [u8],
 }
 
-keys!(CfDel<'a> { key });
+scope!(CfDel<'a> = keys { key });
 encoding!(CfDel<'a> = CUCKOO {} 6 { key, item });
 
 impl<'a> Operation<'a> for CfDel<'a> {
@@ -69,7 +69,7 @@ pub struct CfCompact<'a> {
     pub key: &'a [u8],
 }
 
-keys!(CfCompact<'a> { key });
+scope!(CfCompact<'a> = keys { key });
 encoding!(CfCompact<'a> = CUCKOO {} 7 { key });
 
 impl<'a> Operation<'a> for CfCompact<'a> {

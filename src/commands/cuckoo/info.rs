@@ -48,7 +48,7 @@ pub struct CfInfo<'a> {
     pub key: &'a [u8],
 }
 
-keys!(CfInfo<'a> { key });
+scope!(CfInfo<'a> = keys { key });
 encoding!(CfInfo<'a> = CUCKOO {} 3 { key });
 
 impl<'a> Operation<'a> for CfInfo<'a> {

@@ -57,5 +57,5 @@ pub(super) fn with_two_buckets(options: CuckooOptions) -> Result<CuckooOptions, 
 
 pub type CfReserve<'a> = Reserve<'a, Cuckoo>;
 
-keys!(CfReserve<'a> { key });
+scope!(CfReserve<'a> = keys { key });
 encoding!(CfReserve<'a> = CUCKOO {} 0 { key, options });

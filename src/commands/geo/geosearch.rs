@@ -89,7 +89,7 @@ pub struct GeoSearch<'a> {
     pub query: Box<GeoQuery<'a>>,
 }
 
-keys!(GeoSearch<'a> { from, to });
+scope!(GeoSearch<'a> = keys { from, to });
 encoding!(GeoSearch<'a> = COMPUTED { from as one_key, to as list_of_one } 1 { query });
 
 /// A member in the area.

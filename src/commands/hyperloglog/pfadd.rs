@@ -31,7 +31,7 @@ pub struct PfAdd<'a> {
     pub sparse_len_max: u32,
 }
 
-keys!(PfAdd<'a> { key });
+scope!(PfAdd<'a> = keys { key });
 encoding!(PfAdd<'a> = COMPUTED { key as only_destination } 2 { elements, sparse_len_max });
 
 impl<'a> Operation<'a> for PfAdd<'a> {
@@ -79,7 +79,7 @@ pub struct PfMerge<'a> {
     pub sparse_len_max: u32,
 }
 
-keys!(PfMerge<'a> { from, to });
+scope!(PfMerge<'a> = keys { from, to });
 encoding!(PfMerge<'a> = COMPUTED { from, to as one_key } 3 { sparse_len_max });
 
 impl<'a> Operation<'a> for PfMerge<'a> {
@@ -133,7 +133,7 @@ pub struct PfCount<'a> {
     pub keys: Vec<&'a [u8]>,
 }
 
-keys!(PfCount<'a> { keys });
+scope!(PfCount<'a> = keys { keys });
 encoding!(PfCount<'a> = COMPUTED { keys as only_sources } 4 {});
 
 impl<'a> Operation<'a> for PfCount<'a> {

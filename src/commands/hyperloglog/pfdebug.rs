@@ -48,7 +48,7 @@ pub enum Probe {
 
 const SUBTAG: u8 = 5;
 
-keys!(PfDebug<'a> { key });
+scope!(PfDebug<'a> = keys { key });
 opcodes!(PfDebug<'a> = opcode(COMPUTED, SUBTAG));
 borrowed_form!(enum Probe { 0 Encoding, 1 Registers, 2 Runs, 3 MakeDense });
 

@@ -14,7 +14,7 @@ pub struct ChangeMembers {
     pub members: Members,
 }
 
-keys!(ChangeMembers {});
+scope!(ChangeMembers = Scope::Control);
 opcodes!(ChangeMembers = control::MEMBERS);
 
 impl BorrowedForm<'_> for ChangeMembers {
@@ -51,7 +51,7 @@ pub struct ChangeUser<'a> {
 const SETUSER: u8 = 36;
 const DELUSER: u8 = 37;
 
-keys!(ChangeUser<'a> {});
+scope!(ChangeUser<'a> = Scope::Metadata);
 opcodes!(ChangeUser<'a> = SETUSER, DELUSER);
 
 impl<'a> BorrowedForm<'a> for ChangeUser<'a> {
@@ -93,7 +93,12 @@ const FOREIGN: u8 = 49;
 owned_form!(ForeignId, GroupStep);
 encoding!(Foreign<'a> = FOREIGN { commands, id });
 
-impl<'a> NamedKeys<'a> for Foreign<'a> {
+impl<'a> Scoped<'a> for Foreign<'a> {
+    #[inline]
+    fn scope(&self) -> Scope<'a> {
+        Scope::Envelope(EnvelopeKind::Forwarded)
+    }
+
     fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8])) {
         // The store refuses a nested request where it is applied.
         let plain = decoded(self.commands).filter(|it| !matches!(it, Command::Foreign(_)));
@@ -102,11 +107,6 @@ impl<'a> NamedKeys<'a> for Foreign<'a> {
 
     fn change_keys(&mut self, _: &mut dyn FnMut(&mut &'a [u8])) {
         unreachable!("its commands have their stored names already")
-    }
-
-    /// Each of its commands is judged by itself.
-    fn concerns_all_keys(&self) -> bool {
-        false
     }
 }
 
@@ -134,7 +134,7 @@ pub struct Group {
     pub step: Box<GroupStep>,
 }
 
-keys!(Group {});
+scope!(Group = Scope::Envelope(EnvelopeKind::GroupStep));
 encoding!(Group = 50 { step });
 
 impl<'a> Operation<'a> for Group {

@@ -20,7 +20,7 @@ pub struct SetEvictionPolicy {
     pub is_initial: bool,
 }
 
-keys!(SetEvictionPolicy {});
+scope!(SetEvictionPolicy = Scope::Metadata);
 encoding!(SetEvictionPolicy = EVICTION {} SET_POLICY { change, is_initial });
 
 impl<'a> Operation<'a> for SetEvictionPolicy {
@@ -43,9 +43,8 @@ pub struct Evict<'a> {
     pub floor: Version,
 }
 
-// It names no keys. So it waits for no script's claim, and is never forwarded: the store skips the
-// victims whose slots have left.
-keys!(Evict<'a> {});
+// It names no keys, so that it waits for no script's claim.
+scope!(Evict<'a> = Scope::Cleanup);
 encoding!(Evict<'a> = EVICTION {} EVICT { victims, floor });
 
 impl<'a> Operation<'a> for Evict<'a> {

@@ -68,7 +68,12 @@ impl<'a> Follow<'a> {
     }
 }
 
-impl<'a> NamedKeys<'a> for Follow<'a> {
+impl<'a> Scoped<'a> for Follow<'a> {
+    #[inline]
+    fn scope(&self) -> Scope<'a> {
+        Scope::Envelope(EnvelopeKind::Source(self.commands()))
+    }
+
     fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8])) {
         // The store refuses a nested step where it is applied.
         let plain = decoded(self.commands()).filter(|it| !matches!(it, Command::Follow(_)));
@@ -77,10 +82,6 @@ impl<'a> NamedKeys<'a> for Follow<'a> {
 
     fn change_keys(&mut self, _: &mut dyn FnMut(&mut &'a [u8])) {
         unreachable!("its commands have their stored names already")
-    }
-
-    fn concerns_all_keys(&self) -> bool {
-        decoded(self.commands()).any(|command| command.concerns_all_keys())
     }
 }
 

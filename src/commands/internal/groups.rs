@@ -18,7 +18,7 @@ impl Boundary {
     pub const ENCODED: &[u8] = &[ACROSS_GROUPS, BOUNDARY];
 }
 
-keys!(Boundary {});
+scope!(Boundary = Scope::Preamble);
 encoding!(Boundary = ACROSS_GROUPS {} BOUNDARY {});
 
 impl<'a> Operation<'a> for Boundary {
@@ -94,7 +94,7 @@ impl Put<'_> {
     }
 }
 
-keys!(Put<'a> { key });
+scope!(Put<'a> = keys { key });
 opcodes!(Put<'a> = opcode(ACROSS_GROUPS, PUT));
 owned_form!(ObjectType);
 

@@ -14,7 +14,7 @@ const MERGE: u8 = 23;
 const MERGE_DELETION: u8 = 24;
 const MERGE_EXPIRING: u8 = 26;
 
-keys!(Merge {});
+scope!(Merge = Scope::Preamble);
 opcodes!(Merge = MERGE, MERGE_DELETION, MERGE_EXPIRING);
 
 impl BorrowedForm<'_> for Merge {
@@ -56,7 +56,9 @@ pub struct DeleteExpired<'a> {
     pub keys: Vec<&'a [u8]>,
 }
 
-keys!(DeleteExpired<'a> { keys });
+scope!(DeleteExpired<'a> = keys { keys }, |it| {
+    if it.keys.is_empty() { Scope::Control } else { Scope::Cleanup }
+});
 encoding!(DeleteExpired<'a> = 32 { keys });
 
 impl<'a> Operation<'a> for DeleteExpired<'a> {

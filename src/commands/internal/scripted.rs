@@ -1,7 +1,6 @@
 //! What scripts leave in the log. The log holds no call of a script, only its effects:
 //! `service/scripts/mod.rs` says why.
 
-use super::transaction::decoded;
 use crate::commands::prelude::*;
 use crate::types::libraries::LibraryEffects;
 use crate::types::{KeyState, control};
@@ -96,7 +95,18 @@ impl<'a> BorrowedForm<'a> for Scripted<'a> {
     }
 }
 
-impl<'a> NamedKeys<'a> for Scripted<'a> {
+impl<'a> Scoped<'a> for Scripted<'a> {
+    #[inline]
+    fn scope(&self) -> Scope<'a> {
+        match self {
+            Scripted::Effects { commands, .. } => {
+                Scope::Envelope(EnvelopeKind::Transaction(commands))
+            }
+            Scripted::Claim { .. } | Scripted::LongClaim { .. } => Scope::Control,
+            Scripted::Publish { .. } | Scripted::Load { .. } | Scripted::Flush => Scope::Control,
+        }
+    }
+
     fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8])) {
         match self {
             // A script watches each key that it writes, too.
@@ -108,11 +118,6 @@ impl<'a> NamedKeys<'a> for Scripted<'a> {
 
     fn change_keys(&mut self, _: &mut dyn FnMut(&mut &'a [u8])) {
         self.for_each_key(&mut |_| unreachable!("its keys are stored names already"));
-    }
-
-    fn concerns_all_keys(&self) -> bool {
-        let Scripted::Effects { commands, .. } = self else { return false };
-        decoded(commands).any(|command| command.concerns_all_keys())
     }
 }
 
@@ -145,5 +150,13 @@ impl<'a> Operation<'a> for Scripted<'a> {
             Scripted::Claim { .. } | Scripted::LongClaim { .. } => Cost::BY_LENGTH,
             Scripted::Publish { .. } | Scripted::Flush => Cost::BY_LENGTH,
         }
+    }
+}
+
+impl Command<'_> {
+    /// True if it holds effects of scripts that load or delete libraries of functions.
+    pub fn changes_libraries(&self) -> bool {
+        matches!(self, Command::Scripted(Scripted::Effects { libraries: Some(it), .. })
+            if !it.changes.is_empty())
     }
 }

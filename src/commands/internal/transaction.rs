@@ -9,7 +9,7 @@ pub struct Watch<'a> {
     pub keys: Vec<&'a [u8]>,
 }
 
-keys!(Watch<'a> { keys });
+scope!(Watch<'a> = keys { keys });
 encoding!(Watch<'a> = 51 { keys });
 
 impl<'a> Operation<'a> for Watch<'a> {
@@ -37,7 +37,12 @@ pub struct Exec<'a> {
 
 encoding!(Exec<'a> = 31 { watched, commands });
 
-impl<'a> NamedKeys<'a> for Exec<'a> {
+impl<'a> Scoped<'a> for Exec<'a> {
+    #[inline]
+    fn scope(&self) -> Scope<'a> {
+        Scope::Envelope(EnvelopeKind::Transaction(self.commands))
+    }
+
     fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8])) {
         self.watched.visit(visit);
         // The store refuses a nested transaction where it is applied.
@@ -47,10 +52,6 @@ impl<'a> NamedKeys<'a> for Exec<'a> {
 
     fn change_keys(&mut self, _: &mut dyn FnMut(&mut &'a [u8])) {
         unreachable!("its commands have their stored names already")
-    }
-
-    fn concerns_all_keys(&self) -> bool {
-        decoded(self.commands).any(|command| command.concerns_all_keys())
     }
 }
 
@@ -89,27 +90,8 @@ impl Command<'_> {
         })
     }
 
-    /// True if it reads or writes keys.
-    pub fn is_on_keys(&self) -> bool {
-        let mut names_key = false;
-        self.for_each_key(&mut |_| names_key = true);
-        names_key || self.concerns_all_keys()
-    }
-
-    /// False for the commands that only prepare the way of others.
-    pub fn has_outcome(&self) -> bool {
-        !matches!(self, Command::Merge(_) | Command::Boundary(_))
-    }
-
     /// True if the log may hold it.
     pub fn is_loggable(&self) -> bool {
         !matches!(self, Command::Watch(_) | Command::Type(_))
-    }
-
-    /// True if several groups may each do a part of it where no transaction is at hand.
-    pub fn is_divisible(&self) -> bool {
-        use Command::*;
-        matches!(self, MGet(_) | Exists(_) | Watch(_) | Del(_) | FlushAll(_) | FlushDb(_))
-            || self.without_database().1.reads_database()
     }
 }

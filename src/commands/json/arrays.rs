@@ -44,7 +44,7 @@ pub struct JsonArrInsert<'a> {
     pub index: Option<i64>,
 }
 
-keys!(JsonArrInsert<'a> { target });
+scope!(JsonArrInsert<'a> = keys { target });
 encoding!(JsonArrInsert<'a> = JSON {} 7 { target, elements, index });
 
 impl<'a> JsonArrInsert<'a> {
@@ -110,7 +110,7 @@ pub struct JsonArrPop<'a> {
     pub index: i64,
 }
 
-keys!(JsonArrPop<'a> { target });
+scope!(JsonArrPop<'a> = keys { target });
 encoding!(JsonArrPop<'a> = JSON {} 8 { target, index });
 
 impl<'a> Operation<'a> for JsonArrPop<'a> {
@@ -156,7 +156,7 @@ pub struct JsonArrTrim<'a> {
     pub stop: i64,
 }
 
-keys!(JsonArrTrim<'a> { target });
+scope!(JsonArrTrim<'a> = keys { target });
 encoding!(JsonArrTrim<'a> = JSON {} 9 { target, start, stop });
 
 impl JsonArrTrim<'_> {

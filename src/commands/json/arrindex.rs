@@ -34,7 +34,7 @@ pub struct JsonArrIndex<'a> {
     pub stop: i64,
 }
 
-keys!(JsonArrIndex<'a> { target });
+scope!(JsonArrIndex<'a> = keys { target });
 encoding!(JsonArrIndex<'a> = JSON {} 10 { target, value, start, stop });
 
 impl JsonArrIndex<'_> {

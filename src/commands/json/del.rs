@@ -51,7 +51,7 @@ pub struct JsonDel<'a> {
     pub target: Target<'a>,
 }
 
-keys!(JsonDel<'a> { target });
+scope!(JsonDel<'a> = keys { target });
 encoding!(JsonDel<'a> = JSON {} 2 { target });
 
 impl JsonDel<'_> {
@@ -102,7 +102,7 @@ pub struct JsonClear<'a> {
     pub target: Target<'a>,
 }
 
-keys!(JsonClear<'a> { target });
+scope!(JsonClear<'a> = keys { target });
 encoding!(JsonClear<'a> = JSON {} 3 { target });
 
 fn clearing(value: JsonRef<'_>) -> Option<Change<'static>> {

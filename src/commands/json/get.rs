@@ -81,7 +81,7 @@ pub struct JsonGet<'a> {
     pub format: Option<Box<Format<'a>>>,
 }
 
-keys!(JsonGet<'a> { key });
+scope!(JsonGet<'a> = keys { key });
 encoding!(JsonGet<'a> = JSON {} 11 { key, paths, format });
 
 impl<'a> JsonGet<'a> {
@@ -149,7 +149,7 @@ pub struct JsonMGet<'a> {
     pub path: &'a [u8],
 }
 
-keys!(JsonMGet<'a> { keys });
+scope!(JsonMGet<'a> = keys { keys });
 encoding!(JsonMGet<'a> = JSON {} 12 { keys, path });
 
 impl JsonMGet<'_> {

@@ -144,7 +144,7 @@ pub struct JsonInspect<'a> {
     pub property: Property,
 }
 
-keys!(JsonInspect<'a> { target });
+scope!(JsonInspect<'a> = keys { target });
 encoding!(JsonInspect<'a> = JSON {} 13 { target, property });
 
 impl JsonInspect<'_> {

@@ -58,7 +58,7 @@ pub struct JsonMSet<'a> {
     pub only_checks: bool,
 }
 
-keys!(JsonMSet<'a> { assignments });
+scope!(JsonMSet<'a> = keys { assignments });
 encoding!(JsonMSet<'a> = JSON {} 1 { assignments, only_checks });
 
 /// The next version of a document, and the assignments that have changed it.

@@ -44,7 +44,7 @@ pub struct JsonNumOp<'a> {
     pub multiplies: bool,
 }
 
-keys!(JsonNumOp<'a> { target });
+scope!(JsonNumOp<'a> = keys { target });
 encoding!(JsonNumOp<'a> = JSON {} 4 { target, operand, multiplies });
 
 impl<'a> JsonNumOp<'a> {
@@ -148,7 +148,7 @@ pub struct JsonStrAppend<'a> {
     pub suffix: Cow<'a, [u8]>,
 }
 
-keys!(JsonStrAppend<'a> { target });
+scope!(JsonStrAppend<'a> = keys { target });
 encoding!(JsonStrAppend<'a> = JSON {} 5 { target, suffix });
 
 impl JsonStrAppend<'_> {
@@ -190,7 +190,7 @@ pub struct JsonToggle<'a> {
     pub target: Target<'a>,
 }
 
-keys!(JsonToggle<'a> { target });
+scope!(JsonToggle<'a> = keys { target });
 encoding!(JsonToggle<'a> = JSON {} 6 { target });
 
 impl<'a> Operation<'a> for JsonToggle<'a> {

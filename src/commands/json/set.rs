@@ -98,7 +98,7 @@ pub struct JsonSet<'a> {
     pub mode: SetMode,
 }
 
-keys!(JsonSet<'a> { target });
+scope!(JsonSet<'a> = keys { target });
 encoding!(JsonSet<'a> = JSON {} 0 { target, value, mode });
 
 impl<'a> JsonSet<'a> {

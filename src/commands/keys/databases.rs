@@ -28,7 +28,7 @@ fn flushall(args: Args<'_>) -> Parsed<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlushAll;
 
-keys!(FlushAll, all);
+scope!(FlushAll = Scope::AllKeys(AllKeysKind::Flush));
 encoding!(FlushAll = 22 {});
 
 impl<'a> Operation<'a> for FlushAll {
@@ -62,7 +62,7 @@ pub struct FlushDb {
     pub database: Database,
 }
 
-keys!(FlushDb, all);
+scope!(FlushDb = Scope::AllKeys(AllKeysKind::Flush));
 encoding!(FlushDb = 41 { database });
 
 impl<'a> Operation<'a> for FlushDb {
@@ -97,7 +97,7 @@ pub struct SwapDb {
     pub databases: [Database; 2],
 }
 
-keys!(SwapDb, all);
+scope!(SwapDb = Scope::AllKeys(AllKeysKind::Indivisible));
 encoding!(SwapDb = 42 { databases });
 
 impl<'a> Operation<'a> for SwapDb {

@@ -29,7 +29,7 @@ pub struct Del<'a> {
     pub keys: Vec<&'a [u8]>,
 }
 
-keys!(Del<'a> { keys });
+scope!(Del<'a> = keys { keys });
 encoding!(Del<'a> = 21 { keys });
 
 impl<'a> Operation<'a> for Del<'a> {
@@ -71,7 +71,7 @@ pub struct Exists<'a> {
     pub keys: Vec<&'a [u8]>,
 }
 
-keys!(Exists<'a> { keys });
+scope!(Exists<'a> = keys { keys });
 encoding!(Exists<'a> = 4 { keys });
 
 impl<'a> Operation<'a> for Exists<'a> {

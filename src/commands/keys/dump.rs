@@ -179,7 +179,7 @@ impl Restore<'_> {
 
 const RESTORE: u8 = 40;
 
-keys!(Restore<'a> { key });
+scope!(Restore<'a> = keys { key });
 opcodes!(Restore<'a> = RESTORE);
 
 /// The bits of the flags: type 0 to 1 and from 5 on, `replace` 2, expiry 3 to 4.

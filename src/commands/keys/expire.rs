@@ -124,7 +124,7 @@ pub struct Expire<'a> {
 
 const EXPIRE: u8 = 28;
 
-keys!(Expire<'a> { key });
+scope!(Expire<'a> = keys { key });
 opcodes!(Expire<'a> = EXPIRE);
 
 /// The bits of the flags: expiry 0 to 1, `get` 2, the condition from 3 on.
@@ -229,7 +229,7 @@ pub struct Ttl<'a> {
     pub key: &'a [u8],
 }
 
-keys!(Ttl<'a> { key });
+scope!(Ttl<'a> = keys { key });
 encoding!(Ttl<'a> = 5 { key });
 
 impl<'a> Operation<'a> for Ttl<'a> {

@@ -38,7 +38,7 @@ pub struct KeyRange<'a> {
     pub with_values: bool,
 }
 
-keys!(KeyRange<'a>, all);
+scope!(KeyRange<'a> = Scope::AllKeys(AllKeysKind::Listing));
 encoding!(KeyRange<'a> = 61 { min, max, prefix, limit, is_reversed, with_values });
 
 impl<'a> Operation<'a> for KeyRange<'a> {

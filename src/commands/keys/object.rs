@@ -45,7 +45,7 @@ pub struct Type<'a> {
     pub key: &'a [u8],
 }
 
-keys!(Type<'a> { key });
+scope!(Type<'a> = keys { key });
 encoding!(Type<'a> = 52 { key });
 
 impl<'a> Operation<'a> for Type<'a> {
@@ -121,7 +121,7 @@ pub struct ObjectFreq<'a> {
     pub key: &'a [u8],
 }
 
-keys!(ObjectFreq<'a> { key });
+scope!(ObjectFreq<'a> = keys { key });
 encoding!(ObjectFreq<'a> = EVICTION {} 2 { key });
 
 impl<'a> Operation<'a> for ObjectFreq<'a> {

@@ -53,7 +53,7 @@ pub struct Move<'a> {
 
 const MOVE: u8 = 30;
 
-keys!(Move<'a> { from, to });
+scope!(Move<'a> = keys { from, to });
 opcodes!(Move<'a> = MOVE);
 
 impl<'a> BorrowedForm<'a> for Move<'a> {

@@ -27,7 +27,7 @@ fn dbsize(_: Args<'_>) -> Parsed<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DbSize;
 
-keys!(DbSize, all);
+scope!(DbSize = Scope::AllKeys(AllKeysKind::Listing));
 encoding!(DbSize = 6 {});
 
 impl<'a> Operation<'a> for DbSize {
@@ -52,7 +52,7 @@ fn randomkey(_: Args<'_>) -> Parsed<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RandomKey;
 
-keys!(RandomKey, all);
+scope!(RandomKey = Scope::AllKeys(AllKeysKind::Listing));
 encoding!(RandomKey = 9 {});
 
 impl<'a> Operation<'a> for RandomKey {
@@ -79,7 +79,7 @@ pub struct Keys<'a> {
     pub pattern: &'a [u8],
 }
 
-keys!(Keys<'a>, all);
+scope!(Keys<'a> = Scope::AllKeys(AllKeysKind::Listing));
 encoding!(Keys<'a> = 10 { pattern });
 
 impl<'a> Operation<'a> for Keys<'a> {
@@ -133,7 +133,7 @@ const SCAN: u8 = 11;
 const SCAN_MATCH: u8 = 12;
 const SCAN_TYPE: u8 = 14;
 
-keys!(Scan<'a>, all);
+scope!(Scan<'a> = Scope::AllKeys(AllKeysKind::Listing));
 opcodes!(Scan<'a> = SCAN, SCAN_MATCH, SCAN_TYPE);
 
 impl<'a> BorrowedForm<'a> for Scan<'a> {
@@ -197,7 +197,7 @@ pub struct InDatabase<'a> {
 
 const IN_DATABASE: u8 = 15;
 
-keys!(InDatabase<'a>, all);
+scope!(InDatabase<'a> = Scope::AllKeys(AllKeysKind::Listing));
 opcodes!(InDatabase<'a> = IN_DATABASE);
 
 impl<'a> BorrowedForm<'a> for InDatabase<'a> {
@@ -236,8 +236,7 @@ impl<'a> Operation<'a> for InDatabase<'a> {
 impl<'a> Command<'a> {
     /// True if it is one of the reads that [`InDatabase`] may hold.
     pub fn reads_database(&self) -> bool {
-        use Command::*;
-        matches!(self, DbSize(_) | RandomKey(_) | Keys(_) | Scan(_) | KeyRange(_))
+        self.is_listing() && !matches!(self, Command::InDatabase(_))
     }
 
     /// The same read for another database.
@@ -260,7 +259,6 @@ impl<'a> Command<'a> {
     /// True if it goes through the names of the store. Such a read enters the log only as a part of
     /// a transaction, because no other entry is applied meanwhile.
     pub fn seeks_names(&self) -> bool {
-        let (_, read) = self.without_database();
-        read.reads_database() && !matches!(read, Command::DbSize(_))
+        self.is_listing() && !matches!(self.without_database().1, Command::DbSize(_))
     }
 }

@@ -54,7 +54,7 @@ pub struct LMove<'a> {
     pub to: (&'a [u8], End),
 }
 
-keys!(LMove<'a> { from, to });
+scope!(LMove<'a> = keys { from, to });
 encoding!(LMove<'a> = MULTI_KEY {} 1 { from, to });
 
 impl<'a> Operation<'a> for LMove<'a> {

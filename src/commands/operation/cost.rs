@@ -283,7 +283,7 @@ impl<'a, S: Sizes> Estimate<'a, S> {
     /// The cost of the next command.
     pub fn next(&mut self, command: &Command<'a>) -> Cost {
         // A read between two flushes leaves the second one nothing to do.
-        if command.is_write() && !matches!(command, Command::FlushAll(_) | Command::FlushDb(_)) {
+        if command.is_write() && !command.is_flush() {
             self.flushed = None;
         }
         let cost = command.cost(self);

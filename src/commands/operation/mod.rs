@@ -7,21 +7,21 @@
 //! | `event` | what a write does to a key |
 //! | `keyspace` | the records that they read and write |
 //! | `modify` | a change of a value that is a `ValueType` |
-//! | `named_keys` | their keys |
+//! | `scope` | their scope and their keys |
 
 mod cost;
 mod encoding;
 mod event;
 mod keyspace;
 mod modify;
-mod named_keys;
+mod scope;
 
 pub use cost::*;
 pub use encoding::*;
 pub use event::Event;
 pub use keyspace::*;
 pub use modify::*;
-pub use named_keys::*;
+pub use scope::*;
 
 use crate::commands::Command;
 use crate::commands::table::{Reply, check_len};
@@ -41,7 +41,7 @@ pub fn error(text: &str) -> Outcome {
 /// One typed command. It borrows keys and values from a client's buffer or from the log.
 ///
 /// Its keys, bytes, properties and cost have no default. The other methods concern few operations.
-pub trait Operation<'a>: NamedKeys<'a> + Opcodes {
+pub trait Operation<'a>: Scoped<'a> + Opcodes {
     /// Its feature level, its access and its cost flags.
     fn properties(&self) -> Properties;
 

@@ -58,7 +58,7 @@ pub struct ChangeCatalog<'a> {
     pub change: CatalogChange<'a>,
 }
 
-keys!(ChangeCatalog<'a> {});
+scope!(ChangeCatalog<'a> = Scope::Metadata);
 encoding!(ChangeCatalog<'a> = SEARCH {} 0 { change });
 
 impl<'a> ChangeCatalog<'a> {

@@ -66,7 +66,7 @@ pub struct SetAlgebra<'a> {
     pub to: Option<&'a [u8]>,
 }
 
-keys!(SetAlgebra<'a> { keys, to });
+scope!(SetAlgebra<'a> = keys { keys, to });
 encoding!(SetAlgebra<'a> = MULTI_KEY {} 3 { how, keys, to as list_of_one });
 
 impl<'a> Operation<'a> for SetAlgebra<'a> {
@@ -145,7 +145,7 @@ pub struct InterCard<'a> {
     pub limit: u64,
 }
 
-keys!(InterCard<'a> { keys });
+scope!(InterCard<'a> = keys { keys });
 encoding!(InterCard<'a> = MULTI_KEY {} 4 { kind as no_stream, keys, limit });
 
 impl<'a> Operation<'a> for InterCard<'a> {

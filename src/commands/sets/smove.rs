@@ -23,7 +23,7 @@ pub struct SMove<'a> {
     pub member: &'a [u8],
 }
 
-keys!(SMove<'a> { from, to });
+scope!(SMove<'a> = keys { from, to });
 encoding!(SMove<'a> = MULTI_KEY {} 2 { from, to, member });
 
 impl<'a> Operation<'a> for SMove<'a> {

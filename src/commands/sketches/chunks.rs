@@ -20,7 +20,7 @@ pub struct ScanDump<'a, T> {
 impl<'a, L: Layout> Operation<'a> for ScanDump<'a, Sketch<L>>
 where
     Sketch<L>: Family,
-    Self: NamedKeys<'a> + Opcodes,
+    Self: Scoped<'a> + Opcodes,
 {
     fn properties(&self) -> Properties {
         Properties::read(LEVEL, CHEAP)
@@ -59,7 +59,7 @@ pub struct LoadChunk<'a, T> {
 
 impl<'a, T: Family> Operation<'a> for LoadChunk<'a, T>
 where
-    Self: NamedKeys<'a> + Opcodes,
+    Self: Scoped<'a> + Opcodes,
 {
     fn properties(&self) -> Properties {
         let is_header = self.iterator == HEADER_ITERATOR;

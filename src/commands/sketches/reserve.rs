@@ -13,7 +13,7 @@ pub struct Reserve<'a, T: Family> {
 
 impl<'a, T: Family> Operation<'a> for Reserve<'a, T>
 where
-    Self: NamedKeys<'a> + Opcodes,
+    Self: Scoped<'a> + Opcodes,
 {
     fn properties(&self) -> Properties {
         Properties::write(LEVEL, GROWS | AMPLIFIES)

@@ -77,7 +77,9 @@ pub struct Sort<'a> {
     pub options: Box<SortOptions<'a>>,
 }
 
-keys!(Sort<'a> { key, to } all if Sort::reaches_all_slots);
+scope!(Sort<'a> = keys { key, to }, |it| {
+    if it.reaches_all_slots() { Scope::AllKeys(AllKeysKind::Indivisible) } else { Scope::NamedKeys }
+});
 encoding!(Sort<'a> = COMPUTED { key as one_key, to as list_of_one } 0 { options });
 
 impl<'a> Operation<'a> for Sort<'a> {

@@ -127,7 +127,7 @@ pub enum Aggregate {
 
 const SUBTAG: u8 = 5;
 
-keys!(SortedSetAlgebra<'a> { keys, to });
+scope!(SortedSetAlgebra<'a> = keys { keys, to });
 opcodes!(SortedSetAlgebra<'a> = opcode(MULTI_KEY, SUBTAG));
 borrowed_form!(enum Aggregate { 0 Sum, 1 Min, 2 Max });
 

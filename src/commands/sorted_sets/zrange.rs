@@ -195,7 +195,7 @@ pub struct ZRangeStore<'a> {
     pub selection: Box<MemberSelection<'a>>,
 }
 
-keys!(ZRangeStore<'a> { from, to });
+scope!(ZRangeStore<'a> = keys { from, to });
 encoding!(ZRangeStore<'a> = MULTI_KEY {} 6 { from, to, selection });
 
 impl<'a> Operation<'a> for ZRangeStore<'a> {

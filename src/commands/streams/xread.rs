@@ -159,7 +159,7 @@ pub enum ReadFrom {
     Last,
 }
 
-keys!(XRead<'a> { sources });
+scope!(XRead<'a> = keys { sources });
 encoding!(XRead<'a> = MULTI_KEY {} 32 { at, sources, count, reader, needs_ack });
 borrowed_form!(struct StreamSource<'a> { key, from });
 borrowed_form!(enum ReadFrom { 0 After(id), 1 New, 2 Last });

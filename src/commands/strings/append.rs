@@ -34,7 +34,7 @@ pub struct Append<'a> {
 const APPEND: u8 = 18;
 const APPEND_WITHIN: u8 = 25;
 
-keys!(Append<'a> { key });
+scope!(Append<'a> = keys { key });
 opcodes!(Append<'a> = APPEND, APPEND_WITHIN);
 
 impl<'a> BorrowedForm<'a> for Append<'a> {
@@ -100,7 +100,7 @@ pub struct SetRange<'a> {
     pub len_max: u32,
 }
 
-keys!(SetRange<'a> { key });
+scope!(SetRange<'a> = keys { key });
 encoding!(SetRange<'a> = STRING_EDIT { key } 1 { offset, value, len_max });
 
 impl<'a> Operation<'a> for SetRange<'a> {

@@ -168,7 +168,7 @@ pub struct DelEx<'a> {
     pub when: When<'a>,
 }
 
-keys!(DelEx<'a> { key });
+scope!(DelEx<'a> = keys { key });
 encoding!(DelEx<'a> = 29 { key, when });
 
 impl<'a> Operation<'a> for DelEx<'a> {

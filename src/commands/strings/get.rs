@@ -40,7 +40,7 @@ pub struct Get<'a> {
 
 const GET: u8 = 1;
 
-keys!(Get<'a> { key });
+scope!(Get<'a> = keys { key });
 encoding!(Get<'a> = GET { key });
 
 impl Get<'_> {
@@ -88,7 +88,7 @@ pub struct MGet<'a> {
     pub keys: Vec<&'a [u8]>,
 }
 
-keys!(MGet<'a> { keys });
+scope!(MGet<'a> = keys { keys });
 encoding!(MGet<'a> = 2 { keys });
 
 impl<'a> Operation<'a> for MGet<'a> {
@@ -122,7 +122,7 @@ pub struct StrLen<'a> {
     pub key: &'a [u8],
 }
 
-keys!(StrLen<'a> { key });
+scope!(StrLen<'a> = keys { key });
 encoding!(StrLen<'a> = 3 { key });
 
 impl<'a> Operation<'a> for StrLen<'a> {
@@ -153,7 +153,7 @@ pub struct GetRange<'a> {
     pub end: i64,
 }
 
-keys!(GetRange<'a> { key });
+scope!(GetRange<'a> = keys { key });
 encoding!(GetRange<'a> = STRING_READ { key } 4 { start, end });
 
 impl<'a> Operation<'a> for GetRange<'a> {
@@ -208,7 +208,7 @@ pub struct Digest<'a> {
     pub key: &'a [u8],
 }
 
-keys!(Digest<'a> { key });
+scope!(Digest<'a> = keys { key });
 encoding!(Digest<'a> = STRING_READ { key } 50 {});
 
 impl<'a> Operation<'a> for Digest<'a> {
@@ -237,7 +237,7 @@ pub struct GetDel<'a> {
     pub key: &'a [u8],
 }
 
-keys!(GetDel<'a> { key });
+scope!(GetDel<'a> = keys { key });
 encoding!(GetDel<'a> = 20 { key });
 
 impl<'a> Operation<'a> for GetDel<'a> {

@@ -52,7 +52,7 @@ pub struct IncrBy<'a> {
     pub by: i64,
 }
 
-keys!(IncrBy<'a> { key });
+scope!(IncrBy<'a> = keys { key });
 encoding!(IncrBy<'a> = 19 { key, by });
 
 impl<'a> Operation<'a> for IncrBy<'a> {
@@ -96,7 +96,7 @@ pub struct IncrByFloat<'a> {
 const SHORT_FLOAT: u8 = 0;
 const LONG_FLOAT: u8 = 8;
 
-keys!(IncrByFloat<'a> { key });
+scope!(IncrByFloat<'a> = keys { key });
 opcodes!(IncrByFloat<'a> = opcode(STRING_EDIT, SHORT_FLOAT), opcode(STRING_EDIT, LONG_FLOAT));
 
 impl<'a> BorrowedForm<'a> for IncrByFloat<'a> {

@@ -127,7 +127,7 @@ pub enum Amounts<'a> {
 
 const INCREX: u8 = 71;
 
-keys!(IncrEx<'a> { key });
+scope!(IncrEx<'a> = keys { key });
 opcodes!(IncrEx<'a> = INCREX);
 
 /// The bits of the flags: expiry 0 to 1, `saturates` 2, `keeps_expiry` 3, floats 4.

@@ -87,7 +87,7 @@ pub enum LcsForm {
     },
 }
 
-keys!(Lcs<'a> { keys });
+scope!(Lcs<'a> = keys { keys });
 encoding!(Lcs<'a> = 8 { keys, form });
 
 impl BorrowedForm<'_> for LcsForm {

@@ -52,7 +52,7 @@ pub struct MSet<'a> {
 const MSET: u8 = 17;
 const MSETNX: u8 = 27;
 
-keys!(MSet<'a> { pairs });
+scope!(MSet<'a> = keys { pairs });
 opcodes!(MSet<'a> = MSET, MSETNX);
 
 impl<'a> BorrowedForm<'a> for MSet<'a> {
@@ -129,7 +129,7 @@ pub struct MSetEx<'a> {
 
 const MSETEX: u8 = 70;
 
-keys!(MSetEx<'a> { pairs });
+scope!(MSetEx<'a> = keys { pairs });
 opcodes!(MSetEx<'a> = MSETEX);
 
 /// The flags are those of SET, without `get`.

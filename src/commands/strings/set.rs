@@ -116,7 +116,7 @@ impl<'a> Command<'a> {
 
 const SET: u8 = 16;
 
-keys!(Set<'a> { key });
+scope!(Set<'a> = keys { key });
 opcodes!(Set<'a> = SET);
 
 /// One byte of flags holds the code of the condition, `get` in bit 2, and the expiry in 3 and 4.

@@ -38,7 +38,7 @@ pub struct TDigestAdd<'a> {
     pub values: Vec<Score>,
 }
 
-keys!(TDigestAdd<'a> { key });
+scope!(TDigestAdd<'a> = keys { key });
 encoding!(TDigestAdd<'a> = TDIGEST {} 2 { key, values });
 
 impl<'a> Operation<'a> for TDigestAdd<'a> {

@@ -38,7 +38,7 @@ pub struct TDigestCreate<'a> {
     pub compression: u32,
 }
 
-keys!(TDigestCreate<'a> { key });
+scope!(TDigestCreate<'a> = keys { key });
 encoding!(TDigestCreate<'a> = TDIGEST {} 0 { key, compression });
 
 impl<'a> Operation<'a> for TDigestCreate<'a> {
@@ -76,7 +76,7 @@ pub struct TDigestReset<'a> {
     pub key: &'a [u8],
 }
 
-keys!(TDigestReset<'a> { key });
+scope!(TDigestReset<'a> = keys { key });
 encoding!(TDigestReset<'a> = TDIGEST {} 1 { key });
 
 impl<'a> Operation<'a> for TDigestReset<'a> {

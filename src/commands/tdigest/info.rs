@@ -57,7 +57,7 @@ pub struct TDigestInfo<'a> {
     pub wanted: Wanted,
 }
 
-keys!(TDigestInfo<'a> { key });
+scope!(TDigestInfo<'a> = keys { key });
 encoding!(TDigestInfo<'a> = TDIGEST {} 4 { key, wanted });
 
 impl<'a> Operation<'a> for TDigestInfo<'a> {

@@ -50,7 +50,7 @@ pub struct TDigestMerge<'a> {
     pub overrides: bool,
 }
 
-keys!(TDigestMerge<'a> { to, from });
+scope!(TDigestMerge<'a> = keys { to, from });
 encoding!(TDigestMerge<'a> = TDIGEST {} 3 { to, from, compression, overrides });
 
 impl<'a> Operation<'a> for TDigestMerge<'a> {

@@ -175,7 +175,7 @@ pub struct TDigestQuery<'a> {
     pub question: Question,
 }
 
-keys!(TDigestQuery<'a> { key });
+scope!(TDigestQuery<'a> = keys { key });
 encoding!(TDigestQuery<'a> = TDIGEST {} 5 { key, question });
 
 impl<'a> Operation<'a> for TDigestQuery<'a> {

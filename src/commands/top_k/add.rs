@@ -49,7 +49,7 @@ pub struct TopKAdd<'a> {
     pub increments: Vec<Increment<'a>>,
 }
 
-keys!(TopKAdd<'a> { key });
+scope!(TopKAdd<'a> = keys { key });
 encoding!(TopKAdd<'a> = TOP_K {} 1 { key, increments });
 
 fn refusal(&(item, increment): &Increment<'_>) -> Option<&'static str> {

@@ -40,10 +40,10 @@ fn reserve(args: Args<'_>) -> Parsed<'_> {
 
 pub type TopKReserve<'a> = Reserve<'a, TopK>;
 
-keys!(TopKReserve<'a> { key });
+scope!(TopKReserve<'a> = keys { key });
 encoding!(TopKReserve<'a> = TOP_K {} 0 { key, options });
 
 pub type TopKLoadChunk<'a> = LoadChunk<'a, TopK>;
 
-keys!(TopKLoadChunk<'a> { key });
+scope!(TopKLoadChunk<'a> = keys { key });
 encoding!(TopKLoadChunk<'a> = TOP_K {} 5 { key, iterator, chunk, family });

@@ -28,7 +28,7 @@ pub struct TopKList<'a> {
     pub with_counts: bool,
 }
 
-keys!(TopKList<'a> { key });
+scope!(TopKList<'a> = keys { key });
 encoding!(TopKList<'a> = TOP_K {} 4 { key, with_counts });
 
 impl<'a> Operation<'a> for TopKList<'a> {
@@ -66,7 +66,7 @@ pub struct TopKInfo<'a> {
     pub key: &'a [u8],
 }
 
-keys!(TopKInfo<'a> { key });
+scope!(TopKInfo<'a> = keys { key });
 encoding!(TopKInfo<'a> = TOP_K {} 3 { key });
 
 impl<'a> Operation<'a> for TopKInfo<'a> {

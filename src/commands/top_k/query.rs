@@ -24,7 +24,7 @@ pub struct TopKQuery<'a> {
     pub wants_counts: bool,
 }
 
-keys!(TopKQuery<'a> { key });
+scope!(TopKQuery<'a> = keys { key });
 encoding!(TopKQuery<'a> = TOP_K {} 2 { key, items, wants_counts });
 
 impl<'a> TopKQuery<'a> {

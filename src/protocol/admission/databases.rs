@@ -10,7 +10,7 @@ use crate::types::{Database, Level};
 
 /// Where and how a request is executed.
 #[derive(Clone, Copy)]
-pub struct Scope<'a> {
+pub struct RequestContext<'a> {
     /// The selected database.
     pub database: Database,
     pub limits: &'a Limits,
@@ -24,24 +24,24 @@ pub struct Scope<'a> {
 pub fn direct<'a>(
     command: &mut Command<'a>,
     request: (&CommandSpec, Args<'_>),
-    scope: Scope<'_>,
+    context: RequestContext<'_>,
     names: &'a mut Vec<u8>,
 ) -> Result<(), Reply> {
     match command {
         // Most requests pay for nothing but this.
         Command::Get(Get { key }) | Command::Set(Set { key, .. })
-            if scope.database == Database::ZERO && !Database::is_reserved(key) =>
+            if context.database == Database::ZERO && !Database::is_reserved(key) =>
         {
             Ok(())
         }
-        _ => direct_any(command, request, scope, names),
+        _ => direct_any(command, request, context, names),
     }
 }
 
 fn direct_any<'a>(
     command: &mut Command<'a>,
     (spec, args): (&CommandSpec, Args<'_>),
-    Scope { database, limits, log }: Scope<'_>,
+    RequestContext { database, limits, log }: RequestContext<'_>,
     names: &'a mut Vec<u8>,
 ) -> Result<(), Reply> {
     let mut target = database;

@@ -14,7 +14,7 @@ use crate::commands::table::{
     no_such_database, not_allowed_yet, unknown_command, users_are_unknown,
 };
 use crate::commands::{Command, Dump, LengthLimits, NodeSettings, Query};
-use crate::protocol::admission::databases::{Scope, direct};
+use crate::protocol::admission::databases::{RequestContext, direct};
 use crate::protocol::command::{self, BlockingPop, CommandSpec, Denied, Handler};
 use crate::protocol::connection::state::{ConnState, Standing};
 use crate::protocol::framing::Protocol;
@@ -198,9 +198,10 @@ pub fn check_level(command: &Command<'_>, conn: &ConnState) -> Result<(), Reply>
 pub fn depends_on_level(call: &Call<'_>, database: Database, conn: &ConnState) -> bool {
     match call.spec.handler {
         Handler::Store(_) => {
-            let scope = Scope { database, limits: &conn.server_info.limits, log: Level::NEWEST };
+            let context =
+                RequestContext { database, limits: &conn.server_info.limits, log: Level::NEWEST };
             let mut names = Vec::new();
-            let parsed = read_in(call.spec, call.args, scope, &mut names);
+            let parsed = read_in(call.spec, call.args, context, &mut names);
             parsed.is_ok_and(|parsed| parsed.command.level() > conn.level)
         }
         // A script may call any command.
@@ -224,8 +225,8 @@ pub fn read<'a>(
     // know the level yet.
     let is_unsure = conn.awaits_level && spec.name == "flushdb";
     let log = if is_unsure { Level::NEWEST } else { conn.level };
-    let scope = Scope { database, limits: &conn.server_info.limits, log };
-    let mut parsed = read_in(spec, args, scope, names);
+    let context = RequestContext { database, limits: &conn.server_info.limits, log };
+    let mut parsed = read_in(spec, args, context, names);
     if let Ok(parsed) = &mut parsed {
         parsed.command.configure(conn);
         if let Command::Sort(sort) = &parsed.command
@@ -257,15 +258,15 @@ impl NodeSettings for ConnState {
 pub fn read_in<'a>(
     spec: &CommandSpec,
     args: Args<'a>,
-    scope: Scope<'_>,
+    context: RequestContext<'_>,
     names: &'a mut Vec<u8>,
 ) -> Result<ParsedCommand<'a>, Reply> {
     let Handler::Store(parse) = spec.handler else {
         return Err(Reply::error("ERR the command neither reads nor writes keys"));
     };
-    let mut parsed = read_within(parse, args, scope.limits, scope.log);
+    let mut parsed = read_within(parse, args, context.limits, context.log);
     if let Ok(ParsedCommand { command, .. }) = &mut parsed
-        && let Err(reply) = direct(command, (spec, args), scope, names)
+        && let Err(reply) = direct(command, (spec, args), context, names)
     {
         parsed = Err(reply);
     }

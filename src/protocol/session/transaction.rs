@@ -27,7 +27,7 @@ use crate::commands::table::{
 };
 use crate::commands::{Command, Exec, Watch};
 use crate::protocol::admission::check_rights;
-use crate::protocol::admission::databases::{Scope, direct};
+use crate::protocol::admission::databases::{RequestContext, direct};
 use crate::protocol::command::{
     CommandSpec, Handler, Queued, Response, Step, TABLE, TransactionStep, database_named,
 };
@@ -169,8 +169,8 @@ impl Transaction {
             return Err(Reply::error("ERR too many watched keys"));
         }
         let mut command = Command::Watch(Watch { keys: args.rest(1).collect() });
-        let scope = Scope { database: conn.profile.database, limits, log: conn.level };
-        direct(&mut command, (spec, args), scope, names)?;
+        let context = RequestContext { database: conn.profile.database, limits, log: conn.level };
+        direct(&mut command, (spec, args), context, names)?;
         Ok(ParsedCommand { command, shape: ReplyShape::Plain })
     }
 

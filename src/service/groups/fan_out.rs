@@ -152,7 +152,7 @@ impl SubRequest {
     pub fn for_log(&self) -> Bytes {
         let bytes = self.command.bytes.clone();
         match self.slots().map(|_| self.decoded()) {
-            Some(Command::FlushAll(_) | Command::FlushDb(_)) => GroupStep::Clear(bytes).command(),
+            Some(command) if command.is_flush() => GroupStep::Clear(bytes).command(),
             _ => bytes,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::codec::byte_form;
-use crate::commands::{Command, Exec, Exists};
+use crate::commands::{Command, Exec, Exists, Scope};
 use crate::store::{OptimisticTransaction, Store};
 use crate::types::{Failure, Key, KeyState, Level, Outcome, UnixTime};
 
@@ -64,22 +64,25 @@ impl BranchStage {
     }
 
     fn run(&mut self, command: Command<'_>) -> Result<Outcome, StageError> {
-        match command {
-            // An EXEC without commands asks whether its keys are as WATCH has found them.
-            Command::Exec(Exec { watched, commands: [] }) => {
-                let keys = watched.iter().map(|(key, _)| *key).collect();
-                self.run(Exists { keys }.into())?;
-                let holds = watched.iter().all(|(key, state)| {
-                    self.0.watch(&Key::from(*key), *state, Level::TRANSACTIONS)
-                });
-                Ok(if holds { Outcome::Done } else { Outcome::Nil })
+        // An EXEC without commands asks whether its keys are as WATCH has found them.
+        if let Command::Exec(Exec { watched, commands: [] }) = &command {
+            let keys = watched.iter().map(|(key, _)| *key).collect();
+            self.run(Exists { keys }.into())?;
+            let holds = watched
+                .iter()
+                .all(|(key, state)| self.0.watch(&Key::from(*key), *state, Level::TRANSACTIONS));
+            return Ok(if holds { Outcome::Done } else { Outcome::Nil });
+        }
+        match command.scope() {
+            Scope::NamedKeys | Scope::AllKeys(_) => {
+                self.0.run(command).map_err(|_| StageError::Changed)
             }
             // These would change more than the stage.
-            Command::Exec(_) | Command::Scripted(_) | Command::Foreign(_) | Command::Follow(_) => {
-                Err(StageError::Failed(Failure::SeveralGroups))
-            }
-            _ if !command.is_on_keys() => Err(StageError::Failed(Failure::SeveralGroups)),
-            command => self.0.run(command).map_err(|_| StageError::Changed),
+            Scope::Metadata
+            | Scope::Envelope(_)
+            | Scope::Cleanup
+            | Scope::Control
+            | Scope::Preamble => Err(StageError::Failed(Failure::SeveralGroups)),
         }
     }
 

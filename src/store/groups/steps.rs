@@ -4,6 +4,7 @@ use std::mem;
 use std::sync::Arc;
 
 use super::copy::Arrived;
+use super::verdict::needs_keys;
 use super::{Arrival, Verdict, verdict};
 use crate::codec::{ByteForm, Malformed, Reader};
 use crate::commands::{Command, Event, Keyspace, Scripted};
@@ -57,15 +58,8 @@ impl Batch<'_> {
 
     /// True if a command must wait for a transaction.
     fn is_blocked(&self, command: &Command<'_>) -> bool {
-        // Each command of a request is judged by itself, a sweep skips locked keys, and a claim
-        // changes none.
-        let never_waits = matches!(
-            command,
-            Command::Foreign(_)
-                | Command::DeleteExpired(_)
-                | Command::Scripted(Scripted::Claim { .. } | Scripted::LongClaim { .. })
-        );
-        !never_waits && self.store.groups.locks.if_any().is_some_and(|locks| locks.block(command))
+        let locks = self.store.groups.locks.if_any();
+        locks.is_some_and(|locks| needs_keys(command.scope()) && locks.block(command))
     }
 
     /// True if an eventual write is for a slot that this group has given away, or has since had to

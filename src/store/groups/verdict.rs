@@ -1,7 +1,7 @@
 //! Whether a group does a command. Sessions ask before they propose, to save a detour; only the
 //! answer where the entry is applied counts.
 
-use crate::commands::{Command, Scripted};
+use crate::commands::{Command, EnvelopeKind, Scope};
 use crate::store::slot::slot_number;
 use crate::types::Failure;
 use crate::types::groups::{Layout, Ownership, SlotRange};
@@ -27,27 +27,31 @@ pub fn verdict_on_whole(layout: &Layout, command: &Command<'_>) -> Verdict {
     judge(layout, command, false)
 }
 
+/// True if a command may run only while its keys are served here and not locked.
+pub(super) fn needs_keys(scope: Scope<'_>) -> bool {
+    match scope {
+        Scope::NamedKeys | Scope::AllKeys(_) => true,
+        Scope::Envelope(EnvelopeKind::Transaction(_) | EnvelopeKind::Source(_)) => true,
+        // Each of their commands is judged by itself.
+        Scope::Envelope(EnvelopeKind::Forwarded | EnvelopeKind::GroupStep) => false,
+        // The store checks each key where it removes or merges it.
+        Scope::Cleanup | Scope::Preamble => false,
+        // A claim names keys, but changes none.
+        Scope::Metadata | Scope::Control => false,
+    }
+}
+
 fn judge(layout: &Layout, command: &Command<'_>, may_be_divided: bool) -> Verdict {
-    match command {
-        Command::ChangeUser(_) | Command::SetEvictionPolicy(_) | Command::ChangeCatalog(_)
-            if !layout.keeps_metadata() =>
-        {
-            return Verdict::Elsewhere;
-        }
-        // The group has left since the change was run, and the next one may have its last copy.
-        Command::Scripted(Scripted::Effects { libraries: Some(libraries), .. })
-            if layout.ownership == Ownership::Removed && !libraries.changes.is_empty() =>
-        {
-            return Verdict::Elsewhere;
-        }
-        // Each of its commands has a verdict of its own.
-        Command::Foreign(_) => return Verdict::Here,
-        // They change no key that a client sees.
-        Command::DeleteExpired(_)
-        | Command::Scripted(Scripted::Claim { .. } | Scripted::LongClaim { .. }) => {
-            return Verdict::Here;
-        }
-        _ => {}
+    let scope = command.scope();
+    if matches!(scope, Scope::Metadata) && !layout.keeps_metadata() {
+        return Verdict::Elsewhere;
+    }
+    // The group has left since the change was run, and the next one may have its last copy.
+    if layout.ownership == Ownership::Removed && command.changes_libraries() {
+        return Verdict::Elsewhere;
+    }
+    if !needs_keys(scope) {
+        return Verdict::Here;
     }
     let needs_all = command.concerns_all_keys();
     let (mut is_served, mut has_own, mut has_other) = (true, false, false);

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::commands::table::{Span, counted, key, keys_from, range};
-use crate::protocol::admission::databases::Scope;
+use crate::protocol::admission::databases::RequestContext;
 use crate::protocol::admission::read_in;
 use crate::protocol::command::TABLE;
 use crate::protocol::command::spec::Handler;
@@ -142,10 +142,10 @@ fn all_keys_of_every_command_get_their_database() {
         let keys_in = |database| {
             with_words(call, |args| {
                 let spec = lookup(TABLE, args.at(0))?.named(args);
-                let (scope, mut names) =
-                    (Scope { database, limits: &limits, log: Level::NEWEST }, Vec::new());
+                let (context, mut names) =
+                    (RequestContext { database, limits: &limits, log: Level::NEWEST }, Vec::new());
                 let mut keys = Vec::new();
-                let parsed = read_in(spec, args, scope, &mut names).ok()?;
+                let parsed = read_in(spec, args, context, &mut names).ok()?;
                 parsed.command.for_each_key(&mut |key| keys.push(key.to_vec()));
                 Some(keys)
             })
