@@ -1,10 +1,9 @@
 //! The methods of [`Command`]: each asks the operation in it.
 
 use super::operation::*;
-use super::table::Reply;
 use super::{Command, Get, each_command};
 use crate::codec::{BorrowedForm, Malformed, Reader};
-use crate::types::{Database, Expiry, Level, Outcome, UnixTime, Write};
+use crate::types::{Database, Level, Outcome, UnixTime, Write};
 
 impl<'a> Command<'a> {
     /// Appends its bytes. Reads have some too, because a pipeline that mixes reads and writes
@@ -176,17 +175,10 @@ forward! {
     Operation::cost_flags(self: &Self) -> CostFlags;
     Operation::cost(self: &Self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost;
     Operation::push_writes(self: &Self, now: UnixTime, writes: &mut Vec<Write>);
-    Operation::destination(self: &Self) -> Option<&'a [u8]>;
-    Operation::reads_destination(self: &Self) -> bool;
-    Operation::named_elements(self: &Self) -> usize;
+    Operation::footprint(self: &Self) -> Footprint<'a>;
     Operation::fields(self: &Self) -> Option<Vec<&'a [u8]>>;
     Operation::split(self: &Self, part: Part<'_>) -> Option<Outcome>;
     Operation::blocking(self: &Self) -> Blocking<'a>;
-    Operation::limit(self: &mut Self, limits: LengthLimits) -> Result<(), Reply>;
-    Operation::configure(self: &mut Self, node: &dyn NodeSettings);
-    Operation::expiry_mut(self: &mut Self) -> Option<&mut Expiry>;
-    Operation::fix_time(self: &mut Self, now: UnixTime);
-    Operation::resolve_conditions(self: &mut Self, outcome: &Outcome);
 }
 
 // Each request moves its command several times, so a large operation must box its large parts.

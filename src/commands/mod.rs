@@ -2,7 +2,8 @@
 //!
 //! A file of a family holds all of a command: its row in the table, its parser, and its operation.
 //! An operation is the typed form in which a command travels through the log. It states its bytes,
-//! its feature level, its keys and its cost, and it runs against a [`Keyspace`].
+//! its feature level, its [`Scope`], its [`Access`], its [`Bindings`] and its cost, and it runs
+//! against a [`Keyspace`].
 //!
 //! ```text
 //! Args ─ parser ─▶ Command ─ encode ─▶ log ─ decode ─▶ Command ─ write ─▶ Outcome ─▶ Reply

@@ -140,10 +140,13 @@ pub struct PopFirst<'a> {
 
 scope!(PopFirst<'a> = keys { keys });
 encoding!(PopFirst<'a> = MULTI_KEY {} 0 { kind as no_stream, keys, end, count });
+bindings!(PopFirst<'_> {});
 
 impl<'a> Operation<'a> for PopFirst<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::COLLECTIONS, CHEAP)
+        Properties::new(Level::COLLECTIONS, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -156,6 +159,10 @@ impl<'a> Operation<'a> for PopFirst<'a> {
         let attempt = |&key| (key, Awaited::Elements(self.kind), first == Some(key));
         keys.note_pop(&outcome, self.keys.iter().map(attempt));
         Ok(outcome)
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 
     fn blocking(&self) -> Blocking<'a> {

@@ -103,8 +103,8 @@ impl Translator {
             _ => return Err("it is no write".into()),
         }
         let (database, log) = (self.database(source.database)?, self.conn.level);
-        let (context, mut names) =
-            (RequestContext { database, limits: self.limits(), log }, Vec::new());
+        let context = RequestContext { database, limits: self.limits(), log };
+        let mut names = Vec::new();
         let parsed = read_in(spec, args, context, &mut names).map_err(text_of)?;
         let ParsedCommand { mut command, shape } = parsed;
         match shape {
@@ -117,11 +117,11 @@ impl Translator {
         command.configure(&self.conn);
         // The store has no time for the writes of a source: see `store/follow.rs`.
         command.fix_time(clock);
-        if let Some(expiry) = command.expiry_mut()
-            && let Expiry::After(millis) = *expiry
-        {
-            *expiry = Expiry::At(UnixTime(clock.0.saturating_add(millis)));
-        }
+        command.change_expiries(|expiry| {
+            if let Expiry::After(millis) = *expiry {
+                *expiry = Expiry::At(UnixTime(clock.0.saturating_add(millis)));
+            }
+        });
         if let Some((producer, message)) = &source.idmp
             && let Command::EditCollection(EditCollection { edit, .. }) = &mut command
             && let Edit::StreamEdit(edit) = edit

@@ -208,7 +208,8 @@ struct StagedValue {
 impl<'c> Staged<'c> {
     /// Counts the values that a command has just written in `dry_run`. `real` has not changed.
     fn follow(&mut self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) {
-        let (computed, mut changed) = (command.destination(), command.named_elements() as u64);
+        let footprint = command.footprint();
+        let (computed, mut changed) = (footprint.destination, footprint.elements as u64);
         // Older programs count a path as one element, and all replicas must refuse the same writes.
         if real.level >= Level::JSON_MATCHES {
             changed = changed.max(dry_run.ledger.matches);

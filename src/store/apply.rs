@@ -563,7 +563,9 @@ pub(super) fn empty_maps() -> Vec<Map> {
 /// Keeps the expiry of a script's command ahead of `now`, the time of its entry, if it was ahead
 /// while the script ran. Later commands of the script have found the key.
 pub(super) fn keep_ahead(command: &mut Command<'_>, now: UnixTime) {
-    if let Some(Expiry::At(UnixTime(deadline @ 1..))) = command.expiry_mut() {
-        *deadline = (*deadline).max(now.0.saturating_add(1));
-    }
+    command.change_expiries(|expiry| {
+        if let Expiry::At(UnixTime(at @ 1..)) = expiry {
+            *at = (*at).max(now.0.saturating_add(1));
+        }
+    });
 }

@@ -181,7 +181,7 @@ impl OptimisticTransaction {
             _ if matches!(command, Command::SwapDb(_)) => {
                 return Ok(Outcome::Failed(Failure::SwapInScript));
             }
-            // The entry would not notice changed metadata. Of that, MULTI may change only indexes.
+            // The entry would not notice changed metadata. Only changes of indexes can get here.
             _ if matches!(command.scope(), Scope::Metadata) => {
                 return Ok(error("ERR indexes cannot be changed inside a MULTI with a script"));
             }
@@ -213,11 +213,12 @@ impl OptimisticTransaction {
             Command::Sort(sort) if sort.has_patterns() => Some(self.sort(sort)?),
             _ => None,
         };
-        if let Some(Expiry::At(deadline)) = command.expiry_mut()
-            && *deadline <= self.ledger.time()
-        {
-            *deadline = UnixTime(0);
-        }
+        // An expiry that has passed is logged as 0, which `keep_ahead` leaves in the past.
+        command.change_expiries(|expiry| {
+            if matches!(*expiry, Expiry::At(at) if at <= self.ledger.time()) {
+                *expiry = Expiry::At(UnixTime(0));
+            }
+        });
         command.fix_time(self.ledger.time());
         let mut batch = Batch::new(&self.store, &mut self.ledger, None, true);
         (batch.stage, batch.layout) = (self.stage.take(), None);

@@ -621,7 +621,7 @@ fn written(command: &Command<'_>) -> Outcome {
         Command::SetRange(it) => Outcome::Integer(it.offset.into()),
         Command::SetBit(it) => Outcome::Integer(it.bit.into()),
         Command::BitField(it) => Outcome::All(vec![Outcome::Nil; it.operations.len()]),
-        stores if stores.destination().is_some() => Outcome::Integer(0),
+        stores if stores.footprint().destination.is_some() => Outcome::Integer(0),
         _ => Outcome::Nil,
     }
 }

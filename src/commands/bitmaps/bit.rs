@@ -34,12 +34,6 @@ pub fn mask(offset: usize) -> u8 {
     0x80 >> (offset % 8)
 }
 
-/// Refuses a write of bits that needs a longer value than this node allows. Other nodes may have a
-/// higher limit, so the offset itself is valid.
-pub fn check_len(len: usize, limits: LengthLimits) -> Result<(), Reply> {
-    if len > limits.value { Err(Reply::of_failure(Failure::TooLong)) } else { Ok(()) }
-}
-
 fn getbit(args: Args<'_>) -> Parsed<'_> {
     plain(GetBit { offset: bit_offset(parse_integer(args.at(2)))?, key: args.at(1) })
 }
@@ -53,10 +47,13 @@ pub struct GetBit<'a> {
 
 scope!(GetBit<'a> = keys { key });
 encoding!(GetBit<'a> = STRING_READ { key } 5 { offset });
+bindings!(GetBit<'_> {});
 
 impl<'a> Operation<'a> for GetBit<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -90,11 +87,14 @@ pub struct SetBit<'a> {
 
 scope!(SetBit<'a> = keys { key });
 encoding!(SetBit<'a> = STRING_EDIT { key } 2 { offset, bit });
+bindings!(SetBit<'_>, |it, visit| visit(Binding::StringLen(it.len_min())));
 
 impl<'a> Operation<'a> for SetBit<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // Zeros fill the value up to the offset.
-        Properties::write(Level::FIRST, GROWS | AMPLIFIES)
+        Properties::new(Level::FIRST, GROWS | AMPLIFIES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -105,8 +105,8 @@ impl<'a> Operation<'a> for SetBit<'a> {
         edit_string(keys, Event::SetBit, self.key, |old| Ok(self.change(old.unwrap_or_default())))
     }
 
-    fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {
-        check_len(self.len_min(), limits)
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 

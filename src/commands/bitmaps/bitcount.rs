@@ -107,10 +107,13 @@ pub struct BitCount<'a> {
 
 scope!(BitCount<'a> = keys { key });
 encoding!(BitCount<'a> = STRING_READ { key } 6 { span });
+bindings!(BitCount<'_> {});
 
 impl<'a> Operation<'a> for BitCount<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, LONG)
+        Properties::new(Level::FIRST, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -173,10 +176,13 @@ pub struct BitPos<'a> {
 
 scope!(BitPos<'a> = keys { key });
 encoding!(BitPos<'a> = STRING_READ { key } 7 { bit, span });
+bindings!(BitPos<'_> {});
 
 impl<'a> Operation<'a> for BitPos<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, LONG)
+        Properties::new(Level::FIRST, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

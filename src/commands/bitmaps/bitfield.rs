@@ -1,6 +1,6 @@
 //! BITFIELD and BITFIELD_RO.
 
-use super::bit::{bit_offset, check_len};
+use super::bit::bit_offset;
 use super::integers::{BitAction, BitOperation, Overflow, WINDOW_LEN};
 use crate::commands::prelude::*;
 use crate::commands::strings::{NewValue, edit_string};
@@ -107,10 +107,13 @@ pub struct BitFieldRo<'a> {
 
 scope!(BitFieldRo<'a> = keys { key });
 encoding!(BitFieldRo<'a> = STRING_READ { key } 3 { operations });
+bindings!(BitFieldRo<'_> {});
 
 impl<'a> Operation<'a> for BitFieldRo<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -136,11 +139,14 @@ pub struct BitField<'a> {
 
 scope!(BitField<'a> = keys { key });
 encoding!(BitField<'a> = STRING_EDIT { key } 3 { operations });
+bindings!(BitField<'_>, |it, visit| visit(Binding::StringLen(it.len_min())));
 
 impl<'a> Operation<'a> for BitField<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // Zeros fill the value up to the offset.
-        Properties::write(Level::FIRST, GROWS | AMPLIFIES)
+        Properties::new(Level::FIRST, GROWS | AMPLIFIES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -151,12 +157,8 @@ impl<'a> Operation<'a> for BitField<'a> {
         edit_string(keys, Event::SetBit, self.key, |old| Ok(self.change(old.unwrap_or_default())))
     }
 
-    fn named_elements(&self) -> usize {
-        self.operations.len()
-    }
-
-    fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {
-        check_len(self.len_min(), limits)
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::elements(self.operations.len())
     }
 }
 

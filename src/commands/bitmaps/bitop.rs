@@ -44,11 +44,14 @@ pub enum Combine {
 
 scope!(BitOp<'a> = keys { to, from });
 encoding!(BitOp<'a> = 34 { from, to, how });
+bindings!(BitOp<'_> {});
 borrowed_form!(enum Combine { 0 And, 1 Or, 2 Xor, 3 Not });
 
 impl<'a> Operation<'a> for BitOp<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::FIRST, STORES)
+        Properties::new(Level::FIRST, STORES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -89,8 +92,8 @@ impl<'a> Operation<'a> for BitOp<'a> {
         Ok(Outcome::count(len))
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        Some(self.to)
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::replaces(self.to)
     }
 }
 

@@ -86,6 +86,7 @@ pub struct BfAdd<'a> {
 
 scope!(BfAdd<'a> = keys { key });
 encoding!(BfAdd<'a> = BLOOM {} 1 { key, items, options });
+bindings!(BfAdd<'_> {});
 
 impl<'a> BfAdd<'a> {
     /// The operation whose items are the words from `first` on.
@@ -117,9 +118,11 @@ impl<'a> BfAdd<'a> {
 }
 
 impl<'a> Operation<'a> for BfAdd<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // One item may begin a sub-filter of any size.
-        Properties::write(LEVEL, GROWS | AMPLIFIES | flags_of(self.items.len()))
+        Properties::new(LEVEL, GROWS | AMPLIFIES | flags_of(self.items.len()))
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -169,7 +172,7 @@ impl<'a> Operation<'a> for BfAdd<'a> {
         outcome
     }
 
-    fn named_elements(&self) -> usize {
-        self.items.len()
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::elements(self.items.len())
     }
 }

@@ -31,8 +31,10 @@ pub type BfScanDump<'a> = ScanDump<'a, Bloom>;
 
 scope!(BfScanDump<'a> = keys { key });
 encoding!(BfScanDump<'a> = BLOOM {} 4 { key, iterator, family });
+bindings!(BfScanDump<'_> {});
 
 pub type BfLoadChunk<'a> = LoadChunk<'a, Bloom>;
 
 scope!(BfLoadChunk<'a> = keys { key });
 encoding!(BfLoadChunk<'a> = BLOOM {} 5 { key, iterator, chunk, family });
+bindings!(BfLoadChunk<'_> {});

@@ -19,6 +19,7 @@ pub struct BfDebug<'a> {
 
 scope!(BfDebug<'a> = keys { key });
 encoding!(BfDebug<'a> = BLOOM {} 6 { key });
+bindings!(BfDebug<'_> {});
 
 /// A rate between 0 and 1 as C prints it with `%g`: at most six digits, and an exponent below 1e-4.
 fn as_in_c(rate: f64) -> String {
@@ -40,8 +41,10 @@ fn line(SubFilterInfo { len, hashes, capacity, items, error_rate }: SubFilterInf
 }
 
 impl<'a> Operation<'a> for BfDebug<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, CHEAP)
+        Properties::new(LEVEL, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

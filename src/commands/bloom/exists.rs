@@ -32,10 +32,13 @@ pub struct BfExists<'a> {
 
 scope!(BfExists<'a> = keys { key });
 encoding!(BfExists<'a> = BLOOM {} 2 { key, items });
+bindings!(BfExists<'_> {});
 
 impl<'a> Operation<'a> for BfExists<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, flags_of(self.items.len()))
+        Properties::new(LEVEL, flags_of(self.items.len()))
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

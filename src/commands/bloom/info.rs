@@ -73,10 +73,13 @@ pub struct BfInfo<'a> {
 
 scope!(BfInfo<'a> = keys { key });
 encoding!(BfInfo<'a> = BLOOM {} 3 { key });
+bindings!(BfInfo<'_> {});
 
 impl<'a> Operation<'a> for BfInfo<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, CHEAP)
+        Properties::new(LEVEL, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -47,3 +47,4 @@ pub type BfReserve<'a> = Reserve<'a, Bloom>;
 
 scope!(BfReserve<'a> = keys { key });
 encoding!(BfReserve<'a> = BLOOM {} 0 { key, options });
+bindings!(BfReserve<'_> {});

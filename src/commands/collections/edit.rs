@@ -13,7 +13,7 @@ pub const BULK_MIN: usize = 1024;
 const PART_BYTES: usize = 64 << 10;
 
 /// A change of one collection. The key keeps its expiry.
-pub trait CollectionEdit<'a>: Opcodes {
+pub trait CollectionEdit<'a>: Opcodes + Bindings {
     /// Its type of collection, its feature level and its cost flags.
     fn properties(&self) -> EditProperties;
 
@@ -27,17 +27,15 @@ pub trait CollectionEdit<'a>: Opcodes {
     /// have no chance, no conditions and no sums.
     fn propagate(&self, changed: CollectionRef<'_>, outcome: &Outcome, out: &mut Vec<u8>);
 
-    /// Redis's command for an edit that `propagate` has written.
-    fn rewrite(&self, _key: &'a [u8]) -> Option<Words<'a>> {
-        None
-    }
+    /// Redis's command for an edit that `propagate` has written. `None` for an edit that is always
+    /// propagated as another one.
+    fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>>;
 
-    /// The number of elements that it names, or 1 if it has no list of them.
-    fn named_elements(&self) -> usize {
-        1
-    }
+    /// Its [`Footprint::elements`]: the elements that it names, or 1 if it works at one position.
+    fn named_elements(&self) -> usize;
 
-    /// The work for each element that it has named, added or removed in a large collection.
+    /// The work for each element that it has named, added or removed in a large collection. It only
+    /// decides when the next snapshot is due.
     fn element_work(&self) -> u64 {
         match self.properties().kind {
             // Their elements come and go side by side, so none needs a search of its own.
@@ -47,28 +45,12 @@ pub trait CollectionEdit<'a>: Opcodes {
     }
 
     /// The fields of a hash that it names. Those that have expired are removed before it runs.
-    fn fields(&self) -> Vec<&'a [u8]> {
-        Vec::new()
-    }
+    fn fields(&self) -> Vec<&'a [u8]>;
 
     /// The elements that it touches first, for prefetching.
     fn aim(&self) -> Aim<'a> {
         Aim::Nothing
     }
-
-    /// [`Operation::configure`].
-    fn configure(&mut self, _node: &dyn NodeSettings) {}
-
-    /// [`Operation::expiry_mut`].
-    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
-        None
-    }
-
-    /// [`Operation::fix_time`].
-    fn fix_time(&mut self, _now: UnixTime) {}
-
-    /// [`Operation::resolve_conditions`].
-    fn resolve_conditions(&mut self, _outcome: &Outcome) {}
 }
 
 /// The [`Properties`] of an edit.
@@ -179,6 +161,9 @@ pub struct EditCollection<'a> {
 
 scope!(EditCollection<'a> = keys { key });
 encoding!(EditCollection<'a> = 38 { key, edit });
+bindings!(EditCollection<'_>, |it, visit| {
+    each_edit!(&mut it.edit, edit => edit.for_each_binding(visit));
+});
 
 /// Parses to an edit of the collection at the first argument.
 pub(in crate::commands) fn edit<'a>(args: Args<'a>, edit: impl Into<Edit<'a>>) -> Parsed<'a> {
@@ -186,13 +171,11 @@ pub(in crate::commands) fn edit<'a>(args: Args<'a>, edit: impl Into<Edit<'a>>) -
 }
 
 impl<'a> Operation<'a> for EditCollection<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         let EditProperties { level, flags, .. } = self.edit.properties();
-        Properties::write(level, flags)
-    }
-
-    fn access(&self) -> Access {
-        Access::Write
+        Properties::new(level, flags)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -203,28 +186,12 @@ impl<'a> Operation<'a> for EditCollection<'a> {
         keys.edit(self.key, &self.edit)
     }
 
-    fn named_elements(&self) -> usize {
-        each_edit!(&self.edit, it => it.named_elements())
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::elements(each_edit!(&self.edit, it => it.named_elements()))
     }
 
     fn fields(&self) -> Option<Vec<&'a [u8]>> {
         Some(self.edit.fields())
-    }
-
-    fn configure(&mut self, node: &dyn NodeSettings) {
-        each_edit!(&mut self.edit, it => it.configure(node));
-    }
-
-    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
-        each_edit!(&mut self.edit, it => it.expiry_mut())
-    }
-
-    fn fix_time(&mut self, now: UnixTime) {
-        each_edit!(&mut self.edit, it => it.fix_time(now));
-    }
-
-    fn resolve_conditions(&mut self, outcome: &Outcome) {
-        each_edit!(&mut self.edit, it => it.resolve_conditions(outcome));
     }
 }
 

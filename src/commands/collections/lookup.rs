@@ -13,6 +13,7 @@ const COPIED_LEN_MAX: usize = 64;
 pub struct Len;
 
 encoding!(Len = 0 {});
+bindings!(Len {});
 
 impl<'a> CollectionQuery<'a> for Len {
     fn properties(&self) -> QueryProperties {
@@ -49,6 +50,7 @@ pub struct Range {
 }
 
 encoding!(Range = 1 { start, end, shown });
+bindings!(Range {});
 
 impl<'a> CollectionQuery<'a> for Range {
     fn properties(&self) -> QueryProperties {
@@ -76,6 +78,7 @@ pub struct Lookup<'a> {
 }
 
 encoding!(Lookup<'a> = 6 { name });
+bindings!(Lookup<'_> {});
 
 impl<'a> CollectionQuery<'a> for Lookup<'a> {
     fn properties(&self) -> QueryProperties {
@@ -118,6 +121,7 @@ pub struct LookupEach<'a> {
 }
 
 encoding!(LookupEach<'a> = 7 { names });
+bindings!(LookupEach<'_> {});
 
 impl<'a> CollectionQuery<'a> for LookupEach<'a> {
     fn properties(&self) -> QueryProperties {
@@ -164,6 +168,7 @@ pub struct Contains<'a> {
 }
 
 encoding!(Contains<'a> = 8 { name });
+bindings!(Contains<'_> {});
 
 impl<'a> CollectionQuery<'a> for Contains<'a> {
     fn properties(&self) -> QueryProperties {
@@ -199,6 +204,7 @@ pub struct ContainsEach<'a> {
 }
 
 encoding!(ContainsEach<'a> = 9 { names });
+bindings!(ContainsEach<'_> {});
 
 impl<'a> CollectionQuery<'a> for ContainsEach<'a> {
     fn properties(&self) -> QueryProperties {

@@ -10,7 +10,7 @@ use crate::commands::prelude::*;
 use crate::types::Version;
 
 /// A read of one collection.
-pub trait CollectionQuery<'a>: Opcodes {
+pub trait CollectionQuery<'a>: Opcodes + Bindings {
     /// Its feature level and its cost flags.
     fn properties(&self) -> QueryProperties;
 
@@ -33,11 +33,6 @@ pub trait CollectionQuery<'a>: Opcodes {
     /// [`Operation::downgrade`].
     fn downgrade(&self, _key: &'a [u8], _log: Level) -> Option<Command<'a>> {
         None
-    }
-
-    /// [`Operation::limit`].
-    fn limit(&self, _limits: LengthLimits) -> Result<(), Reply> {
-        Ok(())
     }
 }
 
@@ -127,6 +122,9 @@ pub struct QueryCollection<'a> {
 
 scope!(QueryCollection<'a> = keys { key });
 opcodes!(QueryCollection<'a> = QueryCollection::TAG);
+bindings!(QueryCollection<'_>, |it, visit| {
+    each_query!(&mut it.query, it => it.for_each_binding(visit));
+});
 
 impl QueryCollection<'_> {
     const TAG: u8 = 13;
@@ -158,13 +156,11 @@ pub(in crate::commands) fn query<'a>(
 }
 
 impl<'a> Operation<'a> for QueryCollection<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
         let QueryProperties { level, flags, .. } = self.query.properties();
-        Properties::read(level, flags)
-    }
-
-    fn access(&self) -> Access {
-        Access::Read
+        Properties::new(level, flags)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -196,10 +192,6 @@ impl<'a> Operation<'a> for QueryCollection<'a> {
 
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
         each_query!(&self.query, it => it.downgrade(self.key, log))
-    }
-
-    fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {
-        each_query!(&self.query, it => it.limit(limits))
     }
 }
 

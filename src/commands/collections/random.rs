@@ -25,6 +25,7 @@ pub struct Random {
 }
 
 encoding!(Random = 2 { count, shown });
+bindings!(Random {});
 
 /// Parses HRANDFIELD and ZRANDMEMBER: `key [count [option]]`. The option shows values or scores.
 pub(in crate::commands) fn random<'a>(kind: Kind, args: Args<'a>, option: &str) -> Parsed<'a> {

@@ -12,6 +12,7 @@ pub struct Remove<'a> {
 }
 
 encoding!(Remove<'a> = 10 { kind as no_stream, names });
+bindings!(Remove<'_> {});
 
 impl Remove<'_> {
     /// Propagates a pop from a set or a sorted set as the removal of the members that it took.

@@ -22,6 +22,7 @@ pub struct ScanElements<'a> {
 }
 
 encoding!(ScanElements<'a> = 3 { cursor, pattern as list_of_one, count, shown });
+bindings!(ScanElements<'_>, |it, visit| visit(Binding::Pattern(it.pattern.unwrap_or_default())));
 
 /// Parses `key cursor [MATCH pattern] [COUNT count]`.
 pub(in crate::commands) fn scan_elements(
@@ -62,10 +63,6 @@ impl<'a> CollectionQuery<'a> for ScanElements<'a> {
         }
         let page = listed(found.kind, &mut entries.into_iter(), self.shown, false);
         Ok(Outcome::All(vec![Outcome::string(next.to_string().as_bytes()), page]))
-    }
-
-    fn limit(&self, limits: LengthLimits) -> Result<(), Reply> {
-        limits.check_pattern(self.pattern)
     }
 }
 

@@ -43,8 +43,10 @@ pub type CmsInit<'a> = Reserve<'a, CountMin>;
 
 scope!(CmsInit<'a> = keys { key });
 encoding!(CmsInit<'a> = COUNT_MIN {} 0 { key, options });
+bindings!(CmsInit<'_> {});
 
 pub type CmsLoadChunk<'a> = LoadChunk<'a, CountMin>;
 
 scope!(CmsLoadChunk<'a> = keys { key });
 encoding!(CmsLoadChunk<'a> = COUNT_MIN {} 5 { key, iterator, chunk, family });
+bindings!(CmsLoadChunk<'_> {});

@@ -34,11 +34,14 @@ pub struct CmsIncrBy<'a> {
 
 scope!(CmsIncrBy<'a> = keys { key });
 encoding!(CmsIncrBy<'a> = COUNT_MIN {} 1 { key, increments });
+bindings!(CmsIncrBy<'_> {});
 
 impl<'a> Operation<'a> for CmsIncrBy<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // One item may change a thousand rows.
-        Properties::write(LEVEL, GROWS | LONG)
+        Properties::new(LEVEL, GROWS | LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -65,7 +68,7 @@ impl<'a> Operation<'a> for CmsIncrBy<'a> {
         outcome
     }
 
-    fn named_elements(&self) -> usize {
-        self.increments.len()
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::elements(self.increments.len())
     }
 }

@@ -56,6 +56,7 @@ pub struct CmsMerge<'a> {
 
 scope!(CmsMerge<'a> = keys { to, from });
 encoding!(CmsMerge<'a> = COUNT_MIN {} 4 { to, from });
+bindings!(CmsMerge<'_> {});
 
 impl CmsMerge<'_> {
     fn work(&self, memory: u64) -> u64 {
@@ -64,8 +65,10 @@ impl CmsMerge<'_> {
 }
 
 impl<'a> Operation<'a> for CmsMerge<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, STORES)
+        Properties::new(LEVEL, STORES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -106,11 +109,7 @@ impl<'a> Operation<'a> for CmsMerge<'a> {
         Ok(Outcome::Done)
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        Some(self.to)
-    }
-
-    fn reads_destination(&self) -> bool {
-        true
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::rebuilds(self.to)
     }
 }

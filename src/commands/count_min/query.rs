@@ -29,10 +29,13 @@ pub struct CmsQuery<'a> {
 
 scope!(CmsQuery<'a> = keys { key });
 encoding!(CmsQuery<'a> = COUNT_MIN {} 2 { key, items });
+bindings!(CmsQuery<'_> {});
 
 impl<'a> Operation<'a> for CmsQuery<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, flags_of(self.items.len()))
+        Properties::new(LEVEL, flags_of(self.items.len()))
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -60,10 +63,13 @@ pub struct CmsInfo<'a> {
 
 scope!(CmsInfo<'a> = keys { key });
 encoding!(CmsInfo<'a> = COUNT_MIN {} 3 { key });
+bindings!(CmsInfo<'_> {});
 
 impl<'a> Operation<'a> for CmsInfo<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, CHEAP)
+        Properties::new(LEVEL, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -66,6 +66,7 @@ pub struct CfAdd<'a> {
 
 scope!(CfAdd<'a> = keys { key });
 encoding!(CfAdd<'a> = CUCKOO {} 1 { key, items, options, is_nx });
+bindings!(CfAdd<'_> {});
 
 impl<'a> CfAdd<'a> {
     fn parse(args: Args<'a>, name: &str, is_nx: bool) -> Result<CfAdd<'a>, Reply> {
@@ -142,9 +143,11 @@ impl<'a> CfAdd<'a> {
 }
 
 impl<'a> Operation<'a> for CfAdd<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // One item may search hundreds of buckets, and begin a sub-filter of any size.
-        Properties::write(LEVEL, STORES)
+        Properties::new(LEVEL, STORES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -198,7 +201,7 @@ impl<'a> Operation<'a> for CfAdd<'a> {
         outcome
     }
 
-    fn named_elements(&self) -> usize {
-        self.items.len()
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::elements(self.items.len())
     }
 }

@@ -41,8 +41,10 @@ pub type CfScanDump<'a> = ScanDump<'a, Cuckoo>;
 
 scope!(CfScanDump<'a> = keys { key });
 encoding!(CfScanDump<'a> = CUCKOO {} 4 { key, iterator, family });
+bindings!(CfScanDump<'_> {});
 
 pub type CfLoadChunk<'a> = LoadChunk<'a, Cuckoo>;
 
 scope!(CfLoadChunk<'a> = keys { key });
 encoding!(CfLoadChunk<'a> = CUCKOO {} 5 { key, iterator, chunk, family });
+bindings!(CfLoadChunk<'_> {});

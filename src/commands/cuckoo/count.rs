@@ -31,6 +31,7 @@ pub struct CfCount<'a> {
 
 scope!(CfCount<'a> = keys { key });
 encoding!(CfCount<'a> = CUCKOO {} 2 { key, items });
+bindings!(CfCount<'_> {});
 
 impl<'a> CfCount<'a> {
     fn of(args: Args<'a>) -> CfCount<'a> {
@@ -39,8 +40,10 @@ impl<'a> CfCount<'a> {
 }
 
 impl<'a> Operation<'a> for CfCount<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, flags_of(self.items.len()))
+        Properties::new(LEVEL, flags_of(self.items.len()))
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -36,10 +36,13 @@ pub struct CfDel<'a> {
 
 scope!(CfDel<'a> = keys { key });
 encoding!(CfDel<'a> = CUCKOO {} 6 { key, item });
+bindings!(CfDel<'_> {});
 
 impl<'a> Operation<'a> for CfDel<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, CHEAP)
+        Properties::new(LEVEL, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -56,6 +59,10 @@ impl<'a> Operation<'a> for CfDel<'a> {
             Ok(Outcome::Integer(was_there.into()))
         })
     }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
+    }
 }
 
 fn compact(args: Args<'_>) -> Parsed<'_> {
@@ -71,10 +78,13 @@ pub struct CfCompact<'a> {
 
 scope!(CfCompact<'a> = keys { key });
 encoding!(CfCompact<'a> = CUCKOO {} 7 { key });
+bindings!(CfCompact<'_> {});
 
 impl<'a> Operation<'a> for CfCompact<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, LONG)
+        Properties::new(LEVEL, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -104,7 +114,7 @@ impl<'a> Operation<'a> for CfCompact<'a> {
         outcome
     }
 
-    fn named_elements(&self) -> usize {
-        COMPACTED_MAX
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::elements(COMPACTED_MAX)
     }
 }

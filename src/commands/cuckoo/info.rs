@@ -50,10 +50,13 @@ pub struct CfInfo<'a> {
 
 scope!(CfInfo<'a> = keys { key });
 encoding!(CfInfo<'a> = CUCKOO {} 3 { key });
+bindings!(CfInfo<'_> {});
 
 impl<'a> Operation<'a> for CfInfo<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, CHEAP)
+        Properties::new(LEVEL, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -59,3 +59,4 @@ pub type CfReserve<'a> = Reserve<'a, Cuckoo>;
 
 scope!(CfReserve<'a> = keys { key });
 encoding!(CfReserve<'a> = CUCKOO {} 0 { key, options });
+bindings!(CfReserve<'_> {});

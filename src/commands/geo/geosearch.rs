@@ -91,6 +91,7 @@ pub struct GeoSearch<'a> {
 
 scope!(GeoSearch<'a> = keys { from, to });
 encoding!(GeoSearch<'a> = COMPUTED { from as one_key, to as list_of_one } 1 { query });
+bindings!(GeoSearch<'_> {});
 
 /// A member in the area.
 struct Hit<'r> {
@@ -104,10 +105,12 @@ struct Hit<'r> {
 const HIT_BYTES: u64 = 32;
 
 impl<'a> Operation<'a> for GeoSearch<'a> {
+    access!(Write if |it| it.to.is_some());
+
     fn properties(&self) -> Properties {
         match self.to {
-            Some(_) => Properties::write(Level::STREAMS, STORES),
-            None => Properties::read(Level::STREAMS, LONG),
+            Some(_) => Properties::new(Level::STREAMS, STORES),
+            None => Properties::new(Level::STREAMS, LONG),
         }
     }
 
@@ -158,8 +161,8 @@ impl<'a> Operation<'a> for GeoSearch<'a> {
         Ok(keys.store(event, to, set))
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        self.to
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::replaces(self.to)
     }
 }
 

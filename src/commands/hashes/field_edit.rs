@@ -126,6 +126,10 @@ pub enum FieldAction<'a> {
 const FIELD_EDIT: u8 = 60;
 
 opcodes!(FieldEdit<'a> = FIELD_EDIT);
+bindings!(FieldEdit<'_>, |it, visit| {
+    visit(Binding::Expiry(&mut it.expiry));
+    visit(Binding::Condition(&mut |outcome| it.resolve_condition(outcome)));
+});
 borrowed_form!(enum FieldAction<'a> {
     0 Expire(when), 1 Get, 2 Set { values, fields_exist, key_exists }, 3 Sweep,
 });
@@ -272,18 +276,6 @@ impl<'a> CollectionEdit<'a> for FieldEdit<'a> {
     fn aim(&self) -> Aim<'a> {
         self.names.first().map_or(Aim::Nothing, |name| Aim::Name(name))
     }
-
-    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
-        Some(&mut self.expiry)
-    }
-
-    fn resolve_conditions(&mut self, outcome: &Outcome) {
-        if let (FieldAction::Expire(when), Outcome::All(codes)) = (&mut *self.action, outcome) {
-            *when = ExpireWhen::Always;
-            let mut codes = codes.iter();
-            self.names.retain(|_| matches!(codes.next(), Some(Outcome::Integer(1..))));
-        }
-    }
 }
 
 impl<'a> FieldEdit<'a> {
@@ -305,6 +297,15 @@ impl<'a> FieldEdit<'a> {
             (FieldAction::Set { .. }, _) => "hset",
             (_, Fate::Expires(_)) => "hexpire",
             (_, Fate::Persists | Fate::Unchanged) => "hpersist",
+        }
+    }
+
+    /// Drops the condition of an HEXPIRE, and the fields that it has left unchanged.
+    fn resolve_condition(&mut self, outcome: &Outcome) {
+        if let (FieldAction::Expire(when), Outcome::All(codes)) = (&mut *self.action, outcome) {
+            *when = ExpireWhen::Always;
+            let mut codes = codes.iter();
+            self.names.retain(|_| matches!(codes.next(), Some(Outcome::Integer(1..))));
         }
     }
 }

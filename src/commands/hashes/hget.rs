@@ -75,6 +75,7 @@ pub struct HStrLen<'a> {
 }
 
 encoding!(HStrLen<'a> = 10 { field });
+bindings!(HStrLen<'_> {});
 
 impl<'a> CollectionQuery<'a> for HStrLen<'a> {
     fn properties(&self) -> QueryProperties {

@@ -32,6 +32,7 @@ pub struct HIncrBy<'a> {
 }
 
 encoding!(HIncrBy<'a> = 7 { field, by });
+bindings!(HIncrBy<'_> {});
 
 impl<'a> CollectionEdit<'a> for HIncrBy<'a> {
     fn properties(&self) -> EditProperties {
@@ -52,6 +53,14 @@ impl<'a> CollectionEdit<'a> for HIncrBy<'a> {
 
     fn propagate(&self, changed: CollectionRef<'_>, _: &Outcome, out: &mut Vec<u8>) {
         propagate_sum(self.field, changed, out);
+    }
+
+    fn rewrite(&self, _: &'a [u8]) -> Option<Words<'a>> {
+        None
+    }
+
+    fn named_elements(&self) -> usize {
+        1
     }
 
     fn fields(&self) -> Vec<&'a [u8]> {
@@ -84,6 +93,7 @@ pub struct HIncrByFloat<'a> {
 }
 
 encoding!(HIncrByFloat<'a> = 8 { field, by });
+bindings!(HIncrByFloat<'_> {});
 
 impl<'a> CollectionEdit<'a> for HIncrByFloat<'a> {
     fn properties(&self) -> EditProperties {
@@ -106,6 +116,14 @@ impl<'a> CollectionEdit<'a> for HIncrByFloat<'a> {
 
     fn propagate(&self, changed: CollectionRef<'_>, _: &Outcome, out: &mut Vec<u8>) {
         propagate_sum(self.field, changed, out);
+    }
+
+    fn rewrite(&self, _: &'a [u8]) -> Option<Words<'a>> {
+        None
+    }
+
+    fn named_elements(&self) -> usize {
+        1
     }
 
     fn fields(&self) -> Vec<&'a [u8]> {

@@ -50,6 +50,7 @@ pub struct HSet<'a> {
 }
 
 encoding!(HSet<'a> = 6 { only_new, fields });
+bindings!(HSet<'_> {});
 
 impl<'a> CollectionEdit<'a> for HSet<'a> {
     fn properties(&self) -> EditProperties {

@@ -61,6 +61,7 @@ pub struct HTtl<'a> {
 }
 
 encoding!(HTtl<'a> = 60 { fields });
+bindings!(HTtl<'_> {});
 
 impl<'a> CollectionQuery<'a> for HTtl<'a> {
     fn properties(&self) -> QueryProperties {

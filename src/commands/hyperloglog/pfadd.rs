@@ -33,10 +33,13 @@ pub struct PfAdd<'a> {
 
 scope!(PfAdd<'a> = keys { key });
 encoding!(PfAdd<'a> = COMPUTED { key as only_destination } 2 { elements, sparse_len_max });
+bindings!(PfAdd<'_> { sparse_len_max: SparseLenMax });
 
 impl<'a> Operation<'a> for PfAdd<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::STREAMS, GROWS | AMPLIFIES)
+        Properties::new(Level::STREAMS, GROWS | AMPLIFIES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -54,16 +57,8 @@ impl<'a> Operation<'a> for PfAdd<'a> {
         Ok(store(keys, self.key, held.as_ref(), new))
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        Some(self.key)
-    }
-
-    fn reads_destination(&self) -> bool {
-        true
-    }
-
-    fn configure(&mut self, node: &dyn NodeSettings) {
-        self.sparse_len_max = node.sparse_len_max();
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::rebuilds(self.key)
     }
 }
 
@@ -81,10 +76,13 @@ pub struct PfMerge<'a> {
 
 scope!(PfMerge<'a> = keys { from, to });
 encoding!(PfMerge<'a> = COMPUTED { from, to as one_key } 3 { sparse_len_max });
+bindings!(PfMerge<'_> { sparse_len_max: SparseLenMax });
 
 impl<'a> Operation<'a> for PfMerge<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::STREAMS, CostFlags { takes_long: !self.from.is_empty(), ..STORES })
+        Properties::new(Level::STREAMS, CostFlags { takes_long: !self.from.is_empty(), ..STORES })
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -110,16 +108,8 @@ impl<'a> Operation<'a> for PfMerge<'a> {
         Ok(Outcome::Done)
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        Some(self.to)
-    }
-
-    fn reads_destination(&self) -> bool {
-        true
-    }
-
-    fn configure(&mut self, node: &dyn NodeSettings) {
-        self.sparse_len_max = node.sparse_len_max();
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::rebuilds(self.to)
     }
 }
 
@@ -135,10 +125,13 @@ pub struct PfCount<'a> {
 
 scope!(PfCount<'a> = keys { keys });
 encoding!(PfCount<'a> = COMPUTED { keys as only_sources } 4 {});
+bindings!(PfCount<'_> {});
 
 impl<'a> Operation<'a> for PfCount<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::STREAMS, LONG)
+        Properties::new(Level::STREAMS, LONG)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -50,12 +50,13 @@ const SUBTAG: u8 = 5;
 
 scope!(PfDebug<'a> = keys { key });
 opcodes!(PfDebug<'a> = opcode(COMPUTED, SUBTAG));
+bindings!(PfDebug<'_> {});
 borrowed_form!(enum Probe { 0 Encoding, 1 Registers, 2 Runs, 3 MakeDense });
 
 /// The key is the destination of a write, and the source of a read.
 impl<'a> BorrowedForm<'a> for PfDebug<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
-        let to = self.destination();
+        let to = self.footprint().destination;
         out.push(COMPUTED);
         list_of_one::encode(&to.is_none().then_some(self.key), out);
         list_of_one::encode(&to, out);
@@ -74,15 +75,18 @@ impl<'a> BorrowedForm<'a> for PfDebug<'a> {
 }
 
 impl<'a> Operation<'a> for PfDebug<'a> {
+    access!(Write if |it| it.probe == Probe::MakeDense);
+
     fn properties(&self) -> Properties {
         match self.probe {
-            Probe::MakeDense => Properties::write(Level::STREAMS, GROWS | AMPLIFIES),
-            _ => Properties::read(Level::STREAMS, LONG),
+            Probe::MakeDense => Properties::new(Level::STREAMS, GROWS | AMPLIFIES),
+            _ => Properties::new(Level::STREAMS, LONG),
         }
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
-        self.destination().map_or(Cost::of_work(SOURCE_WORK), |key| cost_to_store(key, estimate))
+        let to = self.footprint().destination;
+        to.map_or(Cost::of_work(SOURCE_WORK), |key| cost_to_store(key, estimate))
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
@@ -115,11 +119,7 @@ impl<'a> Operation<'a> for PfDebug<'a> {
         Ok(store(keys, self.key, Some(&held), new))
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        (self.probe == Probe::MakeDense).then_some(self.key)
-    }
-
-    fn reads_destination(&self) -> bool {
-        true
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::rebuilds((self.probe == Probe::MakeDense).then_some(self.key))
     }
 }

@@ -16,6 +16,7 @@ pub struct ChangeMembers {
 
 scope!(ChangeMembers = Scope::Control);
 opcodes!(ChangeMembers = control::MEMBERS);
+bindings!(ChangeMembers {});
 
 impl BorrowedForm<'_> for ChangeMembers {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -29,8 +30,10 @@ impl BorrowedForm<'_> for ChangeMembers {
 }
 
 impl<'a> Operation<'a> for ChangeMembers {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::MEMBERS, CHEAP)
+        Properties::new(Level::MEMBERS, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -53,6 +56,7 @@ const DELUSER: u8 = 37;
 
 scope!(ChangeUser<'a> = Scope::Metadata);
 opcodes!(ChangeUser<'a> = SETUSER, DELUSER);
+bindings!(ChangeUser<'_> {});
 
 impl<'a> BorrowedForm<'a> for ChangeUser<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -69,9 +73,11 @@ impl<'a> BorrowedForm<'a> for ChangeUser<'a> {
 }
 
 impl<'a> Operation<'a> for ChangeUser<'a> {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
         let is_new = self.rules.iter().flatten().any(|rule| is_removal_at_node(rule));
-        Properties::write(if is_new { Level::SECOND_RELEASE } else { Level::USERS }, CHEAP)
+        Properties::new(if is_new { Level::SECOND_RELEASE } else { Level::USERS }, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -92,6 +98,7 @@ const FOREIGN: u8 = 49;
 
 owned_form!(ForeignId, GroupStep);
 encoding!(Foreign<'a> = FOREIGN { commands, id });
+bindings!(Foreign<'_> {});
 
 impl<'a> Scoped<'a> for Foreign<'a> {
     #[inline]
@@ -111,12 +118,10 @@ impl<'a> Scoped<'a> for Foreign<'a> {
 }
 
 impl<'a> Operation<'a> for Foreign<'a> {
-    fn properties(&self) -> Properties {
-        Properties::write(Level::GROUPS, self.cost_flags())
-    }
+    access!(Write by store);
 
-    fn access(&self) -> Access {
-        Access::Write
+    fn properties(&self) -> Properties {
+        Properties::new(Level::GROUPS, self.cost_flags())
     }
 
     fn cost_flags(&self) -> CostFlags {
@@ -136,8 +141,11 @@ pub struct Group {
 
 scope!(Group = Scope::Envelope(EnvelopeKind::GroupStep));
 encoding!(Group = 50 { step });
+bindings!(Group {});
 
 impl<'a> Operation<'a> for Group {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
         let level = match *self.step {
             GroupStep::Accept | GroupStep::Report(_) | GroupStep::Relocate(..) => Level::BOUNDS,
@@ -156,11 +164,7 @@ impl<'a> Operation<'a> for Group {
             GroupStep::Transaction(step) => step.grows(),
             _ => false,
         };
-        Properties::write(level, CostFlags { grows, ..CHEAP })
-    }
-
-    fn access(&self) -> Access {
-        Access::Write
+        Properties::new(level, CostFlags { grows, ..CHEAP })
     }
 
     /// A move of slots reserves the memory for its records before it begins.

@@ -22,10 +22,13 @@ pub struct SetEvictionPolicy {
 
 scope!(SetEvictionPolicy = Scope::Metadata);
 encoding!(SetEvictionPolicy = EVICTION {} SET_POLICY { change, is_initial });
+bindings!(SetEvictionPolicy {});
 
 impl<'a> Operation<'a> for SetEvictionPolicy {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::BOUNDS, CHEAP)
+        Properties::new(Level::BOUNDS, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -46,10 +49,13 @@ pub struct Evict<'a> {
 // It names no keys, so that it waits for no script's claim.
 scope!(Evict<'a> = Scope::Cleanup);
 encoding!(Evict<'a> = EVICTION {} EVICT { victims, floor });
+bindings!(Evict<'_> {});
 
 impl<'a> Operation<'a> for Evict<'a> {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::BOUNDS, CHEAP)
+        Properties::new(Level::BOUNDS, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

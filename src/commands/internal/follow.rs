@@ -46,6 +46,7 @@ const FOLLOW: u8 = FAMILY_TAG_MIN + 2;
 
 owned_form!(u16, String, LinkStatus, Progress, LibraryChange);
 encoding!(Follow<'a> = FOLLOW {} 0 { step });
+bindings!(Follow<'_> {});
 borrowed_form!(struct SourceBatch<'a> { link, from, to, is_behind, libraries, commands });
 borrowed_form!(enum FollowStep<'a> {
     0 Start { host, port },
@@ -86,13 +87,11 @@ impl<'a> Scoped<'a> for Follow<'a> {
 }
 
 impl<'a> Operation<'a> for Follow<'a> {
+    access!(Write by store);
+
     /// The leader has checked the level of each command of a batch.
     fn properties(&self) -> Properties {
-        Properties::write(Level::REPLICAOF, self.cost_flags())
-    }
-
-    fn access(&self) -> Access {
-        Access::Write
+        Properties::new(Level::REPLICAOF, self.cost_flags())
     }
 
     fn cost_flags(&self) -> CostFlags {

@@ -20,10 +20,13 @@ impl Boundary {
 
 scope!(Boundary = Scope::Preamble);
 encoding!(Boundary = ACROSS_GROUPS {} BOUNDARY {});
+bindings!(Boundary {});
 
 impl<'a> Operation<'a> for Boundary {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::TRANSACTIONS, CHEAP)
+        Properties::new(Level::TRANSACTIONS, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -96,6 +99,7 @@ impl Put<'_> {
 
 scope!(Put<'a> = keys { key });
 opcodes!(Put<'a> = opcode(ACROSS_GROUPS, PUT));
+bindings!(Put<'_> { expiry: Expiry });
 owned_form!(ObjectType);
 
 impl<'a> BorrowedForm<'a> for Put<'a> {
@@ -117,12 +121,14 @@ impl<'a> BorrowedForm<'a> for Put<'a> {
 }
 
 impl<'a> Operation<'a> for Put<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         let of_type = self.kind.map_or(Level::FIRST, |kind| KeyType::Object(kind).level());
         // As in one group, RENAME works while memory is full.
         let is_move = matches!(EVENTS[usize::from(self.event)], Event::RenameTo | Event::MoveTo);
         let flags = if self.value.is_none() || is_move { CHEAP } else { GROWS };
-        Properties::write(Level::TRANSACTIONS.max(of_type), flags)
+        Properties::new(Level::TRANSACTIONS.max(of_type), flags)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -150,7 +156,7 @@ impl<'a> Operation<'a> for Put<'a> {
         Ok(Outcome::Done)
     }
 
-    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
-        Some(&mut self.expiry)
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

@@ -16,6 +16,7 @@ const MERGE_EXPIRING: u8 = 26;
 
 scope!(Merge = Scope::Preamble);
 opcodes!(Merge = MERGE, MERGE_DELETION, MERGE_EXPIRING);
+bindings!(Merge {});
 
 impl BorrowedForm<'_> for Merge {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -39,9 +40,11 @@ impl BorrowedForm<'_> for Merge {
 }
 
 impl<'a> Operation<'a> for Merge {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
         // The write is in memory already.
-        Properties::write(Database::of(self.write.key()).level(), CHEAP)
+        Properties::new(Database::of(self.write.key()).level(), CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -60,10 +63,13 @@ scope!(DeleteExpired<'a> = keys { keys }, |it| {
     if it.keys.is_empty() { Scope::Control } else { Scope::Cleanup }
 });
 encoding!(DeleteExpired<'a> = 32 { keys });
+bindings!(DeleteExpired<'_> {});
 
 impl<'a> Operation<'a> for DeleteExpired<'a> {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -45,6 +45,7 @@ mod tag {
 }
 
 opcodes!(Scripted<'a> = SCRIPTED);
+bindings!(Scripted<'_> {});
 owned_form!(LibraryEffects);
 
 impl<'a> BorrowedForm<'a> for Scripted<'a> {
@@ -122,6 +123,8 @@ impl<'a> Scoped<'a> for Scripted<'a> {
 }
 
 impl<'a> Operation<'a> for Scripted<'a> {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
         let (level, grows) = match self {
             Scripted::Effects { libraries: Some(it), commands, .. } => (
@@ -136,11 +139,7 @@ impl<'a> Operation<'a> for Scripted<'a> {
             }
         };
         // A script has done its work once already, within its own limits.
-        Properties::write(level, CostFlags { grows, ..CHEAP })
-    }
-
-    fn access(&self) -> Access {
-        Access::Write
+        Properties::new(level, CostFlags { grows, ..CHEAP })
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

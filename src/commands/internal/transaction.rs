@@ -11,10 +11,13 @@ pub struct Watch<'a> {
 
 scope!(Watch<'a> = keys { keys });
 encoding!(Watch<'a> = 51 { keys });
+bindings!(Watch<'_> {});
 
 impl<'a> Operation<'a> for Watch<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -36,6 +39,7 @@ pub struct Exec<'a> {
 }
 
 encoding!(Exec<'a> = 31 { watched, commands });
+bindings!(Exec<'_> {});
 
 impl<'a> Scoped<'a> for Exec<'a> {
     #[inline]
@@ -56,13 +60,11 @@ impl<'a> Scoped<'a> for Exec<'a> {
 }
 
 impl<'a> Operation<'a> for Exec<'a> {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
         let level = decoded(self.commands).map(|command| command.level()).max();
-        Properties::write(level.unwrap_or_default(), self.cost_flags())
-    }
-
-    fn access(&self) -> Access {
-        Access::Write
+        Properties::new(level.unwrap_or_default(), self.cost_flags())
     }
 
     fn cost_flags(&self) -> CostFlags {

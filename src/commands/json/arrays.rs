@@ -46,6 +46,7 @@ pub struct JsonArrInsert<'a> {
 
 scope!(JsonArrInsert<'a> = keys { target });
 encoding!(JsonArrInsert<'a> = JSON {} 7 { target, elements, index });
+bindings!(JsonArrInsert<'_> {});
 
 impl<'a> JsonArrInsert<'a> {
     fn parse(args: Args<'a>, index: Option<i64>) -> Parsed<'a> {
@@ -83,8 +84,10 @@ impl<'a> JsonArrInsert<'a> {
 }
 
 impl<'a> Operation<'a> for JsonArrInsert<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, self.target.flags_to_add())
+        Properties::new(LEVEL, self.target.flags_to_add())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -93,6 +96,10 @@ impl<'a> Operation<'a> for JsonArrInsert<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         ran(self.insert(keys))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 
@@ -112,10 +119,13 @@ pub struct JsonArrPop<'a> {
 
 scope!(JsonArrPop<'a> = keys { target });
 encoding!(JsonArrPop<'a> = JSON {} 8 { target, index });
+bindings!(JsonArrPop<'_> {});
 
 impl<'a> Operation<'a> for JsonArrPop<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, self.target.flags())
+        Properties::new(LEVEL, self.target.flags())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -140,6 +150,10 @@ impl<'a> Operation<'a> for JsonArrPop<'a> {
         });
         ran(texts.and_then(|texts| outcome_of_each(target, texts, || target.no_match(NO_ARRAY))))
     }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
+    }
 }
 
 fn arrtrim(args: Args<'_>) -> Parsed<'_> {
@@ -158,6 +172,7 @@ pub struct JsonArrTrim<'a> {
 
 scope!(JsonArrTrim<'a> = keys { target });
 encoding!(JsonArrTrim<'a> = JSON {} 9 { target, start, stop });
+bindings!(JsonArrTrim<'_> {});
 
 impl JsonArrTrim<'_> {
     /// The positions that stay. Unlike LTRIM, a `stop` before the array keeps the first element.
@@ -169,9 +184,11 @@ impl JsonArrTrim<'_> {
 }
 
 impl<'a> Operation<'a> for JsonArrTrim<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // It visits what it removes, and COPY gives it the same elements again and again.
-        Properties::write(LEVEL, LONG)
+        Properties::new(LEVEL, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -187,5 +204,9 @@ impl<'a> Operation<'a> for JsonArrTrim<'a> {
             Ok(Some(Outcome::count(self.kept(count).len())))
         });
         ran(counts.and_then(|counts| outcome_of_each(target, counts, || target.no_match(NO_ARRAY))))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

@@ -36,6 +36,7 @@ pub struct JsonArrIndex<'a> {
 
 scope!(JsonArrIndex<'a> = keys { target });
 encoding!(JsonArrIndex<'a> = JSON {} 10 { target, value, start, stop });
+bindings!(JsonArrIndex<'_> {});
 
 impl JsonArrIndex<'_> {
     fn index_in(
@@ -76,8 +77,10 @@ impl JsonArrIndex<'_> {
 }
 
 impl<'a> Operation<'a> for JsonArrIndex<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, LONG)
+        Properties::new(LEVEL, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

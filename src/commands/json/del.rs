@@ -53,6 +53,7 @@ pub struct JsonDel<'a> {
 
 scope!(JsonDel<'a> = keys { target });
 encoding!(JsonDel<'a> = JSON {} 2 { target });
+bindings!(JsonDel<'_> {});
 
 impl JsonDel<'_> {
     fn delete(&self, keys: &mut impl Keyspace) -> Result<Outcome, Refusal> {
@@ -83,8 +84,10 @@ impl JsonDel<'_> {
 }
 
 impl<'a> Operation<'a> for JsonDel<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, self.target.flags())
+        Properties::new(LEVEL, self.target.flags())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -93,6 +96,10 @@ impl<'a> Operation<'a> for JsonDel<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         ran(self.delete(keys))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 
@@ -104,6 +111,7 @@ pub struct JsonClear<'a> {
 
 scope!(JsonClear<'a> = keys { target });
 encoding!(JsonClear<'a> = JSON {} 3 { target });
+bindings!(JsonClear<'_> {});
 
 fn clearing(value: JsonRef<'_>) -> Option<Change<'static>> {
     let cleared = match (value.json_type(), value.scalar()) {
@@ -116,8 +124,10 @@ fn clearing(value: JsonRef<'_>) -> Option<Change<'static>> {
 }
 
 impl<'a> Operation<'a> for JsonClear<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, self.target.flags())
+        Properties::new(LEVEL, self.target.flags())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -132,5 +142,9 @@ impl<'a> Operation<'a> for JsonClear<'a> {
             Ok(Outcome::Done)
         });
         ran(outcome.and_then(|outcome| outcome.ok_or_else(Refusal::no_key)))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

@@ -83,6 +83,7 @@ pub struct JsonGet<'a> {
 
 scope!(JsonGet<'a> = keys { key });
 encoding!(JsonGet<'a> = JSON {} 11 { key, paths, format });
+bindings!(JsonGet<'_> {});
 
 impl<'a> JsonGet<'a> {
     fn targets(&self) -> impl Iterator<Item = Target<'a>> {
@@ -119,8 +120,10 @@ impl<'a> JsonGet<'a> {
 }
 
 impl<'a> Operation<'a> for JsonGet<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, self.targets().fold(CHEAP, |flags, it| flags | it.flags()))
+        Properties::new(LEVEL, self.targets().fold(CHEAP, |flags, it| flags | it.flags()))
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -151,6 +154,7 @@ pub struct JsonMGet<'a> {
 
 scope!(JsonMGet<'a> = keys { keys });
 encoding!(JsonMGet<'a> = JSON {} 12 { keys, path });
+bindings!(JsonMGet<'_> {});
 
 impl JsonMGet<'_> {
     fn get(&self, records: Vec<Option<Record>>, headroom: Headroom) -> Result<Outcome, Refusal> {
@@ -172,8 +176,10 @@ impl JsonMGet<'_> {
 }
 
 impl<'a> Operation<'a> for JsonMGet<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, Target { key: &[], path: self.path }.flags())
+        Properties::new(LEVEL, Target { key: &[], path: self.path }.flags())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -146,6 +146,7 @@ pub struct JsonInspect<'a> {
 
 scope!(JsonInspect<'a> = keys { target });
 encoding!(JsonInspect<'a> = JSON {} 13 { target, property });
+bindings!(JsonInspect<'_> {});
 
 impl JsonInspect<'_> {
     fn without_key(&self) -> Result<Outcome, Refusal> {
@@ -179,8 +180,10 @@ impl JsonInspect<'_> {
 }
 
 impl<'a> Operation<'a> for JsonInspect<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, self.target.flags())
+        Properties::new(LEVEL, self.target.flags())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

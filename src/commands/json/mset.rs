@@ -60,6 +60,7 @@ pub struct JsonMSet<'a> {
 
 scope!(JsonMSet<'a> = keys { assignments });
 encoding!(JsonMSet<'a> = JSON {} 1 { assignments, only_checks });
+bindings!(JsonMSet<'_> {});
 
 /// The next version of a document, and the assignments that have changed it.
 struct Draft<'s> {
@@ -141,12 +142,14 @@ impl<'a> JsonMSet<'a> {
 }
 
 impl<'a> Operation<'a> for JsonMSet<'a> {
+    access!(Write if |it| !it.only_checks);
+
     fn properties(&self) -> Properties {
         let targets = self.assignments.iter().map(|it| it.target);
         if self.only_checks {
-            return Properties::read(LEVEL, targets.fold(CHEAP, |flags, it| flags | it.flags()));
+            return Properties::new(LEVEL, targets.fold(CHEAP, |flags, it| flags | it.flags()));
         }
-        Properties::write(LEVEL, targets.fold(GROWS, |flags, it| flags | it.flags_to_add()))
+        Properties::new(LEVEL, targets.fold(GROWS, |flags, it| flags | it.flags_to_add()))
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -174,6 +177,10 @@ impl<'a> Operation<'a> for JsonMSet<'a> {
         }
     }
 
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::elements(self.assignments.len())
+    }
+
     fn split(&self, part: Part<'_>) -> Option<Outcome> {
         let lists = self.by_key();
         let mut run_all = |only_checks| {
@@ -185,9 +192,5 @@ impl<'a> Operation<'a> for JsonMSet<'a> {
             outcomes.into_iter().find(|outcome| *outcome != Outcome::Done)
         };
         Some(run_all(true).or_else(|| run_all(self.only_checks)).unwrap_or(Outcome::Done))
-    }
-
-    fn named_elements(&self) -> usize {
-        self.assignments.len()
     }
 }

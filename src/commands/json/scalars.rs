@@ -46,6 +46,7 @@ pub struct JsonNumOp<'a> {
 
 scope!(JsonNumOp<'a> = keys { target });
 encoding!(JsonNumOp<'a> = JSON {} 4 { target, operand, multiplies });
+bindings!(JsonNumOp<'_> {});
 
 impl<'a> JsonNumOp<'a> {
     fn parse(args: Args<'a>, multiplies: bool) -> Parsed<'a> {
@@ -115,8 +116,10 @@ fn text_of(numbers: &[Option<Number>], is_array: bool) -> Vec<u8> {
 }
 
 impl<'a> Operation<'a> for JsonNumOp<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, self.target.flags_to_add())
+        Properties::new(LEVEL, self.target.flags_to_add())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -125,6 +128,10 @@ impl<'a> Operation<'a> for JsonNumOp<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         ran(self.compute(keys).map(|results| self.outcome(&results)))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 
@@ -150,6 +157,7 @@ pub struct JsonStrAppend<'a> {
 
 scope!(JsonStrAppend<'a> = keys { target });
 encoding!(JsonStrAppend<'a> = JSON {} 5 { target, suffix });
+bindings!(JsonStrAppend<'_> {});
 
 impl JsonStrAppend<'_> {
     fn append(&self, keys: &mut impl Keyspace) -> Result<Outcome, Refusal> {
@@ -167,8 +175,10 @@ impl JsonStrAppend<'_> {
 }
 
 impl<'a> Operation<'a> for JsonStrAppend<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, self.target.flags_to_add())
+        Properties::new(LEVEL, self.target.flags_to_add())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -177,6 +187,10 @@ impl<'a> Operation<'a> for JsonStrAppend<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         ran(self.append(keys))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 
@@ -192,10 +206,13 @@ pub struct JsonToggle<'a> {
 
 scope!(JsonToggle<'a> = keys { target });
 encoding!(JsonToggle<'a> = JSON {} 6 { target });
+bindings!(JsonToggle<'_> {});
 
 impl<'a> Operation<'a> for JsonToggle<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, self.target.flags())
+        Properties::new(LEVEL, self.target.flags())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -212,5 +229,9 @@ impl<'a> Operation<'a> for JsonToggle<'a> {
             Ok(Some(if target.is_legacy() { text() } else { Outcome::Integer((!was_true).into()) }))
         });
         ran(values.and_then(|it| outcome_of_each(target, it, || target.no_match(" or not a bool"))))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

@@ -100,6 +100,7 @@ pub struct JsonSet<'a> {
 
 scope!(JsonSet<'a> = keys { target });
 encoding!(JsonSet<'a> = JSON {} 0 { target, value, mode });
+bindings!(JsonSet<'_> {});
 
 impl<'a> JsonSet<'a> {
     fn parse(args: Args<'a>, mode: SetMode) -> Result<JsonSet<'a>, Reply> {
@@ -234,8 +235,10 @@ pub fn cost_to_set<'a>(
 }
 
 impl<'a> Operation<'a> for JsonSet<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, self.target.flags_to_add())
+        Properties::new(LEVEL, self.target.flags_to_add())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -251,5 +254,9 @@ impl<'a> Operation<'a> for JsonSet<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         ran(self.set(keys))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

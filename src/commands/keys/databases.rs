@@ -30,10 +30,13 @@ pub struct FlushAll;
 
 scope!(FlushAll = Scope::AllKeys(AllKeysKind::Flush));
 encoding!(FlushAll = 22 {});
+bindings!(FlushAll {});
 
 impl<'a> Operation<'a> for FlushAll {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::FIRST, LONG)
+        Properties::new(Level::FIRST, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -43,6 +46,10 @@ impl<'a> Operation<'a> for FlushAll {
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         keys.flush(None);
         Ok(Outcome::Done)
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 
@@ -64,10 +71,13 @@ pub struct FlushDb {
 
 scope!(FlushDb = Scope::AllKeys(AllKeysKind::Flush));
 encoding!(FlushDb = 41 { database });
+bindings!(FlushDb {});
 
 impl<'a> Operation<'a> for FlushDb {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::DATABASES, LONG)
+        Properties::new(Level::DATABASES, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -77,6 +87,10 @@ impl<'a> Operation<'a> for FlushDb {
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         keys.flush(Some(self.database));
         Ok(Outcome::Done)
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 
@@ -99,10 +113,13 @@ pub struct SwapDb {
 
 scope!(SwapDb = Scope::AllKeys(AllKeysKind::Indivisible));
 encoding!(SwapDb = 42 { databases });
+bindings!(SwapDb {});
 
 impl<'a> Operation<'a> for SwapDb {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::DATABASES, LONG)
+        Properties::new(Level::DATABASES, LONG)
     }
 
     /// The store bounds its work. This figure only gives it an entry of its own, and lets a
@@ -114,5 +131,9 @@ impl<'a> Operation<'a> for SwapDb {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         Ok(keys.swap(self.databases[0], self.databases[1]))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

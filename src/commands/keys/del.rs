@@ -31,10 +31,13 @@ pub struct Del<'a> {
 
 scope!(Del<'a> = keys { keys });
 encoding!(Del<'a> = 21 { keys });
+bindings!(Del<'_> {});
 
 impl<'a> Operation<'a> for Del<'a> {
+    access!(BlindWrite);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::FIRST, CHEAP).blind_if(true)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     /// It frees memory, so it is never refused. Its tombstones go with the next checkpoint.
@@ -44,6 +47,10 @@ impl<'a> Operation<'a> for Del<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         Ok(Outcome::Integer(keys.delete(&self.keys)))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 
     fn push_writes(&self, _: UnixTime, writes: &mut Vec<Write>) {
@@ -73,10 +80,13 @@ pub struct Exists<'a> {
 
 scope!(Exists<'a> = keys { keys });
 encoding!(Exists<'a> = 4 { keys });
+bindings!(Exists<'_> {});
 
 impl<'a> Operation<'a> for Exists<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -41,6 +41,7 @@ fn dump(args: Args<'_>) -> Parsed<'_> {
 pub struct Dump;
 
 encoding!(Dump = 61 {});
+bindings!(Dump {});
 
 impl Dump {
     /// The command that reads the value of a key.
@@ -181,6 +182,7 @@ const RESTORE: u8 = 40;
 
 scope!(Restore<'a> = keys { key });
 opcodes!(Restore<'a> = RESTORE);
+bindings!(Restore<'_> { expiry: Expiry });
 
 /// The bits of the flags: type 0 to 1 and from 5 on, `replace` 2, expiry 3 to 4.
 impl<'a> BorrowedForm<'a> for Restore<'a> {
@@ -200,12 +202,14 @@ impl<'a> BorrowedForm<'a> for Restore<'a> {
 }
 
 impl<'a> Operation<'a> for Restore<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         let has_expiring_fields =
             self.kind == Kind::Hash.into() && Collection::has_deadlines_in(Kind::Hash, self.value);
         let level =
             if has_expiring_fields { Level::STREAMS } else { KeyType::Object(self.kind).level() };
-        Properties::write(level, GROWS)
+        Properties::new(level, GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -231,7 +235,7 @@ impl<'a> Operation<'a> for Restore<'a> {
         Ok(Outcome::Done)
     }
 
-    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
-        Some(&mut self.expiry)
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

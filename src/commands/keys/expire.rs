@@ -126,6 +126,11 @@ const EXPIRE: u8 = 28;
 
 scope!(Expire<'a> = keys { key });
 opcodes!(Expire<'a> = EXPIRE);
+bindings!(Expire<'_>, |it, visit| {
+    visit(Binding::Expiry(&mut it.expiry));
+    // A script logs only commands that have changed something.
+    visit(Binding::Condition(&mut |_| it.when = ExpireWhen::Always));
+});
 
 /// The bits of the flags: expiry 0 to 1, `get` 2, the condition from 3 on.
 impl<'a> BorrowedForm<'a> for Expire<'a> {
@@ -144,8 +149,10 @@ impl<'a> BorrowedForm<'a> for Expire<'a> {
 }
 
 impl<'a> Operation<'a> for Expire<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     /// It lets memory be freed, so it is never refused. An expiry adds 8 bytes once for a key.
@@ -159,17 +166,12 @@ impl<'a> Operation<'a> for Expire<'a> {
         if self.get { string_value(held.as_ref()) } else { Ok(Outcome::Integer(is_set.into())) }
     }
 
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
+    }
+
     fn fields(&self) -> Option<Vec<&'a [u8]>> {
         Some(Vec::new())
-    }
-
-    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
-        Some(&mut self.expiry)
-    }
-
-    /// A script logs only commands that have changed something.
-    fn resolve_conditions(&mut self, _: &Outcome) {
-        self.when = ExpireWhen::Always;
     }
 }
 
@@ -231,10 +233,13 @@ pub struct Ttl<'a> {
 
 scope!(Ttl<'a> = keys { key });
 encoding!(Ttl<'a> = 5 { key });
+bindings!(Ttl<'_> {});
 
 impl<'a> Operation<'a> for Ttl<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -40,10 +40,13 @@ pub struct KeyRange<'a> {
 
 scope!(KeyRange<'a> = Scope::AllKeys(AllKeysKind::Listing));
 encoding!(KeyRange<'a> = 61 { min, max, prefix, limit, is_reversed, with_values });
+bindings!(KeyRange<'_> { prefix: Pattern });
 
 impl<'a> Operation<'a> for KeyRange<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::STREAMS, LONG)
+        Properties::new(Level::STREAMS, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -52,10 +55,6 @@ impl<'a> Operation<'a> for KeyRange<'a> {
 
     fn read(&self, keys: &impl Records) -> Ran {
         Ok(keys.scan(&(*self).into()))
-    }
-
-    fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {
-        limits.check_pattern(Some(self.prefix))
     }
 }
 

@@ -47,10 +47,13 @@ pub struct Type<'a> {
 
 scope!(Type<'a> = keys { key });
 encoding!(Type<'a> = 52 { key });
+bindings!(Type<'_> {});
 
 impl<'a> Operation<'a> for Type<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -123,10 +126,13 @@ pub struct ObjectFreq<'a> {
 
 scope!(ObjectFreq<'a> = keys { key });
 encoding!(ObjectFreq<'a> = EVICTION {} 2 { key });
+bindings!(ObjectFreq<'_> {});
 
 impl<'a> Operation<'a> for ObjectFreq<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::BOUNDS, CHEAP)
+        Properties::new(Level::BOUNDS, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

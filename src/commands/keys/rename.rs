@@ -55,6 +55,7 @@ const MOVE: u8 = 30;
 
 scope!(Move<'a> = keys { from, to });
 opcodes!(Move<'a> = MOVE);
+bindings!(Move<'_> {});
 
 impl<'a> BorrowedForm<'a> for Move<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -71,8 +72,10 @@ impl<'a> BorrowedForm<'a> for Move<'a> {
 }
 
 impl<'a> Operation<'a> for Move<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::FIRST, if self.copy { STORES } else { CHEAP })
+        Properties::new(Level::FIRST, if self.copy { STORES } else { CHEAP })
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -106,5 +109,9 @@ impl<'a> Operation<'a> for Move<'a> {
             keys.put_all(event, gone.into_iter().chain([moved]).collect());
         }
         Ok(Outcome::Integer(1))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

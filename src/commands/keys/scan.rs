@@ -29,10 +29,13 @@ pub struct DbSize;
 
 scope!(DbSize = Scope::AllKeys(AllKeysKind::Listing));
 encoding!(DbSize = 6 {});
+bindings!(DbSize {});
 
 impl<'a> Operation<'a> for DbSize {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -54,10 +57,13 @@ pub struct RandomKey;
 
 scope!(RandomKey = Scope::AllKeys(AllKeysKind::Listing));
 encoding!(RandomKey = 9 {});
+bindings!(RandomKey {});
 
 impl<'a> Operation<'a> for RandomKey {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::MEMBERS, CHEAP)
+        Properties::new(Level::MEMBERS, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -81,10 +87,13 @@ pub struct Keys<'a> {
 
 scope!(Keys<'a> = Scope::AllKeys(AllKeysKind::Listing));
 encoding!(Keys<'a> = 10 { pattern });
+bindings!(Keys<'_> { pattern: Pattern });
 
 impl<'a> Operation<'a> for Keys<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::MEMBERS, LONG)
+        Properties::new(Level::MEMBERS, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -93,10 +102,6 @@ impl<'a> Operation<'a> for Keys<'a> {
 
     fn read(&self, keys: &impl Records) -> Ran {
         Ok(keys.scan(&self.clone().into()))
-    }
-
-    fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {
-        limits.check_pattern(Some(self.pattern))
     }
 }
 
@@ -135,6 +140,7 @@ const SCAN_TYPE: u8 = 14;
 
 scope!(Scan<'a> = Scope::AllKeys(AllKeysKind::Listing));
 opcodes!(Scan<'a> = SCAN, SCAN_MATCH, SCAN_TYPE);
+bindings!(Scan<'_>, |it, visit| visit(Binding::Pattern(it.pattern.unwrap_or_default())));
 
 impl<'a> BorrowedForm<'a> for Scan<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -162,10 +168,12 @@ impl<'a> BorrowedForm<'a> for Scan<'a> {
 }
 
 impl<'a> Operation<'a> for Scan<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
         // SCAN got its TYPE with the collections, also for strings.
         let level = self.only.map_or(Level::MEMBERS, |only| only.level().max(Level::COLLECTIONS));
-        Properties::read(level, LONG)
+        Properties::new(level, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -181,10 +189,6 @@ impl<'a> Operation<'a> for Scan<'a> {
     fn read(&self, keys: &impl Records) -> Ran {
         Ok(keys.scan(&self.clone().into()))
     }
-
-    fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {
-        limits.check_pattern(self.pattern)
-    }
 }
 
 /// One of these reads, or KEYRANGE, in another database than 0. Like all outcomes, its outcome has
@@ -199,6 +203,7 @@ const IN_DATABASE: u8 = 15;
 
 scope!(InDatabase<'a> = Scope::AllKeys(AllKeysKind::Listing));
 opcodes!(InDatabase<'a> = IN_DATABASE);
+bindings!(InDatabase<'_> {});
 
 impl<'a> BorrowedForm<'a> for InDatabase<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -220,8 +225,10 @@ impl<'a> BorrowedForm<'a> for InDatabase<'a> {
 }
 
 impl<'a> Operation<'a> for InDatabase<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(self.read.level().max(Level::DATABASES), LONG)
+        Properties::new(self.read.level().max(Level::DATABASES), LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -40,6 +40,7 @@ pub struct LIndex {
 }
 
 encoding!(LIndex = 4 { index });
+bindings!(LIndex {});
 
 impl<'a> CollectionQuery<'a> for LIndex {
     fn properties(&self) -> QueryProperties {
@@ -71,6 +72,7 @@ pub struct LSet<'a> {
 }
 
 encoding!(LSet<'a> = 2 { element, index });
+bindings!(LSet<'_> {});
 
 impl<'a> CollectionEdit<'a> for LSet<'a> {
     fn properties(&self) -> EditProperties {
@@ -97,6 +99,14 @@ impl<'a> CollectionEdit<'a> for LSet<'a> {
     fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>> {
         Some(Words::new("LSET", key).text(self.index).all([self.element]))
     }
+
+    fn named_elements(&self) -> usize {
+        1
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
+    }
 }
 
 fn ltrim(args: Args<'_>) -> Parsed<'_> {
@@ -111,6 +121,7 @@ pub struct LTrim {
 }
 
 encoding!(LTrim = 5 { start, end });
+bindings!(LTrim {});
 
 impl<'a> CollectionEdit<'a> for LTrim {
     fn properties(&self) -> EditProperties {
@@ -134,5 +145,13 @@ impl<'a> CollectionEdit<'a> for LTrim {
 
     fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>> {
         Some(Words::new("LTRIM", key).text(self.start).text(self.end))
+    }
+
+    fn named_elements(&self) -> usize {
+        1
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
     }
 }

@@ -56,10 +56,13 @@ pub struct LMove<'a> {
 
 scope!(LMove<'a> = keys { from, to });
 encoding!(LMove<'a> = MULTI_KEY {} 1 { from, to });
+bindings!(LMove<'_> {});
 
 impl<'a> Operation<'a> for LMove<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::COLLECTIONS, GROWS)
+        Properties::new(Level::COLLECTIONS, GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -71,6 +74,10 @@ impl<'a> Operation<'a> for LMove<'a> {
         let outcome = keys.atomically(|keys| self.move_element(keys))?;
         keys.note_pop(&outcome, [(self.from.0, Awaited::Elements(Kind::List), true)].into_iter());
         Ok(outcome)
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 
     fn blocking(&self) -> Blocking<'a> {

@@ -51,6 +51,7 @@ pub struct Push<'a> {
 }
 
 encoding!(Push<'a> = 0 { elements, end, only_existing });
+bindings!(Push<'_> {});
 
 impl<'a> CollectionEdit<'a> for Push<'a> {
     fn properties(&self) -> EditProperties {
@@ -84,6 +85,14 @@ impl<'a> CollectionEdit<'a> for Push<'a> {
         Some(Words::new(name, key).all(self.elements.iter().copied()))
     }
 
+    fn named_elements(&self) -> usize {
+        1
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
+    }
+
     fn aim(&self) -> Aim<'a> {
         self.end.aim()
     }
@@ -111,6 +120,7 @@ pub struct Pop {
 }
 
 encoding!(Pop = 1 { end, count });
+bindings!(Pop {});
 
 impl<'a> CollectionEdit<'a> for Pop {
     fn properties(&self) -> EditProperties {
@@ -150,6 +160,14 @@ impl<'a> CollectionEdit<'a> for Pop {
             None | Some(1) => words,
             Some(count) => words.text(count),
         })
+    }
+
+    fn named_elements(&self) -> usize {
+        1
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
     }
 
     fn aim(&self) -> Aim<'a> {

@@ -52,6 +52,7 @@ pub struct LPos<'a> {
 }
 
 encoding!(LPos<'a> = 5 { element, rank, count, len_max });
+bindings!(LPos<'_> {});
 
 /// The number that an argument allows, for which 0 means no limit.
 fn unless_zero(limit: u64) -> usize {
@@ -113,6 +114,7 @@ pub struct LInsert<'a> {
 }
 
 encoding!(LInsert<'a> = 3 { pivot, element, is_after });
+bindings!(LInsert<'_> {});
 
 impl<'a> CollectionEdit<'a> for LInsert<'a> {
     fn properties(&self) -> EditProperties {
@@ -145,6 +147,14 @@ impl<'a> CollectionEdit<'a> for LInsert<'a> {
         let side = if self.is_after { "AFTER" } else { "BEFORE" };
         Some(Words::new("LINSERT", key).text(side).all([self.pivot, self.element]))
     }
+
+    fn named_elements(&self) -> usize {
+        1
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
+    }
 }
 
 fn lrem(args: Args<'_>) -> Parsed<'_> {
@@ -160,6 +170,7 @@ pub struct LRem<'a> {
 }
 
 encoding!(LRem<'a> = 4 { element, count });
+bindings!(LRem<'_> {});
 
 impl<'a> CollectionEdit<'a> for LRem<'a> {
     fn properties(&self) -> EditProperties {
@@ -192,6 +203,14 @@ impl<'a> CollectionEdit<'a> for LRem<'a> {
 
     fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>> {
         Some(Words::new("LREM", key).text(self.count).all([self.element]))
+    }
+
+    fn named_elements(&self) -> usize {
+        1
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
     }
 
     /// Each removed element needs a search of its own.

@@ -60,6 +60,7 @@ pub struct ChangeCatalog<'a> {
 
 scope!(ChangeCatalog<'a> = Scope::Metadata);
 encoding!(ChangeCatalog<'a> = SEARCH {} 0 { change });
+bindings!(ChangeCatalog<'_> {});
 
 impl<'a> ChangeCatalog<'a> {
     /// The operation with this command.
@@ -69,9 +70,11 @@ impl<'a> ChangeCatalog<'a> {
 }
 
 impl<'a> Operation<'a> for ChangeCatalog<'a> {
+    access!(Write by store);
+
     fn properties(&self) -> Properties {
         let (level, grows) = each_catalog_change!(&self.change, it => (it.level(), it.grows()));
-        Properties::write(level, if grows { LONG | GROWS } else { LONG })
+        Properties::new(level, if grows { LONG | GROWS } else { LONG })
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

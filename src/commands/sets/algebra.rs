@@ -68,12 +68,15 @@ pub struct SetAlgebra<'a> {
 
 scope!(SetAlgebra<'a> = keys { keys, to });
 encoding!(SetAlgebra<'a> = MULTI_KEY {} 3 { how, keys, to as list_of_one });
+bindings!(SetAlgebra<'_> {});
 
 impl<'a> Operation<'a> for SetAlgebra<'a> {
+    access!(Write if |it| it.to.is_some());
+
     fn properties(&self) -> Properties {
         match self.to {
-            Some(_) => Properties::write(Level::COLLECTIONS, STORES),
-            None => Properties::read(Level::COLLECTIONS, LONG),
+            Some(_) => Properties::new(Level::COLLECTIONS, STORES),
+            None => Properties::new(Level::COLLECTIONS, LONG),
         }
     }
 
@@ -97,8 +100,8 @@ impl<'a> Operation<'a> for SetAlgebra<'a> {
         Ok(keys.store(["sunionstore", "sinterstore", "sdiffstore"][self.how as usize], to, set))
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        self.to
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::replaces(self.to)
     }
 }
 
@@ -147,10 +150,13 @@ pub struct InterCard<'a> {
 
 scope!(InterCard<'a> = keys { keys });
 encoding!(InterCard<'a> = MULTI_KEY {} 4 { kind as no_stream, keys, limit });
+bindings!(InterCard<'_> {});
 
 impl<'a> Operation<'a> for InterCard<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::COLLECTIONS, LONG)
+        Properties::new(Level::COLLECTIONS, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -37,6 +37,7 @@ pub struct SAdd<'a> {
 }
 
 encoding!(SAdd<'a> = 9 { members });
+bindings!(SAdd<'_> {});
 
 impl<'a> CollectionEdit<'a> for SAdd<'a> {
     fn properties(&self) -> EditProperties {
@@ -65,6 +66,10 @@ impl<'a> CollectionEdit<'a> for SAdd<'a> {
         self.members.len()
     }
 
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
+    }
+
     fn aim(&self) -> Aim<'a> {
         self.members.first().copied().map_or(Aim::Nothing, Aim::Name)
     }
@@ -87,6 +92,7 @@ pub struct SPop {
 }
 
 encoding!(SPop = 11 { count, seed });
+bindings!(SPop { seed: Seed });
 
 impl<'a> CollectionEdit<'a> for SPop {
     fn properties(&self) -> EditProperties {
@@ -122,8 +128,16 @@ impl<'a> CollectionEdit<'a> for SPop {
         Remove::propagate_pop(changed, outcome, out);
     }
 
-    fn configure(&mut self, node: &dyn NodeSettings) {
-        self.seed = Rng::new(node.random()).bits();
+    fn rewrite(&self, _: &'a [u8]) -> Option<Words<'a>> {
+        None
+    }
+
+    fn named_elements(&self) -> usize {
+        1
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
     }
 }
 

@@ -25,10 +25,13 @@ pub struct SMove<'a> {
 
 scope!(SMove<'a> = keys { from, to });
 encoding!(SMove<'a> = MULTI_KEY {} 2 { from, to, member });
+bindings!(SMove<'_> {});
 
 impl<'a> Operation<'a> for SMove<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::COLLECTIONS, CHEAP)
+        Properties::new(Level::COLLECTIONS, CHEAP)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -37,6 +40,10 @@ impl<'a> Operation<'a> for SMove<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         keys.atomically(|keys| self.move_member(keys))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 
     fn split(&self, part: Part<'_>) -> Option<Outcome> {

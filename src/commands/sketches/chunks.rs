@@ -20,10 +20,12 @@ pub struct ScanDump<'a, T> {
 impl<'a, L: Layout> Operation<'a> for ScanDump<'a, Sketch<L>>
 where
     Sketch<L>: Family,
-    Self: Scoped<'a> + Opcodes,
+    Self: Scoped<'a> + Opcodes + Bindings,
 {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, CHEAP)
+        Properties::new(LEVEL, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -59,11 +61,13 @@ pub struct LoadChunk<'a, T> {
 
 impl<'a, T: Family> Operation<'a> for LoadChunk<'a, T>
 where
-    Self: Scoped<'a> + Opcodes,
+    Self: Scoped<'a> + Opcodes + Bindings,
 {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         let is_header = self.iterator == HEADER_ITERATOR;
-        Properties::write(LEVEL, if is_header { GROWS | AMPLIFIES } else { GROWS })
+        Properties::new(LEVEL, if is_header { GROWS | AMPLIFIES } else { GROWS })
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -103,7 +107,7 @@ where
         })
     }
 
-    fn named_elements(&self) -> usize {
-        1 + self.chunk.len().div_ceil(PAGE_LEN)
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::elements(1 + self.chunk.len().div_ceil(PAGE_LEN))
     }
 }

@@ -13,10 +13,12 @@ pub struct Reserve<'a, T: Family> {
 
 impl<'a, T: Family> Operation<'a> for Reserve<'a, T>
 where
-    Self: Scoped<'a> + Opcodes,
+    Self: Scoped<'a> + Opcodes + Bindings,
 {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, GROWS | AMPLIFIES)
+        Properties::new(LEVEL, GROWS | AMPLIFIES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -35,5 +37,9 @@ where
             *place = Some(T::new(layout));
             Ok(Outcome::Done)
         })
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

@@ -81,12 +81,15 @@ scope!(Sort<'a> = keys { key, to }, |it| {
     if it.reaches_all_slots() { Scope::AllKeys(AllKeysKind::Indivisible) } else { Scope::NamedKeys }
 });
 encoding!(Sort<'a> = COMPUTED { key as one_key, to as list_of_one } 0 { options });
+bindings!(Sort<'_> {});
 
 impl<'a> Operation<'a> for Sort<'a> {
+    access!(Write if |it| it.to.is_some());
+
     fn properties(&self) -> Properties {
         match self.to {
-            Some(_) => Properties::write(Level::STREAMS, STORES),
-            None => Properties::read(Level::STREAMS, LONG),
+            Some(_) => Properties::new(Level::STREAMS, STORES),
+            None => Properties::new(Level::STREAMS, LONG),
         }
     }
 
@@ -123,13 +126,9 @@ impl<'a> Operation<'a> for Sort<'a> {
         Ok(self.finish(sorted, keys))
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        self.to
-    }
-
-    fn reads_destination(&self) -> bool {
+    fn footprint(&self) -> Footprint<'a> {
         // A pattern may name the destination.
-        self.has_patterns()
+        Footprint { reads_destination: self.has_patterns(), ..Footprint::replaces(self.to) }
     }
 }
 

@@ -129,6 +129,7 @@ const SUBTAG: u8 = 5;
 
 scope!(SortedSetAlgebra<'a> = keys { keys, to });
 opcodes!(SortedSetAlgebra<'a> = opcode(MULTI_KEY, SUBTAG));
+bindings!(SortedSetAlgebra<'_> {});
 borrowed_form!(enum Aggregate { 0 Sum, 1 Min, 2 Max });
 
 impl<'a> BorrowedForm<'a> for SortedSetAlgebra<'a> {
@@ -160,10 +161,12 @@ impl<'a> BorrowedForm<'a> for SortedSetAlgebra<'a> {
 }
 
 impl<'a> Operation<'a> for SortedSetAlgebra<'a> {
+    access!(Write if |it| it.to.is_some());
+
     fn properties(&self) -> Properties {
         match self.to {
-            Some(_) => Properties::write(Level::COLLECTIONS, STORES),
-            None => Properties::read(Level::COLLECTIONS, LONG),
+            Some(_) => Properties::new(Level::COLLECTIONS, STORES),
+            None => Properties::new(Level::COLLECTIONS, LONG),
         }
     }
 
@@ -186,8 +189,8 @@ impl<'a> Operation<'a> for SortedSetAlgebra<'a> {
         Ok(keys.store(["zunionstore", "zinterstore", "zdiffstore"][self.how as usize], to, set))
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        self.to
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::replaces(self.to)
     }
 }
 

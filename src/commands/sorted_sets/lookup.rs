@@ -65,6 +65,7 @@ pub struct ZCount<'a> {
 }
 
 encoding!(ZCount<'a> = 12 { range });
+bindings!(ZCount<'_> {});
 
 impl<'a> CollectionQuery<'a> for ZCount<'a> {
     fn properties(&self) -> QueryProperties {
@@ -110,6 +111,7 @@ pub struct ZRank<'a> {
 const ZRANK: u8 = 11;
 
 opcodes!(ZRank<'a> = ZRANK);
+bindings!(ZRank<'_> {});
 
 impl<'a> BorrowedForm<'a> for ZRank<'a> {
     fn encode(&self, out: &mut Vec<u8>) {

@@ -43,6 +43,7 @@ pub struct ZPop {
 }
 
 encoding!(ZPop = 13 { end, count });
+bindings!(ZPop {});
 
 impl<'a> CollectionEdit<'a> for ZPop {
     fn properties(&self) -> EditProperties {
@@ -75,6 +76,18 @@ impl<'a> CollectionEdit<'a> for ZPop {
         Remove::propagate_pop(changed, outcome, out);
     }
 
+    fn rewrite(&self, _: &'a [u8]) -> Option<Words<'a>> {
+        None
+    }
+
+    fn named_elements(&self) -> usize {
+        1
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
+    }
+
     fn aim(&self) -> Aim<'a> {
         self.end.aim()
     }
@@ -99,6 +112,7 @@ pub struct ZRemRange<'a> {
 }
 
 encoding!(ZRemRange<'a> = 14 { range });
+bindings!(ZRemRange<'_> {});
 
 impl<'a> CollectionEdit<'a> for ZRemRange<'a> {
     fn properties(&self) -> EditProperties {
@@ -147,5 +161,13 @@ impl<'a> CollectionEdit<'a> for ZRemRange<'a> {
                 Words::new("ZREMRANGEBYLEX", key).all([name(min), name(max)])
             }
         })
+    }
+
+    fn named_elements(&self) -> usize {
+        1
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
     }
 }

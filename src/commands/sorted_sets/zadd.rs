@@ -95,6 +95,7 @@ impl ScoredWhen {
 const ZADD: u8 = 12;
 
 opcodes!(ZAdd<'a> = ZADD);
+bindings!(ZAdd<'_> {});
 
 impl<'a> BorrowedForm<'a> for ZAdd<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -169,6 +170,10 @@ impl<'a> CollectionEdit<'a> for ZAdd<'a> {
 
     fn named_elements(&self) -> usize {
         self.members.len()
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
     }
 
     fn aim(&self) -> Aim<'a> {

@@ -159,6 +159,7 @@ pub struct ZRange<'a> {
 }
 
 encoding!(ZRange<'a> = 13 { selection, shown });
+bindings!(ZRange<'_> {});
 
 impl<'a> CollectionQuery<'a> for ZRange<'a> {
     fn properties(&self) -> QueryProperties {
@@ -197,10 +198,13 @@ pub struct ZRangeStore<'a> {
 
 scope!(ZRangeStore<'a> = keys { from, to });
 encoding!(ZRangeStore<'a> = MULTI_KEY {} 6 { from, to, selection });
+bindings!(ZRangeStore<'_> {});
 
 impl<'a> Operation<'a> for ZRangeStore<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::COLLECTIONS, STORES)
+        Properties::new(Level::COLLECTIONS, STORES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -237,7 +241,7 @@ impl<'a> Operation<'a> for ZRangeStore<'a> {
         Ok(keys.store("zrangestore", self.to, Collection::of_scores(members)))
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        Some(self.to)
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::replaces(self.to)
     }
 }

@@ -25,6 +25,7 @@ pub struct CountAfter {
 }
 
 encoding!(CountAfter = 2 { id });
+bindings!(CountAfter {});
 
 impl ReadsStream for CountAfter {
     fn properties(&self) -> QueryProperties {
@@ -48,6 +49,7 @@ pub struct CountUndelivered<'a> {
 }
 
 encoding!(CountUndelivered<'a> = 3 { group });
+bindings!(CountUndelivered<'_> {});
 
 impl ReadsStream for CountUndelivered<'_> {
     fn properties(&self) -> QueryProperties {

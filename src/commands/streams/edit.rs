@@ -14,7 +14,7 @@ pub const REPLY_BUDGET: u64 = 64 << 20;
 pub const ROW_BYTES: u64 = 256;
 
 /// A command in a [`StreamChange`]. The methods are those of [`CollectionEdit`].
-pub trait ChangesStream<'a> {
+pub trait ChangesStream<'a>: Bindings {
     /// Its cost flags, and whether it is a bulk edit: [`short`], [`bulk`] or [`bulk_if`].
     fn properties(&self) -> EditProperties;
 
@@ -28,9 +28,6 @@ pub trait ChangesStream<'a> {
     fn element_work(&self) -> u64 {
         4 * SCAN_WORK
     }
-
-    /// Takes over the settings of the node that proposes it.
-    fn configure(&mut self, _node: &dyn NodeSettings) {}
 }
 
 /// The properties of a change that touches few rows.
@@ -67,6 +64,10 @@ pub struct StreamEdit<'a> {
 }
 
 encoding!(StreamEdit<'a> = 32 { at, change });
+bindings!(StreamEdit<'_>, |it, visit| {
+    visit(Binding::Time(&mut it.at));
+    each_change!(&mut *it.change, it => it.for_each_binding(visit));
+});
 
 impl<'a> StreamEdit<'a> {
     /// This change at the time of the log.
@@ -106,16 +107,17 @@ impl<'a> CollectionEdit<'a> for StreamEdit<'a> {
         Some(Words(propagated.step.command(key)))
     }
 
+    /// Also for a change with a list of IDs: another figure would need a new feature level.
+    fn named_elements(&self) -> usize {
+        1
+    }
+
+    fn fields(&self) -> Vec<&'a [u8]> {
+        Vec::new()
+    }
+
     fn element_work(&self) -> u64 {
         each_change!(&*self.change, it => it.element_work())
-    }
-
-    fn configure(&mut self, node: &dyn NodeSettings) {
-        each_change!(&mut *self.change, it => it.configure(node));
-    }
-
-    fn fix_time(&mut self, now: UnixTime) {
-        self.at = Some(now);
     }
 }
 
@@ -168,6 +170,7 @@ pub struct StreamStep<'a> {
 }
 
 encoding!(StreamStep<'a> = 16 { step });
+bindings!(StreamStep<'_> {});
 
 impl<'a> ChangesStream<'a> for StreamStep<'a> {
     fn properties(&self) -> EditProperties {

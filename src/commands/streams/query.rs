@@ -13,7 +13,7 @@ pub const SHORT: QueryProperties =
 pub const BULK: QueryProperties = QueryProperties { is_bulk: true, ..SHORT };
 
 /// A command in a [`StreamQuestion`]. The methods are those of [`CollectionQuery`].
-pub trait ReadsStream {
+pub trait ReadsStream: Bindings {
     /// Its cost flags, and whether it is a bulk query.
     fn properties(&self) -> QueryProperties;
 
@@ -31,6 +31,9 @@ pub struct StreamQuery<'a> {
 }
 
 encoding!(StreamQuery<'a> = 32 { question });
+bindings!(StreamQuery<'_>, |it, visit| {
+    each_question!(&mut *it.question, it => it.for_each_binding(visit));
+});
 
 impl<'a> StreamQuery<'a> {
     /// The command that asks this question about the stream at `key`.

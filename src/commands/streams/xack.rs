@@ -25,6 +25,7 @@ pub struct XAck<'a> {
 }
 
 encoding!(XAck<'a> = 12 { group, ids });
+bindings!(XAck<'_> {});
 
 impl<'a> ChangesStream<'a> for XAck<'a> {
     fn properties(&self) -> EditProperties {

@@ -97,6 +97,11 @@ pub struct Idmp<'a> {
 }
 
 encoding!(XAdd<'a> = 0 { id, words, only_existing, trim, idmp });
+bindings!(XAdd<'_>, |it, visit| {
+    if let Some(trim) = &mut it.trim {
+        visit(Binding::TrimStep(&mut trim.step));
+    }
+});
 borrowed_form!(enum NewId { 0 Any, 1 Within(ms), 2 Exact(id) });
 borrowed_form!(struct Idmp<'a> { producer, message });
 
@@ -149,12 +154,6 @@ impl<'a> ChangesStream<'a> for XAdd<'a> {
             editor.trim(trim, "xadd xtrim");
         }
         Ok(id_string(id))
-    }
-
-    fn configure(&mut self, node: &dyn NodeSettings) {
-        if let Some(trim) = &mut self.trim {
-            trim.configure(node);
-        }
     }
 }
 

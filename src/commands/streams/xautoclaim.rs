@@ -53,6 +53,7 @@ pub struct XAutoClaim<'a> {
 }
 
 encoding!(XAutoClaim<'a> = 15 { claim, start, count });
+bindings!(XAutoClaim<'_> {});
 
 impl<'a> ChangesStream<'a> for XAutoClaim<'a> {
     fn properties(&self) -> EditProperties {

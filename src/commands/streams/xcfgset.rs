@@ -46,6 +46,7 @@ pub struct XCfgSet {
 }
 
 encoding!(XCfgSet = 5 { seconds, count });
+bindings!(XCfgSet {});
 
 impl<'a> ChangesStream<'a> for XCfgSet {
     fn properties(&self) -> EditProperties {

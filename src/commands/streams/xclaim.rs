@@ -82,6 +82,7 @@ pub enum DeliveryTime {
 }
 
 encoding!(XClaim<'a> = 14 { claim, ids, force, last });
+bindings!(XClaim<'_> {});
 borrowed_form!(struct ClaimOptions<'a> { by, idle_min, only_ids, delivered, count });
 borrowed_form!(enum DeliveryTime { 0 Ago(millis), 1 At(time) });
 

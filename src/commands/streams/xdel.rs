@@ -24,6 +24,7 @@ pub struct XDel {
 }
 
 encoding!(XDel = 2 { ids });
+bindings!(XDel {});
 
 impl<'a> ChangesStream<'a> for XDel {
     fn properties(&self) -> EditProperties {

@@ -57,6 +57,7 @@ pub struct XDelEx<'a> {
 }
 
 encoding!(XDelEx<'a> = 3 { ids, references, group });
+bindings!(XDelEx<'_> {});
 
 impl<'a> ChangesStream<'a> for XDelEx<'a> {
     fn properties(&self) -> EditProperties {

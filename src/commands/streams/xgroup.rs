@@ -85,6 +85,7 @@ pub struct XGroupCreate<'a> {
 }
 
 encoding!(XGroupCreate<'a> = 6 { group, last, read, makes_stream });
+bindings!(XGroupCreate<'_> {});
 
 impl<'a> ChangesStream<'a> for XGroupCreate<'a> {
     fn properties(&self) -> EditProperties {
@@ -118,6 +119,7 @@ pub struct XGroupSetId<'a> {
 }
 
 encoding!(XGroupSetId<'a> = 7 { group, last, read });
+bindings!(XGroupSetId<'_> {});
 
 impl<'a> ChangesStream<'a> for XGroupSetId<'a> {
     fn properties(&self) -> EditProperties {
@@ -143,6 +145,7 @@ pub struct XGroupDestroy<'a> {
 }
 
 encoding!(XGroupDestroy<'a> = 8 { group });
+bindings!(XGroupDestroy<'_> {});
 
 impl<'a> ChangesStream<'a> for XGroupDestroy<'a> {
     fn properties(&self) -> EditProperties {
@@ -170,6 +173,7 @@ pub struct XGroupCreateConsumer<'a> {
 }
 
 encoding!(XGroupCreateConsumer<'a> = 9 { of });
+bindings!(XGroupCreateConsumer<'_> {});
 
 impl<'a> ChangesStream<'a> for XGroupCreateConsumer<'a> {
     fn properties(&self) -> EditProperties {
@@ -198,6 +202,7 @@ pub struct XGroupDelConsumer<'a> {
 }
 
 encoding!(XGroupDelConsumer<'a> = 10 { of });
+bindings!(XGroupDelConsumer<'_> {});
 
 impl<'a> ChangesStream<'a> for XGroupDelConsumer<'a> {
     fn properties(&self) -> EditProperties {

@@ -70,6 +70,7 @@ pub struct XInfoConsumers<'a> {
 }
 
 encoding!(XInfoConsumers<'a> = 8 { group });
+bindings!(XInfoConsumers<'_> {});
 
 impl ReadsStream for XInfoConsumers<'_> {
     fn properties(&self) -> QueryProperties {
@@ -102,6 +103,7 @@ impl ReadsStream for XInfoConsumers<'_> {
 pub struct XInfoGroups;
 
 encoding!(XInfoGroups = 7 {});
+bindings!(XInfoGroups {});
 
 impl ReadsStream for XInfoGroups {
     fn properties(&self) -> QueryProperties {
@@ -134,6 +136,7 @@ pub struct XInfoStream {
 }
 
 encoding!(XInfoStream = 6 { full });
+bindings!(XInfoStream {});
 
 impl ReadsStream for XInfoStream {
     fn properties(&self) -> QueryProperties {

@@ -20,6 +20,7 @@ fn xlen(args: Args<'_>) -> Parsed<'_> {
 pub struct XLen;
 
 encoding!(XLen = 0 {});
+bindings!(XLen {});
 
 impl ReadsStream for XLen {
     fn properties(&self) -> QueryProperties {

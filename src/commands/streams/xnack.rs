@@ -63,6 +63,7 @@ pub enum NackMode {
 }
 
 encoding!(XNack<'a> = 13 { group, ids, mode, force });
+bindings!(XNack<'_> {});
 borrowed_form!(enum NackMode { 0 Silent, 1 Fail, 2 RetryCount(count) });
 
 impl<'a> ChangesStream<'a> for XNack<'a> {

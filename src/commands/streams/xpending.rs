@@ -44,6 +44,7 @@ pub struct XPendingSummary<'a> {
 }
 
 encoding!(XPendingSummary<'a> = 4 { group });
+bindings!(XPendingSummary<'_> {});
 
 impl ReadsStream for XPendingSummary<'_> {
     fn properties(&self) -> QueryProperties {
@@ -84,6 +85,7 @@ pub struct XPending<'a> {
 }
 
 encoding!(XPending<'a> = 5 { group, owner, start, end, count, idle_min });
+bindings!(XPending<'_> {});
 
 impl ReadsStream for XPending<'_> {
     fn properties(&self) -> QueryProperties {

@@ -46,6 +46,7 @@ pub struct XRange {
 }
 
 encoding!(XRange = 1 { start, end, is_reversed, count });
+bindings!(XRange {});
 
 impl ReadsStream for XRange {
     fn properties(&self) -> QueryProperties {

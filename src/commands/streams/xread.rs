@@ -161,6 +161,7 @@ pub enum ReadFrom {
 
 scope!(XRead<'a> = keys { sources });
 encoding!(XRead<'a> = MULTI_KEY {} 32 { at, sources, count, reader, needs_ack });
+bindings!(XRead<'_> { at: Time });
 borrowed_form!(struct StreamSource<'a> { key, from });
 borrowed_form!(enum ReadFrom { 0 After(id), 1 New, 2 Last });
 
@@ -175,11 +176,13 @@ impl<'a> KeyField<'a> for StreamSource<'a> {
 }
 
 impl<'a> Operation<'a> for XRead<'a> {
+    access!(Write if |it| it.reader.is_some());
+
     fn properties(&self) -> Properties {
         match self.reader {
             // As in Redis, consumers may go on while memory is full.
-            Some(_) => Properties::write(Level::STREAMS, AMPLIFIES | LONG),
-            None => Properties::read(Level::STREAMS, CHEAP),
+            Some(_) => Properties::new(Level::STREAMS, AMPLIFIES | LONG),
+            None => Properties::new(Level::STREAMS, CHEAP),
         }
     }
 
@@ -199,6 +202,10 @@ impl<'a> Operation<'a> for XRead<'a> {
         ran(self.deliver(keys, to).inspect(|outcome| self.note_pop(keys, to.group, outcome)))
     }
 
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
+    }
+
     fn blocking(&self) -> Blocking<'a> {
         let group = self.reader.as_ref().map(|reader| Bytes::copy_from_slice(reader.group));
         let awaited = |from: ReadFrom| match (&group, from) {
@@ -209,10 +216,6 @@ impl<'a> Operation<'a> for XRead<'a> {
         };
         let keys = self.sources.iter().map(|source| (source.key, awaited(source.from))).collect();
         Blocking { keys, count: if group.is_some() { self.count } else { 0 } }
-    }
-
-    fn fix_time(&mut self, now: UnixTime) {
-        self.at = Some(now);
     }
 
     fn split(&self, part: Part<'_>) -> Option<Outcome> {

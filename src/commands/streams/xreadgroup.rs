@@ -22,6 +22,7 @@ pub struct XReadGroup<'a> {
 }
 
 encoding!(XReadGroup<'a> = 11 { to, after, count, needs_ack });
+bindings!(XReadGroup<'_> {});
 
 impl<'a> ChangesStream<'a> for XReadGroup<'a> {
     fn properties(&self) -> EditProperties {

@@ -44,6 +44,7 @@ pub struct XSetId {
 }
 
 encoding!(XSetId = 4 { last, added, deleted });
+bindings!(XSetId {});
 
 impl<'a> ChangesStream<'a> for XSetId {
     fn properties(&self) -> EditProperties {

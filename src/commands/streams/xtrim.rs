@@ -111,6 +111,7 @@ pub enum TrimStrategy {
 }
 
 encoding!(XTrim = 1 { trim });
+bindings!(XTrim, |it, visit| visit(Binding::TrimStep(&mut it.trim.step)));
 borrowed_form!(struct StreamTrim { kept, step, limit, references });
 borrowed_form!(enum TrimStrategy { 0 MaxLen(count), 1 MinId(id) });
 
@@ -126,20 +127,11 @@ impl<'a> ChangesStream<'a> for XTrim {
     fn apply(&self, editor: &mut Editor<'_>) -> Answer {
         Ok(Outcome::count(editor.trim(self.trim, "xtrim")))
     }
-
-    fn configure(&mut self, node: &dyn NodeSettings) {
-        self.trim.configure(node);
-    }
 }
 
 impl StreamTrim {
     /// Redis's default step with `~` (`stream-node-max-entries`). Few XADDs trim then.
     pub const DEFAULT_STEP: u64 = 100;
-
-    /// Takes over the node's step, if the trim has `~`.
-    pub(super) fn configure(&mut self, node: &dyn NodeSettings) {
-        self.step = self.step.map(|_| node.trim_step());
-    }
 
     /// The most entries that are removed. Without LIMIT these are a hundred steps, as in Redis.
     fn count_max(self) -> u64 {

@@ -36,6 +36,7 @@ const APPEND_WITHIN: u8 = 25;
 
 scope!(Append<'a> = keys { key });
 opcodes!(Append<'a> = APPEND, APPEND_WITHIN);
+bindings!(Append<'_> { len_max: StringLenMax });
 
 impl<'a> BorrowedForm<'a> for Append<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -57,8 +58,10 @@ impl<'a> BorrowedForm<'a> for Append<'a> {
 }
 
 impl<'a> Operation<'a> for Append<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::FIRST, GROWS)
+        Properties::new(Level::FIRST, GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -75,9 +78,8 @@ impl<'a> Operation<'a> for Append<'a> {
         })
     }
 
-    fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {
-        self.len_max = self.len_max.min(limits.value.try_into().unwrap_or(u32::MAX));
-        Ok(())
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 
@@ -102,11 +104,14 @@ pub struct SetRange<'a> {
 
 scope!(SetRange<'a> = keys { key });
 encoding!(SetRange<'a> = STRING_EDIT { key } 1 { offset, value, len_max });
+bindings!(SetRange<'_> { len_max: StringLenMax });
 
 impl<'a> Operation<'a> for SetRange<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // Zeros fill the value up to the offset.
-        Properties::write(Level::FIRST, GROWS | AMPLIFIES)
+        Properties::new(Level::FIRST, GROWS | AMPLIFIES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -126,9 +131,8 @@ impl<'a> Operation<'a> for SetRange<'a> {
         })
     }
 
-    fn limit(&mut self, limits: LengthLimits) -> Result<(), Reply> {
-        self.len_max = self.len_max.min(limits.value.try_into().unwrap_or(u32::MAX));
-        Ok(())
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 

@@ -102,9 +102,9 @@ impl<'a> When<'a> {
     #[inline]
     pub(super) fn properties(self, flags: CostFlags) -> Properties {
         if self.needs_digest() {
-            return Properties::write(Level::STREAMS, flags | LONG);
+            return Properties::new(Level::STREAMS, flags | LONG);
         }
-        Properties::write(Level::FIRST, flags)
+        Properties::new(Level::FIRST, flags)
     }
 
     /// The work to check it.
@@ -170,8 +170,11 @@ pub struct DelEx<'a> {
 
 scope!(DelEx<'a> = keys { key });
 encoding!(DelEx<'a> = 29 { key, when });
+bindings!(DelEx<'_> {});
 
 impl<'a> Operation<'a> for DelEx<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         self.when.properties(CHEAP)
     }
@@ -184,5 +187,9 @@ impl<'a> Operation<'a> for DelEx<'a> {
         let held = keys.find(self.key);
         let deletes = held.is_some() && self.when.check(held.as_ref())?;
         Ok(Outcome::Integer(if deletes { keys.delete(&[self.key]) } else { 0 }))
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

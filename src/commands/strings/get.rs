@@ -42,14 +42,17 @@ const GET: u8 = 1;
 
 scope!(Get<'a> = keys { key });
 encoding!(Get<'a> = GET { key });
+bindings!(Get<'_> {});
 
 impl Get<'_> {
     pub(in crate::commands) const TAG: u8 = GET;
 }
 
 impl<'a> Operation<'a> for Get<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -90,10 +93,13 @@ pub struct MGet<'a> {
 
 scope!(MGet<'a> = keys { keys });
 encoding!(MGet<'a> = 2 { keys });
+bindings!(MGet<'_> {});
 
 impl<'a> Operation<'a> for MGet<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -124,10 +130,13 @@ pub struct StrLen<'a> {
 
 scope!(StrLen<'a> = keys { key });
 encoding!(StrLen<'a> = 3 { key });
+bindings!(StrLen<'_> {});
 
 impl<'a> Operation<'a> for StrLen<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -155,10 +164,13 @@ pub struct GetRange<'a> {
 
 scope!(GetRange<'a> = keys { key });
 encoding!(GetRange<'a> = STRING_READ { key } 4 { start, end });
+bindings!(GetRange<'_> {});
 
 impl<'a> Operation<'a> for GetRange<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, LONG)
+        Properties::new(Level::FIRST, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -210,10 +222,13 @@ pub struct Digest<'a> {
 
 scope!(Digest<'a> = keys { key });
 encoding!(Digest<'a> = STRING_READ { key } 50 {});
+bindings!(Digest<'_> {});
 
 impl<'a> Operation<'a> for Digest<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::STREAMS, LONG)
+        Properties::new(Level::STREAMS, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -239,10 +254,13 @@ pub struct GetDel<'a> {
 
 scope!(GetDel<'a> = keys { key });
 encoding!(GetDel<'a> = 20 { key });
+bindings!(GetDel<'_> {});
 
 impl<'a> Operation<'a> for GetDel<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::FIRST, CHEAP)
+        Properties::new(Level::FIRST, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -255,5 +273,9 @@ impl<'a> Operation<'a> for GetDel<'a> {
             keys.delete(&[self.key]);
         }
         string_value(held.as_ref())
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

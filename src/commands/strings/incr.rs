@@ -54,10 +54,13 @@ pub struct IncrBy<'a> {
 
 scope!(IncrBy<'a> = keys { key });
 encoding!(IncrBy<'a> = 19 { key, by });
+bindings!(IncrBy<'_> {});
 
 impl<'a> Operation<'a> for IncrBy<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::FIRST, GROWS)
+        Properties::new(Level::FIRST, GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -76,6 +79,10 @@ impl<'a> Operation<'a> for IncrBy<'a> {
             let sum = sum.ok_or(Failure::Overflow)?;
             Ok((Some(NewValue::whole(sum.to_string().into())), Outcome::Integer(sum)))
         })
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 
@@ -98,6 +105,7 @@ const LONG_FLOAT: u8 = 8;
 
 scope!(IncrByFloat<'a> = keys { key });
 opcodes!(IncrByFloat<'a> = opcode(STRING_EDIT, SHORT_FLOAT), opcode(STRING_EDIT, LONG_FLOAT));
+bindings!(IncrByFloat<'_> {});
 
 impl<'a> BorrowedForm<'a> for IncrByFloat<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -112,8 +120,10 @@ impl<'a> BorrowedForm<'a> for IncrByFloat<'a> {
 }
 
 impl<'a> Operation<'a> for IncrByFloat<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(if self.is_long { Level::SECOND_RELEASE } else { Level::FIRST }, GROWS)
+        Properties::new(if self.is_long { Level::SECOND_RELEASE } else { Level::FIRST }, GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -131,6 +141,10 @@ impl<'a> Operation<'a> for IncrByFloat<'a> {
             let outcome = Outcome::string(sum.as_bytes());
             Ok((Some(NewValue::whole(sum.into())), outcome))
         })
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 

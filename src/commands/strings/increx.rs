@@ -129,6 +129,7 @@ const INCREX: u8 = 71;
 
 scope!(IncrEx<'a> = keys { key });
 opcodes!(IncrEx<'a> = INCREX);
+bindings!(IncrEx<'_> { expiry: Expiry });
 
 /// The bits of the flags: expiry 0 to 1, `saturates` 2, `keeps_expiry` 3, floats 4.
 impl<'a> BorrowedForm<'a> for IncrEx<'a> {
@@ -163,8 +164,10 @@ impl<'a> BorrowedForm<'a> for IncrEx<'a> {
 }
 
 impl<'a> Operation<'a> for IncrEx<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::STREAMS, GROWS)
+        Properties::new(Level::STREAMS, GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -201,8 +204,8 @@ impl<'a> Operation<'a> for IncrEx<'a> {
         Ok(Outcome::All(numbers.into()))
     }
 
-    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
-        Some(&mut self.expiry)
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 

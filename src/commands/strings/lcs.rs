@@ -89,6 +89,7 @@ pub enum LcsForm {
 
 scope!(Lcs<'a> = keys { keys });
 encoding!(Lcs<'a> = 8 { keys, form });
+bindings!(Lcs<'_> {});
 
 impl BorrowedForm<'_> for LcsForm {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -112,8 +113,10 @@ impl BorrowedForm<'_> for LcsForm {
 }
 
 impl<'a> Operation<'a> for Lcs<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(Level::FIRST, LONG)
+        Properties::new(Level::FIRST, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -54,6 +54,7 @@ const MSETNX: u8 = 27;
 
 scope!(MSet<'a> = keys { pairs });
 opcodes!(MSet<'a> = MSET, MSETNX);
+bindings!(MSet<'_> {});
 
 impl<'a> BorrowedForm<'a> for MSet<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -68,8 +69,10 @@ impl<'a> BorrowedForm<'a> for MSet<'a> {
 }
 
 impl<'a> Operation<'a> for MSet<'a> {
+    access!(BlindWrite if |it| !it.only_new);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::FIRST, GROWS).blind_if(!self.only_new)
+        Properties::new(Level::FIRST, GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -83,6 +86,10 @@ impl<'a> Operation<'a> for MSet<'a> {
         let records = self.pairs.iter().map(|(key, value)| keys.string(key, value, None)).collect();
         keys.put_all(Event::Set, records);
         Ok(if self.only_new { Outcome::Integer(1) } else { Outcome::Done })
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 
     fn push_writes(&self, _: UnixTime, writes: &mut Vec<Write>) {
@@ -131,6 +138,7 @@ const MSETEX: u8 = 70;
 
 scope!(MSetEx<'a> = keys { pairs });
 opcodes!(MSetEx<'a> = MSETEX);
+bindings!(MSetEx<'_> { expiry: Expiry });
 
 /// The flags are those of SET, without `get`.
 impl<'a> BorrowedForm<'a> for MSetEx<'a> {
@@ -150,8 +158,10 @@ impl<'a> BorrowedForm<'a> for MSetEx<'a> {
 }
 
 impl<'a> Operation<'a> for MSetEx<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(Level::STREAMS, GROWS)
+        Properties::new(Level::STREAMS, GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -172,8 +182,8 @@ impl<'a> Operation<'a> for MSetEx<'a> {
         Ok(Outcome::Integer(1))
     }
 
-    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
-        Some(&mut self.expiry)
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 
     fn split(&self, part: Part<'_>) -> Option<Outcome> {

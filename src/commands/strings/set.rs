@@ -118,6 +118,7 @@ const SET: u8 = 16;
 
 scope!(Set<'a> = keys { key });
 opcodes!(Set<'a> = SET);
+bindings!(Set<'_> { expiry: Expiry });
 
 /// One byte of flags holds the code of the condition, `get` in bit 2, and the expiry in 3 and 4.
 impl<'a> BorrowedForm<'a> for Set<'a> {
@@ -138,9 +139,11 @@ impl<'a> BorrowedForm<'a> for Set<'a> {
 }
 
 impl<'a> Operation<'a> for Set<'a> {
+    access!(BlindWrite if |it| it.is_blind());
+
     #[inline]
     fn properties(&self) -> Properties {
-        self.when.properties(GROWS).blind_if(self.is_blind())
+        self.when.properties(GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -167,13 +170,13 @@ impl<'a> Operation<'a> for Set<'a> {
         Ok(Outcome::Done)
     }
 
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
+    }
+
     fn push_writes(&self, now: UnixTime, writes: &mut Vec<Write>) {
         let expiry = self.expiry.deadline(now, None);
         writes.push(Write::expiring(Version::default(), self.key, Some(self.value), expiry));
-    }
-
-    fn expiry_mut(&mut self) -> Option<&mut Expiry> {
-        Some(&mut self.expiry)
     }
 }
 

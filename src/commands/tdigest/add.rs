@@ -40,11 +40,14 @@ pub struct TDigestAdd<'a> {
 
 scope!(TDigestAdd<'a> = keys { key });
 encoding!(TDigestAdd<'a> = TDIGEST {} 2 { key, values });
+bindings!(TDigestAdd<'_> {});
 
 impl<'a> Operation<'a> for TDigestAdd<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // One value may find the buffer full.
-        Properties::write(LEVEL, GROWS | LONG)
+        Properties::new(LEVEL, GROWS | LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -84,5 +87,9 @@ impl<'a> Operation<'a> for TDigestAdd<'a> {
             in_parts(&self.values, |_| PROPAGATED_LEN_MAX, propagate);
             Ok(Outcome::Done)
         })
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }

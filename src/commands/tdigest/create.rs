@@ -40,11 +40,14 @@ pub struct TDigestCreate<'a> {
 
 scope!(TDigestCreate<'a> = keys { key });
 encoding!(TDigestCreate<'a> = TDIGEST {} 0 { key, compression });
+bindings!(TDigestCreate<'_> {});
 
 impl<'a> Operation<'a> for TDigestCreate<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // Memory is taken as values arrive, whatever the compression is.
-        Properties::write(LEVEL, GROWS)
+        Properties::new(LEVEL, GROWS)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -64,6 +67,10 @@ impl<'a> Operation<'a> for TDigestCreate<'a> {
             Ok(Outcome::Done)
         })
     }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
+    }
 }
 
 fn reset(args: Args<'_>) -> Parsed<'_> {
@@ -78,11 +85,14 @@ pub struct TDigestReset<'a> {
 
 scope!(TDigestReset<'a> = keys { key });
 encoding!(TDigestReset<'a> = TDIGEST {} 1 { key });
+bindings!(TDigestReset<'_> {});
 
 impl<'a> Operation<'a> for TDigestReset<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // It frees memory, so unlike in Redis it works at `maxmemory`.
-        Properties::write(LEVEL, CHEAP)
+        Properties::new(LEVEL, CHEAP)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -96,6 +106,10 @@ impl<'a> Operation<'a> for TDigestReset<'a> {
             propagation.command("tdigest.reset", "TDIGEST.RESET", [""; 0]);
             Ok(Outcome::Done)
         })
+    }
+
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::ONE_ELEMENT
     }
 }
 

@@ -59,10 +59,13 @@ pub struct TDigestInfo<'a> {
 
 scope!(TDigestInfo<'a> = keys { key });
 encoding!(TDigestInfo<'a> = TDIGEST {} 4 { key, wanted });
+bindings!(TDigestInfo<'_> {});
 
 impl<'a> Operation<'a> for TDigestInfo<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, CHEAP)
+        Properties::new(LEVEL, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

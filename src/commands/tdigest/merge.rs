@@ -52,10 +52,13 @@ pub struct TDigestMerge<'a> {
 
 scope!(TDigestMerge<'a> = keys { to, from });
 encoding!(TDigestMerge<'a> = TDIGEST {} 3 { to, from, compression, overrides });
+bindings!(TDigestMerge<'_> {});
 
 impl<'a> Operation<'a> for TDigestMerge<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
-        Properties::write(LEVEL, STORES)
+        Properties::new(LEVEL, STORES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -99,11 +102,7 @@ impl<'a> Operation<'a> for TDigestMerge<'a> {
         Ok(Outcome::Done)
     }
 
-    fn destination(&self) -> Option<&'a [u8]> {
-        Some(self.to)
-    }
-
-    fn reads_destination(&self) -> bool {
-        true
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::rebuilds(self.to)
     }
 }

@@ -177,10 +177,13 @@ pub struct TDigestQuery<'a> {
 
 scope!(TDigestQuery<'a> = keys { key });
 encoding!(TDigestQuery<'a> = TDIGEST {} 5 { key, question });
+bindings!(TDigestQuery<'_> {});
 
 impl<'a> Operation<'a> for TDigestQuery<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, LONG)
+        Properties::new(LEVEL, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

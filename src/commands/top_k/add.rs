@@ -51,6 +51,7 @@ pub struct TopKAdd<'a> {
 
 scope!(TopKAdd<'a> = keys { key });
 encoding!(TopKAdd<'a> = TOP_K {} 1 { key, increments });
+bindings!(TopKAdd<'_> {});
 
 fn refusal(&(item, increment): &Increment<'_>) -> Option<&'static str> {
     let long_item = (item.len() > ITEM_LEN_MAX).then_some(LONG_ITEM);
@@ -70,9 +71,11 @@ impl TopKAdd<'_> {
 }
 
 impl<'a> Operation<'a> for TopKAdd<'a> {
+    access!(Write);
+
     fn properties(&self) -> Properties {
         // One item may change a thousand rows.
-        Properties::write(LEVEL, GROWS | LONG)
+        Properties::new(LEVEL, GROWS | LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -103,7 +106,7 @@ impl<'a> Operation<'a> for TopKAdd<'a> {
         outcome
     }
 
-    fn named_elements(&self) -> usize {
-        self.increments.len()
+    fn footprint(&self) -> Footprint<'a> {
+        Footprint::elements(self.increments.len())
     }
 }

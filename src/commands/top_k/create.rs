@@ -42,8 +42,10 @@ pub type TopKReserve<'a> = Reserve<'a, TopK>;
 
 scope!(TopKReserve<'a> = keys { key });
 encoding!(TopKReserve<'a> = TOP_K {} 0 { key, options });
+bindings!(TopKReserve<'_> {});
 
 pub type TopKLoadChunk<'a> = LoadChunk<'a, TopK>;
 
 scope!(TopKLoadChunk<'a> = keys { key });
 encoding!(TopKLoadChunk<'a> = TOP_K {} 5 { key, iterator, chunk, family });
+bindings!(TopKLoadChunk<'_> {});

@@ -30,11 +30,14 @@ pub struct TopKList<'a> {
 
 scope!(TopKList<'a> = keys { key });
 encoding!(TopKList<'a> = TOP_K {} 4 { key, with_counts });
+bindings!(TopKList<'_> {});
 
 impl<'a> Operation<'a> for TopKList<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
         // It goes through the free slots too, of which its reply shows nothing.
-        Properties::read(LEVEL, LONG)
+        Properties::new(LEVEL, LONG)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -68,10 +71,13 @@ pub struct TopKInfo<'a> {
 
 scope!(TopKInfo<'a> = keys { key });
 encoding!(TopKInfo<'a> = TOP_K {} 3 { key });
+bindings!(TopKInfo<'_> {});
 
 impl<'a> Operation<'a> for TopKInfo<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, CHEAP)
+        Properties::new(LEVEL, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

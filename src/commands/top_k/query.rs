@@ -26,6 +26,7 @@ pub struct TopKQuery<'a> {
 
 scope!(TopKQuery<'a> = keys { key });
 encoding!(TopKQuery<'a> = TOP_K {} 2 { key, items, wants_counts });
+bindings!(TopKQuery<'_> {});
 
 impl<'a> TopKQuery<'a> {
     fn of(args: Args<'a>, wants_counts: bool) -> TopKQuery<'a> {
@@ -34,8 +35,10 @@ impl<'a> TopKQuery<'a> {
 }
 
 impl<'a> Operation<'a> for TopKQuery<'a> {
+    access!(Read);
+
     fn properties(&self) -> Properties {
-        Properties::read(LEVEL, flags_of(self.items.len()))
+        Properties::new(LEVEL, flags_of(self.items.len()))
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

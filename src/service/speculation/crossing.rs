@@ -83,9 +83,10 @@ impl Branches {
     ) -> Result<BTreeMap<Key, Option<Record>>, Failure> {
         let mut named = BTreeMap::<&[u8], usize>::new();
         command.for_each_key(&mut |key| *named.entry(key).or_default() += 1);
+        let footprint = command.footprint();
         let replaced = match command {
             Command::Move(Move { to, .. }) => Some(*to),
-            _ => command.destination().filter(|_| !command.reads_destination()),
+            _ => footprint.destination.filter(|_| !footprint.reads_destination),
         };
         for (&key, &count) in &named {
             // Of a value that is replaced it only matters whether there is one.
