@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::calls::{Context, Ended, OWN, Purpose};
-use super::gossip::describe;
+use super::gossip::{Recipient, describe};
 use super::message::{Addressed, Body, Call};
 use crate::clock::Now;
 use crate::types::groups::{Group, GroupStep, Layout};
@@ -60,7 +60,9 @@ impl Discovery {
     }
 
     fn ask(&mut self, cx: &mut Context<'_>, layout: &Layout) {
-        let Some(mut own) = describe(cx, None).filter(|own| own.level >= Level::BOUNDS) else {
+        let Some(mut own) =
+            describe(cx, Recipient::Unknown).filter(|own| own.level >= Level::BOUNDS)
+        else {
             return;
         };
         own.report.metadata = None;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::backup::Member;
 use super::calls::Context;
 use super::discovery::locate;
-use super::gossip::{Gossip, describe};
+use super::gossip::{Gossip, Recipient, describe};
 use super::levels::is_allowed;
 use super::library_repeats::LibraryRepeats;
 use super::listen_calls::ListenCall;
@@ -81,6 +81,7 @@ enum Then {
     Definitions(Option<Bytes>),
     Search(SearchQuery, Bytes, SlotSet),
     Describe,
+    Metadata,
     Listen(ListenCall),
     Done,
 }
@@ -112,7 +113,8 @@ impl Gateway {
         let body = match call {
             Call::Describe(theirs) => {
                 theirs.iter().for_each(|theirs| gossip.hear(cx, Description::clone(theirs)));
-                Some(description(cx, theirs.as_deref()))
+                let recipient = theirs.as_deref().map_or(Recipient::Unknown, Recipient::Group);
+                Some(description(cx, recipient))
             }
             Call::Locate(theirs) => {
                 gossip.hear(cx, *theirs);
@@ -172,7 +174,7 @@ impl Gateway {
                 }
                 self.ask(cx, origin, Request::Read, then)
             }
-            Call::Metadata => self.ask(cx, origin, Request::Read, Then::Describe),
+            Call::Metadata => self.ask(cx, origin, Request::Read, Then::Metadata),
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
             Call::Watch { wants, millis } => {
                 let until = cx.deadline().min(cx.node.now() + Duration::from_millis(millis));
@@ -269,7 +271,7 @@ impl Gateway {
         }
         match layout {
             Some(it) if !it.keeps_metadata() || it.for_newcomer(newcomer.founding.id).is_some() => {
-                Some(description(cx, None))
+                Some(description(cx, Recipient::Unknown))
             }
             Some(layout) if layout.retired.contains(&newcomer.founding.id) => {
                 Some(Body::Refused("that group was removed, or replaced by a restored copy".into()))
@@ -418,7 +420,8 @@ impl Gateway {
                 cx.node.search(ticket, SearchJob::share(cx.node.now(), query, definition, slots));
                 return None;
             }
-            Then::Describe => return Some(description(cx, None)),
+            Then::Describe => return Some(description(cx, Recipient::Unknown)),
+            Then::Metadata => return Some(description(cx, Recipient::AllGroups)),
             Then::Done | Then::Outcomes(_) | Then::Listen(_) => return Some(Body::Done(true)),
         };
         self.parked.add(cx.node.now(), (origin, then), ahead, patience);
@@ -481,8 +484,8 @@ impl Gateway {
     }
 }
 
-fn description(cx: &Context<'_>, theirs: Option<&Description>) -> Body {
-    let own = describe(cx, theirs).map(Box::new);
+fn description(cx: &Context<'_>, recipient: Recipient<'_>) -> Body {
+    let own = describe(cx, recipient).map(Box::new);
     own.map_or(Body::Unserved(Rejected::Loading.into()), Body::Description)
 }
 

@@ -59,15 +59,33 @@ struct Entry {
     metadata_members: Vec<String>,
 }
 
-/// This node's description of its group for a group that has described itself as `theirs`; `None`
-/// without a layout. The metadata group adds its metadata unless the other
-/// group has them. Any group adds its copy for one that has missed a removal.
-pub(super) fn describe(cx: &Context<'_>, theirs: Option<&Description>) -> Option<Description> {
-    let metadata_digest = theirs.map(|theirs| theirs.metadata_digest);
-    let level = theirs.map_or(Level::FIRST, |theirs| theirs.level);
+/// The reader of a description. It decides which kinds of metadata the description may hold.
+#[derive(Clone, Copy)]
+pub(super) enum Recipient<'a> {
+    /// The group that has described itself so.
+    Group(&'a Description),
+    /// Every other group: the caller may write the report to their logs.
+    AllGroups,
+    /// A program of any version.
+    Unknown,
+}
+
+/// This node's description of its group; `None` without a layout. The metadata group adds its
+/// metadata unless the recipient has it. Any group adds its copy for one that has missed a removal.
+pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Description> {
     let (store, facts) = (cx.node.store(), cx.node.facts());
     // The index first: the layout must be at least as new.
     let (applied, layout) = (store.applied(), Layout::clone(&*store.layout()?));
+    let (theirs, level) = match recipient {
+        Recipient::Group(theirs) => (Some(theirs), theirs.level),
+        // A group drops the kinds that a newer copy lacks, so leave out as few as possible.
+        Recipient::AllGroups => {
+            let levels = layout.remaining().map(|it| cx.hints.level(it).unwrap_or(Level::FIRST));
+            (None, levels.fold(facts.level, Level::min))
+        }
+        Recipient::Unknown => (None, Level::FIRST),
+    };
+    let metadata_digest = theirs.map(|theirs| theirs.metadata_digest);
     // No group below this level reads such a layout, so the copy may be whole.
     let level = if layout.has_removals() { level.max(Level::BOUNDS) } else { level };
     let (own, own_digest) = (store.metadata().snapshot(), store.metadata().copy_digest(level));
@@ -120,7 +138,8 @@ impl Gossip {
             if !partner.is_asked && partner.ask_at <= now {
                 let is_urgent = cx.node.is_leader() && waits_for(&layout, group);
                 partner.ask_at = now + if is_urgent { URGENT_INTERVAL } else { INTERVAL };
-                if let Some(own) = describe(cx, cx.hints.heard(group).map(|(_, heard)| heard)) {
+                let heard = cx.hints.heard(group).map(|(_, heard)| Recipient::Group(heard));
+                if let Some(own) = describe(cx, heard.unwrap_or(Recipient::Unknown)) {
                     partner.is_asked = true;
                     let (call, purpose) = (Call::Describe(Some(Box::new(own))), Talk::Ask(group));
                     cx.call(group, call, Purpose::Gossip(purpose), cx.deadline());

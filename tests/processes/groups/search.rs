@@ -6,7 +6,7 @@ use std::thread;
 use super::{ask, assert_error, expect};
 use crate::common::cluster::Cluster;
 use crate::common::groups::{Groups, UPPER};
-use crate::common::shared;
+use crate::common::{SOON, eventually, shared};
 use crate::search::{CREATE, fill, found};
 
 #[test]
@@ -81,5 +81,24 @@ fn a_transaction_across_groups_is_found_as_soon_as_it_is_acknowledged() {
         keys.iter().for_each(|key| expect(writer, &format!("HSET {key} n {n}"), "+QUEUED"));
         assert_eq!(ask(writer, "EXEC").error(), None);
         assert_eq!(found(reader, &format!("@n:[{n} {n}]")).len(), 2);
+    }
+}
+
+#[test]
+fn a_new_library_takes_neither_indexes_nor_policies_from_the_other_group() {
+    let _shared = shared();
+    let groups = Groups::start([1, 1], &[]);
+    let [first, second] = &mut [1, 2].map(|group| groups.node(group).resp());
+    expect(first, CREATE, "+OK");
+    expect(first, "CONFIG SET maxmemory-policy allkeys-lru", "+OK");
+    // Both have the same level, so a copy has both or neither. A query would wait for its index,
+    // but the policy shows a loss at once.
+    let mut has_copy = || ask(second, "CONFIG GET maxmemory-policy").items()[1] == *"allkeys-lru";
+    eventually("the second group has the copy", SOON, || has_copy().then_some(()));
+    // Gossip would repair a loss within milliseconds, so one look may miss it.
+    for n in 0..10 {
+        let code = format!("#!lua name=l{n}\nredis.register_function('f{n}', function() end)");
+        assert_eq!(first.call(&["FUNCTION", "LOAD", &code]).unwrap().error(), None);
+        assert!(has_copy(), "after library {n}");
     }
 }
