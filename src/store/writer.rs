@@ -126,15 +126,16 @@ impl Writer {
         &self.requests
     }
 
-    /// The digest of the records, the floor, the latest version and the metadata. Replicas that have
-    /// applied the same entries have the same. It is kept with every write; only long values that
-    /// were edited have to be read for it.
+    /// The digest of the records, the floor, the latest version and the metadata. Replicas that
+    /// have applied the same entries have the same. It is kept with every write; only long values
+    /// that were edited have to be read for it.
     pub fn digest(&self) -> u64 {
         self.state_digest().get()
     }
 
     pub(super) fn state_digest(&self) -> StateDigest {
         let (store, metadata) = (&self.store, &self.store.metadata);
+        // The users are the only kind that is older than scripts, and have a place of their own.
         let users = (!metadata.users.get().is_default()).then(|| metadata.users.digest());
         let scripts = store.scripts.read().digest();
         let others = scripts

@@ -53,7 +53,7 @@ pub trait Metadata: ByteForm + Clone + Default + PartialEq {
 pub struct Replicated<M: Metadata> {
     current: RwLock<Arc<M>>,
     revision: AtomicU64,
-    /// The latest computed digest, after its revision.
+    /// The revision whose digest was computed last, and that digest.
     digest: Mutex<Option<(u64, u64)>>,
     pub(super) local: M::Local,
 }

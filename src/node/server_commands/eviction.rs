@@ -47,8 +47,8 @@ impl PolicyWatch {
             };
             log::warn!(
                 target: "NodeSync",
-                "This node's --maxmemory-policy {flag} is ignored: the cluster has {}; {remedy}",
-                policies
+                "This node's --maxmemory-policy {flag} is ignored: the cluster has {policies}; \
+                 {remedy}"
             );
         }
     }

@@ -37,7 +37,8 @@ impl Layout {
         theirs.last_removed > self.last_removed || self.remaining().any(|it| theirs.is_removed(it))
     }
 
-    /// The group whose log has the metadata, and which gives new groups their numbers: the one with the lowest number. Never assume [`GroupId::FIRST`].
+    /// The group whose log has the metadata, and which gives new groups their numbers: the one with
+    /// the lowest number. Never assume [`GroupId::FIRST`].
     pub fn metadata_group(&self) -> GroupId {
         self.remaining().next().unwrap_or(self.own)
     }
