@@ -1,10 +1,10 @@
 //! Documents in the store: memory limits, versions that others hold, and the commands of CHANGES.
 
-use crate::commands::error;
+use crate::commands::{ChangeMembers, Command, error};
 use crate::store::Writer;
 use crate::testing::replay::values;
 use crate::testing::requests::*;
-use crate::types::{MemoryLimit, Outcome};
+use crate::types::{Level, MemberChange, Members, MemoryLimit, NodeId, Outcome};
 
 /// An array of `count` objects.
 fn rows(count: usize) -> String {
@@ -38,6 +38,36 @@ fn a_short_command_cannot_pass_the_memory_limit() {
     assert_eq!(when_full("JSON.ARRTRIM d . 0 499"), Outcome::Integer(500));
     assert_eq!(when_full("JSON.CLEAR d $..tags"), Outcome::Integer(500));
     assert_eq!(when_full("JSON.DEL d $..s"), Outcome::Integer(500));
+}
+
+#[test]
+fn each_match_counts_as_a_copy_in_a_transaction_from_its_level_on() {
+    // More than the 16 MB of copies that a transaction may always hold.
+    let row = format!(r#"{{"n":1,"on":true,"a":[1],"s":"{}"}}"#, "x".repeat(3_500));
+    let mut writer = Writer::new();
+    run(&mut writer, &format!("JSON.SET d $ [{}]", ["0"; 5_000].join(",")));
+    run(&mut writer, &format!("JSON.SET d $[*] {row}"));
+    let is_refused = |writer: &mut Writer, requests: &str| {
+        let hard = writer.store().stats().memory() + (1 << 20);
+        let transaction = encoded(&format!("{requests}; DEL other"));
+        apply(writer, transaction, MemoryLimit { soft: hard, hard }) == Outcome::OUT_OF_MEMORY
+    };
+    let mut members = Members::founders(&[NodeId(1)]);
+    for (level, counts_matches) in [(Level::BOUNDS, false), (Level::JSON_MATCHES, true)] {
+        members = members.after(&MemberChange::Raise(level)).unwrap();
+        let raise = Command::from(ChangeMembers { members: members.clone() });
+        apply(&mut writer, raise.to_vec(), MemoryLimit::NONE);
+        for requests in [
+            "JSON.NUMINCRBY d $[*].n 1",
+            "JSON.MSET d $[:300].n 3 d $[300:600].n 4",
+            "JSON.TOGGLE d $[:300].on; JSON.ARRAPPEND d $[300:600].a 2",
+        ] {
+            assert_eq!(is_refused(&mut writer, requests), counts_matches, "{level}: {requests}");
+        }
+        // Neither the values that a filter visits count, nor the matches of an earlier command.
+        let few = "JSON.TOGGLE d $[?@.n==3].on; JSON.SET d $[0].on true";
+        assert!(!is_refused(&mut writer, few), "{level}");
+    }
 }
 
 #[test]
