@@ -1,22 +1,26 @@
 //! Rolling upgrades between real programs: nodes of a release, built from the history of this
-//! repository, are replaced one by one under load. Each release takes a minute to build:
+//! repository, are replaced one by one under load. Each release takes minutes to build, once:
+//! `target/tmp/nodesync-COMMIT` keeps its program.
 //!
 //! ```sh
 //! cargo test --test upgrade -- --ignored
 //! ```
+//!
+//! `NODESYNC_RELEASES` may name a folder that has such programs already.
 
 mod common;
+#[path = "common/history.rs"]
+mod history;
 #[path = "common/other_build.rs"]
 mod other_build;
 
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use common::client::{Reply, Resp, ask};
 use common::cluster::{Cluster, Node, run_to_end};
 use common::counting::{Counter, Counting};
-use common::groups::{Groups, LOWER, UPPER};
+use common::groups::{Groups, LOWER, UPPER, key_in};
 use common::{SOON, binary, eventually, shared};
 use nodesync::types::Level;
 use parking_lot::Mutex;
@@ -31,12 +35,16 @@ struct Release {
 }
 
 const FIRST_RELEASE: Release =
-    Release { commit: "d5cb4c7", level: Level::USERS, counters: &[Counter::STRING] };
+    Release { commit: "d5cb4c7", level: Level::USERS, counters: COUNTERS.split_at(1).0 };
+
+const SECOND_RELEASE: Release =
+    Release { commit: "17d770e", level: Level::STREAMS, counters: COUNTERS.split_at(7).0 };
 
 const LAST_RELEASE: Release =
-    Release { commit: "17d770e", level: Level::STREAMS, counters: &COUNTERS_OF_ALL_TYPES };
+    Release { commit: "57783fee", level: Level::RELEASED, counters: COUNTERS };
 
-const COUNTERS_OF_ALL_TYPES: [Counter; 7] = [
+/// In the order of the releases that have brought their types.
+const COUNTERS: &[Counter] = &[
     Counter::STRING,
     Counter { add: &["RPUSH", "KEY", "element"], read: &["LLEN", "KEY"] },
     Counter { add: &["HINCRBY", "KEY", "field", "1"], read: &["HGET", "KEY", "field"] },
@@ -44,6 +52,9 @@ const COUNTERS_OF_ALL_TYPES: [Counter; 7] = [
     Counter { add: &["EVAL", ADD_BY_UNION, "1", "KEY"], read: &["SCARD", "KEY"] },
     Counter { add: &["EVAL", ADD_EXPIRING_FIELD, "1", "KEY"], read: &["HLEN", "KEY"] },
     Counter { add: &["EVAL", ADD_PENDING_ENTRY, "1", "KEY"], read: &["XLEN", "KEY"] },
+    Counter { add: &["EVAL", ADD_IN_DOCUMENT, "1", "KEY"], read: &["JSON.GET", "KEY", ".o.n"] },
+    Counter { add: &["EVAL", ADD_TO_SKETCHES, "1", "KEY"], read: &["BF.CARD", "KEY"] },
+    Counter { add: &["EVAL", ADD_IN_BOTH_GROUPS, "1", "KEY"], read: &["GET", "KEY"] },
 ];
 
 const ADD_BY_UNION: &str = "
@@ -64,6 +75,31 @@ const ADD_PENDING_ENTRY: &str = "
     redis.call('XREADGROUP', 'GROUP', 'group', 'consumer', 'STREAMS', KEYS[1], '>')
     return redis.call('XPENDING', KEYS[1], 'group')[1]";
 
+const ADD_IN_DOCUMENT: &str = r#"
+    redis.call('JSON.SET', KEYS[1], '$', '{"n":0,"o":{"n":0}}', 'NX')
+    redis.call('JSON.NUMINCRBY', KEYS[1], '$..n', 1)
+    return redis.call('JSON.GET', KEYS[1], '.n')"#;
+
+const ADD_TO_SKETCHES: &str = "
+    local key, count = KEYS[1], redis.call('BF.CARD', KEYS[1])
+    if count == 0 then
+        redis.call('BF.RESERVE', key, '1e-12', 100)
+        redis.call('CMS.INITBYDIM', key .. ':counts', 8, 2)
+        redis.call('TOPK.RESERVE', key .. ':top', 3)
+        redis.call('TDIGEST.CREATE', key .. ':digest')
+    end
+    redis.call('BF.ADD', key, count)
+    redis.call('CF.ADD', key .. ':cuckoo', count)
+    redis.call('TOPK.ADD', key .. ':top', count)
+    redis.call('TDIGEST.ADD', key .. ':digest', count)
+    return redis.call('CMS.INCRBY', key .. ':counts', 'item', 1)[1]";
+
+/// The slot of `a` is in the upper half, that of `b` in the lower one.
+const ADD_IN_BOTH_GROUPS: &str = "
+    local count = redis.call('INCR', KEYS[1])
+    assert(redis.call('INCR', '{a}' .. KEYS[1]) == count)
+    return redis.call('INCR', '{b}' .. KEYS[1])";
+
 /// While one node is away, the two others must not take a busy machine for each other's death.
 const FLAGS: [&str; 2] = ["--election-timeout=2000", "--disk-timeout=10000"];
 
@@ -75,18 +111,24 @@ impl Release {
         let _building = BUILDING.lock();
         let commit = self.commit;
         let work = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        let (program, source) = (work.join(format!("nodesync-{commit}")), work.join(commit));
-        if program.exists() {
-            return Some(program);
+        let name = format!("nodesync-{commit}");
+        let (program, source) = (work.join(&name), work.join(commit));
+        let given = std::env::var_os("NODESYNC_RELEASES").map(|dir| Path::new(&dir).join(name));
+        if let Some(built) = given.iter().chain([&program]).find(|path| path.exists()) {
+            return Some(built.clone());
         }
-        if !unpack(commit, &source) {
-            // Past the capture of the test's output.
-            let note = format!("SKIPPED: this clone does not have {commit}\n");
-            io::stderr().write_all(note.as_bytes()).unwrap();
+        if !history::unpack(commit, &[], &source) {
             return None;
         }
         // With today's settings of the profile, the libraries of `cargo test` serve this build too.
-        let settings = ["opt-level=0", "lto='off'", "debug=false", "debug-assertions=false"];
+        // It is never repeated, so an incremental build would only cost time and disk.
+        let settings = [
+            "opt-level=0",
+            "lto='off'",
+            "debug=false",
+            "debug-assertions=false",
+            "incremental=false",
+        ];
         let settings = settings.map(|setting| format!("--config=profile.dev.{setting}"));
         let arguments = settings.each_ref().map(String::as_str);
         let target = other_build::build(&source, &format!("commit-{commit}"), &arguments);
@@ -110,22 +152,66 @@ impl Release {
             cluster.nodes[at].stop();
             start(&mut cluster.nodes[at], program, flags);
             cluster.wait_until_ready();
+            if self.level >= Level::SEARCH {
+                let other =
+                    beside.first().unwrap_or(&cluster.nodes[(at + 1) % cluster.nodes.len()]);
+                // A group without slots writes a checkpoint only after the changes that follow.
+                let before = cluster.nodes[at].resp().info("mark_digest");
+                check_metadata(&cluster.nodes[at], other);
+                check_metadata(other, &cluster.nodes[at]);
+                check_digests(cluster, &before);
+            }
             load.into_iter().for_each(|counting| counting.finish(&cluster.nodes[at]));
         }
     }
 }
 
-/// Writes the source of a commit to a folder. False if the history does not have the commit.
-fn unpack(commit: &str, source: &Path) -> bool {
-    let _ = std::fs::remove_dir_all(source);
-    std::fs::create_dir_all(source).unwrap();
-    let mut git = Command::new("git");
-    git.args(["archive", commit]).current_dir(env!("CARGO_MANIFEST_DIR")).stdout(Stdio::piped());
-    let Ok(mut archive) = git.spawn() else { return false };
-    let mut tar = Command::new("tar");
-    tar.args(["-x", "-C"]).arg(source).stdin(archive.stdout.take().unwrap());
-    let is_unpacked = tar.status().unwrap().success();
-    archive.wait().unwrap().success() && is_unpacked
+/// Changes an index, a user and an eviction policy at one node. The other node must get all three.
+fn check_metadata(writer: &Node, reader: &Node) {
+    let (writer, reader) = (&mut writer.resp(), &mut reader.resp());
+    let round = ask(writer, "INCR round").number().unwrap();
+    let name = format!("round-{round}-");
+    let policy = if round.is_multiple_of(2) { "allkeys-lru" } else { "volatile-lfu" };
+    let [near, far] = [LOWER, UPPER].map(|slots| key_in(slots, &name));
+    for change in [
+        format!("JSON.MSET {near} $ [1,\"x\"] {far} $ [2,\"y\"]"),
+        format!("FT.CREATE {name} ON JSON PREFIX 1 {name} SCHEMA $[0] AS n NUMERIC $[1] AS t TAG"),
+        format!("ACL SETUSER {name} on"),
+        format!("CONFIG SET maxmemory-policy 5:{policy}"),
+    ] {
+        assert_eq!(ask(writer, &change), *"OK", "{change}");
+    }
+    // Groups send each other their parts of each kind of reply in another form.
+    let mut query =
+        |command, rest| words(&ask(reader, format!("{command} {name} {rest}").trim_end()));
+    assert_eq!(query("FT.SEARCH", "* SORTBY n RETURN 1 t"), format!("2 {near} t x {far} t y"));
+    assert_eq!(query("FT.AGGREGATE", "* GROUPBY 0 REDUCE SUM 1 @n AS sum"), "1 sum 3");
+    assert_eq!(query("FT.TAGVALS", "t"), "x y");
+    assert!(query("FT.INFO", "").contains(" num_docs 2 "));
+    ask(reader, "SELECT 5");
+    eventually("the user and the policy have arrived", SOON, || {
+        let has_user = ask(reader, "ACL USERS").items().iter().any(|user| *user == *name);
+        (has_user && reader.info("maxmemory_policy") == policy).then_some(())
+    });
+}
+
+/// The values in a reply, separated by blanks.
+fn words(reply: &Reply) -> String {
+    match reply {
+        Reply::Array(items) => items.iter().map(words).collect::<Vec<_>>().join(" "),
+        Reply::Integer(number) => number.to_string(),
+        Reply::Nil => "nil".into(),
+        other => other.text(),
+    }
+}
+
+/// Waits until old and new programs have the same state at a checkpoint, other than `before`.
+fn check_digests(cluster: &Cluster, before: &str) {
+    let mut clients: Vec<Resp> = cluster.nodes.iter().map(Node::resp).collect();
+    eventually("all members have the same new digest", SOON, || {
+        let digests: Vec<_> = clients.iter_mut().map(|it| it.info("mark_digest")).collect();
+        digests.iter().all(|digest| *digest == digests[0] && *digest != before).then_some(())
+    });
 }
 
 /// Has a node write a snapshot, so that its next program reads both a snapshot and a log.
@@ -179,7 +265,7 @@ fn upgrade_and_go_back(release: &Release, check: fn(&mut Resp, Level)) {
     wait_for_level(&cluster, Level::NEWEST);
     let node = &mut cluster.nodes[0];
     check(&mut node.resp(), Level::NEWEST);
-    Counting::start(node, 2, &COUNTERS_OF_ALL_TYPES).finish(node);
+    Counting::start(node, 2, COUNTERS).finish(node);
     let marked = || {
         let identity = std::fs::read_to_string(node.dir.join("identity")).unwrap();
         identity.starts_with(&format!("format = {}\n", Level::NEWEST.0 + 1)).then_some(())
@@ -223,8 +309,8 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_and_back() {
 
 #[test]
 #[ignore = "long: .ci/nightly"]
-fn a_cluster_of_the_last_release_is_upgraded_node_by_node_and_back() {
-    upgrade_and_go_back(&LAST_RELEASE, |client, level| {
+fn a_cluster_of_the_second_release_is_upgraded_node_by_node_and_back() {
+    upgrade_and_go_back(&SECOND_RELEASE, |client, level| {
         check_width_of_floats(client, level);
         check_search(client, level);
     });
@@ -232,8 +318,35 @@ fn a_cluster_of_the_last_release_is_upgraded_node_by_node_and_back() {
 
 #[test]
 #[ignore = "long: .ci/nightly"]
+fn a_cluster_of_the_last_release_is_upgraded_node_by_node_and_back() {
+    upgrade_and_go_back(&LAST_RELEASE, check_width_of_floats);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn two_groups_of_the_second_release_serve_each_other_while_they_are_upgraded() {
+    upgrade_two_groups(&SECOND_RELEASE);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
 fn two_groups_of_the_last_release_serve_each_other_while_they_are_upgraded() {
-    let release = &LAST_RELEASE;
+    upgrade_two_groups(&LAST_RELEASE);
+}
+
+/// Makes a backup at each group with the tool of this program, which verifies the file.
+fn check_backups(groups: &Groups, program: &Path) {
+    for node in [groups.node(1), groups.node(2)] {
+        let mut backup = Command::new(program);
+        backup.args(["backup", "--node", &node.port.to_string()]);
+        backup.arg(groups.first.scratch.path().join("backup"));
+        let (code, errors) = run_to_end(backup, SOON);
+        assert!(code == Some(0) && errors.contains("of 2 groups"), "{errors}");
+    }
+}
+
+/// Upgrades the second group, then the first one with a way back and for good.
+fn upgrade_two_groups(release: &Release) {
     let Some(old) = release.program() else { return };
     let _shared = shared();
     let mut groups = Groups::new([3, 3], &FLAGS);
@@ -252,6 +365,10 @@ fn two_groups_of_the_last_release_serve_each_other_while_they_are_upgraded() {
     // Group 2 reaches the new level, while group 1 still has the old program.
     release.replace_all(&mut groups.second, &groups.first.nodes[..1], binary(), &[]);
     wait_for_level(&groups.second, Level::NEWEST);
+    if release.level >= Level::TRANSACTIONS {
+        check_backups(&groups, &old);
+        check_backups(&groups, binary());
+    }
     let beside = &groups.second.nodes[..1];
     release.replace_all(&mut groups.first, beside, binary(), &[&release.hold()]);
     // The old program must be able to read all that group 2 has had group 1 write meanwhile.
