@@ -14,6 +14,8 @@ mod commands;
 mod common;
 #[path = "documents/exits.rs"]
 mod exits;
+#[path = "common/history.rs"]
+mod history;
 #[path = "documents/links.rs"]
 mod links;
 #[path = "documents/messages.rs"]
@@ -26,6 +28,8 @@ mod page;
 mod paths;
 #[path = "documents/recipes.rs"]
 mod recipes;
+#[path = "documents/released_recipes.rs"]
+mod released_recipes;
 #[path = "documents/settings.rs"]
 mod settings;
 #[path = "documents/shape.rs"]

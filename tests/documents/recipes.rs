@@ -4,13 +4,15 @@
 //! block, or the command in backquotes, that begins so in the manual. The scenario prepares
 //! what the page assumes and checks what it promises. Scenario and recipes name the manual's
 //! addresses and ports, which are replaced by the test's own.
+//!
+//! `released_recipes.rs` runs the manuals of the releases in the same way.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,10 +20,10 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::assert_none;
-use crate::common::{Port, binary, cache_python_modules, shared};
+use crate::common::{Port, binary, cache_python_modules, shared, skip};
 use crate::page::{Page, files_below, root};
 
-const SCENARIOS: &str = "tests/documents/recipes";
+pub const SCENARIOS: &str = "tests/documents/recipes";
 
 /// The blocks that no scenario runs: page, first words and reason.
 const NOT_RUN: &[(&str, &str, &str)] = &[
@@ -72,9 +74,59 @@ struct Recipe {
     text: String,
 }
 
-fn page_named(name: &str) -> Page {
-    let folder = if name == "README" { "" } else { "docs/" };
-    Page::read(&format!("{folder}{name}.md"))
+/// A manual, and the scenarios that run its recipes.
+pub struct Manual {
+    /// The folder that has its `README.md` and `docs`.
+    pub root: PathBuf,
+    /// The scenarios, and the files that they include.
+    pub scripts: Vec<PathBuf>,
+}
+
+impl Manual {
+    /// The manual of the source in this folder, with the scenarios of that source.
+    pub fn at(root: &Path) -> Manual {
+        Manual { root: root.into(), scripts: scripts_in(&root.join(SCENARIOS)) }
+    }
+
+    pub fn page(&self, name: &str) -> Page {
+        let name = format!("{}{name}.md", if name == "README" { "" } else { "docs/" });
+        Page::new(&name, &fs::read_to_string(self.root.join(&name)).expect(&name))
+    }
+
+    /// Runs a scenario with the test's own addresses, ports and paths.
+    pub fn run_on_loopback(&self, name: &str) {
+        let _shared = shared();
+        let reserved = Port::take_row(NODE_PORTS + 1);
+        let ports: Vec<u16> = reserved.iter().map(|port| port.number).collect();
+        run(self, name, &[], |text| {
+            let text = with_ports(text, &ports);
+            ON_LOOPBACK.iter().fold(text, |text, (from, to)| text.replace(from, to))
+        });
+    }
+
+    /// Requires that a scenario runs each block of these pages, except for those `not_run`.
+    pub fn assert_covers(&self, pages: &[Page], not_run: &[(&str, &str, &str)]) {
+        let mut known = BTreeSet::new();
+        for file in &self.scripts {
+            expand(self, &fs::read_to_string(file).unwrap(), |recipe| {
+                known.insert(recipe);
+                String::new()
+            });
+        }
+        for (page, first_words, reason) in not_run {
+            let is_new = known.insert(find(&self.page(page), first_words));
+            assert!(is_new, "{page}: {first_words} is run, although: {reason}");
+        }
+        let missing: Vec<_> = pages.iter().flat_map(|page| unknown_blocks(page, &known)).collect();
+        assert_none("a block is in no scenario and not in NOT_RUN", &missing);
+    }
+}
+
+/// The files of a folder, sorted.
+pub fn scripts_in(folder: &Path) -> Vec<PathBuf> {
+    let mut files: Vec<_> = fs::read_dir(folder).unwrap().map(|it| it.unwrap().path()).collect();
+    files.sort();
+    files
 }
 
 fn command_blocks(page: &Page) -> Vec<Recipe> {
@@ -89,7 +141,11 @@ fn find(page: &Page, first_words: &str) -> Recipe {
     let spans = page.spans().into_iter();
     let spans = spans.map(|(line, text)| Recipe { page: page.name.clone(), line, text });
     let mut found: Vec<Recipe> = command_blocks(page).into_iter().chain(spans).collect();
-    found.retain(|recipe| recipe.text.trim_start().starts_with(first_words));
+    found.retain(|recipe| {
+        // The first words may go on in the next line.
+        let lines: Vec<&str> = recipe.text.lines().map(str::trim_start).collect();
+        lines.join(" ").starts_with(first_words)
+    });
     if let Some(exact) = found.iter().position(|recipe| recipe.text.trim() == first_words) {
         return found.swap_remove(exact);
     }
@@ -98,7 +154,7 @@ fn find(page: &Page, first_words: &str) -> Recipe {
 }
 
 /// Replaces each `recipe PAGE 'FIRST WORDS'` of a scenario by the command that `call` returns.
-fn expand(scenario: &str, mut call: impl FnMut(Recipe) -> String) -> String {
+fn expand(manual: &Manual, scenario: &str, mut call: impl FnMut(Recipe) -> String) -> String {
     let mut script = String::new();
     for line in scenario.lines() {
         let is_comment = line.trim_start().starts_with('#');
@@ -107,7 +163,7 @@ fn expand(scenario: &str, mut call: impl FnMut(Recipe) -> String) -> String {
                 let (page, quoted) = rest.split_once(' ').expect("first words follow the page");
                 let (quote, rest) = quoted.split_at(1);
                 let (first_words, after) = rest.split_once(quote).expect("they are in quotes");
-                let recipe = find(&page_named(page), first_words);
+                let recipe = find(&manual.page(page), first_words);
                 script.extend([before, &call(recipe), after]);
             }
             None => script += line,
@@ -134,35 +190,35 @@ fn with_ports(text: &str, ports: &[u16]) -> String {
 }
 
 /// Writes a scenario and its recipes into `dir`, all changed by `adapt`.
-fn write_scenario(name: &str, dir: &Path, adapt: impl Fn(&str) -> String) {
+fn write_scenario(manual: &Manual, name: &str, dir: &Path, adapt: impl Fn(&str) -> String) {
     let mut count = 0;
-    for file in files_below(SCENARIOS) {
-        let source = fs::read_to_string(root().join(&file)).unwrap();
+    for file in &manual.scripts {
+        let source = fs::read_to_string(file).unwrap();
         // Expand first: the first words of a recipe are those of the manual.
-        let script = expand(&source, |recipe| {
+        let script = expand(manual, &source, |recipe| {
             // One line may have several commands in backquotes.
             count += 1;
             let file = format!("{}:{}-{count}", recipe.page.replace('/', "-"), recipe.line);
             fs::write(dir.join(&file), adapt(&recipe.text)).unwrap();
             format!("source \"$RECIPES/{file}\"")
         });
-        fs::write(dir.join(Path::new(&file).file_name().unwrap()), adapt(&script)).unwrap();
+        fs::write(dir.join(file.file_name().unwrap()), adapt(&script)).unwrap();
     }
     assert!(dir.join(name).exists(), "there is no scenario {name}");
 }
 
 /// Runs a scenario in a scratch directory, with `wrapper` in front of the shell.
-fn run(name: &str, wrapper: &[&str], adapt: impl Fn(&str) -> String) {
+fn run(manual: &Manual, name: &str, wrapper: &[&str], adapt: impl Fn(&str) -> String) {
     let scratch = tempfile::tempdir().unwrap();
     // In namespaces, the nodes run as another user.
     fs::set_permissions(scratch.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    write_scenario(name, scratch.path(), adapt);
+    write_scenario(manual, name, scratch.path(), adapt);
 
     let (mut output, writer) = io::pipe().unwrap();
     let words = [wrapper, &["bash", name]].concat();
     let mut command = Command::new(words[0]);
     command.args(&words[1..]).current_dir(scratch.path()).process_group(0);
-    command.env("RECIPES", scratch.path()).env("PROGRAM", binary()).env("PROJECT", root());
+    command.env("RECIPES", scratch.path()).env("PROGRAM", binary()).env("PROJECT", &manual.root);
     command.stdin(Stdio::null()).stdout(writer.try_clone().unwrap()).stderr(writer);
     cache_python_modules(&mut command);
     let mut shell = command.spawn().unwrap();
@@ -182,16 +238,12 @@ fn run(name: &str, wrapper: &[&str], adapt: impl Fn(&str) -> String) {
     let _ = shell.kill();
     let (status, output) = (shell.wait().unwrap(), reader.join().unwrap().unwrap());
     assert!(status.success(), "{output}\n{name}: {status}");
-    output.lines().filter(|line| line.starts_with("SKIPPED")).for_each(|line| eprintln!("{line}"));
+    let notice = format!("SKIPPED: {name} needs ");
+    output.lines().filter_map(|line| line.strip_prefix(&notice)).for_each(skip);
 }
 
 fn run_on_loopback(name: &str) {
-    let _shared = shared();
-    let reserved = Port::take_row(NODE_PORTS + 1);
-    let ports: Vec<u16> = reserved.iter().map(|port| port.number).collect();
-    run(name, &[], |text| {
-        ON_LOOPBACK.iter().fold(with_ports(text, &ports), |text, (from, to)| text.replace(from, to))
-    });
+    Manual::at(root()).run_on_loopback(name);
 }
 
 #[test]
@@ -223,11 +275,10 @@ fn three_machines_in_namespaces() {
     let mut probe = Command::new(UNSHARE[0]);
     probe.args(&UNSHARE[1..]).args(["sh", "-c", "ip link add type bridge && nft add table t"]);
     if !probe.status().is_ok_and(|status| status.success()) {
-        eprintln!("SKIPPED: three machines in namespaces need root, iproute2 and nftables");
-        return;
+        return skip("root, iproute2 and nftables");
     }
     let wrapper = [&UNSHARE[..], &["env", "MACHINES=namespaces"]].concat();
-    run("three_machines.sh", &wrapper, str::to_owned);
+    run(&Manual::at(root()), "three_machines.sh", &wrapper, str::to_owned);
 }
 
 #[test]
@@ -295,29 +346,17 @@ fn unknown_blocks(page: &Page, known: &BTreeSet<Recipe>) -> Vec<String> {
 
 #[test]
 fn every_block_is_run_or_has_a_reason() {
-    let mut known = BTreeSet::new();
     let mut callers = fs::read_to_string(root().join("tests/documents/recipes.rs")).unwrap();
     let files = files_below(SCENARIOS);
-    for file in &files {
-        let scenario = fs::read_to_string(root().join(file)).unwrap();
-        callers += &expand(&scenario, |recipe| {
-            known.insert(recipe);
-            String::new()
-        });
-    }
+    callers.extend(files.iter().map(|file| fs::read_to_string(root().join(file)).unwrap()));
     for name in files.iter().filter_map(|file| file.rsplit('/').next()) {
         let is_called = [format!("(\"{name}\""), format!("source \"$RECIPES/{name}\"")];
         assert!(is_called.iter().any(|call| callers.contains(call)), "no test runs {name}");
     }
-    for (page, first_words, reason) in NOT_RUN {
-        let is_new = known.insert(find(&page_named(page), first_words));
-        assert!(is_new, "{page}: {first_words} is run, although: {reason}");
-    }
     let mut covered = Page::all();
     covered
         .retain(|it| it.name == "README.md" || it.name.starts_with("docs/") && it.name != LESSONS);
-    let missing: Vec<_> = covered.iter().flat_map(|page| unknown_blocks(page, &known)).collect();
-    assert_none("a block is in no scenario and not in NOT_RUN", &missing);
+    Manual::at(root()).assert_covers(&covered, NOT_RUN);
 }
 
 #[test]

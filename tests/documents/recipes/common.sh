@@ -75,6 +75,19 @@ up() {
     eventually prints '^Ready' cat up.log
 }
 
+# exchanges_keys COMMAND...: starts a node and a Redis. The command must copy the key of each to the other.
+exchanges_keys() {
+    needs redis-server redis-cli
+    nodesync 5000 &
+    redis-server --port 6379 --bind 127.0.0.1 --save '' &
+    put ours 1
+    eventually prints '^OK$' redis-cli -p 6379 SET theirs 2 EX 900
+    "$@"
+    has theirs 2
+    prints '^[1-9][0-9]*$' nodesync cli TTL theirs
+    prints '^1$' redis-cli -p 6379 GET ours
+}
+
 # The test's user stands for all users.
 sudo() {
     if [[ $1 == -u ]]; then shift 2; fi

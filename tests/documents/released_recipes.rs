@@ -1,0 +1,68 @@
+//! The recipes of each released manual, run against today's program: operators have copied them
+//! into their scripts.
+//!
+//! The manuals come from the history of this repository. Since 57783fee a release brings its own
+//! scenarios. For the pages on operating in earlier ones, they are in `released_recipes/COMMIT`.
+
+use crate::history;
+use crate::page::root;
+use crate::recipes::{Manual, SCENARIOS, scripts_in};
+
+/// The files beside the scenarios that these include.
+const INCLUDED: [&str; 3] = ["common.sh", "early.sh", "namespaces.sh"];
+
+/// The blocks of the early manuals that no scenario runs: page, first words and reason.
+const NOT_RUN: &[(&str, &str, &str)] =
+    &[("security", "nodesync 5000 10", "its peers have one id, which these releases refuse too")];
+
+/// Calls `test` with the manual of a release, unless this clone lacks it.
+fn with_manual(commit: &str, test: impl FnOnce(&Manual)) {
+    let source = tempfile::tempdir().unwrap();
+    let early = root().join("tests/documents/released_recipes");
+    if early.join(commit).exists() {
+        let mut scripts = scripts_in(&early.join(commit));
+        scripts.extend([early.join("early.sh"), root().join(SCENARIOS).join("common.sh")]);
+        if history::unpack(commit, &["docs"], source.path()) {
+            test(&Manual { root: source.path().into(), scripts });
+        }
+    } else if history::unpack(commit, &["README.md", "docs", "packaging", SCENARIOS], source.path())
+    {
+        test(&Manual::at(source.path()));
+    }
+}
+
+fn run_all_scenarios(manual: &Manual) {
+    let names = manual.scripts.iter().map(|path| path.file_name().unwrap().to_str().unwrap());
+    names.filter(|name| !INCLUDED.contains(name)).for_each(|name| manual.run_on_loopback(name));
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn the_manual_of_d5cb4c7() {
+    with_manual("d5cb4c7", run_all_scenarios);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn the_manual_of_17d770e() {
+    with_manual("17d770e", run_all_scenarios);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn the_manual_of_57783fee() {
+    with_manual("57783fee", run_all_scenarios);
+}
+
+#[test]
+fn every_block_for_operators_in_the_early_manuals_is_run_or_has_a_reason() {
+    for (commit, pages) in [
+        ("d5cb4c7", "operations security observability"),
+        ("17d770e", "operations security monitoring configuration recovery sharding"),
+    ] {
+        with_manual(commit, |manual| {
+            let pages: Vec<_> = pages.split(' ').map(|name| manual.page(name)).collect();
+            manual.assert_covers(&pages, NOT_RUN);
+        });
+    }
+}
