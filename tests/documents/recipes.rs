@@ -238,8 +238,10 @@ fn run(manual: &Manual, name: &str, wrapper: &[&str], adapt: impl Fn(&str) -> St
     let _ = shell.kill();
     let (status, output) = (shell.wait().unwrap(), reader.join().unwrap().unwrap());
     assert!(status.success(), "{output}\n{name}: {status}");
-    let notice = format!("SKIPPED: {name} needs ");
-    output.lines().filter_map(|line| line.strip_prefix(&notice)).for_each(skip);
+    // The output is shown only after a failure, so pass on the scenario's notices.
+    for notice in output.lines().filter(|line| line.starts_with("SKIPPED")) {
+        skip(notice.split_once(" needs ").map_or(notice, |(_, missing)| missing));
+    }
 }
 
 fn run_on_loopback(name: &str) {
