@@ -155,6 +155,15 @@ impl Hints {
         self.gather();
     }
 
+    /// Takes only the feature level from a description, if it is of a log that this node knows.
+    pub fn raise_level(&mut self, description: &Description) {
+        if let Some((_, known)) = self.heard.get_mut(&description.report.layout.own)
+            && known.report.group.founding.id == description.report.group.founding.id
+        {
+            known.level = known.level.max(description.level);
+        }
+    }
+
     /// The latest description of a group, and the moment at which it came.
     pub fn heard(&self, group: GroupId) -> Option<&(Now, Description)> {
         self.heard.get(&group)

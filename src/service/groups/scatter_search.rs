@@ -119,18 +119,20 @@ impl ScatterSearch {
             let index = names_index.then(|| query.index().to_vec().into());
             // An eventual session reads its own group without a ReadIndex.
             let is_local = group == cx.hints.own() && !query.is_strong;
-            let found = match cx.hints.level(group) {
-                _ if is_local => definitions(cx.node.store(), index.as_ref()),
-                None => return self.end_round(cx),
-                // Below that level there is no index.
-                Some(level) if level < Level::SEARCH => Body::Definitions(Vec::new()),
-                Some(_) => {
-                    cx.call(group, Call::Definitions(index), purpose, cx.deadline());
-                    self.calls += 1;
-                    return None;
+            let call = match cx.hints.level(group) {
+                _ if is_local => {
+                    let found = definitions(cx.node.store(), index.as_ref());
+                    return self.take(cx, Ok(found));
                 }
+                None => return self.end_round(cx),
+                // A heard level is only a lower bound: the group may have been upgraded, and have
+                // an index by now. Older programs know this call, which reads the current level.
+                Some(level) if level < Level::SEARCH => Call::Metadata,
+                Some(_) => Call::Definitions(index),
             };
-            return self.take(cx, Ok(found));
+            cx.call(group, call, purpose, cx.deadline());
+            self.calls += 1;
+            return None;
         }
         let mut by_group: BTreeMap<_, SlotSet> = BTreeMap::new();
         for (slots, owner) in cx.hints.owners().runs() {
@@ -157,6 +159,12 @@ impl ScatterSearch {
     fn take(&mut self, cx: &mut Context<'_>, ended: Ended) -> Option<Answer> {
         let handler = self.call.row.handler;
         match ended {
+            // At its ReadIndex the group was too old for indexes. The first level proves nothing:
+            // a restored group begins there, with the indexes of its backup.
+            Ok(Body::Description(it)) if (Level::GROUPS..Level::SEARCH).contains(&it.level) => {
+                return self.take(cx, Ok(Body::Definitions(Vec::new())));
+            }
+            Ok(Body::Description(description)) => cx.hints.raise_level(&description),
             Ok(Body::Definitions(names)) if let SearchHandler::Names(list) = handler => {
                 return Some(reply(list(&names)));
             }

@@ -1,10 +1,10 @@
-//! Scripted runs of three groups, for the cases of transactions that a seed seldom draws.
+//! Scripted runs of three groups, for the cases that a seed seldom draws.
 //! `groups/scenarios/` has the scripts.
 
 use clap::ValueEnum;
 
-/// A case of a transaction across groups. It is *in doubt* at a group that has prepared it and has
-/// not learnt the decision.
+/// A case that involves several groups. A transaction is *in doubt* at a group that has prepared it
+/// and has not learnt the decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
     /// A slot with a key in doubt moves only after the decision, and with its write.
@@ -41,6 +41,8 @@ pub enum Scenario {
     Changes,
     /// A group below the feature level takes no part, until it is upgraded.
     FeatureLevels,
+    /// A query finds a new index, although its node has not heard of the metadata group's upgrade.
+    SearchAfterUpgrade,
     /// Locks end soon after the death of the coordinator or of a leader.
     Deaths,
     /// Other keys are served while the decider has no majority, and the locked one waits.

@@ -128,7 +128,8 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         ..drawn.travel
     };
     // No slot moves down a level, so only the first group can stay behind with its keys.
-    let is_held = scenario == Scenario::FeatureLevels && place == 0;
+    let is_held =
+        matches!(scenario, Scenario::FeatureLevels | Scenario::SearchAfterUpgrade) && place == 0;
     Plan {
         nodes: 3,
         founders: 3,

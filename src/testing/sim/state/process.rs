@@ -142,8 +142,8 @@ impl Process {
         writer.want_filled(true);
         if plan.has_search {
             writer.store().indexes().shorten_turns();
-            writer.derive_indexes();
         }
+        writer.derive_indexes();
         let replica = Replica::new(now, settings, recovered, rng, &CommandClassifier);
         Process {
             life,

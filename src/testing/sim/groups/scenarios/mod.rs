@@ -7,11 +7,13 @@
 //! | `keys` | what happens to keys while their transaction is in doubt |
 //! | `failures` | deaths, outages, lost replies and restores |
 //! | `removals` | groups that leave |
+//! | `search` | queries during an upgrade |
 //! | `waits` | clients that wait for elements |
 
 mod failures;
 mod keys;
 mod removals;
+mod search;
 mod stage;
 mod waits;
 
@@ -41,6 +43,7 @@ impl Federation {
             Scenario::LostReply => self.lose_reply_of_commit(),
             Scenario::Changes => self.follow_changes_in_doubt(),
             Scenario::FeatureLevels => self.upgrade_one_group(),
+            Scenario::SearchAfterUpgrade => self.search_after_upgrade(),
             Scenario::Deaths => self.kill_at_each_step(),
             Scenario::DeciderDown => self.take_quorum_of_decider(),
             Scenario::HotKey => self.compete_for_hot_key(),
