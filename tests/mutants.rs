@@ -19,26 +19,16 @@ mod mutant_table;
 mod other_build;
 
 use std::fs;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use nodesync::testing::sim::Features;
 use rustix::process::{Pid, Signal, kill_process};
 
 use mutant_table::MutantTable;
 
-/// A mutant must be found by one of this many seeds. (Figure 8 of the Raft paper is rare.)
-const SEEDS: u64 = 3_000;
-
-/// The search for a mutant begins here if its row has a higher seed.
-const HIGH_SEED: u64 = 1_000_000;
-
-/// Seeds that one search runs together.
-const SEARCH_STEP: usize = 10;
-
-/// A mutant can make a run spin at one moment of virtual time. Its seeds are given up after this.
+/// A mutant can make a run spin at one moment of virtual time. Its seed is given up after this.
 const HUNG_AFTER: Duration = Duration::from_secs(120);
 
 /// The switch, and a `main` that knows only `nodesync sim`, for the copy of the crate.
@@ -114,7 +104,7 @@ fn each_planted_mistake_fits_the_source_and_has_its_row() {
         assert_eq!(found, 1, "tests/mutants/{name}.mutant: its right lines in {file}");
     }
     let names: Vec<&str> = mutants.iter().map(|mutant| mutant.name.as_str()).collect();
-    let listed: Vec<&str> = rows.iter().map(|(name, ..)| name.as_str()).collect();
+    let listed: Vec<&str> = rows.iter().map(|row| row.name.as_str()).collect();
     assert_eq!(names, listed, "the rows of docs/internals/testing.md");
 }
 
@@ -164,11 +154,11 @@ fn with_import(text: &str, import: &str) -> String {
     format!("{}{import}{}", &text[..at], &text[at + 1..])
 }
 
-/// Runs seeds with a mutant: the first seed that breaks an invariant, and the invariant.
-fn broken(program: &Path, mutant: &Mutant, seeds: Range<u64>) -> Option<(u64, String)> {
+/// Runs a seed with a mutant. Returns the invariant that it breaks, if any.
+fn broken(program: &Path, mutant: &Mutant, seed: u64, features: Features) -> Option<String> {
     let (name, groups) = (&mutant.name, &mutant.groups);
     let child = Command::new(program)
-        .args(["sim", "--seeds", &format!("{}..{}", seeds.start, seeds.end - 1)])
+        .args(["sim", "--seeds", &format!("{seed}..{seed}"), "--features", &features.to_string()])
         .args(["--groups", groups])
         .env("NODESYNC_PLANTED", name)
         .stdout(Stdio::piped())
@@ -180,55 +170,30 @@ fn broken(program: &Path, mutant: &Mutant, seeds: Range<u64>) -> Option<(u64, St
     let Ok(output) = end.recv_timeout(HUNG_AFTER) else {
         // SIGTERM would wait for the end of the run.
         kill_process(pid, Signal::KILL).unwrap();
-        eprintln!("{name}, seeds {seeds:?}: no end within {HUNG_AFTER:?}");
+        eprintln!("{name}, seed {seed}: no end within {HUNG_AFTER:?}");
         return None;
     };
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     match output.status.code() {
-        Some(0) => None,
+        // The run has passed, or its history was too hard to decide.
+        Some(0 | 3) => None,
         Some(1) => {
-            let mut lines = text.lines().filter_map(|line| line.strip_prefix("  seed "));
-            let (seed, invariant) = lines.next().and_then(|line| line.split_once(": "))?;
-            Some((seed.parse().ok()?, invariant.to_owned()))
+            let label = format!("  seed {seed}: ");
+            text.lines().find_map(|line| line.strip_prefix(&label)).map(str::to_owned)
         }
-        other => panic!("{name}, seeds {seeds:?}: exit {other:?}: {text}"),
+        other => panic!("{name}, seed {seed}: exit {other:?}: {text}"),
     }
 }
 
 #[test]
 #[ignore = "long: .ci/nightly"]
 fn each_planted_mistake_is_found_by_the_simulator() {
-    let mut table = MutantTable::read("planted");
     let mutants = mutants();
     let program = build(&mutants);
     let unchanged = Command::new(&program).args(["sim", "--seeds", "0..3"]).output().unwrap();
     assert!(unchanged.status.success(), "without a mutant nothing is wrong: {unchanged:?}");
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        let known = std::mem::take(&mut table.rows);
-        for mutant in &mutants {
-            let name = mutant.name.clone();
-            let row = known.iter().find(|(known, ..)| *known == name);
-            let still = row.and_then(|&(_, seed, _)| broken(&program, mutant, seed..seed + 1));
-            // Only high seeds have the second repertoire.
-            let first = row.map_or(0, |(_, seed, _)| seed - seed % HIGH_SEED);
-            let mut steps = (first..first + SEEDS).step_by(SEARCH_STEP);
-            let search = |from| broken(&program, mutant, from..from + SEARCH_STEP as u64);
-            let found = still.or_else(|| steps.find_map(search));
-            let (seed, invariant) = found.unwrap_or_else(|| panic!("no seed finds {name}"));
-            eprintln!("{name}: seed {seed}");
-            table.rows.push((name, seed, invariant));
-        }
-        return table.write();
-    }
-    // A run has one thread, so each processor takes the next row.
-    let rows = Mutex::new(table.rows.into_iter());
-    let work = || {
-        while let Some((name, seed, invariant)) = { rows.lock().next() } {
-            let mutant = mutants.iter().find(|mutant| mutant.name == name).unwrap();
-            let found = broken(&program, mutant, seed..seed + 1);
-            assert_eq!(found, Some((seed, invariant)), "{name}");
-        }
-    };
-    let workers = std::thread::available_parallelism().map_or(2, usize::from);
-    std::thread::scope(|scope| (0..workers).for_each(|_| _ = scope.spawn(work)));
+    MutantTable::read("planted").check(|row, seed| {
+        let mutant = mutants.iter().find(|mutant| mutant.name == row.name).unwrap();
+        broken(&program, mutant, seed, row.features)
+    });
 }

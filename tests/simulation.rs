@@ -9,13 +9,13 @@
 //! A failing seed prints the command that replays it. For longer runs `NODESYNC_SEEDS=1000..4999`
 //! chooses further seeds, and `NODESYNC_SIM_SECONDS=3600` the time for fresh ones. The table in
 //! `docs/internals/testing.md` says which seed catches which mutant; `UPDATE_GOLDENFILES=1`
-//! rewrites it.
+//! finds new seeds for it.
 
 #[path = "common/mutant_table.rs"]
 mod mutant_table;
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -25,35 +25,36 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use nodesync::testing::name_of;
 use nodesync::testing::sim::{
-    Coverage, Mutant, NO_PANIC, Options, Report, Scenario, TraceDetail, run,
+    Coverage, Feature, Features, Mutant, NO_PANIC, Options, Report, Scenario, TraceDetail, run,
 };
 use parking_lot::Mutex;
 
-use mutant_table::MutantTable;
+use mutant_table::{MutantTable, Row};
 
-/// Seeds of the short runs, as many as it takes.
-const SHORT_SEEDS: RangeInclusive<u64> = 0..=19;
+/// Seeds that run until they have taken some paths, as many as it takes.
+const PATH_SEEDS: RangeInclusive<u64> = 0..=19;
 
-/// Seeds of the long runs. Only the high ones use streams and fields that expire, and sixteen of
-/// them in a row have every kind of load.
-const FIXED_SEEDS: [RangeInclusive<u64>; 2] = [0..=3, 1_000_000..=1_000_015];
+/// Seeds of the long runs.
+const FIXED_SEEDS: RangeInclusive<u64> = 0..=15;
 
 /// The seeds after these, for `.ci/nightly`; `NODESYNC_SEEDS` overrides them.
-const FURTHER_SEEDS: [RangeInclusive<u64>; 2] = [4..=199, 1_000_016..=1_000_039];
+const FURTHER_SEEDS: RangeInclusive<u64> = 16..=239;
+
+/// The seeds among which the runs for the pairs of features are chosen.
+const PAIR_SEEDS: RangeInclusive<u64> = 0..=9_999;
+
+/// The most runs that all pairs may need.
+const PAIR_RUNS_MAX: usize = 60;
 
 /// Seed of the short run of two groups.
 const SHORT_GROUP_SEED: u64 = 1;
 
-/// Seeds of the long runs with two and with three groups.
-const GROUP_SEEDS: [(usize, RangeInclusive<u64>); 3] =
-    [(2, 30..=41), (3, 0..=3), (2, 1_000_007..=1_000_007)];
+/// Seeds of the long runs with three groups.
+const THREE_GROUP_SEEDS: RangeInclusive<u64> = 0..=3;
 
 /// Default time for fresh seeds with each number of groups, in seconds; `NODESYNC_SIM_SECONDS`
 /// overrides it.
 const FRESH_SECONDS: u64 = 60;
-
-/// Number of seeds, one of which must catch a deliberate bug.
-const MUTANT_SEEDS: u64 = 1000;
 
 /// Lock that the tests that use all processors take in turn.
 static PROCESSORS: Mutex<()> = Mutex::new(());
@@ -63,11 +64,11 @@ fn from_environment<T: FromStr>(name: &str, default: T) -> T {
     text.parse().unwrap_or_else(|_| panic!("{name} has a wrong value: {text}"))
 }
 
-fn further_seeds() -> Vec<RangeInclusive<u64>> {
-    let Ok(text) = std::env::var("NODESYNC_SEEDS") else { return FURTHER_SEEDS.into() };
+fn further_seeds() -> RangeInclusive<u64> {
+    let Ok(text) = std::env::var("NODESYNC_SEEDS") else { return FURTHER_SEEDS };
     let bounds = text.split_once("..").and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     let (first, last) = bounds.expect("NODESYNC_SEEDS has the form 1000..1999");
-    vec![first..=last]
+    first..=last
 }
 
 /// Runs consecutive seeds from `first` on all processors, while `wanted` holds. Prints the sums of
@@ -91,10 +92,11 @@ fn run_seeds(first: u64, options: &Options, wanted: impl Fn(u64) -> bool + Sync)
     if let Some((seed, violation)) = failures.first_key_value() {
         let lines: String =
             failures.iter().map(|(seed, v)| format!("  {seed}: {}\n", v.invariant)).collect();
-        let flags = format!("--seed {seed} --groups {}", options.groups);
+        let flags =
+            format!("--seed {seed} --groups {} --features {}", options.groups, violation.features);
         panic!(
             "{violation}\n\nfailed seeds:\n{lines}\nreplay the first one:\n  \
-             nodesync sim {flags}\n  cargo run --release -- sim {flags} --shrink"
+             nodesync sim {flags}\n  cargo run --profile optimized -- sim {flags} --shrink"
         );
     }
     let sum = |field: fn(&Report) -> u64| reports.iter().map(field).sum::<u64>();
@@ -121,8 +123,12 @@ fn announce(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-fn short(trouble: Duration) -> Options {
-    Options { trouble, ..Options::default() }
+fn short(trouble: Duration, features: &str) -> Options {
+    Options { trouble, features: Some(features.parse().unwrap()), ..Options::default() }
+}
+
+fn run_seed(seed: u64, options: &Options) -> Report {
+    run_seeds(seed, options, |it| it == seed).remove(0)
 }
 
 /// Words for a path through the service room, and the number of times that a run took it.
@@ -145,210 +151,142 @@ const PATHS: [Path; 12] = [
     ("eventual writes were stamped in parts", |c| c.stamped_in_parts),
 ];
 
+/// Makes short runs with these features, until each has taken effect and all paths were taken.
+fn take_paths(features: &str, paths: &[Path]) {
+    let options = short(Duration::from_secs(2), features);
+    let (mut missed, mut idle) = (paths.to_vec(), options.features.unwrap());
+    for seed in PATH_SEEDS {
+        let Report { coverage, nodes, .. } = run_seed(seed, &options);
+        missed.retain(|(_, count)| count(&coverage) == 0);
+        // A single node replicates nothing.
+        if nodes > 1 {
+            idle = coverage.exercised().iter().fold(idle, Features::without);
+        }
+        if missed.is_empty() && idle == Features::NONE {
+            return;
+        }
+    }
+    let missed: Vec<_> = missed.iter().map(|(path, _)| path).collect();
+    panic!("in no run: {missed:?}; features without effect: {idle}");
+}
+
 #[test]
 fn a_few_short_runs_keep_the_promises_and_take_every_path() {
-    let _alone = PROCESSORS.lock();
-    let (options, mut missed) = (short(Duration::from_secs(2)), PATHS.to_vec());
-    let mut seeds = SHORT_SEEDS.step_by(4);
-    while !missed.is_empty() {
-        let Some(first) = seeds.next() else {
-            panic!("in no run: {:?}", missed.iter().map(|(path, _)| path).collect::<Vec<_>>());
-        };
-        let reports = run_seeds(first, &options, |seed| seed < first + 4);
-        missed.retain(|(_, count)| reports.iter().all(|report| count(&report.coverage) == 0));
-    }
+    take_paths("none", &PATHS);
 }
 
 #[test]
-fn slow_scripts_keep_the_promises_and_get_their_keys() {
-    let _alone = PROCESSORS.lock();
-    let options = short(Duration::from_secs(2));
-    let had_contests = |seed| {
-        let reports = run_seeds(seed, &options, |it| it == seed);
-        reports.iter().any(|it| it.nodes > 1 && it.coverage.scripts > 0)
-    };
-    // A run fails unless its contests are won. They need scripts, which not every seed has.
-    assert!((1_000_011..1_000_200).step_by(16).any(had_contests), "no run had a contest");
+fn slow_scripts_and_functions_keep_the_promises_while_loops_delay_commits() {
+    take_paths("functions,slow-scripts,commit-delays", &[]);
 }
 
 #[test]
-fn scripts_that_are_called_as_functions_keep_the_promises() {
-    let _alone = PROCESSORS.lock();
-    let options = Options { functions: true, ..short(Duration::from_secs(2)) };
-    let has_called = |seed| {
-        run_seeds(seed, &options, |it| it == seed).iter().any(|it| it.coverage.functions > 0)
-    };
-    assert!(SHORT_SEEDS.clone().any(has_called), "no function has moved money");
+fn documents_keep_the_promises_while_memory_is_short_and_caches_evict() {
+    take_paths("json,maxmemory,eviction", &[("a cache was filled", |c| c.cache_fills)]);
 }
-
-#[test]
-fn the_promises_hold_while_loops_delay_commits() {
-    let _alone = PROCESSORS.lock();
-    let options = short(Duration::from_secs(2));
-    let has_delayed = |seed| {
-        let reports = run_seeds(seed, &options, |it| it == seed);
-        reports.iter().any(|it| it.nodes > 1 && it.coverage.delayed > 10)
-    };
-    assert!((11_000_000..11_000_100).step_by(2).any(has_delayed), "no run has delayed requests");
-}
-
-#[test]
-fn the_promises_hold_while_memory_is_short() {
-    let _alone = PROCESSORS.lock();
-    let options = short(Duration::from_secs(2));
-    let is_full = |seed| {
-        run_seeds(seed, &options, |it| it == seed).iter().any(|it| it.coverage.at_memory_limit > 0)
-    };
-    assert!((1_000_014..1_000_100).step_by(16).any(is_full), "no run has reached its limit");
-}
-
-#[test]
-fn the_promises_hold_while_caches_evict() {
-    let _alone = PROCESSORS.lock();
-    let options = short(Duration::from_secs(2));
-    let has_evicted = |seed| {
-        let reports = run_seeds(seed, &options, |it| it == seed);
-        reports.iter().any(|it| it.coverage.evicted > 0 && it.coverage.cache_fills > 0)
-    };
-    assert!((1_000_010..1_000_100).step_by(16).any(has_evicted), "no run has filled a cache");
-}
-
-/// The first of the seeds whose clusters follow a source; every sixteenth is one.
-const FOLLOWING_SEED: u64 = 2_000_009;
 
 #[test]
 fn a_cluster_that_follows_a_source_keeps_the_promises_and_takes_every_path() {
-    let _alone = PROCESSORS.lock();
-    let mut missed: Vec<Path> = vec![
+    let paths: [Path; 4] = [
         ("a source has continued its stream", |c| c.streams_continued),
         ("a whole copy was replaced", |c| c.copied_anew),
         ("a write was refused", |c| c.read_only),
         ("a read has met a full copy", |c| c.loading),
     ];
-    let has_all = (FOLLOWING_SEED..).step_by(16).take(20).any(|seed| {
-        let reports = run_seeds(seed, &short(Duration::from_secs(3)), |it| it == seed);
-        missed.retain(|(_, count)| count(&reports[0].coverage) == 0);
-        missed.is_empty()
-    });
-    assert!(has_all, "in no run: {:?}", missed.iter().map(|(path, _)| path).collect::<Vec<_>>());
-}
-
-#[test]
-#[ignore = "long: .ci/run"]
-fn clusters_that_follow_a_source_keep_the_promises_for_fixed_seeds() {
-    let seeds = (FOLLOWING_SEED..).step_by(16).take(12);
-    run_ranges(&seeds.map(|seed| seed..=seed).collect::<Vec<_>>());
-}
-
-/// The first of the seeds whose clients use JSON documents and sketches; every eighth is one.
-const DOCUMENT_SEED: u64 = 8_000_005;
-
-/// Runs this many seeds with documents.
-fn run_with_documents(count: usize, options: &Options) -> Vec<Report> {
-    let _alone = PROCESSORS.lock();
-    let seeds = (DOCUMENT_SEED..).step_by(8).take(count);
-    seeds.flat_map(|seed| run_seeds(seed, options, |it| it == seed)).collect()
-}
-
-#[test]
-fn documents_and_sketches_keep_the_promises() {
-    let reports = run_with_documents(2, &short(Duration::from_secs(2)));
-    assert!(reports.iter().any(|it| it.coverage.documents > 0), "no document was used");
-}
-
-#[test]
-#[ignore = "long: .ci/run"]
-fn documents_and_sketches_keep_the_promises_in_snapshots_and_moves() {
-    let reports = run_with_documents(6, &Options::default());
-    assert!(reports.iter().any(|it| it.coverage.documents > 0 && it.restored > 0));
-    let has_moved = |it: &Report| it.coverage.groups.0.contains_key("portions owned with keys");
-    let reports = run_with_documents(3, &of_groups(2, Options::default()));
-    assert!(reports.iter().any(|it| it.coverage.documents > 0 && has_moved(it)));
-}
-
-/// The first of the seeds whose clients search. With one group every third also flushes.
-const SEARCH_SEED: u64 = 9_000_000;
-
-/// Runs seeds with search until they have taken all these paths.
-fn search_until(mut missed: Vec<Path>, options: &Options) {
-    let _alone = PROCESSORS.lock();
-    let has_all = (SEARCH_SEED..).step_by(2).take(10).any(|first| {
-        let reports = run_seeds(first, options, |seed| seed < first + 2);
-        missed.retain(|(_, count)| reports.iter().all(|report| count(&report.coverage) == 0));
-        missed.is_empty()
-    });
-    assert!(has_all, "in no run: {:?}", missed.iter().map(|(path, _)| path).collect::<Vec<_>>());
+    take_paths("replicaof", &paths);
 }
 
 #[test]
 fn indexes_equal_the_data_and_queries_wait_for_builds() {
-    let paths: Vec<Path> = vec![
+    let paths: [Path; 2] = [
         ("an index was compared", |c| c.indexes_compared),
         ("a query has waited", |c| c.queries_parked),
-        ("a query has found documents", |c| c.documents_found),
     ];
-    search_until(paths, &short(Duration::from_secs(1)));
+    take_paths("search", &paths);
+}
+
+/// All pairs of these features, and each feature alone.
+fn pairs_of(features: Features) -> BTreeSet<Features> {
+    let pairs_with = |one| features.iter().map(move |other| Features::from_iter([one, other]));
+    features.iter().flat_map(pairs_with).collect()
+}
+
+/// The pairs that a cluster of this many groups can have.
+fn allowed_pairs(groups: usize) -> BTreeSet<Features> {
+    let mut pairs = pairs_of(Feature::value_variants().iter().copied().collect());
+    pairs.retain(|pair| pair.check(groups).is_ok());
+    pairs
+}
+
+#[test]
+fn low_and_high_seeds_draw_exactly_the_allowed_pairs() {
+    for (groups, first) in [(1, 0), (2, 0), (1, 1 << 40)] {
+        let options = of_groups(groups, Options::default());
+        let drawn = (first..first + 1_000).flat_map(|seed| pairs_of(options.features_of(seed)));
+        assert_eq!(drawn.collect::<BTreeSet<_>>(), allowed_pairs(groups), "from seed {first}");
+    }
+}
+
+/// Runs seeds until both features of each allowed pair have taken effect in one run, and each
+/// feature in a run that `has_transferred` its state. The next seed is always the one that draws
+/// most of the missing pairs. Returns the reports.
+fn exercise_pairs(groups: usize, has_transferred: fn(&Report) -> bool) -> Vec<Report> {
+    let (options, mut missing) = (of_groups(groups, Options::default()), allowed_pairs(groups));
+    let mut seeds: BTreeMap<_, _> =
+        PAIR_SEEDS.map(|it| (it, pairs_of(options.features_of(it)))).collect();
+    let mut reports = Vec::new();
+    while !missing.is_empty() {
+        assert!(reports.len() < PAIR_RUNS_MAX, "never exercised in one run: {missing:#?}");
+        // Among equals the seed with the fewest features wins: others take a share of the requests.
+        let rank =
+            |drawn: &BTreeSet<_>| (Reverse(drawn.intersection(&missing).count()), drawn.len());
+        let seed = *seeds.iter().min_by_key(|(_, drawn)| rank(drawn)).unwrap().0;
+        seeds.remove(&seed);
+        let report = run_seed(seed, &options);
+        let mut exercised = pairs_of(report.coverage.exercised());
+        exercised.retain(|pair| pair.iter().count() == 2 || has_transferred(&report));
+        missing = &missing - &exercised;
+        reports.push(report);
+    }
+    reports
 }
 
 #[test]
 #[ignore = "long: .ci/run"]
-fn indexes_equal_the_data_in_snapshots_and_moves() {
-    let _alone = PROCESSORS.lock();
-    let reports = run_seeds(SEARCH_SEED, &Options::default(), |seed| seed < SEARCH_SEED + 4);
-    assert!(reports.iter().any(|it| it.coverage.documents_found > 0 && it.restored > 0));
-    let options = of_groups(2, Options::default());
-    let reports = run_seeds(SEARCH_SEED, &options, |seed| seed < SEARCH_SEED + 2);
-    let paths = ["portions owned with keys", "queries that found documents"];
-    assert!(
-        reports.iter().any(|it| paths.iter().all(|path| it.coverage.groups.0.contains_key(path)))
-    );
+fn one_group_exercises_every_pair_of_features_and_each_beside_snapshots() {
+    exercise_pairs(1, |report| report.restored > 0);
 }
 
-fn run_ranges(ranges: &[RangeInclusive<u64>]) {
+fn run_range(seeds: RangeInclusive<u64>, groups: usize) -> Vec<Report> {
     let _alone = PROCESSORS.lock();
-    for seeds in ranges {
-        run_seeds(*seeds.start(), &Options::default(), |seed| seed <= *seeds.end());
-    }
+    run_seeds(*seeds.start(), &of_groups(groups, Options::default()), |it| seeds.contains(&it))
 }
 
 #[test]
 #[ignore = "long: .ci/run"]
 fn the_promises_hold_for_fixed_seeds() {
-    run_ranges(&FIXED_SEEDS);
+    run_range(FIXED_SEEDS, 1);
 }
 
 #[test]
 #[ignore = "long: .ci/nightly"]
 fn the_promises_hold_for_further_seeds() {
-    run_ranges(&further_seeds());
+    run_range(further_seeds(), 1);
 }
 
 #[test]
 #[ignore = "long: .ci/run"]
 fn seeds_that_have_failed_pass() {
-    let of_one = [1_000_255, 316_373_766, 2_779_471_550].map(|seed| (1, seed));
-    let of_two = [
-        9,
-        23,
-        36,
-        2_000_207,
-        3_001_247,
-        3_001_257,
-        6_001_587,
-        6_001_988,
-        6_003_696,
-        7_001_630,
-        7_005_720,
-        1_568_632_428,
-        1_568_633_017,
-        1_837_026_142,
-        2_621_228_288,
-    ]
-    .map(|seed| (2, seed));
-    let of_three = [176, 286, 3_002_653, 5_017_600, 6_002_615, 1_440_705_779, 1_440_709_392]
-        .map(|seed| (3, seed));
-    for (groups, seed) in of_one.into_iter().chain(of_two).chain(of_three) {
-        run_seeds(seed, &of_groups(groups, Options::default()), |it| it == seed);
+    for line in include_str!("simulation_finds.txt").lines().filter(|it| !it.starts_with('#')) {
+        let (seed, groups, features) = match line.split(' ').collect::<Vec<_>>()[..] {
+            ["--seed", seed, "--features", features] => (seed, "1", features),
+            ["--seed", seed, "--groups", groups, "--features", features] => {
+                (seed, groups, features)
+            }
+            _ => panic!("a find has a seed, perhaps groups, and features: {line}"),
+        };
+        let options = Options { features: Some(features.parse().unwrap()), ..Options::default() };
+        run_seed(seed.parse().unwrap(), &of_groups(groups.parse().unwrap(), options));
     }
 }
 
@@ -398,7 +336,7 @@ fn of_groups(groups: usize, options: Options) -> Options {
 
 #[test]
 fn a_short_run_of_two_groups_moves_keys_and_replays_exactly() {
-    let options = of_groups(2, short(Duration::ZERO));
+    let options = of_groups(2, short(Duration::ZERO, "cluster-feed"));
     let report = || run(SHORT_GROUP_SEED, &options).unwrap_or_else(|broken| panic!("{broken}"));
     let first = report();
     assert!(first.coverage.groups.0.contains_key("portions owned with keys"), "{first:?}");
@@ -407,15 +345,16 @@ fn a_short_run_of_two_groups_moves_keys_and_replays_exactly() {
 
 #[test]
 #[ignore = "long: .ci/run"]
-fn runs_of_several_groups_keep_the_promises_and_take_every_path() {
-    let _alone = PROCESSORS.lock();
+fn several_groups_exercise_every_pair_of_features_and_take_every_path() {
+    let has_moved = |it: &Report| it.coverage.groups.0.contains_key("portions owned with keys");
+    let reports = [exercise_pairs(2, has_moved), run_range(THREE_GROUP_SEEDS, 3)].concat();
+    let further = PATH_SEEDS.map(|seed| run_seed(seed, &of_groups(2, Options::default())));
     let mut missed = GROUP_PATHS.to_vec();
-    for (groups, seeds) in GROUP_SEEDS {
-        let options = of_groups(groups, Options::default());
-        let reports = run_seeds(*seeds.start(), &options, |seed| seeds.contains(&seed));
-        missed.retain(|path| !reports.iter().any(|it| it.coverage.groups.0.contains_key(path)));
-    }
-    assert!(missed.is_empty(), "in no run: {missed:?}");
+    let has_all = reports.into_iter().chain(further).any(|report| {
+        missed.retain(|path| !report.coverage.groups.0.contains_key(path));
+        missed.is_empty()
+    });
+    assert!(has_all, "in no run: {missed:?}");
 }
 
 /// Plays each scenario with these seeds; `NODESYNC_SCENARIOS=move,flush` chooses some.
@@ -438,7 +377,7 @@ fn play_scenarios(seeds: RangeInclusive<u64>) {
 
 #[test]
 #[ignore = "long: .ci/run"]
-fn each_scenario_of_a_transaction_has_its_result() {
+fn each_scenario_has_its_result() {
     play_scenarios(0..=0);
 }
 
@@ -452,7 +391,7 @@ fn each_scenario_has_its_result_for_further_seeds() {
 #[ignore = "long: .ci/run"]
 fn a_node_keeps_its_turn_while_another_one_pops() {
     let options = Options { scenario: Some(Scenario::WaitOrder), ..Options::default() };
-    run_seeds(15, &options, |seed| seed == 15);
+    run_seed(15, &options);
 }
 
 #[test]
@@ -464,13 +403,11 @@ fn a_group_that_reports_no_element_is_found() {
 }
 
 #[test]
-fn a_seed_replays_exactly() {
-    let options = short(Duration::from_millis(500));
-    let hashes = || -> Vec<_> {
-        (0..3).map(|seed| run(seed, &options).map(|report| report.trace_hash).ok()).collect()
-    };
-    let first = hashes();
-    assert_eq!(first, hashes());
+fn a_seed_replays_exactly_with_its_features_named() {
+    let options = Options { trouble: Duration::from_millis(500), ..Options::default() };
+    let hash = |seed, features| run_seed(seed, &Options { features, ..options.clone() }).trace_hash;
+    let first = [0, 1, 2].map(|seed| hash(seed, None));
+    assert_eq!(first, [0, 1, 2].map(|seed| hash(seed, Some(options.features_of(seed)))));
     assert!(first.windows(2).all(|pair| pair[0] != pair[1]));
 }
 
@@ -483,7 +420,8 @@ fn a_panic_is_a_violation_of_its_seed() {
 }
 
 /// Invariant that a deliberate bug breaks with this seed, if any.
-fn broken_by(mutant: Mutant, seed: u64) -> Option<&'static str> {
+fn broken_by(row: &Row, seed: u64) -> Option<String> {
+    let mutant = Mutant::from_str(&row.name, false).unwrap();
     // Few seeds draw the cases in which these bugs show.
     let scenario = match mutant {
         Mutant::AbortByTimeOut => Some(Scenario::Snapshots),
@@ -493,46 +431,17 @@ fn broken_by(mutant: Mutant, seed: u64) -> Option<&'static str> {
         _ => None,
     };
     let (mutant, trace) = (Some(mutant), TraceDetail::Last(0));
-    let options = Options { mutant, scenario, trace, ..Options::default() };
-    run(seed, &options).err().map(|violation| violation.invariant)
-}
-
-/// Finds the lowest seed that catches each mutant, and rewrites the table.
-fn write_table(mut table: MutantTable) {
-    table.rows.clear();
-    let mut missed = Vec::new();
-    for &mutant in Mutant::value_variants() {
-        let name = name_of(mutant);
-        let found = (0..MUTANT_SEEDS).find_map(|seed| Some((seed, broken_by(mutant, seed)?)));
-        match found {
-            Some((seed, how)) => table.rows.push((name, seed, how.to_owned())),
-            None => missed.push(name),
-        }
-    }
-    table.write();
-    assert!(missed.is_empty(), "not found within {MUTANT_SEEDS} seeds: {missed:?}");
+    let features = Some(row.features);
+    let options = Options { mutant, scenario, trace, features, ..Options::default() };
+    run(seed, &options).err().map(|violation| violation.invariant.to_owned())
 }
 
 #[test]
 #[ignore = "long: .ci/run"]
 fn every_mutant_is_found() {
     let table = MutantTable::read("mutants");
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        return write_table(table);
-    }
-    let rows = table.rows.into_iter().map(|(name, seed, invariant)| (name, (seed, invariant)));
-    let (mut rows, mut wrong) = (rows.collect::<BTreeMap<_, _>>(), String::new());
-    for &mutant in Mutant::value_variants() {
-        let name = name_of(mutant);
-        let Some((seed, invariant)) = rows.remove(&name) else {
-            writeln!(wrong, "  {name}: no row").unwrap();
-            continue;
-        };
-        let found = broken_by(mutant, seed);
-        if found != Some(&invariant) || seed >= MUTANT_SEEDS {
-            writeln!(wrong, "  {name}: seed {seed} breaks {found:?}, not {invariant:?}").unwrap();
-        }
-    }
-    rows.keys().for_each(|name| writeln!(wrong, "  {name}: no such mutant").unwrap());
-    assert!(wrong.is_empty(), "UPDATE_GOLDENFILES=1 finds other seeds:\n{wrong}");
+    let names: Vec<_> = Mutant::value_variants().iter().copied().map(name_of).collect();
+    let listed: Vec<_> = table.rows.iter().map(|row| row.name.clone()).collect();
+    assert_eq!(names, listed, "the rows of docs/internals/testing.md");
+    table.check(broken_by);
 }

@@ -1,19 +1,33 @@
-//! The tables of mutants in docs/internals/testing.md: for each mutant the seed that catches it,
+//! The tables of mutants in docs/internals/testing.md: for each mutant the run that catches it,
 //! and the invariant that it breaks there. Two test binaries have one each.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const HEAD: &str = "| mutant | seed | invariant |\n|---|---|---|\n";
+use nodesync::testing::sim::Features;
+use parking_lot::Mutex;
+
+const HEAD: &str = "| mutant | seed | features | invariant |\n|---|---|---|---|\n";
+
+/// One of this many seeds must catch a mutant. (Figure 8 of the Raft paper is rare.)
+const SEEDS: u64 = 3_000;
+
+/// A mutant, and the run in which it breaks its invariant.
+#[derive(Debug)]
+pub struct Row {
+    pub name: String,
+    pub seed: u64,
+    pub features: Features,
+    invariant: String,
+}
 
 /// One table, with the rest of its document.
 pub struct MutantTable {
     path: PathBuf,
     before: String,
     behind: String,
-    /// Name, seed and invariant of each row.
-    pub rows: Vec<(String, u64, String)>,
+    pub rows: Vec<Row>,
 }
 
 impl MutantTable {
@@ -33,18 +47,57 @@ impl MutantTable {
         MutantTable { path, before, behind, rows: table.lines().map(row).collect() }
     }
 
+    /// Checks that each mutant breaks its invariant. `broken` runs a row at a seed and returns the
+    /// invariant that has failed. `UPDATE_GOLDENFILES=1` finds another seed for a row that needs
+    /// one, but never accepts another invariant.
+    ///
+    /// # Panics
+    /// If a mutant does not break its invariant.
+    pub fn check(mut self, broken: impl Fn(&Row, u64) -> Option<String> + Sync) {
+        let may_update = std::env::var_os("UPDATE_GOLDENFILES").is_some();
+        let other_seeds = 0..if may_update { SEEDS } else { 0 };
+        let (rows, missed) = (Mutex::new(self.rows.iter_mut()), Mutex::new(Vec::new()));
+        // A run has one thread, so each processor takes the next row.
+        let work = || {
+            while let Some(row) = { rows.lock().next() } {
+                let mut seeds = [row.seed].into_iter().chain(other_seeds.clone());
+                match seeds.find(|seed| broken(row, *seed).as_ref() == Some(&row.invariant)) {
+                    Some(seed) => row.seed = seed,
+                    None => missed.lock().push(format!("{row:?}")),
+                }
+            }
+        };
+        let workers = std::thread::available_parallelism().map_or(2, usize::from);
+        std::thread::scope(|scope| (0..workers).for_each(|_| _ = scope.spawn(work)));
+        if may_update {
+            self.write();
+        }
+        let missed = missed.into_inner().join("\n");
+        assert!(
+            missed.is_empty(),
+            "not caught (UPDATE_GOLDENFILES=1 tries other seeds):\n{missed}"
+        );
+    }
+
     /// Writes the document with its rows as they are now.
-    pub fn write(&self) {
+    fn write(&self) {
         let mut rows = String::new();
-        for (name, seed, invariant) in &self.rows {
-            writeln!(rows, "| `{name}` | {seed} | {invariant} |").unwrap();
+        for Row { name, seed, features, invariant } in &self.rows {
+            writeln!(rows, "| `{name}` | {seed} | {features} | {invariant} |").unwrap();
         }
         fs::write(&self.path, [self.before.as_str(), &rows, &self.behind].concat()).unwrap();
     }
 }
 
-fn row(line: &str) -> (String, u64, String) {
+fn row(line: &str) -> Row {
     let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-    let [mutant, seed, invariant] = cells[..] else { panic!("no row of three cells: {line}") };
-    (mutant.trim_matches('`').to_owned(), seed.parse().unwrap(), invariant.to_owned())
+    let [mutant, seed, features, invariant] = cells[..] else {
+        panic!("no row of four cells: {line}")
+    };
+    Row {
+        name: mutant.trim_matches('`').to_owned(),
+        seed: seed.parse().unwrap(),
+        features: features.parse().unwrap(),
+        invariant: invariant.to_owned(),
+    }
 }

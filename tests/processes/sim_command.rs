@@ -8,6 +8,7 @@ use std::path::Path;
 
 use crate::common::tool::{command, run, wait};
 use crate::common::{SOON, eventually, shared};
+use nodesync::testing::sim::Options;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Rest of the line that begins with `label`.
@@ -69,7 +70,7 @@ fn the_summary_names_fresh_seeds() {
 fn a_trace_shows_the_requested_detail() {
     let _shared = shared();
     let pages = ["", "--trace", "--trace=all"]
-        .map(|words| run(&format!("sim --seed 3 --steps 2000 {words}")).1);
+        .map(|words| run(&format!("sim --seed 3 --features none --steps 2000 {words}")).1);
     let lines = |page: &String| page.lines().count();
     assert!(lines(&pages[0]) < lines(&pages[1]) && lines(&pages[1]) < lines(&pages[2]));
     assert!(pages[1].contains("FAULT") && !pages[1].contains(" hears "), "{}", pages[1]);
@@ -87,7 +88,7 @@ fn a_diagram_goes_to_standard_output_or_into_a_file() {
     let _shared = shared();
     let scratch = tempfile::tempdir().unwrap();
     let file = scratch.path().join("run.svg");
-    let line = "sim --seed 3 --nodes 3 --steps 500 --trace=svg";
+    let line = "sim --seed 3 --features none --nodes 3 --steps 500 --trace=svg";
     let (code, page, lines) = run(line);
     assert_eq!((code, lines.as_str()), (Some(0), ""));
     assert!(page.starts_with("<svg ") && page.ends_with("</svg>\n"), "{page}");
@@ -95,7 +96,8 @@ fn a_diagram_goes_to_standard_output_or_into_a_file() {
     assert_eq!(run(&format!("{line} --out {}", file.display())), silent);
     assert_eq!(std::fs::read_to_string(&file).unwrap(), page);
     // A violation is at the end of its run, so that is the part that is drawn.
-    let (code, page, lines) = run("sim --seed 0 --nodes 3 --mutant ack-before-sync --trace=svg");
+    let (code, page, lines) =
+        run("sim --seed 0 --features none --nodes 3 --mutant ack-before-sync --trace=svg");
     assert_eq!(code, Some(1), "{lines}");
     let broken_ms = lines.lines().find_map(|line| line.split_once(" ms  BROKEN: ")).unwrap().0;
     let shown = format!(" to {:.2} ms; time runs down", broken_ms.trim().parse::<f64>().unwrap());
@@ -111,7 +113,7 @@ fn options_change_the_run() {
         .into_iter()
         .chain(["--steps 500".into()])
         .map(|words| {
-            let (code, page, lines) = run(&format!("sim --seed 3 {words}"));
+            let (code, page, lines) = run(&format!("sim --seed 3 --features none {words}"));
             assert_eq!(code, Some(0), "{words}: {page}{lines}");
             after(&page, "trace hash").to_owned()
         });
@@ -119,7 +121,7 @@ fn options_change_the_run() {
     for (at, hash) in hashes.iter().enumerate() {
         assert!(!hashes[..at].contains(hash), "{hashes:?}");
     }
-    let (_, page, _) = run("sim --seed 3 --steps 500 --only none");
+    let (_, page, _) = run("sim --seed 3 --features none --steps 500 --only none");
     assert_eq!(after(&page, "faults"), "0");
 }
 
@@ -139,6 +141,10 @@ fn mistakes_on_the_command_line_are_named() {
         ("--seed 1 --only 1,x", "none"),
         ("--seed 1 --trace=more", "more"),
         ("--seed 1 --mutant nobody", "nobody"),
+        ("--seed 1 --features json,xml", "\"xml\" is no feature"),
+        ("--seed 1 --features removals", "--groups 2"),
+        ("--seed 1 --features replicaof --groups 2", "a single group"),
+        ("--seed 1 --features replicaof,eviction", "never evicts"),
         ("--seed 1 --jobs 0", "0"),
         ("--seeds 1..2 --trace=svg", "--seed"),
         ("--seed 1 --out run.svg", "--trace=svg"),
@@ -171,7 +177,9 @@ fn a_violation_names_the_command_that_reproduces_it() {
     assert!(lowest.ends_with(&broken), "{lowest}");
     assert!(page.contains("VIOLATION: ") && page.contains("struck before"), "{page}");
     let seed = lowest.trim_start_matches("  seed ").split(':').next().unwrap();
-    assert_eq!(again, format!("sim --seed {seed} --nodes 3 --mutant ack-before-sync"));
+    let features = Options::default().features_of(seed.parse().unwrap());
+    let flags = format!("--seed {seed} --features {features} --nodes 3");
+    assert_eq!(again, format!("sim {flags} --mutant ack-before-sync"));
     let second = violation(&again);
     assert_eq!((second.1, second.2), (broken, again));
 }
@@ -185,8 +193,8 @@ fn shrinking_makes_a_violation_smaller() {
         line.split(' ').nth_back(1).unwrap().parse().unwrap()
     };
     // A violation after few steps: each attempt takes moments.
-    let large = violation("sim --seeds 2..3 --mutant heard-twice");
-    let small = violation("sim --seeds 2..3 --mutant heard-twice --shrink");
+    let large = violation("sim --seeds 2..3 --features none --mutant heard-twice");
+    let small = violation("sim --seeds 2..3 --features none --mutant heard-twice --shrink");
     assert_eq!(small.1, large.1);
     // The printed command contains the options that make the run smaller.
     assert!(small.2.starts_with(&large.2[..8]) && small.2.len() > large.2.len(), "{}", small.2);

@@ -8,6 +8,8 @@
 //! for event, on every machine; [`Report::trace_hash`] proves it. So no code here reads a real
 //! clock, and none lets the order of a hash table decide anything.
 //!
+//! A seed also draws the [`Feature`]s of its run, unless [`Options::features`] names them.
+//!
 //! A run has three acts.
 //!
 //! 1. **Trouble.** Clients work while faults strike.
@@ -26,11 +28,12 @@
 //!
 //! | layer | module | content |
 //! |---|---|---|
-//! | choices | `faults`, `mutant` | the kinds of faults; deliberate bugs |
-//! | | `scenario` | the cases of transactions that scripted runs play |
+//! | base | `trace` | the events of a run, as a hash and as lines |
+//! | choices | `features` | optional workloads and modes, each drawn from its own generator |
+//! | | `faults`, `mutant` | the kinds of faults; deliberate bugs |
+//! | | `scenario` | the rare cases that scripted runs play |
 //! | | `options`, `plan` | the choices of the caller; sizes, timings and limits that a seed draws |
-//! | state | `trace` | the events of a run, as a hash and as lines |
-//! | | `state/` | processes, disks, links, clients, events, and the facts that checks remember |
+//! | state | `state/` | processes, disks, links, clients, events, and the memory of the checks |
 //! | results | `words`, `recording` | events as phrases, and as values for a diagram |
 //! | | `report` | the result of a run |
 //! | world | `world` | `World`: all of the above, virtual time, the event queue |
@@ -120,6 +123,7 @@ mod checks;
 mod clients;
 mod dispatch;
 mod faults;
+mod features;
 mod groups;
 mod mutant;
 mod nemesis;
@@ -137,6 +141,7 @@ mod words;
 mod world;
 
 pub use faults::{Fault, Struck};
+pub use features::{Feature, Features};
 pub use mutant::Mutant;
 pub use options::{Options, TraceDetail};
 pub use recording::{Commit, Incident, Purpose, Recording, RoleChange, SentMessage};

@@ -3,6 +3,8 @@
 
 use clap::ValueEnum;
 
+use crate::testing::sim::features::Feature;
+
 /// A promise that is broken on purpose. Those of several groups come last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Mutant {
@@ -92,5 +94,16 @@ impl Mutant {
     /// True if only a cluster of several groups has this bug.
     pub fn needs_groups(self) -> bool {
         self >= Mutant::ServedByTimeOut
+    }
+
+    /// The feature without which this bug cannot show. Every run with the mutant has it.
+    pub fn needed_feature(self) -> Option<Feature> {
+        match self {
+            Mutant::RewrittenKeyEvicted => Some(Feature::Eviction),
+            Mutant::OffsetIgnored => Some(Feature::Replicaof),
+            Mutant::WildcardTakesFirst => Some(Feature::Json),
+            Mutant::ArrivalNotAwaited => Some(Feature::ClusterFeed),
+            _ => None,
+        }
     }
 }

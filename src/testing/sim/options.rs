@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::testing::sim::faults::Fault;
+use crate::testing::sim::features::Features;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::scenario::Scenario;
 
@@ -20,8 +21,8 @@ pub struct Options {
     pub scenario: Option<Scenario>,
     /// The events that a run writes into its trace.
     pub trace: TraceDetail,
-    /// True if clients call their scripts as functions. Some seeds do so in any case.
-    pub functions: bool,
+    /// The features of the run; `None`: the seed draws them, unless a scenario is played.
+    pub features: Option<Features>,
     /// The number of nodes; `None`: the seed decides.
     pub nodes: Option<usize>,
     /// The trouble ends after this many events.
@@ -44,7 +45,7 @@ impl Default for Options {
             mutant: None,
             scenario: None,
             trace: TraceDetail::Last(200),
-            functions: false,
+            features: None,
             nodes: None,
             steps: None,
             without: BTreeSet::new(),
@@ -52,6 +53,33 @@ impl Default for Options {
             gentle: false,
             strong_only: false,
         }
+    }
+}
+
+impl Options {
+    /// The number of groups that a run really has.
+    pub fn group_count(&self) -> usize {
+        match (self.scenario, self.mutant) {
+            (Some(_), _) => 3,
+            (_, Some(mutant)) if mutant.needs_groups() => self.groups.max(2),
+            _ => self.groups,
+        }
+    }
+
+    /// The features that every run has: the named ones, and the one that the mutant needs.
+    fn fixed_features(&self) -> Features {
+        let named = self.features.unwrap_or_default();
+        let needed = self.mutant.and_then(Mutant::needed_feature).map(|it| named.with(it));
+        // A mutant has no effect in a run that cannot have its feature.
+        needed.filter(|all| all.check(self.group_count()).is_ok()).unwrap_or(named)
+    }
+
+    /// The features that the run of `seed` has.
+    pub fn features_of(&self, seed: u64) -> Features {
+        if self.features.is_some() || self.scenario.is_some() {
+            return self.fixed_features();
+        }
+        self.fixed_features().with_drawn(seed, self.group_count())
     }
 }
 

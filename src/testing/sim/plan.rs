@@ -3,56 +3,28 @@
 
 use std::time::Duration;
 
-use crate::clock::Now;
 use crate::protocol::Limits;
 use crate::replica::Settings;
 use crate::replica::progress::Window;
 use crate::rng::Rng;
 use crate::testing::sim::faults::{self, Fault};
+use crate::testing::sim::features::{Feature, Features};
 use crate::testing::sim::options::Options;
 use crate::types::{Level, NodeId};
 
-/// True if the clients of this seed also use the commands of feature level 7. Tests and documents
-/// name lower seeds, whose runs must stay as they are.
-pub fn has_second_repertoire(seed: u64) -> bool {
-    seed >= 1_000_000 && seed % 4 == 3
-}
+/// The lowest bound on a node's memory in the runs that are short of it, in bytes.
+const MEMORY_MAX: u64 = 60_000;
 
-/// The [`Plan::slow_script_every`] of a seed. It is 0 for the seeds that tests and documents name
-/// for other reasons.
-pub fn slow_script_every(seed: u64) -> u64 {
-    if has_second_repertoire(seed) && seed % 16 == 11 { 10 } else { 0 }
-}
+/// The longest time that a group stays at an old feature level. Most runs are calm a little later.
+const OLD_LEVEL_MAX: Duration = Duration::from_secs(6);
 
-/// True if the nodes of this seed wake the clients that wait for their progress, as a server does.
-/// In other seeds these clients look again regularly, which the driver must bear too: the runs of
-/// the seeds that tests and documents name must stay as they are.
-pub fn has_wake_ups(seed: u64) -> bool {
-    seed >= 1_000_000 && seed % 8 == 5
-}
-
-/// True if the cluster of this seed follows a source, if it has one group. Tests and documents name
-/// lower seeds, whose runs must stay as they are.
-pub fn follows(seed: u64) -> bool {
-    seed >= 2_000_000 && seed % 16 == 9
-}
-
-/// True if the clients of this seed also use JSON documents and sketches. Tests and documents name
-/// other seeds, whose runs must stay as they are.
-pub fn has_documents(seed: u64) -> bool {
-    seed >= 8_000_000 && seed % 8 == 5
-}
-
-/// True if this seed has clients that search. A million seeds combine them with each other load.
-/// Tests and documents name other seeds, whose runs must stay as they are.
-pub fn has_search(seed: u64) -> bool {
-    (9_000_000..10_000_000).contains(&seed) || seed >= 10_000_000 && seed % 8 == 5
-}
-
-/// True if the loops of this seed delay a request behind a single one, and its sweepers wait while
-/// the log is busy. Tests and documents name other seeds, whose runs must stay as they are.
-pub fn has_delays(seed: u64) -> bool {
-    seed >= 11_000_000 && seed.is_multiple_of(2)
+/// A time in which all nodes of a group start with the program of an older release.
+#[derive(Clone, Copy, Debug)]
+pub struct OldRelease {
+    /// The newest feature level that the program knows.
+    pub level: Level,
+    /// The age of the run at which operators begin to replace it. In calm they always do.
+    pub until: Duration,
 }
 
 /// The world that a seed draws.
@@ -63,8 +35,8 @@ pub struct Plan {
     pub founders: usize,
     /// Some nodes begin with an older program.
     pub old_programs: bool,
-    /// All nodes of a group run programs of this feature level, until this time or the calm.
-    pub held: Option<(Level, Now)>,
+    /// The releases that the group runs before the newest one, oldest first.
+    pub old_releases: Vec<OldRelease>,
     /// One of this many looks of the operators changes the members; 0 for none.
     pub change_every: u64,
     pub clients: usize,
@@ -105,25 +77,12 @@ pub struct Plan {
     pub fault_every_micros: u64,
     /// The kinds that are on, one entry for each unit of weight.
     pub faults: Vec<Fault>,
-    /// See [`has_second_repertoire`]. The number of the seed decides it, not a draw.
-    pub second_repertoire: bool,
-    /// In one of this many rounds the scripts take time; 0 for none. The seed's number decides it.
+    pub features: Features,
+    /// In one of this many rounds the scripts take time; 0 for none.
     pub slow_script_every: u64,
-    /// See [`has_wake_ups`].
-    pub has_wake_ups: bool,
-    /// See [`has_delays`].
-    pub has_delays: bool,
-    /// True if two databases are caches (`clients/cache.rs`). The number of the seed decides it.
-    pub evicts: bool,
     /// The lowest bound on the memory of a node in calm; 0 for none.
     pub calm_memory_max: u64,
-    /// See [`follows`].
-    pub follows: bool,
-    /// True if clients also use JSON documents and sketches (`clients/documents.rs`).
-    pub has_documents: bool,
-    /// See [`has_search`].
-    pub has_search: bool,
-    /// True if those clients flush database 0. No other client has keys there then.
+    /// True if searchers flush database 0. Other clients use it only in calm then.
     pub flushes_documents: bool,
 }
 
@@ -214,36 +173,93 @@ impl Plan {
             change_every: any(&[0, 0, 0, 3, 20]),
             old_programs: any(&[0, 0, 0, 1]) == 1,
             faults: faults::draw(rng),
-            second_repertoire: false,
+            features: Features::NONE,
             slow_script_every: 0,
-            has_wake_ups: false,
-            has_delays: false,
-            evicts: false,
             calm_memory_max: 0,
-            follows: false,
-            has_documents: false,
-            has_search: false,
             flushes_documents: false,
-            held: None,
+            old_releases: Vec::new(),
         }
     }
 
-    /// Lets the clients use documents, whose requests are long.
-    pub fn add_documents(&mut self) {
-        self.has_documents = true;
-        self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 20);
+    /// True if the run has this feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.has(feature)
     }
 
-    /// Adds clients that search, whose requests are long.
-    pub fn add_search(&mut self) {
-        self.has_search = true;
-        self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 20);
+    /// Turns features on. `place` is that of the group in a cluster of several.
+    pub fn enable(&mut self, features: Features, seed: u64, place: Option<usize>) {
+        self.features = features;
+        if self.has(Feature::SlowScripts) {
+            self.slow_script_every = 10;
+        }
+        if self.has(Feature::Maxmemory) || self.has(Feature::Eviction) {
+            (self.settings.memory_max, self.settings.memory_reserve_min) = (MEMORY_MAX, 0);
+        }
+        // A script looks at each stream in the end, and any group may be asked.
+        if self.has(Feature::Streams) && place.is_some() {
+            self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 10);
+        }
+        // Their requests are long.
+        if self.has(Feature::Json) || self.has(Feature::Search) {
+            self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 20);
+        }
+        // With several groups, database 0 holds the bank and the keys of all clients.
+        if self.has(Feature::Search) && place.is_none() {
+            self.flushes_documents = Feature::Search.parameters(seed).chance(1, 3);
+        }
+        if self.has(Feature::Replicaof) {
+            self.clients = 0;
+        }
+        if self.has(Feature::UpgradeFrom6) {
+            self.old_releases.push(draw_early_release(seed, place));
+        }
+        if self.has(Feature::UpgradeFrom8) {
+            let mut rng = Feature::UpgradeFrom8.parameters(seed ^ place_bits(place));
+            // No group goes back to an older program.
+            self.old_releases.retain(|release| release.level < Level(8));
+            let since = self.old_releases.last().map_or(Duration::ZERO, |release| release.until);
+            let until = since + draw_stay(&mut rng);
+            self.old_releases.push(OldRelease { level: Level(8), until });
+        }
+    }
+
+    /// The feature level that the group reaches before any upgrade.
+    pub fn initial_level(&self) -> Level {
+        self.old_releases.first().map_or(Level::NEWEST, |release| release.level)
     }
 
     /// The error of one clock's speed, in millionths.
     pub fn draw_rate(&self, rng: &mut Rng) -> i64 {
         rng.below(2 * self.rate_ppm_max + 1).cast_signed() - self.rate_ppm_max.cast_signed()
     }
+}
+
+/// The release with which a group begins under [`Feature::UpgradeFrom6`].
+fn draw_early_release(seed: u64, place: Option<usize>) -> OldRelease {
+    let mut rng = match place {
+        // Pinned runs depend on this key, which no other generator has.
+        Some(_) => Rng::new(seed ^ place_bits(place)),
+        None => Feature::UpgradeFrom6.parameters(seed),
+    };
+    let stay = draw_stay(&mut rng);
+    let levels: &[Level] = match place {
+        // The first group begins with all slots, and none moves down a level. So only a first group
+        // that stays behind gets the commands of newer ones.
+        Some(0) => return OldRelease { level: Level::GROUPS, until: OLD_LEVEL_MAX + stay },
+        Some(_) => &[Level::GROUPS, Level::STREAMS, Level::NEWEST],
+        None => &[Level::GROUPS, Level::STREAMS],
+    };
+    OldRelease { level: levels[rng.below(levels.len() as u64) as usize], until: stay }
+}
+
+/// Bits that give each group of a cluster its own generator.
+fn place_bits(place: Option<usize>) -> u64 {
+    place.map_or(0, |place| (place as u64 + 1) << 48)
+}
+
+/// The time for which a group stays at an old feature level.
+fn draw_stay(rng: &mut Rng) -> Duration {
+    Duration::from_millis(rng.below(OLD_LEVEL_MAX.as_millis() as u64))
 }
 
 /// The ways of the network. `any` draws one of its values.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::testing::sim::faults::Struck;
+use crate::testing::sim::features::{Feature, Features};
 use crate::testing::sim::recording::Recording;
 
 /// The invariant that a panic breaks.
@@ -65,7 +66,9 @@ impl Report {
         self.requests += other.requests;
         self.answered += other.answered;
         self.eventual += other.eventual;
-        self.coverage.documents += other.coverage.documents;
+        for (feature, count) in &other.coverage.features {
+            *self.coverage.features.entry(*feature).or_default() += count;
+        }
         self.coverage.indexes_compared += other.coverage.indexes_compared;
         self.coverage.queries_parked += other.coverage.queries_parked;
         self.coverage.groups.add(&other.coverage.groups);
@@ -79,8 +82,6 @@ impl Report {
 pub struct Coverage {
     /// Requests that were coalesced with requests of other clients.
     pub coalesced: u64,
-    /// Turns of a loop after which a request still waited for its siblings.
-    pub delayed: u64,
     /// Answers to clients that share a loop.
     pub answered_by_loops: u64,
     /// Answers to clients that have a thread of their own.
@@ -100,22 +101,12 @@ pub struct Coverage {
     pub shared: u64,
     /// Jobs with scripts that have ended.
     pub scripts: u64,
-    /// Functions that have moved money, or looked at it.
-    pub functions: u64,
-    /// Requests on JSON documents that have ended with their results.
-    pub documents: u64,
     /// Indexes that were compared with their data.
     pub indexes_compared: u64,
     /// Times that a query had to wait for a build or for a transaction.
     pub queries_parked: u64,
-    /// Documents in the answers to queries, with one group.
-    pub documents_found: u64,
     /// Claims of keys for scripts, once for each node that applies one.
     pub claims: u64,
-    /// Entries that have left the data at their memory limit, once for each node that applies one.
-    pub at_memory_limit: u64,
-    /// Evicted keys, once for each node that evicts one.
-    pub evicted: u64,
     /// Writes that have filled a cache in calm.
     pub cache_fills: u64,
     /// Directories that came back as older copies.
@@ -136,6 +127,20 @@ pub struct Coverage {
     pub loading: u64,
     /// The paths between groups.
     pub groups: GroupCoverage,
+    /// The number of times that each feature took effect. A feature that is only on has no entry.
+    pub features: BTreeMap<Feature, u64>,
+}
+
+impl Coverage {
+    /// Counts an effect of a feature, such as an evicted key or a query that found documents.
+    pub fn exercise(&mut self, feature: Feature) {
+        *self.features.entry(feature).or_default() += 1;
+    }
+
+    /// The features that took effect.
+    pub fn exercised(&self) -> Features {
+        self.features.keys().copied().collect()
+    }
 }
 
 /// Counts the paths between groups that a run took: for each its words and its number.
@@ -157,8 +162,10 @@ impl GroupCoverage {
 /// A promise that was broken.
 #[derive(Clone, Debug)]
 pub struct Violation {
-    /// Replays the run.
+    /// Replays the run, together with the features.
     pub seed: u64,
+    /// The features that were on.
+    pub features: Features,
     /// The virtual time since the run began, in microseconds.
     pub at_micros: u64,
     /// The promise.
@@ -182,9 +189,10 @@ impl fmt::Display for Violation {
         for line in &self.lines {
             writeln!(f, "{line}")?;
         }
-        let Violation { seed, at_micros, invariant, how, plan, .. } = self;
+        let Violation { seed, features, at_micros, invariant, how, plan, .. } = self;
         let at_ms = *at_micros as f64 / 1000.0;
-        write!(f, "seed {seed}, {at_ms:.3} ms: broken: {invariant}\n  {how}\n  {plan}")
+        writeln!(f, "seed {seed}, features {features}, {at_ms:.3} ms: broken: {invariant}")?;
+        write!(f, "  {how}\n  {plan}")
     }
 }
 

@@ -1,10 +1,12 @@
 //! Makes a failing run smaller: two faults are easier to understand than hundreds.
 //!
-//! Coarse cuts come first: fewer nodes, a gentle network, strong clients only, fewer kinds of
-//! faults. Each of them makes a different run of the seed. A cut is kept if the run still breaks
-//! the same invariant. Fine cuts follow, which change nothing before the cut: an earlier end of the
-//! trouble, and fewer faults, by delta debugging (Zeller and Hildebrandt, *Simplifying and
-//! Isolating Failure-Inducing Input*, 2002). All cuts are tried again as long as one of them helps.
+//! Coarse cuts come first: fewer features, fewer nodes, a gentle network, strong clients only,
+//! fewer kinds of faults. Each of them makes a different run of the seed. A cut is kept if the run
+//! still breaks the same invariant.
+//!
+//! Fine cuts follow, which change nothing before the cut: an earlier end of the trouble, and fewer
+//! faults, by delta debugging (Zeller and Hildebrandt, *Simplifying and Isolating Failure-Inducing
+//! Input*, 2002). All cuts are tried again as long as one of them helps.
 //!
 //! Left out: a shorter time of trouble (fewer steps do that), fewer clients, smaller requests. The
 //! result is small, not the smallest.
@@ -81,6 +83,10 @@ impl Shrinker<'_> {
 
     /// Makes the cuts that change the whole run.
     fn coarsely(&mut self) {
+        for feature in self.violation.features.iter() {
+            let fewer = self.violation.features.without(feature);
+            self.attempt(|options| options.features = Some(fewer));
+        }
         let nodes = self.plan().nodes;
         for fewer in [1, 3, 5].into_iter().filter(|fewer| *fewer < nodes) {
             if self.attempt(|options| options.nodes = Some(fewer)) {

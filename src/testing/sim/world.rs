@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::clock::Now;
 use crate::rng::Rng;
 use crate::testing::sim::faults::Struck;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::options::{Options, TraceDetail};
 use crate::testing::sim::plan::Plan;
@@ -107,8 +108,6 @@ pub struct World {
     pub struck: Vec<Struck>,
     /// Seeds the random numbers of each fault, so that leaving one out changes no other one.
     pub fault_seed: u64,
-    /// See [`Options::functions`].
-    pub calls_functions: bool,
     /// The faults that strike, by their numbers; `None`: all.
     pub only: Option<BTreeSet<u64>>,
     /// The number of faults so far, with those that were left out.
@@ -126,7 +125,7 @@ pub struct World {
     pub slow_rounds: BTreeMap<(usize, u64), SlowRound>,
     /// Its part in a cluster of several groups.
     pub membership: Option<Membership>,
-    /// The Redis that the cluster follows, in a run with [`Plan::follows`].
+    /// The Redis that the cluster follows, in a run with [`Feature::Replicaof`].
     pub source: Option<SourceModel>,
 }
 
@@ -164,7 +163,6 @@ impl World {
             trace,
             recording: None,
             mutant: options.mutant,
-            calls_functions: options.functions,
             struck: Vec::new(),
             only: options.only.clone(),
             faults: 0,
@@ -196,17 +194,17 @@ impl World {
             self.schedule(at, SimEvent::Start(node));
         }
         // A cluster that holds data refuses REPLICAOF, and a flush would take the sown keys.
-        if !self.plan.follows && !self.plan.flushes_documents {
+        if !self.plan.has(Feature::Replicaof) && !self.plan.flushes_documents {
             self.sow();
         }
         for client in 0..self.load.clients.len() {
             let at = self.now + Duration::from_micros(self.rng.below(500_000));
             self.schedule(at, SimEvent::ClientTurn(client));
         }
-        if self.plan.follows {
+        if self.plan.has(Feature::Replicaof) {
             self.begin_source();
         }
-        if self.plan.has_search {
+        if self.plan.has(Feature::Search) {
             self.begin_search();
         }
         self.schedule(self.now + self.plan.quiet, SimEvent::Fault);

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::stage::Stage;
 use super::strong::expect;
-use crate::testing::sim::{Mutant, Options, TraceDetail, run};
+use crate::testing::sim::{Features, Mutant, Options, TraceDetail, run};
 use crate::tools::exit::{ToolError, VIOLATION};
 
 /// Seeds to try. The bug shows itself in one of the first.
@@ -26,6 +26,7 @@ pub fn find(stage: &Stage) -> Result<(), ToolError> {
     );
     let options = Options {
         mutant: Some(Mutant::ForgottenVote),
+        features: Some(Features::NONE),
         nodes: Some(3),
         trace: TraceDetail::Headlines,
         ..Options::default()
@@ -59,7 +60,8 @@ pub fn find(stage: &Stage) -> Result<(), ToolError> {
     )?;
     stage.scene("Draw the run, and open the picture in a browser:");
     stage.show_command(&format!(
-        "nodesync sim --seed {seed} --nodes 3 --mutant forgotten-vote --trace=svg > run.svg"
+        "nodesync sim --seed {seed} --features none --nodes 3 --mutant forgotten-vote \
+         --trace=svg > run.svg"
     ));
     stage.read_on(&[
         "src/testing/sim/mod.rs",

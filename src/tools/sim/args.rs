@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::{ArgGroup, ValueEnum};
 
 use crate::testing::name_of;
-use crate::testing::sim::{Fault, Mutant, Options, TraceDetail};
+use crate::testing::sim::{Fault, Feature, Features, Mutant, Options, TraceDetail};
 
 /// Lines of the trace before a violation that are shown without `--trace`.
 const TAIL: usize = 60;
@@ -34,12 +34,17 @@ Examples:
                                          the same as a diagram of messages over time
   nodesync sim --seeds 1..10000          many runs, on all processors
   nodesync sim --seeds 1..100 --groups 3 three groups, between which slots move
+  nodesync sim --seeds 1..100 --features json,eviction
+                                         these features in every run, and no others
   nodesync sim --seconds 600             fresh seeds for ten minutes
   nodesync sim --seed 17 --shrink        a smaller run that breaks the same invariant
   nodesync sim --seed 1 --mutant forgotten-vote
                                          a run with a planted bug, which the checks catch
 
 Exit codes: 0 proven, 1 violation, 2 usage, 3 inconclusive";
+
+const FEATURES_HELP: &str =
+    "The only features to turn on, or `none` [default: the seed draws each one]";
 
 /// The flags of `nodesync sim`.
 #[derive(Debug, clap::Args)]
@@ -66,6 +71,9 @@ pub struct SimArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=4))]
     groups: Option<u8>,
 
+    #[arg(long, value_name = "NAME,...", help = FEATURES_HELP, long_help = features_help())]
+    features: Option<Features>,
+
     /// End the faults after this many events; then the cluster must recover [default: after some
     /// seconds of simulated time]
     #[arg(long, value_name = "N")]
@@ -89,8 +97,8 @@ pub struct SimArgs {
     #[arg(long, value_name = "MS")]
     to: Option<u64>,
 
-    /// Search for a smaller run that breaks the same invariant: fewer nodes, kinds of faults,
-    /// faults and steps
+    /// Search for a smaller run that breaks the same invariant: fewer features, nodes, kinds of
+    /// faults, faults and steps
     #[arg(long)]
     shrink: bool,
 
@@ -117,6 +125,14 @@ pub struct SimArgs {
     /// Plant this bug, to see how the checks catch it
     #[arg(long, value_name = "NAME")]
     mutant: Option<Mutant>,
+}
+
+/// The long help of `--features`, which lists them.
+fn features_help() -> String {
+    let values = Feature::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+    let lines = values
+        .map(|it| format!("\n- {}: {}", it.get_name(), it.get_help().cloned().unwrap_or_default()));
+    format!("{FEATURES_HELP}\n\nPossible values:{}", lines.collect::<String>())
 }
 
 /// The events in a trace.
@@ -238,11 +254,12 @@ impl SimPlan {
             }
         };
         let processors = || std::thread::available_parallelism().map_or(1, NonZero::get);
-        Ok(SimPlan {
+        let plan = SimPlan {
             seeds,
             options: Options {
                 groups: args.groups.map_or(1, usize::from),
                 mutant: args.mutant,
+                features: args.features,
                 trace: TraceDetail::Last(0),
                 nodes: args.nodes.map(usize::from),
                 steps: args.steps,
@@ -261,18 +278,24 @@ impl SimPlan {
             drawing: Drawing::new(args)?,
             shrink: args.shrink,
             jobs: args.jobs.map_or_else(processors, usize::from),
-        })
+        };
+        args.features.unwrap_or_default().check(plan.options.group_count())?;
+        Ok(plan)
     }
 }
 
-/// The command line that repeats the run of a seed.
+/// The command line that repeats the run of a seed. It names the features, so that it means the
+/// same run in a version with further ones.
 pub struct ReplayCommand<'a>(pub u64, pub &'a Options);
 
 impl Display for ReplayCommand<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let ReplayCommand(seed, options) = self;
         write!(f, "nodesync sim --seed {seed}")?;
-        write_options(f, options)
+        write_options(
+            f,
+            &Options { features: Some(options.features_of(*seed)), ..Options::clone(options) },
+        )
     }
 }
 
@@ -280,6 +303,9 @@ impl Display for ReplayCommand<'_> {
 pub fn write_options(f: &mut impl fmt::Write, options: &Options) -> fmt::Result {
     if options.groups > 1 {
         write!(f, " --groups {}", options.groups)?;
+    }
+    if let Some(features) = options.features {
+        write!(f, " --features {features}")?;
     }
     if let Some(nodes) = options.nodes {
         write!(f, " --nodes {nodes}")?;
@@ -339,10 +365,10 @@ mod tests {
     #[test]
     fn the_words_for_a_replay_mean_the_same() {
         let lines = [
-            "nodesync sim --seed 17",
-            "nodesync sim --seed 17 --groups 3 --only none",
-            "nodesync sim --seed 17 --nodes 3 --steps 3500 --without one-way,crash --only 3,9 \
-             --gentle --strong-only --mutant ack-before-sync",
+            "nodesync sim --seed 17 --features none",
+            "nodesync sim --seed 17 --groups 3 --features json,upgrade-from-8 --only none",
+            "nodesync sim --seed 17 --features search --nodes 3 --steps 3500 \
+             --without one-way,crash --only 3,9 --gentle --strong-only --mutant ack-before-sync",
         ];
         for line in lines {
             let SimPlan { seeds: SeedChoice::Seed(seed), options, .. } = plan(line) else {

@@ -180,7 +180,7 @@ fn shortened(text: &str, letters_max: usize) -> String {
 mod tests {
     use super::draw::{TEXT_LETTERS_MAX, millis};
     use super::*;
-    use crate::testing::sim::{Options, TraceDetail, run};
+    use crate::testing::sim::{Features, Options, TraceDetail, run};
 
     /// The titles of all messages that a diagram shows. It must be well-formed XML.
     fn messages(svg: &str) -> Vec<String> {
@@ -195,7 +195,12 @@ mod tests {
     fn a_diagram_shows_each_message_of_its_part_once() {
         let (trace, mut count) = (TraceDetail::Recording, 0);
         for seed in [3, 4] {
-            let options = Options { trace, nodes: Some(3), ..Options::default() };
+            let options = Options {
+                trace,
+                nodes: Some(3),
+                features: Some(Features::NONE),
+                ..Options::default()
+            };
             let recording = run(seed, &options).unwrap().recording;
             let part = Part { micros: 0..u64::MAX, prefer_end: false };
             let micros = part.clone().fitting(&recording);
@@ -221,7 +226,11 @@ mod tests {
     #[test]
     #[ignore = "long: .ci/nightly"]
     fn a_long_run_is_cut_at_the_end_that_matters_less() {
-        let options = Options { trace: TraceDetail::Recording, ..Options::default() };
+        let options = Options {
+            trace: TraceDetail::Recording,
+            features: Some(Features::NONE),
+            ..Options::default()
+        };
         let recording = run(3, &options).unwrap().recording;
         let draw = |prefer_end| {
             let svg = draw("", &recording, Part { micros: 0..u64::MAX, prefer_end });

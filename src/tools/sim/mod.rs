@@ -151,7 +151,8 @@ fn write_summary(page: &mut String, plan: &SimPlan, tally: &RunsSummary) -> std:
     if tally.failed.len() as u64 == runs {
         return writeln!(page);
     }
-    if let SeedChoice::Seed(_) = plan.seeds {
+    if let SeedChoice::Seed(seed) = plan.seeds {
+        writeln!(page, "features        {:>12}", plan.options.features_of(seed).to_string())?;
         writeln!(page, "nodes           {:>12}", sum.nodes)?;
     }
     writeln!(page, "faults          {:>12}", sum.faults)?;
@@ -164,6 +165,10 @@ fn write_summary(page: &mut String, plan: &SimPlan, tally: &RunsSummary) -> std:
     writeln!(page, "                {:>12}   answered", sum.answered)?;
     writeln!(page, "eventual writes {:>12}", sum.eventual)?;
     writeln!(page, "undecided keys  {:>12}", sum.undecided)?;
+    for (nth, (feature, count)) in sum.coverage.features.iter().enumerate() {
+        let label = if nth == 0 { "feature effects" } else { "" };
+        writeln!(page, "{label:<16}{count:>12}   {}", name_of(*feature))?;
+    }
     for (nth, (path, count)) in sum.coverage.groups.0.iter().enumerate() {
         writeln!(page, "{:<16}{count:>12}   {path}", if nth == 0 { "groups" } else { "" })?;
     }

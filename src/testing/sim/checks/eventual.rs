@@ -12,6 +12,7 @@ use crate::service::Taken;
 use crate::store::slot::slot_number;
 use crate::testing::sim::clients::cache::CACHES;
 use crate::testing::sim::faults::Fault;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{
     RequestState, SimConnection, SimRequest, Versions, raise, version,
 };
@@ -243,7 +244,9 @@ impl World {
             {
                 if self.tombstones_end_early() {
                     self.promises.acked.remove(write.key());
-                } else if self.plan.evicts && CACHES.contains(&Database::of(write.key())) {
+                } else if self.plan.has(Feature::Eviction)
+                    && CACHES.contains(&Database::of(write.key()))
+                {
                     // A cache may drop a write, as it may evict its key.
                 } else {
                     let how = format!("{write:?} at {}, floor {current:?}", entry.index);

@@ -3,6 +3,7 @@
 
 use crate::commands::{Command, Event, Ttl};
 use crate::testing::sim::clients::cache::CACHES;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::world::World;
 use crate::types::{Database, Entry, Key, Lifetime, Outcome, Payload};
 
@@ -46,7 +47,7 @@ impl World {
         for change in process.writer.changes() {
             let (key, how) = (&change.key, || format!("#{node}: {:?} at {index}", change.key));
             if change.event == Event::Evicted {
-                self.coverage.evicted += 1;
+                self.coverage.exercise(Feature::Eviction);
                 if !allowed.contains(key) {
                     broken = Some(("only an unchanged key of a cache is evicted", how()));
                 }
@@ -67,7 +68,9 @@ impl World {
 
     /// In calm, a client writes more into a cache than its cluster has memory for, without OOM.
     pub fn fill_cache(&mut self) {
-        let Some(process) = self.nodes[0].process.as_ref().filter(|_| self.plan.evicts) else {
+        let Some(process) =
+            self.nodes[0].process.as_ref().filter(|_| self.plan.has(Feature::Eviction))
+        else {
             return;
         };
         let bound = process.writer.store().memory() + CACHE_BYTES;

@@ -10,10 +10,12 @@ use super::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::rng::Rng;
 use crate::testing::linearizability::Seen;
 use crate::testing::sim::clients::requests::parse;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::options::Options;
 use crate::testing::sim::report::Report;
 use crate::testing::sim::state::SimEvent;
 use crate::testing::sim::state::source::{COUNTERS, LEASES, Name, PAIR, SourceCall, SourceModel};
+use crate::testing::sim::state::source_objects::OBJECT_KEYS;
 use crate::testing::sim::world::World;
 use crate::types::{Database, Progress, UnixTime};
 
@@ -28,7 +30,7 @@ const CALLERS: usize = 3;
 impl World {
     /// Starts the source, and the clients of the cluster.
     pub fn begin_source(&mut self) {
-        let mut source = SourceModel::new(Rng::new(!self.fault_seed));
+        let mut source = SourceModel::new(Rng::new(!self.fault_seed), self.plan.features);
         source.callers = (0..CALLERS).map(|_| (self.add_reader(0), None)).collect();
         self.source = Some(source);
         self.schedule(self.now, SimEvent::Source);
@@ -78,6 +80,9 @@ impl World {
             2..10 => (SourceCall::StrongWrite, "INCR count"),
             10..20 => (SourceCall::StrongWrite, "EVAL return(redis.call('INCR','count')) 0"),
             20..30 => (SourceCall::EventualWrite, "WITH eventual SET intruder 1"),
+            30..45 if self.plan.has(Feature::Functions) => {
+                (SourceCall::Function, "FCALL_RO pair 0")
+            }
             30..60 => (SourceCall::StrongRead, "MGET a-first z-last"),
             _ => (SourceCall::EventualRead, "WITH eventual MGET a-first z-last"),
         };
@@ -102,7 +107,12 @@ impl World {
             // Such a node may also show the empty store.
             (_, Ok(Seen::List(pair)))
                 if pair[0] == pair[1]
-                    && (pair[0] != Seen::Nil || call == SourceCall::EventualRead) => {}
+                    && (pair[0] != Seen::Nil || call == SourceCall::EventualRead) =>
+            {
+                if call == SourceCall::Function {
+                    self.coverage.exercise(Feature::Functions);
+                }
+            }
             (_, Ok(reply)) => {
                 self.fail("a reader sees whole copies and transactions", format!("{reply:?}"));
             }
@@ -120,14 +130,28 @@ impl World {
             return self.fail("a sound source never stops the link", format!("{source:?}"));
         }
         let Progress::Streaming { offset, .. } = source.progress else { return };
-        model.applied = model.applied.max(offset);
+        if offset > model.applied {
+            model.applied = offset;
+            self.coverage.exercise(Feature::Replicaof);
+        }
+        for change in process.writer.changes() {
+            let written = OBJECT_KEYS.iter().find(|key| key.name.as_bytes() == &change.key[..]);
+            // Search counts only when a query finds the key.
+            if let Some(key) = written.filter(|key| key.feature != Feature::Search) {
+                self.coverage.exercise(key.feature);
+            }
+        }
         // Also expired keys count: only the source removes them.
         let find = |name: Name| {
             let record = store.newest(&Database(name.0).qualify(name.1.as_bytes()))?;
-            let value = str::from_utf8(record.value()?).ok()?.parse().ok()?;
+            let value = match record.object() {
+                Some(object) => object.digest(),
+                None => str::from_utf8(record.value()?).ok()?.parse().ok()?,
+            };
             Some((name, (value, record.deadline())))
         };
-        let held = PAIR.into_iter().chain(COUNTERS).chain(LEASES).filter_map(find).collect();
+        let strings = PAIR.into_iter().chain(COUNTERS).chain(LEASES);
+        let held = strings.chain(OBJECT_KEYS.map(|key| (0, key.name))).filter_map(find).collect();
         let (expected, keys) = (model.history.get(&offset), store.stats().keys as usize);
         if expected.is_none_or(|expected| *expected != held || expected.len() != keys) {
             let how = format!("#{node} at {offset}: {keys} keys, {held:?}, not {expected:?}");
@@ -148,6 +172,7 @@ impl World {
         self.wait("all nodes catch up with the source", RECOVERY_MAX, |world| {
             world.all_have_caught_up() && world.all_drained()
         });
+        self.wait("queries are answered", SERVICE_MAX, |world| world.searchers.are_content());
         self.end_following();
         self.wait("all nodes agree", SERVICE_MAX, |world| {
             world.all_changes_are_told() && world.all_agree()

@@ -5,6 +5,7 @@ use crate::service::{
     Answers, ApplyWork, Consequence, ReplyTo, RequestHandle, Superseded, consequence, own_request,
 };
 use crate::store::Applied;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::oracle::{Committed, hash, hash_applied, versions_before};
 use crate::testing::sim::trace::{mix, mix_bytes};
 use crate::testing::sim::words;
@@ -73,6 +74,7 @@ impl World {
                 break;
             }
             let WalRecord::Entry(entry) = record else { continue };
+            self.oracle.entry_bytes_max = self.oracle.entry_bytes_max.max(entry.encoded_len());
             let before = process.log_model.term_at(entry.index - 1).unwrap_or(0);
             let seen = (hash(entry), before);
             let key = (entry.index, entry.term);
@@ -164,6 +166,9 @@ impl World {
                     let how = format!("{origin}: {first:?}, then {id} {directory}");
                     self.fail("an origin belongs to one member for ever", how);
                 }
+            }
+            if members.level() > self.oracle.members.level() {
+                self.note_upgrade(self.oracle.members.level());
             }
             self.oracle.members = members;
         }
@@ -257,7 +262,7 @@ impl World {
     /// Queues and disks stay within their limits. Each queue admits one item more than fits,
     /// because an empty queue takes an item of any length.
     fn check_bounds(&mut self, node: usize, status: &Status) {
-        /// Longer than any item.
+        /// Longer than any eventual write or eviction. An entry may be longer.
         const ONE: usize = 4_096;
         /// Longer than the average entry.
         const ENTRY: u64 = 256;
@@ -270,7 +275,8 @@ impl World {
         let backlog_max = (settings.backlog_bytes_max + ONE) * self.nodes.len();
         let used = self.nodes[node].disk.files.used_bytes();
         // Old snapshots stay while the log's sync stalls, and a small, busy cache takes many.
-        let stalled = if self.plan.evicts { self.oracle.waiting_snapshots_max } else { 0 };
+        let stalled =
+            if self.plan.has(Feature::Eviction) { self.oracle.waiting_snapshots_max } else { 0 };
         let snapshots = self.oracle.snapshot_bytes * (8 + stalled);
         let segments = 20 * self.plan.segment_bytes.max(ONE as u64);
         let log =
@@ -288,11 +294,14 @@ impl World {
         let process = self.nodes[node].process.as_ref();
         let longest = || process.map_or(0, |it| it.shell.replica().longest_pending_bytes());
         // So is an eviction, beside any others.
-        let pending_max = settings.pending_bytes_max + if self.plan.evicts { ONE } else { 0 };
+        let pending_max =
+            settings.pending_bytes_max + if self.plan.has(Feature::Eviction) { ONE } else { 0 };
+        // So is one more append, whose last entry may merge a whole backlog of eventual writes.
+        let unwritten_max =
+            settings.unwritten_bytes_max + self.plan.append_bytes_max + self.oracle.entry_bytes_max;
         let broken = if bytes > pending_max && bytes > pending_max + longest() {
             Some(format!("{bytes} bytes pending in {requests} requests"))
-        } else if status.unwritten > settings.unwritten_bytes_max + self.plan.append_bytes_max + ONE
-        {
+        } else if status.unwritten > unwritten_max {
             Some(format!("{} bytes in memory that the disk does not take", status.unwritten))
         } else if status.backlog.1 > backlog_max {
             Some(format!("{} bytes of eventual writes", status.backlog.1))
@@ -365,6 +374,7 @@ impl World {
         self.check_memory(node, entry, size_before);
         self.check_evictions(node, entry, &victims);
         self.check_source(node);
+        self.count_expiring_fields(node);
         self.note_pops(node, entry);
         self.publish_changes(node);
         self.compare_changes(node, entry.index);

@@ -10,6 +10,7 @@ use crate::clock::Now;
 use crate::commands::unless_expired;
 use crate::store::Store;
 use crate::store::slot::slot_number;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::search::{
     Answer, Document, Filter, HeldKey, INDEXES, KEYS, Searchable, key,
 };
@@ -27,7 +28,7 @@ impl World {
     /// A node has applied an entry. The first one adds the state to the history.
     pub fn note_searchable(&mut self, node: usize, index: Index) {
         let Some(process) = &self.nodes[node].process else { return };
-        if !self.plan.has_search || index <= self.searchers.applied {
+        if !self.plan.has(Feature::Search) || index <= self.searchers.applied {
             return;
         }
         self.searchers.applied = index;
@@ -70,7 +71,9 @@ impl World {
     /// Judges the answers in a cluster of one group.
     pub fn judge_own_answers(&mut self) {
         for answer in std::mem::take(&mut self.searchers.answers) {
-            self.coverage.documents_found += answer.found.as_ref().map_or(0, |it| it.len() as u64);
+            if answer.found.as_ref().is_some_and(|found| !found.is_empty()) {
+                self.coverage.exercise(Feature::Search);
+            }
             if let Some(how) = misfit(&answer, &[&self.searchers.history]) {
                 self.fail(QUERY_PROMISE, how);
             }

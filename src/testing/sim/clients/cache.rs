@@ -66,7 +66,8 @@ impl World {
 
     fn cache_key(&mut self) -> Vec<u8> {
         let database = CACHES[self.rng.below(2) as usize];
-        database.qualify(format!("cached-{}", self.rng.below(KEYS)).as_bytes())
+        let (number, tags) = (self.rng.below(KEYS) as usize, self.greedy_tags());
+        database.qualify(format!("cached-{number}{}", tags[number % tags.len()]).as_bytes())
     }
 
     /// A value that no other write has.

@@ -1,10 +1,11 @@
-//! Clients use fields of a hash that have deadlines, in the seeds with the second repertoire.
+//! Clients use fields of a hash that have deadlines, in runs with [`Feature::FieldExpiry`].
 //!
 //! Each field is judged as a key with a deadline is. The fields of a hash come and go beside each
 //! other, so the hash sometimes ends with its last field, and sometimes outlives them.
 
 use crate::store::Store;
 use crate::testing::linearizability::Action;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::in_own_database;
 use crate::testing::sim::world::World;
 
@@ -21,11 +22,25 @@ impl World {
         self.send_requests(client, vec![(in_own_database(client, &field), action)], false);
     }
 
+    /// Counts the hashes with expiring fields that a node's latest entry has written.
+    pub fn count_expiring_fields(&mut self, node: usize) {
+        let Some(process) = &self.nodes[node].process else { return };
+        if !self.plan.has(Feature::FieldExpiry) || self.calm {
+            return;
+        }
+        let store = process.writer.store();
+        for change in process.writer.changes() {
+            if store.newest(&change.key).is_some_and(|record| record.timed_hash().is_some()) {
+                self.coverage.exercise(Feature::FieldExpiry);
+            }
+        }
+    }
+
     /// True if no node holds a field with a deadline any more.
     pub fn all_fields_are_swept(&self) -> bool {
         let has_timed =
             |store: &Store| store.base_records().iter().any(|record| record.timed_hash().is_some());
         let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
-        !self.plan.second_repertoire || !processes.any(|it| has_timed(&it.writer.store()))
+        !self.plan.has(Feature::FieldExpiry) || !processes.any(|it| has_timed(&it.writer.store()))
     }
 }

@@ -8,15 +8,12 @@ use crate::commands::{Command, Del, Exec, Get, Move, Scripted, SetRange};
 use crate::replica::Input;
 use crate::service::{ReplyTo, Request, SWEEP_PATIENCE};
 use crate::store::Store;
-use crate::testing::sim::mutant::Mutant;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::node::sweeps::Nobody;
-use crate::testing::sim::plan::Plan;
+use crate::testing::sim::state::TAGS;
 use crate::testing::sim::world::World;
 use crate::types::libraries::LibraryEffects;
-use crate::types::{Entry, Level, Metadata, Outcome, Payload};
-
-/// The lowest bound of a node, in bytes. Each further node has a tenth more.
-const MEMORY_MAX: u64 = 60_000;
+use crate::types::{Entry, Level, Metadata, Payload};
 
 /// The length of the greedy client's values.
 const VALUE_LEN: u32 = 4_000;
@@ -24,25 +21,22 @@ const VALUE_LEN: u32 = 4_000;
 /// The keys of these values.
 const KEYS: u64 = 24;
 
-/// The greedy client's transactions write the same number to both keys, first and last.
-const MARKS: [&[u8]; 2] = [b"greedy-first", b"greedy-last"];
-
 /// A command that does not amplify adds at most this many bytes for each of its own here.
 const PLAIN_GROWTH: u64 = 16;
 
-/// Bounds the memory, if this seed is one for it. Tests and documents name lower seeds, whose runs
-/// must stay as they are.
-pub fn limit(seed: u64, mutant: Option<Mutant>, plan: &mut Plan) {
-    let has_caches = seed >= 1_000_000 && seed % 16 == 10;
-    plan.evicts = has_caches || mutant == Some(Mutant::RewrittenKeyEvicted);
-    if plan.evicts || seed >= 1_000_000 && seed % 16 == 14 {
-        (plan.settings.memory_max, plan.settings.memory_reserve_min) = (MEMORY_MAX, 0);
-    }
+/// The greedy client's transactions write the same number to both keys, first and last.
+fn marks(tag: &str) -> [Vec<u8>; 2] {
+    ["greedy-first", "greedy-last"].map(|name| [name, tag].concat().into_bytes())
 }
 
 impl World {
-    /// The bound of a node. In calm the operators have lifted it.
+    /// The bound of a node: each has a tenth more than the one before. Operators lift it in calm.
     pub fn memory_max(&self, node: usize) -> u64 {
+        // A source has little data, so the bound falls below it in every third second.
+        let is_squeezed = self.source.is_some() && (self.age_micros() / 1_000_000) % 3 == 2;
+        if is_squeezed && self.plan.has(Feature::Maxmemory) && !self.calm {
+            return 1;
+        }
         let lowest =
             if self.calm { self.plan.calm_memory_max } else { self.plan.settings.memory_max };
         lowest + lowest / 10 * node as u64
@@ -54,19 +48,19 @@ impl World {
         let store = process.writer.store();
         let knows_limits = process.shell.replica().committed_members().level() >= Level::BOUNDS;
         let mut inputs = vec![process.measure_store()];
-        inputs.extend(self.plan.evicts.then(|| Input::Evictable(store.evictable())));
-        inputs.extend(self.calm.then(|| Input::MemoryBound(self.memory_max(node))));
+        inputs
+            .extend(self.plan.has(Feature::Eviction).then(|| Input::Evictable(store.evictable())));
+        let is_following = self.plan.has(Feature::Replicaof);
+        inputs
+            .extend((self.calm || is_following).then(|| Input::MemoryBound(self.memory_max(node))));
         self.step(node, inputs);
         self.send_hints(node);
-        let request = match self.plan.evicts {
-            _ if self.calm || !knows_limits => None,
-            true => self.cache_request(node),
-            false if self.rng.chance(1, 3) => {
-                Some(Request::Write(self.greedy_commands(&store).into()))
-            }
-            false => None,
-        };
-        let Some(request) = request else { return };
+        // Only a group without keys can extend a cluster.
+        let is_entering = self.membership.is_some() && store.layout_revision() == 0;
+        if self.calm || !knows_limits || is_entering || is_following {
+            return;
+        }
+        let Some(request) = self.greedy_request(node, &store) else { return };
         self.turn(node, |process, now| {
             let deadline = now + SWEEP_PATIENCE;
             let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline };
@@ -75,28 +69,48 @@ impl World {
         });
     }
 
+    /// The greedy client's next request: to a cache, or to the database that never evicts.
+    fn greedy_request(&mut self, node: usize, store: &Store) -> Option<Request> {
+        if self.plan.has(Feature::Maxmemory) && self.rng.chance(1, 3) {
+            Some(Request::Write(self.greedy_commands(store).into()))
+        } else if self.plan.has(Feature::Eviction) {
+            self.cache_request(node)
+        } else {
+            None
+        }
+    }
+
+    /// The hash tags of the greedy client's keys. With several groups they make the keys move.
+    pub fn greedy_tags(&self) -> &'static [&'static str] {
+        if self.membership.is_some() { &TAGS } else { &[""] }
+    }
+
     /// Deletions, or long values: by themselves, in a transaction, or as the effects of a script.
     fn greedy_commands(&mut self, store: &Store) -> Vec<u8> {
         let count = 1 + self.rng.below(10);
+        // All keys of a request share a slot.
+        let tags = self.greedy_tags();
+        let (tag, names) = (tags[count as usize % tags.len()], KEYS / tags.len() as u64);
         let keys: Vec<String> =
-            (0..count).map(|_| format!("greedy-{}", self.rng.below(KEYS))).collect();
+            (0..count).map(|_| format!("greedy-{}{tag}", self.rng.below(names))).collect();
         let keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
         let first = SetRange { key: keys[0], offset: VALUE_LEN, value: b"x", len_max: u32::MAX };
         let copy = |to| Command::Move(Move { from: keys[0], to, replace: true, copy: true });
         let mut values = Command::from(first).to_vec();
         keys[1..].iter().for_each(|to| copy(to).encode(&mut values));
         let number = self.load.moment().to_string();
-        let [first, last] = MARKS.map(|key| Command::set(key, number.as_bytes()).to_vec());
+        let [first, last] = marks(tag).map(|key| Command::set(&key, number.as_bytes()).to_vec());
         let commands = &[first, values.clone(), last].concat();
         match self.rng.below(5) {
             0 => values,
-            1 => Command::Exec(Exec { watched: Vec::new(), commands }).to_vec(),
-            2 => {
+            // A group knows the slots of effects only by their watched keys, and these have none.
+            2 if self.membership.is_none() => {
                 let found = store.libraries().digest();
                 let effects = LibraryEffects { found, changes: Vec::new(), allows_oom: true };
                 let (watched, libraries) = (Vec::new(), Some(effects.into()));
                 Command::Scripted(Scripted::Effects { watched, commands, libraries }).to_vec()
             }
+            1 | 2 => Command::Exec(Exec { watched: Vec::new(), commands }).to_vec(),
             _ => Command::Del(Del { keys }).to_vec(),
         }
     }
@@ -110,14 +124,19 @@ impl World {
         };
         let store = process.writer.store();
         let (size, own) = (store.stats().memory(), proposal.commands.len() as u64 * PLAIN_GROWTH);
-        let [first, last]: [Outcome; 2] = MARKS.map(|key| store.read(&Command::Get(Get { key })));
+        // The copy of a slot that is arriving may have only one of them yet.
+        let served = self.greedy_tags().iter().filter(|tag| store.serves_key(tag.as_bytes()));
+        let read = |key: Vec<u8>| store.read(&Command::Get(Get { key: &key }));
+        let torn = served.map(|tag| marks(tag).map(read)).find(|[first, last]| first != last);
         if size > before.max(stamp.memory.hard) + own.min(VALUE_LEN.into()) {
             let how = format!("#{node}: {before}, then {size} at {}: {stamp:?}", entry.index);
             self.fail("data stay within the limit of their entry", how);
-        } else if first != last {
+        } else if let Some([first, last]) = torn {
             let how = format!("#{node}: {first:?} and {last:?} at {}", entry.index);
             self.fail("a transaction is refused whole", how);
         }
-        self.coverage.at_memory_limit += u64::from(size >= stamp.memory.soft);
+        if size >= stamp.memory.soft && self.plan.has(Feature::Maxmemory) {
+            self.coverage.exercise(Feature::Maxmemory);
+        }
     }
 }

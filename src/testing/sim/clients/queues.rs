@@ -7,6 +7,7 @@
 use crate::testing::linearizability::queue::QueueKind::{List, Set, SortedSet, Stream};
 use crate::testing::linearizability::queue::QueueStep;
 use crate::testing::linearizability::{Action, Seen};
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{QUEUES, SimEvent, in_own_database};
 use crate::testing::sim::world::World;
 
@@ -36,7 +37,7 @@ impl World {
             }
             2 => Set,
             3 => SortedSet,
-            4..7 if self.plan.second_repertoire && self.has_scripts() => Stream,
+            4..7 if self.plan.has(Feature::Streams) && self.has_scripts() => Stream,
             _ => List,
         };
         let key = in_own_database(client, &format!("{}{own_time}", QUEUES[kind as usize]));

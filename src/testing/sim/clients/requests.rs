@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use super::script_calls::{self, Means};
 use crate::protocol::Limits;
-use crate::testing::linearizability::queue::QueueStep::{Await, AwaitWork};
+use crate::testing::linearizability::queue::QueueKind::Stream;
+use crate::testing::linearizability::queue::QueueStep::{Await, AwaitWork, Look};
 use crate::testing::linearizability::{Action, Seen};
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::documents::{self, is_document};
 use crate::testing::sim::state::{
     KeyAction, MIXED, MONEY, PAIR, RequestState, SKETCHES, SimClient, SimEvent, SimRequest, TYPED,
@@ -43,14 +45,14 @@ impl World {
             self.send_requests(client, parts, true);
             return;
         }
-        if self.plan.has_documents && self.rng.chance(1, 2) {
+        if self.plan.has(Feature::Json) && self.rng.chance(1, 2) {
             return self.use_documents(client);
         }
         match self.rng.below(16) {
             0..4 => return self.use_time_or_transactions(client),
             4..8 => return self.use_collections(client),
             8..10 if self.has_scripts() => return self.move_money(client),
-            10..12 if self.plan.second_repertoire => return self.use_fields(client),
+            10..12 if self.plan.has(Feature::FieldExpiry) => return self.use_fields(client),
             _ => {}
         }
         let length = if self.rng.chance(1, 5) { 1 + self.rng.below(3) } else { 1 };
@@ -131,6 +133,13 @@ impl World {
             parts.iter_mut().filter(is_plain).for_each(|(key, _)| *key = tagged(key));
         }
         let first = self.load.requests.len();
+        // No history of a key could be judged beside the searchers' flushes.
+        if self.plan.flushes_documents && !self.calm {
+            parts.retain(|(key, _)| Database::of(key) != Database::ZERO);
+            if parts.is_empty() {
+                return first..first;
+            }
+        }
         let Some(connection) = self.connect_client(client) else { return first..first };
         let (node, life) = (self.connections[connection].node, self.connections[connection].life);
         let pieces = self.rng.chance(1, 5);
@@ -139,7 +148,7 @@ impl World {
         let needs_script = [MONEY, SKETCHES].iter().any(|name| parts[0].0.starts_with(name));
         let by_scripts = self.has_scripts() && (needs_script || self.rng.chance(1, 4));
         let means = match by_scripts {
-            true if self.calls_functions => Means::Functions,
+            true if self.plan.has(Feature::Functions) => Means::Functions,
             true => Means::Scripts,
             false => Means::Commands,
         };
@@ -284,8 +293,7 @@ impl World {
                 Some(state) => {
                     if let RequestState::Done { seen, .. } = &state {
                         self.note_work(request, seen);
-                        let is_money = self.load.requests[request].key.starts_with(MONEY);
-                        self.coverage.functions += u64::from(is_money && self.calls_functions);
+                        self.count_features(request);
                         if self.load.requests[request].is_watched {
                             watched.push((self.load.requests[request].key.clone(), seen.clone()));
                         }
@@ -307,6 +315,23 @@ impl World {
         }
     }
 
+    /// Counts the feature that a request has used. The request has got its result.
+    fn count_features(&mut self, request: usize) {
+        let SimRequest { key, action, .. } = &self.load.requests[request];
+        let feature = match action {
+            // A read may have found nothing.
+            Action::Get | Action::Queue(_, Look) => return,
+            Action::Queue(Stream, _) => Feature::Streams,
+            _ if is_document(key) => Feature::Json,
+            _ if key.starts_with(MONEY) => Feature::Functions,
+            _ => return,
+        };
+        // Money also moves by scripts, and any run may share jobs by a stream in calm.
+        if self.plan.has(feature) && !self.calm {
+            self.coverage.exercise(feature);
+        }
+    }
+
     /// The state of a request after its reply. `None` if no such reply was expected.
     fn state_after(
         &mut self,
@@ -317,11 +342,14 @@ impl World {
         let has_left_watch = &mut self.load.clients[sent.client].has_left_watch;
         *has_left_watch |= sent.is_watched && reply.is_err();
         let is_exec = sent.is_transaction() && !sent.is_watched;
-        let may_lack_transactions = self.membership.as_ref().is_some_and(|it| it.has_old_groups);
+        let may_lack_transactions =
+            self.membership.is_some() && self.plan.has(Feature::UpgradeFrom6);
         let has_two_slots = may_lack_transactions && is_pair(&sent.key);
         let has_seen_restore = self.membership.as_ref().is_some_and(|it| it.has_seen_restore);
         let reads_pair = is_pair(&sent.key) && sent.action == Action::Get;
-        let may_be_divided = reads_pair && (may_lack_transactions || has_seen_restore);
+        // JSON.MGET is never divided among groups: it needs a transaction, as a write does.
+        let is_mget = reads_pair && sent.key == PAIR;
+        let may_be_divided = is_mget && may_lack_transactions || reads_pair && has_seen_restore;
         let error = match reply {
             _ if is_document(&sent.key) && documents::has_missed(&sent.action, reply) => {
                 return Some(RequestState::NotDone);
@@ -336,7 +364,6 @@ impl World {
             }
             Ok(reply) => {
                 let seen = sent.result(reply.clone())?;
-                self.coverage.documents += u64::from(is_document(&sent.key));
                 return Some(RequestState::Done { at: self.load.moment(), seen });
             }
             Err(error) => error,
@@ -351,7 +378,7 @@ impl World {
             _ if error.contains("until all nodes are upgraded") => Some(RequestState::NotDone),
             // No client has loaded the library yet.
             _ if error == "ERR Function not found" => Some(RequestState::NotDone),
-            "CROSSSLOT" if has_two_slots && !reads_pair => Some(RequestState::NotDone),
+            "CROSSSLOT" if has_two_slots && !is_mget => Some(RequestState::NotDone),
             // A WATCH that was left over may guard a key of another group.
             "CROSSSLOT" if may_lack_transactions && is_exec && std::mem::take(has_left_watch) => {
                 Some(RequestState::NotDone)

@@ -40,6 +40,10 @@ impl World {
         }
         let pause = Duration::from_micros(1 + self.rng.below(PAUSE_MICROS));
         self.schedule(self.now + pause, SimEvent::SearcherTurn);
+        // A cluster that holds data refuses REPLICAOF. Afterwards it refuses the searchers' writes.
+        if self.source.as_ref().is_some_and(|source| !source.is_followed) {
+            return;
+        }
         let at = self.rng.below(SEARCHERS as u64) as usize;
         match self.searchers.all[at] {
             Searcher { awaited: 1.., .. } => self.look_for_search_replies(at),

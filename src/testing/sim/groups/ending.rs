@@ -67,7 +67,8 @@ impl Federation {
         (0..self.worlds.len()).for_each(|place| self.act(place, World::calm_down));
         self.wait("all groups reach the newest level", RECOVERY_MAX, |cluster| {
             let is_upgraded = |place: usize| {
-                cluster.worlds[place].plan.held.is_none() || cluster.level(place) == Level::NEWEST
+                cluster.worlds[place].plan.old_releases.is_empty()
+                    || cluster.level(place) == Level::NEWEST
             };
             (0..cluster.worlds.len()).all(is_upgraded)
         });

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::mem;
 use std::time::Duration;
 
-use super::plan::{ClusterPlan, for_scenario, has_removals, held};
+use super::plan::{ClusterPlan, for_scenario};
 use super::state::backups::Backups;
 use super::state::inspectors::Inspectors;
 use super::state::links::Links;
@@ -17,11 +17,9 @@ use super::state::transactions::Transactions;
 use crate::clock::Now;
 use crate::rng::Rng;
 use crate::store::Snapshot;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::options::Options;
-use crate::testing::sim::plan::{
-    Plan, has_delays, has_documents, has_search, has_second_repertoire, has_wake_ups,
-    slow_script_every,
-};
+use crate::testing::sim::plan::Plan;
 use crate::testing::sim::report::GroupCoverage;
 use crate::testing::sim::scenario::Scenario;
 use crate::testing::sim::state::{Address, Membership};
@@ -60,7 +58,7 @@ pub struct Federation {
 impl Federation {
     /// A cluster in which nothing has happened.
     pub fn new(seed: u64, options: &Options, trace: &Trace) -> Federation {
-        let groups = if options.scenario.is_some() { 3 } else { options.groups.max(2) };
+        let (groups, features) = (options.group_count(), options.features_of(seed));
         let mut rng = Rng::new(seed);
         let mut plan = ClusterPlan::draw(&mut rng);
         if let Some(scenario) = options.scenario {
@@ -79,12 +77,12 @@ impl Federation {
             transactions: Transactions::new(),
             restores: Restores::new(groups),
             removals: Removals {
-                are_wanted: has_removals(seed) && options.scenario.is_none(),
+                are_wanted: features.has(Feature::Removals),
                 ..Removals::default()
             },
             backups: Backups::default(),
             inspectors: Inspectors::new(groups),
-            listeners: Listeners::new(seed, seed % 2 == 1 && options.scenario.is_none()),
+            listeners: Listeners::new(seed, features.has(Feature::ClusterFeed)),
             counters: (0, 1_000),
             calm: false,
             steps: 0,
@@ -92,21 +90,7 @@ impl Federation {
         };
         for place in 0..groups {
             let mut plan = cluster.plan.draw_group(&mut cluster.rng, options);
-            plan.second_repertoire = has_second_repertoire(seed);
-            plan.slow_script_every = slow_script_every(seed);
-            plan.has_wake_ups = has_wake_ups(seed);
-            plan.has_delays = has_delays(seed);
-            plan.held = held(seed, place);
-            if plan.second_repertoire {
-                // A script looks at each stream in the end, and any group may be asked.
-                plan.limits.request_bytes_max = plan.limits.request_bytes_max.max(1 << 10);
-            }
-            if has_documents(seed) {
-                plan.add_documents();
-            }
-            if has_search(seed) {
-                plan.add_search();
-            }
+            plan.enable(features, seed, Some(place));
             if let Some(scenario) = options.scenario {
                 plan = for_scenario(plan, scenario, place);
             }
@@ -130,7 +114,6 @@ impl Federation {
             backup,
             settings: self.plan.settings(place, plan.request_timeout),
             has_seen_restore: false,
-            has_old_groups: plan.held.is_some(),
             layout: None,
             committed: Vec::new(),
             outbox: Vec::new(),

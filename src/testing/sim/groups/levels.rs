@@ -53,9 +53,9 @@ impl Federation {
         }
     }
 
-    /// Another group has refused a call of this one. A released node cannot decode `Locked`.
+    /// Another group has refused a call of this one. Below level 8 it cannot decode `Locked`.
     pub fn check_level_of_refusal(&mut self, place: usize, why: Unserved) {
-        if self.lower_level(place).is_none() {
+        if self.lower_level(place).is_none_or(|level| level >= Level::TRANSACTIONS) {
             return;
         }
         if why == Rejected::Locked.into() {

@@ -11,6 +11,7 @@ use crate::protocol::{ClusterPosition, EventClasses, Reply};
 use crate::service::groups::GroupInput;
 use crate::service::{Answer, ChangesQuery, ForwardedRequest, ListenRequest, ReplyTo, notify};
 use crate::store::Change;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::GroupInbox;
 use crate::types::groups::Ownership;
 use crate::types::{Database, GroupId, Publication};
@@ -136,6 +137,7 @@ impl Federation {
                     b"slots_in" => self.coverage.count("arrivals in the cluster's feed"),
                     b"slots_out" | b"flushall" => {}
                     _ => {
+                        self.worlds[0].coverage.exercise(Feature::ClusterFeed);
                         let unread = listeners.unread.get_mut(text(&fields[2]));
                         let next = unread.and_then(|unread| unread.pop_front());
                         let next = next.map(|(group, index)| format!("{group}:{index}"));

@@ -22,7 +22,7 @@
 //! | `inspectors` | clients that know the right reply to commands on several slots |
 //! | `tellers` | the clients of the [bank](crate::testing::bank) |
 //! | `search` | the answers of queries across groups |
-//! | `scenarios/` | scripted runs for the rare cases of transactions |
+//! | `scenarios/` | scripted runs for the rare cases |
 //! | `ending` | calm and judgement |
 //!
 //! ## Checked
@@ -61,8 +61,8 @@
 //!
 //! ## Not modelled
 //!
-//! RANDOMKEY, which no seed decides; a destination without memory; a restored copy that runs
-//! beside its original; a backup from before the last group had entered.
+//! RANDOMKEY, which no seed decides; a restored copy that runs beside its original; a backup from
+//! before the last group had entered.
 
 mod backups;
 mod ending;
@@ -112,6 +112,7 @@ pub fn attempt(seed: u64, options: &Options, trace: &Trace) -> Result<Report, Bo
     let plans: Vec<_> = worlds.iter().map(|world| &world.plan).collect();
     Err(Box::new(Violation {
         seed,
+        features: options.features_of(seed),
         at_micros: worlds.iter().map(|world| world.age_micros()).max().unwrap_or(0),
         invariant,
         how,

@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use crate::clock::Now;
 use crate::protocol::Limits;
 use crate::replica::Settings;
 use crate::rng::Rng;
 use crate::service::groups::GroupSettings;
 use crate::testing::sim::faults::Fault;
 use crate::testing::sim::options::Options;
-use crate::testing::sim::plan::{Plan, Travel, has_second_repertoire};
+use crate::testing::sim::plan::{OldRelease, Plan, Travel};
 use crate::testing::sim::scenario::Scenario;
 use crate::testing::sim::state::Address;
-use crate::testing::sim::world::BEGINNING;
 use crate::types::{Level, NodeId};
 
 /// The choices of a seed that concern the whole cluster. The operators have a turn every 20 ms, and
@@ -130,10 +128,11 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     // No slot moves down a level, so only the first group can stay behind with its keys.
     let is_held =
         matches!(scenario, Scenario::FeatureLevels | Scenario::SearchAfterUpgrade) && place == 0;
+    let old_release = OldRelease { level: Level::STREAMS, until: Duration::MAX };
     Plan {
         nodes: 3,
         founders: 3,
-        held: is_held.then_some((Level::STREAMS, Now(u64::MAX))),
+        old_releases: if is_held { vec![old_release] } else { Vec::new() },
         change_every: 0,
         clients: 0,
         slow_clients: 0,
@@ -148,30 +147,4 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         slow_script_every: 0,
         ..drawn
     }
-}
-
-/// The latest time at which a group is upgraded. Most runs are calm earlier.
-const HELD_MAX: Duration = Duration::from_secs(12);
-
-/// The level at which the group at `place` is held, and until when. Every second seed whose clients
-/// use the commands of level 7 has such groups, so that all other runs stay as they are.
-pub fn held(seed: u64, place: usize) -> Option<(Level, Now)> {
-    if !has_second_repertoire(seed) || seed % 8 != 7 {
-        return None;
-    }
-    let mut rng = Rng::new(seed ^ ((place as u64 + 1) << 48));
-    let half = Duration::from_millis(rng.below(HELD_MAX.as_millis() as u64 / 2));
-    // The first group begins with all slots, and none moves down a level. So only a first group
-    // that stays behind gets the commands of newer ones.
-    if place == 0 {
-        return Some((Level::GROUPS, BEGINNING + HELD_MAX / 2 + half));
-    }
-    let levels = [Level::GROUPS, Level::STREAMS, Level::NEWEST];
-    Some((levels[rng.below(levels.len() as u64) as usize], BEGINNING + half))
-}
-
-/// True if groups are drained and removed in the run of this seed. No such seed has a group that is
-/// [`held`].
-pub fn has_removals(seed: u64) -> bool {
-    seed % 8 == 3
 }

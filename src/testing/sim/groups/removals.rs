@@ -8,6 +8,7 @@ use super::federation::Federation;
 use super::state::inspectors::Purpose;
 use super::state::links::Cut;
 use crate::testing::sim::checks::ending::RECOVERY_MAX;
+use crate::testing::sim::features::Feature;
 use crate::types::groups::{GroupStep, Layout, Order, Owner, Ownership, Stage};
 use crate::types::{GroupId, Level};
 
@@ -94,6 +95,7 @@ impl Federation {
         let metadata = self.ownership.states[place].store().metadata().copy_digest(Level::NEWEST);
         if before.ownership == Ownership::Valid && after.ownership == Ownership::Removed {
             self.coverage.count("groups removed");
+            self.worlds[place].coverage.exercise(Feature::Removals);
             self.check_not_needed(place, after);
             if before.keeps_metadata() {
                 self.removals.last_metadata = Some(metadata);

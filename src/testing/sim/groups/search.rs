@@ -3,6 +3,7 @@
 use super::federation::Federation;
 use crate::testing::sim::checks::ending::SERVICE_MAX;
 use crate::testing::sim::checks::search::{History, QUERY_PROMISE, misfit};
+use crate::testing::sim::features::Feature;
 
 impl Federation {
     /// Judges the latest answers.
@@ -19,7 +20,7 @@ impl Federation {
                 match misfit(&answer, &histories) {
                     Some(how) => self.fail(QUERY_PROMISE, how),
                     None if answer.found.is_some_and(|found| !found.is_empty()) => {
-                        self.coverage.count("queries that found documents");
+                        self.worlds[place].coverage.exercise(Feature::Search);
                     }
                     None => {}
                 }

@@ -9,7 +9,7 @@ use crate::testing::linearizability::Seen;
 use crate::testing::serializability::End;
 use crate::testing::sim::clients::requests::{encode, parse};
 use crate::testing::sim::state::{MIXED, TAGS, tagged};
-use crate::types::{Key, Rejected};
+use crate::types::{Key, Level, Rejected};
 
 /// A teller hangs up after this time without all replies.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -45,7 +45,7 @@ impl Federation {
     /// True in a run whose groups begin below the feature level of transactions. Even after the
     /// upgrade a node may not have heard of it.
     pub fn may_lack_transactions(&self) -> bool {
-        self.worlds.iter().any(|world| world.plan.held.is_some())
+        self.worlds.iter().any(|world| world.plan.initial_level() < Level::TRANSACTIONS)
     }
 
     fn begin_pipeline(&mut self, teller: usize) {

@@ -2,14 +2,15 @@
 //! only the first feature level, and each restart may bring the newer program or the older one.
 //! Once the cluster's level has been raised, only the newer one can go on.
 //!
-//! In some runs of several groups, each group is held at a level of its own, and is upgraded node
-//! by node at a time of its own.
+//! With the features for upgrades, each group runs the programs of its plan's old releases in turn.
+//! It is upgraded node by node, at times of its own.
 
 use std::time::Duration;
 
 use crate::commands::Command;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::Death;
-use crate::testing::sim::world::World;
+use crate::testing::sim::world::{BEGINNING, World};
 use crate::types::{Database, Entry, Level, Payload};
 
 /// The leader may not know yet that a peer runs an older program now. After this time it does, or
@@ -21,22 +22,34 @@ impl World {
     pub fn choose_program(&mut self, node: usize) {
         let is_raised = self.oracle.raised_at.is_some();
         let is_old = self.plan.old_programs && !is_raised && !self.calm && self.rng.chance(2, 3);
-        let newest = self.held_level().unwrap_or(Level::NEWEST);
+        let newest = self.deployed_level();
         let machine = &mut self.nodes[node];
         machine.program = if is_old { Level::FIRST } else { newest };
         machine.started_at = self.now;
     }
 
-    /// The level at which this group is held now, if it is.
-    fn held_level(&self) -> Option<Level> {
-        self.plan.held.filter(|(_, until)| self.now < *until && !self.calm).map(|(level, _)| level)
+    /// The feature level of the program that the operators install now.
+    fn deployed_level(&self) -> Level {
+        let age = self.now.since(BEGINNING);
+        let release = self.plan.old_releases.iter().find(|it| age < it.until && !self.calm);
+        release.map_or(Level::NEWEST, |release| release.level)
     }
 
-    /// The operators replace the older programs that are left: in calm, or once their group is held
-    /// no longer.
+    /// Counts an upgrade: the committed feature level has risen from this one.
+    pub fn note_upgrade(&mut self, from: Level) {
+        match from {
+            Level(6 | 7) => self.coverage.exercise(Feature::UpgradeFrom6),
+            Level(8) => self.coverage.exercise(Feature::UpgradeFrom8),
+            _ => {}
+        }
+    }
+
+    /// The operators replace the older programs that are left: in calm, or once the time of the
+    /// group's first release is over.
     pub fn upgrade(&mut self, node: usize) {
-        let is_old = self.nodes[node].program < Level::NEWEST;
-        let is_released = self.plan.held.is_some() && self.held_level().is_none();
+        let is_old = self.nodes[node].program < self.deployed_level();
+        let age = self.now.since(BEGINNING);
+        let is_released = self.plan.old_releases.first().is_some_and(|it| age >= it.until);
         let is_due = self.calm || is_released && self.rng.chance(1, 4);
         if is_old && is_due && self.nodes[node].process.is_some() {
             self.exit(node, "is upgraded");
@@ -51,7 +64,9 @@ impl World {
         }
         let started_at = self.nodes[node].started_at;
         // Before the first raise no entry may need more than the first level.
-        if self.oracle.raised_at.is_none_or(|raised_at| started_at + NEWS_MAX < raised_at) {
+        let was_known = self.oracle.raised_at.is_none_or(|at| started_at + NEWS_MAX < at);
+        // Only a program of the first level can take the leader by surprise: no other comes back.
+        if was_known || known > Level::FIRST {
             let how = format!("#{node} knows level {known}, not entry {}", entry.index);
             self.fail("an entry is written only once all members can read it", how);
         }

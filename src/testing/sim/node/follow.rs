@@ -11,7 +11,7 @@ use crate::testing::sim::node::sessions::server_info;
 use crate::testing::sim::state::SimEvent;
 use crate::testing::sim::state::source::FollowThread;
 use crate::testing::sim::world::World;
-use crate::types::{Level, UnixTime};
+use crate::types::UnixTime;
 
 /// The time between two looks at a proposal that is under way, or at a silent connection.
 const LOOK: Duration = Duration::from_millis(2);
@@ -30,12 +30,12 @@ impl World {
     pub fn follow(&mut self, node: usize) {
         let Some(process) = &mut self.nodes[node].process else { return };
         let (life, is_following) = (process.life, process.writer.store().is_following());
+        let level = process.shell.replica().committed_members().level();
         let mut thread = process.follow.take();
         if thread.is_none() && is_following && self.leads(node) {
             // The small requests of some plans would stop the link.
             let limits = Limits { request_bytes_max: 1 << 20, ..self.plan.limits.clone() };
-            let translator =
-                Translator::new(server_info(self.nodes[node].id, &limits), Level::NEWEST);
+            let translator = Translator::new(server_info(self.nodes[node].id, &limits), level);
             let (follower, inbox) = (Follower::new(translator), Arc::default());
             let (proposal, request, connection) = (None, None, None);
             thread = Some(FollowThread { follower, inbox, proposal, request, connection });

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::replica::{Input, Settings};
 use crate::store::Writer;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{Death, Process, SimConnection, SimEvent, Unfinished, Unreadable};
 use crate::testing::sim::words;
@@ -95,7 +96,7 @@ impl World {
         let committed_before = self.oracle.commits();
         self.nodes[node].process = Some(Process { committed_before, is_hasty, ..process });
         self.start_groups(node);
-        if let Some(life) = self.life(node).filter(|_| self.plan.follows) {
+        if let Some(life) = self.life(node).filter(|_| self.plan.has(Feature::Replicaof)) {
             self.schedule(self.now, SimEvent::Follow { node, life });
         }
     }

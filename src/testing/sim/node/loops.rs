@@ -12,6 +12,7 @@ use crate::clock::Now;
 use crate::service::{
     Answer, ClientAnswer, Inbox as _, ReplyTo, Request, SharedAnswer, Taken, Ticket,
 };
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{ClientLoop, Process, SimConnection, SimEvent};
 use crate::testing::sim::world::World;
@@ -52,7 +53,10 @@ impl World {
     /// Wakes the connections that wait for the progress of a node.
     pub fn wake_for_progress(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
-        process.awaiting_progress.take().into_iter().for_each(|it| self.has_turn_soon(it));
+        for connection in process.awaiting_progress.take() {
+            self.coverage.exercise(Feature::WakeUps);
+            self.has_turn_soon(connection);
+        }
     }
 
     /// Wakes the loops that answers have come for.
@@ -115,7 +119,7 @@ impl World {
         self.cancel_overdue(node, place);
         self.ask_shell(node, place);
         if self.loop_mut(node, place).is_some_and(|it| it.coalescer.gathered() > 0) {
-            self.coverage.delayed += 1;
+            self.coverage.exercise(Feature::CommitDelays);
         }
         let Some(deadline) =
             self.loop_mut(node, place).and_then(|client_loop| client_loop.coalescer.deadline())

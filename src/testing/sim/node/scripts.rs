@@ -21,6 +21,7 @@ use crate::service::{
     Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Shell, Task, Ticket,
 };
 use crate::store::Store;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{FORWARDED, Process, SimEvent, SlowRound};
 use crate::testing::sim::world::World;
 use crate::types::{Rejected, UnixTime, Version};
@@ -141,6 +142,7 @@ impl World {
         let micros = if is_slow { SLOW_MICROS + self.rng.below(SLOW_MICROS) } else { 0 };
         let Some(life) = self.life(node) else { return };
         let mut slow = self.slow_rounds.remove(&(node, life)).unwrap_or_default();
+        let busy_until = slow.until;
         let ended = self.turn(node, |process, now| {
             process.scripts_at = None;
             if !take_turn(process, &mut slow, now, clock, Duration::from_micros(micros)) {
@@ -161,6 +163,9 @@ impl World {
             process.job_ends.get_mut().extend(ended);
             connections
         });
+        if slow.until > busy_until && !self.calm {
+            self.coverage.exercise(Feature::SlowScripts);
+        }
         self.slow_rounds.insert((node, life), slow);
         for connection in ended.unwrap_or_default() {
             self.coverage.scripts += 1;

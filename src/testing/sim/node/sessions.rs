@@ -19,6 +19,7 @@ use crate::service::{
 };
 use crate::service::{SearchEnd, SearchJob};
 use crate::store::Store;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::audience::Talk;
 use crate::testing::sim::state::{Process, SimConnection, SimEvent, WaitsFor};
@@ -284,8 +285,8 @@ impl World {
             let view = RecordingView { connection: number, ..view };
             let next = driver.next(&view);
             let commands = driver.commands_under_way();
-            let polls =
-                !self.plan.has_wake_ups && process.awaiting_progress.borrow_mut().remove(&number);
+            let polls = !self.plan.has(Feature::WakeUps)
+                && process.awaiting_progress.borrow_mut().remove(&number);
             let incremented = view.incremented.into_inner();
             let local_reads = view.local_reads.into_inner();
             self.wake_scripts(node);

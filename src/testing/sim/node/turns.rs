@@ -10,6 +10,7 @@ use crate::replica::detector::Liveness;
 use crate::replica::{Alarm, Envelope, Input, Unusable};
 use crate::service::{AfterStep, Answer, Answers, ApplyWork, Failure};
 use crate::store::Snapshot;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{Process, SimEvent, Timer};
 use crate::testing::sim::words;
@@ -177,7 +178,7 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         process.parked_reads.wake(process.writer.applied().index, &mut answers);
         let busy = process.apply_is_busy;
-        if self.plan.evicts {
+        if self.plan.has(Feature::Eviction) {
             self.note_evictable(node);
         }
         answers.deliver();

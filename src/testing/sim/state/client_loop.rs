@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Now;
 use crate::service::{Answer, Coalescer, Inbox, Ticket};
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::plan::Plan;
 use crate::types::{Index, Version, Writes};
 
@@ -50,7 +51,7 @@ impl ClientLoop {
         let inbox = Arc::<LoopInbox>::default();
         let reply_inbox = Arc::clone(&inbox) as Arc<dyn Inbox>;
         let mut coalescer = Coalescer::new(reply_inbox, plan.request_timeout, &plan.limits);
-        if plan.has_delays {
+        if plan.has(Feature::CommitDelays) {
             coalescer.delay_eagerly();
         }
         ClientLoop {

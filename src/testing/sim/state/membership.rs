@@ -38,8 +38,6 @@ pub struct Membership {
     pub settings: GroupSettings,
     /// True once any group was restored: older values may then come back.
     pub has_seen_restore: bool,
-    /// True if some groups begin below the newest feature level.
-    pub has_old_groups: bool,
     /// The committed layout of the group.
     pub layout: Option<Arc<Layout>>,
     /// Newly committed entries, for the checks of the cluster.

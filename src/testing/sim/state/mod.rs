@@ -16,6 +16,7 @@ mod process;
 mod promises;
 pub mod search;
 pub mod source;
+pub mod source_objects;
 mod storage;
 mod workload;
 

@@ -50,6 +50,8 @@ pub struct Oracle {
     pub snapshots: BTreeMap<Index, u64>,
     /// The number of stores that a snapshot has replaced.
     pub restored: u64,
+    /// The length of the longest entry in any log.
+    pub entry_bytes_max: usize,
     /// The length of the longest snapshot.
     pub snapshot_bytes: u64,
     /// The most snapshots that a node has got between two syncs of its log.
@@ -76,6 +78,7 @@ impl Oracle {
             boots: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             restored: 0,
+            entry_bytes_max: 0,
             snapshot_bytes: 0,
             waiting_snapshots_max: 0,
             behind_snapshot_max: 0,

@@ -21,6 +21,7 @@ use crate::service::{
     RequestHandle, Scripts, Shell, Subscriptions, Sweeper, Ticket, WaitingPops,
 };
 use crate::store::{StoreMemory, Writer};
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::plan::Plan;
 use crate::types::{Index, Level, NodeId, Term};
 
@@ -140,7 +141,7 @@ impl Process {
         let (life, last, term) = (settings.boot, log_model.last_index(), recovered.hard.term);
         writer.want_changes(true);
         writer.want_filled(true);
-        if plan.has_search {
+        if plan.has(Feature::Search) {
             writer.store().indexes().shorten_turns();
         }
         writer.derive_indexes();
@@ -172,7 +173,11 @@ impl Process {
             search: RefCell::default(),
             groups: None,
             follow: None,
-            sweeper: if plan.has_delays { Sweeper::default() } else { Sweeper::eager() },
+            sweeper: if plan.has(Feature::CommitDelays) {
+                Sweeper::default()
+            } else {
+                Sweeper::eager()
+            },
             evictor: Evictor::new(None, Rng::new(life)),
             sweep: None,
             changes: Vec::new(),

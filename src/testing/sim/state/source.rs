@@ -2,6 +2,7 @@
 //!
 //! The source has a few strings in two databases. Its stream has the forms of a real one: SELECT
 //! only when the database changes, MULTI, absolute expiries, a DEL for each expiry, and PING.
+//! The features of a run add values of other types (`source_objects.rs`), and a function.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,11 +10,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::client_loop::LoopInbox;
+use super::source_objects::{OBJECT_KEYS, SourceObjects};
 use crate::clock::Now;
 use crate::psync::{Position, Resync};
 use crate::rdb::{Content, Item, Key};
 use crate::rng::Rng;
 use crate::service::{Follower, RequestHandle};
+use crate::testing::sim::features::{Feature, Features};
 use crate::types::{Database, UnixTime};
 
 /// A key: its database and its name.
@@ -28,7 +31,11 @@ pub const COUNTERS: [Name; 2] = [(0, "count"), (1, "count")];
 /// Keys that live for moments, unless the source extends their lives.
 pub const LEASES: [Name; 3] = [(0, "lease-a"), (0, "lease-b"), (1, "lease-a")];
 
-/// The values and expiries of all keys.
+/// The source's library in runs with functions. Its function reads both keys of [`PAIR`].
+const LIBRARY: &str = "#!lua name=source\nredis.register_function{function_name='pair', \
+    flags={'no-writes'}, callback=function() return redis.call('MGET', 'a-first', 'z-last') end}";
+
+/// The values and expiries of all keys. A digest stands for a value that is no string.
 pub type Data = BTreeMap<Name, (u64, Option<UnixTime>)>;
 
 /// A call of a client of the following cluster.
@@ -38,6 +45,7 @@ pub enum SourceCall {
     StrongWrite,
     EventualWrite,
     StrongRead,
+    Function,
     EventualRead,
 }
 
@@ -46,6 +54,8 @@ pub enum SourceCall {
 pub struct SourceModel {
     pub rng: Rng,
     pub data: Data,
+    features: Features,
+    objects: SourceObjects,
     /// The number in its replication id, and the offset at which that has followed the one before.
     /// `None` if the source has forgotten that one.
     id: (u64, Option<u64>),
@@ -93,13 +103,15 @@ pub struct FollowThread {
 
 impl SourceModel {
     /// A source that has data, and has sent nothing yet.
-    pub fn new(mut rng: Rng) -> SourceModel {
+    pub fn new(mut rng: Rng, features: Features) -> SourceModel {
         let data: Data = PAIR.into_iter().chain(COUNTERS).map(|name| (name, (1, None))).collect();
         SourceModel {
             backlog_bytes: [300, 5_000, 1 << 20][rng.below(3) as usize],
             rng,
             history: BTreeMap::from([(0, data.clone())]),
             data,
+            features,
+            objects: SourceObjects::new(),
             id: (1, None),
             stream: Vec::new(),
             selected: None,
@@ -145,6 +157,14 @@ impl SourceModel {
             }
         }
         self.history.insert(self.offset(), self.data.clone());
+        for key in OBJECT_KEYS {
+            if self.features.has(key.feature) && self.rng.chance(1, 6) {
+                let (line, digest) = self.objects.write(key, expiry);
+                self.data.insert((0, key.name), (digest, None));
+                self.send(Some(0), &line);
+                self.history.insert(self.offset(), self.data.clone());
+            }
+        }
     }
 
     fn increment(&mut self, name: Name) {
@@ -192,7 +212,12 @@ impl SourceModel {
             let (database, value) = (Database(database), Content::String(value.to_string().into()));
             Item::Key(Key { database, name: name.into(), expiry, value, has_more: false })
         };
-        let mut items: VecDeque<Item> = self.data.iter().map(key).collect();
+        let strings =
+            self.data.iter().filter(|(name, _)| OBJECT_KEYS.iter().all(|it| it.name != name.1));
+        let mut items: VecDeque<Item> = strings.map(key).chain(self.objects.items()).collect();
+        if self.features.has(Feature::Functions) {
+            items.push_front(Item::Library(LIBRARY.into()));
+        }
         // A master repeats SELECT after a copy. A replica cannot, and names the database instead.
         self.selected = self.selected.filter(|_| self.rng.chance(1, 2));
         if let Some(database) = self.selected {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::stage::{A, B, C, HOLDS, MSET, OCCURS, follower};
 use crate::testing::sim::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::testing::sim::clients::cache::CACHES;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::groups::federation::Federation;
 use crate::testing::sim::state::Death;
 use crate::testing::sim::world::World;
@@ -123,7 +124,7 @@ impl Federation {
         self.expect(B, &format!("{select}; MSET k{{b}} old other{{b}} old"), "OK");
         let lines = format!("{select}; MULTI; SET k{{a}} 1; APPEND k{{b}} +; EXEC");
         self.leave_in_doubt(&lines, "[OK, 4]", DOUBT);
-        self.worlds[B].plan.evicts = true;
+        self.worlds[B].plan.features = self.worlds[B].plan.features.with(Feature::Eviction);
         self.bound_memory(1);
         self.pass(WHILE);
         self.expect(

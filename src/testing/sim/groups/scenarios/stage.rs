@@ -9,7 +9,6 @@ use crate::testing::sim::groups::federation::{Federation, TURN};
 use crate::testing::sim::groups::state::links::Cut;
 use crate::testing::sim::groups::tellers::take_all;
 use crate::testing::sim::state::{Address, TAGS};
-use crate::types::Level;
 use crate::types::groups::{GroupStep, Order, SlotRange};
 
 /// The places of the groups. They own the keys with the tags `{a}`, `{b}` and `{c}`.
@@ -45,8 +44,7 @@ impl Federation {
         self.inspectors.all.iter_mut().for_each(|inspector| inspector.calm_surveys = 1);
         self.settle();
         self.wait("all groups raise their levels", SERVICE_MAX, |cluster| {
-            let known =
-                |place: usize| cluster.worlds[place].plan.held.map_or(Level::NEWEST, |it| it.0);
+            let known = |place: usize| cluster.worlds[place].plan.initial_level();
             [A, B, C].into_iter().all(|place| cluster.level(place) == known(place))
         });
         for place in [B, C] {

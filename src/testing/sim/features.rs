@@ -1,0 +1,191 @@
+//! The features of a run: optional workloads and modes, which a seed turns on independently.
+//!
+//! Each feature has its own random generator, keyed by the seed and the feature's name. A feature
+//! that is off draws no number from any other generator. So a seed with a list of features names
+//! the same run after new features were added, and a failure is pinned in that form.
+//!
+//! A new feature needs a variant with its odds, and a call of [`Coverage::exercise`] where it takes
+//! effect. `tests/simulation.rs` then demands that it meets every other feature.
+//!
+//! [`Coverage::exercise`]: super::Coverage::exercise
+
+use std::fmt;
+use std::str::FromStr;
+
+use clap::ValueEnum;
+
+use crate::rng::Rng;
+use crate::testing::name_of;
+use crate::testing::sim::trace::mix_bytes;
+
+/// An optional workload or mode. Its name seeds its generator, so a rename changes its runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Feature {
+    /// Clients call their scripts as functions.
+    Functions,
+    /// Some scripts run for a long time.
+    SlowScripts,
+    /// Clients use streams with consumer groups.
+    Streams,
+    /// Clients use hash fields that expire.
+    FieldExpiry,
+    /// Clients use JSON documents and sketches.
+    Json,
+    /// Clients create, change and query indexes.
+    Search,
+    /// Memory is short, and a client keeps filling a database that never evicts.
+    Maxmemory,
+    /// Memory is short, and a client keeps filling two caches.
+    Eviction,
+    /// Nodes wake the clients that wait for their progress, which otherwise poll.
+    WakeUps,
+    /// Loops delay requests to batch them, and sweepers wait while the log is busy.
+    CommitDelays,
+    /// Groups begin at feature level 6 or 7, and are upgraded node by node.
+    #[value(name = "upgrade-from-6")]
+    UpgradeFrom6,
+    /// Groups stay at feature level 8 for a while, and are upgraded node by node.
+    #[value(name = "upgrade-from-8")]
+    UpgradeFrom8,
+    /// The cluster follows a model of Redis, which writes in place of the clients.
+    Replicaof,
+    /// An operator drains groups and removes them.
+    Removals,
+    /// Clients read the changes and the notifications of all groups.
+    ClusterFeed,
+}
+
+/// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 1] =
+    [(Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts")];
+
+impl Feature {
+    /// One in this many seeds draws the feature.
+    fn odds(self) -> u64 {
+        use Feature::*;
+        match self {
+            Functions | WakeUps | CommitDelays | ClusterFeed => 2,
+            Streams | FieldExpiry | Json => 3,
+            SlowScripts | Search | Eviction | UpgradeFrom8 | Removals => 5,
+            // Many requests are refused in these runs, which leaves less for the other checks.
+            Maxmemory | UpgradeFrom6 | Replicaof => 8,
+        }
+    }
+
+    /// The feature's own generator for a seed.
+    fn rng(self, seed: u64) -> Rng {
+        Rng::new(mix_bytes(seed, name_of(self).as_bytes()))
+    }
+
+    /// A generator for the feature's parameters, independent of the draw that turns it on.
+    pub(super) fn parameters(self, seed: u64) -> Rng {
+        self.rng(seed).fork()
+    }
+
+    /// The reason why no cluster of this many groups has the feature, if there is one.
+    fn misfit(self, groups: usize) -> Option<&'static str> {
+        match self {
+            Feature::Replicaof if groups > 1 => Some("only a single group can follow a source"),
+            Feature::Removals | Feature::ClusterFeed if groups == 1 => {
+                Some("it needs --groups 2 or more")
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A set of features. Its text is their names separated by commas, or `none`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Features(u64);
+
+impl Features {
+    /// The empty set.
+    pub const NONE: Features = Features(0);
+
+    /// These features, and those that `seed` draws for a cluster of this many groups.
+    pub(super) fn with_drawn(self, seed: u64, groups: usize) -> Features {
+        let all = Feature::value_variants().iter().copied();
+        let drawn = all.filter(|feature| feature.rng(seed).chance(1, feature.odds()));
+        let fitting = drawn.filter(|feature| self.with(*feature).check(groups).is_ok());
+        let mut features = fitting.fold(self, Features::with);
+        for (kept, dropped, _) in FORBIDDEN_PAIRS {
+            if features.has(kept) {
+                features = features.without(dropped);
+            }
+        }
+        features
+    }
+
+    /// Checks that a cluster of this many groups can have all of them in one run.
+    ///
+    /// # Errors
+    /// A sentence for the user, with the reason.
+    pub fn check(self, groups: usize) -> Result<(), String> {
+        if let Some((feature, reason)) = self.iter().find_map(|it| Some((it, it.misfit(groups)?))) {
+            return Err(format!("feature {}: {reason}", name_of(feature)));
+        }
+        for (one, other, reason) in FORBIDDEN_PAIRS {
+            if self.has(one) && self.has(other) {
+                return Err(format!("features {} and {}: {reason}", name_of(one), name_of(other)));
+            }
+        }
+        Ok(())
+    }
+
+    /// True if the set contains the feature.
+    pub fn has(self, feature: Feature) -> bool {
+        self.with(feature) == self
+    }
+
+    /// The set with this feature added.
+    pub fn with(self, feature: Feature) -> Features {
+        Features(self.0 | 1 << feature as u32)
+    }
+
+    /// The set with this feature removed.
+    pub fn without(self, feature: Feature) -> Features {
+        Features(self.0 & !(1 << feature as u32))
+    }
+
+    /// The features, in the order of their declaration.
+    pub fn iter(self) -> impl Iterator<Item = Feature> {
+        Feature::value_variants().iter().copied().filter(move |feature| self.has(*feature))
+    }
+}
+
+impl FromIterator<Feature> for Features {
+    fn from_iter<I: IntoIterator<Item = Feature>>(features: I) -> Features {
+        features.into_iter().fold(Features::NONE, Features::with)
+    }
+}
+
+impl FromStr for Features {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Features, String> {
+        if text == "none" {
+            return Ok(Features::NONE);
+        }
+        let all: Features = Feature::value_variants().iter().copied().collect();
+        let parse = |name| {
+            Feature::from_str(name, false)
+                .map_err(|_| format!("{name:?} is no feature: expected none, or some of {all}"))
+        };
+        text.split(',').map(parse).collect()
+    }
+}
+
+impl fmt::Display for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Features::NONE {
+            return f.write_str("none");
+        }
+        f.write_str(&self.iter().map(name_of).collect::<Vec<_>>().join(","))
+    }
+}
+
+impl fmt::Debug for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
