@@ -14,7 +14,6 @@
 #[path = "common/mutant_table.rs"]
 mod mutant_table;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::ops::RangeInclusive;
@@ -237,10 +236,8 @@ fn exercise_pairs(groups: usize, has_transferred: fn(&Report) -> bool) -> Vec<Re
     let mut reports = Vec::new();
     while !missing.is_empty() {
         assert!(reports.len() < PAIR_RUNS_MAX, "never exercised in one run: {missing:#?}");
-        // Among equals the seed with the fewest features wins: others take a share of the requests.
-        let rank =
-            |drawn: &BTreeSet<_>| (Reverse(drawn.intersection(&missing).count()), drawn.len());
-        let seed = *seeds.iter().min_by_key(|(_, drawn)| rank(drawn)).unwrap().0;
+        let rank = |drawn: &BTreeSet<_>| (drawn.intersection(&missing).count(), drawn.len());
+        let seed = *seeds.iter().max_by_key(|(_, drawn)| rank(drawn)).unwrap().0;
         seeds.remove(&seed);
         let report = run_seed(seed, &options);
         let mut exercised = pairs_of(report.coverage.exercised());

@@ -15,7 +15,7 @@ use crate::types::{Level, NodeId};
 /// The lowest bound on a node's memory in the runs that are short of it, in bytes.
 const MEMORY_MAX: u64 = 60_000;
 
-/// The longest time that a group stays at an old feature level. Most runs are calm a little later.
+/// The longest stay at an old feature level that a seed draws: the usual time of trouble.
 const OLD_LEVEL_MAX: Duration = Duration::from_secs(6);
 
 /// A time in which all nodes of a group start with the program of an older release.
@@ -211,7 +211,14 @@ impl Plan {
             self.clients = 0;
         }
         if self.has(Feature::UpgradeFrom6) {
-            self.old_releases.push(draw_early_release(seed, place));
+            let mut release = draw_early_release(seed, place);
+            // These features rest below level 8, so the upgrade leaves them most of the trouble.
+            let waiting =
+                [Feature::Json, Feature::Maxmemory, Feature::Eviction, Feature::UpgradeFrom8];
+            if waiting.into_iter().any(|feature| self.has(feature)) {
+                release.until /= 3;
+            }
+            self.old_releases.push(release);
         }
         if self.has(Feature::UpgradeFrom8) {
             let mut rng = Feature::UpgradeFrom8.parameters(seed ^ place_bits(place));

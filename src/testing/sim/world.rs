@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Now;
@@ -20,8 +21,8 @@ use crate::testing::sim::state::oracle::Oracle;
 use crate::testing::sim::state::search::Searchers;
 use crate::testing::sim::state::source::SourceModel;
 use crate::testing::sim::state::{
-    DirectoryCopy, LogModel, Membership, OwnDirectory, Process, Promises, Scheduled, SimConnection,
-    SimDisk, SimEvent, SimLink, SlowRound, Workload,
+    DirectoryCopy, LogModel, LoopInbox, Membership, OwnDirectory, Process, Promises, Scheduled,
+    SimConnection, SimDisk, SimEvent, SimLink, SlowRound, Workload,
 };
 use crate::testing::sim::trace::Trace;
 use crate::types::{Index, Level, Members, NodeId};
@@ -98,6 +99,8 @@ pub struct World {
     pub audience: Audience,
     pub feed_readers: FeedReaders,
     pub searchers: Searchers,
+    /// Each unanswered request of the greedy clients (`clients/memory.rs`) holds this inbox.
+    pub greedy_inbox: Arc<LoopInbox>,
     pub oracle: Oracle,
     pub promises: Promises,
     pub trace: Trace,
@@ -155,6 +158,7 @@ impl World {
             audience: Audience::new(0),
             feed_readers: FeedReaders::new(0),
             searchers: Searchers::default(),
+            greedy_inbox: Arc::default(),
             oracle: Oracle::new(founders),
             promises: Promises::new(size),
             fault_seed: rng.bits(),

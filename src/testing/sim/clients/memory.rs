@@ -9,7 +9,6 @@ use crate::replica::Input;
 use crate::service::{ReplyTo, Request, SWEEP_PATIENCE};
 use crate::store::Store;
 use crate::testing::sim::features::Feature;
-use crate::testing::sim::node::sweeps::Nobody;
 use crate::testing::sim::state::TAGS;
 use crate::testing::sim::world::World;
 use crate::types::libraries::LibraryEffects;
@@ -20,6 +19,9 @@ const VALUE_LEN: u32 = 4_000;
 
 /// The keys of these values.
 const KEYS: u64 = 24;
+
+/// With several groups, the greedy clients of one group have at most this many open requests.
+const UNANSWERED_MAX: usize = 8;
 
 /// A command that does not amplify adds at most this many bytes for each of its own here.
 const PLAIN_GROWTH: u64 = 16;
@@ -57,13 +59,18 @@ impl World {
         self.send_hints(node);
         // Only a group without keys can extend a cluster.
         let is_entering = self.membership.is_some() && store.layout_revision() == 0;
-        if self.calm || !knows_limits || is_entering || is_following {
+        // A forwarded request is repeated after each broken link. Clients that never wait would
+        // fill all the room for pending requests, and the check of the disks expects less.
+        let must_wait =
+            self.membership.is_some() && Arc::strong_count(&self.greedy_inbox) > UNANSWERED_MAX;
+        if self.calm || !knows_limits || is_entering || must_wait || is_following {
             return;
         }
         let Some(request) = self.greedy_request(node, &store) else { return };
+        let inbox = Arc::clone(&self.greedy_inbox) as _;
         self.turn(node, |process, now| {
             let deadline = now + SWEEP_PATIENCE;
-            let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline };
+            let reply_to = ReplyTo { inbox, ticket: 0, deadline };
             let handle = process.shell.ask(now, request, reply_to);
             process.changes.push((handle, deadline));
         });
@@ -124,10 +131,9 @@ impl World {
         };
         let store = process.writer.store();
         let (size, own) = (store.stats().memory(), proposal.commands.len() as u64 * PLAIN_GROWTH);
-        // The copy of a slot that is arriving may have only one of them yet.
-        let served = self.greedy_tags().iter().filter(|tag| store.serves_key(tag.as_bytes()));
         let read = |key: Vec<u8>| store.read(&Command::Get(Get { key: &key }));
-        let torn = served.map(|tag| marks(tag).map(read)).find(|[first, last]| first != last);
+        let mut pairs = self.greedy_tags().iter().map(|tag| marks(tag).map(read));
+        let torn = pairs.find(|[first, last]| first != last);
         if size > before.max(stamp.memory.hard) + own.min(VALUE_LEN.into()) {
             let how = format!("#{node}: {before}, then {size} at {}: {stamp:?}", entry.index);
             self.fail("data stay within the limit of their entry", how);

@@ -14,8 +14,8 @@ use crate::testing::sim::report::Report;
 use crate::testing::sim::state::RequestState;
 use crate::testing::sim::trace::mix;
 use crate::testing::sim::world::{SKEW_MICROS, World};
+use crate::types::Level;
 use crate::types::groups::{GroupStep, Layout, Order, SlotRange, SlotSet, Stage};
-use crate::types::{Level, Metadata};
 
 /// The time that new groups need to enter the cluster if no fault strikes.
 const ENTRY: Duration = Duration::from_secs(2);
@@ -75,10 +75,10 @@ impl Federation {
         self.settle();
     }
 
-    /// All groups see all constants and have the same users, and the nodes of each group agree.
+    /// All groups see all constants and have equal metadata, and the nodes of each group agree.
     pub fn agree(&mut self) {
         self.wait("multi-key reads are served", RECOVERY_MAX, |it| it.inspectors.are_content());
-        self.wait("all groups have the same users", SERVICE_MAX, Federation::have_same_users);
+        self.wait("all groups have the same metadata", SERVICE_MAX, Federation::have_same_metadata);
         self.wait("all locks end", SERVICE_MAX, Federation::are_unlocked);
         self.wait("all decisions are forgotten", SERVICE_MAX, Federation::have_forgotten_decisions);
         self.wait("clients learn of all changes", SERVICE_MAX, |cluster| {
@@ -257,13 +257,14 @@ impl Federation {
         }
     }
 
-    /// True if all groups have the users of the first one, and every acknowledged one among them.
-    fn have_same_users(&self) -> bool {
-        let users = |place: usize| self.ownership.states[place].store().users().get();
-        let (first, acknowledged) = (users(0), &self.inspectors.users);
-        let has_all = acknowledged.iter().all(|name| first.get(name).is_some());
+    /// True if all groups have the metadata of the first one, with every acknowledged user.
+    fn have_same_metadata(&self) -> bool {
+        let store = |place: usize| self.ownership.states[place].store();
+        let digest = |place| store(place).metadata().copy_digest(Level::NEWEST);
+        let users = store(0).users().get();
+        let has_all = self.inspectors.users.iter().all(|name| users.get(name).is_some());
         (has_all || self.restores.has_lost_users)
-            && (1..self.worlds.len()).all(|place| users(place).digest() == first.digest())
+            && (1..self.worlds.len()).all(|place| digest(place) == digest(0))
     }
 
     /// Judges states and histories. Returns the number of keys that were too tangled.

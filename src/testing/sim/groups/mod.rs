@@ -52,8 +52,8 @@
 //! document once, as a group has held it between request and reply, also while its slot moves.
 //!
 //! **In calm.** Every order completes, and every slot is served. A dead destination locks no slot
-//! before `give`. All groups have the same users. No transfer starves at a hot key. All locks end,
-//! and all decisions are forgotten.
+//! before `give`. All groups have the same metadata. No transfer starves at a hot key. All locks
+//! end, and all decisions are forgotten.
 //!
 //! **At the end.** The history of each key over all groups is linearizable. The exception is a key
 //! that clients had used before a restore took its slot back in time. The history of the

@@ -20,7 +20,7 @@ pub mod source_objects;
 mod storage;
 mod workload;
 
-pub use client_loop::ClientLoop;
+pub use client_loop::{ClientLoop, LoopInbox};
 pub use connection::{SimConnection, WaitsFor};
 pub use disk::{
     Death, DirectoryCopy, IncomingSnapshot, OwnDirectory, SimDisk, Unfinished, Unreadable,
