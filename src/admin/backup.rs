@@ -26,6 +26,7 @@ use crate::client::{Connection, Options, Reply, encode};
 use crate::clock::wall_micros;
 use crate::config::ConnectionArgs;
 use crate::store::{BackupFile, Summary};
+use crate::types::error_replies::NO_CLUSTER_BACKUP;
 use crate::types::groups::{Layout, SlotSet, key_slot};
 use crate::types::{GroupId, Record, UnixTime, counted, counted_keys};
 
@@ -43,9 +44,6 @@ const PATIENCE: Duration = Duration::from_secs(600);
 
 /// The number of bytes after which the progress on the terminal is updated.
 const PROGRESS_BYTES: u64 = 4 << 20;
-
-/// The words with which a node reports that it cannot back up all groups.
-const NO_CLUSTER_BACKUP: &str = "no backup of all groups";
 
 /// The command line of `nodesync backup`.
 #[derive(Debug, Args)]
@@ -93,17 +91,11 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     let file = file.expect("clap requires it without a subcommand");
     let info = named_nodes(&connection)?;
     let scope = match (stale, single_group) {
-        (true, _) => Scope::Node,
-        (false, true) => Scope::Group,
-        (false, false) => Scope::Cluster,
+        (true, _) => BackupScope::Node,
+        (false, true) => BackupScope::Group,
+        (false, false) => BackupScope::Cluster,
     };
-    let opened = SnapshotStream::open(info.first_reachable(), &info.options, scope);
-    let mut stream = opened.map_err(|mut failure| {
-        if failure.text.starts_with(NO_CLUSTER_BACKUP) {
-            failure.text += ". While another group is down, --single-group backs up this node's.";
-        }
-        failure
-    })?;
+    let mut stream = SnapshotStream::open(info.first_reachable(), &info.options, scope)?;
     let contents = write_whole(&file, |out| {
         Contents::read(&mut Copying { stream: &mut stream, out }, Path::new("backup"), &mut |_| {
             true
@@ -233,8 +225,8 @@ fn own_slots(client: &mut Connection) -> Result<Option<SlotSet>, Failure> {
 
 /// Waits until the node has a file to send. Returns its length in bytes, and whether it has several
 /// groups.
-fn prepare(client: &mut Connection, scope: Scope) -> Result<(u64, bool), Failure> {
-    let mut command = &["BACKUP", "CLUSTER"][..if scope == Scope::Cluster { 2 } else { 1 }];
+fn prepare(client: &mut Connection, scope: BackupScope) -> Result<(u64, bool), Failure> {
+    let mut command = &["BACKUP", "CLUSTER"][..if scope == BackupScope::Cluster { 2 } else { 1 }];
     let deadline = Instant::now() + PATIENCE;
     while Instant::now() < deadline {
         match client.call(command)? {
@@ -242,8 +234,12 @@ fn prepare(client: &mut Connection, scope: Scope) -> Result<(u64, bool), Failure
             Reply::Error(text) if command.len() > 1 && text.starts_with("ERR syntax") => {
                 command = &command[..1];
             }
-            Reply::Error(text) if text.contains(NO_CLUSTER_BACKUP) => {
-                return Err(Failure::io(text.trim_start_matches("CLUSTERDOWN ")));
+            Reply::Error(text) if text.starts_with(NO_CLUSTER_BACKUP) => {
+                return Err(Failure::io(format!(
+                    "{}. While another group is down, `backup --single-group` backs up this \
+                     node's.",
+                    text.trim_start_matches("CLUSTERDOWN ")
+                )));
             }
             Reply::Array(numbers) => match numbers.last() {
                 Some(Reply::Integer(total)) => {
@@ -260,14 +256,14 @@ fn prepare(client: &mut Connection, scope: Scope) -> Result<(u64, bool), Failure
 /// Returns the reply, or an error reply as a failure.
 fn expect(reply: Reply) -> Result<Reply, Failure> {
     match reply {
-        Reply::Error(text) => Err(Failure::refused(format!("the node refuses: {text}"))),
+        Reply::Error(text) => Err(Failure::reply("the node refuses", &text)),
         reply => Ok(reply),
     }
 }
 
 /// The state that a backup asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum BackupScope {
     /// All groups. A node may send only its own: see [`SnapshotStream::is_cluster`].
     Cluster,
     /// All that the node's group has acknowledged.
@@ -293,10 +289,13 @@ pub struct SnapshotStream {
 
 impl SnapshotStream {
     /// Has a node prepare a backup.
-    pub fn open(from: &str, options: &Options, scope: Scope) -> Result<SnapshotStream, Failure> {
-        let mut client = Connection::connect(from, options)
-            .map_err(|error| Failure::io(format!("{from}: {error}")))?;
-        let is_current = scope != Scope::Node && catch_up(&mut client)?;
+    pub fn open(
+        from: &str,
+        options: &Options,
+        scope: BackupScope,
+    ) -> Result<SnapshotStream, Failure> {
+        let mut client = Connection::connect(from, options).map_err(Failure::connection(from))?;
+        let is_current = scope != BackupScope::Node && catch_up(&mut client)?;
         let (total, is_cluster) = prepare(&mut client, scope)?;
         Ok(SnapshotStream { is_current, is_cluster, ..SnapshotStream::new(client, total)? })
     }

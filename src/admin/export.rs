@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::backup::{Contents, Scope, SnapshotStream};
+use super::backup::{BackupScope, Contents, SnapshotStream};
 use super::failure::{Failure, named_nodes};
 use super::info::{Info, ListedGroup};
 use super::output::write_whole;
@@ -136,7 +136,7 @@ struct Export<'a> {
 impl Export<'_> {
     /// Writes the keys of all groups. Returns the contents of the last backup that it has read.
     fn write_cluster(&mut self, from: &str, options: &Options) -> Result<Contents, Failure> {
-        let mut stream = SnapshotStream::open(from, options, Scope::Cluster)?;
+        let mut stream = SnapshotStream::open(from, options, BackupScope::Cluster)?;
         if stream.is_cluster {
             return self.write(&mut stream, Path::new(from));
         }
@@ -188,12 +188,12 @@ impl Export<'_> {
         let owners = groups.iter().filter(|group| !group.slots.and(&self.missing).is_empty());
         // The asked node comes first: the operator has chosen it for the work.
         let Some(group) = owners.max_by_key(|group| group.is_own) else {
-            return Ok((from, SnapshotStream::open(from, options, Scope::Group)?));
+            return Ok((from, SnapshotStream::open(from, options, BackupScope::Group)?));
         };
         let members = group.addresses.iter().map(String::as_str).filter(|it| *it != from);
         let mut last = Failure::io("it has no address");
         for address in group.is_own.then_some(from).into_iter().chain(members) {
-            match SnapshotStream::open(address, options, Scope::Group) {
+            match SnapshotStream::open(address, options, BackupScope::Group) {
                 Ok(stream) => return Ok((address, stream)),
                 Err(failure) => last = failure,
             }

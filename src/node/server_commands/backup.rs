@@ -25,6 +25,7 @@ use crate::replica::Input;
 use crate::service::SnapshotTarget;
 use crate::service::groups::{Delivery, GroupInput};
 use crate::types::Rejected;
+use crate::types::error_replies::NO_CLUSTER_BACKUP;
 
 /// The clients that may take a backup at the same time: each may keep a removed snapshot on the
 /// disk.
@@ -117,7 +118,7 @@ pub fn begin_cluster(shared: &Shared) -> ClusterBackup {
 }
 
 fn cluster_failure(reason: &str) -> Reply {
-    Reply::error(format!("CLUSTERDOWN no backup of all groups: {reason}"))
+    Reply::error(format!("{NO_CLUSTER_BACKUP}: {reason}"))
 }
 
 /// The latest snapshot, if it reaches the target. If not, has one taken.
