@@ -30,10 +30,10 @@
 //! | `values` | collections, and each `ValueType`, as data structures |
 //! | `rdb` | the files and DUMP payloads of Redis and Valkey, to and from values |
 //! | `search` | the definitions of indexes, indexes as data structures, and queries |
-//! | `commands` | the commands on data, one folder for each family: rows, parsers, operations |
+//! | `commands` | the commands on data and on indexes, one folder for each family |
 //! | `script` | the interpreter of Lua scripts, their sandbox and libraries; it uses no room |
 //! | `replica` | Raft and the eventual mode as one pure state machine: inputs in, effects out |
-//! | `store` | the replicated state: base, overlay, snapshots, the table of applied requests |
+//! | `store` | the replicated state: base, overlay, metadata, snapshots, applied requests |
 //! | `wal` | the write-ahead log, snapshots on disk, the data directory, recovery |
 //! | `wire` | frames between peers, and their handshake |
 //! | `psync` | a replica's side of Redis's replication; the commands in an AOF file |
@@ -53,7 +53,7 @@
 //! codec rng              ←  values   ←  types
 //! types values           ←  rdb      ←  commands  protocol  service  admin
 //! types codec rng values ←  search   ←  commands  store  protocol  service
-//! types codec rng values ←  commands ←  replica  store  protocol  service
+//! types codec rng values ←  commands ←  store  protocol  service
 //! types codec clock rng  ←  replica  ←  store  wal  wire
 //! script psync           ←  protocol  service
 //! platform               ←  wal  node  tools
@@ -72,6 +72,19 @@
 //! differs between operating systems, and it may name sockets and files. Only `clock` reads a real
 //! clock for the rooms below `node`. `replica` and `service` depend on nothing but their inputs, so
 //! that the simulator runs the very code of the server. `tests/tidy.rs` checks all of this.
+//!
+//! # Where things live
+//!
+//! | a new | is one file that implements | and is listed in |
+//! |---|---|---|
+//! | command on data | `Operation`, with its `Scope` | `commands/mod.rs` |
+//! | FT command | `IndexQuery` or `CatalogEdit` | `commands/search/mod.rs` |
+//! | type of value | `ValueType` | `values/mod.rs` |
+//! | kind of replicated metadata | `Metadata` | `store/metadata/mod.rs` |
+//!
+//! Raft does not know Redis. `replica` reads its own control records (`types::control`), and the
+//! rest of a proposal is opaque to it. For the few facts that admission needs it asks a
+//! `Classifier`, which `service` implements.
 //!
 //! # The features
 //!
