@@ -5,13 +5,11 @@
 export PATH=$PWD/target/python/bin:$PWD/target/node/node_modules/.bin:$PATH:$PWD/target/validators/bin
 export NODE_PATH=$PWD/target/node/node_modules${NODE_PATH:+:$NODE_PATH}
 
-export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/optimize
-
 # A flag for Cargo where nothing is linked: it saves the build of Luau's C++.
 # shellcheck disable=SC2034
 UNLINKED=--config="target.$(rustc --print host-tuple).lua.rustc-link-lib=[]"
 
 # A fresh clone builds everything once, so saving state for a second build only costs time.
 if [[ ${CI:-} == true ]]; then
-    export CARGO_INCREMENTAL=0
+    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 fi

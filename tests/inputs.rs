@@ -12,7 +12,7 @@
 //!   `.ci/nightly` draws a seed, and lasts `NODESYNC_FUZZ_SECONDS` (60) for all targets together.
 //!   It prints its seed; `NODESYNC_FUZZ_SEED` sets it. `NODESYNC_FUZZ_TARGET=wal` selects one
 //!   target for both. A run of ten minutes:
-//!   `NODESYNC_FUZZ_SECONDS=600 cargo long --test inputs fresh -- --ignored --nocapture`.
+//!   `NODESYNC_FUZZ_SECONDS=600 cargo test --test inputs fresh -- --ignored --nocapture`.
 //! - A failing input is written to the target directory, and printed with the command that adds it
 //!   to the corpus. A case is its bytes alone: a target derives its other choices, such as the
 //!   sizes of pieces, from their checksum.

@@ -3,7 +3,7 @@
 //! seeds. This runs them all:
 //!
 //! ```sh
-//! cargo long --test simulation -- --ignored
+//! cargo test --test simulation -- --ignored
 //! ```
 //!
 //! A failing seed prints the command that replays it. For longer runs `NODESYNC_SEEDS=1000..4999`

@@ -199,7 +199,7 @@ fn any_command_is_measured_with_keys_of_the_run() {
     let before = client.call(&["DBSIZE"]).unwrap();
 
     let hashes = ["--preload", "HSET {key} field {value}", "--command", "HGET {key} field"];
-    let (code, csv, lines) = run(&hashes);
+    let (code, csv, lines) = run(&[&hashes[..], &["--keys", "500"]].concat());
     assert_eq!(code, Some(0), "{csv}\n{lines}");
     assert!(csv.contains("strong,HGET,300,") && csv.contains("eventual,HGET,300,"), "{csv}");
     let (code, csv, lines) = run(&["--command", "LPUSH {key} {value}"]);

@@ -121,8 +121,9 @@ fn doctor_names_different_levels_and_a_member_is_changed_in_its_own_group() {
     groups.start_all();
     groups.wait_until_ready();
     let first = groups.node(1);
-    let levels = "\ncare feature level 7 in group 2; 8 in group 1: no slot moves";
-    let parts = [levels, "\nwell version ", "\nwell transactions none in doubt\n"];
+    let newest = nodesync::types::Level::NEWEST;
+    let levels = format!("\ncare feature level 7 in group 2; {newest} in group 1: no slot moves");
+    let parts = [&levels, "\nwell version ", "\nwell transactions none in doubt\n"];
     assert_eq!(shows(first, &doctor(first), &parts), Some(3));
     let removal = format!("member remove {}", groups.node(2).port);
     assert_eq!(shows(first, &removal, &["is no member of group 1: "]), Some(1));
