@@ -101,18 +101,17 @@ fn the_flags_write_and_readonly_follow_the_command() {
         "FT.ALIASDEL a",
     ];
     let others = || others.into_iter().chain(["KEYRANGE - +"]).chain(of_indexes);
-    let calls = || answers().map(|(call, _)| call).chain(others());
-    // True if the store gets a write.
-    let writes = |spec: &'static CommandSpec, call: &str| {
-        with_words(call, |args| match spec.handler {
-            Handler::Store(parse) if lookup(TABLE, args.at(0))?.named(args).name == spec.name => {
-                Some(parse(args).expect("the call is valid").command.is_write())
-            }
-            _ => None,
-        })
+    let calls = answers().map(|(call, _)| call).chain(others());
+    // The name of the command, and whether the store gets a write.
+    let parse = |args: Args<'_>| {
+        let spec = lookup(TABLE, args.at(0))?.named(args);
+        let Handler::Store(parse) = spec.handler else { return None };
+        Some((spec.name, parse(args).expect("the call is valid").command.is_write()))
     };
+    let parsed: Vec<_> = calls.filter_map(|call| with_words(call, parse)).collect();
     let differs = |spec: &&'static CommandSpec| {
-        let writes: Vec<bool> = calls().filter_map(|call| writes(spec, call)).collect();
+        let own = parsed.iter().filter(|(name, _)| *name == spec.name);
+        let writes: Vec<bool> = own.map(|(_, is_write)| *is_write).collect();
         assert_eq!(writes.is_empty(), !matches!(spec.handler, Handler::Store(_)), "{}", spec.name);
         !writes.is_empty()
             && (spec.has_flag("write"), spec.has_flag("readonly"))
