@@ -95,7 +95,13 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
         (false, true) => BackupScope::Group,
         (false, false) => BackupScope::Cluster,
     };
-    let mut stream = SnapshotStream::open(info.first_reachable(), &info.options, scope)?;
+    let opened = SnapshotStream::open(info.first_reachable(), &info.options, scope);
+    let mut stream = opened.map_err(|mut failure| {
+        if failure.lacks_group {
+            failure.text += ". While another group is down, --single-group backs up this node's.";
+        }
+        failure
+    })?;
     let contents = write_whole(&file, |out| {
         Contents::read(&mut Copying { stream: &mut stream, out }, Path::new("backup"), &mut |_| {
             true
@@ -235,11 +241,8 @@ fn prepare(client: &mut Connection, scope: BackupScope) -> Result<(u64, bool), F
                 command = &command[..1];
             }
             Reply::Error(text) if text.starts_with(NO_CLUSTER_BACKUP) => {
-                return Err(Failure::io(format!(
-                    "{}. While another group is down, `backup --single-group` backs up this \
-                     node's.",
-                    text.trim_start_matches("CLUSTERDOWN ")
-                )));
+                let failure = Failure::io(text.trim_start_matches("CLUSTERDOWN "));
+                return Err(Failure { lacks_group: true, ..failure });
             }
             Reply::Array(numbers) => match numbers.last() {
                 Some(Reply::Integer(total)) => {

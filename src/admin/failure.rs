@@ -18,12 +18,14 @@ pub struct Failure {
     pub text: String,
     /// The kind of the error, if a server has denied access.
     pub denial: Option<Denial>,
+    /// True if a node could not back up all groups of its cluster.
+    pub lacks_group: bool,
 }
 
 impl Failure {
     /// A failure with this exit code.
     pub fn new(code: u8, text: impl Into<String>) -> Failure {
-        Failure { code, text: text.into(), denial: None }
+        Failure { code, text: text.into(), denial: None, lacks_group: false }
     }
 
     /// A server has sent an error reply. The message begins with `context`.
