@@ -77,6 +77,9 @@ impl Level {
     /// The dry run at the memory limit counts each value that a JSON path changes.
     pub const JSON_MATCHES: Level = Level(9);
 
+    /// The metadata group hands out all its metadata, and the caller downgrades it for each group.
+    pub const WHOLE_METADATA: Level = Level(9);
+
     /// A backup of all groups names the group that was asked for it.
     pub const BACKUP_ORIGIN: Level = Level(9);
 

@@ -80,8 +80,7 @@ enum Then {
     Scripts(Vec<Vec<u8>>),
     Definitions(Option<Bytes>),
     Search(SearchQuery, Bytes, SlotSet),
-    Describe,
-    Metadata,
+    Describe(Recipient<'static>),
     Listen(ListenCall),
     Done,
 }
@@ -113,7 +112,7 @@ impl Gateway {
         let body = match call {
             Call::Describe(theirs) => {
                 theirs.iter().for_each(|theirs| gossip.hear(cx, Description::clone(theirs)));
-                let recipient = theirs.as_deref().map_or(Recipient::Unknown, Recipient::Group);
+                let recipient = theirs.as_deref().map_or(Recipient::Unknown, Recipient::Caller);
                 Some(description(cx, recipient))
             }
             Call::Locate(theirs) => {
@@ -134,6 +133,21 @@ impl Gateway {
         body.into_iter().for_each(|body| respond(cx, origin, body));
     }
 
+    /// Takes a step that reads the store: after a ReadIndex if `is_fresh`, and else at once.
+    fn read(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        then: Then,
+        is_fresh: bool,
+    ) -> Option<Body> {
+        if is_fresh {
+            self.ask(cx, origin, Request::Read, then)
+        } else {
+            self.proceed(cx, origin, then, false)
+        }
+    }
+
     /// Begins to serve a call for this group. Returns its response if there is one already.
     fn serve(&mut self, cx: &mut Context<'_>, origin: Origin, call: Call) -> Option<Body> {
         match call {
@@ -147,11 +161,8 @@ impl Gateway {
             Call::ReadPastLocks(commands) => {
                 self.ask(cx, origin, Request::Read, Then::Read(commands, Reading::PastLocks))
             }
-            Call::Execute { execute, is_fresh: true } => {
-                self.ask(cx, origin, Request::Read, Then::Execute(execute))
-            }
-            Call::Execute { execute, .. } => {
-                self.proceed(cx, origin, Then::Execute(execute), false)
+            Call::Execute { execute, is_fresh } => {
+                self.read(cx, origin, Then::Execute(execute), is_fresh)
             }
             Call::Validate { holder, read_set } => {
                 self.ask(cx, origin, Request::Read, Then::Validate(holder, read_set))
@@ -168,13 +179,14 @@ impl Gateway {
             Call::Definitions(it) => self.ask(cx, origin, Request::Read, Then::Definitions(it)),
             Call::Search { query, definition, slots, .. } => {
                 let is_eventual = !query.is_strong && matches!(origin, Origin::Own(_));
-                let then = Then::Search(query, definition, slots);
-                if is_eventual {
-                    return self.proceed(cx, origin, then, false);
-                }
-                self.ask(cx, origin, Request::Read, then)
+                self.read(cx, origin, Then::Search(query, definition, slots), !is_eventual)
             }
-            Call::Metadata => self.ask(cx, origin, Request::Read, Then::Metadata),
+            Call::Metadata => {
+                self.ask(cx, origin, Request::Read, Then::Describe(Recipient::AllGroups))
+            }
+            Call::WholeMetadata => {
+                self.ask(cx, origin, Request::Read, Then::Describe(Recipient::Distributor))
+            }
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
             Call::Watch { wants, millis } => {
                 let until = cx.deadline().min(cx.node.now() + Duration::from_millis(millis));
@@ -288,7 +300,7 @@ impl Gateway {
             }
             _ => {
                 let request = Request::Write(GroupStep::Admit { own, newcomer }.command());
-                self.ask(cx, origin, request, Then::Describe)
+                self.ask(cx, origin, request, Then::Describe(Recipient::Unknown))
             }
         }
     }
@@ -420,8 +432,7 @@ impl Gateway {
                 cx.node.search(ticket, SearchJob::share(cx.node.now(), query, definition, slots));
                 return None;
             }
-            Then::Describe => return Some(description(cx, Recipient::Unknown)),
-            Then::Metadata => return Some(description(cx, Recipient::AllGroups)),
+            Then::Describe(recipient) => return Some(description(cx, *recipient)),
             Then::Done | Then::Outcomes(_) | Then::Listen(_) => return Some(Body::Done(true)),
         };
         self.parked.add(cx.node.now(), (origin, then), ahead, patience);

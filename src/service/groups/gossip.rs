@@ -60,14 +60,35 @@ struct Entry {
 }
 
 /// The reader of a description. It decides which kinds of metadata the description may hold.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum Recipient<'a> {
-    /// The group that has described itself so.
-    Group(&'a Description),
-    /// Every other group: the caller may write the report to their logs.
+    /// The group that has just described itself so.
+    Caller(&'a Description),
+    /// A group as this node has last heard it, if at all. Its level may have risen since.
+    Callee(Option<&'a Description>),
+    /// Every other group: the caller writes the same report to all their logs.
     AllGroups,
-    /// A program of any version.
+    /// A node that downgrades the copy for each group.
+    Distributor,
+    /// A program of any version that replaces no copy with this one, such as a new group.
     Unknown,
+}
+
+impl Recipient<'_> {
+    /// The feature level that its copy is made for, and whether it may be at a higher one.
+    fn level(self, cx: &Context<'_>, layout: &Layout) -> (Level, bool) {
+        match self {
+            // A restored group is about to leave the first level.
+            Recipient::Caller(theirs) => (theirs.level, theirs.level < Level::GROUPS),
+            Recipient::Callee(heard) => (heard.map_or(Level::FIRST, |heard| heard.level), true),
+            Recipient::AllGroups => {
+                let lowest = layout.remaining().map(|group| cx.hints.level(group)).min().flatten();
+                (lowest.unwrap_or(Level::FIRST), lowest.is_none())
+            }
+            Recipient::Distributor => (Level::NEWEST, false),
+            Recipient::Unknown => (Level::FIRST, false),
+        }
+    }
 }
 
 /// This node's description of its group; `None` without a layout. The metadata group adds its
@@ -76,23 +97,24 @@ pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
     let (store, facts) = (cx.node.store(), cx.node.facts());
     // The index first: the layout must be at least as new.
     let (applied, layout) = (store.applied(), Layout::clone(&*store.layout()?));
-    let (theirs, level) = match recipient {
-        Recipient::Group(theirs) => (Some(theirs), theirs.level),
-        // A group drops the kinds that a newer copy lacks, so leave out as few as possible.
-        Recipient::AllGroups => {
-            let levels = layout.remaining().map(|it| cx.hints.level(it).unwrap_or(Level::FIRST));
-            (None, levels.fold(facts.level, Level::min))
-        }
-        Recipient::Unknown => (None, Level::FIRST),
+    let theirs = match recipient {
+        Recipient::Caller(theirs) => Some(theirs),
+        Recipient::Callee(heard) => heard,
+        Recipient::AllGroups | Recipient::Distributor | Recipient::Unknown => None,
     };
+    let (level, may_be_higher) = recipient.level(cx, &layout);
     let metadata_digest = theirs.map(|theirs| theirs.metadata_digest);
     // No group below this level reads such a layout, so the copy may be whole.
     let level = if layout.has_removals() { level.max(Level::BOUNDS) } else { level };
     let (own, own_digest) = (store.metadata().snapshot(), store.metadata().copy_digest(level));
     let is_wanted = layout.keeps_metadata() && metadata_digest != Some(own_digest)
         || theirs.is_some_and(|theirs| theirs.report.layout.lacks_removals_of(&layout));
+    // A group drops the kinds that a newer copy lacks. Without a copy it keeps them, and its own
+    // next question states its level.
+    let may_drop = may_be_higher && own_digest != store.metadata().copy_digest(Level::NEWEST);
     // Metadata of a later index would let an older copy replace a newer one.
-    let metadata = (is_wanted && store.applied() == applied).then(|| own.encode_copy(level));
+    let is_sent = is_wanted && !may_drop && store.applied() == applied;
+    let metadata = is_sent.then(|| own.encode_copy(level));
     let group = facts.group.filter(|group| Some(group.founding.id) == layout.id_of(layout.own))?;
     Some(Description {
         report: GossipReport { layout, applied, group, metadata },
@@ -138,8 +160,8 @@ impl Gossip {
             if !partner.is_asked && partner.ask_at <= now {
                 let is_urgent = cx.node.is_leader() && waits_for(&layout, group);
                 partner.ask_at = now + if is_urgent { URGENT_INTERVAL } else { INTERVAL };
-                let heard = cx.hints.heard(group).map(|(_, heard)| Recipient::Group(heard));
-                if let Some(own) = describe(cx, heard.unwrap_or(Recipient::Unknown)) {
+                let heard = cx.hints.heard(group).map(|(_, heard)| heard);
+                if let Some(own) = describe(cx, Recipient::Callee(heard)) {
                     partner.is_asked = true;
                     let (call, purpose) = (Call::Describe(Some(Box::new(own))), Talk::Ask(group));
                     cx.call(group, call, Purpose::Gossip(purpose), cx.deadline());

@@ -8,13 +8,12 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-
 use super::calls::{Context, Ended, Purpose};
 use super::hints::Hints;
 use super::message::{Body, Call};
 use crate::clock::Now;
 use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply};
+use crate::store::downgrade_metadata;
 use crate::store::slot::slot_number;
 use crate::types::groups::{GossipReport, GroupStep, METADATA_SLOT};
 use crate::types::{Failure, GroupId, Key, Level, Rejected, Unknown};
@@ -47,8 +46,8 @@ pub(super) enum Unsent {
 struct Spreading {
     /// The replies of the job.
     replies: Vec<Reply>,
-    /// The command by which a group takes its copy, once the metadata group has described itself.
-    learn: Option<Bytes>,
+    /// The report with the new copy, once the metadata group has described itself.
+    report: Option<Box<GossipReport>>,
     /// The groups that have not taken it yet.
     groups: Vec<GroupId>,
 }
@@ -114,10 +113,18 @@ impl JobForwarding {
         deadline: Now,
     ) -> Result<(), Unsent> {
         match &self.spreading {
-            Some(Spreading { learn: Some(learn), groups, .. }) => {
-                cx.write(groups[0], learn.clone(), purpose, deadline);
+            Some(Spreading { report: Some(report), groups, .. }) => {
+                let level = known_level(cx, groups[0]).ok_or(Unsent::LevelIsUnknown)?;
+                let mut report = report.clone();
+                report.metadata = report.metadata.map(|copy| downgrade_metadata(&copy, level));
+                cx.write(groups[0], GroupStep::Learn(report).command(), purpose, deadline);
             }
-            Some(_) => cx.call(cx.hints.metadata_group(), Call::Metadata, purpose, deadline),
+            Some(_) => {
+                let group = cx.hints.metadata_group();
+                let has_whole = known_level(cx, group) >= Some(Level::WHOLE_METADATA);
+                let call = if has_whole { Call::WholeMetadata } else { Call::Metadata };
+                cx.call(group, call, purpose, deadline);
+            }
             None => {
                 let call = self.forwarded(cx)?;
                 cx.call(self.asked, call, purpose, deadline);
@@ -163,7 +170,7 @@ impl JobForwarding {
         };
         match end {
             Some(ForwardedEnd::Done(replies)) if changes_libraries => {
-                self.spreading = Some(Spreading { replies, learn: None, groups: Vec::new() });
+                self.spreading = Some(Spreading { replies, report: None, groups: Vec::new() });
                 None
             }
             Some(ForwardedEnd::Done(replies)) => Some(self.job.done_elsewhere(replies)),
@@ -188,6 +195,15 @@ impl JobForwarding {
     }
 }
 
+/// The feature level that a group is known to have reached.
+fn known_level(cx: &Context<'_>, group: GroupId) -> Option<Level> {
+    let own = || Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS);
+    let stated = if group == cx.hints.own() { own() } else { cx.hints.level(group) };
+    // A group that has left is not heard any more, but a removal needs this level of all groups.
+    let has_removals = cx.hints.layout().is_some_and(|layout| layout.has_removals());
+    stated.max(has_removals.then_some(Level::BOUNDS))
+}
+
 impl Spreading {
     /// Takes the end of a call. Returns the replies once all groups have the copy. After any other
     /// end the same call goes again, which does no harm.
@@ -199,7 +215,7 @@ impl Spreading {
                 self.groups = layout.remaining().filter(|group| *group != layout.own).collect();
                 // The client's next call runs at this node.
                 self.groups.extend(Some(hints.own()).filter(|own| layout.is_removed(*own)));
-                self.learn = Some(GroupStep::Learn(Box::new(keeper.report)).command());
+                self.report = Some(Box::new(keeper.report));
             }
             // That group has left meanwhile, and may be stopped.
             Err(_) if self.groups.first().is_some_and(|it| hints.log_of(*it).is_none()) => {

@@ -62,6 +62,9 @@ pub enum Call {
     Drain { freeze: Index, slots: SlotRange },
     /// → `Description` after a ReadIndex, with the metadata if this group keeps it
     Metadata,
+    /// → `Description` as for `Metadata`, but also with the kinds that some group cannot read yet.
+    /// From level 9 on
+    WholeMetadata,
     /// → `Elements`, or `Done` if this member lacks the caller's wants. The changes are to those of
     /// the earlier calls on this link, unless it `is_first`. From level 8 on
     AwaitElements { is_first: bool, changes: Vec<WantsChange> },
@@ -286,6 +289,7 @@ byte_form!(enum Call {
     8 Enter { id, report },
     9 Drain { freeze, slots },
     50 Metadata,
+    51 WholeMetadata,
     70 Execute { execute, is_fresh },
     71 Validate { holder, read_set },
     72 ReadPastLocks(commands),

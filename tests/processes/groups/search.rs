@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use super::{ask, assert_error, expect};
+use crate::common::client::Resp;
 use crate::common::cluster::Cluster;
-use crate::common::groups::{Groups, UPPER};
+use crate::common::groups::{Groups, UPPER, extension_of, rows};
 use crate::common::{SOON, eventually, shared};
 use crate::search::{CREATE, fill, found};
 
@@ -84,21 +85,60 @@ fn a_transaction_across_groups_is_found_as_soon_as_it_is_acknowledged() {
     }
 }
 
+/// True if the node has the policy that `create_index_and_policy` sets. Policies and indexes have
+/// the same level, so a copy of the metadata has both or neither. A query would wait for its index,
+/// but the policy shows a loss at once.
+fn has_policy(client: &mut Resp) -> bool {
+    ask(client, "CONFIG GET maxmemory-policy").items()[1] == *"allkeys-lru"
+}
+
+/// Returns a client of the second group, once that group has both.
+fn create_index_and_policy(groups: &Groups) -> Resp {
+    let [mut first, mut second] = [1, 2].map(|group| groups.node(group).resp());
+    expect(&mut first, CREATE, "+OK");
+    expect(&mut first, "CONFIG SET maxmemory-policy allkeys-lru", "+OK");
+    eventually("the second group has the copy", SOON, || has_policy(&mut second).then_some(()));
+    second
+}
+
 #[test]
 fn a_new_library_takes_neither_indexes_nor_policies_from_the_other_group() {
     let _shared = shared();
     let groups = Groups::start([1, 1], &[]);
-    let [first, second] = &mut [1, 2].map(|group| groups.node(group).resp());
-    expect(first, CREATE, "+OK");
-    expect(first, "CONFIG SET maxmemory-policy allkeys-lru", "+OK");
-    // Both have the same level, so a copy has both or neither. A query would wait for its index,
-    // but the policy shows a loss at once.
-    let mut has_copy = || ask(second, "CONFIG GET maxmemory-policy").items()[1] == *"allkeys-lru";
-    eventually("the second group has the copy", SOON, || has_copy().then_some(()));
+    let (mut first, mut second) = (groups.node(1).resp(), create_index_and_policy(&groups));
+    // This group can read neither, but needs the libraries.
+    let mut old = extension_of(&groups.first, 1, &["--feature-level=7"]);
+    old.start_all();
+    old.wait_until_ready();
+    eventually("the first group hears the old one", SOON, || {
+        rows(&mut first).get(2).filter(|row| row.state == "serving").map(drop)
+    });
     // Gossip would repair a loss within milliseconds, so one look may miss it.
     for n in 0..10 {
         let code = format!("#!lua name=l{n}\nredis.register_function('f{n}', function() end)");
         assert_eq!(first.call(&["FUNCTION", "LOAD", &code]).unwrap().error(), None);
-        assert!(has_copy(), "after library {n}");
+        assert!(has_policy(&mut second), "after library {n}");
     }
+    let old = &mut old.nodes[0].resp();
+    assert_eq!(ask(old, "FUNCTION LIST").items().len(), 10);
+    assert!(!has_policy(old));
+}
+
+#[test]
+fn a_restart_of_the_metadata_group_takes_neither_indexes_nor_policies_from_the_other_group() {
+    let _shared = shared();
+    let mut groups = Groups::start([1, 1], &[]);
+    let mut second = create_index_and_policy(&groups);
+    thread::scope(|scope| {
+        let restarts = scope.spawn(|| {
+            for _ in 0..3 {
+                groups.first.nodes[0].stop();
+                groups.start_all();
+                groups.wait_until_ready();
+            }
+        });
+        while !restarts.is_finished() {
+            assert!(has_policy(&mut second));
+        }
+    });
 }

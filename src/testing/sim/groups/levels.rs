@@ -4,7 +4,8 @@
 use super::federation::Federation;
 use crate::commands::{Command, Foreign, Scripted};
 use crate::store::SlotCopy;
-use crate::types::groups::{GroupStep, SlotRange};
+use crate::testing::sim::features::Feature;
+use crate::types::groups::{GroupStep, Layout, SlotRange};
 use crate::types::{Entry, Level, Members, Payload, Rejected, UnixTime, Unserved};
 
 const INVARIANT: &str = "a group gets nothing above its feature level";
@@ -50,6 +51,26 @@ impl Federation {
         if needed > level {
             let how = format!("group {place} at level {level}: {} needs {needed}", entry.index);
             self.fail(INVARIANT, how);
+        }
+    }
+
+    /// The digest of all committed metadata of a group.
+    pub fn metadata_digest(&self, place: usize) -> u64 {
+        self.ownership.states[place].store().metadata().copy_digest(Level::NEWEST)
+    }
+
+    /// A group with this layout and this digest of its metadata has applied an entry. A copy for a
+    /// lower level would take away its indexes and policies.
+    pub fn check_metadata(&mut self, place: usize, layout: Option<&Layout>, former: u64) {
+        let digest = self.metadata_digest(place);
+        // A new group enters with the copy for the lowest level.
+        if layout.is_none_or(Layout::keeps_metadata) {
+            return self.ownership.metadata_digests.extend([former, digest]);
+        }
+        // Such a group may still log a copy that it has asked for before its upgrade.
+        let began_lower = self.worlds[place].plan.has(Feature::UpgradeFrom6);
+        if digest != former && !began_lower && !self.ownership.metadata_digests.contains(&digest) {
+            self.fail("a group's copy of the metadata is whole", format!("group {place}"));
         }
     }
 

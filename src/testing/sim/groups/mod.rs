@@ -33,6 +33,7 @@
 //! that moves leaves the caches of clients. A group gets nothing above its feature level. Each
 //! group does what the decider of a transaction has decided, and a decision is kept while a group
 //! may ask for it. A locked key does not move. The changes show no write that has not committed.
+//! A group's copy of the metadata has all kinds.
 //!
 //! **At each restore.** With `--alone` the backup would own all slots, and have its group's keys.
 //! In its place, the group reports exactly the slots that it then gains without a copy.

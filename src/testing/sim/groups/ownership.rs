@@ -59,10 +59,12 @@ impl Federation {
         let portion = leaving.map(|leaving| self.portion(place, leaving));
         let were_empty = self.ownership.states[place].store().restored_empty();
         let in_doubt = self.before_transactions(place, entry, &steps);
+        let former_metadata = self.metadata_digest(place);
         if let Err(error) = self.ownership.states[place].apply(entry, false) {
             self.fail("committed entries can be applied", error.to_string());
         }
         self.check_level_of_entry(place, entry);
+        self.check_metadata(place, before.as_deref(), former_metadata);
         self.backups.running.iter_mut().for_each(|it| it.commits.push((place, entry.index)));
         self.follow_accounts(place);
         let has_progress = self.follow_transactions(place, &steps, in_doubt);

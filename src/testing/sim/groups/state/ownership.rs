@@ -24,6 +24,8 @@ pub struct OwnershipHistory {
     /// For each group: a client that caches its keys.
     pub caches: Vec<Cache>,
     pub given: Vec<Given>,
+    /// The digests of all metadata that a metadata group has had.
+    pub metadata_digests: BTreeSet<u64>,
 }
 
 /// A portion at its `give`.
@@ -49,6 +51,7 @@ impl OwnershipHistory {
             handed_on: vec![Versions::new(); groups],
             caches,
             given: Vec::new(),
+            metadata_digests: BTreeSet::new(),
         }
     }
 
