@@ -366,6 +366,8 @@ impl World {
                 least.iter().find(|(key, least)| store.version(key) < *least)
             // Among groups, the slot may have refused the write.
             && store.layout_revision() == 0
+            // Under REPLICAOF the log drops the eventual writes that a batch brings along.
+            && !store.is_following()
         {
             let how = format!("#{node}: {key:?} at {}, after {version:?}", entry.index);
             return self.fail("versions do not fall", how);

@@ -23,6 +23,10 @@ const SPARE_RETRY: Duration = Duration::from_secs(1);
 /// The length of a chunk. It is short, so that a snapshot takes several.
 const CHUNK_BYTES: u64 = 700;
 
+/// In calm, only this much of a snapshot is sent slowly. At the 7 kB a second of the slowest seeds,
+/// a few snapshots with JSON documents would take longer than a recovery may.
+const SLOW_BYTES_MAX: u64 = 50 * CHUNK_BYTES;
+
 impl World {
     pub fn storage(&mut self, node: usize) -> Option<&mut Storage> {
         self.nodes[node].process.as_mut().map(|process| &mut process.storage)
@@ -302,8 +306,9 @@ impl World {
         let Some((term, snapshot)) = storage.outgoing.get_mut(&to) else { return };
         let sent = match (is_connected, snapshot.next(*term)) {
             (true, Ok(Some(chunk))) => {
+                let is_slow = !self.calm || chunk.offset < SLOW_BYTES_MAX;
                 self.dispatch_chunk(from, to, generation, chunk);
-                let at = self.in_snapshot_time();
+                let at = if is_slow { self.in_snapshot_time() } else { self.now };
                 return self.schedule(at, SimEvent::SendChunk { from, to, life, generation });
             }
             (true, Ok(None)) => true,
