@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::tools::Port;
 
@@ -96,10 +97,14 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Sends a signal to the process, if it runs.
+    /// Sends a signal to the process, if it runs. After SIGSTOP it waits until that has stopped.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
-        if let Some(child) = &self.child {
-            kill_process(Pid::from_child(child), signal)?;
+        let Some(pid) = self.child.as_ref().map(Pid::from_child) else { return Ok(()) };
+        kill_process(pid, signal)?;
+        // One thread takes the signal. Until it gets a processor, the others still serve requests.
+        if signal == Signal::STOP {
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            retry_on_intr(|| waitid(WaitId::Pid(pid), options))?;
         }
         Ok(())
     }
