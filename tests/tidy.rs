@@ -13,6 +13,7 @@
 #[path = "tidy/circles.rs"]
 mod circles;
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -247,18 +248,30 @@ struct Source {
     /// From the project's root, such as `src/wal/mod.rs`.
     name: String,
     text: String,
-    tokens: TokenStream,
-    /// The paths outside of test items, each with its line.
-    paths: Vec<(usize, String)>,
+    // Reading tokens takes most of the time, and most rules need only the text.
+    tokens: OnceCell<TokenStream>,
+    paths: OnceCell<Vec<(usize, String)>>,
 }
 
 impl Source {
     fn new(name: &str, text: &str) -> Source {
-        let tokens: TokenStream =
-            text.parse().unwrap_or_else(|error| panic!("{name} is no Rust: {error}"));
-        let mut paths = Vec::new();
-        collect_paths(tokens.clone(), "", &mut paths);
+        let (tokens, paths) = (OnceCell::new(), OnceCell::new());
         Source { name: name.into(), text: text.into(), tokens, paths }
+    }
+
+    fn tokens(&self) -> TokenStream {
+        let Source { name, text, .. } = self;
+        let parse = || text.parse().unwrap_or_else(|error| panic!("{name} is no Rust: {error}"));
+        self.tokens.get_or_init(parse).clone()
+    }
+
+    /// The paths outside of test items, each with its line.
+    fn paths(&self) -> &[(usize, String)] {
+        self.paths.get_or_init(|| {
+            let mut paths = Vec::new();
+            collect_paths(self.tokens(), "", &mut paths);
+            paths
+        })
     }
 
     /// True if it is part of the program, not of its tests.
@@ -419,7 +432,7 @@ fn wrong_uses(source: &Source, used: &mut BTreeSet<usize>) -> Vec<String> {
     };
     let may_use = |room: &str| room == own || allowed.split(' ').any(|other| other == room);
     let mut wrong = Vec::new();
-    for (line, path) in &source.paths {
+    for (line, path) in source.paths() {
         if path.starts_with("super::super::") {
             wrong.push(format!("{name}:{line}: {path} climbs twice; say crate::"));
         } else if path == "super::*" {
@@ -443,7 +456,7 @@ fn wrong_names(source: &Source, used: &mut BTreeSet<usize>) -> Vec<String> {
         rules.push((PURITY, IMPURE));
     }
     let mut wrong = Vec::new();
-    for (line, path) in &source.paths {
+    for (line, path) in source.paths() {
         for (rule, names) in &rules {
             let is_named = names.iter().any(|name| is_within(path, name) || is_all_of(path, name));
             if is_named && !is_excepted(rule, source, path, used) {
@@ -530,7 +543,7 @@ fn paths_are_seen_and_comments_literals_and_tests_are_not() {
                 #[cfg(test)]\nmod tests { fn f() { std::thread::spawn(); } }\n\
                 use crate::wal::*; say!(std::env::args());\n";
     let source = Source::new("src/store/mod.rs", text);
-    let found: Vec<_> = source.paths.iter().map(|(line, path)| (*line, &**path)).collect();
+    let found: Vec<_> = source.paths().iter().map(|(line, path)| (*line, &**path)).collect();
     let expected = [
         (1, "std::fs::File"),
         (1, "std::net::IpAddr"),

@@ -31,7 +31,7 @@ struct Names {
 
 impl Names {
     fn of(source: &Source) -> Names {
-        let tokens: Vec<TokenTree> = source.tokens.clone().into_iter().collect();
+        let tokens: Vec<TokenTree> = source.tokens().into_iter().collect();
         let mut names = Names::default();
         let is_end = |token: &TokenTree| is_punct(Some(token), ';') || braces(token).is_some();
         for item in tokens.split_inclusive(is_end) {
@@ -153,7 +153,7 @@ fn uses_by_folder(program: &[&Source]) -> BTreeMap<String, Uses> {
     let mut folders = BTreeMap::<String, Uses>::new();
     for source in program {
         let user = module_of(source);
-        for (line, text) in &source.paths {
+        for (line, text) in source.paths() {
             let path: Path = text.split("::").map(String::from).collect();
             let Some(used) = modules.follow(&user, &user, &path) else { continue };
             let depth = user.iter().zip(&used).take_while(|(a, b)| a == b).count();
