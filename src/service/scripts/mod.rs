@@ -523,8 +523,10 @@ impl<L> Scripts<L> {
         if has_long_claim && matches!(answer, Answer::Unserved(_)) {
             self.claim = Some(ClaimKind::Abandoned);
         }
-        // An entry of this node is later than all that was committed before it was proposed.
-        jobs.iter_mut().for_each(|pending| pending.is_fresh = true);
+        // An entry of this node is later than all that was committed before it was proposed. A
+        // refusal proves nothing: a node far behind its leader also answers OOM.
+        let has_caught_up = !matches!(answer, Answer::Unserved(_));
+        jobs.iter_mut().for_each(|pending| pending.is_fresh |= has_caught_up);
         match (purpose, answer) {
             // The entry was applied, but it may have been a conflict.
             (Purpose::Commit(_), Answer::Unserved(Unserved::Unknown(Unknown::ResultLost))) => {
