@@ -3,9 +3,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use rustix::process::Signal;
+
 use super::{ask, assert_error, expect};
 use crate::common::client::Resp;
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, Node, contents};
 use crate::common::groups::{Groups, UPPER, extension_of, rows};
 use crate::common::{SOON, eventually, shared};
 use crate::search::{CREATE, fill, found};
@@ -95,7 +97,7 @@ fn has_policy(client: &mut Resp) -> bool {
 /// Returns a client of the second group, once that group has both.
 fn create_index_and_policy(groups: &Groups) -> Resp {
     let [mut first, mut second] = [1, 2].map(|group| groups.node(group).resp());
-    expect(&mut first, CREATE, "+OK");
+    expect(&mut first, "FT.CREATE copied-index SCHEMA n NUMERIC", "+OK");
     expect(&mut first, "CONFIG SET maxmemory-policy allkeys-lru", "+OK");
     eventually("the second group has the copy", SOON, || has_policy(&mut second).then_some(()));
     second
@@ -114,13 +116,13 @@ fn a_new_library_takes_neither_indexes_nor_policies_from_the_other_group() {
         rows(&mut first).get(2).filter(|row| row.state == "serving").map(drop)
     });
     // Gossip would repair a loss within milliseconds, so one look may miss it.
-    for n in 0..10 {
+    for n in 0..60 {
         let code = format!("#!lua name=l{n}\nredis.register_function('f{n}', function() end)");
         assert_eq!(first.call(&["FUNCTION", "LOAD", &code]).unwrap().error(), None);
         assert!(has_policy(&mut second), "after library {n}");
     }
     let old = &mut old.nodes[0].resp();
-    assert_eq!(ask(old, "FUNCTION LIST").items().len(), 10);
+    assert_eq!(ask(old, "FUNCTION LIST").items().len(), 60);
     assert!(!has_policy(old));
 }
 
@@ -129,16 +131,22 @@ fn a_restart_of_the_metadata_group_takes_neither_indexes_nor_policies_from_the_o
     let _shared = shared();
     let mut groups = Groups::start([1, 1], &[]);
     let mut second = create_index_and_policy(&groups);
-    thread::scope(|scope| {
-        let restarts = scope.spawn(|| {
-            for _ in 0..3 {
-                groups.first.nodes[0].stop();
-                groups.start_all();
-                groups.wait_until_ready();
-            }
-        });
-        while !restarts.is_finished() {
-            assert!(has_policy(&mut second));
-        }
-    });
+    // A loss lasts only milliseconds, but its repair leaves another copy in the log.
+    let logged_copies = |node: &Node| -> usize {
+        // A running node may rename a file while the test reads its directory.
+        node.signal(Signal::STOP);
+        let files = contents(&node.dir);
+        node.signal(Signal::CONT);
+        let count = |bytes: &[u8]| String::from_utf8_lossy(bytes).matches("copied-index").count();
+        files.iter().map(|(_, bytes)| count(bytes)).sum()
+    };
+    let before = logged_copies(groups.node(2));
+    assert!(before > 0, "the log holds the name of the index as text");
+    for _ in 0..5 {
+        groups.first.nodes[0].stop();
+        groups.start_all();
+        groups.wait_until_ready();
+    }
+    assert!(has_policy(&mut second));
+    assert_eq!(logged_copies(groups.node(2)), before);
 }
