@@ -1,6 +1,7 @@
 //! Clients that wait for elements of lists and sorted sets, through real nodes.
 
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::net::Shutdown;
 use std::sync::mpsc;
 use std::thread::{scope, sleep};
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::common::client::{Reply, Resp, ask};
+use crate::common::client::{Reply, Resp, ask, request};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
 
@@ -50,6 +51,27 @@ fn clients_are_served_in_the_order_in_which_they_came() {
         assert_eq!(ask(&mut own, "EXISTS jobs"), Reply::Integer(0));
         has_blocked(&mut own, 0);
     }
+}
+
+#[test]
+fn a_client_that_leaves_while_its_loop_is_busy_takes_no_element() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &["--io", "poll", "--io-loops", "1"]);
+    let (mut slow, mut pusher) = (cluster.nodes[0].resp(), cluster.nodes[2].resp());
+    slow.set("text", &"x".repeat(2_000));
+    assert!(ask(&mut slow, "CONSISTENCY eventual").is_ok());
+    let mut worker = cluster.nodes[0].resp();
+    send(&mut worker, "BLPOP jobs 0");
+    has_blocked(&mut slow, 1);
+
+    let requests = request(&["LCS", "text", "text", "LEN"]).repeat(5);
+    slow.stream().write_all(&requests).unwrap();
+    // A commit gives the loop time to begin.
+    pusher.set("other", "key");
+    worker.stream().shutdown(Shutdown::Both).unwrap();
+    assert_eq!(ask(&mut pusher, "RPUSH jobs kept"), Reply::Integer(1));
+    (0..5).for_each(|_| assert_eq!(slow.receive().unwrap(), Reply::Integer(2_000)));
+    assert_eq!(ask(&mut pusher, "BLPOP jobs 0"), texts(&["jobs", "kept"]));
 }
 
 #[test]

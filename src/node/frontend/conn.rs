@@ -22,6 +22,7 @@ use crate::node::clients::memory::ClientMemory;
 use crate::node::clients::registry::ConnectedClient;
 use crate::node::clients::strangers::Stranger;
 use crate::node::state::shared::Shared;
+use crate::platform::sockets;
 use crate::service::SessionDriver;
 use crate::tls::{Tls, Wire};
 
@@ -141,6 +142,13 @@ impl Conn {
         self.has_hung_up |= has_ended;
         self.is_readable |= has_ended || event.is_readable();
         has_ended
+    }
+
+    /// True if a client has left while it was blocked on keys. This asks the socket, because a busy
+    /// loop gets the client's element before the event, and a reply would lose that element.
+    pub fn has_left_while_blocked(&self) -> bool {
+        matches!(&self.stage, Stage::Client(client) if client.driver.is_blocked_on_keys())
+            && sockets::has_hung_up(&self.stream)
     }
 
     /// The deadline after which this connection is closed, if it has one.

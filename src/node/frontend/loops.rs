@@ -255,16 +255,22 @@ impl ServingLoop<'_> {
             conn.stranger = Some(stranger);
         }
         conn.stage = Stage::Client(Box::new(client));
+        if conn.has_left_while_blocked() {
+            return self.remove(key);
+        }
         self.resume(key);
     }
 
     /// There is news for a client: waiting messages, or the event that it waits for. If it has a
     /// request under way, messages come after the reply.
     fn tell(&mut self, key: usize, id: u64) {
-        if let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get(key)
+        if let Some(conn @ Conn { stage: Stage::Client(client), .. }) = self.conns.get(key)
             && client.client.id == id
             && matches!(client.awaits, Awaits::Bytes | Awaits::Event(_) | Awaits::Element(_))
         {
+            if conn.has_left_while_blocked() {
+                return self.remove(key);
+            }
             self.resume_in_phase(key);
         }
     }

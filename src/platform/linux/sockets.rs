@@ -7,7 +7,7 @@ use std::os::unix::net::SocketAddr;
 use std::time::Duration;
 
 use mio::{Events, Poll};
-use rustix::event::{PollFd, PollFlags};
+use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::net::{SendFlags, send};
 
 /// True if a server with `SO_REUSEADDR` can listen on a port that another socket has bound.
@@ -19,6 +19,12 @@ pub const CAN_SHARE_BOUND_PORT: bool = true;
 /// `WouldBlock` if it takes none, and the errors of the socket.
 pub fn send_without_waiting(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     Ok(send(stream, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)?)
+}
+
+/// True if the other end has closed or reset a connection that does not block.
+pub fn has_hung_up(stream: &mio::net::TcpStream) -> bool {
+    let mut ended = [PollFd::new(stream, PollFlags::RDHUP)];
+    rustix::event::poll(&mut ended, Some(&Timespec::default())) == Ok(1)
 }
 
 /// The address of a Unix socket that has a name but no file.

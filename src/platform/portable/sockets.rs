@@ -28,6 +28,12 @@ pub fn send_without_waiting(mut stream: &TcpStream, bytes: &[u8]) -> io::Result<
     stream.write(bytes)
 }
 
+/// Misses an end that follows unread bytes.
+pub fn has_hung_up(stream: &mio::net::TcpStream) -> bool {
+    let peeked = stream.peek(&mut [0]).map_err(|error| error.kind());
+    matches!(peeked, Ok(0) | Err(ErrorKind::ConnectionReset))
+}
+
 /// Always fails.
 pub fn abstract_address(_name: &[u8]) -> io::Result<SocketAddr> {
     Err(io::Error::new(ErrorKind::Unsupported, "only Linux has abstract sockets"))

@@ -72,6 +72,12 @@ impl Popping {
 }
 
 impl SessionDriver {
+    /// True while the client is in the queues of keys, or has not taken the element that it got.
+    pub fn is_blocked_on_keys(&self) -> bool {
+        let Activity::Pop(popping) = &self.activity else { return false };
+        matches!(popping.stage, Stage::Queued(_) | Stage::Overdue(..))
+    }
+
     /// Continues a blocking pop. Returns the client's next need until it has its reply.
     pub(super) fn pop(&mut self, view: &impl NodeView, mut popping: Box<Popping>) -> Option<Next> {
         match popping.stage {

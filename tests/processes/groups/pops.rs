@@ -1,5 +1,6 @@
 //! Clients that wait for elements of another group's keys, and of keys that move.
 
+use std::net::Shutdown;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -160,7 +161,8 @@ fn a_later_client_does_not_overtake(side: &Side<'_>) {
 
 fn a_client_that_hangs_up_takes_no_element(side: &Side<'_>) {
     let (key, pusher) = (side.foreign("deserted"), &mut side.other.resp());
-    drop(blocked(side.node, &key));
+    // A process that another test is starting would keep a dropped socket open.
+    blocked(side.node, &key).stream().shutdown(Shutdown::Both).unwrap();
     // At once: the node may still watch the key for the client, and pop for it.
     expect(pusher, &format!("RPUSH {key} kept"), ":1");
     wait_until_blocked(side.node, "0");
