@@ -194,13 +194,13 @@ impl Replica {
     fn spread_overdue(&mut self, now: Now) {
         let (cursor, watched) = (self.eventual.outbox.first(), self.eventual.longest_held);
         let leader_commit = self.leader_heartbeat().map_or(0, |heartbeat| heartbeat.commit);
-        let mut next = LongestHeld { cursor, since: now, leader_commit, doublings: 0 };
+        let mut next = LongestHeld { cursor, since: now, doublings: 0 };
         if cursor == watched.cursor {
             let mut patience = self.settings.election_timeout * SPREAD_RESEND_TIMEOUTS;
             // The write may be in entries that this node has not received, so back off. The leader
             // logs each copy, and at a steady rate the copies could outgrow the log that it keeps
             // while a snapshot travels here: this node would need one snapshot after the other.
-            if self.commit < watched.leader_commit {
+            if self.commit < leader_commit {
                 patience *= 1 << watched.doublings;
                 next.doublings = SPREAD_DOUBLINGS_MAX.min(watched.doublings + 1);
             }

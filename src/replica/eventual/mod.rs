@@ -51,7 +51,7 @@ use std::time::Duration;
 
 use super::{Effects, Event, JobNo, Replica, Settings, WalRecord};
 use crate::clock::{HybridClock, LogClock, Now};
-use crate::types::{Index, NodeId, Payload, Stamp, UnixTime, Version, Write};
+use crate::types::{NodeId, Payload, Stamp, UnixTime, Version, Write};
 use checkpoints::Checkpoints;
 use forwarded_writes::ForwardedWrites;
 use outbox::{Cursor, Outbox};
@@ -119,8 +119,6 @@ struct LongestHeld {
     cursor: Option<Cursor>,
     /// The moment at which it became the oldest, or was last spread again.
     since: Now,
-    /// The leader's commit index at that moment.
-    leader_commit: Index,
     /// The number of times in a row that it was spread again while this node lagged.
     doublings: u32,
 }
@@ -165,7 +163,7 @@ impl Eventual {
             logged: 0,
             spread: BTreeMap::new(),
             drain_at: Now(u64::MAX),
-            longest_held: LongestHeld { cursor: None, since: now, leader_commit: 0, doublings: 0 },
+            longest_held: LongestHeld { cursor: None, since: now, doublings: 0 },
             disk,
             reserved: clock.tick(),
             reserving: VecDeque::new(),
