@@ -43,7 +43,7 @@ pub enum Alarm {
     /// Campaign, or repeat a campaign without a winner.
     Election,
     /// Append the eventual writes that have gathered to the log, and the proposals that have
-    /// waited long enough for a script's claim.
+    /// waited long enough for a script's claim. Broadcast the commit index if the log has paused.
     Drain,
 }
 

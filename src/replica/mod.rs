@@ -262,7 +262,9 @@ impl Replica {
             Alarm::Heartbeat => self.heartbeat_at,
             Alarm::Election => self.election_at,
             Alarm::Drain => match &self.role {
-                Role::Leader(leader) => leader.claims.deadline().min(self.eventual.drain_at()),
+                Role::Leader(leader) => {
+                    leader.claims.deadline().min(leader.broadcast_at).min(self.eventual.drain_at())
+                }
                 _ => self.eventual.drain_at(),
             },
         }
@@ -314,6 +316,7 @@ impl Replica {
             Input::Alarm(Alarm::Drain) => {
                 self.release_claims(now, effects);
                 self.drain(now, effects);
+                self.broadcast_commit(now, effects);
             }
             Input::Stamp { id, writes } => self.request_stamp(id, writes, effects),
             Input::Clock(wall) => self.wall_clock(now, wall, effects),

@@ -82,7 +82,7 @@ pub struct Progress {
     pub moved_at: Now,
     /// The highest commit index that was sent to it.
     pub commit_sent: Index,
-    /// Clients of this follower wait for the commit of entries up to here.
+    /// Clients of this follower may wait for the commit of entries up to here.
     pub commit_wanted: Index,
     /// The moment since which it has been alive, fit and nearly caught up without a break.
     pub ready_since: Option<Now>,

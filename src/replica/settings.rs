@@ -59,6 +59,9 @@ pub struct Settings {
     /// Versions may be this far ahead of both the clock and the log, see
     /// [`HybridClock`](crate::clock::HybridClock).
     pub version_lead_max: Duration,
+    /// The pause in the log after which a leader sends its commit index to all followers. With
+    /// `None` they learn it from the next heartbeat.
+    pub commit_broadcast_delay: Option<Duration>,
     /// The time that eventual writes gather before the leader appends them to the log.
     pub drain_interval: Duration,
     /// The age at which eventual writes that are not in the log yet are written to the disk: half
@@ -103,6 +106,7 @@ impl Settings {
             wall_micros: 0,
             clock_offset_max: Duration::from_millis(500),
             version_lead_max: Duration::from_secs(24 * 3600),
+            commit_broadcast_delay: Some(Duration::from_millis(5)),
             drain_interval: Duration::from_millis(10),
             sync_interval: Duration::from_millis(500),
             backlog_bytes_max: 64 << 20,

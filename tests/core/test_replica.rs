@@ -39,8 +39,10 @@ impl TestReplica {
         let (incarnation, directory) = (7, 5);
         let (boot, boots) = (boots[boots.len() - 1], boots.to_vec());
         let members = vec![VOTER, PEER, LEADER];
-        let settings =
+        let mut settings =
             Settings { incarnation, directory, boot, boots, ..Settings::new(id, members) };
+        // A broadcast shares its alarm with the drain, which these tests mean when they raise it.
+        settings.commit_broadcast_delay = None;
         let (now, clock) = (Now(10_000_000), recovered.clock);
         let replica = Replica::new(now, settings, recovered, Rng::new(1), &CommandClassifier);
         TestReplica {

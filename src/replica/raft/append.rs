@@ -203,7 +203,7 @@ impl Replica {
         }
         // A probe goes out even without entries: its answer shows where the logs agree.
         let is_probing = matches!(progress.state, ProgressState::Probe { .. });
-        // Other peers learn the commit index from the next append or heartbeat.
+        // Other peers learn the commit index from the next append, or once the log pauses.
         let has_commit_news = progress.commit_sent < commit.min(progress.commit_wanted);
         if !is_probing && progress.next > last && !has_commit_news {
             return None;
@@ -424,6 +424,33 @@ impl Replica {
             self.commit_to(reached, effects);
             // Reads may have waited for the first commit of this term.
             self.start_read_round(now, effects);
+            if let Some(delay) = self.settings.commit_broadcast_delay
+                && let Role::Leader(leader) = &mut self.role
+                && !leader.progress.is_empty()
+            {
+                leader.broadcast_at = now + delay;
+            }
+        }
+    }
+
+    /// True if this node leads, and its log has paused since the latest commit.
+    pub fn is_commit_broadcast_due(&self, now: Now) -> bool {
+        matches!(&self.role, Role::Leader(leader) if now >= leader.broadcast_at)
+    }
+
+    /// Sends the commit index to all followers once the log has paused, because their blocked
+    /// clients and subscribers wait for the writes of other nodes. Under load the appends carry it.
+    pub(in crate::replica) fn broadcast_commit(&mut self, now: Now, effects: &mut Effects) {
+        if !self.is_commit_broadcast_due(now) {
+            return;
+        }
+        let Role::Leader(leader) = &mut self.role else { return };
+        leader.broadcast_at = Now(u64::MAX);
+        for (peer, progress) in &mut leader.progress {
+            if progress.commit_sent < self.commit {
+                progress.commit_wanted = self.commit;
+                effects.pull.insert(*peer);
+            }
         }
     }
 

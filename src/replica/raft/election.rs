@@ -284,6 +284,7 @@ impl Replica {
             held: Vec::new(),
             no_transfer_before: now,
             transfers_failed: 0,
+            broadcast_at: Now(u64::MAX),
             claims: Claims::new(self.classifier),
             uncommitted: BTreeSet::new(),
             uncommitted_bytes: 0,

@@ -109,6 +109,8 @@ pub struct Leader {
     pub term_start: Index,
     /// The first entry of this term that brings the time.
     pub time_start: Option<Index>,
+    /// The moment at which all followers get the commit index, unless it advances before.
+    pub broadcast_at: Now,
     /// The reads that wait for an index.
     pub reads: LeaderReads,
     /// The transfer under way: the leader appends nothing meanwhile.

@@ -53,6 +53,8 @@ pub enum Feature {
     Removals,
     /// Clients read the changes and the notifications of all groups.
     ClusterFeed,
+    /// Leaders send their commit index when the log pauses, and do not wait for a heartbeat.
+    CommitBroadcasts,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
@@ -64,7 +66,7 @@ impl Feature {
     fn odds(self) -> u64 {
         use Feature::*;
         match self {
-            Functions | WakeUps | CommitDelays | ClusterFeed => 2,
+            Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
             Streams | FieldExpiry | Json => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals => 5,
             // Many requests are refused in these runs, which leaves less for the other checks.

@@ -189,6 +189,9 @@ impl Plan {
     /// Turns features on. `place` is that of the group in a cluster of several.
     pub fn enable(&mut self, features: Features, seed: u64, place: Option<usize>) {
         self.features = features;
+        if !self.has(Feature::CommitBroadcasts) {
+            self.settings.commit_broadcast_delay = None;
+        }
         if self.has(Feature::SlowScripts) {
             self.slow_script_every = 10;
         }

@@ -167,6 +167,10 @@ impl Cluster {
         settings.tombstone_horizon = Duration::from_secs(horizon);
         self.show_quorum = args.key("show_quorum", false)?;
         settings.log_retain_bytes = args.key("retain", settings.log_retain_bytes)?;
+        // Most scripts are about something else, and are shorter without these messages.
+        if !args.key("commit_broadcasts", false)? {
+            settings.commit_broadcast_delay = None;
+        }
         for id in members {
             self.add(Settings { id, ..settings.clone() }, blank);
         }

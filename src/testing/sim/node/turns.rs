@@ -232,6 +232,9 @@ impl World {
         process.timers[timer.place()] = None;
         let inputs = match timer {
             Timer::Alarm(alarm) if now >= process.shell.replica().deadline(alarm) => {
+                if alarm == Alarm::Drain && process.shell.replica().is_commit_broadcast_due(now) {
+                    self.coverage.exercise(Feature::CommitBroadcasts);
+                }
                 let wall = (alarm == Alarm::Heartbeat).then_some(Input::Clock(wall));
                 wall.into_iter().chain([Input::Alarm(alarm)]).collect()
             }
