@@ -179,11 +179,15 @@ impl Hints {
         self.heard(group).map(|(_, heard)| heard.level).filter(|level| *level >= Level::GROUPS)
     }
 
+    /// As [`Hints::level`], but with the real level of this node's group.
+    pub fn reached_level(&self, group: GroupId) -> Option<Level> {
+        let own = Some(self.own_level).filter(|level| *level >= Level::GROUPS);
+        if group == self.own() { own } else { self.level(group) }
+    }
+
     /// Whether a group can take part in transactions. `None` before this node knows its level.
     pub fn has_transactions(&self, group: GroupId) -> Option<bool> {
-        let own = Some(self.own_level).filter(|level| *level >= Level::GROUPS);
-        let level = if group == self.own() { own } else { self.level(group) };
-        level.map(|level| level >= Level::TRANSACTIONS)
+        self.reached_level(group).map(|level| level >= Level::TRANSACTIONS)
     }
 
     /// The id of a group's log.

@@ -197,11 +197,9 @@ impl JobForwarding {
 
 /// The feature level that a group is known to have reached.
 fn known_level(cx: &Context<'_>, group: GroupId) -> Option<Level> {
-    let own = || Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS);
-    let stated = if group == cx.hints.own() { own() } else { cx.hints.level(group) };
     // A group that has left is not heard any more, but a removal needs this level of all groups.
     let has_removals = cx.hints.layout().is_some_and(|layout| layout.has_removals());
-    stated.max(has_removals.then_some(Level::BOUNDS))
+    cx.hints.reached_level(group).max(has_removals.then_some(Level::BOUNDS))
 }
 
 impl Spreading {

@@ -104,6 +104,24 @@ fn create_index_and_policy(groups: &Groups) -> Resp {
 }
 
 #[test]
+fn a_new_library_takes_neither_indexes_nor_policies_from_a_group_at_level_8() {
+    let _shared = shared();
+    let groups = Groups::start([1, 1], &["--feature-level=8"]);
+    let (mut first, mut second) = (groups.node(1).resp(), create_index_and_policy(&groups));
+    load_libraries(&mut first, &mut second);
+}
+
+/// Loads libraries at one client, while the other one must keep its policy.
+fn load_libraries(first: &mut Resp, second: &mut Resp) {
+    // Gossip would repair a loss within milliseconds, so one look may miss it.
+    for n in 0..60 {
+        let code = format!("#!lua name=l{n}\nredis.register_function('f{n}', function() end)");
+        assert_eq!(first.call(&["FUNCTION", "LOAD", &code]).unwrap().error(), None);
+        assert!(has_policy(second), "after library {n}");
+    }
+}
+
+#[test]
 fn a_new_library_takes_neither_indexes_nor_policies_from_the_other_group() {
     let _shared = shared();
     let groups = Groups::start([1, 1], &[]);
@@ -115,12 +133,7 @@ fn a_new_library_takes_neither_indexes_nor_policies_from_the_other_group() {
     eventually("the first group hears the old one", SOON, || {
         rows(&mut first).get(2).filter(|row| row.state == "serving").map(drop)
     });
-    // Gossip would repair a loss within milliseconds, so one look may miss it.
-    for n in 0..60 {
-        let code = format!("#!lua name=l{n}\nredis.register_function('f{n}', function() end)");
-        assert_eq!(first.call(&["FUNCTION", "LOAD", &code]).unwrap().error(), None);
-        assert!(has_policy(&mut second), "after library {n}");
-    }
+    load_libraries(&mut first, &mut second);
     let old = &mut old.nodes[0].resp();
     assert_eq!(ask(old, "FUNCTION LIST").items().len(), 60);
     assert!(!has_policy(old));

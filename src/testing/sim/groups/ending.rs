@@ -259,9 +259,8 @@ impl Federation {
 
     /// True if all groups have the metadata of the first one, with every acknowledged user.
     fn have_same_metadata(&self) -> bool {
-        let store = |place: usize| self.ownership.states[place].store();
-        let digest = |place| store(place).metadata().copy_digest(Level::NEWEST);
-        let users = store(0).users().get();
+        let digest = |place| self.metadata_digest(place);
+        let users = self.ownership.states[0].store().users().get();
         let has_all = self.inspectors.users.iter().all(|name| users.get(name).is_some());
         (has_all || self.restores.has_lost_users)
             && (1..self.worlds.len()).all(|place| digest(place) == digest(0))

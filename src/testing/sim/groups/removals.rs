@@ -9,8 +9,8 @@ use super::state::inspectors::Purpose;
 use super::state::links::Cut;
 use crate::testing::sim::checks::ending::RECOVERY_MAX;
 use crate::testing::sim::features::Feature;
+use crate::types::GroupId;
 use crate::types::groups::{GroupStep, Layout, Order, Owner, Ownership, Stage};
-use crate::types::{GroupId, Level};
 
 const NOT_NEEDED: &str = "a group leaves only when no other one needs it";
 
@@ -92,7 +92,7 @@ impl Federation {
         if let Some((slots, _)) = after.owners.runs().find(|(_, it)| after.is_removed(it.group)) {
             self.fail("no slot belongs to a removed group", format!("group {place}: {slots}"));
         }
-        let metadata = self.ownership.states[place].store().metadata().copy_digest(Level::NEWEST);
+        let metadata = self.metadata_digest(place);
         if before.ownership == Ownership::Valid && after.ownership == Ownership::Removed {
             self.coverage.count("groups removed");
             self.worlds[place].coverage.exercise(Feature::Removals);
