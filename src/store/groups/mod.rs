@@ -209,6 +209,11 @@ impl Groups {
 }
 
 impl Store {
+    /// The memory of the slots that have arrived from another group and are not served yet.
+    pub fn arrived_bytes(&self) -> u64 {
+        self.groups.books.lock().arrived.memory()
+    }
+
     /// Grows with each change of the layout; 0 while the cluster has one group.
     #[inline]
     pub fn layout_revision(&self) -> u64 {

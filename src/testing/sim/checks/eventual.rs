@@ -88,6 +88,9 @@ impl World {
             self.promises.note(write);
             if self.stamper_of(write.version()) == Some(node) {
                 self.promises.stampers.entry(write.version()).or_insert(life);
+                if stamped_here && self.nodes[node].rolled_back {
+                    self.promises.stamped_after_rollback.insert(write.version());
+                }
             }
         }
         self.note_stamped(node, taken);
@@ -244,6 +247,11 @@ impl World {
             {
                 if self.tombstones_end_early() {
                     self.promises.acked.remove(write.key());
+                } else if self.promises.stamped_after_rollback.contains(&write.version()) {
+                    // The node had forgotten how far the versions were ahead of its clock.
+                    if let Some(acked) = self.promises.acked.get_mut(write.key()) {
+                        acked.retain(|version| *version != write.version());
+                    }
                 } else if self.plan.has(Feature::Eviction)
                     && CACHES.contains(&Database::of(write.key()))
                 {

@@ -14,8 +14,9 @@ use crate::testing::sim::world::World;
 /// The number of jobs for each worker.
 const JOBS: usize = 4;
 
-/// The time for which a worker waits. Then it asks again.
-const WAIT_MILLIS: u64 = 800;
+/// The time for which a worker waits. Then it asks again and loses its place, as in Redis. So this
+/// covers two rounds of eight workers, whose jobs take up to twice [`YIELD_MAX`].
+const WAIT_MILLIS: u64 = 2_000;
 
 /// The steps in which the time of a job is measured.
 const STEP: Duration = Duration::from_millis(2);
@@ -78,7 +79,8 @@ impl World {
     ) -> bool {
         let put = Action::Queue(kind, QueueStep::Put(vec![self.load.value()]));
         self.send_requests(producer, vec![(key.to_vec(), put)], false);
-        let limit = self.now + YIELD_MAX;
+        // The clock of a node that yields may run fast by a tenth.
+        let limit = self.now + YIELD_MAX * 9 / 10 - STEP;
         while self.now < limit && self.failure.is_none() {
             self.run_until(self.now + STEP);
             let has_job = |worker: &&mut Worker| match worker

@@ -352,8 +352,8 @@ impl World {
         let id = self.nodes[node].id;
         let Some(process) = &mut self.nodes[node].process else { return };
         let store = process.writer.store();
-        let least = versions_before(entry, |key| store.version(key));
-        let size_before = store.stats().memory();
+        let least = versions_before(entry, &store);
+        let sizes_before = (store.stats().memory(), store.arrived_bytes());
         let applied = match process.writer.apply(spoilt.as_ref().unwrap_or(entry), true) {
             Ok(applied) => applied,
             Err(error) => return self.fail("committed entries can be applied", error.to_string()),
@@ -366,14 +366,12 @@ impl World {
                 least.iter().find(|(key, least)| store.version(key) < *least)
             // Among groups, the slot may have refused the write.
             && store.layout_revision() == 0
-            // Under REPLICAOF the log drops the eventual writes that a batch brings along.
-            && !store.is_following()
         {
             let how = format!("#{node}: {key:?} at {}, after {version:?}", entry.index);
             return self.fail("versions do not fall", how);
         }
         self.check_digest(node, entry.index, digest);
-        self.check_memory(node, entry, size_before);
+        self.check_memory(node, entry, sizes_before);
         self.check_evictions(node, entry, &victims);
         self.check_source(node);
         self.count_expiring_fields(node);

@@ -122,8 +122,8 @@ impl World {
         }
     }
 
-    /// Checks a store that had the size `before` this entry.
-    pub fn check_memory(&mut self, node: usize, entry: &Entry, before: u64) {
+    /// Checks a store after an entry, by the former sizes of its data and of its arriving slots.
+    pub fn check_memory(&mut self, node: usize, entry: &Entry, (before, arrived): (u64, u64)) {
         let Payload::Batch { stamp, proposal } = &entry.payload else { return };
         let Some(process) = self.nodes[node].process.as_ref().filter(|_| stamp.memory.is_set())
         else {
@@ -134,7 +134,9 @@ impl World {
         let read = |key: Vec<u8>| store.read(&Command::Get(Get { key: &key }));
         let mut pairs = self.greedy_tags().iter().map(|tag| marks(tag).map(read));
         let torn = pairs.find(|[first, last]| first != last);
-        if size > before.max(stamp.memory.hard) + own.min(VALUE_LEN.into()) {
+        // Slots that become data have taken their memory before, and have lowered the limit by it.
+        let owned = arrived.saturating_sub(store.arrived_bytes());
+        if size > before.max(stamp.memory.hard) + owned + own.min(VALUE_LEN.into()) {
             let how = format!("#{node}: {before}, then {size} at {}: {stamp:?}", entry.index);
             self.fail("data stay within the limit of their entry", how);
         } else if let Some([first, last]) = torn {

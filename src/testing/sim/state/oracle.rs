@@ -7,7 +7,7 @@ use crate::clock::Now;
 use crate::commands::{
     Append, BitField, Command, GetDel, IncrBy, IncrByFloat, Merge, Set, SetBit, SetRange,
 };
-use crate::store::Applied;
+use crate::store::{Applied, Store};
 use crate::testing::sim::trace::{mix, mix_bytes};
 use crate::types::{
     Entry, Index, Key, Members, NodeId, Outcome, Payload, RequestId, Term, Version, encode_writes,
@@ -107,12 +107,17 @@ impl Oracle {
     }
 }
 
-/// The version of each key that a batch writes: the one `known` now, or a newer one that the batch
+/// The version of each key that a batch writes: the one in the store, or a newer one that the batch
 /// itself brings.
-pub fn versions_before(entry: &Entry, known: impl Fn(&[u8]) -> Version) -> Vec<(Key, Version)> {
+pub fn versions_before(entry: &Entry, store: &Store) -> Vec<(Key, Version)> {
     let Payload::Batch { proposal, .. } = &entry.payload else { return Vec::new() };
     let commands = Command::decode_all(&proposal.commands).map_while(Result::ok);
+    let known = |key: &[u8]| store.version(key);
     let of = |command| match command {
+        // Under REPLICAOF the log drops the eventual writes that a batch brings along.
+        Command::Merge(Merge { write }) if store.is_following() => {
+            Some((write.share_key(), known(write.key())))
+        }
         Command::Merge(Merge { write }) => {
             Some((write.share_key(), write.version().max(known(write.key()))))
         }

@@ -1,7 +1,7 @@
 //! The facts that the checks of the eventual mode remember: acknowledged writes, and the nodes that
 //! hold them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock::Now;
 use crate::types::{Index, Key, Payload, Version, Write};
@@ -26,6 +26,8 @@ pub struct Promises {
     pub values: BTreeMap<Version, (Key, Option<Vec<u8>>)>,
     /// The process that stamped each version, as the life of its node.
     pub stampers: BTreeMap<Version, u64>,
+    /// The versions that nodes have stamped while they ran on an older copy of their directory.
+    pub stamped_after_rollback: BTreeSet<Version>,
     /// The latest version that wrote each value.
     pub writers: BTreeMap<Vec<u8>, Version>,
     /// The newest deletions.
@@ -51,6 +53,7 @@ impl Promises {
             committed: Versions::new(),
             values: BTreeMap::new(),
             stampers: BTreeMap::new(),
+            stamped_after_rollback: BTreeSet::new(),
             writers: BTreeMap::new(),
             deletions: Versions::new(),
             left: vec![Version::default(); size],
