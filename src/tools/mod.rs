@@ -52,7 +52,7 @@ mod watch;
 use clap::Subcommand;
 
 #[cfg(feature = "tools")]
-pub use port::Port;
+pub use {port::Port, process::signal_child};
 
 /// The tools.
 #[derive(Debug, Subcommand)]

@@ -37,6 +37,21 @@ pub struct NodeProcess {
     _hold: Port,
 }
 
+/// Sends a signal to a child. After SIGSTOP it waits until all its threads have stopped.
+///
+/// # Errors
+/// If the system refuses the signal or the wait.
+pub fn signal_child(child: &Child, signal: Signal) -> io::Result<()> {
+    let pid = Pid::from_child(child);
+    kill_process(pid, signal)?;
+    // One thread takes the signal. Until it gets a processor, the others still serve requests.
+    if signal == Signal::STOP {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        retry_on_intr(|| waitid(WaitId::Pid(pid), options))?;
+    }
+    Ok(())
+}
+
 impl NodeProcess {
     /// A node that is not started yet, with its data directory and its log in `dir`.
     pub fn new(
@@ -97,16 +112,9 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Sends a signal to the process, if it runs. After SIGSTOP it waits until that has stopped.
+    /// Sends a signal to the process, if it runs.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
-        let Some(pid) = self.child.as_ref().map(Pid::from_child) else { return Ok(()) };
-        kill_process(pid, signal)?;
-        // One thread takes the signal. Until it gets a processor, the others still serve requests.
-        if signal == Signal::STOP {
-            let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-            retry_on_intr(|| waitid(WaitId::Pid(pid), options))?;
-        }
-        Ok(())
+        self.child.as_ref().map_or(Ok(()), |child| signal_child(child, signal))
     }
 
     /// The exit status of a process that ended by itself. Returned once.

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use nodesync::tools::signal_child;
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::client::{Line, Reply, Resp};
@@ -88,13 +89,7 @@ impl Node {
 
     /// Sends a signal to the process. After SIGSTOP, waits until all its threads stand still.
     pub fn signal(&self, signal: Signal) {
-        let pid = Pid::from_child(self.child.as_ref().expect("the node runs"));
-        kill_process(pid, signal).unwrap();
-        // One thread takes the signal and stops the others, which serve until it gets a processor.
-        if signal == Signal::STOP {
-            let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-            waitid(WaitId::Pid(pid), options).unwrap();
-        }
+        signal_child(self.child.as_ref().expect("the node runs"), signal).unwrap();
     }
 
     /// Process id.
