@@ -31,6 +31,9 @@ const SIZES: [usize; 2] = [600, 6_000];
 /// A count may differ by this much whatever the size: an entry lies anywhere in its page.
 const NOISE: Counts = Counts { steps: 500, allocated: 12 << 10, held: 12 << 10 };
 
+/// The threads that share the cases. Their number is fixed, so every machine counts the same.
+const THREADS: usize = 3;
+
 /// The section of the manual with the exceptions.
 const MANUAL: (&str, &str) = ("docs/commands.md", "\n### How commands grow\n");
 
@@ -125,9 +128,17 @@ fn cases() -> Vec<Case> {
 
 #[test]
 fn no_command_grows_faster_than_in_redis() {
-    let mut benches = SIZES.map(Bench::new);
-    let fault = |case: &Case| Some(format!("{}: {}", case.text, case.check(&mut benches).err()?));
-    let faults: Vec<String> = cases().iter().filter_map(fault).collect();
+    let cases = &cases();
+    let check_share = |first: usize| -> Vec<String> {
+        let mut benches = SIZES.map(Bench::new);
+        let fault =
+            |case: &Case| Some(format!("{}: {}", case.text, case.check(&mut benches).err()?));
+        cases.iter().skip(first).step_by(THREADS).filter_map(fault).collect()
+    };
+    let faults: Vec<String> = std::thread::scope(|scope| {
+        let threads: [_; THREADS] = std::array::from_fn(|n| scope.spawn(move || check_share(n)));
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
     assert!(faults.is_empty(), "\n{}", faults.join("\n"));
 }
 

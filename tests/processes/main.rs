@@ -4,6 +4,7 @@
 //! [`common::shared`], or [`common::busy`] if it keeps all processors busy.
 
 mod address_space;
+mod backpressure;
 mod backup;
 mod bad_input;
 mod bench_command;
@@ -60,7 +61,6 @@ mod terminal;
 mod tls;
 mod tools;
 mod transfer;
-mod unread_replies;
 mod verify;
 mod waiting;
 mod web;
