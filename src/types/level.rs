@@ -78,6 +78,7 @@ impl Level {
     pub const JSON_MATCHES: Level = Level(9);
 
     /// The metadata group hands out all its metadata, and the caller downgrades it for each group.
+    /// A group that enters its cluster twice ignores the second, partial copy.
     pub const WHOLE_METADATA: Level = Level(9);
 
     /// A backup of all groups names the group that was asked for it.

@@ -115,6 +115,11 @@ impl Batch<'_> {
         let mut layout = match (self.layout.as_deref(), step) {
             _ if self.stage.is_some() => return Err(Malformed("step within a transaction")),
             (Some(_), GroupStep::Transaction(step)) => return self.transaction_step(step),
+            // Another leader has brought the group in. This copy of the metadata may be newer, but
+            // it was made for the lowest level.
+            (Some(_), GroupStep::Enter { .. }) if self.level >= Level::WHOLE_METADATA => {
+                return Ok(Outcome::Done);
+            }
             (Some(layout), _) => layout.clone(),
             (None, GroupStep::Admit { own, .. }) => Layout::first(own.clone()),
             (None, GroupStep::Enter { id, report }) if self.ledger.totals.stats.keys == 0 => {

@@ -64,7 +64,10 @@ impl Federation {
             self.fail("committed entries can be applied", error.to_string());
         }
         self.check_level_of_entry(place, entry);
-        self.check_metadata(place, before.as_deref(), former_metadata);
+        // Below this level a group may enter twice, each time with a partial copy.
+        let enters_again = steps.iter().any(|step| matches!(step, GroupStep::Enter { .. }))
+            && self.level(place) < Level::WHOLE_METADATA;
+        self.check_metadata(place, before.as_deref().filter(|_| !enters_again), former_metadata);
         self.backups.running.iter_mut().for_each(|it| it.commits.push((place, entry.index)));
         self.follow_accounts(place);
         let has_progress = self.follow_transactions(place, &steps, in_doubt);
