@@ -147,7 +147,7 @@ pub use threading::stop::{Fatal, Stop};
 /// requests.
 const FINISH_MAX: Duration = Duration::from_millis(600);
 
-/// A running node.
+/// A running node. It keeps running if this handle is dropped.
 pub struct Node {
     shared: Arc<Shared>,
     /// The dedicated threads, in the order in which they are joined.

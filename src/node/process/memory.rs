@@ -162,6 +162,7 @@ mod tests {
         let is_full_by_feed = parts.feed > MIB && parts.dataset + parts.log < 3 * MIB;
         assert!(is_full_by_feed && parts.dataset < MIB, "{parts:?}");
         assert!(parts.total() >= parts.feed + parts.dataset, "{parts:?}");
+        node.stop().unwrap();
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
     while !shared.stop.is_set() {
         // A note ends the node; otherwise the deadline has passed. Both need no check here, because
         // an early heartbeat does no harm.
-        let _ = stopped.recv_deadline(shared.core.watch(Alarm::Heartbeat));
+        sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
         shared.core.step_with_clock([shared.measure_store(), Input::Alarm(Alarm::Heartbeat)]);
         shared.core.send_hints();
         let worked = shared.store.take_work();
@@ -71,6 +71,14 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
                 told = text;
             }
         }
+    }
+}
+
+/// Sleeps until the deadline, or until a note comes.
+fn sleep_until(deadline: Instant, notes: &Receiver<()>) {
+    // A node keeps running when a program drops its handle, which holds the only sender.
+    if notes.recv_deadline(deadline) == Err(RecvTimeoutError::Disconnected) {
+        std::thread::sleep(deadline.saturating_duration_since(Instant::now()));
     }
 }
 
@@ -111,5 +119,18 @@ pub fn run(shared: &Shared, alarm: Alarm, sooner: &Receiver<()>) {
             Err(RecvTimeoutError::Timeout) => shared.core.step([Input::Alarm(alarm)]),
             Err(RecvTimeoutError::Disconnected) => return,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_heartbeat_thread_of_a_dropped_node_does_not_spin() {
+        let (_, notes) = crossbeam_channel::bounded(1);
+        let deadline = Instant::now() + Duration::from_millis(50);
+        sleep_until(deadline, &notes);
+        assert!(Instant::now() >= deadline);
     }
 }
