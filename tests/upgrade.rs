@@ -120,7 +120,7 @@ impl Release {
         if !history::unpack(commit, &[], &source) {
             return None;
         }
-        // With today's settings of the profile, the libraries of `cargo test` serve this build too.
+        // With today's settings of the profile, most libraries of `cargo test` serve this build.
         // It is never repeated, so an incremental build would only cost time and disk.
         let settings = [
             "opt-level=0",

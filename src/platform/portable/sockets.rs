@@ -28,7 +28,7 @@ pub fn send_without_waiting(mut stream: &TcpStream, bytes: &[u8]) -> io::Result<
     stream.write(bytes)
 }
 
-/// Misses an end that follows unread bytes.
+/// True if the other end has closed or reset a connection, unless unread bytes come before that.
 pub fn has_hung_up(stream: &mio::net::TcpStream) -> bool {
     let peeked = stream.peek(&mut [0]).map_err(|error| error.kind());
     matches!(peeked, Ok(0) | Err(ErrorKind::ConnectionReset))

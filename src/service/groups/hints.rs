@@ -179,7 +179,7 @@ impl Hints {
         self.heard(group).map(|(_, heard)| heard.level).filter(|level| *level >= Level::GROUPS)
     }
 
-    /// As [`Hints::level`], but with the real level of this node's group.
+    /// A feature level that a group has really reached, also if it is this node's own.
     pub fn reached_level(&self, group: GroupId) -> Option<Level> {
         let own = Some(self.own_level).filter(|level| *level >= Level::GROUPS);
         if group == self.own() { own } else { self.level(group) }

@@ -7,7 +7,7 @@ use super::{apply, set, snapshot_bytes};
 use crate::commands::*;
 use crate::store::{OptimisticTransaction, Snapshot, Writer, downgrade_metadata};
 use crate::types::groups::{GossipReport, Group, GroupStep};
-use crate::types::{Database, Founding, Level, Outcome, UnixTime};
+use crate::types::{Database, Founding, Level, MemberChange, Members, NodeId, Outcome, UnixTime};
 
 fn create(name: &str) -> Command<'_> {
     let words = [name, "SCHEMA", "f", "TAG"].map(str::as_bytes).into();
@@ -151,4 +151,17 @@ fn a_group_below_the_level_gets_no_catalog_until_it_has_risen() {
     // The first group has applied nothing since, so this copy is no newer.
     step(&mut second, GroupStep::Learn(gossip_report(&first, Level::NEWEST)));
     assert_eq!(names(&second), "a");
+}
+
+#[test]
+fn a_group_that_enters_twice_keeps_its_indexes_from_that_level_on() {
+    // Below it, the members of a released version apply the second copy.
+    for (level, kept) in [(Level::BOUNDS, ""), (Level::WHOLE_METADATA, "a")] {
+        let [mut first, mut second] = two_groups(&["a"], Level::NEWEST);
+        let members = Members::founders(&[NodeId(1)]).after(&MemberChange::Raise(level)).unwrap();
+        apply(&mut second, ChangeMembers { members }.into());
+        apply(&mut first, create("b"));
+        step(&mut second, GroupStep::Enter { id: 2, report: gossip_report(&first, Level::FIRST) });
+        assert_eq!(names(&second), kept, "at level {level}");
+    }
 }

@@ -136,7 +136,7 @@ fn whoever_sees_an_index_sees_its_effects() {
 fn a_restore_is_one_moment_and_shows_its_index_last() {
     let mut other = Writer::new();
     let mut snapshots = Vec::new();
-    for i in 1..=rounds(200) {
+    for i in 1..=200_u64 {
         let text = i.to_string();
         let value = text.as_bytes();
         apply(
@@ -159,7 +159,7 @@ fn a_restore_is_one_moment_and_shows_its_index_last() {
             writer.restore(snapshot);
         }
     });
-    assert_eq!(store.applied(), rounds(200));
+    assert_eq!(store.applied(), 200);
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! The power fails, or the process is killed, at every change that a history makes to the disk.
 
 use super::*;
-use crate::testing::rounds;
 
 fn reopened(disk: &Arc<MemoryDisk>, segment_bytes: u64) -> Recovered {
     open(disk, segment_bytes).1
@@ -46,7 +45,7 @@ fn cut_during_recovery(rng: &mut Rng, image: &MemoryDisk, segment_bytes: u64, fo
 
 #[test]
 fn a_log_survives_many_crashes_in_a_row() {
-    for seed in 0..rounds(400) {
+    for seed in 0..400 {
         let mut rng = Rng::new(seed);
         let segment_bytes = 700 + rng.below(3000);
         let disk = Arc::new(MemoryDisk::new());

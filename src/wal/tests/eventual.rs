@@ -2,7 +2,6 @@
 //! are retained.
 
 use super::*;
-use crate::testing::rounds;
 
 const SEGMENT_BYTES: u64 = 1024;
 
@@ -190,7 +189,7 @@ fn the_disk_stays_bounded_if_a_held_comes_now_and_then_and_grows_if_none_does() 
 #[test]
 fn a_power_cut_while_held_writes_change_hands_loses_none() {
     // Few entries and many eventual writes: segments are released by a `Held` alone.
-    for seed in 0..rounds(30) {
+    for seed in 0..30 {
         let mut rng = Rng::new(seed);
         let mut state = Recovered::default();
         let mut actions = Vec::new();

@@ -353,7 +353,7 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         let store = process.writer.store();
         let least = versions_before(entry, &store);
-        let sizes_before = (store.stats().memory(), store.arrived_bytes());
+        let (size_before, arrived_before) = (store.stats().memory(), store.arrived_bytes());
         let applied = match process.writer.apply(spoilt.as_ref().unwrap_or(entry), true) {
             Ok(applied) => applied,
             Err(error) => return self.fail("committed entries can be applied", error.to_string()),
@@ -371,7 +371,7 @@ impl World {
             return self.fail("versions do not fall", how);
         }
         self.check_digest(node, entry.index, digest);
-        self.check_memory(node, entry, sizes_before);
+        self.check_memory(node, entry, size_before, arrived_before);
         self.check_evictions(node, entry, &victims);
         self.check_source(node);
         self.count_expiring_fields(node);

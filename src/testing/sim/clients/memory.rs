@@ -123,7 +123,7 @@ impl World {
     }
 
     /// Checks a store after an entry, by the former sizes of its data and of its arriving slots.
-    pub fn check_memory(&mut self, node: usize, entry: &Entry, (before, arrived): (u64, u64)) {
+    pub fn check_memory(&mut self, node: usize, entry: &Entry, before: u64, arrived: u64) {
         let Payload::Batch { stamp, proposal } = &entry.payload else { return };
         let Some(process) = self.nodes[node].process.as_ref().filter(|_| stamp.memory.is_set())
         else {
