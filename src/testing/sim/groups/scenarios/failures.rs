@@ -124,7 +124,8 @@ impl Federation {
 
     pub(super) fn stay_in_doubt_for_an_hour(&mut self) {
         const HOUR: Duration = Duration::from_secs(3_600);
-        self.leave_in_doubt(MSET, "OK", HOUR + 3 * SECOND);
+        // After the leap all leaders seem silent, and the cut must outlast the elections.
+        self.leave_in_doubt(MSET, "OK", HOUR + 6 * SECOND);
         self.pass(SECOND);
         self.leap(HOUR);
         // `leap` has put off the messages of the cut for a further hour.
