@@ -23,7 +23,8 @@ fn loaded(program: &Program, file: &Path) -> Redis {
 /// Runs the client that comes with a server. Returns its error output if it fails.
 fn cli(program: &Program, port: u16, options: &str, file: &Path) -> Result<(), String> {
     let _ = fs::remove_file(file);
-    let mut command = Command::new(program.path.replace("-server", "-cli"));
+    let (before, after) = program.path.rsplit_once("-server").unwrap();
+    let mut command = Command::new(format!("{before}-cli{after}"));
     command.args(["-p", &port.to_string()]).args(options.split(' ')).arg(file);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let (code, _, errors) = result_of(output_of(child));
