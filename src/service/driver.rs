@@ -54,7 +54,7 @@ use crate::protocol::{
     BesidePolicy, Changes, Listening, Migration, MoveNotice, Output, Profile, Push, Question,
     Reply, Session, Work,
 };
-use crate::store::{AppliedSizes, Store, Verdict, Walk, serves_all};
+use crate::store::{AppliedSizes, ServedSizes, Store, Verdict, Walk, serves_all};
 use crate::types::{Failure, Index, Key, MemberChange, NodeId, Outcome, Rejected, Unserved, Value};
 
 /// The most runs of local reads in one call. Each of them may walk the whole store.
@@ -813,7 +813,7 @@ impl SessionDriver {
                 return Rejected::Copying.into();
             }
             if command.may_take_long() {
-                work += work_done(command, &outcome, AppliedSizes(view.store()));
+                work += work_done(command, &outcome, ServedSizes(view.store()));
                 *needs_rest = work >= CHUNK_WORK_MAX;
             }
             outcome

@@ -192,7 +192,7 @@ pub use ranges::slots_of_range;
 pub use requests::{Admission, AppliedRequests};
 pub use resolution::Resolution;
 pub use scratch::Scratch;
-pub use sizes::AppliedSizes;
+pub use sizes::{AppliedSizes, ServedSizes};
 pub use snapshot::{BackupFile, Manifest, ManifestEntry, Snapshot, SnapshotError, Summary};
 pub use view::View;
 pub use walk::Walk;

@@ -30,7 +30,7 @@ use crate::commands::{Command, Foreign};
 use crate::protocol::{Job, JobEnd, Reply, SearchQuery};
 use crate::service::write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};
 use crate::service::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
-use crate::store::{AppliedSizes, Verdict, verdict};
+use crate::store::{AppliedSizes, ServedSizes, Verdict, verdict};
 use crate::types::groups::{
     ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, TransactionId,
 };
@@ -544,7 +544,7 @@ fn read(cx: &Context<'_>, commands: &[u8], reading: Reading) -> Body {
         };
         weight += outcome.weight();
         if command.may_take_long() {
-            work += work_done(&command, &outcome, AppliedSizes(Some(store)));
+            work += work_done(&command, &outcome, ServedSizes(Some(store)));
         }
         outcomes.push(outcome);
         if weight >= READ_BYTES || work >= CHUNK_WORK_MAX {

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use super::foreign::ForeignRequests;
+use super::read_guard::{Guarded, ReadGuard};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::commands::{Command, Exec};
 use crate::store::Store;
@@ -241,14 +242,14 @@ pub(super) struct SharedLocks {
 
 impl SharedLocks {
     pub fn read(&self) -> impl Deref<Target = Locks> {
-        self.table.read()
+        ReadGuard::new(Guarded::Locks, self.table.read())
     }
 
     /// The table, unless no key is locked.
     #[inline]
     pub fn if_any(&self) -> Option<impl Deref<Target = Locks>> {
         // Pairs with the stores in `change`: whoever misses a lock sees the writes made under it.
-        (self.bytes() > 0).then(|| self.table.read())
+        (self.bytes() > 0).then(|| self.read())
     }
 
     pub fn bytes(&self) -> u64 {

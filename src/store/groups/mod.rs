@@ -9,6 +9,7 @@
 //! | `copy` | the records of a portion: at the source, as bytes, and at the destination |
 //! | `foreign` | the requests of other groups, each done once |
 //! | `locks` | the keys that transactions have locked, and their decisions |
+//! | `read_guard` | checks that no thread takes a read lock twice |
 //! | `transactions` | applies the steps of transactions across groups |
 //!
 //! Records enter and leave the keyspace under the write lock of the layout. So a reader that holds
@@ -19,6 +20,7 @@ mod copy;
 mod copy_stream;
 mod foreign;
 mod locks;
+mod read_guard;
 mod steps;
 mod transactions;
 mod verdict;
@@ -36,6 +38,7 @@ pub use self::copy_stream::CopyStream;
 use self::foreign::{ForeignRequests, KeptOutcomes};
 use self::locks::SharedLocks;
 pub use self::locks::{Locks, OpenTransaction};
+use self::read_guard::{Guarded, ReadGuard};
 pub use self::verdict::{Verdict, serves_all, verdict, verdict_on_whole};
 use super::Store;
 use super::slot::slot_number;
@@ -233,7 +236,8 @@ impl Store {
         if self.layout_revision() == 0 {
             return None;
         }
-        RwLockReadGuard::try_map(self.groups.layout.read(), Option::as_ref).ok()
+        let layout = RwLockReadGuard::try_map(self.groups.layout.read(), Option::as_ref).ok()?;
+        Some(ReadGuard::new(Guarded::Layout, layout))
     }
 
     /// The slots that this group has got without their keys, because it was restored from a backup
