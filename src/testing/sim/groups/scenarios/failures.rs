@@ -124,10 +124,12 @@ impl Federation {
 
     pub(super) fn stay_in_doubt_for_an_hour(&mut self) {
         const HOUR: Duration = Duration::from_secs(3_600);
-        // After the leap all leaders seem silent, and the cut must outlast the elections.
+        // The cut must outlast any elections after the leap.
         self.leave_in_doubt(MSET, "OK", HOUR + 6 * SECOND);
         self.pass(SECOND);
         self.leap(HOUR);
+        // `leap` adds pauses to the planned faults, and a scenario has no random ones.
+        self.worlds.iter_mut().for_each(|world| world.only = Some([].into()));
         // `leap` has put off the messages of the cut for a further hour.
         self.lose_messages(A, B);
         self.pass(SECOND);
