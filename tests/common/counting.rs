@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use super::client::Resp;
 use super::cluster::Node;
 use super::groups::{LOWER, UPPER, key_in};
+use super::{SOON, eventually};
 
 /// A way to count in one key. `KEY` stands for its name.
 #[derive(Clone, Copy)]
@@ -35,7 +36,11 @@ struct Count {
 fn call(client: &mut Resp, words: &[&str], key: &str) -> u64 {
     let words: Vec<&str> =
         words.iter().map(|&word| if word == "KEY" { key } else { word }).collect();
-    let reply = client.call(&words).unwrap();
+    // Just after its start, a node of 0.2.0 refuses the first call of another group's script.
+    let is_refused = |error: &str| error.starts_with("LOADING ") && error.contains(" script: ");
+    let reply = eventually("a script is served", SOON, || {
+        Some(client.call(&words).unwrap()).filter(|reply| !reply.error().is_some_and(is_refused))
+    });
     reply.number().unwrap_or_else(|| panic!("{words:?}: {reply:?}"))
 }
 

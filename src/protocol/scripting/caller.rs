@@ -79,14 +79,15 @@ impl Caller {
         (self.user.name().to_owned(), (self.id, self.draws))
     }
 
-    /// The client of another node, with the rights that this node knows for its user.
+    /// The client of another node, with the rights that this node knows for its user. `None` while
+    /// this node may lack the latest users: it would refuse each call, and another member need not.
     pub(in crate::protocol) fn of_identity(
         (name, (id, draws)): (String, (u64, u64)),
         server_info: Arc<ServerInfo>,
         (level, clock, memory_is_full): (Level, UnixTime, bool),
     ) -> Option<Caller> {
-        let users = &server_info.access.users;
-        let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), users.are_known());
+        let users = Some(&server_info.access.users).filter(|users| users.are_known())?;
+        let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), true);
         Some(Caller { id, server_info, user, knows_users, level, clock, draws, memory_is_full })
     }
 
@@ -224,5 +225,22 @@ fn admit_to_script(
             Err(Reply::error(format!("ERR ACL failure in script: {}", denied.text(user, false))))
         }
         Err(Refused::Other(reply)) => Err(reply),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::NodeId;
+
+    #[test]
+    fn a_node_acts_for_the_client_of_another_one_only_once_it_has_the_latest_users() {
+        let info = Arc::new(ServerInfo::new(NodeId(1), "1"));
+        let state = (Level::NEWEST, UnixTime(1), false);
+        let caller = || Caller::of_identity(("default".into(), (1, 0)), Arc::clone(&info), state);
+        info.access.users.wait_for(5);
+        assert!(caller().is_none());
+        info.access.users.applied(5);
+        assert!(caller().is_some());
     }
 }
