@@ -183,7 +183,9 @@ fn strangers_that_claim_to_be_peers_cost_the_log_a_few_lines() {
     }
     cluster.nodes[2].stop();
     let log = cluster.nodes[2].log();
-    let lines: Vec<&str> = log.lines().filter(|line| line.contains("turned away")).collect();
+    // On a slow machine a member may give up its own handshake, and the log names that member.
+    let is_stranger = |line: &&str| line.contains("turned away") && !line.contains("Node ");
+    let lines: Vec<&str> = log.lines().filter(is_stranger).collect();
     // One line, and a report every ten seconds, on a slow machine.
     assert!((2..10).contains(&lines.len()), "{lines:?}");
     assert!(
