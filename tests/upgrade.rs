@@ -144,10 +144,15 @@ impl Release {
     /// Replaces the program of one node after the other. The clients of all other nodes, also of
     /// those `beside` the cluster, see no error, and the new program has all their writes.
     fn replace_all(&self, cluster: &mut Cluster, beside: &[Node], program: &Path, flags: &[&str]) {
+        // Just after its start, a node of 0.2.0 refuses the first call of another group's script.
+        let is_refusal = |error: &str| error.starts_with("LOADING ") && error.contains(" script: ");
+        let is_retried: fn(&str) -> bool = if program == binary() { |_| false } else { is_refusal };
         for at in 0..cluster.nodes.len() {
             let others = cluster.nodes.iter().filter(|node| node.port != cluster.nodes[at].port);
-            let load: Vec<Counting> =
-                others.chain(beside).map(|node| Counting::start(node, 2, self.counters)).collect();
+            let load: Vec<Counting> = others
+                .chain(beside)
+                .map(|node| Counting::retrying(node, 2, self.counters, is_retried))
+                .collect();
             take_snapshot(&cluster.nodes[at]);
             cluster.nodes[at].stop();
             start(&mut cluster.nodes[at], program, flags);

@@ -33,13 +33,11 @@ struct Count {
 
 /// Runs a command of a counter, and returns the count in its reply.
 #[track_caller]
-fn call(client: &mut Resp, words: &[&str], key: &str) -> u64 {
+fn call(client: &mut Resp, words: &[&str], key: &str, is_retried: fn(&str) -> bool) -> u64 {
     let words: Vec<&str> =
         words.iter().map(|&word| if word == "KEY" { key } else { word }).collect();
-    // Just after its start, a node of 0.2.0 refuses the first call of another group's script.
-    let is_refused = |error: &str| error.starts_with("LOADING ") && error.contains(" script: ");
-    let reply = eventually("a script is served", SOON, || {
-        Some(client.call(&words).unwrap()).filter(|reply| !reply.error().is_some_and(is_refused))
+    let reply = eventually("the command is served", SOON, || {
+        Some(client.call(&words).unwrap()).filter(|reply| !reply.error().is_some_and(is_retried))
     });
     reply.number().unwrap_or_else(|| panic!("{words:?}: {reply:?}"))
 }
@@ -48,12 +46,23 @@ fn call(client: &mut Resp, words: &[&str], key: &str) -> u64 {
 pub struct Counting {
     stop: Arc<AtomicBool>,
     clients: Vec<JoinHandle<Vec<Count>>>,
+    is_retried: fn(&str) -> bool,
 }
 
 impl Counting {
     /// Starts this many clients, each of which uses all counters in turn. The keys of every second
     /// client are in the upper half of the slots.
     pub fn start(node: &Node, clients: usize, counters: &[Counter]) -> Counting {
+        Counting::retrying(node, clients, counters, |_| false)
+    }
+
+    /// Starts clients that repeat a command after the errors that `is_retried` selects.
+    pub fn retrying(
+        node: &Node,
+        clients: usize,
+        counters: &[Counter],
+        is_retried: fn(&str) -> bool,
+    ) -> Counting {
         let stop = Arc::new(AtomicBool::new(false));
         let client = |number: usize| {
             let (mut client, stop) = (node.resp(), Arc::clone(&stop));
@@ -61,7 +70,7 @@ impl Counting {
             let tag = key_in(slots, &format!("count-{}-{number}", node.port));
             let count = |(at, &counter): (usize, &Counter)| {
                 let key = format!("{{{tag}}}{at}");
-                Count { counter, expected: call(&mut client, counter.read, &key), key }
+                Count { counter, expected: call(&mut client, counter.read, &key, is_retried), key }
             };
             let mut counts: Vec<Count> = counters.iter().enumerate().map(count).collect();
             std::thread::spawn(move || {
@@ -69,7 +78,11 @@ impl Counting {
                     for Count { counter, key, expected } in &mut counts {
                         *expected += 1;
                         let started = Instant::now();
-                        assert_eq!(call(&mut client, counter.add, key), *expected, "{key}");
+                        assert_eq!(
+                            call(&mut client, counter.add, key, is_retried),
+                            *expected,
+                            "{key}"
+                        );
                         // The slower the machine, the lighter the load.
                         std::thread::sleep(Duration::from_millis(1) + started.elapsed());
                     }
@@ -79,7 +92,7 @@ impl Counting {
                 }
             })
         };
-        Counting { clients: (0..clients).map(client).collect(), stop }
+        Counting { clients: (0..clients).map(client).collect(), stop, is_retried }
     }
 
     /// Stops the clients. `node` must have their counts.
@@ -89,7 +102,11 @@ impl Counting {
         let mut reader = node.resp();
         for client in self.clients {
             for Count { counter, key, expected } in client.join().expect("no request failed") {
-                assert_eq!(call(&mut reader, counter.read, &key), expected, "{key}");
+                assert_eq!(
+                    call(&mut reader, counter.read, &key, self.is_retried),
+                    expected,
+                    "{key}"
+                );
             }
         }
     }
