@@ -113,6 +113,8 @@ pub struct World {
     pub fault_seed: u64,
     /// The faults that strike, by their numbers; `None`: all.
     pub only: Option<BTreeSet<u64>>,
+    /// Time has passed while no thread ran, as if all processes had been paused.
+    pub has_leapt: bool,
     /// The number of faults so far, with those that were left out.
     pub faults: u64,
     /// No fault strikes any more.
@@ -169,6 +171,7 @@ impl World {
             mutant: options.mutant,
             struck: Vec::new(),
             only: options.only.clone(),
+            has_leapt: false,
             faults: 0,
             calm: false,
             sown: 0,

@@ -193,7 +193,8 @@ impl World {
         self.note_durable(node);
         // A slow, full or paused node may need more than a second for a sync.
         let unhealthy = [Fault::SlowDisk, Fault::StallDisk, Fault::DiskFull, Fault::Pause];
-        let strict = !wiped && !unhealthy.iter().any(|fault| self.plan.faults.contains(fault));
+        let may_be_slow = unhealthy.iter().any(|fault| self.plan.faults.contains(fault));
+        let strict = !wiped && !may_be_slow && !self.has_leapt;
         let now = self.now;
         let mut late = None;
         // An acknowledged write is lost if no memory, no disk and no committed entry has it or a

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::federation::Federation;
 use super::state::links::Cut;
-use crate::testing::sim::faults::{Fault, FaultStep};
+use crate::testing::sim::faults::FaultStep;
 use crate::testing::sim::state::{Death, Scheduled, SimEvent};
 
 impl Federation {
@@ -73,8 +73,7 @@ impl Federation {
             let later =
                 |Reverse(it): Reverse<Scheduled>| Reverse(Scheduled { at: it.at + time, ..it });
             world.queue = mem::take(&mut world.queue).into_iter().map(later).collect();
-            // For the checks of a world, its processes were paused.
-            world.plan.faults.push(Fault::Pause);
+            world.has_leapt = true;
         }
     }
 }

@@ -24,7 +24,8 @@ const SPARE_RETRY: Duration = Duration::from_secs(1);
 const CHUNK_BYTES: u64 = 700;
 
 /// In calm, only this much of a snapshot is sent slowly. At the 7 kB a second of the slowest seeds,
-/// a few snapshots with JSON documents would take longer than a recovery may.
+/// a few snapshots with JSON documents would take longer than a recovery may. Short snapshots
+/// stay slow: only then does a follower show that it needs one after the other for ever.
 const SLOW_BYTES_MAX: u64 = 50 * CHUNK_BYTES;
 
 impl World {

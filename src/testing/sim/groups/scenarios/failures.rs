@@ -128,8 +128,6 @@ impl Federation {
         self.leave_in_doubt(MSET, "OK", HOUR + 6 * SECOND);
         self.pass(SECOND);
         self.leap(HOUR);
-        // `leap` adds pauses to the planned faults, and a scenario has no random ones.
-        self.worlds.iter_mut().for_each(|world| world.only = Some([].into()));
         // `leap` has put off the messages of the cut for a further hour.
         self.lose_messages(A, B);
         self.pass(SECOND);
