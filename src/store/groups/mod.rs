@@ -154,8 +154,14 @@ impl GroupsSnapshot {
 }
 
 impl Groups {
+    #[inline]
+    fn read_layout(&self) -> Option<impl Deref<Target = Arc<Layout>>> {
+        let layout = RwLockReadGuard::try_map(self.layout.read(), Option::as_ref).ok()?;
+        Some(ReadGuard::new(Guarded::Layout, layout))
+    }
+
     pub fn snapshot(&self) -> Option<GroupsSnapshot> {
-        let layout = self.layout.read().clone()?;
+        let layout = Arc::clone(&*self.read_layout()?);
         let locks = self.locks.read().clone();
         let books = self.books.lock();
         Some(GroupsSnapshot {
@@ -199,7 +205,7 @@ impl Groups {
 
     /// The digest of the layout and the locks; 0 without a layout.
     pub fn digest(&self) -> u64 {
-        let layout = self.layout.read().as_ref().map_or(0, |layout| xxh3_64(&layout.to_bytes()));
+        let layout = self.read_layout().map_or(0, |layout| xxh3_64(&layout.to_bytes()));
         let locks = self.locks.read();
         if locks.is_unused() { layout } else { layout ^ xxh3_64(&locks.to_bytes()) }
     }
@@ -236,8 +242,7 @@ impl Store {
         if self.layout_revision() == 0 {
             return None;
         }
-        let layout = RwLockReadGuard::try_map(self.groups.layout.read(), Option::as_ref).ok()?;
-        Some(ReadGuard::new(Guarded::Layout, layout))
+        self.groups.read_layout()
     }
 
     /// The slots that this group has got without their keys, because it was restored from a backup
