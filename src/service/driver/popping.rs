@@ -74,8 +74,13 @@ impl Popping {
 impl SessionDriver {
     /// True while the client is in the queues of keys, or has not taken the element that it got.
     pub fn is_blocked_on_keys(&self) -> bool {
-        let Activity::Pop(popping) = &self.activity else { return false };
-        matches!(popping.stage, Stage::Queued(_) | Stage::Overdue(..))
+        self.blocked_id().is_some()
+    }
+
+    fn blocked_id(&self) -> Option<BlockedId> {
+        let Activity::Pop(popping) = &self.activity else { return None };
+        let (Stage::Queued(id) | Stage::Overdue(id, _)) = popping.stage else { return None };
+        Some(id)
     }
 
     /// Continues a blocking pop. Returns the client's next need until it has its reply.
@@ -242,9 +247,7 @@ impl SessionDriver {
 
     /// Leaves the queues, because the client has left.
     pub(super) fn leave_queues(&mut self, view: &impl NodeView) {
-        if let Activity::Pop(popping) = &self.activity
-            && let Stage::Queued(id) | Stage::Overdue(id, _) = popping.stage
-        {
+        if let Some(id) = self.blocked_id() {
             view.leave_queues(id);
         }
     }
