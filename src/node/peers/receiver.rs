@@ -94,7 +94,13 @@ fn log_refusal(shared: &Shared, address: IpAddr, node: Option<NodeId>, error: &i
         ErrorKind::UnexpectedEof => "it has closed within the handshake".to_owned(),
         _ => error.to_string(),
     };
-    shared.log_limiter.warn(&format!("{end} was turned away: {reason}"));
+    let line = format!("{end} was turned away: {reason}");
+    // A node listens before it serves, so after a slow start it finds calls that were given up.
+    if error.kind() == ErrorKind::UnexpectedEof {
+        shared.log_limiter.warn_routine(&line);
+    } else {
+        shared.log_limiter.warn(&line);
+    }
 }
 
 /// Does the handshake, and returns the peer's id; `None` for a caller, whose stream goes to the
