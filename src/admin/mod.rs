@@ -53,7 +53,7 @@ pub use failure::Failure;
 pub enum AdminCommand {
     /// Backs up a running cluster to a file, or inspects a backup
     Backup(backup::BackupArgs),
-    /// Restores a backup as the first node of a new cluster
+    /// Restores a backup as the first node of a new cluster, or of a replaced group
     Restore(Box<restore::RestoreArgs>),
     /// Verifies the checksums in the data directories of stopped nodes, or in backups
     Check(check::CheckArgs),

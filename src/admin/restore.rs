@@ -14,7 +14,7 @@ use crate::types::{GroupId, Level, counted_keys, join_host_port};
 
 /// The flags that say what becomes of a backup of several groups.
 const CHOICES: &str = "For a new cluster add --groups 1, or --groups N --group NUMBER. To replace \
-                       one group of a running cluster add --single-group NUMBER.";
+                       a group of your choice add --single-group NUMBER.";
 
 /// The command line of `nodesync restore`.
 #[derive(Debug, Args)]

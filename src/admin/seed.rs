@@ -123,8 +123,9 @@ pub fn among_groups(config: &Config, snapshot: Snapshot, is_alone: bool) -> (Sna
     }
     let role = format!(
         "{held}\nIt takes the place of group {own}, and serves its slots once all other groups \
-         have confirmed them. Slots that the group has got since come back empty: `nodesync \
-         status` then names them. For a separate cluster, repeat this with --alone.{loss}"
+         have confirmed them. The new id names only this group. Slots that the group has got since \
+         come back empty: `nodesync status` then names them. For a separate cluster, repeat this \
+         with --alone.{loss}"
     );
     (snapshot, role)
 }

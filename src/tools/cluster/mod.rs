@@ -184,7 +184,7 @@ fn start_all(parts: &[Part]) -> Result<(), ToolError> {
         down.extend(part.nodes.iter().filter(|it| it.process.is_none()).map(|node| (part, *node)));
     }
     if down.is_empty() {
-        say("all nodes run already");
+        say("all nodes that have a directory here run already");
     }
     let mut result = Ok(());
     for (part, node) in down {
