@@ -50,6 +50,7 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     let aside = aside(&config);
     fs::rename(dir, &aside).map_err(Failure::at(dir))?;
     let (snapshot, role) = seed::among_groups(&config, snapshot, args.alone);
+    let group = snapshot.layout().map(|layout| layout.own);
     let founding = seed::sow(&config, snapshot).inspect_err(|_| {
         // Sowing has failed, so put the old directory back.
         let _ = fs::rename(&aside, dir);
@@ -57,7 +58,7 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     // Keep the old directory locked until here, so that no node starts from it.
     drop(survivor);
     println!("Recovered {}. The old directory is now {}.", counted_keys(keys), aside.display());
-    println!("{}{role}", seed::next_steps(&config, founding));
+    println!("{}{role}", seed::next_steps(&config, founding, group));
     Ok(())
 }
 

@@ -66,9 +66,10 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
         (snapshot, as_of, role + &choice)
     };
     let keys = snapshot.stats().keys;
+    let group = snapshot.layout().map(|layout| layout.own);
     let founding = seed::sow(&config, snapshot)?;
     println!("Restored {}{as_of}.", counted_keys(keys));
-    println!("{}{role}", seed::next_steps(&config, founding));
+    println!("{}{role}", seed::next_steps(&config, founding, group));
     Ok(())
 }
 

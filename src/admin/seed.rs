@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::replica::{HardState, WalRecord};
 use crate::store::{Resolution, Snapshot};
 use crate::types::groups::Layout;
-use crate::types::{Founding, Index, Level, counted};
+use crate::types::{Founding, GroupId, Index, Level, counted};
 use crate::wal::{DataDir, FileDisk, Identity, Snapshots, Wal, WalOptions};
 
 /// The most entries per second. No cluster is faster.
@@ -123,9 +123,8 @@ pub fn among_groups(config: &Config, snapshot: Snapshot, is_alone: bool) -> (Sna
     }
     let role = format!(
         "{held}\nIt takes the place of group {own}, and serves its slots once all other groups \
-         have confirmed them. The new id names only this group. Slots that the group has got since \
-         come back empty: `nodesync status` then names them. For a separate cluster, repeat this \
-         with --alone.{loss}"
+         have confirmed them. Slots that the group has got since come back empty: `nodesync \
+         status` then names them. For a separate cluster, repeat this with --alone.{loss}"
     );
     (snapshot, role)
 }
@@ -141,13 +140,17 @@ pub fn loss(config: &Config, snapshot: &Snapshot, is_alone: bool) -> String {
     loss.map(|loss| format!("\n{loss} {report}")).unwrap_or_default()
 }
 
-/// The next steps: how the new cluster starts.
-pub fn next_steps(config: &Config, founding: Founding) -> String {
+/// The next steps: how the new cluster starts, or the `group` if it is one of several.
+pub fn next_steps(config: &Config, founding: Founding, group: Option<GroupId>) -> String {
     let peers: Vec<String> = config.peers.iter().map(|peer| peer.address()).collect();
     let (dir, port) = (Path::display(&config.dir), config.port);
     // The directory does not keep this flag.
     let how = if config.extend.is_some() { "with the same --extend" } else { "as usual" };
-    let start = format!("{dir} now founds cluster {founding}.\nNext: start node {port} {how}.");
+    let founded = match group {
+        Some(group) => format!("group {group}, with the id {founding}"),
+        None => format!("cluster {founding}"),
+    };
+    let start = format!("{dir} now founds {founded}.\nNext: start node {port} {how}.");
     if peers.is_empty() {
         return start;
     }

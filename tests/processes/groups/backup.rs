@@ -139,6 +139,7 @@ fn a_plain_restore_replaces_the_group_that_was_asked_for_the_backup() {
         assert!(code == Some(2) && lines.contains(&format!("belong to group {group}")), "{lines}");
         let page = restore(file, "", node);
         assert!(page.contains(&format!("takes the place of group {group}")), "{page}");
+        assert!(page.contains(&format!("now founds group {group},")), "{page}");
         groups.start_all();
         groups.wait_until_ready();
         groups.nodes().for_each(|node| expect(&mut node.resp(), &both, values));
