@@ -307,6 +307,14 @@ fn start_all_names_the_nodes_that_it_starts_and_skips_former_members() {
     ] {
         assert!(said.contains(&line), "{said}");
     }
+    assert_eq!(act(&format!("kill {middle}")).0, Some(0));
+    fs::rename(dir.join(middle.to_string()), place.path("lost")).unwrap();
+    let said = eventually("the lost member is missed", SOON, || {
+        let (code, said, _) = act("start all");
+        (code == Some(1)).then_some(said)
+    });
+    assert!(said.contains(&format!("cannot start node {middle}: it is a member")), "{said}");
+
     assert!(script.end(Signal::INT).success(), "{}", place.said());
     let (code, _, error) = act("start all");
     assert!(code == Some(1) && error.contains("again with `nodesync up`"), "{error}");

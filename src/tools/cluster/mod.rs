@@ -183,10 +183,15 @@ fn start_all(parts: &[Part]) -> Result<(), ToolError> {
     for part in parts {
         down.extend(part.nodes.iter().filter(|it| it.process.is_none()).map(|node| (part, *node)));
     }
-    if down.is_empty() {
-        say("all nodes that have a directory here run already");
+    let missing: Vec<u32> = parts.iter().flat_map(Part::missing).collect();
+    if down.is_empty() && missing.is_empty() {
+        say("all nodes run already");
     }
     let mut result = Ok(());
+    for id in missing {
+        say(&format!("cannot start node {id}: it is a member, but has no directory here"));
+        result = Err((VIOLATION, "not all members run: see `nodesync status`".to_owned()));
+    }
     for (part, node) in down {
         let (id, members) = (node.id, &part.view.members);
         // Without an answer the members are unknown, and the node finds out by itself.
@@ -197,7 +202,7 @@ fn start_all(parts: &[Part]) -> Result<(), ToolError> {
             say(&format!("skipped node {id}: it is not a member of a running cluster"));
         } else {
             // One damaged directory must not keep the other nodes down.
-            result = result.and(start_among(node, &part.nodes));
+            result = start_among(node, &part.nodes).and(result);
         }
     }
     result
@@ -308,6 +313,12 @@ struct Part<'a> {
 impl Part<'_> {
     fn is_running(&self) -> bool {
         self.nodes.iter().any(|node| node.process.is_some())
+    }
+
+    /// The members that are down and have no directory here.
+    fn missing(&self) -> Vec<u32> {
+        let down = self.view.members.iter().filter(|it| it.report.is_none() && !it.is_heard);
+        down.map(|it| it.id).filter(|id| self.nodes.iter().all(|node| node.id != *id)).collect()
     }
 }
 
