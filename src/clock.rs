@@ -203,6 +203,11 @@ impl HybridClock {
         self.claimed
     }
 
+    /// The highest tick known to be in the log.
+    pub fn logged(&self) -> u64 {
+        self.logged
+    }
+
     /// The highest tick given or seen.
     pub fn last(&self) -> u64 {
         self.last

@@ -160,6 +160,8 @@ pub enum Input {
         data: u64,
         /// The part that is indexes of search. It shrinks with the data.
         indexes: u64,
+        /// The tombstones, which are no part of `bytes`.
+        tombstones: TombstoneMemory,
         /// The last index that it has applied.
         applied: Index,
     },
@@ -263,6 +265,11 @@ pub enum Event {
     },
     /// A majority is alive again.
     QuorumBack,
+    /// This leader has tombstones forgotten for lack of memory, although members are absent.
+    TombstonesPurged {
+        /// The members whose undrained eventual writes may come too late now.
+        absent: Vec<NodeId>,
+    },
     /// The memory of this node or of another live one is full, or no longer.
     Memory {
         /// True if writes that add data are refused from now on.
@@ -420,4 +427,13 @@ pub enum Pull {
     Message(Envelope),
     /// Send this snapshot, then report [`Input::SnapshotSent`].
     Snapshot(SnapshotMeta),
+}
+
+/// The tombstones of a store, as far as the schedule of checkpoints depends on them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TombstoneMemory {
+    /// About the bytes that they take.
+    pub bytes: u64,
+    /// True if the latest checkpoint has forgotten as many as it may.
+    pub is_purge_unfinished: bool,
 }

@@ -39,11 +39,8 @@ pub(crate) struct Eviction {
 pub struct MemoryPressure {
     /// The size of data at which all live members have memory for the next waiting write.
     pub limit: u64,
-    /// No live member holds an undrained eventual write up to this version. It lags by seconds.
-    pub drained_by_all: Version,
-    /// This leader holds none up to this version. It holds all that it has stamped, so only the
-    /// writes of an earlier stamper may be older.
-    pub drained_here: Version,
+    /// No live member holds an undrained eventual write up to this version.
+    pub drained: Version,
 }
 
 impl Replica {
@@ -53,9 +50,8 @@ impl Replica {
         if !limit.is_set() || !self.may_append() || self.stopping {
             return None;
         }
-        let (drained_by_all, drained_here) = self.drained_versions();
         let limit = limit.soft.saturating_sub(self.eviction.wanted);
-        Some(MemoryPressure { limit, drained_by_all, drained_here })
+        Some(MemoryPressure { limit, drained: self.drained_by_live() })
     }
 
     /// True if a write of this length will fit after evictions, if it does not fit already.

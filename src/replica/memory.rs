@@ -13,7 +13,8 @@
 //!    so all members decide alike (`store/admission.rs`).
 //!
 //! The memory in use is the store as it was measured last, the log in memory, the entries that the
-//! store had not applied then, and eventual writes that are not in the log yet.
+//! store had not applied then, and eventual writes that are not in the log yet. Tombstones have a
+//! budget of their own (`eventual/floor.rs`).
 
 use super::detector::Liveness;
 use super::{Effects, Event, Heartbeat, Replica};
@@ -43,7 +44,9 @@ const LOG_BYTES_MIN: u64 = 16 << 10;
 pub(crate) struct MemoryMeter {
     /// The bytes of the store.
     store: u64,
-    /// The part of them that is data.
+    /// The last index that the store had applied.
+    applied: Index,
+    /// The part of its bytes that is data.
     data: u64,
     /// The part that is indexes of search.
     indexes: u64,
@@ -79,6 +82,7 @@ impl Replica {
         let unapplied = (first <= last).then(|| self.log.range(first, last));
         let unapplied: usize = unapplied.into_iter().flatten().map(Entry::encoded_len).sum();
         (self.memory.store, self.memory.data, self.memory.indexes) = (bytes, data, indexes);
+        self.memory.applied = applied;
         self.memory.applied_bytes = self.log.bytes_taken() - unapplied as u64;
         // No command may pass the hard limit, so such data is older than this node's bound: it was
         // replayed, or came in a snapshot. Workers need memory above it to drain their queues.
@@ -120,6 +124,11 @@ impl Replica {
     /// The size of the data at the latest measurement.
     pub(super) fn measured_data(&self) -> u64 {
         self.memory.data
+    }
+
+    /// The last index that the store had applied at the latest measurement.
+    pub(super) fn measured_index(&self) -> Index {
+        self.memory.applied
     }
 
     /// The bytes of the entries that the store had not applied then.

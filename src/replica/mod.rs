@@ -307,7 +307,8 @@ impl Replica {
             }
             Input::SnapshotSent { to, sent } => self.snapshot_sent(now, to, sent, effects),
             Input::DiskFull(full) => self.disk_changed(now, full, effects),
-            Input::StoreMeasured { bytes, data, indexes, applied } => {
+            Input::StoreMeasured { bytes, data, indexes, tombstones, applied } => {
+                self.eventual.floor.tombstones = tombstones;
                 self.store_measured(bytes, data, indexes, applied, effects);
             }
             Input::StoreWorked(bytes) => self.store_worked(bytes, effects),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::progress::Window;
-use crate::types::{Level, Members, MemoryLimit, NodeId};
+use crate::types::{Level, Members, MemoryLimit, NodeId, Purge};
 
 /// A replica's parameters. All members must have the same timeouts, or rank does not decide who
 /// campaigns first.
@@ -73,6 +73,8 @@ pub struct Settings {
     pub checkpoint_interval: Duration,
     /// The time that a tombstone is kept while a member may hold older writes to its key.
     pub tombstone_horizon: Duration,
+    /// The purge at each checkpoint, once the feature level allows a choice.
+    pub purge: Purge,
     /// The bytes of entries after which a snapshot is taken. With a large state it is a quarter of
     /// the last snapshot's length, up to eight times this setting. A small `memory_max` lowers it.
     pub snapshot_log_bytes: usize,
@@ -112,6 +114,7 @@ impl Settings {
             backlog_bytes_max: 64 << 20,
             checkpoint_interval: Duration::from_secs(5),
             tombstone_horizon: Duration::from_secs(24 * 3600),
+            purge: Purge::Bounded(64 << 10),
             snapshot_log_bytes: 64 << 20,
             log_retain_bytes: 16 << 20,
         }

@@ -17,7 +17,7 @@ use super::sweeper::Sweep;
 use crate::commands::{Command, Evict, SetEvictionPolicy};
 use crate::replica::MemoryPressure;
 use crate::rng::Rng;
-use crate::store::{EvictingDatabase, PURGED_MAX, Store};
+use crate::store::{EvictingDatabase, Store};
 use crate::types::groups::SLOTS;
 use crate::types::{
     Evictable, EvictionOrder, Index, Key, Level, Metadata, PolicyChange, Record, UnixTime, Version,
@@ -37,9 +37,6 @@ const HEADROOM_MAX: u64 = 64 << 20;
 
 /// A proposal frees this much more than it must, at most, so that the next one can wait.
 const SURPLUS_MAX: u64 = 1 << 20;
-
-/// Tombstones may take the limit divided by this while they wait for all live members.
-const TOMBSTONES_PART: u64 = 32;
 
 /// One of this many sampled keys is evicted, at most.
 const SAMPLES_PER_VICTIM: usize = 8;
@@ -68,8 +65,6 @@ pub struct Evictor {
     applied: Index,
     /// True if the latest step was a proposal.
     has_proposed: bool,
-    /// The number of tombstones before the latest proposal, if that had no victims.
-    purged_from: Option<u64>,
 }
 
 /// A key that may be evicted.
@@ -94,7 +89,7 @@ struct Sample {
 impl Evictor {
     /// The evictor of a node. It proposes the `configured` policies if the cluster has none.
     pub fn new(configured: Option<PolicyChange>, rng: Rng) -> Evictor {
-        Evictor { configured, rng, cursor: 0, applied: 0, has_proposed: false, purged_from: None }
+        Evictor { configured, rng, cursor: 0, applied: 0, has_proposed: false }
     }
 
     /// The next step. `pressure` is `None` if this node does not lead.
@@ -135,38 +130,19 @@ impl Evictor {
         if data <= mark || databases.is_empty() {
             return Sweep::Sleep(if is_idle || data < mark / 2 { IDLE } else { INTERVAL });
         }
-        let mut wanted = data - mark + (headroom / 4).min(SURPLUS_MAX);
-        let tombstones: u64 = databases.iter().map(|database| database.tombstones).sum();
-        let has_too_many = tombstones * Record::OVERHEAD_BYTES > pressure.limit / TOMBSTONES_PART;
-        let is_stuck = self.purged_from.take().is_some_and(|before| tombstones >= before);
-        // Tombstones go before keys, unless the latest proposal could not remove them.
-        if has_too_many && !is_stuck {
-            let are_enough = tombstones > PURGED_MAX;
-            let freed = if are_enough { wanted } else { tombstones * Record::OVERHEAD_BYTES };
-            wanted = wanted.saturating_sub(freed);
-        }
+        let wanted = data - mark + (headroom / 4).min(SURPLUS_MAX);
         let victims = self.sample(store, &databases, wanted).victims(wanted);
         if victims.is_empty() {
-            if tombstones == 0 || is_stuck {
-                return Sweep::Sleep(INTERVAL);
-            }
-            self.purged_from = Some(tombstones);
+            return Sweep::Sleep(INTERVAL);
         }
-        // The lower floor loses no write of a live member, so it is the rule.
-        let is_urgent = has_too_many || victims.is_empty();
-        let floor = if is_urgent { pressure.drained_here } else { pressure.drained_by_all };
         let victims = victims.iter().map(|victim| (&victim.key[..], victim.version)).collect();
-        Sweep::Ask(Command::from(Evict { victims, floor }).to_vec().into())
+        Sweep::Ask(Command::from(Evict { victims, floor: pressure.drained }).to_vec().into())
     }
 
     /// Samples enough keys to choose victims of `wanted` bytes among them.
     fn sample(&mut self, store: &Store, databases: &[EvictingDatabase], wanted: u64) -> Sample {
         let (mut sample, mut visited) = (Sample::default(), 0);
         let (now, layout, seed) = (store.time(), store.layout(), self.rng.bits());
-        let databases: Vec<_> = databases.iter().filter(|database| database.keys > 0).collect();
-        if wanted == 0 || databases.is_empty() {
-            return sample;
-        }
         for _ in 0..SLOTS {
             let has_bytes = sample.bytes / SAMPLES_PER_VICTIM as u64 >= wanted;
             if has_bytes && sample.keys >= SAMPLES_MIN
@@ -180,7 +156,7 @@ impl Evictor {
             if layout.as_ref().is_some_and(|layout| !layout.serves(slot)) {
                 continue;
             }
-            for &&EvictingDatabase { database, policy, .. } in &databases {
+            for &EvictingDatabase { database, policy, .. } in databases {
                 let Some(order) = policy.order() else { continue };
                 store.sample(database, slot, seed, |record| {
                     visited += 1;

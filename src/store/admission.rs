@@ -65,7 +65,12 @@ impl Store {
 impl Batch<'_> {
     /// The size that the limit bounds.
     fn used(&self) -> u64 {
-        self.ledger.totals.stats.memory()
+        let stats = &self.ledger.totals.stats;
+        if self.level >= Level::TOMBSTONES {
+            stats.memory()
+        } else {
+            stats.memory_with_tombstones()
+        }
     }
 
     /// True if a single write may run.
@@ -147,7 +152,7 @@ impl Batch<'_> {
         let mut ledger = self.ledger.for_dry_run();
         let mut batch = Batch::new(self.store, &mut ledger, None, false);
         batch.stage = Some(Stage::default());
-        batch.throttle = self.throttle;
+        (batch.level, batch.throttle) = (self.level, self.throttle);
         // Above the limit, a script that deletes a job may still add less than it has freed.
         let mut limit = self.limit.hard.max(self.used());
         let mut staged = Staged::default();

@@ -197,7 +197,9 @@ impl<'a> Batch<'a> {
             return Err(Malformed("transaction within a transaction"));
         }
         let is_changed = |(key, state): &(&[u8], KeyState)| {
-            !self.is_unchanged(key, self.store.watched_state(key, *state, self.level))
+            let state = self.store.watched_state(key, *state, self.level);
+            !state.holds(self.raw(key).as_ref(), self.now())
+                || self.store.may_be_deleted_since(key, state)
         };
         if watched.iter().any(is_changed) {
             return Ok(Outcome::Nil);
@@ -214,9 +216,9 @@ impl<'a> Batch<'a> {
         })
     }
 
-    /// True if a key is as WATCH has found it.
-    fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
-        state.holds(self.raw(key).as_ref(), self.now())
+    /// True if a key is as an optimistic transaction has found it.
+    pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
+        state.holds(self.raw(key).as_ref(), self.now()) && !self.store.was_deleted_since(key, state)
     }
 
     /// Does what scripts have left in the log.
@@ -390,7 +392,15 @@ impl<'a> Batch<'a> {
     pub fn empty_slots(&mut self, databases: &[Database], records: &[Record]) -> Vec<Replaced> {
         self.store.count_work(CLEAR_WORK * databases.len() as u64);
         let empty = databases.iter().map(|database| (*database, empty_maps())).collect();
+        // Locked before the slots, so that no reader misses a key both there and in the history.
+        let mut deletions = self.store.deletions.write();
         let (old, replaced) = self.store.replace_all(empty, self.ledger, records, || {});
+        if self.level >= Level::TOMBSTONES {
+            debug_assert!(databases.is_sorted(), "the old slots come in this order");
+            for (database, slots) in databases.iter().zip(old.chunks(SLOTS)) {
+                Arc::make_mut(&mut deletions).insert_flushed(*database, slots, self.ledger.version);
+            }
+        }
         self.ledger.garbage.add_slots(old);
         replaced
     }
@@ -523,26 +533,6 @@ impl Store {
         }
         drop(slots);
         replaced
-    }
-
-    /// Forgets the tombstones that the floor has made superfluous.
-    pub(super) fn purge(&self, ledger: &mut Ledger) {
-        // The floor rises before the first tombstone goes: at no moment may a reader take an
-        // overlay's write, older than the deletion, for the newest. Relaxed: the removal's write
-        // lock is released after this store, so a reader that misses the tombstone under that lock
-        // sees the new floor.
-        self.publish_floors(ledger);
-        while let Some(key) = ledger.oldest_superfluous() {
-            self.forget_tombstone(&key, ledger);
-        }
-    }
-
-    /// Removes a tombstone. The published floor must have reached its version.
-    pub(super) fn forget_tombstone(&self, key: &[u8], ledger: &mut Ledger) {
-        let mut freed = Vec::new();
-        let removed = self.slots[slot_of(key)].write().base.remove(key, &mut freed);
-        ledger.remove(&removed.expect("every tombstone of the ledger is in its slot"));
-        ledger.garbage.add(freed);
     }
 }
 

@@ -2,11 +2,10 @@
 //! removal of its victims on every replica.
 //!
 //! An evicted key leaves a tombstone with its version, as an expired key does, so that no older
-//! eventual write brings it back. But a tombstone takes as much memory as a small key, and a
-//! checkpoint keeps it for a day while a member is down. So each eviction also raises the floor of
-//! the databases that evict, and forgets their tombstones up to it. The floor refuses all that
-//! these tombstones would. It also refuses an old eventual write to any other missing key of such a
-//! database, as if the key had been evicted at once.
+//! eventual write brings it back. Each eviction also raises the floor of the databases that evict,
+//! and forgets their tombstones up to it, so that these leave the budget of tombstones to the other
+//! databases. The floor also refuses an absent member's old eventual write to any other missing key
+//! of such a database, as if the key had been evicted at once.
 
 use std::sync::atomic::Ordering;
 
@@ -15,11 +14,11 @@ use super::slot::{slot_number, slots_of};
 use super::{Stats, Store};
 use crate::commands::{Event, Evict, Keyspace, Records, SetEvictionPolicy};
 use crate::types::{
-    Database, Evictable, EvictionPolicy, Metadata, Outcome, Record, SharedPolicies, Version,
+    Database, Evictable, EvictionPolicy, Level, Metadata, Outcome, Record, SharedPolicies, Version,
 };
 
 /// The most tombstones that one eviction forgets. Frozen for feature level 8.
-pub const PURGED_MAX: u64 = 16 << 10;
+const PURGED_MAX: usize = 16 << 10;
 
 /// The most records that a sample takes from one slot. One hash tag may hold all keys.
 const SAMPLED_MAX: usize = 32 << 10;
@@ -33,8 +32,6 @@ pub struct EvictingDatabase {
     pub policy: EvictionPolicy,
     /// The number of keys that the policy allows to evict.
     pub keys: u64,
-    /// The number of its tombstones.
-    pub tombstones: u64,
 }
 
 impl Store {
@@ -53,14 +50,9 @@ impl Store {
         self.slots.used().filter_map(|(database, _)| {
             let policy =
                 Some(self.metadata.policies.of(database)).filter(|policy| policy.evicts())?;
-            let Stats { keys, expires, tombstones, .. } = self.stats_of(database);
+            let Stats { keys, expires, .. } = self.stats_of(database);
             let keys = if policy.allows(false) { keys } else { expires };
-            (keys + tombstones > 0).then_some(EvictingDatabase {
-                database,
-                policy,
-                keys,
-                tombstones,
-            })
+            (keys > 0).then_some(EvictingDatabase { database, policy, keys })
         })
     }
 
@@ -131,18 +123,13 @@ impl Batch<'_> {
         let mut left = PURGED_MAX;
         for database in databases {
             // A database without such tombstones keeps its floor, and so takes all late writes.
-            if self.ledger.oldest_tombstone(database, floor).is_none() {
+            if self.ledger.tombstones.up_to(database, floor).next().is_none() {
                 continue;
             }
             self.ledger.raise_floor_of(database, floor);
-            // The floor rises before the first tombstone goes, as in `Store::purge`.
             self.store.publish_floors(self.ledger);
-            while left > 0
-                && let Some(key) = self.ledger.oldest_tombstone(database, floor)
-            {
-                self.store.forget_tombstone(&key, self.ledger);
-                left -= 1;
-            }
+            let keeps_history = self.level >= Level::TOMBSTONES;
+            left -= self.store.forget_tombstones(self.ledger, database, floor, left, keeps_history);
         }
     }
 }

@@ -2,11 +2,12 @@
 //! writes, the tombstones by age, so that old ones are found without a search, and the records
 //! whose digests the totals lack (`digest.rs`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::digest::floor_digest;
 use super::garbage::Garbage;
 use super::slot::Maps;
+use super::tombstones::Tombstones;
 use super::totals::Totals;
 use crate::types::{Database, Key, Record, Stamp, UnixTime, Version};
 
@@ -47,8 +48,7 @@ pub(super) struct Ledger {
     pub version: Version,
     /// In a script's run: the log's time, which is not that of the totals there.
     pub log_time: Option<UnixTime>,
-    /// By the number of their database.
-    tombstones: Vec<BTreeSet<(Version, Key)>>,
+    pub tombstones: Tombstones,
     /// See [`Writer::take_garbage`](super::Writer::take_garbage).
     pub garbage: Garbage,
     /// The weight of the collections that commands have built or copied from stored ones, less that
@@ -66,11 +66,10 @@ impl Ledger {
     pub fn of(totals: Totals, parts: Parts, slots: &Maps, unread: Vec<Record>) -> Ledger {
         let unread = unread.into_iter().map(|record| (record.share_key(), record)).collect();
         let mut ledger = Ledger { totals, parts, unread, ..Ledger::default() };
-        for (database, slots) in slots.iter().filter(|_| totals.stats.tombstones > 0) {
+        for slots in slots.values().filter(|_| totals.stats.tombstones > 0) {
             let records = slots.iter().flat_map(|slot| slot.iter());
             let dead = records.filter(|record| !record.has_value());
-            let dead = dead.map(|record| (record.version(), record.share_key()));
-            ledger.tombstones_of(*database).extend(dead);
+            dead.for_each(|record| ledger.tombstones.insert(record));
         }
         ledger
     }
@@ -80,14 +79,6 @@ impl Ledger {
     pub fn for_dry_run(&self) -> Ledger {
         let (parts, unread) = (self.parts.clone(), self.unread.clone());
         Ledger { totals: self.totals, version: self.version, parts, unread, ..Ledger::default() }
-    }
-
-    fn tombstones_of(&mut self, database: Database) -> &mut BTreeSet<(Version, Key)> {
-        let at = usize::from(database.0);
-        if at >= self.tombstones.len() {
-            self.tombstones.resize_with(at + 1, BTreeSet::new);
-        }
-        &mut self.tombstones[at]
     }
 
     /// Database 0, and all others that have had records.
@@ -175,8 +166,7 @@ impl Ledger {
         self.totals.add(record);
         self.parts.change(record.key(), |part| part.add(record));
         if !record.has_value() {
-            let tombstones = self.tombstones_of(Database::of(record.key()));
-            tombstones.insert((record.version(), record.share_key()));
+            self.tombstones.insert(record);
         }
     }
 
@@ -189,8 +179,7 @@ impl Ledger {
         self.totals.remove(record);
         self.parts.change(record.key(), |part| part.remove(record));
         if !record.has_value() {
-            let tombstones = self.tombstones_of(Database::of(record.key()));
-            tombstones.remove(&(record.version(), record.share_key()));
+            self.tombstones.remove(record);
         }
     }
 
@@ -206,7 +195,7 @@ impl Ledger {
 
     /// Removes all records: the current batch has cleared the store.
     pub fn clear(&mut self) {
-        self.tombstones.clear();
+        self.tombstones = Tombstones::default();
         self.unread.clear();
         self.totals.clear(self.version);
         self.parts.floors.clear();
@@ -216,7 +205,7 @@ impl Ledger {
 
     /// Removes the records of one database, which the current batch has cleared.
     pub fn clear_database(&mut self, database: Database) {
-        self.tombstones_of(database).clear();
+        self.tombstones.clear(database);
         self.unread.retain(|key, _| Database::of(key) != database);
         self.totals.subtract(&self.totals_of(database));
         self.parts.totals.entry(database).and_modify(|part| *part = Totals::default());
@@ -238,18 +227,5 @@ impl Ledger {
     /// The records whose digests the totals lack.
     pub fn unread(&self) -> Vec<Record> {
         self.unread.values().cloned().collect()
-    }
-
-    /// The key of this database's oldest tombstone, unless that is newer than `floor`.
-    pub fn oldest_tombstone(&self, database: Database, floor: Version) -> Option<Key> {
-        let (version, key) = self.tombstones.get(usize::from(database.0))?.first()?;
-        (*version <= floor).then(|| key.clone())
-    }
-
-    /// The key of a database's oldest tombstone, if the floor makes that tombstone superfluous.
-    pub fn oldest_superfluous(&self) -> Option<Key> {
-        let mut oldest = self.tombstones.iter().filter_map(BTreeSet::first);
-        // The floor refuses every write that this tombstone would refuse.
-        oldest.find(|(version, _)| *version <= self.totals.floor).map(|(_, key)| key.clone())
     }
 }

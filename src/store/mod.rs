@@ -12,7 +12,8 @@
 //! ones included. A merged write counts only if it is later than its key's record, or, if there is
 //! none, later than the *floor*. Merges therefore have the same result in any order and any number
 //! of times. A checkpoint raises the floor and forgets the tombstones up to it; FLUSHALL raises the
-//! floor to its own version. Writes that the floor refuses are counted: see [`Store::late`].
+//! floor to its own version. Writes that the floor refuses are counted: see [`Store::late`]. For
+//! WATCH, a bounded history of deletions outlives the tombstones (`deletions.rs`).
 //!
 //! # Databases
 //! A key's stored name says its [`Database`]. Each database has slots of its own, made at its first
@@ -123,6 +124,7 @@ mod catalog;
 mod changes;
 mod collections;
 mod databases;
+mod deletions;
 mod dependent_reads;
 mod digest;
 mod due;
@@ -155,6 +157,7 @@ mod stage;
 mod swap;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod totals;
 mod undrained;
 mod view;
@@ -163,7 +166,7 @@ mod writer;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
@@ -171,6 +174,7 @@ use crate::types::libraries::Libraries;
 use crate::types::{Database, Index, Record, SharedUsers, UnixTime, Value, Version};
 use access::Hints;
 use databases::{BySlot, Published};
+use deletions::Deletions;
 use due::Due;
 use follow::Following;
 use groups::Groups;
@@ -181,7 +185,7 @@ use slot::{SLOTS, Slot};
 
 pub use changes::{Change, Handover};
 pub use digest::StateDigest;
-pub use eviction::{EvictingDatabase, PURGED_MAX};
+pub use eviction::EvictingDatabase;
 pub use garbage::Garbage;
 pub use groups::{CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict};
 pub use indexes::{DerivedIndex, IndexVersion, Indexes, Lag, LogPosition};
@@ -205,6 +209,8 @@ pub struct Store {
     keys: AtomicU64,
     bytes: AtomicU64,
     tombstones: AtomicU64,
+    tombstone_bytes: AtomicU64,
+    is_purge_unfinished: AtomicBool,
     expires: AtomicU64,
     deadlines: AtomicU64,
     /// The latest version in the log, as of the last applied entry.
@@ -234,6 +240,8 @@ pub struct Store {
     metadata: SharedMetadata,
     /// Snapshots share them.
     scripts: RwLock<Arc<Scripts>>,
+    /// Snapshots share it. Its lock comes before those of slots.
+    deletions: RwLock<Arc<Deletions>>,
     groups: Groups,
     /// Keys evicted since the process started.
     evicted: AtomicU64,
@@ -259,10 +267,15 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// About the memory that the records take. The limit of an entry bounds this size, so the
-    /// formula is frozen for feature level 8.
+    /// About the memory that the keys take. The limit of an entry bounds this size, so the formula
+    /// is frozen.
     pub fn memory(&self) -> u64 {
-        self.bytes + (self.keys + self.tombstones) * Record::OVERHEAD_BYTES + self.expires * 8
+        self.bytes + self.keys * Record::OVERHEAD_BYTES + self.expires * 8
+    }
+
+    /// The size that the limit of an entry bounds at feature level 8.
+    pub fn memory_with_tombstones(&self) -> u64 {
+        self.memory() + self.tombstones * Record::OVERHEAD_BYTES
     }
 
     /// The mean time to live of the keys with a deadline, in milliseconds (Redis: `avg_ttl`).
@@ -296,6 +309,8 @@ impl Store {
             keys: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             tombstones: AtomicU64::new(0),
+            tombstone_bytes: AtomicU64::new(0),
+            is_purge_unfinished: AtomicBool::new(false),
             expires: AtomicU64::new(0),
             deadlines: AtomicU64::new(0),
             latest: AtomicU64::new(0),
@@ -312,6 +327,7 @@ impl Store {
             late: AtomicU64::new(0),
             metadata: SharedMetadata::default(),
             scripts: RwLock::default(),
+            deletions: RwLock::default(),
             groups: Groups::default(),
             evicted: AtomicU64::new(0),
             hints: Hints::default(),
@@ -458,6 +474,7 @@ impl Store {
         self.keys.store(totals.stats.keys, Ordering::Relaxed);
         self.bytes.store(totals.stats.bytes, Ordering::Relaxed);
         self.tombstones.store(totals.stats.tombstones, Ordering::Relaxed);
+        self.tombstone_bytes.store(ledger.tombstones.bytes(), Ordering::Relaxed);
         self.expires.store(totals.stats.expires, Ordering::Relaxed);
         self.deadlines.store(totals.stats.deadlines, Ordering::Relaxed);
         self.latest.store(totals.latest.0, Ordering::Relaxed);

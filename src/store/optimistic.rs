@@ -373,8 +373,10 @@ impl OptimisticTransaction {
             KeyState::Absent(seen) => KeyState::Absent(self.store.local_version(key, seen)),
             state => state,
         };
+        let state = self.store.watched_state(key, state, level);
         let holds = !is_written
-            && self.store.is_unchanged(key, self.store.watched_state(key, state, level));
+            && self.store.is_unchanged(key, state)
+            && !self.store.may_be_deleted_since(key, state);
         if holds {
             self.note_state(key, noted);
         }

@@ -23,7 +23,7 @@ use super::snapshot::Snapshot;
 use crate::codec::{Malformed, Reader};
 use crate::commands::Command;
 use crate::types::{
-    Entry, Founding, Index, Key, Level, Members, Metadata, Outcome, Payload, Publication,
+    Entry, Founding, Index, Key, Level, Members, Metadata, Outcome, Payload, Publication, Purge,
     ReplyBudget, SnapshotMeta, Stamp, Version, Write, control,
 };
 
@@ -138,7 +138,9 @@ impl Writer {
         // The users are the only kind that is older than scripts, and have a place of their own.
         let users = (!metadata.users.get().is_default()).then(|| metadata.users.digest());
         let scripts = store.scripts.read().digest();
+        let deletions = store.deletions.read().digest();
         let others = scripts
+            ^ deletions
             ^ metadata.digest(Level::SCRIPTS..)
             ^ store.groups.digest()
             ^ store.source().map_or(0, |source| source.digest());
@@ -280,7 +282,7 @@ impl Writer {
                 }
             }
             Payload::Merge(writes) => self.merge(writes),
-            Payload::Checkpoint { floor } => self.checkpoint(*floor),
+            Payload::Checkpoint { floor, purge } => self.checkpoint(*floor, *purge),
         };
         self.applied = SnapshotMeta { index: entry.index, term: entry.term };
         // Before the index is published: a query that has seen it then need not wait for this.
@@ -355,11 +357,10 @@ impl Writer {
     }
 
     /// Raises the floor and forgets the tombstones up to it.
-    fn checkpoint(&mut self, floor: Version) -> Applied {
-        self.ledger.raise_floor(self.store.floor_up_to(floor));
+    fn checkpoint(&mut self, floor: Version, purge: Purge) -> Applied {
         // Strong writes must stay above the floor too, so it counts as a version of the log.
         self.ledger.observe(floor);
-        self.store.purge(&mut self.ledger);
+        self.store.purge(&mut self.ledger, floor, purge);
         self.ledger.note_digests();
         Applied::Checkpoint { digest: self.state_digest() }
     }
@@ -378,12 +379,14 @@ impl Writer {
         let (meta, founding, members) = (self.applied, self.founding, self.members.clone());
         let (metadata, unread) = (self.store.metadata.snapshot(), self.ledger.unread());
         let scripts = Arc::clone(&self.store.scripts.read());
+        let deletions = Arc::clone(&self.store.deletions.read());
         Snapshot {
             meta,
             founding,
             members,
             metadata,
             scripts,
+            deletions,
             groups: self.store.groups.snapshot(),
             source: self.store.source().map(Arc::unwrap_or_clone),
             requests,
@@ -410,6 +413,7 @@ impl Writer {
             members,
             metadata,
             scripts,
+            deletions,
             groups,
             source,
             requests,
@@ -434,6 +438,8 @@ impl Writer {
             self.store.metadata.users.applied(meta.index);
             self.store.publish(&self.ledger, meta.index);
         };
+        // Before the slots: the newer history covers the tombstones that they lose.
+        *self.store.deletions.write() = deletions;
         self.store.due.note_all(&slots);
         let replace = || self.store.replace_all(slots, &self.ledger, &[], publish);
         let replace = || self.store.groups.restore(groups, replace);

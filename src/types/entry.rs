@@ -45,7 +45,19 @@ pub enum Payload {
     Checkpoint {
         /// Writes up to this version to keys without a record are too late.
         floor: Version,
+        /// How the tombstones go.
+        purge: Purge,
     },
+}
+
+/// How a checkpoint forgets the tombstones up to its floor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purge {
+    /// All at once, and without a trace. A transaction in doubt holds the floor back.
+    Unbounded,
+    /// At most this many, so that writes do not wait long. WATCH still notices their deletions.
+    /// From feature level 9 on.
+    Bounded(u32),
 }
 
 /// One entry of the replicated log.
@@ -104,6 +116,8 @@ impl Entry {
     const BATCH: u8 = 6;
     /// A batch with a memory limit, from feature level 8 on.
     const LIMITED_BATCH: u8 = 7;
+    /// A checkpoint with a bounded purge, from feature level 9 on.
+    const BOUNDED_CHECKPOINT: u8 = 8;
 
     /// The smallest encoded entry, in bytes.
     pub const ENCODED_LEN_MIN: usize = 8 + 8 + 1;
@@ -123,7 +137,8 @@ impl Entry {
                     stamp_len + Proposal::OVERHEAD + proposal.commands.len()
                 }
                 Payload::Merge(writes) => 4 + writes.iter().map(Write::encoded_len).sum::<usize>(),
-                Payload::Checkpoint { .. } => 8,
+                Payload::Checkpoint { purge: Purge::Unbounded, .. } => 8,
+                Payload::Checkpoint { purge: Purge::Bounded(_), .. } => 8 + 4,
             }
     }
 
@@ -140,7 +155,8 @@ impl Entry {
 
     /// Appends the byte form: index u64, term u64, kind u8; then for a batch its version u64, its
     /// time u64 and memory limit (as far as its kind has them) and its proposal, for a merge its
-    /// writes, for a checkpoint its floor u64, for a founding its id u64 and time u64.
+    /// writes, for a checkpoint its floor u64 and the bound of its purge u32 (if it has one), for a
+    /// founding its id u64 and time u64.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.index);
         out.put_u64_le(self.term);
@@ -166,7 +182,12 @@ impl Entry {
                 out.put_u8(Entry::MERGE);
                 encode_writes(writes, out);
             }
-            Payload::Checkpoint { floor } => {
+            Payload::Checkpoint { floor, purge: Purge::Bounded(count) } => {
+                out.put_u8(Entry::BOUNDED_CHECKPOINT);
+                out.put_u64_le(floor.0);
+                out.put_u32_le(*count);
+            }
+            Payload::Checkpoint { floor, purge: Purge::Unbounded } => {
                 out.put_u8(Entry::CHECKPOINT);
                 out.put_u64_le(floor.0);
             }
@@ -200,7 +221,14 @@ impl Entry {
                 Payload::Batch { stamp, proposal: Proposal::decode(reader, frame)? }
             }
             Entry::MERGE => Payload::Merge(decode_writes(reader)?),
-            Entry::CHECKPOINT => Payload::Checkpoint { floor: Version(reader.u64("floor")?) },
+            Entry::CHECKPOINT => Payload::Checkpoint {
+                floor: Version(reader.u64("floor")?),
+                purge: Purge::Unbounded,
+            },
+            Entry::BOUNDED_CHECKPOINT => Payload::Checkpoint {
+                floor: Version(reader.u64("floor")?),
+                purge: Purge::Bounded(reader.u32("bound of the purge")?),
+            },
             _ => return Err(Malformed("entry kind")),
         };
         Ok(Entry { index, term, payload })

@@ -280,9 +280,9 @@ pub enum Evictable {
     /// No database evicts.
     #[default]
     Off,
-    /// A database evicts, but none has a key that its policy allows, or a tombstone.
+    /// A database evicts, but none has a key that its policy allows.
     NoKeys,
-    /// There are keys to evict, or tombstones to forget.
+    /// There are keys to evict.
     Keys,
 }
 

@@ -19,6 +19,7 @@
 //! | | the values that are a `ValueType`, such as JSON and sketches; eviction; DUMP as in Redis |
 //! | | following a Redis or Valkey; transactions across groups; the definitions of indexes |
 //! | 9 | each match of a JSON path counts in a dry run; a backup names the group that was asked |
+//! | | bounded purges of tombstones, which the memory limit leaves out; the history of deletions |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. A new operation, field or
@@ -83,6 +84,9 @@ impl Level {
 
     /// A backup of all groups names the group that was asked for it.
     pub const BACKUP_ORIGIN: Level = Level(9);
+
+    /// Tombstones do not count against the memory limit, and leave a history for WATCH.
+    pub const TOMBSTONES: Level = Level(9);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);

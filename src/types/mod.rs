@@ -40,7 +40,7 @@ pub use awaited::Awaited;
 pub use database::Database;
 pub use date::{Date, date};
 pub use endpoints::{Endpoint, EndpointKind, Endpoints};
-pub use entry::{Entry, Payload, Proposal, SnapshotMeta};
+pub use entry::{Entry, Payload, Proposal, Purge, SnapshotMeta};
 pub use eviction::{
     Evictable, EvictionOrder, EvictionPolicies, EvictionPolicy, PolicyChange, SharedPolicies,
 };

@@ -8,7 +8,7 @@ use crate::replica::{
     Append, AppendAck, Chunk, Envelope, Heartbeat, Message, VoteReply, VoteRequest,
 };
 use crate::types::{
-    Entry, Founding, MemoryLimit, NodeId, Payload, Proposal, Publication, Rejected, Relayed,
+    Entry, Founding, MemoryLimit, NodeId, Payload, Proposal, Publication, Purge, Rejected, Relayed,
     RequestId, SnapshotMeta, Stamp, UnixTime, Version, Write, Writes,
 };
 
@@ -71,7 +71,10 @@ fn entry() -> impl Strategy<Value = Entry> {
             .prop_map(|(id, at_ms)| Payload::Founding(Founding { id, at_ms })),
         batch.prop_map(|(stamp, proposal)| Payload::Batch { stamp, proposal }),
         writes().prop_map(Payload::Merge),
-        version().prop_map(|floor| Payload::Checkpoint { floor }),
+        (version(), any::<Option<u32>>()).prop_map(|(floor, count)| Payload::Checkpoint {
+            floor,
+            purge: count.map_or(Purge::Unbounded, Purge::Bounded)
+        }),
     ];
     (any::<u64>(), any::<u64>(), payload).prop_map(|(index, term, payload)| Entry {
         index,

@@ -32,7 +32,8 @@ use nodesync::wire::{self, Frame, LongMessage};
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
 const UNRELEASED: &[&str] = &[
-    "WholeMetadata", // src/service/groups/job_forwarding.rs
+    "WholeMetadata",      // src/service/groups/job_forwarding.rs
+    "Checkpoint Bounded", // src/replica/eventual/checkpoints.rs
 ];
 
 /// Bytes of a frame's length and checksum.

@@ -189,7 +189,7 @@ fn entries_are_newer_than_a_checkpoint_after_the_leaders_clock_is_set_back() {
     propose(&mut node);
     let mut payloads = payloads(&node);
     match [payloads.next(), payloads.next()] {
-        [Some(Payload::Batch { stamp, .. }), Some(Payload::Checkpoint { floor })] => {
+        [Some(Payload::Batch { stamp, .. }), Some(Payload::Checkpoint { floor, .. })] => {
             assert!(stamp.version > *floor, "{stamp:?} {floor:?}");
         }
         last => panic!("{last:?}"),
@@ -217,7 +217,7 @@ fn the_claim_of_a_node_that_is_being_removed_does_not_stand_for_that_of_a_member
         node.raise(Alarm::Heartbeat);
     }
     let floor = |payload: &Payload| match payload {
-        Payload::Checkpoint { floor } => Some(floor.0),
+        Payload::Checkpoint { floor, .. } => Some(floor.0),
         _ => None,
     };
     assert_eq!(payloads(&node).filter_map(floor).max(), Some(0));

@@ -12,7 +12,7 @@ use nodesync::store::Writer;
 use nodesync::types::libraries::{Function, Library, LibraryChange, LibraryEffects};
 use nodesync::types::{
     Database, Entry, ExpireWhen, Expiry, KeyState, KeyType, MemoryLimit, NodeId, Payload, Proposal,
-    ReplyFormat, RequestId, Stamp, UnixTime, Version, Write, decode_writes, encode_writes,
+    Purge, ReplyFormat, RequestId, Stamp, UnixTime, Version, Write, decode_writes, encode_writes,
 };
 use nodesync::values::geo::{Area, Unit};
 use nodesync::values::{Kind, Score, StreamId};
@@ -346,7 +346,7 @@ pub fn entries(index: u64) -> Vec<Entry> {
         Payload::Noop,
         Payload::Batch { stamp, proposal },
         Payload::Merge(writes.into()),
-        Payload::Checkpoint { floor: Version(800 << 8) },
+        Payload::Checkpoint { floor: Version(800 << 8), purge: Purge::Bounded(1) },
     ];
     let entry = |(at, payload)| Entry { index: index + at, term: 3, payload };
     (0..).zip(payloads).map(entry).collect()

@@ -15,7 +15,7 @@ use nodesync::commands::{ChangeUser, Command, Set, When};
 use nodesync::rng::Rng;
 use nodesync::store::{Snapshot, SnapshotError, Writer};
 use nodesync::types::{
-    Entry, Expiry, NodeId, Payload, Proposal, RequestId, Stamp, UnixTime, Version,
+    Entry, Expiry, NodeId, Payload, Proposal, Purge, RequestId, Stamp, UnixTime, Version,
 };
 
 use super::entries::{entries, write};
@@ -172,7 +172,7 @@ fn busy() -> Writer {
     apply(Payload::Batch { stamp: Stamp::new(Version(9 << 8), time), proposal });
     let (gone, there) = (write(900 << 8, b'g', None), write(901 << 8 | 1, b't', Some(b"")));
     apply(Payload::Merge([gone, there].into()));
-    apply(Payload::Checkpoint { floor: Version(3 << 8) });
+    apply(Payload::Checkpoint { floor: Version(3 << 8), purge: Purge::Bounded(1) });
     writer
 }
 

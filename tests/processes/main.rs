@@ -59,6 +59,7 @@ mod streams;
 mod stress;
 mod terminal;
 mod tls;
+mod tombstones;
 mod tools;
 mod transfer;
 mod verify;

@@ -149,6 +149,7 @@ impl<'a> Operation<'a> for Group {
     fn properties(&self) -> Properties {
         let level = match *self.step {
             GroupStep::Accept | GroupStep::Report(_) | GroupStep::Relocate(..) => Level::BOUNDS,
+            GroupStep::Purged(_) => Level::TOMBSTONES,
             GroupStep::Leave(_) => Level::BOUNDS,
             GroupStep::Enter { ref report, .. } | GroupStep::Learn(ref report)
                 if report.layout.has_removals() =>

@@ -191,6 +191,7 @@ fn json(name: &str, facts: &[(&str, Value)]) -> String {
 /// The name of an event, and its numbers. docs/monitoring.md lists them.
 fn facts(event: &Event) -> (&'static str, Vec<(&'static str, Value)>) {
     let id = |node: &NodeId| Value::from(node.0);
+    let ids = |nodes: &[NodeId]| vec![("members", nodes.iter().map(id).collect::<Value>())];
     match event {
         Event::Campaign { term, cause } => {
             ("campaign", vec![("term", (*term).into()), ("cause", cause.as_str().into())])
@@ -224,12 +225,10 @@ fn facts(event: &Event) -> (&'static str, Vec<(&'static str, Value)>) {
                 ("feature_level", members.level().0.into()),
             ],
         ),
-        Event::DirectoriesLost { members } => {
-            let members: Vec<u32> = members.iter().map(|id| id.0).collect();
-            ("directories_lost", vec![("members", members.into())])
-        }
+        Event::DirectoriesLost { members } => ("directories_lost", ids(members)),
         Event::QuorumLost { stamper } => ("quorum_lost", vec![("stamper", id(stamper))]),
         Event::QuorumBack => ("quorum_back", vec![]),
+        Event::TombstonesPurged { absent } => ("tombstones_purged", ids(absent)),
         Event::Memory { is_full, used } => {
             (if *is_full { "memory_full" } else { "memory_free" }, vec![("bytes", (*used).into())])
         }
@@ -257,6 +256,15 @@ fn memory(is_full: bool, used_mb: u64) -> Line {
             "There is memory for data again ({used_mb} MB of data and log on this node)"
         ))
     }
+}
+
+fn tombstones_purged(absent: &[NodeId]) -> Line {
+    let absent: Vec<String> = absent.iter().map(ToString::to_string).collect();
+    failure(format!(
+        "Tombstones take too much memory, and are purged without waiting for {}. An eventual write \
+         that only these members hold is lost if its key does not exist",
+        absent.join(", ")
+    ))
 }
 
 fn stepped_down(cause: Cause) -> Line {
@@ -341,6 +349,7 @@ fn words(event: &Event) -> Line {
         Event::LetIn => info("The members have let this node in"),
         Event::Members(list) => members(list),
         Event::CaughtUp => info("Caught up with the log").routine(),
+        Event::TombstonesPurged { absent } => tombstones_purged(absent),
         Event::Memory { is_full, used } => memory(*is_full, used >> 20),
         Event::ClockJumped { by } => failure(format!(
             "The clock of this machine has jumped by {} ms, more than --max-clock-offset: the jump \

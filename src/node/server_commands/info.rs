@@ -262,6 +262,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "used_memory_pending", parts.pending);
     line(out, "used_memory_feed", parts.feed);
     line(out, "used_memory_tracking", parts.tracking);
+    line(out, "used_memory_tombstones", shared.store.tombstone_memory().bytes);
     line(out, "used_memory_lua", shared.scripts.lua_bytes.load(Ordering::Relaxed));
     line(out, "number_of_cached_scripts", shared.store.scripts());
     let libraries = shared.store.libraries();

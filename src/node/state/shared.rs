@@ -282,7 +282,8 @@ impl Shared {
     pub fn measure_store(&self) -> Input {
         let StoreMemory { bytes, data, indexes, applied } = self.store.measure();
         let bytes = bytes + self.feed.read().bytes() as u64;
-        Input::StoreMeasured { bytes, data, indexes, applied }
+        let tombstones = self.store.tombstone_memory();
+        Input::StoreMeasured { bytes, data, indexes, tombstones, applied }
     }
 
     /// The present use of memory. `status` is the replica's.

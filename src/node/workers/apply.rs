@@ -23,8 +23,12 @@ use crate::service::{
     Answer, Answers, ApplyWork, ChangeSource, Consequence, ParkedReads, consequence,
     other_proposer, own_request, stale_after,
 };
-use crate::store::{Change, StateDigest, Writer};
+use crate::store::{Applied, Change, StateDigest, Writer};
 use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, RequestId};
+
+/// The warning about the writes that [`Store::late`](crate::store::Store::late) counts.
+const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because they are older \
+    than a flush or than purged tombstones. INFO counts them as eventual_late_writes";
 
 /// Applies until the node ends.
 pub fn run(
@@ -298,6 +302,9 @@ impl Applier<'_> {
             // Outcomes cost memory, so collect them only for requests of this process.
             let applied = self.writer.apply_throttled(entry, own.is_some(), throttle);
             let applied = applied.map_err(|broken| Fatal::Bug(broken.to_string()))?;
+            if is_news && matches!(applied, Applied::Merged { late: 1.., .. }) {
+                self.shared.log_limiter.warn(LATE_WRITES);
+            }
             // After each entry: a node that starts gets all of its log at once.
             if let Some(garbage) = self.writer.take_garbage() {
                 let _ = self.snapshot_work.send(SnapshotWork::Free(garbage));

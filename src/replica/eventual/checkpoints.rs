@@ -1,10 +1,8 @@
 //! Checkpoints in the log. The leader appends one from time to time if entries have come since the
 //! last one. At a checkpoint every replica does two things.
 //!
-//! It drops the tombstones up to the checkpoint's *floor*. The floor is safe in one of two cases.
-//! All members are alive, and each has claimed that it holds no undrained write up to there and
-//! will stamp none. Or the floor lies a whole horizon back, and older undrained writes are declared
-//! too late.
+//! It drops the tombstones up to the checkpoint's floor (`floor.rs`). If they take too much memory,
+//! or are too many for one entry, checkpoints follow each other at every heartbeat.
 //!
 //! It shows the digest of its state in its heartbeats. Replicas that have applied the same log up
 //! to the same checkpoint have the same state, or one of them is broken. Then the minority stops;
@@ -13,10 +11,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::clock::{HybridClock, Now};
+use crate::clock::Now;
 use crate::replica::detector::Liveness;
 use crate::replica::{Effects, Replica, Unusable};
-use crate::types::{Entry, Index, NodeId, Payload, Version};
+use crate::types::{Entry, Index, Level, NodeId, Payload, Purge, Term, Version};
 
 /// The time for which a difference must last before it is judged: all members get time to show
 /// their digests.
@@ -31,11 +29,25 @@ pub(super) struct Checkpoints {
     own: Option<(Index, u64)>,
     /// The moment since which a peer has shown another digest for it.
     differs_since: Option<Now>,
+    appended: Appended,
+}
+
+/// The latest checkpoint that this node has appended as a leader.
+#[derive(Debug, Default)]
+struct Appended {
+    index: Index,
+    term: Term,
+    floor: Version,
 }
 
 impl Checkpoints {
     pub fn new(now: Now) -> Checkpoints {
-        Checkpoints { considered_at: now, own: None, differs_since: None }
+        Checkpoints {
+            considered_at: now,
+            own: None,
+            differs_since: None,
+            appended: Appended::default(),
+        }
     }
 }
 
@@ -55,86 +67,62 @@ impl Replica {
         self.eventual.checkpoints.own
     }
 
-    /// This node's drained claim: it holds no undrained write up to this version and will stamp
-    /// none, not even after a restart.
-    pub(in crate::replica) fn claim_drained(&mut self, now: Now) -> Version {
-        if self.eventual.skew.is_doubted() {
-            return Version::default();
-        }
-        // Beyond the bound on the disk a restarted node could stamp lower versions again.
-        let claimed = self.eventual.clock.claim(now).min(self.eventual.reserved);
-        let claimed = Version::new(claimed, Version::LOG);
-        match self.eventual.outbox.oldest() {
-            Some(oldest) => claimed.min(Version(oldest.0.saturating_sub(1))),
-            None => claimed,
-        }
-    }
-
-    /// Adds a bound for the drained claim to a write to the disk, twice in a checkpoint interval. A
-    /// claim that only the process knew could be broken after a restart with its wall clock set
-    /// back.
-    pub(in crate::replica) fn persist_drained_claim(&mut self, now: Now, effects: &mut Effects) {
-        if self.eventual.skew.is_doubted() || self.leader().is_none() {
-            return;
-        }
-        let claim = self.eventual.clock.claim(now);
-        let step = self.settings.checkpoint_interval.as_micros() as u64 / 2 * HybridClock::TICKS;
-        let known = self.eventual.reserving.back().map_or(0, |(_, tick)| *tick);
-        if claim >= known.max(self.eventual.reserved) + step {
-            self.reserve_up_to(claim, effects);
-        }
-    }
-
-    /// At each heartbeat of a leader: appends a checkpoint if one is due.
+    /// At each heartbeat of a leader: appends a checkpoint if one is due, or if tombstones must go.
     pub(in crate::replica) fn append_checkpoint(&mut self, now: Now, effects: &mut Effects) {
+        let Some(purge) = self.purge().filter(|_| self.may_append()) else { return };
         let checkpoints = &mut self.eventual.checkpoints;
         let is_due = now.since(checkpoints.considered_at) >= self.settings.checkpoint_interval;
-        if !is_due || !self.may_append() {
+        if is_due {
+            checkpoints.considered_at = now;
+        }
+        // An idle cluster writes nothing, once its tombstones are gone.
+        let is_regular = is_due && (self.has_worked() || self.can_free_tombstones());
+        if !is_regular && !self.needs_early_checkpoint() {
             return;
         }
-        self.eventual.checkpoints.considered_at = now;
+        if self.has_too_many_tombstones() {
+            self.report_early_floor(effects);
+        }
         let (index, term) = (self.log.last_index() + 1, self.hard.term);
-        // No work since the last checkpoint or election: an idle cluster writes nothing.
-        let has_work = self.log.get(index - 1).is_some_and(|last| {
+        let floor = self.tombstone_floor(now);
+        self.eventual.checkpoints.appended = Appended { index, term, floor };
+        let payload = Payload::Checkpoint { floor, purge };
+        self.append_entry(Entry { index, term, payload }, effects);
+    }
+
+    /// The kind of purge that the feature level allows; `None` while that is undecided.
+    fn purge(&self) -> Option<Purge> {
+        if self.settings.purge == Purge::Unbounded || self.members().level() < Level::TOMBSTONES {
+            return Some(Purge::Unbounded);
+        }
+        // A new leader may not know yet that the level is committed. It waits, because an unbounded
+        // purge after a bounded one would drop tombstones that must stay or enter the history.
+        (self.committed_members().level() >= Level::TOMBSTONES).then_some(self.settings.purge)
+    }
+
+    /// True if the log has had work since the last checkpoint or election.
+    fn has_worked(&self) -> bool {
+        self.log.get(self.log.last_index()).is_some_and(|last| {
             !matches!(
                 last.payload,
                 Payload::Checkpoint { .. } | Payload::Noop | Payload::Founding(_)
             )
-        });
-        if !has_work {
-            return;
-        }
-        let payload = Payload::Checkpoint { floor: self.tombstone_floor(now) };
-        self.append_entry(Entry { index, term, payload }, effects);
+        })
     }
 
-    /// The version up to which no member can need a tombstone any more.
-    fn tombstone_floor(&mut self, now: Now) -> Version {
-        if self.eventual.skew.is_doubted() {
-            return Version::default();
+    /// True if tombstones can go that must not wait for the next regular checkpoint.
+    fn needs_early_checkpoint(&mut self) -> bool {
+        let Checkpoints { appended, differs_since, .. } = &self.eventual.checkpoints;
+        // A checkpoint of an earlier term may have been cut off the log.
+        let latest = Some(appended).filter(|it| it.term == self.hard.term);
+        let is_under_way = latest.is_some_and(|it| self.measured_index() < it.index);
+        // Each checkpoint restarts the comparison of the digests, which would never end.
+        if is_under_way || differs_since.is_some() {
+            return false;
         }
-        let own = self.claim_drained(now);
-        let alive = self.peers.iter().filter(|(_, peer)| peer.liveness == Liveness::Alive);
-        let claims = alive.filter_map(|(id, peer)| Some((*id, peer.heartbeat.as_ref()?.drained)));
-        let claims: BTreeMap<NodeId, Version> = claims.chain([(self.settings.id, own)]).collect();
-        // A member that is down may come back with any undrained write. Counting the claims is not
-        // enough: a node that is being removed is still a peer.
-        let all_claimed = self.members().ids().all(|id| claims.contains_key(&id));
-        let drained = claims.into_values().min().filter(|_| all_claimed).unwrap_or_default();
-        // The horizon bounds the number of tombstones while a member stays away.
-        let horizon = self.settings.tombstone_horizon.as_micros() as u64;
-        let late = self.eventual.clock.wall(now).saturating_sub(horizon);
-        drained.max(Version::new(late.saturating_mul(HybridClock::TICKS), 0))
-    }
-
-    /// The versions up to which no live member holds an undrained write, and up to which this node
-    /// holds none: see [`MemoryPressure`](crate::replica::MemoryPressure).
-    pub(in crate::replica) fn drained_versions(&mut self) -> (Version, Version) {
-        let stamped = Version::new(self.eventual.clock.last(), Version::LOG);
-        let before_oldest = self.eventual.outbox.oldest().map(|it| Version(it.0.saturating_sub(1)));
-        let here = before_oldest.map_or(stamped, |before| before.min(stamped));
-        let claims = self.live_heartbeats().map(|heartbeat| heartbeat.drained);
-        (claims.fold(here.min(self.eventual.drained_claim), Version::min), here)
+        let floor = latest.map(|it| it.floor).unwrap_or_default();
+        self.eventual.floor.tombstones.is_purge_unfinished
+            || self.has_too_many_tombstones() && self.drained_by_live() > floor
     }
 
     /// At each heartbeat: compares this node's digest with those of its peers.

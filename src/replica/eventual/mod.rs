@@ -33,12 +33,13 @@
 //! **Back-pressure.** An outbox is bounded in bytes. A session whose write finds no room waits.
 //!
 //! **Checkpoints** (`checkpoints.rs`). From time to time the leader appends a checkpoint. There,
-//! the replicas drop the tombstones that no undrained write can need any more, and compare the
-//! digests of their states.
+//! the replicas drop the tombstones up to a floor (`floor.rs`), and compare the digests of their
+//! states.
 
 mod checkpoints;
 mod clocks;
 mod drain;
+mod floor;
 mod forwarded_writes;
 mod outbox;
 mod seq_queue;
@@ -53,6 +54,7 @@ use super::{Effects, Event, JobNo, Replica, Settings, WalRecord};
 use crate::clock::{HybridClock, LogClock, Now};
 use crate::types::{NodeId, Payload, Stamp, UnixTime, Version, Write};
 use checkpoints::Checkpoints;
+use floor::Floor;
 use forwarded_writes::ForwardedWrites;
 use outbox::{Cursor, Outbox};
 use stamp_requests::StampRequests;
@@ -94,6 +96,7 @@ pub(super) struct Eventual {
     reserving: VecDeque<(JobNo, u64)>,
     skew: clocks::Skew,
     checkpoints: Checkpoints,
+    pub floor: Floor,
     /// The claim of the latest heartbeats, see [`Heartbeat::drained`](super::Heartbeat::drained).
     pub drained_claim: Version,
 }
@@ -169,6 +172,7 @@ impl Eventual {
             reserving: VecDeque::new(),
             skew: clocks::Skew::default(),
             checkpoints: Checkpoints::new(now),
+            floor: Floor::default(),
             drained_claim: Version::default(),
         }
     }
@@ -228,7 +232,7 @@ impl Eventual {
                 stamp.version
             }
             Payload::Merge(writes) => newest(writes),
-            Payload::Checkpoint { floor } => *floor,
+            Payload::Checkpoint { floor, .. } => *floor,
         };
         self.clock.observe_logged(newest.tick());
     }

@@ -67,6 +67,7 @@ impl Replica {
         self.heartbeat_at = now + self.settings.heartbeat_interval;
         self.join_by_list(now, effects);
         self.found_alone(now, effects);
+        self.watch_absences();
         if self.is_leader() {
             self.check_followers(now, effects);
         } else {

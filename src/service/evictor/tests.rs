@@ -58,11 +58,10 @@ impl Leader {
         numbers.filter(|number| self.has(&key(database, *number))).count()
     }
 
-    /// The next proposal. A member is down, so no tombstone is drained by all.
+    /// The next proposal.
     fn propose(&mut self, limit: u64) -> Option<Vec<u8>> {
         let store = self.writer.store();
-        let (drained_by_all, drained_here) = (Version::default(), store.latest());
-        let pressure = MemoryPressure { limit, drained_by_all, drained_here };
+        let pressure = MemoryPressure { limit, drained: store.latest() };
         match self.evictor.next(Level::NEWEST, Some(pressure), &store) {
             Sweep::Ask(commands) => Some(commands.into()),
             Sweep::Sleep(_) => None,
@@ -152,7 +151,7 @@ fn tombstones_go_and_still_no_older_write_brings_a_key_back() {
     let mut leader = Leader::with("1:allkeys-lrm");
     (0..300).for_each(|number| leader.set(&key(1, number), Expiry::Never));
     leader.evict_to(0);
-    assert_eq!(leader.memory(), 0);
+    assert_eq!(leader.writer.store().stats().memory_with_tombstones(), 0);
     let old = Version::new(Version::at(UnixTime(START)).tick(), 1);
     let new = leader.writer.store().latest().plus(1);
     let writes = [(key(1, 7), old), (key(0, 7), old), (key(1, 8), new)];

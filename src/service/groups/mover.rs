@@ -238,8 +238,9 @@ impl Mover {
                 return self.propose(cx, Work::Decide, GroupStep::Give(attempt));
             }
         };
+        let commands = for_destination(step, own.level, cx.node.store());
         let purpose = self.next_round(Work::Attempt(own), 1);
-        cx.write(to.group, step.command(), purpose, cx.deadline());
+        cx.write(to.group, commands, purpose, cx.deadline());
     }
 
     /// Calls each member of this group.
@@ -303,7 +304,7 @@ impl Mover {
             return self.give_up(cx, "the destination to answer");
         }
         let stats = store.stats();
-        let mean = stats.memory() / (stats.keys + stats.tombstones).max(1);
+        let mean = stats.memory_with_tombstones() / (stats.keys + stats.tombstones).max(1);
         let records_max = cx.settings.portion_records.min(cx.settings.portion_bytes / mean.max(1));
         let slots = portion(store, rest, records_max);
         // The mean hides a large key. Its slot moves alone, so that no other one is frozen with it.
@@ -314,7 +315,8 @@ impl Mover {
         // The later portions get their share of the memory that this one leaves.
         let own: u64 = store.records_in(slots).sum();
         let others = (stats.keys + stats.tombstones).saturating_sub(own).max(1);
-        let later = stats.memory().saturating_sub(memory) / others * records.saturating_sub(own);
+        let later = stats.memory_with_tombstones().saturating_sub(memory) / others
+            * records.saturating_sub(own);
         cx.hints.meter.begin_portion(memory, later);
         let offset = cx.settings.clock_offset_max.as_millis() as u64;
         let [before, after] = [before, cx.node.clock()].map(|time| time.max(store.time()).0);
@@ -405,6 +407,16 @@ impl Attempt {
         self.stream.renew(copy, time, self.level);
         self.passes += 1;
         Ok(())
+    }
+}
+
+/// The encoded commands that bring a step to a destination of this feature level.
+fn for_destination(step: GroupStep, level: Level, store: &Store) -> Bytes {
+    // The history of deletions stays behind, so the destination must fail the watches that need it.
+    let ends_copy = matches!(step, GroupStep::Ready { .. }) && level >= Level::TOMBSTONES;
+    match ends_copy.then(|| store.latest_purged()).flatten() {
+        Some(version) => [step.command(), GroupStep::Purged(version).command()].concat().into(),
+        None => step.command(),
     }
 }
 

@@ -5,7 +5,7 @@
 //! locks when it is the first in all its queues. Any other command must wait until the queues of
 //! its keys are empty.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -323,5 +323,11 @@ impl Store {
     /// The highest floor up to `wanted` that refuses no write which a transaction holds back.
     pub(in crate::store) fn floor_up_to(&self, wanted: Version) -> Version {
         self.groups.locks.if_any().map_or(wanted, |locks| locks.floor_up_to(wanted))
+    }
+
+    /// The keys whose eventual writes wait for the end of a transaction.
+    pub(in crate::store) fn deferred_keys(&self) -> BTreeSet<Key> {
+        let Some(locks) = self.groups.locks.if_any() else { return BTreeSet::new() };
+        locks.holders.values().flat_map(|holder| holder.deferred.keys().cloned()).collect()
     }
 }

@@ -295,16 +295,23 @@ impl Store {
         }
     }
 
+    /// A version of this log below all records that have arrived with a key's slot.
+    pub(super) fn before_arrival(&self, key: &[u8]) -> Version {
+        Version(self.arrival(key).since.0.saturating_sub(1))
+    }
+
     /// The state that a key must be in here, if WATCH has found it in `state` at any group. A
     /// present key that has moved since has a new version, and counts as changed.
     pub(super) fn watched_state(&self, key: &[u8], state: KeyState, level: Level) -> KeyState {
         match state {
             KeyState::Absent(seen) if seen >= self.arrival(key).watched_from => state,
             // Versions of two groups cannot be compared, so any tombstone counts as a change.
-            KeyState::Absent(_) if level >= Level::TRANSACTIONS => {
+            KeyState::Absent(seen)
+                if level >= Level::TRANSACTIONS && seen >= self.purged_elsewhere() =>
+            {
                 KeyState::Absent(Version::default())
             }
-            // The tombstones have stayed behind. Version 0 matches no record.
+            // The tombstones have stayed behind, or were gone. Version 0 matches no record.
             KeyState::Absent(_) => KeyState::Present(Version::default()),
             _ => state,
         }

@@ -162,6 +162,10 @@ impl Batch<'_> {
             GroupStep::Offer { .. } | GroupStep::Arrive { .. } | GroupStep::Ready { .. } => {
                 self.step_of_destination(&mut layout, step)
             }
+            GroupStep::Purged(version) => {
+                self.store.note_purged_elsewhere(*version);
+                Some(Outcome::Done)
+            }
             GroupStep::Clear(command) => Some(self.clear_share(&layout, command)?),
             GroupStep::Scripts { receipts, effects } => return self.scripts(receipts, effects),
             GroupStep::Transaction(_) => unreachable!("it changes no layout, and was taken above"),

@@ -134,7 +134,7 @@ impl Batch<'_> {
     fn check(&self, name: ForeignId, id: TransactionId, branch: &Branch) -> Result<(), Outcome> {
         let keys = || branch.read_set.iter().map(|(key, _)| key);
         let holds = |(key, state): &(Key, KeyState)| {
-            state.holds(self.raw(key).as_ref(), self.now()) && !self.store.has_returned(key, *state)
+            self.is_unchanged(key, *state) && !self.store.has_returned(key, *state)
         };
         let is_free = |locks: &Locks| keys().all(|key| locks.ahead_of(id, key).is_empty());
         let may_run = self.is_admitted((name, id), keys()) && is_free(&self.store.hold_locks());

@@ -28,7 +28,8 @@
 //! floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a *copy*
 //! (9) that is on its way in, and one of *locks* (12) once a transaction has come (layouts:
 //! `groups/`); one of the *source* (11, layout: `types/source.rs`), while the cluster follows one;
-//! the *end*. Nothing may follow.
+//! one of *deletions* (20, layout: `deletions.rs`), if there are any; the *end*. Nothing may
+//! follow.
 //!
 //! | record | |
 //! |---|---|
@@ -74,6 +75,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use super::Stats;
+use super::deletions::Deletions;
 use super::groups::{GroupsSnapshot, Locks, OpenTransaction};
 use super::ledger::Parts;
 use super::metadata::{MetadataSnapshot, kinds};
@@ -104,6 +106,7 @@ const GROUPS: u8 = 8;
 const COPY: u8 = 9;
 const SOURCE: u8 = 11;
 const LOCKS: u8 = 12;
+const DELETIONS: u8 = 20;
 
 /// A section of records is closed before it would become longer than this.
 const SECTION_LEN: usize = 256 << 10;
@@ -118,6 +121,7 @@ pub struct Snapshot {
     pub(super) members: Option<Members>,
     pub(super) metadata: MetadataSnapshot,
     pub(super) scripts: Arc<Scripts>,
+    pub(super) deletions: Arc<Deletions>,
     pub(super) groups: Option<GroupsSnapshot>,
     pub(super) source: Option<Source>,
     pub(super) requests: AppliedRequests,
@@ -240,6 +244,7 @@ impl Snapshot {
             meta: SnapshotMeta { index, ..self.meta },
             founding: Some(founding),
             members: None,
+            deletions: Arc::default(),
             groups: self.groups.map(|groups| groups.restored(founding)),
             source: self.source.and_then(|source| source.restored()),
             requests: AppliedRequests::default(),
@@ -307,6 +312,10 @@ impl Snapshot {
         if let Some(source) = self.source {
             source.put(&mut content);
             sink.section(SOURCE, &mut content)?;
+        }
+        if !self.deletions.is_empty() {
+            self.deletions.encode(&mut content);
+            sink.section(DELETIONS, &mut content)?;
         }
         totals.encode(unread, &mut content);
         sink.section(END, &mut content)?;
@@ -393,6 +402,7 @@ impl Snapshot {
             groups.locks = source.optional(&mut section, LOCKS, Locks::take)?.unwrap_or_default();
         }
         let followed = source.optional(&mut section, SOURCE, Source::take)?;
+        let deletions = source.optional(&mut section, DELETIONS, Deletions::decode)?;
         if section != END {
             return Err(source.corrupt("unknown or misplaced section"));
         }
@@ -406,6 +416,7 @@ impl Snapshot {
             members,
             metadata,
             scripts: Arc::new(scripts),
+            deletions: Arc::new(deletions.unwrap_or_default()),
             groups,
             source: followed,
             requests,

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::commands::*;
 use crate::store::Snapshot;
-use crate::types::{CHUNKED_LEN_MIN, Record};
+use crate::types::{CHUNKED_LEN_MIN, Purge, Record};
 
 const LEN: usize = 3 * CHUNKED_LEN_MIN;
 
@@ -229,7 +229,7 @@ fn a_long_value_is_read_for_the_digest_once_and_not_by_its_edits() {
         assert_eq!(record(&writer, b"k").known_digest(), None);
     }
     let checkpoint = |writer: &mut Writer| {
-        let payload = Payload::Checkpoint { floor: Version(0) };
+        let payload = Payload::Checkpoint { floor: Version(0), purge: Purge::Unbounded };
         let Applied::Checkpoint { digest } = apply_payload(writer, payload) else { panic!() };
         digest
     };

@@ -28,7 +28,8 @@ use super::{Applied, Writer};
 use crate::commands::Command;
 use crate::testing::rounds;
 use crate::types::{
-    Entry, Expiry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, UnixTime, Version, Write,
+    Entry, Expiry, NodeId, Outcome, Payload, Proposal, Purge, RequestId, Stamp, UnixTime, Version,
+    Write,
 };
 
 /// The entry that is next for `writer`, a fresh request with these commands.
@@ -73,7 +74,10 @@ fn merge(writer: &mut Writer, writes: &[Write]) -> (u64, u64) {
 
 /// Applies a checkpoint; returns the digest there.
 fn checkpoint(writer: &mut Writer, floor: u64) -> u64 {
-    match apply_payload(writer, Payload::Checkpoint { floor: Version(floor) }) {
+    match apply_payload(
+        writer,
+        Payload::Checkpoint { floor: Version(floor), purge: Purge::Unbounded },
+    ) {
         Applied::Checkpoint { digest } => digest.get(),
         other => panic!("{other:?}"),
     }

@@ -12,7 +12,7 @@ use crate::commands::*;
 use crate::store::slot::slot_of;
 use crate::store::{Snapshot, Store};
 use crate::types::glob::Glob;
-use crate::types::{ExpireWhen, Failure, Lifetime, Value};
+use crate::types::{ExpireWhen, Failure, Lifetime, Purge, Value};
 use rules::Model;
 
 type Bytes = Vec<u8>;
@@ -254,7 +254,7 @@ fn entry_of(writer: &Writer, step: &Step) -> Entry {
             *payload = Payload::Merge(writes.collect());
         }
         (Step::Checkpoint(floor), payload) => {
-            *payload = Payload::Checkpoint { floor: Version(*floor) }
+            *payload = Payload::Checkpoint { floor: Version(*floor), purge: Purge::Unbounded }
         }
         _ => unreachable!("entries hold batches"),
     }

@@ -55,6 +55,8 @@ pub enum Feature {
     ClusterFeed,
     /// Leaders send their commit index when the log pauses, and do not wait for a heartbeat.
     CommitBroadcasts,
+    /// A few tombstones fill their budget, and in the end a member stays dead.
+    Tombstones,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
@@ -68,7 +70,7 @@ impl Feature {
         match self {
             Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
             Streams | FieldExpiry | Json => 3,
-            SlowScripts | Search | Eviction | UpgradeFrom8 | Removals => 5,
+            SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones => 5,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | UpgradeFrom6 | Replicaof => 8,
         }

@@ -10,10 +10,13 @@ use crate::rng::Rng;
 use crate::testing::sim::faults::{self, Fault};
 use crate::testing::sim::features::{Feature, Features};
 use crate::testing::sim::options::Options;
-use crate::types::{Level, NodeId};
+use crate::types::{Level, NodeId, Purge};
 
 /// The lowest bound on a node's memory in the runs that are short of it, in bytes.
 const MEMORY_MAX: u64 = 60_000;
+
+/// The bound on memory in the runs in which only tombstones are short of it, in bytes.
+const AMPLE_MEMORY: u64 = 16 << 20;
 
 /// The longest stay at an old feature level that a seed draws: the usual time of trouble.
 const OLD_LEVEL_MAX: Duration = Duration::from_secs(6);
@@ -82,6 +85,8 @@ pub struct Plan {
     pub slow_script_every: u64,
     /// The lowest bound on the memory of a node in calm; 0 for none.
     pub calm_memory_max: u64,
+    /// A replica is told that its tombstones take this many times their memory.
+    pub tombstone_weight: u64,
     /// True if searchers flush database 0. Other clients use it only in calm then.
     pub flushes_documents: bool,
 }
@@ -176,6 +181,7 @@ impl Plan {
             features: Features::NONE,
             slow_script_every: 0,
             calm_memory_max: 0,
+            tombstone_weight: 0,
             flushes_documents: false,
             old_releases: Vec::new(),
         }
@@ -197,6 +203,15 @@ impl Plan {
         }
         if self.has(Feature::Maxmemory) || self.has(Feature::Eviction) {
             (self.settings.memory_max, self.settings.memory_reserve_min) = (MEMORY_MAX, 0);
+        }
+        self.settings.purge = Purge::Unbounded;
+        if self.has(Feature::Tombstones) {
+            let mut rng = Feature::Tombstones.parameters(seed);
+            self.settings.purge = Purge::Bounded(16 << rng.below(6));
+            self.tombstone_weight = AMPLE_MEMORY >> (7 + rng.below(4));
+            if self.settings.memory_max == 0 {
+                self.settings.memory_max = AMPLE_MEMORY;
+            }
         }
         // A script looks at each stream in the end, and any group may be asked.
         if self.has(Feature::Streams) && place.is_some() {

@@ -31,6 +31,9 @@ pub enum Scenario {
     Eviction,
     /// An eventual write to a locked key does not wait, and takes effect after the decision.
     EventualWrite,
+    /// Tombstones go while a transaction is in doubt, and an eventual write to its key survives.
+    /// WATCH notices a purged deletion after a move.
+    Purge,
     /// A flush takes effect after the decision.
     Flush,
     /// A decision is kept for a group that is away for an hour, and forgotten afterwards.

@@ -126,7 +126,7 @@ fn entry(entry: &Entry) -> String {
         Payload::Founding(founding) => format!("founding {founding}"),
         Payload::Batch { proposal, .. } => self::proposal(proposal),
         Payload::Merge(writes) => format!("merge {}", list_of(writes)),
-        Payload::Checkpoint { floor } => format!("checkpoint, floor {}", version(*floor)),
+        Payload::Checkpoint { floor, .. } => format!("checkpoint, floor {}", version(*floor)),
     };
     format!("{}@{} {payload}", entry.index, entry.term)
 }
@@ -223,6 +223,7 @@ pub fn event(event: &Event) -> String {
         Event::DirectoriesLost { members } => {
             format!("sees no leader to come: {members:?} have lost their directories")
         }
+        Event::TombstonesPurged { absent } => format!("purges tombstones without {absent:?}"),
         Event::QuorumBack => "a majority is alive again".into(),
         Event::ClockJumped { by } => format!("its clock has jumped by {by} µs"),
         Event::ClockFollowed { by } => format!("follows its clock, which has jumped by {by} µs"),

@@ -76,6 +76,9 @@ pub enum GroupStep {
     /// → `Done`, or an `Error` that says why the group is still needed. The group with this number
     /// leaves the cluster. From level 8 on
     Leave(GroupId),
+    /// The source of a move has forgotten tombstones up to this version, so the copy lacks them.
+    /// From level 9 on
+    Purged(Version),
 }
 
 byte_form!(struct ForeignId { group, request, floor });
@@ -100,4 +103,5 @@ byte_form!(enum GroupStep {
     20 Transaction(step),
     40 Relocate(number, group),
     50 Leave(number),
+    60 Purged(version),
 });

@@ -29,6 +29,7 @@
 //! | `sent 3 1 [ok=false]` | node 3 has sent the snapshot for node 1, or could not |
 //! | `stop 1`, `disk-full 1 true` | tells node 1 to stop; tells it that its disk is full |
 //! | `store 1 5000` | tells node 1 that its store takes 5000 bytes |
+//! | `store 1 5000 tombstones=900` | … and that its tombstones take 900 more |
 //! | `worked 1 5000` | tells node 1 that its store has read 5000 bytes of long values for writes |
 //! | `bound 1 9000` | tells node 1 that its data may take 9000 bytes |
 //! | `stamp 1 x=1 y` | node 1's client sets x and deletes y in one eventual request |
@@ -327,7 +328,10 @@ impl Cluster {
             "stop" => self.step(id, Input::Stop),
             "store" => {
                 let (bytes, applied) = (args.take()?, self.process(id).writer.applied().index);
-                self.step(id, Input::StoreMeasured { bytes, data: bytes, indexes: 0, applied });
+                let mut tombstones = self.process(id).writer.store().tombstone_memory();
+                tombstones.bytes = args.key("tombstones", tombstones.bytes)?;
+                let (data, indexes) = (bytes, 0);
+                self.step(id, Input::StoreMeasured { bytes, data, indexes, tombstones, applied });
             }
             "worked" => self.step(id, Input::StoreWorked(args.take()?)),
             "bound" => self.step(id, Input::MemoryBound(args.take()?)),

@@ -114,7 +114,7 @@ pub fn entry(entry: &Entry) -> String {
         Payload::Founding(_) => "founding".to_owned(),
         Payload::Batch { proposal, .. } => self::proposal(proposal),
         Payload::Merge(writes) => format!("merge {}", self::writes(writes)),
-        Payload::Checkpoint { floor } => format!("checkpoint floor={}", version(*floor)),
+        Payload::Checkpoint { floor, .. } => format!("checkpoint floor={}", version(*floor)),
     };
     format!("{}@{} {payload}", entry.index, entry.term)
 }
@@ -242,6 +242,7 @@ pub fn event(event: &Event) -> String {
         Event::DirectoriesLost { members } => {
             format!("sees no leader to come: {members:?} have lost their directories")
         }
+        Event::TombstonesPurged { absent } => format!("purges tombstones without {absent:?}"),
         Event::QuorumBack => "sees a quorum again".to_owned(),
         Event::ClockJumped { by } => format!("does not believe its clock: {:+} ms", by / 1000),
         Event::ClockFollowed { by } => format!("follows its clock: {:+} ms", by / 1000),

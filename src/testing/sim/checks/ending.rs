@@ -40,6 +40,7 @@ impl World {
             self.share_jobs();
             self.look_at_queues();
             self.fill_cache();
+            self.work_beside_a_dead_member();
         }
         self.serve_with_one_full_disk();
         // A snapshot that found no room is sent again when the leader doubts it.

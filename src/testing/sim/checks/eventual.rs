@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::commands::{Command, Get};
-use crate::replica::{Envelope, Message, WalRecord};
+use crate::replica::{Envelope, Event, Message, WalRecord};
 use crate::service::Taken;
 use crate::store::slot::slot_number;
 use crate::testing::sim::clients::cache::CACHES;
@@ -179,6 +179,9 @@ impl World {
     /// A node has lost its memory, and if `wiped` its directory as well. Excuses the acknowledged
     /// writes that are lost with it, if they are young enough.
     pub fn note_loss(&mut self, node: usize, wiped: bool) {
+        if self.plan.has(Feature::Tombstones) {
+            self.promises.absentees.insert(node);
+        }
         let mut lost = std::mem::take(&mut self.promises.memory[node]);
         let taken = std::mem::take(&mut self.promises.taken[node]);
         if wiped {
@@ -223,7 +226,24 @@ impl World {
     /// True if an eventual write may come too late: the seed lets tombstones end before all writes
     /// are certain to have drained.
     pub fn tombstones_end_early(&self) -> bool {
+        self.has_short_horizon() || !self.promises.absentees.is_empty()
+    }
+
+    fn has_short_horizon(&self) -> bool {
         self.plan.settings.tombstone_horizon < Duration::from_secs(60)
+    }
+
+    /// Notes the members that a leader passes over when it purges tombstones.
+    pub fn note_absentees(&mut self, event: &Event) {
+        let Event::TombstonesPurged { absent } = event else { return };
+        self.coverage.exercise(Feature::Tombstones);
+        let absent: Vec<usize> = absent.iter().map(|id| self.position(*id)).collect();
+        self.promises.absentees.extend(absent);
+    }
+
+    /// True if an early floor need not wait for a write: its stamper has been absent.
+    fn may_be_passed_over(&self, write: &Write) -> bool {
+        self.stamper_of(write.version()).is_some_and(|it| self.promises.absentees.contains(&it))
     }
 
     /// An entry is about to be applied. The store must not refuse a new write as too old: the
@@ -246,7 +266,7 @@ impl World {
                 && write.version() <= current
                 && current == store.floor_of(Database::of(write.key()))
             {
-                if self.tombstones_end_early() {
+                if self.has_short_horizon() || self.may_be_passed_over(write) {
                     self.promises.acked.remove(write.key());
                 } else if self.promises.stamped_after_rollback.contains(&write.version()) {
                     // The node had forgotten how far the versions were ahead of its clock.

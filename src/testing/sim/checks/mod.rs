@@ -9,3 +9,4 @@ mod following;
 mod fresh;
 mod invariants;
 pub mod search;
+mod tombstones;

@@ -119,6 +119,9 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     if scenario == Scenario::WatchAcrossMove {
         settings.checkpoint_interval = Duration::from_secs(60);
     }
+    if scenario == Scenario::Purge {
+        settings.checkpoint_interval = Duration::from_millis(200);
+    }
     let travel = Travel {
         delay_spread_micros: drawn.travel.delay_spread_micros.min(500),
         spikes: 0,

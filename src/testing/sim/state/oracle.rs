@@ -145,7 +145,7 @@ pub fn hash(entry: &Entry) -> u64 {
             encode_writes(writes, &mut bytes);
             mix_bytes(mix(start, 1), &bytes)
         }
-        Payload::Checkpoint { floor } => mix(mix(start, 2), floor.0),
+        Payload::Checkpoint { floor, .. } => mix(mix(start, 2), floor.0),
         Payload::Batch { proposal, .. } => {
             let id = proposal.id;
             let numbers = [u64::from(id.node.0), id.boot, id.seq, proposal.floor];

@@ -88,6 +88,8 @@ pub struct Process {
     pub follow: Option<FollowThread>,
     pub sweeper: Sweeper,
     pub evictor: Evictor,
+    /// A copy of [`Plan::tombstone_weight`].
+    pub tombstone_weight: u64,
     /// The proposal of the sweeper or of the evictor.
     pub sweep: Option<SweepRequest>,
     /// The changes of members for which an operator waits here.
@@ -179,6 +181,7 @@ impl Process {
                 Sweeper::eager()
             },
             evictor: Evictor::new(None, Rng::new(life)),
+            tombstone_weight: plan.tombstone_weight,
             sweep: None,
             changes: Vec::new(),
             timers: [None; 4],
@@ -203,7 +206,9 @@ impl Process {
     /// Measures the memory of its store for the replica.
     pub fn measure_store(&self) -> Input {
         let StoreMemory { bytes, data, indexes, applied } = self.writer.store().measure();
-        Input::StoreMeasured { bytes, data, indexes, applied }
+        let mut tombstones = self.writer.store().tombstone_memory();
+        tombstones.bytes *= self.tombstone_weight;
+        Input::StoreMeasured { bytes, data, indexes, tombstones, applied }
     }
 
     /// The state whose change in a turn wakes [`Process::awaiting_progress`], if any client waits.

@@ -28,6 +28,8 @@ pub struct Promises {
     pub stampers: BTreeMap<Version, u64>,
     /// The versions that nodes have stamped while they ran on an older copy of their directory.
     pub stamped_after_rollback: BTreeSet<Version>,
+    /// The nodes that have died, or were passed over, while tombstones were short of memory.
+    pub absentees: BTreeSet<usize>,
     /// The latest version that wrote each value.
     pub writers: BTreeMap<Vec<u8>, Version>,
     /// The newest deletions.
@@ -54,6 +56,7 @@ impl Promises {
             values: BTreeMap::new(),
             stampers: BTreeMap::new(),
             stamped_after_rollback: BTreeSet::new(),
+            absentees: BTreeSet::new(),
             writers: BTreeMap::new(),
             deletions: Versions::new(),
             left: vec![Version::default(); size],

@@ -155,6 +155,46 @@ impl Federation {
         self.expect(C, "MGET k{a} k{b} other{b}", r#"["1", "7", "1"]"#);
     }
 
+    pub(super) fn purge_in_doubt(&mut self) {
+        self.leave_in_doubt(
+            "MULTI; INCR k{a}; INCR k{b}; GET read{b}; EXEC",
+            "[1, 1, nil]",
+            2 * DOUBT,
+        );
+        self.expect(B, "WITH eventual SET read{b} 7", "OK");
+        self.pass(WHILE);
+        self.demand_path("eventual writes to a locked key");
+        self.expect(B, "DEL one{b} two{b} three{b}", "0");
+        // One tombstone stays, and shields the eventual write.
+        self.purge_tombstones(B, "busy{b}", 1);
+        self.expect(B, "WITH eventual GET read{b}", r#""7""#);
+        self.end_doubt();
+        self.expect(C, "MGET k{a} k{b} read{b}", r#"["1", "1", "7"]"#);
+
+        let early = self.send_lines(follower(A), "WATCH visitor{b}");
+        self.expect_reply(&early, "OK");
+        self.expect(B, "SET visitor{b} 1; DEL visitor{b}", "1");
+        self.purge_tombstones(B, "busy{b}", 0);
+        let late = self.send_lines(follower(A), "WATCH visitor{b}");
+        self.expect_reply(&late, "OK");
+        self.move_tag(B, B, C);
+        for (watcher, reply) in [(early, "nil"), (late, "[OK]")] {
+            let pending = self.send_more(&watcher, "MULTI; SET k{b} 1; EXEC");
+            self.expect_reply(&pending, reply);
+        }
+    }
+
+    /// Keeps a group's log busy with writes to a key, after which `left` tombstones must remain.
+    fn purge_tombstones(&mut self, group: usize, key: &str, left: u64) {
+        for _ in 0..8 {
+            self.expect(group, &format!("SET {key} 1"), "OK");
+            self.pass(Duration::from_millis(200));
+        }
+        let mut processes = self.worlds[group].nodes.iter().flat_map(|node| &node.process);
+        let are_gone = processes.all(|process| process.writer.store().stats().tombstones == left);
+        self.demand(HOLDS, "tombstones go", are_gone);
+    }
+
     pub(super) fn flush_in_doubt(&mut self) {
         self.leave_in_doubt(MSET, "OK", DOUBT);
         let flush = self.send_lines(follower(C), "FLUSHDB");

@@ -38,6 +38,7 @@ impl Federation {
             Scenario::Maxmemory => self.reach_maxmemory_in_doubt(),
             Scenario::Eviction => self.evict_in_doubt(),
             Scenario::EventualWrite => self.write_eventually_in_doubt(),
+            Scenario::Purge => self.purge_in_doubt(),
             Scenario::Flush => self.flush_in_doubt(),
             Scenario::KeptDecision => self.stay_in_doubt_for_an_hour(),
             Scenario::LostReply => self.lose_reply_of_commit(),

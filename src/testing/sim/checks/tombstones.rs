@@ -1,0 +1,82 @@
+//! The promises about tombstones while a member stays dead: they cause no OOM, they go, and WATCH
+//! notices a deletion after its tombstone has gone.
+
+use super::ending::{RECOVERY_MAX, SERVICE_MAX};
+use crate::testing::sim::features::Feature;
+use crate::testing::sim::state::{Death, SimEvent};
+use crate::testing::sim::world::World;
+use crate::types::{Level, Record};
+
+/// The memory that the nodes get beside their data, in bytes.
+const FREE_BYTES: u64 = 120_000;
+
+/// The keys of one DEL. Their names must fit the shortest limit on a request.
+const KEYS_PER_REQUEST: u64 = 24;
+
+impl World {
+    /// In calm, with the first node dead, a client deletes more keys than the nodes have memory for.
+    pub fn work_beside_a_dead_member(&mut self) {
+        if !self.plan.has(Feature::Tombstones) || self.nodes.len() < 3 || self.source.is_some() {
+            return;
+        }
+        self.wait("all nodes follow the highest again", RECOVERY_MAX, |world| {
+            world.all_serve_under_the_highest()
+                && world.asked.iter().all(|(until, _)| *until < world.now)
+                && world.oracle.members.level() >= Level::TOMBSTONES
+                && world.all_drained()
+        });
+        // A follower may lose results, because a snapshot can overtake their entries.
+        let node = self.nodes.len() - 1;
+        let Some(process) = self.nodes[node].process.as_ref().filter(|_| self.failure.is_none())
+        else {
+            return;
+        };
+        let store = process.writer.store();
+        self.die(0, Death::Killed);
+        self.note_loss(0, false);
+        self.plan.calm_memory_max = store.memory() + FREE_BYTES;
+        let [worker, aborted, spared] = [(); 3].map(|()| self.add_reader(node));
+        let lines = [
+            (aborted, "WATCH visitor"),
+            (spared, "WATCH nobody"),
+            (worker, "SET visitor 1"),
+            (worker, "DEL visitor"),
+        ];
+        let is_watched = lines.into_iter().all(|(client, line)| self.call(client, line).is_ok());
+        self.delete_many_keys(worker);
+        self.wait("tombstones go while a member is dead", SERVICE_MAX, |_| {
+            store.stats().tombstones < KEYS_PER_REQUEST
+        });
+        if is_watched && self.commits(aborted) == Some(true) {
+            self.fail("WATCH notices a key that has come and gone", format!("#{node}"));
+        }
+        if is_watched && self.commits(spared) == Some(false) {
+            self.fail("WATCH ignores the deletions of other keys", format!("#{node}"));
+        }
+        self.plan.calm_memory_max = 0;
+        self.schedule(self.now, SimEvent::Start(0));
+        self.wait("the dead member returns", RECOVERY_MAX, World::all_serve_under_the_highest);
+    }
+
+    /// Makes tombstones, and tries a write after each batch of them.
+    fn delete_many_keys(&mut self, client: usize) {
+        let count = self.plan.calm_memory_max * 3 / 2 / Record::OVERHEAD_BYTES;
+        for first in (0..count).step_by(KEYS_PER_REQUEST as usize) {
+            let keys: String =
+                (first..first + KEYS_PER_REQUEST).map(|it| format!(" {it:x}:")).collect();
+            self.call(client, &format!("DEL{keys}")).ok();
+            if self.call(client, "SET next-job 1").is_err_and(|text| text.starts_with("OOM")) {
+                return self.fail("tombstones cause no OOM", format!("after {first} deletions"));
+            }
+        }
+    }
+
+    /// Whether a client's transaction commits; `None` if its result is unknown.
+    fn commits(&mut self, client: usize) -> Option<bool> {
+        self.call(client, "MULTI").ok();
+        self.call(client, "SET watcher 1").ok();
+        self.call(client, "EXEC").ok();
+        let reply = &self.load.clients[client].replies;
+        reply.starts_with(b"*").then(|| !reply.starts_with(b"*-1"))
+    }
+}
