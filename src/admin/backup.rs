@@ -3,7 +3,7 @@
 //!
 //! The node first answers a linearizable read on the same connection. Its state then holds every
 //! write that was acknowledged before the command began, and so does the snapshot that it takes
-//! next. The snapshot is verified as it arrives, in the memory of one section.
+//! next. The snapshot is verified as it arrives, one value after the other.
 //!
 //! In a cluster of several groups the node collects the snapshots of all groups at one instant
 //! (`service/groups/backup`). With `--single-group`, or below feature level 8, it sends its own.

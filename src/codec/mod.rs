@@ -2,9 +2,14 @@
 //!
 //! Writing is `bytes::BufMut` on a `Vec<u8>` plus [`put_bytes`]; reading is [`Reader`], which never
 //! panics and never allocates by a length that it has not checked against the bytes that it has.
+//!
+//! A value that may fill the memory is streamed instead: [`pieces`] writes it, and [`StreamReader`]
+//! reads it.
 
 mod borrowed;
 mod form;
+pub mod pieces;
+mod stream_reader;
 
 use bytes::BufMut;
 use thiserror::Error;
@@ -13,6 +18,7 @@ pub use borrowed::BorrowedForm;
 pub(crate) use borrowed::{borrowed_form, owned_form};
 pub(crate) use form::byte_form;
 pub use form::{ByteForm, put_count};
+pub use stream_reader::StreamReader;
 
 /// The bytes do not follow the format; the text names the field.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]

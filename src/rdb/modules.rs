@@ -12,6 +12,7 @@ use super::error::Error;
 use super::input::Input;
 use super::item::Reason;
 use super::output::Output;
+use crate::codec::pieces;
 use crate::values::ValueType;
 use crate::values::json::Json;
 
@@ -70,7 +71,9 @@ pub fn write_document(document: &Json, out: &mut Output<impl Write>) -> io::Resu
     debug_assert_eq!(type_name(JSON_ID), Json::NAME);
     out.length(JSON_ID | JSON_TEXT)?;
     out.length(opcodes::STRING)?;
-    out.string(&document.to_text())?;
+    // The length stands first, and the text may be six times as long as the document.
+    out.count(pieces::len(|put| document.root().print(put)))?;
+    pieces::try_each(|put| document.root().print(put), |piece| out.bytes(piece))?;
     out.length(opcodes::EOF)
 }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::BufMut;
 
 use super::steps;
+use crate::codec::{Malformed, StreamReader};
 
 /// The bytes of a chunk. Output refers to pieces of this size instead of copying them.
 pub const CHUNK_LEN: usize = 16 << 10;
@@ -51,6 +52,18 @@ fn copy_pieces<'a>(pieces: impl Iterator<Item = &'a [u8]>, to: &mut [u8]) -> usi
 }
 
 impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
+    /// Reads `len` bytes, one chunk at a time.
+    pub fn take(
+        input: &mut StreamReader<'_>,
+        len: usize,
+        field: &'static str,
+    ) -> Result<Self, Malformed> {
+        let chunk = |at: usize| Ok(Arc::new(input.take(CHUNK.min(len - at), field)?.to_vec()));
+        let chunks: Group = (0..len).step_by(CHUNK).map(chunk).collect::<Result<_, _>>()?;
+        let groups = chunks.chunks(GROUP).map(|group| Arc::new(group.to_vec())).collect();
+        Ok(Chunks { len, groups })
+    }
+
     /// The number of bytes.
     pub fn len(&self) -> usize {
         self.len
@@ -170,9 +183,7 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
 
 impl<const CHUNK: usize, const GROUP: usize> From<&[u8]> for Chunks<CHUNK, GROUP> {
     fn from(bytes: &[u8]) -> Self {
-        let chunks: Group = bytes.chunks(CHUNK).map(|chunk| Arc::new(chunk.to_vec())).collect();
-        let groups = chunks.chunks(GROUP).map(|group| Arc::new(group.to_vec())).collect();
-        Chunks { len: bytes.len(), groups }
+        Self::take(&mut StreamReader::new(bytes), bytes.len(), "bytes").expect("all are there")
     }
 }
 
@@ -228,6 +239,21 @@ impl<'a> Content<'a> {
     /// Copies bytes from `at` on, as far as there are any; returns their number.
     pub fn read(self, at: usize, to: &mut [u8]) -> usize {
         copy_pieces(self.pieces(at), to)
+    }
+
+    /// True if the bytes are UTF-8.
+    pub fn is_utf8(self) -> bool {
+        // A chunk may end inside a character, whose beginning then waits here.
+        let mut unchecked = Vec::new();
+        for piece in self.pieces(0).flat_map(|piece| piece.chunks(CHUNK_LEN)) {
+            unchecked.extend_from_slice(piece);
+            match str::from_utf8(&unchecked) {
+                Ok(_) => unchecked.clear(),
+                Err(error) if error.error_len().is_some() => return false,
+                Err(error) => _ = unchecked.drain(..error.valid_up_to()),
+            }
+        }
+        unchecked.is_empty()
     }
 
     /// Appends the bytes behind their number, u32: the form of

@@ -14,11 +14,11 @@
 use bytes::BufMut;
 
 use super::deadlines::Deadlines;
-use super::page::{Entries, Page, PageRef};
+use super::page::{Entries, Entry, Page, PageRef};
 use super::pages::Pages;
-use super::tree::{Order, Tree};
+use super::tree::{Order, Tree, TreeBuilder};
 use super::{Collection, CollectionRef, Kind, Score, digest, list, names, stream};
-use crate::codec::{Malformed, Reader};
+use crate::codec::{Malformed, Reader, StreamReader};
 
 /// The length of what stands before the entries of a flat form.
 const FLAT_HEAD_LEN: usize = 8 + 4;
@@ -101,22 +101,23 @@ impl Collection {
 
     /// Reads the byte form, which must fill `bytes`.
     pub fn decode(kind: Kind, bytes: &[u8]) -> Result<Collection, Malformed> {
-        if Collection::has_deadlines_in(kind, bytes) {
-            return Collection::decode_with_deadlines(bytes, false);
-        }
-        let mut reader = Reader::new(bytes);
-        let is_large = reader.bool("size class of a collection")?;
-        Collection::decode_entries(kind, reader.rest(), is_large)
+        Collection::read(kind, &mut StreamReader::new(bytes))
     }
 
-    /// The same for RESTORE: a large collection whose entries fit into a small one becomes small.
+    /// Reads the byte form, which must fill `input`.
+    pub fn read(kind: Kind, input: &mut StreamReader<'_>) -> Result<Collection, Malformed> {
+        Collection::read_by(kind, input, Collection::read_entries)
+    }
+
+    /// Reads the byte form for RESTORE: a large collection whose entries fit into a small one
+    /// becomes small.
     pub fn decode_anew(kind: Kind, bytes: &[u8]) -> Result<Collection, Malformed> {
-        if Collection::has_deadlines_in(kind, bytes) {
-            return Collection::decode_with_deadlines(bytes, true);
-        }
-        let entries = bytes.get(1..).unwrap_or_default();
-        Collection::decode_entries(kind, entries, false)
-            .or_else(|_| Collection::decode(kind, bytes))
+        Collection::read_by(kind, &mut StreamReader::new(bytes), |kind, input, size_class| {
+            let entries = input.take_rest();
+            Collection::decode_entries(kind, entries, false).or_else(|_| {
+                Collection::read_entries(kind, &mut StreamReader::new(entries), size_class)
+            })
+        })
     }
 
     /// True if a byte form says that it is of a hash with deadlines.
@@ -124,18 +125,20 @@ impl Collection {
         kind == Kind::Hash && bytes.first().is_some_and(|first| first & !1 == DEADLINES)
     }
 
-    fn decode_with_deadlines(bytes: &[u8], is_anew: bool) -> Result<Collection, Malformed> {
-        let mut reader = Reader::new(bytes);
-        let is_large = reader.u8("size class of a collection")? & 1 > 0;
-        let len = usize::try_from(reader.u64("deadlines")?).unwrap_or(usize::MAX);
-        let decode = if is_anew { Collection::decode_anew } else { Collection::decode };
-        let set = decode(Kind::SortedSet, reader.take(len, "deadlines")?)?;
-        let entries = |is_large| Collection::decode_entries(Kind::Hash, reader.rest(), is_large);
-        let hash = match is_anew {
-            true => entries(false).or_else(|_| entries(is_large)),
-            false => entries(is_large),
-        };
-        hash?.with_deadlines(set)
+    fn read_by(
+        kind: Kind,
+        input: &mut StreamReader<'_>,
+        read_entries: fn(Kind, &mut StreamReader<'_>, u8) -> Result<Collection, Malformed>,
+    ) -> Result<Collection, Malformed> {
+        let first = input.u8("size class of a collection")?;
+        if !Collection::has_deadlines_in(kind, &[first]) {
+            return read_entries(kind, input, first);
+        }
+        let len = usize::try_from(input.u64("deadlines")?).unwrap_or(usize::MAX);
+        let set = input.within(len, "deadlines", |input| {
+            Collection::read_by(Kind::SortedSet, input, read_entries)
+        })?;
+        read_entries(kind, input, first & !DEADLINES)?.with_deadlines(set)
     }
 
     pub(super) fn decode_entries(
@@ -143,23 +146,33 @@ impl Collection {
         bytes: &[u8],
         is_large: bool,
     ) -> Result<Collection, Malformed> {
-        let width = kind.width();
-        let page = PageRef { bytes, count: Entries::check(bytes, width)? };
+        Collection::read_entries(kind, &mut StreamReader::new(bytes), is_large.into())
+    }
+
+    fn read_entries(
+        kind: Kind,
+        input: &mut StreamReader<'_>,
+        size_class: u8,
+    ) -> Result<Collection, Malformed> {
+        let is_large = Reader::new(&[size_class]).bool("size class of a collection")?;
         let malformed = || Malformed("order of a collection");
-        let entries = || page.entries(width);
         let has_scores = kind == Kind::SortedSet;
-        if has_scores && !entries().all(|entry| Score::is_packed(entry.second)) {
-            return Err(Malformed("score"));
-        }
         let order = match (kind, is_large) {
             (Kind::Hash | Kind::Set, true) => Order::Hash,
             _ => kind.first_order(),
         };
-        let is_sound = page.count > 0
+        let is_long = match kind {
+            Kind::List => input.peek(list::PAGE_LEN_MAX + 1).len() > list::PAGE_LEN_MAX,
+            _ => is_large || kind == Kind::Stream,
+        };
+        let (tree, len) =
+            if is_long { read_tree(kind, order, input)? } else { read_page(kind, input)? };
+        let entries = || Pages::Tree(&tree).from(0);
+        let is_sound = tree.count() > 0
             && match kind {
                 Kind::List => !is_large,
                 Kind::Stream => !is_large && stream::are_sound(entries()),
-                _ => is_large || names::is_small(page, kind),
+                _ => true,
             }
             && (order == Order::Place
                 || names::are_ascending(entries(), |entry| (order.mark(entry), entry.first)));
@@ -170,21 +183,8 @@ impl Collection {
             Kind::List => list::digest_of(entries()),
             _ => entries().map(digest).fold(0, u64::wrapping_add),
         };
-        let is_long = match kind {
-            Kind::List => bytes.len() > list::PAGE_LEN_MAX,
-            _ => is_large || kind == Kind::Stream,
-        };
-        let mut collection = Collection {
-            kind,
-            digest,
-            len: bytes.len(),
-            entries: match is_long {
-                true => Tree::build(&mut entries(), width, order),
-                false => Tree::of_page(Page::copy_of(page), width, order),
-            },
-            members: None,
-            deadlines: None,
-        };
+        let mut collection =
+            Collection { kind, digest, len, entries: tree, members: None, deadlines: None };
         if has_scores && is_large {
             collection.index();
             // A member has one score.
@@ -195,4 +195,45 @@ impl Collection {
         }
         Ok(collection)
     }
+}
+
+/// Reads the packed entries of a small collection. Returns their length too.
+fn read_page(kind: Kind, input: &mut StreamReader<'_>) -> Result<(Tree, usize), Malformed> {
+    let (bytes, width) = (input.take_rest(), kind.width());
+    let page = PageRef { bytes, count: Entries::check(bytes, width)? };
+    if kind != Kind::List && !names::is_small(page, kind) {
+        return Err(Malformed("order of a collection"));
+    }
+    page.entries(width).try_for_each(|entry| check_score(kind, entry))?;
+    Ok((Tree::of_page(Page::copy_of(page), width, kind.first_order()), bytes.len()))
+}
+
+/// Reads packed entries into a tree as they arrive. Returns their length too.
+fn read_tree(
+    kind: Kind,
+    order: Order,
+    input: &mut StreamReader<'_>,
+) -> Result<(Tree, usize), Malformed> {
+    let (mut tree, mut len) = (TreeBuilder::new(kind.width(), order), 0);
+    // The length of the beginning of an entry whose end has not arrived.
+    let mut cut_len = 0;
+    loop {
+        let arrived = input.peek(cut_len + 1);
+        if arrived.len() == cut_len {
+            return input.finish("entry of a collection").map(|()| (tree.finish(), len));
+        }
+        let mut whole_len = 0;
+        for entry in Entries::new(arrived, kind.width()) {
+            check_score(kind, entry)?;
+            tree.push(entry);
+            whole_len += entry.packed_len(kind.width());
+        }
+        cut_len = arrived.len() - whole_len;
+        len += input.take(whole_len, "entries")?.len();
+    }
+}
+
+fn check_score(kind: Kind, entry: Entry<'_>) -> Result<(), Malformed> {
+    let is_sound = kind != Kind::SortedSet || Score::is_packed(entry.second);
+    if is_sound { Ok(()) } else { Err(Malformed("score")) }
 }

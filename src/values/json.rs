@@ -5,6 +5,7 @@
 //! | `limits` | the limits of documents, and the budget of work of one command |
 //! | `number`, `flat` | numbers; the encoding of a value |
 //! | `node` | values in memory: flat bytes, or trees and chunks above 4 KiB |
+//! | `read` | from a stream of the encoding to a value |
 //! | `parse`, `print` | from text to the encoding; from a value to text |
 //! | `path` | both kinds of paths, and their matches |
 //! | `plan`, `merge`, `apply` | the changes of one command; those of a merge patch; their effect |
@@ -22,6 +23,7 @@ mod parse;
 mod path;
 mod plan;
 mod print;
+mod read;
 #[cfg(test)]
 mod tests;
 
@@ -32,12 +34,12 @@ pub use number::Number;
 pub use parse::{ParseError, parse, parse_each};
 pub use path::{Match, Path, PathError, Search, from_start};
 pub use plan::{Change, Changes, Encoded, Plan};
-pub use print::{Format, Printer};
+pub use print::{Format, Printer, print_string};
 
 use std::borrow::Cow;
 
 use super::{CommandWords, ValueType};
-use crate::codec::Malformed;
+use crate::codec::{Malformed, StreamReader};
 use node::Node;
 
 /// A document.
@@ -105,8 +107,9 @@ impl ValueType for Json {
         self.root().encode(put);
     }
 
-    fn decode(bytes: &[u8]) -> Result<Json, Malformed> {
-        Flat::check(bytes).map(Json::of)
+    fn read(input: &mut StreamReader<'_>) -> Result<Json, Malformed> {
+        let root = read::read_root(input)?;
+        Ok(Json { digest: root.as_ref().digest(), root })
     }
 
     fn digest(&self) -> u64 {

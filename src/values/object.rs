@@ -5,7 +5,7 @@ use super::{
     Collection, CollectionRef, CommandWords, Kind, Object, ObjectRef, ObjectType, ValueType,
     each_object, each_type,
 };
-use crate::codec::{ByteForm, Malformed, Reader};
+use crate::codec::{ByteForm, Malformed, Reader, StreamReader};
 
 /// A [`ValueType`] that stands in the list of all types, which implements this trait.
 pub trait Listed: ValueType {
@@ -66,9 +66,14 @@ impl ObjectType {
 
     /// Reads an encoding that fills `bytes`.
     pub fn decode(self, bytes: &[u8]) -> Result<Object, Malformed> {
+        self.read(&mut StreamReader::new(bytes))
+    }
+
+    /// Reads an encoding that fills `input`, and builds the object as its bytes arrive.
+    pub fn read(self, input: &mut StreamReader<'_>) -> Result<Object, Malformed> {
         each_type!(self,
-            kind => Collection::decode(kind, bytes).map(Object::Collection),
-            T => T::decode(bytes).map(T::into_object)
+            kind => Collection::read(kind, input).map(Object::Collection),
+            T => T::read(input).map(T::into_object)
         )
     }
 

@@ -29,7 +29,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub use distribution::Distribution;
 
 use super::{Chunks, CommandWords, Score, ValueType, steps};
-use crate::codec::{ByteForm, Malformed, Reader, put_count};
+use crate::codec::{ByteForm, Malformed, Reader, StreamReader, put_count};
 use centroids::{Centroid, centroids_max, compress};
 
 /// The highest compression. A merge then sorts 60,010 nodes, in a few milliseconds.
@@ -267,7 +267,9 @@ impl ValueType for TDigest {
         self.0.buffer.pieces(0).for_each(put);
     }
 
-    fn decode(bytes: &[u8]) -> Result<TDigest, Malformed> {
+    fn read(input: &mut StreamReader<'_>) -> Result<TDigest, Malformed> {
+        // The highest compression keeps the encoding below a megabyte.
+        let bytes = input.take_rest();
         let (mut reader, malformed) = (Reader::new(bytes), Malformed("t-digest"));
         let (compression, compressions) = <(u32, u64)>::take(&mut reader)?;
         TDigest::new(compression).map_err(|_| malformed)?;

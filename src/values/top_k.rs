@@ -32,7 +32,7 @@ use super::sketch::{
     replay_chunk, table_memory,
 };
 use super::{CommandWords, ValueType};
-use crate::codec::{Malformed, Reader};
+use crate::codec::{Malformed, StreamReader};
 
 /// The levels of the largest heap: the most slots that one item changes.
 pub const HEAP_LEVELS_MAX: usize = K_MAX.ilog2() as usize + 1;
@@ -113,7 +113,7 @@ impl Loadable for TopK {
         let first = usize::try_from(first).ok().filter(|first| *first < self.k());
         // A clone takes the slots, because an error must change nothing.
         let mut heap = self.heap.clone();
-        heap.load(first.ok_or(BadChunk::Outside)?, CHUNK_SLOTS, chunk)
+        heap.load(first.ok_or(BadChunk::Outside)?, CHUNK_SLOTS, &mut StreamReader::new(chunk))
             .map_err(|_| BadChunk::Malformed)?;
         self.heap = heap;
         Ok(())
@@ -141,12 +141,11 @@ impl ValueType for TopK {
             .for_each(|first| put(&self.heap.encode(first, CHUNK_SLOTS)));
     }
 
-    fn decode(bytes: &[u8]) -> Result<TopK, Malformed> {
-        let mut reader = Reader::new(bytes);
-        let keeper = Keeper::take(&mut reader)?;
+    fn read(input: &mut StreamReader<'_>) -> Result<TopK, Malformed> {
+        let keeper = Keeper::take(input)?;
         let k = keeper.layout.options().k as usize;
         let mut heap = Box::new(Heap::new(k));
-        heap.load(0, k, reader.rest())?;
+        heap.load(0, k, input)?;
         Ok(TopK { keeper, heap })
     }
 

@@ -27,6 +27,7 @@ use super::score::Score;
 use super::steps;
 use super::touch::{LINE, touch};
 
+pub use build::{HashSorter, TreeBuilder};
 pub use single::Single;
 
 /// A longer page is split.

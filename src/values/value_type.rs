@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Debug;
 
-use crate::codec::Malformed;
+use crate::codec::{Malformed, StreamReader};
 
 /// A command of Redis, word by word.
 pub type CommandWords<'a> = Vec<Cow<'a, [u8]>>;
@@ -33,11 +33,17 @@ pub trait ValueType: Clone + Debug + Eq {
     /// The length of its encoding.
     fn encoded_len(&self) -> usize;
 
-    /// Calls `put` with its encoding, in pieces of any length.
+    /// Calls `put` with its encoding, in pieces of any length. It must not copy a large value.
     fn encode(&self, put: &mut dyn FnMut(&[u8]));
 
-    /// Reads an encoding that fills `bytes`. With RESTORE they come from a client.
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed>;
+    /// Reads an encoding that fills `input`. With RESTORE it comes from a client. A large value
+    /// must be built as its bytes arrive, because the memory may not hold it twice.
+    fn read(input: &mut StreamReader<'_>) -> Result<Self, Malformed>;
+
+    /// Reads an encoding that fills `bytes`.
+    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        Self::read(&mut StreamReader::new(bytes))
+    }
 
     /// A hash of all that it holds.
     fn digest(&self) -> u64;

@@ -20,6 +20,7 @@ mod footprint;
 mod language;
 #[path = "../protocol/scripted.rs"]
 mod scripted;
+mod streaming;
 
 use std::collections::BTreeSet;
 

@@ -14,9 +14,9 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 
-use crate::codec::{ByteForm, Malformed, Reader};
+use crate::codec::{ByteForm, Malformed, Reader, StreamReader, pieces};
 use crate::store::Store;
 use crate::store::digest::digest_at;
 use crate::store::map::Map;
@@ -29,6 +29,9 @@ const PIECE_LEN: usize = 256 << 10;
 
 /// The most records of a slot that are weighed at a time. Other clients wait meanwhile.
 const MEASURED_MAX: usize = 10_000;
+
+/// The bytes of the length before each record.
+pub(super) const LENGTH_LEN: usize = size_of::<u64>();
 
 /// Stands in the length of a patch.
 pub(super) const PATCH: u64 = 1 << 63;
@@ -114,15 +117,13 @@ fn weight(record: &Record) -> u64 {
     (record.key().len() + record.value_weight()) as u64 + Record::OVERHEAD_BYTES
 }
 
-/// Appends a record to a stream. False if it is too long for its byte form.
-#[must_use]
-pub(super) fn put_record(record: &Record, stream: &mut Vec<u8>) -> bool {
-    let fits = u32::try_from(record.encoded_len()).is_ok();
-    if fits {
-        stream.put_u64_le(record.encoded_len() as u64);
-        record.encode(stream);
-    }
-    fits
+/// Calls `put` with the bytes of a record in a stream. Its byte form must be shorter than 4 GiB.
+pub(super) fn encode_record(record: &Record, put: &mut dyn FnMut(&[u8])) {
+    let mut head = Vec::with_capacity(LENGTH_LEN + Record::ENCODED_LEN_MIN + record.key().len());
+    (record.encoded_len() as u64).put(&mut head);
+    record.encode_head(&mut head);
+    put(&head);
+    record.stream_value(put);
 }
 
 /// The part of a stream that has come to the destination. It is no part of the keyspace.
@@ -152,20 +153,34 @@ impl Arrived {
         if self.rest_len < self.needed {
             return Ok(());
         }
-        let joined = self.rest.concat();
-        let mut unread = &joined[..];
+        // Each piece is freed once it is read, so a long value is not held twice.
+        let mut pieces = std::mem::take(&mut self.rest).into_iter();
+        let next_piece = |buffer: &mut Vec<u8>| {
+            Ok::<_, Malformed>(
+                pieces.next().inspect(|piece| buffer.extend_from_slice(piece)).is_some(),
+            )
+        };
+        StreamReader::over(next_piece, |input| self.take_records(input, version))?
+    }
+
+    /// Takes the complete records of the `rest_len` bytes in `input`, and keeps the other bytes.
+    fn take_records(
+        &mut self,
+        input: &mut StreamReader<'_>,
+        version: Option<Version>,
+    ) -> Result<(), Malformed> {
         self.needed = loop {
-            let Some((len, rest)) = unread.split_first_chunk() else { break 0 };
-            let head = u64::from_le_bytes(*len);
-            let len = u32::try_from(head & !PATCH).map_err(|_| Malformed("record"))?;
-            let Some((record, rest)) = rest.split_at_checked(len as usize) else {
-                break size_of::<u64>() + len as usize;
-            };
-            let mut reader = Reader::new(record);
+            let Some(head) = input.peek(LENGTH_LEN).first_chunk() else { break 0 };
+            let head = u64::from_le_bytes(*head);
+            let len = u32::try_from(head & !PATCH).map_err(|_| Malformed("record"))? as usize;
+            if self.rest_len < LENGTH_LEN + len {
+                break LENGTH_LEN + len;
+            }
+            input.take(LENGTH_LEN, "record")?;
             let record = if head & PATCH == 0 {
-                Record::decode(&mut reader)?
+                input.within(len, "record", Record::read)?
             } else {
-                self.patched(&mut reader)?
+                self.patched(&mut Reader::new(input.take(len, "patch")?))?
             };
             if record.has_value() || record.version() != Version::default() {
                 let version = version.unwrap_or(record.version());
@@ -173,9 +188,9 @@ impl Arrived {
             } else {
                 self.remove(record.key());
             }
-            unread = rest;
+            self.rest_len -= LENGTH_LEN + len;
         };
-        (self.rest, self.rest_len) = (vec![Bytes::copy_from_slice(unread)], unread.len());
+        self.rest = vec![Bytes::copy_from_slice(input.take_rest())];
         Ok(())
     }
 
@@ -212,31 +227,17 @@ impl Arrived {
         self.copy_bytes + self.rest_len as u64
     }
 
-    /// A stream that brings the same state. Equal states have equal pieces.
-    pub fn pieces(&self) -> impl Iterator<Item = Vec<u8>> {
+    /// Calls `put` with a stream that brings the same state. Equal states have equal pieces.
+    pub fn write_pieces<E>(&self, mut put: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let (nothing, time) = (SlotCopy::default(), UnixTime::default());
         let mut records = self.copy.changes_since(&nothing, time);
         records.extend(self.copy.tombstones_since(&nothing, time));
-        let (mut records, mut rest) = (records.into_iter(), Some(&self.rest));
-        let (mut stream, mut at) = (Vec::new(), 0);
-        std::iter::from_fn(move || {
-            if stream.len() - at < PIECE_LEN {
-                stream.drain(..std::mem::take(&mut at));
-            }
-            while stream.len() < PIECE_LEN {
-                match records.next() {
-                    // It has come in this form.
-                    Some(record) => _ = put_record(&record, &mut stream),
-                    None => {
-                        rest.take().into_iter().flatten().for_each(|it| stream.put_slice(it));
-                        break;
-                    }
-                }
-            }
-            let piece = stream[at..stream.len().min(at + PIECE_LEN)].to_vec();
-            at += piece.len();
-            (!piece.is_empty()).then_some(piece)
-        })
+        let encode = |put: &mut dyn FnMut(&[u8])| {
+            records.iter().for_each(|record| encode_record(record, put));
+            self.rest.iter().for_each(|piece| put(piece));
+        };
+        let last = pieces::in_parts(encode, PIECE_LEN, &mut put)?;
+        if last.is_empty() { Ok(()) } else { put(&last) }
     }
 }
 

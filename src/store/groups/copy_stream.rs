@@ -1,14 +1,21 @@
 //! The source's side of a copy: the bytes that bring the destination up to a [`SlotCopy`].
 //!
 //! A collection that is longer than a chunk travels as its first entry and patches. So neither side
-//! works on all of it at once, and a later pass brings only the entries that have changed.
+//! works on all of it at once, and a later pass brings only the entries that have changed. Any
+//! other long value travels whole, and is encoded one window at a time.
 
 use bytes::{BufMut, Bytes};
 
-use super::copy::{PATCH, SlotCopy, put_record};
-use crate::codec::{ByteForm, put_bytes};
+use super::copy::{LENGTH_LEN, PATCH, SlotCopy, encode_record};
+use crate::codec::{ByteForm, pieces, put_bytes};
 use crate::types::{Level, Record, UnixTime, Version};
 use crate::values::Diff;
+
+/// The least length of a window.
+const WINDOW_LEN_MIN: usize = 4 << 20;
+
+/// The most windows of a record. Each costs a walk over the pieces of its value.
+const WINDOWS_MAX: usize = 16;
 
 /// Records on their way into chunks.
 #[derive(Debug, Default)]
@@ -20,6 +27,8 @@ pub struct CopyStream {
     records: std::vec::IntoIter<(Record, Option<Record>)>,
     /// The record whose patches are under way.
     patched: Option<(Record, Diff)>,
+    /// The record whose windows are under way, and the offset of the next one.
+    windowed: Option<(Record, usize)>,
     may_patch: bool,
     patch_bytes: usize,
     encoded: Bytes,
@@ -57,7 +66,8 @@ impl CopyStream {
 
     /// True once all bytes of the pass were taken.
     pub fn has_ended(&self) -> bool {
-        self.encoded.is_empty() && self.patched.is_none() && self.records.len() == 0
+        let is_between_records = self.patched.is_none() && self.windowed.is_none();
+        self.encoded.is_empty() && is_between_records && self.records.len() == 0
     }
 
     /// The bytes of the patches of this pass.
@@ -70,10 +80,14 @@ impl CopyStream {
         if self.encoded.is_empty() {
             let mut encoded = Vec::new();
             while encoded.len() < len_max {
-                if let Some(patched) = self.patched.take() {
+                if let Some((record, offset)) = self.windowed.take() {
+                    self.put_window(record, offset, &mut encoded);
+                } else if let Some(patched) = self.patched.take() {
                     self.put_patch(patched, &mut encoded, len_max);
                 } else if let Some((record, base)) = self.records.next() {
-                    self.begin(record, base.as_ref(), &mut encoded, len_max).then_some(())?;
+                    // A snapshot of the destination needs the byte form even after patches.
+                    u32::try_from(record.encoded_len()).ok()?;
+                    self.begin(record, base.as_ref(), &mut encoded, len_max);
                 } else {
                     break;
                 }
@@ -86,29 +100,29 @@ impl CopyStream {
         Some(self.encoded.split_to(len))
     }
 
-    /// Appends a record, or begins its patches. False if it is too long for its byte form, which a
-    /// snapshot of the destination needs also for a record that has come in patches.
-    fn begin(
-        &mut self,
-        record: Record,
-        base: Option<&Record>,
-        out: &mut Vec<u8>,
-        len_max: usize,
-    ) -> bool {
-        let is_long = (len_max..=u32::MAX as usize).contains(&record.encoded_len());
+    /// Appends the first window of a record, or begins its patches.
+    fn begin(&mut self, record: Record, base: Option<&Record>, out: &mut Vec<u8>, len_max: usize) {
+        let is_long = record.encoded_len() >= len_max;
         let Some(new) = record.collection().filter(|_| self.may_patch && is_long) else {
-            return put_record(&record, out);
+            return self.put_window(record, 0, out);
         };
         if let Some(diff) = base.and_then(|base| Diff::between(base.collection()?, new)) {
             self.patched = Some((record, diff));
-            return true;
+            return;
         }
         let Some((seed, diff)) = Diff::from_first_entry(new) else {
-            return put_record(&record, out);
+            return self.put_window(record, 0, out);
         };
         let seed = Record::of_collection(Version::default(), record.key(), seed, None);
         self.patched = Some((record, diff));
-        put_record(&seed, out)
+        self.put_window(seed, 0, out);
+    }
+
+    fn put_window(&mut self, record: Record, offset: usize, out: &mut Vec<u8>) {
+        let len = LENGTH_LEN + record.encoded_len();
+        let end = len.min(offset + len.div_ceil(WINDOWS_MAX).max(WINDOW_LEN_MIN));
+        pieces::put_range(|put| encode_record(&record, put), offset..end, out);
+        self.windowed = (end < len).then_some((record, end));
     }
 
     fn put_patch(&mut self, patched: (Record, Diff), out: &mut Vec<u8>, len_max: usize) {
@@ -180,7 +194,7 @@ mod tests {
             // The destination restarts from a snapshot.
             if number.is_power_of_two() {
                 let mut restored = Arrived::default();
-                arrived.pieces().for_each(|piece| restored.take(&piece, None).unwrap());
+                arrived.write_pieces(|piece| restored.take(piece, None)).unwrap();
                 assert_eq!(restored.memory(), arrived.memory());
                 *arrived = restored;
             }

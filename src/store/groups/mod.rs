@@ -143,9 +143,9 @@ impl GroupsSnapshot {
         Ok(GroupsSnapshot { layout, arrivals, requests, arrived, restored_empty, locks })
     }
 
-    /// The copy, in pieces for [`GroupsSnapshot::take_piece`].
-    pub fn pieces(&self) -> impl Iterator<Item = Vec<u8>> {
-        self.arrived.pieces()
+    /// Calls `put` with the copy, in pieces for [`GroupsSnapshot::take_piece`].
+    pub fn write_pieces<E>(&self, put: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        self.arrived.write_pieces(put)
     }
 
     pub fn take_piece(&mut self, piece: &[u8]) -> Result<(), Malformed> {

@@ -83,8 +83,7 @@ impl<'a> BackupFile<'a> {
             let input = Cursor::new(head).chain(input);
             return Ok(BackupFile { input, manifest: None, origin: None, start: 0 });
         };
-        let end = head.len() as u64;
-        let mut source = SectionReader { input: &mut *input, start: 0, end, content: Vec::new() };
+        let mut source = SectionReader::new(&mut *input, head.len() as u64);
         if source.section()? != MANIFEST {
             return Err(source.corrupt("the manifest does not come first"));
         }
@@ -171,8 +170,7 @@ impl<'a> BackupFile<'a> {
             snapshots.push(snapshot);
             start += entry.len;
         }
-        SectionReader { input: &mut self.input, start, end: start, content: Vec::new() }
-            .finish()?;
+        SectionReader::new(&mut self.input, start).finish()?;
         Ok(snapshots)
     }
 }

@@ -57,8 +57,9 @@
 //! difference from the written state in the digest.
 //!
 //! # Memory
-//! A reader trusts no length: its buffer grows only as bytes arrive. Reading and writing need one
-//! buffer as long as the longest record, besides the state itself.
+//! A reader trusts no length: its buffer grows only as bytes arrive. Values are streamed, so
+//! besides the state itself a writer needs one section. A reader also buffers one element of a
+//! collection, or one string of up to 16 MiB.
 //!
 //! Left out: compression.
 
@@ -83,7 +84,7 @@ use super::requests::AppliedRequests;
 use super::scripts::Scripts;
 use super::slot::Maps;
 use super::totals::Totals;
-use crate::codec::{ByteForm, Malformed, Reader};
+use crate::codec::{ByteForm, Malformed, Reader, StreamReader};
 use crate::types::groups::{Layout, SlotSet};
 use crate::types::{Founding, Index, Level, Members, Record, SnapshotMeta, Source, UnixTime};
 
@@ -267,8 +268,7 @@ impl Snapshot {
         self.totals.stats
     }
 
-    /// Writes the byte form, in pieces of at least a section, and returns its length in bytes. Does
-    /// not flush.
+    /// Writes the byte form in large pieces, and returns its length in bytes. Does not flush.
     pub fn write(self, out: &mut dyn Write) -> io::Result<u64> {
         let Snapshot { meta, founding, members, requests, slots, totals, unread, .. } = self;
         let mut sink = SectionWriter { out, offset: 0 };
@@ -289,7 +289,7 @@ impl Snapshot {
         // in place again.
         for slot in slots.into_values().flatten().filter(|slot| !slot.is_empty()) {
             for record in records::by_key(&slot) {
-                records::put(record, &mut content, &mut |full| sink.section(RECORDS, full))?;
+                records::put(record, &mut content, &mut sink)?;
             }
         }
         if !content.is_empty() {
@@ -303,7 +303,7 @@ impl Snapshot {
         if let Some(groups) = self.groups {
             groups.encode(&mut content);
             sink.section(GROUPS, &mut content)?;
-            groups.pieces().try_for_each(|mut piece| sink.section(COPY, &mut piece))?;
+            groups.write_pieces(|piece| sink.streamed_section(COPY, |put| put(piece)))?;
             if !groups.locks.is_unused() {
                 groups.locks.put(&mut content);
                 sink.section(LOCKS, &mut content)?;
@@ -328,8 +328,8 @@ impl Snapshot {
         Snapshot::read_into(SlotsBuilder::default(), input)
     }
 
-    /// Verifies the byte form as [`Snapshot::read`] does, but keeps no record: the memory of one
-    /// section is enough.
+    /// Verifies the byte form as [`Snapshot::read`] does, but keeps no record: the memory of two
+    /// values is enough.
     pub fn verify(input: &mut dyn Read) -> Result<Summary, SnapshotError> {
         Snapshot::visit(input, &mut |_| true)
     }
@@ -364,7 +364,7 @@ impl Snapshot {
         mut builder: SlotsBuilder<'_>,
         input: &mut dyn Read,
     ) -> Result<Snapshot, SnapshotError> {
-        let mut source = SectionReader { input, start: 0, end: 0, content: Vec::new() };
+        let mut source = SectionReader::new(input, 0);
         let (meta, founding) = source.head()?;
         if source.section()? != REQUESTS {
             return Err(source.corrupt("the requests do not come first"));
@@ -380,10 +380,9 @@ impl Snapshot {
             section = source.section()?;
         }
         source.metadata(&mut section, &mut metadata, Level::SCRIPTS..)?;
-        while section == RECORDS {
-            source.sound(decode_whole(&source.content, |reader| builder.push_all(reader)))?;
-            section = source.section()?;
-        }
+        let records = |buffer: &mut Vec<u8>| source.next_records(&mut section, buffer);
+        let pushed = StreamReader::over(records, |input| builder.push_all(input))?;
+        source.sound(pushed)?;
         let (slots, mut totals, mut parts) = builder.finish();
         if section == DATABASES {
             source.sound(decode_whole(&source.content, |reader| parts.decode(reader)))?;

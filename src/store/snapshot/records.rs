@@ -5,8 +5,9 @@ use std::io;
 
 use bytes::BufMut;
 
-use super::SECTION_LEN;
-use crate::codec::{Malformed, Reader, put_bytes};
+use super::section::SectionWriter;
+use super::{RECORDS, SECTION_LEN};
+use crate::codec::{Malformed, Reader, StreamReader, pieces, put_bytes};
 use crate::store::Stats;
 use crate::store::apply::empty_maps;
 use crate::store::ledger;
@@ -44,40 +45,38 @@ const PART_LEN: usize = SECTION_LEN / 2;
 /// Stands in the kind of a record that goes on in the next one.
 const MORE: u8 = 1 << 7;
 
-/// Appends a record to the content of a section, which `close` writes and empties when it is full.
+/// Appends a record to the content of a section, and writes the section when it is full.
 pub(super) fn put(
     record: &Record,
     content: &mut Vec<u8>,
-    close: &mut dyn FnMut(&mut Vec<u8>) -> io::Result<()>,
+    sink: &mut SectionWriter<'_>,
 ) -> io::Result<()> {
     let len = record.encoded_len();
     if !content.is_empty() && content.len() + len > SECTION_LEN {
-        close(content)?;
+        sink.section(RECORDS, content)?;
     }
-    let Some(object) = record.object().filter(|_| len > SECTION_LEN) else {
+    if len <= SECTION_LEN {
         put_head(record, 0, content);
         record.encode_value(content);
         return Ok(());
+    }
+    let Some(object) = record.object() else {
+        // The format gives a long string one section of its own.
+        let mut head = Vec::new();
+        put_head(record, 0, &mut head);
+        return sink.streamed_section(RECORDS, |put| {
+            put(&head);
+            record.stream_value(put);
+        });
     };
-    // In parts: an object may be longer than any buffer. All are equally long, wherever its
-    // pages end.
-    let (mut part, mut written) = (Vec::with_capacity(PART_LEN), Ok(()));
-    object.encode(&mut |mut piece| {
-        while !piece.is_empty() && written.is_ok() {
-            if part.len() == PART_LEN {
-                put_head(record, MORE, content);
-                put_bytes(content, &part);
-                part.clear();
-                written = close(content);
-            }
-            let (fitting, rest) = piece.split_at(piece.len().min(PART_LEN - part.len()));
-            part.extend_from_slice(fitting);
-            piece = rest;
-        }
-    });
-    written?;
+    let put_part = |part: &[u8]| {
+        put_head(record, MORE, content);
+        put_bytes(content, part);
+        sink.section(RECORDS, content)
+    };
+    let last = pieces::in_parts(|put| object.encode(put), PART_LEN, put_part)?;
     put_head(record, 0, content);
-    put_bytes(content, &part);
+    put_bytes(content, &last);
     record.deadline().into_iter().for_each(|deadline| content.put_u64_le(deadline.0));
     Ok(())
 }
@@ -88,34 +87,34 @@ fn put_head(record: &Record, more: u8, out: &mut Vec<u8>) {
     out.put_u64_le(record.version().0);
 }
 
-/// The parts of an object that have come.
-#[derive(Default)]
-struct Parts {
-    /// Key, kind and version, which all parts repeat.
-    head: Option<(Vec<u8>, u8, Version)>,
-    value: Vec<u8>,
-}
-
-impl Parts {
-    /// Reads the next record, or `None` if more parts of it follow.
-    fn decode(&mut self, reader: &mut Reader<'_>) -> Result<Option<Record>, Malformed> {
-        let key = reader.bytes("key")?;
-        let kind = reader.u8("kind of a record")?;
-        let (code, version) = (kind & !MORE, Version(reader.u64("version")?));
-        if self.head.is_none() && kind & MORE == 0 {
-            return Record::decode_value(version, key, code, reader).map(Some);
-        }
-        let head = self.head.get_or_insert_with(|| (key.to_vec(), code, version));
-        if (&head.0[..], head.1, head.2) != (key, code, version) {
-            return Err(Malformed("part of a record"));
-        }
-        self.value.extend_from_slice(reader.bytes("value")?);
-        if kind & MORE > 0 {
-            return Ok(None);
-        }
-        let Parts { value, .. } = std::mem::take(self);
-        Record::of_code(version, key, code, &value, reader).map(Some)
+/// Reads the next record with all its parts. `key` is a buffer.
+fn read(input: &mut StreamReader<'_>, key: &mut Vec<u8>) -> Result<Record, Malformed> {
+    input.bytes("key")?.clone_into(key);
+    let kind = input.u8("kind of a record")?;
+    let (code, version) = (kind & !MORE, Version(input.u64("version")?));
+    if kind & MORE == 0 {
+        return Record::read_value(version, key, code, input);
     }
+    let malformed = Malformed("part of a record");
+    let object_type = Record::object_type_of(code)?.ok_or(malformed)?;
+    // The kind of the part whose value comes next.
+    let mut next_kind = Some(kind);
+    let next_part = |buffer: &mut Vec<u8>| {
+        let Some(kind) = next_kind.take() else { return Ok(false) };
+        buffer.extend_from_slice(input.bytes("value")?);
+        if kind & MORE > 0 {
+            // All parts repeat key, code and version.
+            let is_same_record = input.bytes("key")? == &key[..]
+                && *next_kind.insert(input.u8("kind of a record")?) & !MORE == code
+                && input.u64("version")? == version.0;
+            if !is_same_record {
+                return Err(malformed);
+            }
+        }
+        Ok(true)
+    };
+    let object = StreamReader::over(next_part, |value| object_type.read(value))??;
+    Ok(Record::of_object(version, key, object, Record::read_deadline(code, input)?))
 }
 
 impl Totals {
@@ -184,7 +183,6 @@ pub(super) struct SlotsBuilder<'a> {
     /// The slot of the records below.
     slot: usize,
     records: Vec<Record>,
-    parts: Parts,
     totals: Totals,
     databases: ledger::Parts,
     /// Sees each record. Then none is kept but the latest one, and no map is built.
@@ -198,9 +196,10 @@ impl<'a> SlotsBuilder<'a> {
         SlotsBuilder { see: Some(see), ..SlotsBuilder::default() }
     }
 
-    pub fn push_all(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
-        while !reader.is_empty() {
-            let Some(record) = self.parts.decode(reader)? else { continue };
+    pub fn push_all(&mut self, input: &mut StreamReader<'_>) -> Result<(), Malformed> {
+        let mut key = Vec::new();
+        while !input.has_ended() {
+            let record = read(input, &mut key)?;
             let slot = slot_of(record.key());
             // Strictly ascending: a repeated section or key is found here, and each map is built
             // once.

@@ -4,8 +4,8 @@ use std::io::{self, Read, Write};
 
 use bytes::BufMut;
 
-use super::{FORMAT, FORMAT_WITHOUT_FOUNDING, MAGIC, SnapshotError};
-use crate::codec::{Malformed, Reader};
+use super::{FORMAT, FORMAT_WITHOUT_FOUNDING, MAGIC, RECORDS, SECTION_LEN, SnapshotError};
+use crate::codec::{Malformed, Reader, pieces};
 use crate::types::{Founding, GroupId, SnapshotMeta};
 
 const HEAD_LEN: usize = HEAD_START_LEN + Founding::ENCODED_LEN + CHECKSUM_LEN;
@@ -52,19 +52,34 @@ impl SectionWriter<'_> {
 
     /// Writes a section and empties `content` for the next one.
     pub fn section(&mut self, kind: u8, content: &mut Vec<u8>) -> io::Result<()> {
-        let len = u32::try_from(content.len()).map_err(|_| {
+        self.streamed_section(kind, |put| put(content))?;
+        content.clear();
+        content.shrink_to(BUFFER_LEN_KEPT);
+        Ok(())
+    }
+
+    /// Writes a section whose content is in no buffer. `encode` runs twice, because the checksum
+    /// stands before the content.
+    pub fn streamed_section(
+        &mut self,
+        kind: u8,
+        encode: impl Fn(&mut dyn FnMut(&[u8])),
+    ) -> io::Result<()> {
+        let (mut len, mut checksum) = (0, crc32fast::Hasher::new());
+        encode(&mut |piece| {
+            len += piece.len();
+            checksum.update(piece);
+        });
+        let len = u32::try_from(len).map_err(|_| {
             io::Error::other("a record of 4 GiB or more has no place in a snapshot")
         })?;
         let mut head = Vec::with_capacity(SECTION_HEAD_LEN);
         head.put_u8(kind);
         head.put_u32_le(len);
-        head.put_u32_le(crc32fast::hash(content));
+        head.put_u32_le(checksum.finalize());
         head.put_u32_le(crc32fast::hash(&head));
         self.put(&head)?;
-        self.put(content)?;
-        content.clear();
-        content.shrink_to(BUFFER_LEN_KEPT);
-        Ok(())
+        pieces::try_each(encode, |piece| self.put(piece))
     }
 
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -75,16 +90,29 @@ impl SectionWriter<'_> {
 
 /// Reads the head and the sections of a snapshot.
 pub(super) struct SectionReader<'a> {
-    pub input: &'a mut dyn Read,
+    input: &'a mut dyn Read,
     /// The offset of the current section, or of the head.
-    pub start: u64,
+    start: u64,
     /// The number of bytes read.
     pub end: u64,
-    /// The current section's content, proved by its checksum.
+    /// The current section's content, proved by its checksum. Of an overlong section of records it
+    /// is one piece, and the proof comes with the last piece.
     pub content: Vec<u8>,
+    /// The bytes of the section after `content`.
+    unread_len: usize,
+    /// The checksum of the section so far, and the one in its head.
+    checksum: crc32fast::Hasher,
+    expected_checksum: u32,
 }
 
-impl SectionReader<'_> {
+impl<'a> SectionReader<'a> {
+    /// A reader of an input of which `offset` bytes have been read.
+    pub fn new(input: &'a mut dyn Read, offset: u64) -> SectionReader<'a> {
+        let (content, unread_len, checksum, expected_checksum) = Default::default();
+        let (start, end) = (offset, offset);
+        SectionReader { input, start, end, content, unread_len, checksum, expected_checksum }
+    }
+
     pub fn head(&mut self) -> Result<(SnapshotMeta, Option<Founding>), SnapshotError> {
         let start: [u8; HEAD_START_LEN] = self.array()?;
         if !start.starts_with(&MAGIC) {
@@ -134,19 +162,49 @@ impl SectionReader<'_> {
         if head_crc != crc32fast::hash(&head[..SECTION_HEAD_LEN - 4]) {
             return Err(self.corrupt("checksum of a section's head"));
         }
+        (self.unread_len, self.expected_checksum) = (len as usize, content_crc);
+        self.checksum.reset();
+        self.read_content(if kind == RECORDS { SECTION_LEN } else { usize::MAX })?;
+        Ok(kind)
+    }
+
+    /// Appends the next piece of the sections of records. False once `section`, the kind of the
+    /// current section, has become another one.
+    pub fn next_records(
+        &mut self,
+        section: &mut u8,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, SnapshotError> {
+        while *section == RECORDS {
+            if !self.content.is_empty() {
+                out.append(&mut self.content);
+                return Ok(true);
+            }
+            match self.unread_len {
+                0 => *section = self.section()?,
+                _ => self.read_content(SECTION_LEN)?,
+            }
+        }
+        Ok(false)
+    }
+
+    fn read_content(&mut self, len_max: usize) -> Result<(), SnapshotError> {
+        let len = self.unread_len.min(len_max);
         self.content.clear();
         self.content.shrink_to(BUFFER_LEN_KEPT);
         // At most this much in advance: a long buffer grows as its bytes arrive.
-        self.content.reserve((len as usize).min(BUFFER_LEN_KEPT));
-        let read = (&mut *self.input).take(u64::from(len)).read_to_end(&mut self.content)?;
+        self.content.reserve(len.min(BUFFER_LEN_KEPT));
+        let read = (&mut *self.input).take(len as u64).read_to_end(&mut self.content)?;
         self.end += read as u64;
-        if read < len as usize {
+        if read < len {
             return Err(self.corrupt("cut off inside a section"));
         }
-        if content_crc != crc32fast::hash(&self.content) {
+        self.unread_len -= len;
+        self.checksum.update(&self.content);
+        if self.unread_len == 0 && self.checksum.clone().finalize() != self.expected_checksum {
             return Err(self.corrupt("checksum of a section"));
         }
-        Ok(kind)
+        Ok(())
     }
 
     /// Checks that the input ends here.

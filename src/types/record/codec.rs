@@ -3,14 +3,18 @@
 use bytes::BufMut;
 
 use super::{DEADLINE_LEN, Head, Record, Write, Writes};
-use crate::codec::{Malformed, Reader, put_bytes};
+use crate::codec::{Malformed, Reader, StreamReader, put_bytes};
 use crate::types::{UnixTime, Version};
-use crate::values::ObjectType;
+use crate::values::{Chunks, ObjectType};
 
 /// The code of a tombstone, of a string, and of an object with the tag 0.
 const TOMBSTONE: u8 = 0;
 const STRING: u8 = 1;
 const FIRST_OBJECT: u8 = 3;
+
+/// A longer string is read from a stream into chunks. Most commands prefer one piece, but that
+/// takes a buffer of the same length first.
+const WHOLE_STRING_LEN_MAX: usize = 16 << 20;
 
 impl Record {
     /// The smallest byte form, in bytes.
@@ -29,10 +33,16 @@ impl Record {
     /// Appends the byte form: version u64; code of the form u8; key; value, if there is one;
     /// deadline u64, if there is one. Key and value stand behind their lengths u32.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_head(out);
+        self.encode_value(out);
+    }
+
+    /// Appends the fields of the byte form that stand before the value.
+    #[inline]
+    pub fn encode_head(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.version().0);
         out.put_u8(self.code());
         put_bytes(out, self.key());
-        self.encode_value(out);
     }
 
     /// The code of the form: 0 for a tombstone, 1 for a text, 2 for a text with a deadline, then
@@ -50,15 +60,25 @@ impl Record {
 
     /// Appends the value behind its length u32, and the deadline.
     pub fn encode_value(&self, out: &mut Vec<u8>) {
+        if matches!(self.head(), Head::Apart(_)) {
+            out.reserve(self.encoded_len());
+        }
+        self.stream_value(|piece| out.extend_from_slice(piece));
+    }
+
+    /// Calls `put` with the bytes of [`Record::encode_value`] in pieces.
+    #[inline]
+    pub fn stream_value(&self, mut put: impl FnMut(&[u8])) {
+        let length = |len| u32::try_from(len).expect("longer ones are written in parts");
         if let Some(value) = self.content() {
-            value.put(out);
+            put(&length(value.len()).to_le_bytes());
+            value.pieces(0).for_each(&mut put);
         } else if let Some(object) = self.object() {
-            let len = u32::try_from(object.encoded_len());
-            out.put_u32_le(len.expect("longer ones are written in parts"));
-            object.encode_into(out);
+            put(&length(object.encoded_len()).to_le_bytes());
+            object.encode(&mut put);
         }
         if let Some(deadline) = self.deadline() {
-            out.put_u64_le(deadline.0);
+            put(&deadline.0.to_le_bytes());
         }
     }
 
@@ -67,22 +87,12 @@ impl Record {
         let version = Version(reader.u64("version")?);
         let code = reader.u8("kind of a write")?;
         let key = reader.bytes("key")?;
-        Record::decode_value(version, key, code, reader)
-    }
-
-    /// Reads value and deadline of a record with this code.
-    pub fn decode_value(
-        version: Version,
-        key: &[u8],
-        code: u8,
-        reader: &mut Reader<'_>,
-    ) -> Result<Record, Malformed> {
         let value = if code == TOMBSTONE { &[] } else { reader.bytes("value")? };
         Record::of_code(version, key, code, value, reader)
     }
 
-    /// The same with this value.
-    pub fn of_code(
+    /// The record with this encoded value. Reads its deadline, if the code announces one.
+    fn of_code(
         version: Version,
         key: &[u8],
         code: u8,
@@ -92,15 +102,70 @@ impl Record {
         if code == TOMBSTONE {
             return Ok(Record::new(version, key, None));
         }
-        let of_object = |code| ObjectType::of_tag(code / 2).ok_or(Malformed("kind of a record"));
-        let object_type = code.checked_sub(FIRST_OBJECT).map(of_object).transpose()?;
-        let deadline = code.is_multiple_of(2).then(|| reader.u64("deadline").map(UnixTime));
+        let object_type = Record::object_type_of(code)?;
+        let deadline = has_deadline(code).then(|| reader.u64("deadline").map(UnixTime));
         let deadline = deadline.transpose()?;
         Ok(match object_type {
             None => Record::expiring(version, key, Some(value), deadline),
             Some(of) => Record::of_object(version, key, of.decode(value)?, deadline),
         })
     }
+
+    /// Reads one record from a stream.
+    pub fn read(input: &mut StreamReader<'_>) -> Result<Record, Malformed> {
+        let (version, code) = (Version(input.u64("version")?), input.u8("kind of a record")?);
+        let key = input.bytes("key")?.to_vec();
+        Record::read_value(version, &key, code, input)
+    }
+
+    /// Reads value and deadline of a record with this code from a stream.
+    pub fn read_value(
+        version: Version,
+        key: &[u8],
+        code: u8,
+        input: &mut StreamReader<'_>,
+    ) -> Result<Record, Malformed> {
+        if code == TOMBSTONE {
+            return Ok(Record::new(version, key, None));
+        }
+        let len = input.u32("value")? as usize;
+        if let Some(object_type) = Record::object_type_of(code)? {
+            let object = input.within(len, "value", |input| object_type.read(input))?;
+            return Ok(Record::of_object(
+                version,
+                key,
+                object,
+                Record::read_deadline(code, input)?,
+            ));
+        }
+        if len > WHOLE_STRING_LEN_MAX {
+            let chunks = Chunks::take(input, len, "value")?;
+            return Ok(Record::chunked(version, key, chunks, Record::read_deadline(code, input)?));
+        }
+        let deadline_len = if has_deadline(code) { DEADLINE_LEN } else { 0 };
+        let (value, deadline) = input.take(len + deadline_len, "value")?.split_at(len);
+        Record::of_code(version, key, code, value, &mut Reader::new(deadline))
+    }
+
+    /// Reads the deadline after a value, if the code announces one.
+    pub fn read_deadline(
+        code: u8,
+        input: &mut StreamReader<'_>,
+    ) -> Result<Option<UnixTime>, Malformed> {
+        has_deadline(code).then(|| input.u64("deadline").map(UnixTime)).transpose()
+    }
+
+    /// The type of object that a code names; `None` for a string or a tombstone.
+    #[inline]
+    pub fn object_type_of(code: u8) -> Result<Option<ObjectType>, Malformed> {
+        let of_object = |code| ObjectType::of_tag(code / 2).ok_or(Malformed("kind of a record"));
+        code.checked_sub(FIRST_OBJECT).map(of_object).transpose()
+    }
+}
+
+/// True if a deadline follows the value with this code.
+fn has_deadline(code: u8) -> bool {
+    code.is_multiple_of(2)
 }
 
 /// Appends writes behind their number, u32.

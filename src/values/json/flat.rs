@@ -209,6 +209,27 @@ fn lens(bytes: &[u8]) -> Option<(usize, usize)> {
     })
 }
 
+/// What the first bytes of a value claim about it.
+#[derive(Clone, Copy)]
+pub struct Header {
+    pub json_type: JsonType,
+    /// The length of the header itself.
+    pub len: usize,
+    pub body_len: usize,
+    /// The number of children.
+    pub count: usize,
+}
+
+impl Header {
+    /// The header with which `bytes` begin, if they do.
+    #[inline]
+    pub fn of(bytes: &[u8]) -> Option<Header> {
+        let (len, body_len) = lens(bytes)?;
+        let start = Flat(bytes.get(..len)?);
+        Some(Header { json_type: start.json_type(), len, body_len, count: start.count() })
+    }
+}
+
 /// The valid encoding of one value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flat<'a>(&'a [u8]);
@@ -230,10 +251,15 @@ impl<'a> Flat<'a> {
 
     /// Checks the bytes of a disk, a peer or a client.
     pub fn check(bytes: &'a [u8]) -> Result<Flat<'a>, Malformed> {
+        Flat::check_nested(bytes, DEPTH_MAX)
+    }
+
+    /// Checks a value that may have only `depth_max` containers inside one another.
+    pub(super) fn check_nested(bytes: &'a [u8], depth_max: usize) -> Result<Flat<'a>, Malformed> {
         steps::count_bytes(bytes.len());
         let is_whole = |value: &Flat<'_>| value.0.len() == bytes.len();
         let value = Flat::take(&mut &*bytes).filter(is_whole);
-        let is_valid = |value: &Flat<'_>| value.is_valid(DEPTH_MAX, &mut Vec::new());
+        let is_valid = |value: &Flat<'_>| value.is_valid(depth_max, &mut Vec::new());
         let value = value.filter(|_| bytes.len() <= DOCUMENT_LEN_MAX).filter(is_valid);
         value.ok_or(Malformed("JSON value"))
     }
@@ -255,8 +281,7 @@ impl<'a> Flat<'a> {
         let (mut children, mut count, first_name) = (self.children(), 0, names.len());
         while !children.rest.is_empty() {
             let Some((name, child)) = children.next() else { return false };
-            if name.len() > NAME_LEN_MAX || !is_utf8(name) || !child.is_valid(depth_max - 1, names)
-            {
+            if !is_name(name) || !child.is_valid(depth_max - 1, names) {
                 return false;
             }
             names.extend(children.is_object.then_some(name));
@@ -347,6 +372,11 @@ impl<'a> Flat<'a> {
         let deepest = self.children().map(|(_, child)| child.depth()).max();
         usize::from(self.json_type().is_container()) + deepest.unwrap_or(0)
     }
+}
+
+/// True if a member may have this name.
+pub fn is_name(name: &[u8]) -> bool {
+    name.len() <= NAME_LEN_MAX && is_utf8(name)
 }
 
 fn is_utf8(text: &[u8]) -> bool {

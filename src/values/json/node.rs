@@ -16,7 +16,7 @@ use super::limits::{Limit, StepBudget};
 use crate::values::{Content, steps};
 use container::ContainerChildren;
 
-pub use container::Container;
+pub use container::{Container, ContainerBuilder};
 pub use string::LongString;
 
 /// The longest flat value. Copying and hashing it takes less than a microsecond.
@@ -42,8 +42,8 @@ impl Node {
     pub fn of(value: Flat<'_>) -> Node {
         match value.json_type() {
             _ if value.bytes().len() <= FLAT_LEN_MAX => Node::Flat(value.bytes().into()),
-            JsonType::String => Node::String(Arc::new(LongString::of(value.body()))),
-            _ => Node::Container(Arc::new(Container::of(value))),
+            JsonType::String => Node::String(Arc::new(LongString::of(value.body().into()))),
+            _ => Node::Container(Container::of(value)),
         }
     }
 

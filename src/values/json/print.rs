@@ -2,7 +2,7 @@
 
 use super::flat::{JsonType, Scalar};
 use super::limits::Limit;
-use super::node::JsonRef;
+use super::node::{FLAT_LEN_MAX, JsonRef};
 use crate::values::{Content, steps};
 
 /// The options INDENT, NEWLINE and SPACE of JSON.GET.
@@ -148,9 +148,58 @@ impl<'f> Printer<'f> {
         }
         self.text.extend_from_slice(bytes);
     }
+
+    /// Prints a value, and passes the text on to `put` whenever a few kilobytes have gathered.
+    fn stream(&mut self, value: JsonRef<'_>, put: &mut dyn FnMut(&[u8])) -> Result<(), Limit> {
+        if value.encoded_len() <= FLAT_LEN_MAX {
+            return self.value(value);
+        }
+        if let Some(string) = value.string() {
+            self.stream_string(string, put);
+            return Ok(());
+        }
+        let is_object = value.json_type() == JsonType::Object;
+        self.open(if is_object { b'{' } else { b'[' });
+        for (name, child) in value.children() {
+            self.pass_on(put);
+            self.next_child(is_object.then_some(name))?;
+            self.stream(child, put)?;
+        }
+        self.close(if is_object { b'}' } else { b']' })
+    }
+
+    fn stream_string(&mut self, string: Content<'_>, put: &mut dyn FnMut(&[u8])) {
+        self.text.push(b'"');
+        for piece in string.pieces(0).flat_map(|piece| piece.chunks(FLAT_LEN_MAX)) {
+            self.pass_on(put);
+            self.escape(piece);
+        }
+        self.text.push(b'"');
+    }
+
+    fn pass_on(&mut self, put: &mut dyn FnMut(&[u8])) {
+        if self.text.len() >= FLAT_LEN_MAX {
+            put(&self.text);
+            self.text.clear();
+        }
+    }
+}
+
+/// Calls `put` with the pieces of a JSON string that holds this UTF-8 text.
+pub fn print_string(text: Content<'_>, put: &mut dyn FnMut(&[u8])) {
+    let mut printer = Printer::new(Format::default(), usize::MAX);
+    printer.stream_string(text, put);
+    put(&printer.finish());
 }
 
 impl JsonRef<'_> {
+    /// Calls `put` with the pieces of [`JsonRef::to_text`]. One may end inside a character.
+    pub fn print(self, put: &mut dyn FnMut(&[u8])) {
+        let mut printer = Printer::new(Format::default(), usize::MAX);
+        printer.stream(self, put).expect("no text reaches `usize::MAX`");
+        put(&printer.finish());
+    }
+
     /// The value as text without blanks.
     pub fn to_text(self) -> Vec<u8> {
         let mut printer = Printer::new(Format::default(), usize::MAX);

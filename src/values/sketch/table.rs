@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::codec::{Malformed, StreamReader};
 use crate::values::{Chunks, steps};
 
 /// An item changes bytes far apart, so pages are small.
@@ -35,6 +36,14 @@ fn digest_of(at: usize, words: &[u8]) -> u64 {
 }
 
 impl Table {
+    /// Reads a table of `len` bytes.
+    pub fn take(input: &mut StreamReader<'_>, len: usize) -> Result<Table, Malformed> {
+        let bytes = Chunks::take(input, len, "table of a sketch")?;
+        let pages = bytes.pieces(0).enumerate();
+        let digests = pages.map(|(number, page)| digest_of(number * PAGE_LEN, page));
+        Ok(Table { digest: digests.fold(0, u64::wrapping_add), bytes })
+    }
+
     /// The number of bytes.
     pub fn len(&self) -> usize {
         self.bytes.len()
@@ -114,12 +123,6 @@ impl Table {
             self.bytes.write(at, new);
             (at, words) = (at + new.len(), rest);
         }
-    }
-}
-
-impl From<&[u8]> for Table {
-    fn from(words: &[u8]) -> Table {
-        Table { bytes: words.into(), digest: digest_of(0, words) }
     }
 }
 

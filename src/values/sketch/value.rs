@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::table::{COPIED_PER_WORD, Table, WORD_LEN};
-use crate::codec::{Malformed, Reader};
+use crate::codec::{Malformed, StreamReader};
 use crate::values::{CommandWords, ValueType};
 
 /// The most bytes of a table, like those of a string.
@@ -138,9 +138,9 @@ impl<L: Layout> Sketch<L> {
     }
 
     /// Reads an encoding, after which more bytes may follow.
-    pub(in crate::values) fn take(reader: &mut Reader<'_>) -> Result<Sketch<L>, Malformed> {
-        let layout = L::of_header(reader.take(L::HEADER_LEN, "header of a sketch")?)?;
-        let table = reader.take(layout.table_len(), "table of a sketch")?.into();
+    pub(in crate::values) fn take(input: &mut StreamReader<'_>) -> Result<Sketch<L>, Malformed> {
+        let layout = L::of_header(input.take(L::HEADER_LEN, "header of a sketch")?)?;
+        let table = Table::take(input, layout.table_len())?;
         Ok(Sketch { layout: Box::new(layout), table })
     }
 
@@ -195,10 +195,9 @@ impl<L: Layout> ValueType for Sketch<L> {
         self.table.pages().for_each(put);
     }
 
-    fn decode(bytes: &[u8]) -> Result<Sketch<L>, Malformed> {
-        let mut reader = Reader::new(bytes);
-        let sketch = Sketch::take(&mut reader)?;
-        reader.finish("end of a sketch").map(|()| sketch)
+    fn read(input: &mut StreamReader<'_>) -> Result<Sketch<L>, Malformed> {
+        let sketch = Sketch::take(input)?;
+        input.finish("end of a sketch").map(|()| sketch)
     }
 
     fn digest(&self) -> u64 {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::codec::{Malformed, Reader, put_bytes};
+use crate::codec::{Malformed, StreamReader, put_bytes};
 use crate::values::sketch::ItemHash;
 use crate::values::{Collection, Entry, Kind, steps};
 
@@ -161,13 +161,17 @@ impl Heap {
         out
     }
 
-    /// Reads up to `count` slots from `first` on, which fill `bytes`. They must be free here. After
+    /// Reads up to `count` slots from `first` on, which fill `input`. They must be free here. After
     /// an error some of them may have been taken.
-    pub fn load(&mut self, first: usize, count: usize, bytes: &[u8]) -> Result<(), Malformed> {
-        let mut reader = Reader::new(bytes);
+    pub fn load(
+        &mut self,
+        first: usize,
+        count: usize,
+        input: &mut StreamReader<'_>,
+    ) -> Result<(), Malformed> {
         for position in (first..self.len).take(count) {
-            let count @ 1.. = reader.u32("count of a top-k item")? else { continue };
-            let item = reader.bytes("top-k item")?;
+            let count @ 1.. = input.u32("count of a top-k item")? else { continue };
+            let item = input.bytes("top-k item")?;
             let hash = ItemHash::of(item);
             let is_new = self.slot(position).count == 0 && self.position(hash).is_none();
             if !is_new || item.len() > ITEM_LEN_MAX {
@@ -175,7 +179,7 @@ impl Heap {
             }
             self.replace(position, Slot::new(hash, item, count));
         }
-        reader.finish("end of the top-k items")
+        input.finish("end of the top-k items")
     }
 }
 

@@ -9,8 +9,16 @@ use crate::values::page::{Entries, Entry, Page, Width};
 /// A new tree leaves room in its pages for some more entries.
 const PAGE_LEN_FILLED: usize = PAGE_LEN_MAX / 8 * 7;
 
-/// The leaves of a new tree.
-struct Leaves {
+/// About the most entries that are sorted at a time. Each takes 48 bytes meanwhile, which is
+/// several times the memory of a short entry.
+const BUCKET_ENTRIES: usize = 16 << 10;
+
+/// Beyond this number the buckets grow instead, so that their last pages stay in the cache.
+const BUCKETS_MAX: usize = 256;
+
+/// Builds a tree from entries that come in order.
+pub struct TreeBuilder {
+    /// The full leaves.
     done: Vec<Child>,
     /// The entries after them.
     page: Page,
@@ -18,13 +26,23 @@ struct Leaves {
     order: Order,
 }
 
-impl Leaves {
-    fn new(width: Width, order: Order) -> Leaves {
-        Leaves { done: Vec::new(), page: Page::default(), width, order }
+impl TreeBuilder {
+    /// A builder without entries.
+    pub fn new(width: Width, order: Order) -> TreeBuilder {
+        TreeBuilder { done: Vec::new(), page: Page::default(), width, order }
+    }
+
+    /// Appends an entry.
+    pub fn push(&mut self, entry: Entry<'_>) {
+        let single = match self.order {
+            Order::Score => Single::of_member(entry),
+            _ => Single::of_entry(entry, self.width),
+        };
+        self.push_shared(entry, single.as_ref().map(Single::node));
     }
 
     /// Appends an entry. `single` is its leaf, if it has one of its own.
-    fn push(&mut self, entry: Entry<'_>, single: Option<&Arc<Node>>) {
+    fn push_shared(&mut self, entry: Entry<'_>, single: Option<&Arc<Node>>) {
         if single.is_some() || self.page.len() + entry.packed_len(self.width) > PAGE_LEN_FILLED {
             self.end_page();
         }
@@ -40,7 +58,20 @@ impl Leaves {
         }
     }
 
-    fn into_tree(mut self) -> Tree {
+    /// Appends the entries of a tree in the order of the hashes of their first fields.
+    fn extend_by_hash(&mut self, tree: &Tree) {
+        let mut hashed = Vec::with_capacity(tree.count);
+        visit(&tree.root, tree.width, &mut |entry, single| {
+            hashed.push((hash(entry.first), entry, single));
+        });
+        hashed.sort_unstable_by_key(|(hash, entry, _)| (*hash, entry.first));
+        for (_, entry, single) in hashed {
+            self.push_shared(entry, single);
+        }
+    }
+
+    /// The tree.
+    pub fn finish(mut self) -> Tree {
         if self.done.is_empty() {
             return Tree::of_page(self.page, self.width, self.order);
         }
@@ -59,45 +90,75 @@ impl Leaves {
     }
 }
 
-/// An entry with the hash of its first field, and its leaf if it has one of its own.
-type Hashed<'t> = (u64, Entry<'t>, Option<&'t Arc<Node>>);
+/// Builds a tree in the order of hashes from entries in any order: a bucket sort. Each bucket is
+/// freed once it is sorted, so the sort needs little more memory than the tree.
+pub struct HashSorter {
+    /// Each has an equal range of the hashes.
+    buckets: Vec<TreeBuilder>,
+    sorted: TreeBuilder,
+}
 
-/// Appends the entries below a node.
-fn gather<'t>(node: &'t Arc<Node>, width: Width, hashed: &mut Vec<Hashed<'t>>) {
-    let (entries, single) = match &**node {
-        Node::Leaf(page) => (page.as_ref().entries(width), None),
-        Node::Single(bytes) => (Entries::new(bytes, width), Some(node)),
-        Node::Branch(children) => {
-            return children.iter().for_each(|child| gather(&child.node, width, hashed));
+impl HashSorter {
+    /// A sorter for about `count` entries.
+    pub fn new(width: Width, count: usize) -> HashSorter {
+        let buckets = 0..count.div_ceil(BUCKET_ENTRIES).clamp(1, BUCKETS_MAX);
+        let buckets = buckets.map(|_| TreeBuilder::new(width, Order::Place)).collect();
+        HashSorter { buckets, sorted: TreeBuilder::new(width, Order::Hash) }
+    }
+
+    /// Adds an entry.
+    pub fn push(&mut self, entry: Entry<'_>) {
+        self.bucket_of(entry).push(entry);
+    }
+
+    fn bucket_of(&mut self, entry: Entry<'_>) -> &mut TreeBuilder {
+        let number = (u128::from(hash(entry.first)) * self.buckets.len() as u128) >> u64::BITS;
+        &mut self.buckets[number as usize]
+    }
+
+    /// The tree.
+    pub fn finish(mut self) -> Tree {
+        for bucket in self.buckets {
+            self.sorted.extend_by_hash(&bucket.finish());
         }
-    };
-    hashed.extend(entries.map(|entry| (hash(entry.first), entry, single)));
+        self.sorted.finish()
+    }
+}
+
+/// Shows each entry below a node, with its leaf if it has one of its own.
+fn visit<'t>(
+    node: &'t Arc<Node>,
+    width: Width,
+    see: &mut impl FnMut(Entry<'t>, Option<&'t Arc<Node>>),
+) {
+    match &**node {
+        Node::Leaf(page) => page.as_ref().entries(width).for_each(|entry| see(entry, None)),
+        Node::Single(bytes) => Entries::new(bytes, width).for_each(|entry| see(entry, Some(node))),
+        Node::Branch(children) => children.iter().for_each(|child| visit(&child.node, width, see)),
+    }
 }
 
 impl Tree {
     /// A tree of entries that are in order.
     pub fn build(entries: &mut dyn Iterator<Item = Entry<'_>>, width: Width, order: Order) -> Tree {
-        let mut leaves = Leaves::new(width, order);
-        for entry in entries {
-            let single = match order {
-                Order::Score => Single::of_member(entry),
-                _ => Single::of_entry(entry, width),
-            };
-            leaves.push(entry, single.as_ref().map(Single::node));
-        }
-        leaves.into_tree()
+        let mut builder = TreeBuilder::new(width, order);
+        entries.for_each(|entry| builder.push(entry));
+        builder.finish()
     }
 
     /// The same entries in the order of the hashes of their first fields. Both trees share the
     /// leaves of long entries.
     pub fn by_hash(&self) -> Tree {
-        let mut hashed = Vec::with_capacity(self.count);
-        gather(&self.root, self.width, &mut hashed);
-        hashed.sort_unstable_by_key(|(hash, entry, _)| (*hash, entry.first));
-        let mut leaves = Leaves::new(self.width, Order::Hash);
-        for (_, entry, single) in hashed {
-            leaves.push(entry, single);
+        // Buckets cost a further copy of each entry, which a sort of a few megabytes is not worth.
+        if self.count <= 4 * BUCKET_ENTRIES {
+            let mut sorted = TreeBuilder::new(self.width, Order::Hash);
+            sorted.extend_by_hash(self);
+            return sorted.finish();
         }
-        leaves.into_tree()
+        let mut sorter = HashSorter::new(self.width, self.count);
+        visit(&self.root, self.width, &mut |entry, single| {
+            sorter.bucket_of(entry).push_shared(entry, single);
+        });
+        sorter.finish()
     }
 }

@@ -12,15 +12,16 @@
 
 use std::ops::Range;
 
+use triomphe::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::slots::Slots;
 use super::{FLAT_LEN_MAX, JsonRef, Node};
 use crate::values::json::flat::{self, Flat, JsonType, UNUSED_TAG};
-use crate::values::page::{Entries, Entry, Width, put_field, take_field};
+use crate::values::page::{Entry, Width, put_field, take_field};
 use crate::values::pages::{Forward, Pages};
-use crate::values::steps;
-use crate::values::tree::{Found, Order, Tree};
+use crate::values::tree::{Found, HashSorter, Order, Tree, TreeBuilder};
+use crate::values::{names, steps};
 
 /// The memory of a container beside its children: its fields, its roots and its list of slots.
 const OVERHEAD_BYTES: usize = 384;
@@ -110,36 +111,106 @@ fn put_node(out: &mut Vec<u8>, node: Node, slots: &mut Slots) {
 
 /// Appends the value of the entry for an encoded child, and returns the child's totals.
 fn put_child(out: &mut Vec<u8>, name: Option<&[u8]>, value: Flat<'_>, slots: &mut Slots) -> Totals {
-    name.inspect(|name| put_field(out, name));
-    if value.bytes().len() <= FLAT_LEN_MAX {
-        out.extend_from_slice(value.bytes());
-        return Totals::of(name, value.into());
+    if value.bytes().len() > FLAT_LEN_MAX {
+        return put_built_child(out, name, Node::of(value), slots);
     }
-    let node = Node::of(value);
+    name.inspect(|name| put_field(out, name));
+    out.extend_from_slice(value.bytes());
+    Totals::of(name, value.into())
+}
+
+/// Appends the value of the entry for a child that is a node, and returns the child's totals.
+fn put_built_child(
+    out: &mut Vec<u8>,
+    name: Option<&[u8]>,
+    node: Node,
+    slots: &mut Slots,
+) -> Totals {
+    name.inspect(|name| put_field(out, name));
     let totals = Totals::of(name, node.as_ref());
     put_node(out, node, slots);
     totals
 }
 
+/// Builds a container from its children in order.
+pub struct ContainerBuilder {
+    entries: TreeBuilder,
+    index: Option<HashSorter>,
+    next_sequence: u64,
+    slots: Slots,
+    totals: Totals,
+    /// The digest of the latest child.
+    before: u64,
+    /// A buffer for the field of an entry.
+    field: Vec<u8>,
+}
+
+impl ContainerBuilder {
+    /// A builder for about `count` children.
+    #[inline(never)] // with the box, it keeps the frames of the recursion small
+    pub fn new(is_object: bool, count: usize) -> Box<ContainerBuilder> {
+        let (width, order) =
+            if is_object { (Width::Two, Order::Bytes) } else { (Width::One, Order::Place) };
+        Box::new(ContainerBuilder {
+            entries: TreeBuilder::new(width, order),
+            index: is_object.then(|| HashSorter::new(Width::Two, count)),
+            next_sequence: 0,
+            slots: Slots::default(),
+            totals: Totals::default(),
+            before: END_DIGEST,
+            field: Vec::new(),
+        })
+    }
+
+    /// Appends an encoded child. An array ignores the name.
+    pub fn push(&mut self, name: &[u8], value: Flat<'_>) {
+        let member = self.index.is_some().then_some(name);
+        let child = put_child(&mut self.field, member, value, &mut self.slots);
+        self.push_field(name, child);
+    }
+
+    /// Appends a child that is built already. An array ignores the name.
+    pub fn push_node(&mut self, name: &[u8], node: Node) {
+        let member = self.index.is_some().then_some(name);
+        let child = put_built_child(&mut self.field, member, node, &mut self.slots);
+        self.push_field(name, child);
+    }
+
+    fn push_field(&mut self, name: &[u8], child: Totals) {
+        self.totals.add(child, [self.before, END_DIGEST]);
+        if let Some(index) = &mut self.index {
+            let sequence = self.next_sequence.to_be_bytes();
+            index.push(Entry::two(name, &sequence));
+            self.entries.push(Entry::two(&sequence, &self.field));
+        } else {
+            self.entries.push(Entry::one(&self.field));
+        }
+        (self.before, self.next_sequence) = (child.digest, self.next_sequence + 1);
+        self.field.clear();
+    }
+
+    /// The container.
+    #[inline(never)] // keeps the frames of the recursion small
+    pub fn finish(self: Box<Self>) -> Arc<Container> {
+        let ContainerBuilder { entries, index, next_sequence, slots, totals, .. } = *self;
+        let (entries, index) = (entries.finish(), index.map(HashSorter::finish));
+        Arc::new(Container { entries, index, next_sequence, slots, totals })
+    }
+}
+
 impl Container {
     /// The container with this encoding.
-    pub fn of(value: Flat<'_>) -> Container {
+    pub fn of(value: Flat<'_>) -> Arc<Container> {
         let is_object = value.json_type() == JsonType::Object;
-        let (mut slots, mut totals) = (Slots::default(), Totals::default());
-        // The entries are packed into one buffer first, because a tree is built from borrowed ones.
-        let (mut packed, mut field, mut before) = (Vec::new(), Vec::new(), END_DIGEST);
-        for ((name, child), sequence) in value.children().zip(0_u64..) {
-            field.clear();
-            let child = put_child(&mut field, is_object.then_some(name), child, &mut slots);
-            totals.add(child, [before, END_DIGEST]);
-            before = child.digest;
-            if is_object {
-                put_field(&mut packed, &sequence.to_be_bytes());
-            }
-            put_field(&mut packed, &field);
-        }
-        let (entries, index) = build_trees(&packed, is_object);
-        Container { entries, index, next_sequence: value.count() as u64, slots, totals }
+        let mut builder = ContainerBuilder::new(is_object, value.count());
+        value.children().for_each(|(name, child)| builder.push(name, child));
+        builder.finish()
+    }
+
+    /// False if two members have one name, as only a damaged encoding brings about.
+    pub fn has_distinct_names(&self) -> bool {
+        let members = self.index.iter().flat_map(|index| Pages::Tree(index).from(0));
+        names::are_ascending(members, |entry| (Order::Hash.mark(entry), entry.first))
     }
 
     pub fn is_object(&self) -> bool {
@@ -312,23 +383,6 @@ impl Container {
             index.splice(&path, place, 1, None);
         }
     }
-}
-
-/// The tree of packed entries, and the index if they are members.
-#[inline(never)] // keeps the frames of the recursion small
-fn build_trees(packed: &[u8], is_object: bool) -> (Tree, Option<Tree>) {
-    if !is_object {
-        return (
-            Tree::build(&mut Entries::new(packed, Width::One), Width::One, Order::Place),
-            None,
-        );
-    }
-    let members = Entries::new(packed, Width::Two);
-    let mut names = members.clone().map(|Entry { first: sequence, second: mut member }| {
-        Entry::two(take_field(&mut member).unwrap_or_default(), sequence)
-    });
-    let index = Tree::build(&mut names, Width::Two, Order::Place).by_hash();
-    (Tree::build(&mut members.clone(), Width::Two, Order::Bytes), Some(index))
 }
 
 /// The children of a large container, each with its name.

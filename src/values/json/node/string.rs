@@ -19,8 +19,8 @@ pub struct LongString {
 }
 
 impl LongString {
-    pub fn of(text: &[u8]) -> LongString {
-        let mut string = LongString { chunks: Chunks::from(text), digest: 0 };
+    pub fn of(chunks: Chunks) -> LongString {
+        let mut string = LongString { chunks, digest: 0 };
         string.digest = string.digest_from(0);
         string
     }

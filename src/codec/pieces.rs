@@ -1,0 +1,80 @@
+//! Consumers of an encoding that is too long for a buffer.
+//!
+//! A value encodes itself by calling a function with one piece after the other, straight from its
+//! own memory. Each `encode` below is such an encoder. It cannot be stopped, so after an error the
+//! remaining pieces are skipped.
+
+use std::io::{self, Write};
+use std::ops::Range;
+
+/// The length of an encoding.
+pub fn len(encode: impl FnOnce(&mut dyn FnMut(&[u8]))) -> usize {
+    let mut len = 0;
+    encode(&mut |piece| len += piece.len());
+    len
+}
+
+/// Calls `put` with each piece, up to its first error.
+pub fn try_each<E>(
+    encode: impl FnOnce(&mut dyn FnMut(&[u8])),
+    mut put: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut result = Ok(());
+    encode(&mut |piece| {
+        if result.is_ok() {
+            result = put(piece);
+        }
+    });
+    result
+}
+
+/// Cuts an encoding into parts of `part_len` bytes, wherever its pieces end. Calls `put` with each
+/// part but the last, and returns that one. It is empty only if the encoding is.
+pub fn in_parts<E>(
+    encode: impl FnOnce(&mut dyn FnMut(&[u8])),
+    part_len: usize,
+    mut put: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<Vec<u8>, E> {
+    let mut part = Vec::new();
+    try_each(encode, |mut piece| {
+        while let Some((fitting, rest @ [_, ..])) = piece.split_at_checked(part_len - part.len()) {
+            part.extend_from_slice(fitting);
+            put(&part)?;
+            part.clear();
+            piece = rest;
+        }
+        part.extend_from_slice(piece);
+        Ok::<(), E>(())
+    })?;
+    Ok(part)
+}
+
+/// Appends a range of an encoding. It visits all pieces, but copies only those in the range.
+pub fn put_range(
+    encode: impl FnOnce(&mut dyn FnMut(&[u8])),
+    range: Range<usize>,
+    out: &mut Vec<u8>,
+) {
+    out.reserve(range.len());
+    let mut offset = 0;
+    encode(&mut |piece| {
+        let inside = |at: usize| at.saturating_sub(offset).min(piece.len());
+        out.extend_from_slice(&piece[inside(range.start)..inside(range.end)]);
+        offset += piece.len();
+    });
+}
+
+/// A writer that only counts its bytes.
+#[derive(Debug, Default)]
+pub struct ByteCount(pub usize);
+
+impl Write for ByteCount {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
