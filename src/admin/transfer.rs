@@ -34,7 +34,8 @@ mod streams;
 use std::io::{self, Write};
 use std::mem;
 
-use crate::client::encode;
+use crate::client::{encode, write_long_request};
+use crate::codec::pieces;
 use crate::search::Catalog;
 use crate::types::dump::pack;
 use crate::types::{Database, Record, UnixTime, Value, Version};
@@ -264,12 +265,13 @@ pub fn write(
         return Ok(true);
     }
     let Some(value) = record.content() else { return Ok(false) };
-    let value = value.join();
     match form {
-        Form::Json => json::write_text(record.key(), &value, deadline, out)?,
+        Form::Json => json::write_text(record.key(), value, deadline, out)?,
         Form::Resp => {
-            let item = Item::text(key.to_vec(), value.into_owned(), deadline);
-            out.write_all(&item.request(false))?;
+            let at = deadline.map(|deadline| deadline.0.to_string());
+            let expiry: Vec<_> = at.iter().flat_map(|at| [&b"PXAT"[..], at.as_bytes()]).collect();
+            let write = |out: &mut dyn Write| value.pieces(0).try_for_each(|it| out.write_all(it));
+            write_long_request(&[b"SET", key], value.len(), write, &expiry, out)?;
         }
     }
     Ok(true)
@@ -283,10 +285,18 @@ fn write_commands(
 ) -> io::Result<()> {
     out.write_all(&encoded(&[b"DEL", key]))?;
     let mut write = |words: Vec<Vec<u8>>| out.write_all(&encoded(&words));
-    match object.collection().filter(|it| it.kind() != Kind::Stream) {
+    match object {
         // An import reads these in parts, so each part has the expiries of its own fields.
-        Some(elements) => adding(key, elements).flatten().try_for_each(&mut write)?,
-        None => rewrite(key, object, &mut write)?,
+        ObjectRef::Collection(elements) if elements.kind() != Kind::Stream => {
+            adding(key, elements).flatten().try_for_each(&mut write)?
+        }
+        // The one command of its rewrite would hold the whole text.
+        ObjectRef::Json(document) => {
+            let print = |put: &mut dyn FnMut(&[u8])| document.root().print(put);
+            let write = |out: &mut dyn Write| pieces::try_each(print, |it| out.write_all(it));
+            write_long_request(&[b"JSON.SET", key, b"$"], pieces::len(print), write, &[], out)?;
+        }
+        _ => rewrite(key, object, &mut write)?,
     }
     match deadline {
         Some(at) => out.write_all(&encoded(&[b"PEXPIREAT", key, at.0.to_string().as_bytes()])),

@@ -60,6 +60,8 @@ mod command;
 mod connection;
 mod consistency;
 mod error;
+#[cfg(feature = "server")]
+mod long_request;
 mod pipeline;
 mod pool;
 mod subscription;
@@ -81,6 +83,8 @@ pub use connection::{Connection, Error, Options, Reply, encode};
 pub(crate) use connection::{HandshakeFailed, dial, host_of};
 pub use consistency::Consistency;
 pub use error::{ClientError, Result};
+#[cfg(feature = "server")]
+pub(crate) use long_request::write_long_request;
 pub use pipeline::Pipeline;
 pub use subscription::{Message, Subscription};
 pub use transaction::Transaction;

@@ -9,7 +9,7 @@
 //! RDB 10 lacks the time at which the consumer of a stream was last active. Redis and Valkey ignore
 //! bytes after the value, so these times stand there, and NodeSync's own RESTORE keeps them.
 
-use std::io;
+use std::io::{self, Write};
 
 use bytes::Bytes;
 
@@ -20,6 +20,7 @@ use super::item::{Content, Reason};
 use super::output::Output;
 use super::read_value::{Begun, Encoding};
 use super::write_value::Writable;
+use crate::codec::pieces::{self, ByteCount};
 use crate::types::libraries::{BYTES_MAX, LIBRARIES_MAX};
 use crate::types::{UnixTime, Value, dump as own};
 use crate::values::{Consumer, Kind, ObjectRef, StreamRef};
@@ -34,22 +35,53 @@ const UNCHECKED_VERSIONS: std::ops::Range<u16> = 12..VALKEY_VERSION_MIN;
 /// Stands before the group, the name and the active time of a consumer.
 const ACTIVE_TIME: u8 = b'A';
 
+/// A longer value is encoded twice, first to learn its length, rather than held in a second buffer.
+const BUFFERED_LEN_MAX: usize = 1 << 20;
+
 /// The payload of a string or an object, in the oldest version that holds all of it.
 ///
 /// Redis 7.0 restores it, unless [`Format::Redis70`] cannot hold it: then it has a later version of
 /// `family`, or that of Redis 8.8. A document needs a JSON module there. A type that RDB lacks
 /// has NodeSync's own payload.
 pub fn dump(value: &Value, family: Family) -> Value {
+    dump_within(value, family, usize::MAX).expect("no payload is that long")
+}
+
+/// The payload of [`dump`]; `None` if it is longer than `len_max`, or if the value is.
+pub fn dump_within(value: &Value, family: Family, len_max: usize) -> Option<Value> {
+    let likely_len = own::packed_len(value);
+    if likely_len > len_max {
+        return None;
+    }
+    if likely_len <= BUFFERED_LEN_MAX {
+        let mut payload = Vec::with_capacity(likely_len + 32);
+        write(value, family, &mut payload).expect("a vector takes all bytes");
+        return (payload.len() <= len_max).then(|| payload.into());
+    }
+    let fill = |mut to: &mut [u8]| write(value, family, &mut to).expect("it was measured");
+    let len = len(value, family);
+    (len <= len_max).then(|| Value::filled(len, fill))
+}
+
+/// The length of the payload of [`dump`]. It takes as long as writing that.
+pub fn len(value: &Value, family: Family) -> usize {
+    let mut count = ByteCount::default();
+    write(value, family, &mut count).expect("a count takes all bytes");
+    count.0
+}
+
+/// Writes the payload of [`dump`] in pieces.
+pub fn write(value: &Value, family: Family, sink: &mut dyn Write) -> io::Result<()> {
     let Some(object) = value.object() else {
         let string = Writable::String(value.content());
-        return pack(Format::Redis70, value.len(), |out| write_value(string, out));
+        return pack(Format::Redis70, sink, |out| write_value(string, out));
     };
     let collection = match object {
         ObjectRef::Collection(collection) => collection,
         ObjectRef::Json(document) => {
-            return pack(Format::Redis70, 0, |out| write_value(Writable::Json(document), out));
+            return pack(Format::Redis70, sink, |out| write_value(Writable::Json(document), out));
         }
-        _ => return own::pack(value),
+        _ => return pieces::try_each(|put| own::encode(value, put), |it| sink.write_all(it)),
     };
     let writable = |format| Writable::Collection { collection, format, now: UnixTime(0) };
     let format = match (writable(Format::Redis70).loss(), family) {
@@ -60,7 +92,7 @@ pub fn dump(value: &Value, family: Family) -> Value {
         (Some(Reason::FieldExpiries | Reason::DisputedLength), Family::Valkey) => Format::Valkey9,
         (Some(_), _) => Format::Redis88,
     };
-    pack(format, collection.len(), |out| {
+    pack(format, sink, |out| {
         write_value(writable(format), out)?;
         let stream = collection.stream().filter(|_| format == Format::Redis70);
         stream.map_or(Ok(()), |stream| write_active_times(stream, out))
@@ -69,18 +101,21 @@ pub fn dump(value: &Value, family: Family) -> Value {
 
 /// The payload with the code of these libraries.
 pub fn dump_libraries<'a>(mut codes: impl Iterator<Item = &'a [u8]>) -> Value {
-    pack(Format::Redis70, 0, |out| {
+    let mut payload = Vec::new();
+    let written = pack(Format::Redis70, &mut payload, |out| {
         codes.try_for_each(|code| out.byte(opcodes::FUNCTION2).and_then(|()| out.string(code)))
-    })
+    });
+    written.expect("a vector takes all bytes");
+    payload.into()
 }
 
-fn write_value(value: Writable<'_>, out: &mut Output<Vec<u8>>) -> io::Result<()> {
+fn write_value(value: Writable<'_>, out: &mut Output<&mut dyn Write>) -> io::Result<()> {
     out.byte(value.type_number())?;
     value.write(out)
 }
 
 /// Writes each active time that differs from the one that a reader of RDB 10 assumes.
-fn write_active_times(stream: StreamRef<'_>, out: &mut Output<Vec<u8>>) -> io::Result<()> {
+fn write_active_times(stream: StreamRef<'_>, out: &mut Output<&mut dyn Write>) -> io::Result<()> {
     for (group, _) in stream.groups() {
         for (name, Consumer { seen, active }) in stream.consumers(group) {
             if active != Some(seen) {
@@ -96,12 +131,13 @@ fn write_active_times(stream: StreamRef<'_>, out: &mut Output<Vec<u8>>) -> io::R
 
 fn pack(
     format: Format,
-    likely_len: usize,
-    write: impl FnOnce(&mut Output<Vec<u8>>) -> io::Result<()>,
-) -> Value {
-    let mut out = Output::new(Vec::with_capacity(likely_len + 32));
-    let written = write(&mut out).and_then(|()| out.bytes(&format.version().to_le_bytes()));
-    written.and_then(|()| out.finish()).expect("a vector takes all bytes").into()
+    sink: &mut dyn Write,
+    write: impl FnOnce(&mut Output<&mut dyn Write>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut out = Output::new(sink);
+    write(&mut out)?;
+    out.bytes(&format.version().to_le_bytes())?;
+    out.finish().map(drop)
 }
 
 /// True if the bytes end with a version and the right checksum.

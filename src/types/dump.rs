@@ -29,27 +29,31 @@ pub enum Dumped<'a> {
 
 /// Serialises a value.
 pub fn pack(value: &Value) -> Value {
-    let (len, format) = match value.object() {
-        None => (value.len(), FORMAT_OF_TEXT),
-        Some(object) => (1 + object.encoded_len(), FORMAT),
-    };
     // Large objects are serialised whole, so copy their bytes once.
-    Value::filled(len + 1 + CHECKSUM_LEN, |mut rest| {
-        let mut checksum = crc32fast::Hasher::new();
-        let mut put = |bytes: &[u8]| {
-            checksum.update(bytes);
-            rest.put_slice(bytes);
-        };
-        match value.object() {
-            None => value.content().pieces(0).for_each(&mut put),
-            Some(object) => {
-                put(&[object.object_type().tag()]);
-                object.encode(&mut put);
-            }
-        }
-        put(&[format]);
-        rest.put_u32_le(checksum.finalize());
-    })
+    Value::filled(packed_len(value), |mut rest| encode(value, &mut |piece| rest.put_slice(piece)))
+}
+
+/// The length of a value's payload.
+pub fn packed_len(value: &Value) -> usize {
+    value.object().map_or(value.len(), |object| 1 + object.encoded_len()) + 1 + CHECKSUM_LEN
+}
+
+/// Calls `put` with a value's payload in pieces.
+pub fn encode(value: &Value, put: &mut dyn FnMut(&[u8])) {
+    let mut checksum = crc32fast::Hasher::new();
+    let mut put_checked = |bytes: &[u8]| {
+        checksum.update(bytes);
+        put(bytes);
+    };
+    if let Some(object) = value.object() {
+        put_checked(&[object.object_type().tag()]);
+        object.encode(&mut put_checked);
+        put_checked(&[FORMAT]);
+    } else {
+        value.content().pieces(0).for_each(&mut put_checked);
+        put_checked(&[FORMAT_OF_TEXT]);
+    }
+    put(&checksum.finalize().to_le_bytes());
 }
 
 /// The value in a payload. `None` if the payload is damaged.

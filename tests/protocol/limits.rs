@@ -1,5 +1,6 @@
 //! Limits for sessions under test.
 
+use nodesync::commands::table::ReplyLimits;
 use nodesync::protocol::Limits;
 use nodesync::types::ReplyBudget;
 
@@ -13,7 +14,7 @@ pub fn tight() -> Limits {
         arguments_max: 4,
         line_bytes_max: 60,
         request_bytes_max: 70,
-        reply_bytes_max: 40,
+        reply: ReplyLimits { bytes_max: 40, ..ReplyLimits::default() },
         outcomes: ReplyBudget::UNLIMITED,
         output_bytes_max: 50,
         push_bytes_max: 1000,

@@ -1,15 +1,18 @@
 //! Keys with their values as JSON objects.
 
 use std::io::{self, Write};
-use std::mem;
 
+use base64::prelude::BASE64_STANDARD;
+use base64::write::EncoderWriter;
 use serde_json::{Map, Number, Value, json};
 
 use super::json_text::{bytes_of, field, name, text};
 use super::{Content, Item, PART_BYTES, Steps, add, expire};
+use crate::codec::pieces;
 use crate::types::{Database, UnixTime};
+use crate::values::json::print_string;
 use crate::values::{
-    Collection, CollectionRef, Entry, Kind, ObjectRef, ObjectType, Score, StreamRef,
+    self, Collection, CollectionRef, Entry, Kind, ObjectRef, ObjectType, Score, StreamRef,
 };
 
 /// Integers up to here are written without a fraction.
@@ -18,14 +21,23 @@ const PLAIN_MAX: f64 = (1_u64 << 53) as f64;
 /// Writes a string. `key` is its stored name.
 pub fn write_text(
     key: &[u8],
-    value: &[u8],
+    value: values::Content<'_>,
     deadline: Option<UnixTime>,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let mut fields = Map::new();
-    let is_text = std::str::from_utf8(value).is_ok();
-    fields.insert(name("value", is_text), text(value, is_text));
-    write_line(key, fields, deadline, out)
+    // The value may fill the memory, so it is streamed as the last field of the line.
+    let (others, is_text) = (line(key, Map::new(), deadline).to_string(), value.is_utf8());
+    let others = others.strip_suffix('}').expect("a line is an object");
+    write!(out, "{others},\"{}\":", name("value", is_text))?;
+    if is_text {
+        pieces::try_each(|put| print_string(value, put), |piece| out.write_all(piece))?;
+    } else {
+        out.write_all(b"\"")?;
+        let mut encoder = EncoderWriter::new(&mut *out, &BASE64_STANDARD);
+        value.pieces(0).try_for_each(|piece| encoder.write_all(piece))?;
+        encoder.finish()?.write_all(b"\"")?;
+    }
+    out.write_all(b"}\n")
 }
 
 /// Writes a collection, in several lines if it is long. `key` is its stored name.
@@ -87,26 +99,30 @@ pub fn write_encoded(
         fields.extend(has_more.then(|| ("more".into(), true.into())));
         write_line(key, fields, deadline.filter(|_| !has_more), out)
     };
+    let mut part = Vec::new();
     if let ObjectRef::Json(document) = object {
-        let text = document.to_text();
-        let mut rest = str::from_utf8(&text).expect("the text of a document is UTF-8");
-        while rest.len() > PART_BYTES {
-            // A cut within a letter would put both parts into base64.
-            let (part, after) = rest.split_at(rest.floor_char_boundary(PART_BYTES));
-            write(part.as_bytes(), true)?;
-            rest = after;
-        }
-        return write(rest.as_bytes(), false);
+        let put_text = |piece: &[u8]| {
+            part.extend_from_slice(piece);
+            while part.len() > PART_BYTES {
+                // A cut within a letter would put both parts into base64.
+                let whole = str::from_utf8(&part[..PART_BYTES]);
+                let len = whole.map_or_else(|cut| cut.valid_up_to(), str::len);
+                write(part.drain(..len).as_slice(), true)?;
+            }
+            io::Result::Ok(())
+        };
+        pieces::try_each(|put| document.root().print(put), put_text)?;
+    } else {
+        let put_piece = |piece: &[u8]| {
+            if part.len() >= PART_BYTES {
+                write(&part, true)?;
+                part.clear();
+            }
+            part.write_all(piece)
+        };
+        pieces::try_each(|put| object.encode(put), put_piece)?;
     }
-    let (mut part, mut written) = (Vec::new(), Ok(()));
-    object.encode(&mut |piece| {
-        if part.len() >= PART_BYTES {
-            written = mem::replace(&mut written, Ok(())).and_then(|()| write(&part, true));
-            part.clear();
-        }
-        part.extend_from_slice(piece);
-    });
-    written.and_then(|()| write(&part, false))
+    write(&part, false)
 }
 
 /// Writes the line of a library of functions.
@@ -141,10 +157,15 @@ fn write_stream(
 
 fn write_line(
     key: &[u8],
-    mut fields: Map<String, Value>,
+    fields: Map<String, Value>,
     deadline: Option<UnixTime>,
     out: &mut dyn Write,
 ) -> io::Result<()> {
+    writeln!(out, "{}", line(key, fields, deadline))
+}
+
+/// The object with these fields and those of the key.
+fn line(key: &[u8], mut fields: Map<String, Value>, deadline: Option<UnixTime>) -> Value {
     let (database, key) = Database::split(key);
     if database != Database::ZERO {
         fields.insert("db".into(), database.0.into());
@@ -154,7 +175,7 @@ fn write_line(
     if let Some(deadline) = deadline {
         fields.insert("expires_at_ms".into(), deadline.0.into());
     }
-    writeln!(out, "{}", Value::Object(fields))
+    Value::Object(fields)
 }
 
 fn value_of(kind: Kind, entries: &[Entry<'_>], is_text: bool) -> Value {

@@ -6,7 +6,7 @@ use crate::commands::prelude::*;
 use crate::commands::strings::{Set, When, any_value};
 use crate::rdb::{Family, payload};
 use crate::types::KeyType;
-use crate::types::dump::{Dumped, pack, unpack};
+use crate::types::dump::{Dumped, pack, packed_len, unpack};
 use crate::values::ObjectType;
 
 #[rustfmt::skip]
@@ -28,12 +28,17 @@ const RESTORE_SYNTAX: &str =
     "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]";
 
 fn dump(args: Args<'_>) -> Parsed<'_> {
-    formatted(Dump::of(args.at(1)), |outcome| match outcome {
+    let shape = ReplyShape::Payload(|outcome, len_max| match outcome {
         Outcome::Value(value) | Outcome::Object(value) => {
-            Reply::Bulk(payload::dump(&value, Family::Redis))
+            payload::dump_within(&value, Family::Redis, len_max).map_or_else(too_long, Reply::Bulk)
         }
         outcome => Reply::of(outcome),
-    })
+    });
+    parsed(Dump::of(args.at(1)), shape)
+}
+
+fn too_long() -> Reply {
+    Reply::error("OOM the payload does not fit into memory: use MIGRATE or nodesync export")
 }
 
 /// DUMP → the outcome of GET for a key of any type, but a hash without its expired fields.
@@ -50,7 +55,10 @@ impl Dump {
     }
 
     /// The reply in a cluster with a node that cannot restore the payloads of Redis.
-    pub const OWN_PAYLOAD: ReplyShape = ReplyShape::Format(|outcome| match outcome {
+    pub const OWN_PAYLOAD: ReplyShape = ReplyShape::Payload(|outcome, len_max| match outcome {
+        Outcome::Value(value) | Outcome::Object(value) if packed_len(&value) > len_max => {
+            too_long()
+        }
         Outcome::Value(value) | Outcome::Object(value) => Reply::Bulk(pack(&value)),
         outcome => Reply::of(outcome),
     });

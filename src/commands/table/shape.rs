@@ -13,6 +13,8 @@ pub enum ReplyShape {
     Plain,
     /// The reply that this function makes.
     Format(fn(Outcome) -> Reply),
+    /// DUMP: the reply that this function makes, with a payload of at most this many bytes.
+    Payload(fn(Outcome, usize) -> Reply),
     /// An invalid argument that Redis reads only after it has found the key, and its error. The
     /// command is a read whose outcome is `Integer(0)`, `Nil` or an error without the key.
     Late(&'static str, Keyless),
@@ -68,17 +70,33 @@ impl Keyless {
     }
 }
 
+/// The limits of one reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplyLimits {
+    /// The most bytes of values and names, because MGET can name one large value a million times.
+    pub bytes_max: usize,
+    /// The longest payload of DUMP. Unlike a value it shares no memory with the store.
+    pub payload_bytes_max: usize,
+}
+
+impl Default for ReplyLimits {
+    /// The longest value with its key, and any payload.
+    fn default() -> ReplyLimits {
+        ReplyLimits { bytes_max: 513 << 20, payload_bytes_max: usize::MAX }
+    }
+}
+
 impl ReplyShape {
-    /// The reply for `outcome`, or an error if its values and names exceed `bytes_max`.
-    pub fn reply(self, outcome: Outcome, bytes_max: usize) -> Reply {
-        // MGET can name one large value a million times, so limit the whole reply.
-        let bytes = weight(&outcome);
+    /// The reply for `outcome`, or an error if it would exceed the limits.
+    pub fn reply(self, outcome: Outcome, limits: &ReplyLimits) -> Reply {
+        let (bytes, bytes_max) = (weight(&outcome), limits.bytes_max);
         if bytes > bytes_max {
             let text = format!("ERR the reply would take {bytes} bytes of at most {bytes_max}");
             return Reply::error(text);
         }
         match (self, outcome) {
             (ReplyShape::Format(format), outcome) => format(outcome),
+            (ReplyShape::Payload(format), outcome) => format(outcome, limits.payload_bytes_max),
             (ReplyShape::Kind, outcome) if let Some(reply) = kind(&outcome) => reply,
             (ReplyShape::Late(error, keyless), Outcome::Integer(0)) => keyless.reply(error, false),
             (

@@ -14,6 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use super::join;
 use super::recovery::Recovery;
 use crate::clock::Clock;
+use crate::commands::table::ReplyLimits;
 use crate::config::{Config, Http, Io, PeerAddress};
 use crate::node::Node;
 use crate::node::clients::caches::Caches;
@@ -403,6 +404,10 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         databases: config.databases,
         key_bytes_max: config.key_bytes_max,
         value_bytes_max: config.value_bytes_max,
+        reply: ReplyLimits {
+            payload_bytes_max: memory.result_bytes() as usize,
+            ..ReplyLimits::default()
+        },
         outcomes: ReplyBudget::new(memory.clients_max()),
         ..Limits::default()
     };

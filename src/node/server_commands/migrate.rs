@@ -6,13 +6,14 @@
 
 mod target;
 
-use std::io;
+use std::io::{self, Write};
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use crate::client::write_long_request;
 use crate::commands::table::{excerpt, millis_until};
 use crate::commands::{Command, Del, Dump, Exec, Ttl, Watch};
 use crate::node::clients::registry::{ConnectedClient, MigrationState};
@@ -229,11 +230,14 @@ impl<'a> Transfer<'a> {
         for family in [Family::Redis, Family::Valkey] {
             let keys = mem::take(&mut unsent);
             let sent: io::Result<()> = keys.iter().try_for_each(|key| {
-                let payload = payload::dump(&key.value, family);
                 let (name, ttl) = (Database::split(key.name).1, key.ttl_ms.to_string());
-                let mut words = vec![&b"RESTORE"[..], name, ttl.as_bytes(), &payload];
-                words.extend(self.migration.replaces.then_some(&b"REPLACE"[..]));
-                target.send(&words)
+                write_long_request(
+                    &[b"RESTORE", name, ttl.as_bytes()],
+                    payload::len(&key.value, family),
+                    |out| payload::write(&key.value, family, out),
+                    self.migration.replaces.then_some(&b"REPLACE"[..]).as_slice(),
+                    target,
+                )
             });
             sent.and_then(|()| target.flush()).map_err(|_| target::io_error("writing"))?;
             for key in keys {

@@ -148,8 +148,8 @@ impl ScriptConn {
                 match read((spec, args), conn.profile.database, &mut names, conn) {
                     Ok(parsed) if let Err(reply) = check_level(&parsed.command, conn) => Err(reply),
                     Ok(parsed) => {
-                        let bytes_max = conn.server_info.limits.reply_bytes_max;
-                        return Ok(parsed.shape.reply(target.execute(parsed.command)?, bytes_max));
+                        let limits = conn.server_info.limits.reply;
+                        return Ok(parsed.shape.reply(target.execute(parsed.command)?, &limits));
                     }
                     Err(reply) => Err(reply),
                 }

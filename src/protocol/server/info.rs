@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
+use crate::commands::table::ReplyLimits;
 use crate::protocol::server::access::Access;
 use crate::protocol::server::parameters::Parameters;
 use crate::protocol::server::sentinel::SentinelSettings;
@@ -92,9 +93,8 @@ pub struct Limits {
     /// too long (Redis: client-query-buffer-limit). Default 513 MiB: one largest value with its key
     /// and framing.
     pub request_bytes_max: usize,
-    /// The longest reply, in bytes of values and names. A command with a longer one gets an error
-    /// instead, because MGET can name one large value a million times. Default 513 MiB.
-    pub reply_bytes_max: usize,
+    /// A command with a longer reply gets an error instead.
+    pub reply: ReplyLimits,
     /// The memory for the outcomes of one run with writes. Default: no bound.
     pub outcomes: ReplyBudget,
     /// From this many unwritten bytes on, including shared values,
@@ -134,7 +134,7 @@ impl Default for Limits {
             arguments_max: 1_048_576,
             line_bytes_max: 64 * KIB,
             request_bytes_max: 513 * MIB,
-            reply_bytes_max: 513 * MIB,
+            reply: ReplyLimits::default(),
             outcomes: ReplyBudget::UNLIMITED,
             output_bytes_max: MIB,
             push_bytes_max: 32 * MIB,

@@ -42,7 +42,6 @@ impl Session {
             Ok(read) => read,
             Err(unserved) => return self.refuse(unserved),
         };
-        let reply_bytes_max = self.conn.server_info.limits.reply_bytes_max;
         let mut needs_rest = false;
         while let Some((command, shape)) = self.run.next_command() {
             let outcome = read(&command, &mut needs_rest);
@@ -51,7 +50,7 @@ impl Session {
                 self.transaction.watch(keys, states);
             }
             self.conn.calls.look_up(shape, &outcome);
-            self.put(shape, shape.reply(outcome, reply_bytes_max));
+            self.put(shape, shape.reply(outcome, &self.conn.server_info.limits.reply));
             if needs_rest || self.is_output_full() {
                 break;
             }
@@ -106,8 +105,7 @@ impl Session {
             debug_assert!(false, "no question is in progress");
             return;
         };
-        let bytes_max = self.conn.server_info.limits.reply_bytes_max;
-        let reply = popped.map(|outcome| shape.reply(outcome, bytes_max));
+        let reply = popped.map(|outcome| shape.reply(outcome, &self.conn.server_info.limits.reply));
         self.finish_ask(reply.unwrap_or_else(Reply::Unserved));
     }
 
@@ -143,7 +141,6 @@ impl Session {
             return;
         }
         let is_line = self.conn.profile.protocol == Protocol::Line;
-        let reply_bytes_max = self.conn.server_info.limits.reply_bytes_max;
         while !self.is_output_full() && self.question.is_none() {
             // The next replies come from another job.
             if results.replies.len() == 0 && self.run.has_steps() {
@@ -177,7 +174,7 @@ impl Session {
                 }
                 (Some(outcome), _) => {
                     self.conn.calls.look_up(shape, &outcome);
-                    shape.reply(outcome, reply_bytes_max)
+                    shape.reply(outcome, &self.conn.server_info.limits.reply)
                 }
                 (None, _) => {
                     debug_assert!(false, "fewer outcomes than commands");

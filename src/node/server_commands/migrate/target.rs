@@ -95,26 +95,9 @@ impl<'a> Target<'a> {
     }
 
     fn call(&mut self, words: &[&[u8]]) -> Result<(), Reply> {
-        self.send(words).and_then(|()| self.flush()).map_err(|_| io_error("writing"))?;
-        self.receive().map_err(|_| io_error("reading"))?.map_err(|text| refusal(&text))
-    }
-
-    /// Adds a request, which may stay in a buffer until [`Target::flush`].
-    pub fn send(&mut self, words: &[&[u8]]) -> io::Result<()> {
         encode(words, &mut self.unsent);
-        if self.unsent.len() >= UNSENT_BYTES { self.flush() } else { Ok(()) }
-    }
-
-    pub fn flush(&mut self) -> io::Result<()> {
-        let unsent = std::mem::take(&mut self.unsent);
-        let mut rest = &unsent[..];
-        while !rest.is_empty() {
-            match self.patiently(|wire| wire.write(rest))? {
-                0 => return Err(ErrorKind::WriteZero.into()),
-                len => rest = &rest[len..],
-            }
-        }
-        self.patiently(|wire| wire.flush())
+        self.flush().map_err(|_| io_error("writing"))?;
+        self.receive().map_err(|_| io_error("reading"))?.map_err(|text| refusal(&text))
     }
 
     /// Reads a reply: `OK`, or the text of an error. Any other is no confirmation.
@@ -156,5 +139,27 @@ impl<'a> Target<'a> {
                 result => return result,
             }
         }
+    }
+}
+
+/// Takes the bytes of requests, which may stay in a buffer until the next flush.
+impl Write for Target<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsent.len() >= UNSENT_BYTES {
+            self.flush()?;
+        }
+        self.unsent.write(&bytes[..bytes.len().min(UNSENT_BYTES)])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let unsent = std::mem::take(&mut self.unsent);
+        let mut rest = &unsent[..];
+        while !rest.is_empty() {
+            match self.patiently(|wire| wire.write(rest))? {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                len => rest = &rest[len..],
+            }
+        }
+        self.patiently(|wire| wire.flush())
     }
 }

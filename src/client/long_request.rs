@@ -1,0 +1,28 @@
+//! Requests with one argument that is too long for a buffer.
+
+use std::io::{self, Write};
+
+/// Writes a request in RESP: the words `before`, a word of `len` bytes that `write` writes, and the
+/// words `after`.
+pub(crate) fn write_long_request(
+    before: &[&[u8]],
+    len: usize,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    after: &[&[u8]],
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    write!(out, "*{}\r\n", before.len() + 1 + after.len())?;
+    before.iter().try_for_each(|word| write_word(word.len(), |out| out.write_all(word), out))?;
+    write_word(len, write, out)?;
+    after.iter().try_for_each(|word| write_word(word.len(), |out| out.write_all(word), out))
+}
+
+fn write_word(
+    len: usize,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    write!(out, "${len}\r\n")?;
+    write(out)?;
+    out.write_all(b"\r\n")
+}
