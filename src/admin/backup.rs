@@ -36,10 +36,10 @@ const PIECES_AHEAD: usize = 16;
 /// The interval at which the node is asked whether its snapshot is ready.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The pause after an empty piece: the node waits for another group.
+/// The pause after an empty piece: the node still encodes it, or waits for another group.
 const PIECE_PAUSE: Duration = Duration::from_micros(250);
 
-/// A node that has no snapshot after this time has no room for one, or does not work.
+/// A node that has no snapshot after this time does not work.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// The number of bytes after which the progress on the terminal is updated.

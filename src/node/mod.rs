@@ -33,7 +33,7 @@
 //! | `client-i` | its client, its answer | serves one (`--io threads`) | `frontend/threads.rs` |
 //! | `client-i` | a browser, a scraper | speaks HTTP, or relays a session | `web/mod.rs` |
 //! | `client-i` | another server | runs one MIGRATE | `server_commands/migrate.rs` |
-//! | `client-i` | the client of SYNC | converts a snapshot to RDB | `server_commands/sync.rs` |
+//! | `client-i` | the reader of a backup | encodes it | `server_commands/backup_writer.rs` |
 //! | `reader-p` | frames of peer p | decodes them, steps the core | `peers/receiver.rs` |
 //! | `replicate-p` | notes of its link | owns the stream to peer p | `peers/sender.rs` |
 //! | `detector` | signs, silence | says which peers are alive | `peers/detector.rs` |
@@ -43,7 +43,7 @@
 //! | `wal` | jobs | writes, syncs, releases messages | `workers/wal.rs` |
 //! | `apply` | committed entries | writes the store's base, answers clients | `workers/apply.rs` |
 //! | `snapshot` | jobs | snapshots, spare log segments, digests | `workers/snapshot.rs` |
-//! | `backup` | `--backup-every` | copies snapshots elsewhere | `workers/backups.rs` |
+//! | `backup` | `--backup-every` | writes backups to a directory | `workers/backups.rs` |
 //! | `sweep` | the next deadline of a key | removes expired keys, evicts | `workers/sweep.rs` |
 //! | `follow` | the source of REPLICAOF | proposes its writes | `workers/follow.rs` |
 //! | `pop` | elements of keys | pops for the clients that wait for them | `workers/pop.rs` |

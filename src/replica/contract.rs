@@ -131,7 +131,7 @@ pub enum Input {
     SnapshotFailed,
     /// A restart must know that the log is committed up to here, which it is.
     PersistCommit(Index),
-    /// A backup needs a snapshot of all that is committed here, unless there is one.
+    /// A backup asks for a snapshot of all that is committed here, unless there is one.
     TakeSnapshot,
     /// A snapshot from a peer is complete, verified and durable on this node.
     SnapshotArrived {

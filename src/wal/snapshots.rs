@@ -90,7 +90,7 @@ impl<D: Disk> Snapshots<D> {
         self.create("writing".into(), false)
     }
 
-    /// Begins the file for a snapshot that only a backup reads. It is never finished.
+    /// Begins the file for the rest of a backup that must leave the memory. It is never finished.
     ///
     /// # Errors
     /// The disk's.
@@ -151,13 +151,6 @@ pub struct SnapshotReader<D: Disk> {
     disk: Arc<D>,
     file: D::File,
     offset: u64,
-}
-
-impl<D: Disk> SnapshotReader<D> {
-    /// Lets the next read begin at this offset.
-    pub fn seek_to(&mut self, offset: u64) {
-        self.offset = offset;
-    }
 }
 
 impl<D: Disk> Read for SnapshotReader<D> {
@@ -238,22 +231,6 @@ impl<D: Disk> OutgoingSnapshot<D> {
     /// The usual length of a chunk, in bytes: small enough that heartbeats between two chunks are
     /// never late.
     pub const CHUNK_BYTES: u64 = 256 << 10;
-
-    /// The snapshot.
-    pub fn meta(&self) -> SnapshotMeta {
-        self.meta
-    }
-
-    /// The length of the snapshot, in bytes.
-    pub fn total(&self) -> u64 {
-        self.total
-    }
-
-    /// Its bytes from the beginning.
-    pub fn rewind(&mut self) -> &mut SnapshotReader<D> {
-        self.snapshot.offset = 0;
-        &mut self.snapshot
-    }
 
     /// The next chunk; `None` after the last.
     ///

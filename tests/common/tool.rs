@@ -53,3 +53,11 @@ pub fn output_of(child: Child) -> Output {
 pub fn wait(child: &mut Child) -> ExitStatus {
     eventually("the program ends", PROGRAM_MAX, || child.try_wait().unwrap())
 }
+
+/// The same program with its arguments under `ulimit`, whose `option` gets `megabytes`.
+pub fn limited(plain: &Command, option: &str, megabytes: u64) -> Command {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("ulimit {option} {} && exec \"$0\" \"$@\"", megabytes << 10)]);
+    shell.arg(plain.get_program()).args(plain.get_args());
+    shell
+}

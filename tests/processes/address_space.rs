@@ -3,10 +3,12 @@
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
-use std::process::Command;
 
-use crate::common::client::request;
+use nodesync::store::Snapshot;
+
+use crate::common::client::{Reply, ask, request};
 use crate::common::cluster::{Cluster, Node};
+use crate::common::tool::limited;
 use crate::common::{SOON, eventually, shared};
 
 /// The number of connections in a flood. It fits under the usual limit of 1,024 open files.
@@ -16,10 +18,7 @@ const FLOOD: usize = 600;
 fn start_limited(option: &str, megabytes: u64, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::new(1, flags);
     let node = &mut cluster.nodes[0];
-    let (plain, mut shell) = (node.command(), Command::new("sh"));
-    shell.args(["-c", &format!("ulimit {option} {} && exec \"$0\" \"$@\"", megabytes << 10)]);
-    shell.arg(plain.get_program()).args(plain.get_args());
-    node.start_by(shell);
+    node.start_by(limited(&node.command(), option, megabytes));
     cluster.wait_until_ready();
     cluster
 }
@@ -66,6 +65,36 @@ fn values_that_are_replaced_during_a_snapshot_do_not_use_up_the_addresses() {
     for reply in client.pipeline(&invert.collect::<Vec<_>>()).expect("the node lives") {
         assert_eq!(reply.number(), Some(4_000_001), "{reply:?}");
     }
+}
+
+#[test]
+fn a_backup_that_is_not_read_neither_stops_writes_nor_uses_up_the_addresses() {
+    let _shared = shared();
+    let cluster = start_limited("-d", 300, &[]);
+    let node = &cluster.nodes[0];
+    let (writer, reader) = (&mut node.resp(), &mut node.resp());
+    let mut write_all = |line: &str| {
+        for key in 0..34 {
+            let reply = ask(writer, &line.replace("KEY", &key.to_string()));
+            assert_eq!(reply.number(), Some(4_000_001), "{reply:?}");
+        }
+    };
+    write_all("SETRANGE KEY 4000000 x");
+    write_all("BITOP NOT KEY KEY");
+    let is_open = || matches!(ask(reader, "BACKUP"), Reply::Array(_)).then_some(());
+    eventually("the backup is open", SOON, is_open);
+    write_all("BITOP NOT KEY KEY");
+    let mut file = Vec::new();
+    while let Reply::Bulk(piece) = ask(reader, "BACKUP READ") {
+        file.extend_from_slice(&piece);
+    }
+    let mut old_values = 0;
+    let read = Snapshot::visit(&mut &file[..], &mut |record| {
+        old_values += usize::from(record.content().is_some_and(|it| it.byte(0) == 0xff));
+        true
+    });
+    assert_eq!(read.map(|_| old_values).unwrap(), 34);
+    assert!(node.log().contains("a backup spills to the disk"));
 }
 
 #[test]

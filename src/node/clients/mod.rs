@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `registry` | the table of clients, and the state of each |
 //! | `commands` | CLIENT KILL, CLIENT UNPAUSE and CLIENT UNBLOCK |
+//! | `backup_stream` | the way of this node's backup to its reader |
 //! | `cluster_backup` | the way of a backup of all groups to its reader |
 //! | `pause` | CLIENT PAUSE |
 //! | `mailbox` | the way into a loop for other threads |
@@ -20,6 +21,7 @@
 //! | `lingering` | the gentle end of a connection, so that its last reply arrives |
 //! | `traffic` | the bytes from and to clients |
 
+pub mod backup_stream;
 pub mod caches;
 pub mod cluster_backup;
 mod commands;

@@ -1,6 +1,7 @@
 //! The connected clients, for CLIENT LIST and INFO, and the number of connections.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -11,6 +12,7 @@ use std::time::Instant;
 use crossbeam_channel::Receiver;
 use parking_lot::Mutex;
 
+use super::backup_stream::BackupStream;
 use super::cluster_backup::ClusterBackup;
 use super::counted::Counted;
 use super::mailbox::LoopMailbox;
@@ -18,10 +20,8 @@ use super::memory::ClientMemory;
 use super::pause::Pause;
 use super::pushes::{Added, Pushes, Said};
 use super::traffic::{NetBytes, Traffic};
-use crate::node::process::files::OutgoingSnapshot;
 use crate::protocol::{JobEnd, Profile, Reply, Unblocked};
-use crate::service::Inbox;
-use crate::service::{SearchEnd, SnapshotTarget};
+use crate::service::{Inbox, SearchEnd};
 
 /// The clients of a node, and its counters for INFO.
 pub struct Clients {
@@ -99,6 +99,9 @@ impl Latest {
     }
 }
 
+/// A backup whose length a thread measures. It is counted meanwhile, even if its client leaves.
+pub type PendingBackup = Receiver<io::Result<(BackupStream, Counted)>>;
+
 /// The state of a client's backup.
 #[derive(Default)]
 pub enum BackupState {
@@ -106,15 +109,19 @@ pub enum BackupState {
     #[default]
     None,
     /// It waits for a snapshot.
-    Wanted(SnapshotTarget, Counted),
+    Wanted(PendingBackup),
     /// It waits for the snapshots of all groups.
     AwaitingCluster(ClusterBackup, Counted),
     /// It reads them.
     ReadingCluster(ClusterBackup, Counted),
     /// It reads this snapshot.
-    Open(OutgoingSnapshot, Counted),
-    /// It gets the pieces of an RDB file from a thread, which holds the snapshot and is counted.
-    Converting(Receiver<Reply>),
+    Open(BackupStream, Counted),
+    /// It waits for an RDB file.
+    AwaitingRdb(PendingBackup),
+    /// It reads that file.
+    ReadingRdb(BackupStream, Counted),
+    /// It has got a short RDB file in one piece.
+    RdbSent,
 }
 
 /// The state of a client's MIGRATE.

@@ -1,84 +1,101 @@
-//! BACKUP: a client reads a snapshot of this node's state, piece by piece. The snapshot is one of
-//! the node's own snapshots, taken for this client if the latest one is too old. After its removal
-//! it stays readable until the client has gone.
+//! BACKUP: a client reads a snapshot of this node's state, piece by piece.
 //!
-//! BACKUP returns null while the node writes the snapshot, then its index, term and length. Each
-//! BACKUP READ returns the next chunk, and null after the last. The snapshot has all that the node
-//! had applied at the first BACKUP, so send a strong read such as DBSIZE before. A fifth client at
-//! a time gets TRYAGAIN.
+//! BACKUP returns null while the node measures the snapshot, then its index, term and length. Each
+//! BACKUP READ returns the next chunk, and null after the last. A chunk is empty until it is
+//! encoded. The snapshot has all that the node had applied at the first BACKUP, so send a strong
+//! read such as DBSIZE before. A fifth client at a time gets TRYAGAIN.
 //!
 //! BACKUP CLUSTER reads a file with the snapshots of all groups instead (`service/groups/backup`).
 //! It returns the file's length alone. A chunk is empty until its group has sent it.
 
-use std::io::{self, ErrorKind};
+use std::fmt::Display;
+use std::io;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crossbeam_channel::{TryRecvError, bounded};
+
+use super::backup_writer::{self, BackupFormat, NativeFormat, stopping};
+use crate::node::clients::backup_stream::BackupStream;
 use crate::node::clients::cluster_backup::ClusterBackup;
 use crate::node::clients::counted::Counted;
-use crate::node::clients::registry::{BackupState, ConnectedClient};
-use crate::node::process::files::OutgoingSnapshot;
+use crate::node::clients::registry::{BackupState, ConnectedClient, PendingBackup};
 use crate::node::state::shared::Shared;
 use crate::protocol::Reply;
-use crate::replica::Input;
-use crate::service::SnapshotTarget;
-use crate::service::groups::{Delivery, GroupInput};
+use crate::service::groups::{Delivery, GroupInput, SnapshotBytes};
 use crate::types::Rejected;
 use crate::types::error_replies::NO_CLUSTER_BACKUP;
 
-/// The clients that may take a backup at the same time: each may keep a removed snapshot on the
-/// disk.
+/// The clients that may take a backup at the same time: each has a thread and a snapshot.
 const BACKUPS_MAX: usize = 4;
 
-/// The bytes of one piece. The thread that reads it from the disk serves other clients too.
-const PIECE_BYTES: u64 = 64 << 10;
-
 /// BACKUP: opens a snapshot that holds all that this node had applied when the client first asked.
-/// Null while it is being written.
+/// Null while it is being measured.
 pub fn prepare(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply {
     let mut backup = client.backup.lock();
-    let (mut target, counted) = match mem::take(&mut *backup) {
-        BackupState::Wanted(target, counted) => (target, counted),
-        earlier => match admit(shared, earlier) {
-            Ok(counted) => (SnapshotTarget::new(&shared.store, shared.clock.now()), counted),
+    let pending = match mem::take(&mut *backup) {
+        BackupState::Wanted(pending) => pending,
+        earlier => match begin(shared, earlier, NativeFormat) {
+            Ok(pending) => pending,
             Err(refusal) => return refusal,
         },
     };
-    match open(shared, &mut target) {
-        Ok(Some(snapshot)) => {
-            let meta = snapshot.meta();
-            let numbers = [meta.index, meta.term, snapshot.total()];
-            *backup = BackupState::Open(snapshot, counted);
+    match poll(&pending) {
+        Ok(Some((stream, counted))) => {
+            let numbers = [stream.meta.index, stream.meta.term, stream.total()];
+            *backup = BackupState::Open(stream, counted);
             Reply::Array(numbers.map(|number| Reply::Integer(number.cast_signed())).into())
         }
         Ok(None) => {
-            *backup = BackupState::Wanted(target, counted);
+            *backup = BackupState::Wanted(pending);
             Reply::Null
         }
-        Err(error) => Reply::error(format!("ERR cannot read the snapshot: {error}")),
+        Err(error) => unreadable(error),
+    }
+}
+
+/// Ends a client's earlier backup, and starts the thread of its next one. An error is the refusal.
+pub fn begin(
+    shared: &Shared,
+    earlier: BackupState,
+    format: impl BackupFormat,
+) -> Result<PendingBackup, Reply> {
+    let counted = admit(shared, earlier)?;
+    if shared.store.is_copying() {
+        return Err(unreadable(Rejected::Copying));
+    }
+    let (ready, pending) = bounded(1);
+    backup_writer::start(shared, format, move |it| _ = ready.send(it.map(|it| (it, counted))))
+        .map_err(|error| Reply::error(format!("TRYAGAIN no thread for the backup: {error}")))?;
+    Ok(pending)
+}
+
+/// The stream of a backup, once its length is known.
+pub fn poll(pending: &PendingBackup) -> io::Result<Option<(BackupStream, Counted)>> {
+    match pending.try_recv() {
+        Ok(opened) => opened.map(Some),
+        Err(TryRecvError::Empty) => Ok(None),
+        Err(TryRecvError::Disconnected) => Err(stopping()),
     }
 }
 
 /// Ends a client's earlier backup, and counts its next one. An error is the refusal.
 fn admit(shared: &Shared, earlier: BackupState) -> Result<Counted, Reply> {
+    drop(earlier);
     if shared.store.applied() == 0 {
         return Err(Reply::error("LOADING this node has no data yet"));
     }
-    match earlier {
-        BackupState::Wanted(_, counted)
-        | BackupState::Open(_, counted)
-        | BackupState::AwaitingCluster(_, counted)
-        | BackupState::ReadingCluster(_, counted) => Ok(counted),
-        BackupState::None | BackupState::Converting(_) => {
-            shared.clients.back_up(BACKUPS_MAX).ok_or_else(|| {
-                Reply::error(format!(
-                    "TRYAGAIN {BACKUPS_MAX} backups are under way on this node: wait for one to \
-                     end, or ask another node"
-                ))
-            })
-        }
-    }
+    shared.clients.back_up(BACKUPS_MAX).ok_or_else(|| {
+        Reply::error(format!(
+            "TRYAGAIN {BACKUPS_MAX} backups are under way on this node: wait for one to end, or \
+             ask another node"
+        ))
+    })
+}
+
+fn unreadable(reason: impl Display) -> Reply {
+    Reply::error(format!("ERR cannot read the snapshot: {reason}"))
 }
 
 /// BACKUP CLUSTER: has all groups write snapshots of one instant. Null until they have.
@@ -104,7 +121,8 @@ pub fn prepare_cluster(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply 
         Some(Delivery::Failed(reason)) => return cluster_failure(&reason),
         // Below level 8 a backup holds one group, as in the programs of those levels.
         Some(_) => {
-            BackupState::Wanted(SnapshotTarget::new(&shared.store, shared.clock.now()), counted)
+            drop((backup, counted));
+            return prepare(shared, client);
         }
     };
     Reply::Null
@@ -121,33 +139,14 @@ fn cluster_failure(reason: &str) -> Reply {
     Reply::error(format!("{NO_CLUSTER_BACKUP}: {reason}"))
 }
 
-/// The latest snapshot, if it reaches the target. If not, has one taken.
-pub fn open(shared: &Shared, target: &mut SnapshotTarget) -> io::Result<Option<OutgoingSnapshot>> {
-    if shared.store.is_copying() {
-        return Err(io::Error::other(Rejected::Copying));
-    }
-    let Some(index) = target.index(&shared.store, shared.clock.now()) else { return Ok(None) };
-    let latest = shared.core.snapshot();
-    if latest.index < index || latest.index == 0 {
-        // Once is not enough: one may be under way that began too early, or find no room.
-        shared.core.step([Input::TakeSnapshot]);
-        return Ok(None);
-    }
-    match shared.snapshots.open_to_send(latest, PIECE_BYTES) {
-        // A later one has replaced it meanwhile.
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        snapshot => snapshot.map(Some),
-    }
-}
-
 /// BACKUP READ: the next piece; null after the last one, and then the snapshot is released.
 pub fn read(shared: &Shared, client: &ConnectedClient) -> Reply {
     let mut backup = client.backup.lock();
     let reply = match &mut *backup {
-        BackupState::Open(snapshot, _) => match snapshot.next(0) {
-            Ok(Some(piece)) => return Reply::bulk(&piece.data),
+        BackupState::Open(stream, _) => match stream.next_piece() {
+            Ok(Some(piece)) => return Reply::bulk(&piece),
             Ok(None) => Reply::Null,
-            Err(error) => Reply::error(format!("ERR cannot read the snapshot: {error}")),
+            Err(error) => unreadable(error),
         },
         // The thread that serves this client must not wait for another group.
         BackupState::ReadingCluster(cluster, _) => match cluster.next(Duration::ZERO) {

@@ -9,10 +9,12 @@
 //! | `migrate` | MIGRATE |
 //! | `sentinel` | SENTINEL, and its events |
 //! | `backup` | BACKUP |
+//! | `backup_writer` | the thread that encodes the file of BACKUP or SYNC |
 //! | `sync` | SYNC, for `redis-cli --rdb` |
 //! | `users` | ACL GENPASS, and what follows on this node when users change |
 
 pub mod backup;
+pub mod backup_writer;
 pub mod config_set;
 pub mod eviction;
 pub mod info;

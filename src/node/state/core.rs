@@ -464,9 +464,9 @@ impl Core {
         UnixTime(wall_micros().saturating_add_signed(correction) / 1000)
     }
 
-    /// The latest snapshot that is durable on this node.
-    pub fn snapshot(&self) -> SnapshotMeta {
-        self.shell.lock().replica().snapshot()
+    /// True while this node writes a snapshot of its own.
+    pub fn is_taking_snapshot(&self) -> bool {
+        self.shell.lock().replica().is_taking_snapshot()
     }
 
     /// The members that a node with an empty directory still waits to hear from.

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::Sender;
 use parking_lot::RwLock;
@@ -22,7 +23,7 @@ use crate::replica::{Alarm, Envelope, JobNo, WalRecord};
 use crate::service::ApplyWork;
 use crate::service::groups::BackupId;
 use crate::store::{Garbage, Resolution, Snapshot, StateDigest};
-use crate::types::{Index, NodeId, SnapshotMeta};
+use crate::types::{Index, NodeId, Rejected, SnapshotMeta};
 use crate::wal::{FileDisk, SpareJob};
 
 /// Work for the thread that owns the log.
@@ -50,6 +51,8 @@ pub enum WalWork {
 pub enum ApplyJob {
     /// A decision of the replica.
     Work(ApplyWork),
+    /// Take a snapshot for a backup of this group, and watch the memory while it is held.
+    BackUp(Sender<Result<(Snapshot, SnapshotHold), Rejected>>),
     /// Take a snapshot for a backup of all groups.
     TakeSnapshot(BackupId),
     /// Have that snapshot written, and watch the memory meanwhile.
@@ -70,12 +73,25 @@ pub struct BackupSnapshot {
     pub resolution: Resolution,
 }
 
+/// Goes with a snapshot to its thread, which drops it after the values that only the snapshot held.
+pub struct SnapshotHold {
+    /// Its end wakes the apply thread.
+    pub _under_way: Sender<()>,
+    /// The apply thread sets it.
+    pub awaited: Arc<AtomicBool>,
+}
+
+impl SnapshotHold {
+    /// True if memory is short, and writes wait until the snapshot is dropped.
+    pub fn is_awaited(&self) -> bool {
+        self.awaited.load(Ordering::Relaxed)
+    }
+}
+
 /// Work for the snapshot thread.
 pub enum SnapshotWork {
-    /// Write this snapshot, and drop the sender once the values that only it held are freed.
-    Write(Box<Snapshot>, Sender<()>),
-    /// The same for a backup of all groups.
-    WriteForBackup(Box<BackupSnapshot>, Sender<()>),
+    /// Write this snapshot.
+    Write(Box<Snapshot>, SnapshotHold),
     /// Verify a snapshot of which all chunks have arrived.
     Arrived {
         /// The peer that has sent it.

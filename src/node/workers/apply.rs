@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 
-use super::running_snapshot::RunningSnapshot;
+use super::running_snapshot::RunningSnapshots;
 use crate::node::groups::news::LayoutNews;
 use crate::node::search::indexer;
+use crate::node::server_commands::backup_writer;
 use crate::node::server_commands::users::UserChange;
 use crate::node::state::pubsub;
-use crate::node::state::queues::{ApplyJob, SnapshotWork};
+use crate::node::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::replica::Input;
@@ -23,8 +24,8 @@ use crate::service::{
     Answer, Answers, ApplyWork, ChangeSource, Consequence, ParkedReads, consequence,
     other_proposer, own_request, stale_after,
 };
-use crate::store::{Applied, Change, StateDigest, Writer};
-use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, RequestId};
+use crate::store::{Applied, Change, Snapshot, StateDigest, Writer};
+use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
 
 /// The warning about the writes that [`Store::late`](crate::store::Store::late) counts.
 const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because they are older \
@@ -51,7 +52,7 @@ pub fn run(
         failed: false,
         noted: None,
         digest: Weak::new(),
-        snapshot: None,
+        snapshots: RunningSnapshots::default(),
         layout_news: LayoutNews::default(),
         evictable: Evictable::Off,
     };
@@ -64,12 +65,13 @@ pub fn run(
         match job {
             ApplyJob::Stop => break,
             ApplyJob::RefuseReads => reads.refuse_all(&mut answers),
+            ApplyJob::BackUp(reply_to) => _ = reply_to.send(applier.snapshot_for_backup()),
             ApplyJob::TakeSnapshot(id) => {
                 let snapshot = Box::new(applier.writer.snapshot());
                 shared.groups.give(GroupInput::SnapshotTaken(id, snapshot));
             }
             ApplyJob::WriteSnapshot(snapshot) => {
-                applier.write(|under_way| SnapshotWork::WriteForBackup(snapshot, under_way));
+                backup_writer::start_for_groups(shared, snapshot, applier.snapshots.begin_backup());
             }
             ApplyJob::Work(ApplyWork::Read(index, reply_to)) => {
                 reads.park(shared.clock.now(), index, reply_to, &mut answers);
@@ -107,8 +109,7 @@ struct Applier<'a> {
     noted: Option<Level>,
     /// The latest digest that the snapshot thread still computes.
     digest: Weak<StateDigest>,
-    /// The snapshot that is being written.
-    snapshot: Option<RunningSnapshot>,
+    snapshots: RunningSnapshots,
     layout_news: LayoutNews,
     /// The latest state that the replica was told.
     evictable: Evictable,
@@ -162,7 +163,8 @@ impl Applier<'_> {
             ApplyWork::Snapshot(meta) => {
                 debug_assert_eq!(meta, self.writer.applied());
                 let snapshot = Box::new(self.writer.snapshot());
-                self.write(|under_way| SnapshotWork::Write(snapshot, under_way));
+                let hold = self.snapshots.begin_own();
+                let _ = self.snapshot_work.send(SnapshotWork::Write(snapshot, hold));
             }
             ApplyWork::Read(..) | ApplyWork::RefuseReads(_) => {
                 debug_assert!(false, "reads are parked, not applied");
@@ -170,11 +172,15 @@ impl Applier<'_> {
         }
     }
 
-    /// Has a snapshot written. The thread writes one after the other, so the latest ends last.
-    fn write(&mut self, work: impl FnOnce(Sender<()>) -> SnapshotWork) {
-        let (under_way, ended) = crossbeam_channel::bounded(0);
-        let _ = self.snapshot_work.send(work(under_way));
-        self.snapshot = Some(RunningSnapshot::new(ended));
+    /// Takes a snapshot, unless the state is incomplete.
+    fn snapshot_for_backup(&mut self) -> Result<(Snapshot, SnapshotHold), Rejected> {
+        if self.failed {
+            return Err(Rejected::Stopping);
+        }
+        if self.shared.store.is_copying() {
+            return Err(Rejected::Copying);
+        }
+        Ok((self.writer.snapshot(), self.snapshots.begin_backup()))
     }
 
     /// Tells the replica if eviction has become possible, or impossible.
@@ -296,11 +302,13 @@ impl Applier<'_> {
             let users = UserChange::begin(self.shared, entry);
             // Listeners may have heard the messages of older entries before this node started.
             let is_news = self.shared.core.awaited().is_none();
-            self.snapshot.take_if(|snapshot| snapshot.has_ended());
-            let throttle = self.snapshot.as_ref().map(|snapshot| || snapshot.throttle(self.shared));
-            let throttle = throttle.as_ref().map(|throttle| throttle as &dyn Fn());
-            // Outcomes cost memory, so collect them only for requests of this process.
-            let applied = self.writer.apply_throttled(entry, own.is_some(), throttle);
+            self.snapshots.forget_ended();
+            let applied = {
+                let throttle = self.snapshots.throttle(self.shared);
+                let throttle = throttle.as_ref().map(|throttle| throttle as &dyn Fn());
+                // Outcomes cost memory, so collect them only for requests of this process.
+                self.writer.apply_throttled(entry, own.is_some(), throttle)
+            };
             let applied = applied.map_err(|broken| Fatal::Bug(broken.to_string()))?;
             if is_news && matches!(applied, Applied::Merged { late: 1.., .. }) {
                 self.shared.log_limiter.warn(LATE_WRITES);

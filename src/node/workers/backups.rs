@@ -10,18 +10,19 @@ use bytes::Bytes;
 
 use crate::clock::wall_micros;
 use crate::config::BackupPlan;
+use crate::node::clients::backup_stream::BackupStream;
 use crate::node::clients::cluster_backup::ClusterBackup;
-use crate::node::process::files::OutgoingSnapshot;
-use crate::node::server_commands::backup::{begin_cluster, open};
+use crate::node::server_commands::backup::begin_cluster;
+use crate::node::server_commands::backup_writer::{self, NativeFormat, stopping};
 use crate::node::state::shared::Shared;
 use crate::node::threading::waiter::Waiter;
 use crate::service::groups::Delivery;
-use crate::service::{Answer, Request, SnapshotTarget};
+use crate::service::{Answer, Request};
 use crate::types::UnixTime;
 use crate::types::groups::Layout;
 use crate::wal::{Disk, FileDisk};
 
-/// The interval at which the thread looks whether its snapshot is ready.
+/// The interval at which the thread looks whether the node stops, while it waits for other groups.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time after which a failed backup is tried again, unless the usual interval is shorter.
@@ -62,7 +63,7 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
 /// Where the bytes of a backup come from.
 enum Source {
     Cluster(ClusterBackup),
-    Snapshot(OutgoingSnapshot),
+    Snapshot(BackupStream),
 }
 
 impl Source {
@@ -81,21 +82,15 @@ impl Source {
                 return Ok(Source::Cluster(cluster));
             }
         }
-        let mut target = SnapshotTarget::new(&shared.store, shared.clock.now());
-        loop {
-            if let Some(snapshot) = open(shared, &mut target)? {
-                return Ok(Source::Snapshot(snapshot));
-            }
-            if shared.stop.wait_for(LOOK_INTERVAL) {
-                return Err(stopping());
-            }
-        }
+        let (ready, pending) = crossbeam_channel::bounded(1);
+        backup_writer::start(shared, NativeFormat, move |stream| _ = ready.send(stream))?;
+        pending.recv().map_err(|_| stopping())?.map(Source::Snapshot)
     }
 
     /// The next piece; `None` after the last.
     fn next(&mut self, shared: &Shared) -> io::Result<Option<Bytes>> {
         match self {
-            Source::Snapshot(snapshot) => Ok(snapshot.next(0)?.map(|chunk| chunk.data)),
+            Source::Snapshot(stream) => Ok(stream.next_piece()?.map(Bytes::from)),
             Source::Cluster(cluster) => match next_delivery(shared, cluster)? {
                 Delivery::Piece(piece) => Ok(Some(piece)),
                 _ => Ok(None),
@@ -117,10 +112,6 @@ fn next_delivery(shared: &Shared, cluster: &ClusterBackup) -> io::Result<Deliver
         }
     }
     Err(stopping())
-}
-
-fn stopping() -> io::Error {
-    io::Error::other("the node is stopping")
 }
 
 /// Writes a backup. Returns its path and its scope, for the log.

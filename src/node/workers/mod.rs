@@ -7,7 +7,7 @@
 //! | `apply` | applies committed entries to the store, answers clients |
 //! | `running_snapshot` | makes `apply` wait for a snapshot if memory is short |
 //! | `snapshot` | writes and verifies snapshots, makes spare log segments |
-//! | `backups` | copies snapshots into another directory now and then |
+//! | `backups` | writes backups into another directory now and then |
 //! | `sweep` | on the leader: time for the log, and removal of expired keys |
 //! | `follow` | on the leader, during REPLICAOF: the link to the source |
 //! | `pop` | pops for the clients that wait for elements |

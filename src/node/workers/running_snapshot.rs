@@ -6,11 +6,14 @@
 //! slow writes, and no error.
 
 use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, TryRecvError};
+use crossbeam_channel::{Receiver, TryRecvError, bounded};
 
 use crate::node::process::memory::process_used_bytes;
+use crate::node::state::queues::SnapshotHold;
 use crate::node::state::shared::Shared;
 
 /// The least time between two measurements. One takes some microseconds.
@@ -20,39 +23,89 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(1);
 /// freed addresses, so a process may look full from an earlier peak.
 const GROWTH_PART: u64 = 64;
 
-/// A snapshot that the snapshot thread writes, as the apply thread sees it.
-pub struct RunningSnapshot {
+/// The snapshots that other threads write, as the apply thread sees them.
+#[derive(Default)]
+pub struct RunningSnapshots {
+    /// The latest of the node's own. They are written one after the other, so it ends last.
+    own: Option<RunningSnapshot>,
+    backups: Vec<RunningSnapshot>,
+    measured_at: Cell<Option<Instant>>,
+}
+
+impl RunningSnapshots {
+    /// Notes a snapshot that the node begins to write for itself.
+    pub fn begin_own(&mut self) -> SnapshotHold {
+        let (running, hold) = RunningSnapshot::begin();
+        self.own = Some(running);
+        hold
+    }
+
+    /// Notes the snapshot of a backup.
+    pub fn begin_backup(&mut self) -> SnapshotHold {
+        let (running, hold) = RunningSnapshot::begin();
+        self.forget_ended();
+        self.backups.push(running);
+        hold
+    }
+
+    /// Forgets the snapshots that hold no values any more.
+    pub fn forget_ended(&mut self) {
+        self.own.take_if(|own| own.has_ended());
+        self.backups.retain(|backup| !backup.has_ended());
+    }
+
+    /// The function to call before each write of the next entry; `None` without a snapshot.
+    pub fn throttle(&self, shared: &Shared) -> Option<impl Fn()> {
+        self.all().next()?;
+        // The last chunk of a move turns the bytes of a long value into that value in one step. A
+        // snapshot would keep the bytes beside it, so they count twice in advance.
+        let coming = shared.store.arrived_bytes();
+        Some(move || self.wait_if_short(shared, coming))
+    }
+
+    fn all(&self) -> impl Iterator<Item = &RunningSnapshot> {
+        self.own.iter().chain(&self.backups)
+    }
+
+    /// Waits for the ends of snapshots if memory is short, or will be after `coming` more bytes.
+    fn wait_if_short(&self, shared: &Shared, coming: u64) {
+        if self.measured_at.get().is_some_and(|at| at.elapsed() < MEASURE_INTERVAL) {
+            return;
+        }
+        self.measured_at.set(Some(Instant::now()));
+        let used = process_used_bytes() + coming;
+        for running in self.all().filter(|running| !running.has_ended()) {
+            if is_short(used, running.used_at_start, shared.memory.process) {
+                shared
+                    .log_limiter
+                    .warn("Memory is short: writes wait until the snapshot is written");
+                // A backup then stops waiting for its reader.
+                running.awaited.store(true, Ordering::Relaxed);
+                // A long snapshot must not look like a hung node to the service manager.
+                shared.supervisor.watchdog().next(&running.ended, || {});
+            }
+        }
+    }
+}
+
+/// The other end of a [`SnapshotHold`].
+struct RunningSnapshot {
     /// Disconnected when the snapshot has freed its values.
     ended: Receiver<()>,
+    awaited: Arc<AtomicBool>,
     /// The memory of the process when the snapshot began.
     used_at_start: u64,
-    measured_at: Cell<Instant>,
 }
 
 impl RunningSnapshot {
-    /// A snapshot that begins now.
-    pub fn new(ended: Receiver<()>) -> RunningSnapshot {
-        let (used_at_start, measured_at) = (process_used_bytes(), Cell::new(Instant::now()));
-        RunningSnapshot { ended, used_at_start, measured_at }
+    fn begin() -> (RunningSnapshot, SnapshotHold) {
+        let ((under_way, ended), awaited) = (bounded(0), Arc::default());
+        let hold = SnapshotHold { _under_way: under_way, awaited: Arc::clone(&awaited) };
+        (RunningSnapshot { ended, awaited, used_at_start: process_used_bytes() }, hold)
     }
 
-    /// True once the snapshot holds no values any more.
-    pub fn has_ended(&self) -> bool {
+    fn has_ended(&self) -> bool {
         self.ended.try_recv() == Err(TryRecvError::Disconnected)
-    }
-
-    /// Waits for the end of the snapshot if memory is short.
-    pub fn throttle(&self, shared: &Shared) {
-        if self.measured_at.get().elapsed() < MEASURE_INTERVAL {
-            return;
-        }
-        self.measured_at.set(Instant::now());
-        let used = process_used_bytes();
-        if is_short(used, self.used_at_start, shared.memory.process) && !self.has_ended() {
-            shared.log_limiter.warn("Memory is short: writes wait until the snapshot is written");
-            // A long snapshot must not look like a hung node to the service manager.
-            shared.supervisor.watchdog().next(&self.ended, || {});
-        }
     }
 }
 

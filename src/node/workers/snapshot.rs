@@ -6,7 +6,7 @@
 //! Left out: spares while a snapshot is being written. A log that fills more than one segment in
 //! that time makes its next segment itself.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::mem;
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -15,14 +15,13 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use crate::node::process::files::{FileSnapshots, SnapshotFile};
-use crate::node::state::queues::{BackupSnapshot, SnapshotWork};
+use crate::node::state::queues::SnapshotWork;
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::{Fatal, Stop};
 use crate::replica::Input;
-use crate::service::groups::{GroupInput, SnapshotBytes};
 use crate::store::{Garbage, Snapshot, SnapshotError};
 use crate::types::{NodeId, SnapshotMeta, counted_keys};
-use crate::wal::{FileDisk, FileWatch, SnapshotReader, SpareJob, is_full};
+use crate::wal::{FileDisk, FileWatch, SpareJob, is_full};
 
 /// The interval for retrying on a full disk, and for checking that the node's files still exist.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,33 +35,6 @@ fn write(snapshots: &FileSnapshots, snapshot: Snapshot, stop: &Stop) -> io::Resu
     let bytes = snapshot.write(&mut Unhurried { part: &mut part, stop, rested: Instant::now() })?;
     snapshots.finish(part, meta)?;
     Ok(bytes)
-}
-
-/// A snapshot for a backup of all groups. Its file has no name, so it goes with this value.
-#[derive(Debug)]
-struct NamelessSnapshot {
-    file: SnapshotReader<FileDisk>,
-    total: u64,
-}
-
-impl NamelessSnapshot {
-    fn write(shared: &Shared, snapshot: Snapshot) -> io::Result<Box<dyn SnapshotBytes>> {
-        let (mut part, stop) = (shared.snapshots.begin_for_backup()?, &shared.stop);
-        let total =
-            snapshot.write(&mut Unhurried { part: &mut part, stop, rested: Instant::now() })?;
-        Ok(Box::new(NamelessSnapshot { file: part.read()?, total }))
-    }
-}
-
-impl SnapshotBytes for NamelessSnapshot {
-    fn total(&self) -> u64 {
-        self.total
-    }
-
-    fn read_at(&mut self, offset: u64, piece: &mut [u8]) -> io::Result<()> {
-        self.file.seek_to(offset);
-        self.file.read_exact(piece)
-    }
 }
 
 /// Writes half of the time and rests the other half, so that clients' threads find a processor and
@@ -121,14 +93,6 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
                 drop(under_way);
                 // The log up to the snapshot is freed, and an idle node would keep its pages.
                 mimalloc::collect(true);
-            }
-            Ok(SnapshotWork::WriteForBackup(work, under_way)) => {
-                let BackupSnapshot { id, snapshot, resolution } = *work;
-                let written = NamelessSnapshot::write(shared, snapshot.resolved(&resolution));
-                let written = written.map_err(|error| format!("cannot write a snapshot: {error}"));
-                shared.groups.give(GroupInput::SnapshotWritten(id, written));
-                shared.store.fold_deltas().free(&mut held);
-                drop(under_way);
             }
             Ok(SnapshotWork::Arrived { from, meta, part }) => arrived(shared, from, meta, part),
             Ok(SnapshotWork::Digest(index, digest)) => {

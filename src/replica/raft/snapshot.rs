@@ -106,6 +106,11 @@ impl Replica {
         }
     }
 
+    /// True from [`Apply::Snapshot`] until that snapshot is written, or has failed.
+    pub fn is_taking_snapshot(&self) -> bool {
+        self.snapshot_under_way
+    }
+
     /// The index after which the log in memory is kept when the log on disk begins after
     /// `snapshot`. At least one entry before `snapshot` stays, and within a bound all that a live
     /// follower needs.

@@ -11,8 +11,8 @@ use crate::service::completion::ClientAnswer;
 use crate::service::node_view::NodeView;
 use crate::types::Rejected;
 
-/// The interval at which the node is asked whether its snapshot is ready. A piece wakes the client.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval at which the node is asked whether its next piece is ready.
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// More unread output than any piece has means that the client sends requests instead of reading.
 const UNREAD_BYTES_MAX: usize = 16 << 20;

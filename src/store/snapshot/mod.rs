@@ -263,6 +263,26 @@ impl Snapshot {
         self.slots.values().flatten().flat_map(|slot| slot.iter())
     }
 
+    /// All records in the order of the byte form.
+    pub fn sorted_records(&self) -> impl Iterator<Item = &Record> {
+        self.slots.values().flatten().flat_map(records::by_key)
+    }
+
+    /// The users, and the other metadata.
+    pub fn metadata(&self) -> &MetadataSnapshot {
+        &self.metadata
+    }
+
+    /// The same state for a backup, which may keep it for long. It shares only the records with the
+    /// store, and no map: the writer would have to copy each shared map for its next snapshot.
+    pub fn detached(mut self) -> Snapshot {
+        for map in self.slots.values_mut().flatten() {
+            *map = map.iter().cloned().collect();
+        }
+        // No WATCH outlives a restore, and older programs cannot read the section of deletions.
+        Snapshot { deletions: Arc::default(), freed: Vec::new(), ..self }
+    }
+
     /// The size of the state.
     pub fn stats(&self) -> Stats {
         self.totals.stats

@@ -8,8 +8,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::common::client::{Reply, Resp};
-use crate::common::cluster::{Cluster, Node};
-use crate::common::{SOON, eventually, shared, skip};
+use crate::common::cluster::{Cluster, Node, run_to_end};
+use crate::common::groups::{Groups, UPPER};
+use crate::common::{SOON, eventually, shared, skip, tool};
 
 /// Shell command that mounts a file system of so many megabytes on the directory `$0`, and becomes
 /// the command behind it.
@@ -69,6 +70,37 @@ fn fill(path: &Path) {
         };
         assert_eq!(error.kind(), ErrorKind::StorageFull, "{error}");
     }
+}
+
+/// Writes 300 keys, fills the disks, and requires a backup and an export of all keys.
+fn back_up_from_full_disks(nodes: &[&Node], scratch: &Path) {
+    let (mut client, value) = (nodes[0].resp(), "x".repeat(2000));
+    (0..300).for_each(|number| client.set(&number.to_string(), &value));
+    nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
+    for name in ["backup", "export"] {
+        let line = format!("{name} --node {} {}/{name}", nodes[0].port, scratch.display());
+        let (code, said) = run_to_end(tool::command(&line), SOON);
+        // The cluster has the key `ready` too.
+        assert!(code == Some(0) && said.contains(" 301 keys"), "{name}: {said}");
+    }
+}
+
+#[test]
+fn backup_and_export_need_no_room_on_the_disk() {
+    let _shared = shared();
+    let flags = ["--segment-size", "1mb"];
+    let (mut cluster, mut groups) = (Cluster::new(1, &flags), Groups::new([1, 1], &flags));
+    if !may_mount(cluster.scratch.path()) {
+        return skip(SMALL_DISK);
+    }
+    for cluster in [&mut cluster, &mut groups.first, &mut groups.second] {
+        start_on_disk_of(16, &mut cluster.nodes[0]);
+    }
+    cluster.wait_until_ready();
+    back_up_from_full_disks(&[&cluster.nodes[0]], cluster.scratch.path());
+    groups.wait_until_ready();
+    groups.move_slots(UPPER, 2);
+    back_up_from_full_disks(&[groups.node(1), groups.node(2)], cluster.scratch.path());
 }
 
 #[test]

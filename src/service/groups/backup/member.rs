@@ -23,15 +23,16 @@ const BACKUPS_MAX: usize = 4;
 /// The least length of a piece, whatever the length of the chunks of a move.
 const PIECE_BYTES_MIN: usize = 1 << 10;
 
-/// A snapshot that a node has written for a backup. Dropping it frees its space.
+/// The bytes of a node's snapshot for a backup. Dropping them frees the snapshot.
 pub trait SnapshotBytes: fmt::Debug + Send {
     /// Its length in bytes.
     fn total(&self) -> u64;
 
-    /// Fills `piece` with the bytes from `offset` on.
+    /// Fills `piece` with the bytes from `offset` on. Reads come in order, but the latest one may
+    /// be repeated.
     ///
     /// # Errors
-    /// The disk's.
+    /// `WouldBlock` if the bytes are not encoded yet. Any other error ends the backup.
     fn read_at(&mut self, offset: u64, piece: &mut [u8]) -> io::Result<()>;
 }
 
@@ -226,8 +227,8 @@ fn claim(millis: u32) -> Request {
     Request::Write(claim.to_vec().into())
 }
 
-/// The time until which a part is kept after a call. A snapshot in memory keeps each replaced value
-/// alive, so it goes sooner than a file.
+/// The time until which a part is kept after a call. A snapshot keeps each replaced value alive,
+/// and nothing bounds that memory before it is written, so until then it goes sooner.
 fn expiry(cx: &Context<'_>, stage: &Stage) -> Now {
     match stage {
         Stage::Writing | Stage::Written(_) => cx.node.now() + cx.settings.request_timeout * 3,
@@ -240,6 +241,10 @@ fn read(cx: &Context<'_>, bytes: &mut dyn SnapshotBytes, offset: u64) -> Body {
     let mut piece = vec![0; bytes.total().saturating_sub(offset).min(len_max) as usize];
     match bytes.read_at(offset, &mut piece) {
         Ok(()) => Body::Backup(BackupReply::Piece(piece.into())),
+        // The coordinator asks for the same offset again.
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            Body::Backup(BackupReply::Writing)
+        }
         Err(error) => Body::Refused(format!("cannot read its snapshot: {error}")),
     }
 }

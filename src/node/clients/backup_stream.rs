@@ -1,0 +1,121 @@
+//! The way of a backup's bytes from the thread that encodes them to the thread that sends them.
+
+use std::io::{self, ErrorKind, Read};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+
+use crate::service::groups::SnapshotBytes;
+use crate::types::SnapshotMeta;
+use crate::wal::{FileDisk, SnapshotReader};
+
+/// The bytes of one piece. The thread that sends it serves other clients too.
+pub const PIECE_BYTES: usize = 64 << 10;
+
+/// The most pieces that wait for the reader.
+const PIECES_AHEAD: usize = 32;
+
+/// The longest wait for a piece: about the time of a read from a disk.
+const PATIENCE: Duration = Duration::from_millis(1);
+
+/// What the encoding thread passes on.
+#[derive(Debug)]
+pub enum BackupPart {
+    /// The next bytes.
+    Piece(Vec<u8>),
+    /// All remaining bytes, in a file without a name.
+    Spilled(SnapshotReader<FileDisk>),
+    /// The reason why no more bytes come.
+    Failed(io::Error),
+}
+
+/// The reading end. The encoding thread ends when it is dropped.
+#[derive(Debug)]
+pub struct BackupStream {
+    /// The last applied entry of the state.
+    pub meta: SnapshotMeta,
+    total: u64,
+    parts: Receiver<BackupPart>,
+    spilled: Option<SnapshotReader<FileDisk>>,
+    /// The bytes from `buffer_offset` on. Those of the latest read stay, because another group
+    /// repeats a call whose response was lost.
+    buffer: Vec<u8>,
+    buffer_offset: u64,
+    /// The end of the latest read.
+    next_offset: u64,
+}
+
+impl BackupStream {
+    /// Both ends, for a file of `total` bytes.
+    pub fn channel(meta: SnapshotMeta, total: u64) -> (Sender<BackupPart>, BackupStream) {
+        let (sender, parts) = bounded(PIECES_AHEAD);
+        let (spilled, buffer, buffer_offset, next_offset) = Default::default();
+        (sender, BackupStream { meta, total, parts, spilled, buffer, buffer_offset, next_offset })
+    }
+
+    /// The next piece, which is empty if it is not encoded yet; `None` after the last.
+    pub fn next_piece(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let rest @ 1.. = self.total - self.next_offset else { return Ok(None) };
+        let mut piece = vec![0; rest.min(PIECE_BYTES as u64) as usize];
+        match self.read_at(self.next_offset, &mut piece) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(Some(Vec::new())),
+            read => read.map(|()| Some(piece)),
+        }
+    }
+
+    /// Lets the buffer grow to at least `len` bytes.
+    fn fill(&mut self, len: usize) -> io::Result<()> {
+        while self.buffer.len() < len {
+            if let Some(file) = &mut self.spilled {
+                let mut missing = vec![0; len - self.buffer.len()];
+                return file.read_exact(&mut missing).map(|()| self.buffer.append(&mut missing));
+            }
+            match self.parts.recv_timeout(PATIENCE) {
+                Ok(BackupPart::Piece(piece)) => self.buffer.extend_from_slice(&piece),
+                Ok(BackupPart::Spilled(file)) => self.spilled = Some(file),
+                Ok(BackupPart::Failed(error)) => return Err(error),
+                Err(RecvTimeoutError::Timeout) => return Err(ErrorKind::WouldBlock.into()),
+                Err(RecvTimeoutError::Disconnected) => return Err(ErrorKind::UnexpectedEof.into()),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl SnapshotBytes for BackupStream {
+    fn total(&self) -> u64 {
+        self.total
+    }
+
+    fn read_at(&mut self, offset: u64, piece: &mut [u8]) -> io::Result<()> {
+        if !(self.buffer_offset..=self.next_offset).contains(&offset) {
+            return Err(io::Error::new(ErrorKind::InvalidInput, "a backup is read in order"));
+        }
+        self.buffer.drain(..(offset - self.buffer_offset) as usize);
+        self.buffer_offset = offset;
+        self.fill(piece.len())?;
+        piece.copy_from_slice(&self.buffer[..piece.len()]);
+        self.next_offset = offset + piece.len() as u64;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_may_come_too_early_or_twice_but_not_out_of_order() {
+        let (sender, mut stream) = BackupStream::channel(SnapshotMeta { index: 1, term: 1 }, 6);
+        let mut read = |offset| {
+            let mut piece = [0; 2];
+            stream.read_at(offset, &mut piece).map(|()| piece).map_err(|error| error.kind())
+        };
+        sender.send(BackupPart::Piece(b"abc".to_vec())).unwrap();
+        assert_eq!([0, 0, 2].map(&mut read), [Ok(*b"ab"), Ok(*b"ab"), Err(ErrorKind::WouldBlock)]);
+        sender.send(BackupPart::Piece(b"d".to_vec())).unwrap();
+        drop(sender);
+        assert_eq!([0, 4].map(&mut read), [Err(ErrorKind::InvalidInput); 2]);
+        assert_eq!([2, 4].map(&mut read), [Ok(*b"cd"), Err(ErrorKind::UnexpectedEof)]);
+    }
+}

@@ -1,0 +1,259 @@
+//! The thread that encodes a backup straight from memory, so that a full disk prevents none.
+//!
+//! It makes two passes over a snapshot. The first one measures the file, whose length the reader
+//! learns before any byte. The second one keeps a few pieces ahead of the reader.
+//!
+//! A snapshot keeps each value alive that later writes replace, and a reader may take hours. Writes
+//! must never wait for that reader. So when memory gets short, the thread *spills*: it writes the
+//! rest to the node's disk at once, and frees the snapshot. If the disk is full too, the backup
+//! fails.
+
+use std::io::{self, BufWriter, Write};
+use std::time::Duration;
+
+use crossbeam_channel::{SendTimeoutError, Sender, bounded};
+
+use crate::node::clients::backup_stream::{BackupPart, BackupStream, PIECE_BYTES};
+use crate::node::process::files::SnapshotFile;
+use crate::node::state::queues::{ApplyJob, BackupSnapshot, SnapshotHold, SnapshotWork};
+use crate::node::state::shared::{PanicWatch, Shared};
+use crate::node::threading::stop::Stop;
+use crate::platform::own_process::resident_bytes;
+use crate::replica::Input;
+use crate::service::SnapshotTarget;
+use crate::service::groups::{GroupInput, SnapshotBytes};
+use crate::store::Snapshot;
+
+/// The interval at which a waiting thread looks at the node and its memory.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The longest wait for a snapshot that the node writes for itself. A full disk may stall one.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// That wait grows by a second for this much data.
+const SLOW_DISK_BYTES_PER_SECOND: u64 = 10 << 20;
+
+/// A backup spills once the process has grown by the memory for data divided by this, …
+const GROWTH_PART: u64 = 4;
+
+/// … but not for less than this, which buffers and the log may take at any time.
+const GROWTH_BYTES_MIN: u64 = 32 << 20;
+
+/// The format of a backup's file.
+pub trait BackupFormat: Send + 'static {
+    /// Counts the bytes of the file, or fails if the format cannot hold the state.
+    fn measure(&mut self, snapshot: &Snapshot, meter: &mut Meter<'_>) -> io::Result<()>;
+
+    /// Writes the file that was measured.
+    fn write(&self, snapshot: Snapshot, out: &mut dyn Write) -> io::Result<()>;
+}
+
+/// NodeSync's own format: the byte form of a snapshot.
+pub struct NativeFormat;
+
+impl BackupFormat for NativeFormat {
+    fn measure(&mut self, snapshot: &Snapshot, meter: &mut Meter<'_>) -> io::Result<()> {
+        self.write(snapshot.clone(), meter)
+    }
+
+    fn write(&self, snapshot: Snapshot, out: &mut dyn Write) -> io::Result<()> {
+        snapshot.write(out).map(drop)
+    }
+}
+
+/// Starts a backup with all that this node has applied by now. Its thread calls `ready`.
+///
+/// # Errors
+/// The system has no thread left.
+pub fn start(
+    shared: &Shared,
+    format: impl BackupFormat,
+    ready: impl FnOnce(io::Result<BackupStream>) + Send + 'static,
+) -> io::Result<()> {
+    spawn(shared, |shared| match take_snapshot(shared) {
+        Ok((snapshot, hold)) => encode(shared, snapshot, hold, format, ready),
+        Err(error) => ready(Err(error)),
+    })
+}
+
+/// Starts this group's part of a backup of all groups. The thread `groups` gets the stream.
+pub fn start_for_groups(shared: &Shared, part: Box<BackupSnapshot>, hold: SnapshotHold) {
+    let id = part.id;
+    let ready = move |shared: &Shared, stream: io::Result<BackupStream>| {
+        let bytes = stream.map(|stream| Box::new(stream) as Box<dyn SnapshotBytes>);
+        let bytes = bytes.map_err(|error| format!("cannot write a snapshot: {error}"));
+        shared.groups.give(GroupInput::SnapshotWritten(id, bytes));
+    };
+    let started = spawn(shared, move |shared| {
+        let snapshot = detach(shared, part.snapshot.resolved(&part.resolution));
+        encode(shared, snapshot, hold, NativeFormat, |stream| ready(shared, stream));
+    });
+    if let Err(error) = started {
+        ready(shared, Err(error));
+    }
+}
+
+/// The error of a backup that the end of its node cuts short.
+pub fn stopping() -> io::Error {
+    io::Error::other("the node is stopping")
+}
+
+fn spawn(shared: &Shared, work: impl FnOnce(&Shared) + Send + 'static) -> io::Result<()> {
+    let owned = shared.itself.upgrade().expect("the caller has borrowed it from its owner");
+    // Backups have a small limit of their own, so clients cannot use up their threads.
+    shared.pool.run(Box::new(move || {
+        let watch = PanicWatch(&owned);
+        work(watch.0);
+    }))
+}
+
+/// Has the apply thread take a snapshot between two entries, and detaches it.
+fn take_snapshot(shared: &Shared) -> io::Result<(Snapshot, SnapshotHold)> {
+    let target = SnapshotTarget::new(&shared.store, shared.clock.now());
+    wait_while(shared, || !target.is_reached(&shared.store, shared.clock.now()))?;
+    // While another snapshot shares the maps, the apply thread would have to copy each changed one.
+    wait_while(shared, || shared.core.is_taking_snapshot())?;
+    let (reply_to, reply) = bounded(1);
+    shared.core.send_to_apply(ApplyJob::BackUp(reply_to));
+    let (snapshot, hold) = reply.recv().map_err(|_| stopping())?.map_err(io::Error::other)?;
+    let snapshot = detach(shared, snapshot);
+    // Operators also use a backup to shorten the log that a start replays. The backup does not
+    // depend on that snapshot, which may find no room.
+    shared.core.step([Input::TakeSnapshot]);
+    wait_while(shared, || shared.core.is_taking_snapshot() && !hold.is_awaited())?;
+    Ok((snapshot, hold))
+}
+
+/// Waits while a condition holds, but no longer than a snapshot should take.
+fn wait_while(shared: &Shared, must_wait: impl Fn() -> bool) -> io::Result<()> {
+    let writing = Duration::from_secs(shared.store.stats().bytes / SLOW_DISK_BYTES_PER_SECOND);
+    let deadline = shared.clock.now() + (PATIENCE + writing);
+    while must_wait() && shared.clock.now() < deadline {
+        if shared.stop.wait_for(LOOK_INTERVAL) {
+            return Err(stopping());
+        }
+    }
+    Ok(())
+}
+
+/// Gives the store its maps back.
+fn detach(shared: &Shared, snapshot: Snapshot) -> Snapshot {
+    let snapshot = snapshot.detached();
+    let _ = shared.snapshot_work.send(SnapshotWork::Free(shared.store.fold_deltas()));
+    snapshot
+}
+
+fn encode(
+    shared: &Shared,
+    snapshot: Snapshot,
+    hold: SnapshotHold,
+    mut format: impl BackupFormat,
+    ready: impl FnOnce(io::Result<BackupStream>),
+) {
+    // Resident bytes: the allocator keeps the addresses of an earlier peak, which hide growth.
+    let used_max = resident_bytes() + growth_max(shared);
+    let mut meter = Meter { len: 0, stop: &shared.stop };
+    if let Err(error) = format.measure(&snapshot, &mut meter) {
+        return ready(Err(error));
+    }
+    let (parts, stream) = BackupStream::channel(snapshot.meta(), meter.len);
+    ready(Ok(stream));
+    let outlet = Outlet { shared, parts: &parts, hold, used_max, spilled: None };
+    let mut out = BufWriter::with_capacity(PIECE_BYTES, outlet);
+    let written = format.write(snapshot, &mut out).and_then(|()| out.flush());
+    let (Outlet { hold, spilled, .. }, _) = out.into_parts();
+    // Before the wait for the reader: the apply thread may be waiting for this.
+    drop(hold);
+    let last = match written.and_then(|()| spilled.map(|file| file.read()).transpose()) {
+        Ok(None) => return,
+        Ok(Some(rest)) => BackupPart::Spilled(rest),
+        Err(error) => BackupPart::Failed(error),
+    };
+    let _ = send(&parts, last, || shared.stop.is_set());
+}
+
+fn growth_max(shared: &Shared) -> u64 {
+    let data = if shared.memory.data == 0 { shared.memory.process } else { shared.memory.data };
+    (data / GROWTH_PART).max(GROWTH_BYTES_MIN)
+}
+
+/// Waits until the reader has room for a part. False if `must_give_up` has ended the wait.
+fn send(
+    parts: &Sender<BackupPart>,
+    mut part: BackupPart,
+    must_give_up: impl Fn() -> bool,
+) -> io::Result<bool> {
+    while !must_give_up() {
+        match parts.send_timeout(part, LOOK_INTERVAL) {
+            Ok(()) => return Ok(true),
+            Err(SendTimeoutError::Timeout(unsent)) => part = unsent,
+            Err(SendTimeoutError::Disconnected(_)) => return Err(io::ErrorKind::BrokenPipe.into()),
+        }
+    }
+    Ok(false)
+}
+
+/// Counts the bytes of the first pass. Fails when the node stops.
+pub struct Meter<'a> {
+    pub len: u64,
+    stop: &'a Stop,
+}
+
+impl Write for Meter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.len += bytes.len() as u64;
+        if self.stop.is_set() { Err(stopping()) } else { Ok(bytes.len()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Takes the bytes of the second pass: for the reader, and after a spill for the disk.
+struct Outlet<'a> {
+    shared: &'a Shared,
+    parts: &'a Sender<BackupPart>,
+    hold: SnapshotHold,
+    /// The resident memory above which the backup spills.
+    used_max: u64,
+    spilled: Option<SnapshotFile>,
+}
+
+impl Outlet<'_> {
+    fn must_free_snapshot(&self) -> bool {
+        self.shared.stop.is_set() || self.hold.is_awaited() || resident_bytes() > self.used_max
+    }
+
+    fn spill(&mut self, piece: &[u8]) -> io::Result<usize> {
+        let file = match &mut self.spilled {
+            Some(file) => file,
+            none => {
+                log::info!(target: "NodeSync", "Memory is short: a backup spills to the disk");
+                none.insert(self.shared.snapshots.begin_for_backup()?)
+            }
+        };
+        file.write(piece)
+    }
+}
+
+impl Write for Outlet<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
+        if self.spilled.is_none()
+            && send(self.parts, BackupPart::Piece(piece.to_vec()), || self.must_free_snapshot())?
+        {
+            return Ok(piece.len());
+        }
+        if self.shared.stop.is_set() {
+            return Err(stopping());
+        }
+        self.spill(piece).map_err(|error| {
+            io::Error::other(format!("memory is short, and the disk cannot take the rest: {error}"))
+        })
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
