@@ -33,6 +33,7 @@ mod libraries;
 mod line_protocol;
 mod load_balancer;
 mod memory;
+mod memory_matrix;
 mod node_flag;
 mod page_data;
 mod page_socket;

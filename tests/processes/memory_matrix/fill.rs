@@ -1,0 +1,111 @@
+//! Fills a node with values of one type. A new type does not compile without its commands here.
+
+use nodesync::types::KeyType;
+use nodesync::values::json::DOCUMENT_LEN_MAX;
+use nodesync::values::{Kind, ObjectType};
+
+use crate::common::client::{Resp, ask};
+use crate::common::{SOON, eventually};
+
+/// The first key. The others are copies of it, which share no memory after a restart.
+pub const KEY: &str = "key";
+
+/// The memory of a small value.
+const SMALL_BYTES: usize = 8 << 10;
+
+/// How the data is spread over keys.
+#[derive(Clone, Copy, Debug)]
+pub enum Shape {
+    /// One key, or as few as the limits of the type allow.
+    Huge,
+    /// Many keys.
+    Small,
+}
+
+type Words = Vec<String>;
+
+/// Fills 90 % of `maxmemory`.
+pub fn fill(client: &mut Resp, key_type: KeyType, shape: Shape) {
+    let target = client.info("maxmemory").parse::<usize>().unwrap() / 10 * 9;
+    let bytes = match (shape, key_type) {
+        (Shape::Small, _) => SMALL_BYTES,
+        (_, KeyType::Object(ObjectType::Json)) => DOCUMENT_LEN_MAX,
+        (_, KeyType::Object(ObjectType::TDigest)) => 400 << 10,
+        _ => target,
+    };
+    let used = |client: &mut Resp| client.info("used_memory_dataset").parse::<usize>().unwrap();
+    write(client, creation(key_type, bytes).as_slice());
+    for round in 0.. {
+        write(client, &[addition(key_type, round, (bytes / 100_000).clamp(1, 500))]);
+        // A sketch rounds its size.
+        if used(client) >= bytes / 20 * 19 {
+            break;
+        }
+        assert!(round < 2_000, "the value stays at {} of {bytes} bytes", used(client));
+    }
+    assert_eq!(ask(client, &format!("TYPE {KEY}")), *key_type.name());
+    let copy = |number| words(&format!("COPY {KEY} {number} REPLACE"));
+    let copies: Vec<_> = (1..target / used(client)).map(copy).collect();
+    copies.chunks(200).for_each(|copies| write(client, copies));
+    let rest = target.saturating_sub(used(client));
+    write(client, &[words(&format!("SETRANGE padding {rest} x"))]);
+}
+
+/// The command that creates a value for about this many bytes, if the type needs one.
+fn creation(key_type: KeyType, bytes: usize) -> Option<Words> {
+    let KeyType::Object(object_type) = key_type else { return None };
+    let table = bytes / 33 * 32;
+    Some(words(&match object_type {
+        ObjectType::Collection(_) => return None,
+        ObjectType::Json => format!("JSON.SET {KEY} $ []"),
+        ObjectType::TDigest => format!("TDIGEST.CREATE {KEY} COMPRESSION 10000"),
+        // An item takes 9.6 bits.
+        ObjectType::Bloom => format!("BF.RESERVE {KEY} 0.01 {} NONSCALING", table / 6 * 5),
+        ObjectType::Cuckoo => format!("CF.RESERVE {KEY} {}", 1_usize << bytes.ilog2()),
+        ObjectType::CountMin => format!("CMS.INITBYDIM {KEY} {} 1", table / 4),
+        ObjectType::TopK => format!("TOPK.RESERVE {KEY} 2 {} 1 0.9", table / 8),
+    }))
+}
+
+/// A command with new items of about this many kilobytes together.
+fn addition(key_type: KeyType, round: usize, kilobytes: usize) -> Words {
+    // The command, the words of an item, in which `#` is its number, and the digits of that.
+    let (command, item, digits) = match key_type {
+        KeyType::String => ("APPEND KEY", "#", kilobytes * 1_000),
+        KeyType::Object(object_type) => match object_type {
+            ObjectType::Collection(Kind::List) => ("RPUSH KEY", "#", 1_000),
+            ObjectType::Collection(Kind::Hash) => ("HSET KEY", "# #", 500),
+            ObjectType::Collection(Kind::Set) => ("SADD KEY", "#", 1_000),
+            // Longer members would take only a third of the memory that they count for.
+            ObjectType::Collection(Kind::SortedSet) => ("ZADD KEY", "1 #", 180),
+            ObjectType::Collection(Kind::Stream) => ("XADD KEY *", "field #", 1_000),
+            ObjectType::Json => ("JSON.ARRAPPEND KEY $", "\"#\"", 1_000),
+            ObjectType::TDigest => ("TDIGEST.ADD KEY", "#", 8),
+            ObjectType::Bloom => ("BF.MADD KEY", "#", 1_000),
+            ObjectType::Cuckoo => ("CF.INSERT KEY ITEMS", "#", 1_000),
+            ObjectType::CountMin => ("CMS.INCRBY KEY", "# 1", 1_000),
+            ObjectType::TopK => ("TOPK.ADD KEY", "#", 1_000),
+        },
+    };
+    let (count, mut command) = (kilobytes * 1_000 / digits, words(&command.replace("KEY", KEY)));
+    for number in (round * count..).take(count).map(|number| number.to_string()) {
+        let number = "0".repeat(digits - number.len()) + &number;
+        command.extend(item.split(' ').map(|word| word.replace('#', &number)));
+    }
+    command
+}
+
+fn words(line: &str) -> Words {
+    line.split(' ').map(String::from).collect()
+}
+
+/// Repeats commands until none gets OOM. The log takes memory too, until a snapshot has cut it.
+fn write(client: &mut Resp, commands: &[Words]) {
+    eventually("the node takes the data", SOON, || {
+        commands.iter().for_each(|words| client.send(words).unwrap());
+        let replies: Vec<_> = commands.iter().map(|_| client.receive().unwrap()).collect();
+        let errors: Vec<_> = replies.iter().filter_map(|reply| reply.error()).collect();
+        assert!(errors.iter().all(|error| error.starts_with("OOM ")), "{errors:?}");
+        errors.is_empty().then_some(())
+    });
+}

@@ -1,0 +1,76 @@
+//! Whatever a node has accepted, it can also load, replicate and hand out.
+//!
+//! Each type of value fills 90 % of `maxmemory`, as one huge key and as many small ones. Nodes and
+//! tools run under `ulimit -d`, with too little memory to hold the data twice. The data takes one
+//! path after the other, and must be the same at the end.
+//!
+//! Left out, because they still need the memory twice: a snapshot for a follower that has data,
+//! RESTORE, and replies through another group.
+
+mod fill;
+mod paths;
+
+use std::panic::catch_unwind;
+
+use nodesync::types::KeyType;
+use nodesync::values::{Kind, ObjectType};
+
+use crate::common::busy;
+use crate::common::cluster::Cluster;
+use fill::{Shape, fill};
+
+/// Each step is a path. It prints its name first, so that a failure names it.
+fn run(key_type: KeyType, shape: Shape) {
+    let step = |path: &str| println!("{}: {path}", name(key_type, shape));
+    let mut cluster = Cluster::growing(2, &paths::FLAGS);
+    let (node, file) = (&mut cluster.nodes[0], cluster.scratch.path().join("backup"));
+    step("fill");
+    paths::start(node);
+    fill(&mut node.resp(), key_type, shape);
+    step("backup");
+    let contents = paths::back_up(node, &file);
+    step("check and restart");
+    paths::restart(node);
+    step("SYNC and BACKUP");
+    paths::download_together(node, key_type);
+    step("MIGRATE and DUMP");
+    paths::migrate_and_dump(node);
+    step("export");
+    paths::export(&file, key_type);
+    step("restore");
+    paths::restore(node, &file);
+    step("new follower");
+    paths::add_follower(&mut cluster);
+    step("move");
+    let mut groups = paths::move_to_new_group(cluster);
+    step("restart after the move");
+    paths::restart(&mut groups.second.nodes[0]);
+    step("backup of all groups");
+    groups.wait_until_ready();
+    assert!(paths::back_up(groups.node(1), &file) == contents, "the data has changed");
+}
+
+fn name(key_type: KeyType, shape: Shape) -> String {
+    format!("{}/{shape:?}", key_type.name()).to_lowercase()
+}
+
+#[test]
+#[ignore = "moves gigabytes: .ci/run"]
+fn sample() {
+    let _busy = busy();
+    run(KeyType::Object(Kind::List.into()), Shape::Huge);
+}
+
+/// `NODESYNC_MATRIX=zset/huge,/small` runs the cases with one of these texts in their names.
+#[test]
+#[ignore = "takes minutes: .ci/nightly"]
+fn every_type() {
+    let _busy = busy();
+    let wanted = std::env::var("NODESYNC_MATRIX").unwrap_or_default();
+    let types = ObjectType::all().map(KeyType::Object).chain([KeyType::String]);
+    let mut cases: Vec<_> = types.flat_map(|it| [(it, Shape::Huge), (it, Shape::Small)]).collect();
+    cases.retain(|&(it, shape)| wanted.split(',').any(|text| name(it, shape).contains(text)));
+    assert!(!cases.is_empty(), "no case is named {wanted}");
+    cases.retain(|&(key_type, shape)| catch_unwind(|| run(key_type, shape)).is_err());
+    assert!(cases.is_empty(), "failed: {cases:?}");
+}

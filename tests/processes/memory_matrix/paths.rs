@@ -1,0 +1,178 @@
+//! The paths of the matrix. Each process that they start is under the cap.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::thread;
+
+use nodesync::rdb::payload::is_payload;
+use nodesync::store::BackupFile;
+use nodesync::types::KeyType;
+use nodesync::types::dump::unpack;
+use nodesync::values::ObjectType;
+
+use super::fill::KEY;
+use crate::common::client::{Reply, Resp, ask};
+use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::{ALL, Groups, extension_of};
+use crate::common::tool::{command, limited, output_of, result_of};
+use crate::common::{SOON, eventually};
+
+/// The memory of each process. A node chooses half of it as its `maxmemory`.
+const CAP_MB: u64 = 300;
+
+/// The flags of all nodes: a string may fill the memory too.
+pub const FLAGS: [&str; 4] = ["--max-value-size", "512mb", "--io", "poll"];
+
+const CLIENTS: usize = 32;
+
+pub fn start(node: &mut Node) {
+    node.start_by(limited(&node.command(), "-d", CAP_MB));
+    eventually("the node is ready", 4 * SOON, || {
+        assert!(node.runs(), "the node has ended");
+        node.readiness().starts_with("HTTP/1.1 200 ").then_some(())
+    });
+}
+
+#[track_caller]
+fn run_tool(plain: &Command) {
+    let mut capped = limited(plain, "-d", CAP_MB);
+    let child = capped.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let (code, _, said) = result_of(output_of(child));
+    assert_eq!(code, Some(0), "{plain:?}: {said}");
+}
+
+/// Makes a backup. Returns the digest of each value in it.
+pub fn back_up(node: &Node, file: &Path) -> BTreeMap<Vec<u8>, String> {
+    run_tool(command(&format!("backup --node {}", node.port)).arg(file));
+    let (mut input, mut digests) = (File::open(file).unwrap(), BTreeMap::<Vec<u8>, String>::new());
+    let read = BackupFile::open(&mut input).unwrap().visit(&mut |record| {
+        let of_object = record.object().map(|object| object.digest().to_string());
+        let digest = of_object.or(record.content().map(|string| string.digest()));
+        digests.extend(digest.map(|digest| (record.key().to_vec(), digest)));
+        true
+    });
+    read.unwrap();
+    // The wait for a cluster writes this key.
+    digests.remove(&b"ready"[..]);
+    assert!(digests.contains_key(KEY.as_bytes()));
+    digests
+}
+
+pub fn restart(node: &mut Node) {
+    node.kill();
+    run_tool(command("check").arg(&node.dir));
+    start(node);
+}
+
+pub fn restore(node: &mut Node, file: &Path) {
+    node.kill();
+    fs::remove_dir_all(&node.dir).unwrap();
+    run_tool(command("restore").arg(file).args(node.command().get_args()));
+    start(node);
+}
+
+fn is_in_rdb(key_type: KeyType) -> bool {
+    matches!(
+        key_type,
+        KeyType::String | KeyType::Object(ObjectType::Collection(_) | ObjectType::Json)
+    )
+}
+
+pub fn export(file: &Path, key_type: KeyType) {
+    let rdb = is_in_rdb(key_type).then_some("rdb --rdb-json yes");
+    for form in ["json", "resp"].into_iter().chain(rdb) {
+        run_tool(command(&format!("export - --form {form} --backup")).arg(file));
+    }
+}
+
+/// Many clients ask for all data at once. The node serves some, and tells the others to try again.
+pub fn download_together(node: &Node, key_type: KeyType) {
+    let mut sync = node.resp();
+    assert!(ask(&mut sync, "REPLCONF rdb-only 1").is_ok());
+    sync.send(&["SYNC"]).unwrap();
+    let mut rdb = BufReader::new(sync.stream());
+    let head = read_line(&mut rdb);
+    let mut clients: Vec<_> = (1..CLIENTS).map(|_| node.resp()).collect();
+    clients.retain_mut(|client| {
+        !ask(client, "BACKUP").error().is_some_and(|error| error.starts_with("TRYAGAIN "))
+    });
+    assert!(!clients.is_empty());
+    thread::scope(|scope| {
+        for client in &mut clients {
+            scope.spawn(move || read_backup(client));
+        }
+        if is_in_rdb(key_type) {
+            let len = head[1..].parse().expect(&head);
+            assert_eq!(io::copy(&mut rdb.take(len), &mut io::sink()).unwrap(), len);
+        } else {
+            assert!(head.starts_with("-ERR ") && head.contains(key_type.name()), "{head}");
+        }
+    });
+}
+
+fn read_backup(client: &mut Resp) {
+    let open = || Some(ask(client, "BACKUP")).filter(|reply| *reply != Reply::Nil);
+    let (total, mut len) = (eventually("the backup is open", SOON, open).items()[2].number(), 0);
+    while let Reply::Bulk(piece) = ask(client, "BACKUP READ") {
+        len += piece.len() as u64;
+    }
+    assert_eq!(Some(len), total);
+}
+
+/// MIGRATE sends a sound payload. DUMP returns the same one, or refuses it if it is too long.
+pub fn migrate_and_dump(node: &Node) {
+    let (target, mut client) = (TcpListener::bind("127.0.0.1:0").unwrap(), node.resp());
+    let port = target.local_addr().unwrap().port();
+    let target = thread::spawn(move || accept_restore(&target));
+    assert_eq!(ask(&mut client, &format!("MIGRATE 127.0.0.1 {port} {KEY} 0 60000 COPY")), *"OK");
+    let payload = target.join().unwrap();
+    assert!(unpack(&payload).is_some() || is_payload(&payload));
+    // Otherwise a reply above `--max-client-memory` would close the connection.
+    assert!(ask(&mut client, "CLIENT NO-EVICT on").is_ok());
+    let dumped = ask(&mut client, &format!("DUMP {KEY}"));
+    if payload.len() as u64 > (CAP_MB << 20) / 4 {
+        assert!(dumped.error().is_some_and(|error| error.starts_with("OOM ")));
+    } else {
+        assert!(dumped == Reply::Bulk(payload), "{:?}", dumped.error());
+    }
+}
+
+/// Plays the target of one MIGRATE, and returns the payload.
+fn accept_restore(listener: &TcpListener) -> Vec<u8> {
+    let mut input = BufReader::new(listener.accept().unwrap().0);
+    assert_eq!(read_line(&mut input), "*4");
+    let [_restore, _key, _ttl, payload] = [(); 4].map(|()| {
+        let mut word = vec![0; read_line(&mut input)[1..].parse().unwrap()];
+        input.read_exact(&mut word).unwrap();
+        assert_eq!(read_line(&mut input), "");
+        word
+    });
+    input.get_mut().write_all(b"+OK\r\n").unwrap();
+    payload
+}
+
+fn read_line(input: &mut impl BufRead) -> String {
+    input.lines().next().expect("the node lives").unwrap()
+}
+
+/// The second node joins, gets a snapshot, and takes the lead: a move then sends its copy.
+pub fn add_follower(cluster: &mut Cluster) {
+    start(&mut cluster.nodes[1]);
+    cluster.wait_until_ready();
+    assert!(cluster.nodes[1].log().contains(" received from "));
+}
+
+pub fn move_to_new_group(first: Cluster) -> Groups {
+    let mut groups = Groups { second: extension_of(&first, 1, &FLAGS), first };
+    start(&mut groups.second.nodes[0]);
+    groups.wait_until_ready();
+    groups.order(ALL, 2, &[]);
+    eventually("the slots have moved", 4 * SOON, || groups.row(2).owns(&ALL).then_some(()));
+    groups.wait_until_owned(ALL, 2);
+    assert!(groups.first.nodes.iter_mut().all(Node::runs), "a source has ended");
+    groups
+}
