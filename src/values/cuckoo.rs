@@ -79,9 +79,10 @@ struct Reached {
 
 impl Cuckoo {
     /// The slots of a bucket that hold this byte.
-    fn slots_with(&self, byte: u8, bucket: Range<usize>) -> impl Iterator<Item = usize> {
-        let slots = self.table.range(bucket.clone()).zip(bucket);
-        slots.filter_map(move |(held, slot)| (held == byte).then_some(slot))
+    fn slots_with(&self, byte: u8, mut bucket: Range<usize>) -> impl Iterator<Item = usize> {
+        std::iter::from_fn(move || {
+            self.table.find(byte, bucket.clone()).inspect(|slot| bucket.start = slot + 1)
+        })
     }
 
     /// The slots that hold this byte in an item's buckets, from the last of `filters` to the first.
@@ -132,18 +133,22 @@ impl Cuckoo {
     /// Moves fingerprints to their other buckets, until a slot in the full buckets of `probe` may
     /// be overwritten. Returns that slot.
     fn make_room(&mut self, probe: Probe, filter: SubFilter) -> Option<usize> {
+        // In a small filter one pass costs less than a search, which meets each bucket many times.
+        if filter.buckets <= SEARCHED_MAX {
+            self.table.find(FREE, filter.slots())?;
+        }
         let own = [probe.index, probe.other_index()];
         let mut reached = Vec::from(own.map(|index| Reached { index, from: None, moves: 0 }));
         let mut number = 0;
         while let Some(&Reached { index, moves, .. }) = reached.get(number)
             && moves < self.layout.options.max_iterations
+            && reached.len() < SEARCHED_MAX
         {
             for slot in filter.bucket(index).take(SEARCHED_MAX - reached.len()) {
                 let [fingerprint] = self.table.get(slot);
                 let index = Probe { fingerprint, index }.other_index();
                 let from = Some((number, slot));
-                let free = self.slots_with(FREE, filter.bucket(index)).next();
-                if let Some(free) = free {
+                if let Some(free) = self.table.find(FREE, filter.bucket(index)) {
                     return Some(self.shift(free, from, &reached));
                 }
                 reached.push(Reached { index, from, moves: moves + 1 });

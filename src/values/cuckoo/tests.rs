@@ -128,3 +128,14 @@ fn limits_hold_before_memory_is_taken() {
     let mut filter = filled(4, 2, 1, 0);
     assert_eq!((0..200).filter(|_| filter.add(b"same")).count(), 32 * 4);
 }
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_refused_item_scans_a_small_filter_about_once() {
+    let mut filter = filled(4_096, 255, 0, 0);
+    (0..4_200_u64).for_each(|item| _ = filter.add(&item.to_le_bytes()));
+    let before = steps::counted();
+    assert!(!filter.add(b"one more"));
+    let scanned = (steps::counted() - before) as usize * steps::STEP_BYTES;
+    assert!(scanned < 2 * filter.table.len(), "{scanned}");
+}

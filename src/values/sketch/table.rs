@@ -77,15 +77,24 @@ impl Table {
         self.bytes.pieces(0)
     }
 
-    /// The bytes of a range that is not empty, and no longer than a page.
-    pub fn range(&self, range: Range<usize>) -> impl Iterator<Item = u8> {
-        steps::count_bytes(range.len());
-        let first = self.piece(range.start);
-        let (first, second) = match range.len().checked_sub(first.len()) {
-            Some(rest @ 1..) => (first, &self.piece(range.end - rest)[..rest]),
-            _ => (&first[..range.len()], &[][..]),
-        };
-        first.iter().chain(second).copied()
+    /// The first position in a range that holds this byte.
+    #[inline]
+    pub fn find(&self, byte: u8, mut range: Range<usize>) -> Option<usize> {
+        while range.start < range.end {
+            let piece = self.piece(range.start);
+            let piece = &piece[..piece.len().min(range.end - range.start)];
+            steps::count_bytes(piece.len());
+            // Most buckets have a few slots, too few to pay for a call.
+            let found = match piece.len() {
+                ..=WORD_LEN => piece.iter().position(|held| *held == byte),
+                _ => memchr::memchr(byte, piece),
+            };
+            if let Some(offset) = found {
+                return Some(range.start + offset);
+            }
+            range.start += piece.len();
+        }
+        None
     }
 
     /// A copy of up to `len` bytes from `at` on.
