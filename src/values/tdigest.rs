@@ -3,7 +3,7 @@
 //!
 //! A t-digest keeps sorted centroids, which are heavy near the median and single values at both
 //! ends. New values wait in a buffer. When that is full, it is merged into the centroids. A read
-//! must not change the value, so it merges a copy.
+//! must not change the value, so it merges a copy, and caches the result until the next write.
 //!
 //! The encoding:
 //!
@@ -16,6 +16,7 @@
 //! **The capacity and each step of a merge are a part of the format**: replicas must agree in every
 //! bit.
 
+mod cache;
 mod centroids;
 mod distribution;
 #[cfg(test)]
@@ -30,6 +31,7 @@ pub use distribution::Distribution;
 
 use super::{Chunks, CommandWords, Score, ValueType, steps};
 use crate::codec::{ByteForm, Malformed, Reader, StreamReader, put_count};
+use cache::Cache;
 use centroids::{Centroid, centroids_max, compress};
 
 /// The highest compression. A merge then sorts 60,010 nodes, in a few milliseconds.
@@ -80,6 +82,7 @@ struct Parts {
     extremes: Option<(f64, f64)>,
     /// A chain of hashes: of each centroid, then of each buffered value.
     digest: u64,
+    cache: Cache,
 }
 
 fn centroid_bytes(centroid: &Centroid) -> [[u8; 8]; 2] {
@@ -116,6 +119,7 @@ impl TDigest {
             merged_weight: centroids.iter().map(|it| it.weight).sum(),
             extremes: centroids.first().zip(centroids.last()).map(|(a, b)| (a.mean, b.mean)),
             digest: centroids.iter().fold(0, chain),
+            cache: Cache::default(),
         }))
     }
 
@@ -166,7 +170,8 @@ impl TDigest {
     /// Appends values to the buffer, and keeps the extremes and the digest current.
     fn buffer(&mut self, values: &[[u8; VALUE_LEN]]) {
         steps::count(values.len());
-        let Parts { buffer, extremes, digest, .. } = &mut *self.0;
+        let Parts { buffer, extremes, digest, cache, .. } = &mut *self.0;
+        *cache = Cache::default();
         let end = buffer.len();
         buffer.grow(end + values.len() * VALUE_LEN);
         buffer.write(end, values.as_flattened());
@@ -196,9 +201,9 @@ impl TDigest {
         nodes
     }
 
-    /// The distribution of its values; `None` if it has none. It takes a merge to find it.
-    pub fn distribution(&self) -> Option<Distribution> {
-        Distribution::of(self.compressed())
+    /// The distribution of its values; `None` if it has none. It may take a merge to find it.
+    pub fn distribution(&self) -> Option<Arc<Distribution>> {
+        self.0.cache.get_or(|| Distribution::of(self.compressed()))
     }
 
     /// The exact minimum and maximum; `None` if it has no values.

@@ -115,7 +115,7 @@ borrowed_form!(enum Question {
 impl Question {
     fn answer(&self, digest: &TDigest) -> Outcome {
         let distribution = digest.distribution();
-        let estimate = |of: &dyn Fn(&Distribution) -> f64| number(distribution.as_ref().map(of));
+        let estimate = |of: &dyn Fn(&Distribution) -> f64| number(distribution.as_deref().map(of));
         Outcome::All(match self {
             Question::Quantile(fractions) => {
                 fractions.iter().map(|it| estimate(&|all| all.quantile(it.get()))).collect()
@@ -125,7 +125,7 @@ impl Question {
                 values.iter().map(|it| estimate(&|all| cdf(all, it.get()))).collect()
             }
             Question::Rank { values, is_reverse } => {
-                let rank = |value: &Score| match distribution.as_ref().zip(digest.extremes()) {
+                let rank = |value: &Score| match distribution.as_deref().zip(digest.extremes()) {
                     Some((all, extremes)) => rank_of(value.get(), all, extremes, *is_reverse),
                     None => RANK_IN_EMPTY,
                 };

@@ -22,7 +22,7 @@ pub struct Distribution {
 
 impl Distribution {
     /// That of sorted centroids; `None` if there are none.
-    pub(super) fn of(centroids: Vec<Centroid>) -> Option<Distribution> {
+    pub(super) fn of(mut centroids: Vec<Centroid>) -> Option<Distribution> {
         let (mut points, mut count) = (Vec::with_capacity(centroids.len()), 0);
         for &Centroid { mean, weight } in &centroids {
             let point = |position: u64| Point { position: position as f64, value: mean };
@@ -36,7 +36,15 @@ impl Distribution {
             }
             count += weight;
         }
+        // It may be cached, and the list had room for the whole buffer.
+        centroids.shrink_to_fit();
+        points.shrink_to_fit();
         (count > 0).then_some(Distribution { centroids, points, count })
+    }
+
+    /// The bytes that it takes.
+    pub(super) fn memory(&self) -> usize {
+        size_of::<Self>() + size_of_val(&self.centroids[..]) + size_of_val(&self.points[..])
     }
 
     /// The number of values.

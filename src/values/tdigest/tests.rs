@@ -194,3 +194,15 @@ fn limits_hold_and_change_nothing() {
     assert_eq!(TDigest::merged(5, &[&digest, &before]), Err(Refused::Overflow));
     assert_eq!(TDigest::decode(&encoded(&digest)).unwrap().observations(), OBSERVATIONS_MAX);
 }
+
+#[test]
+#[cfg(debug_assertions)]
+fn only_the_first_read_after_a_write_merges() {
+    let mut digest = TDigest::new(10).unwrap();
+    for value in (0..200).map(f64::from) {
+        digest.add(&[Score::new(value).unwrap()]).unwrap();
+        let read = || (digest.distribution().unwrap().quantile(1.0), steps::counted());
+        let (max, steps) = read();
+        assert_eq!((max, read()), (value, (value, steps)));
+    }
+}
