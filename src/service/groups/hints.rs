@@ -15,6 +15,9 @@ use crate::types::{Failure, GroupId, Level, NodeId, Outcome, Rejected};
 /// A member that has failed a call is asked last for this long.
 const SHUN: Duration = Duration::from_secs(3);
 
+/// A group that has not described itself for this long has missed two rounds of the gossip.
+const SILENCE: Duration = Duration::from_millis(1_200);
+
 /// The cluster as one node knows it, for people and for clients that follow maps.
 #[derive(Clone, Debug)]
 pub struct Picture {
@@ -167,6 +170,12 @@ impl Hints {
     /// The latest description of a group, and the moment at which it came.
     pub fn heard(&self, group: GroupId) -> Option<&(Now, Description)> {
         self.heard.get(&group)
+    }
+
+    /// True if another group has fallen silent, or has last reported that it has no leader.
+    pub fn seems_down(&self, now: Now, group: GroupId) -> bool {
+        self.heard(group)
+            .is_some_and(|(at, heard)| now.since(*at) >= SILENCE || heard.leader.is_none())
     }
 
     /// A feature level that a group has reached. `None` before this node has heard of one.

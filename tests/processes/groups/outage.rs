@@ -1,8 +1,10 @@
-//! One group is down, and the page and the metrics of the other one say so.
+//! One group is down. The others say so, and their keys stay usable.
 
-use super::fill;
+use rustix::process::Signal;
+
+use super::{ask, assert_error, expect, fill};
 use crate::browser::Browser;
-use crate::common::groups::{Groups, UPPER, key_in};
+use crate::common::groups::{Groups, UPPER, extension_of, key_in};
 use crate::common::{SOON, eventually, shared};
 use crate::web::get;
 
@@ -52,4 +54,29 @@ fn page_and_metrics_name_a_dead_group_and_the_other_keys_stay_visible() {
     page.shows("#tree [aria-selected=true]", &remote);
     page.shows("#value .sheet", "f\tv\tnone");
     assert!(page.errors.is_empty(), "{:?}", page.errors);
+}
+
+#[test]
+fn a_transaction_with_a_silent_group_locks_no_key_of_another() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let mut third = extension_of(&groups.first, 1, &["--request-timeout", "1500"]);
+    third.start_all();
+    third.nodes[0].wait_until_ready();
+    let (client, [one, two]) =
+        (&mut third.nodes[0].resp(), [1, 2].map(|it| groups.key_of(it, "k")));
+    eventually("all groups know each other", SOON, || {
+        ask(client, &format!("MSET {one} old {two} old")).is_ok().then_some(())
+    });
+    let owner = &mut groups.node(2).resp();
+    expect(owner, &format!("GET {two}"), "\"old\"");
+    // Like a dead machine, a stopped process neither answers nor refuses.
+    groups.node(1).signal(Signal::STOP);
+    assert_error(&ask(client, &format!("GET {one}")), &["CLUSTERDOWN"]);
+    assert_error(&ask(client, &format!("MSET {one} new {two} new")), &["CLUSTERDOWN"]);
+    expect(owner, &format!("GETSET {two} free"), "\"old\"");
+    groups.node(1).signal(Signal::CONT);
+    eventually("it takes part again", SOON, || {
+        ask(client, &format!("MSET {one} new {two} new")).is_ok().then_some(())
+    });
 }

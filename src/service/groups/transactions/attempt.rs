@@ -41,6 +41,8 @@ const FINISH_WAIT: Duration = Duration::from_millis(2);
 /// The same for `forget`, which nobody waits for.
 const FORGET_WAIT: Duration = Duration::from_millis(50);
 const COMMITTED: Action = Action::Finish { is_committed: true };
+/// A read of nothing, which only a group with a leader and a quorum answers.
+const READ_INDEX: Call = Call::Read { commands: Bytes::new(), is_eventual: false };
 /// The most scripts of one pipeline in a transaction.
 const SCRIPTS_MAX: usize = 64;
 /// From this run on the guesses are made with copies of the keys, as for a loop that pops until its
@@ -62,6 +64,10 @@ enum Phase {
     Begin,
     /// Eventual writes of this node enter its group's log, before the locks or the calls.
     Merge {
+        is_before_run: bool,
+    },
+    /// The groups that seem to be down confirm a ReadIndex, before `lock` or `prepare`.
+    Probe {
         is_before_run: bool,
     },
     /// A group logs `lock`. It names its keys if they wait in a queue.
@@ -99,6 +105,8 @@ pub(super) struct Attempt {
     outcome: Option<Outcome>,
     /// The keys that it has yet to lock.
     unlocked: BTreeMap<GroupId, Vec<Key>>,
+    /// The groups that it has probed.
+    probed: BTreeSet<GroupId>,
     decider: Option<Participant>,
     /// The groups that may hold locks for it.
     holders: BTreeSet<GroupId>,
@@ -129,6 +137,7 @@ impl Attempt {
             setback: None,
             outcome: None,
             unlocked,
+            probed: BTreeSet::new(),
             decider: None,
             holders: BTreeSet::new(),
             prepared: Vec::new(),
@@ -190,7 +199,8 @@ impl Attempt {
             (Phase::Merge { is_before_run: true } | Phase::Lock(..) | Phase::AwaitLock, None) => {
                 self.lock(cx, steps)
             }
-            (Phase::Run, None) => self.after_run(cx, steps),
+            (Phase::Probe { is_before_run: true }, None) => self.lock(cx, steps),
+            (Phase::Run | Phase::Probe { is_before_run: false }, None) => self.after_run(cx, steps),
             (Phase::Merge { is_before_run: false }, None) => self.execute(cx),
             (Phase::Execute(_), None) => self.run(cx),
             (Phase::Validate, None) => {
@@ -225,9 +235,25 @@ impl Attempt {
         self.enter(Phase::Merge { is_before_run })
     }
 
+    /// Asks those of these groups that seem to be down for a ReadIndex. True if it has asked any.
+    ///
+    /// A `commit` without an answer leaves the keys of all other groups locked until the decider
+    /// returns. So no group locks a key before the doubtful ones have answered.
+    fn probe(&mut self, cx: &mut Context<'_>, groups: impl IntoIterator<Item = GroupId>) -> bool {
+        for group in groups {
+            if cx.hints.seems_down(cx.node.now(), group) && self.probed.insert(group) {
+                self.call_any(cx, group, READ_INDEX);
+            }
+        }
+        self.calls > 0
+    }
+
     /// Locks the keys of the next group. All coordinators go by the same order, so none deadlocks.
     fn lock(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
-        let groups = self.unlocked.keys().copied().collect();
+        let groups: Vec<GroupId> = self.unlocked.keys().copied().collect();
+        if self.probe(cx, groups.iter().copied()) {
+            return self.enter(Phase::Probe { is_before_run: true });
+        }
         let Some((group, keys)) = self.unlocked.pop_first() else { return self.run(cx) };
         let decider = self.decider(cx, groups)?;
         participant(cx, group)?;
@@ -276,6 +302,11 @@ impl Attempt {
             let keys: Vec<Key> = keys.filter(is_new).cloned().collect();
             return self.merge(cx, &keys, false);
         }
+        let owners: BTreeSet<GroupId> = branches.keys().map(|key| branches.owner(key)).collect();
+        if self.probe(cx, owners) {
+            return self.enter(Phase::Probe { is_before_run: false });
+        }
+        let branches = &mut self.speculation().branches;
         let any_owner = branches.keys().next().map(|key| branches.owner(key));
         let mut all = branches.finish(cx.hints.home(any_owner));
         self.note_keys();
@@ -319,11 +350,7 @@ impl Attempt {
         let calls: Vec<_> = wanted.iter().map(call).collect();
         if mem::take(&mut speculation.is_stale) {
             speculation.is_fresh = true;
-            self.call_any(
-                cx,
-                cx.hints.own(),
-                Call::Read { commands: Bytes::new(), is_eventual: false },
-            );
+            self.call_any(cx, cx.hints.own(), READ_INDEX);
         }
         calls.into_iter().try_for_each(|(group, call)| self.call(cx, group, call))?;
         self.enter(Phase::Execute(wanted))

@@ -97,6 +97,17 @@ impl Federation {
         self.demand(HOLDS, &format!("{reply} is a value"), ["nil", r#""1""#].contains(&&*reply));
         self.expect(C, "MGET k{a} k{b}", &format!("[{reply}, {reply}]"));
         self.outlive_quorum_of_decider(&reply);
+        self.meet_silent_decider();
+    }
+
+    /// C has not heard A for long, and so lets B prepare nothing that A would have to decide.
+    fn meet_silent_decider(&mut self) {
+        self.cut(A, C, 4 * SECOND);
+        self.pass(2 * SECOND);
+        let pending = self.send_lines(follower(C), "MSET k{a} 3 k{b} 3");
+        self.run_until(SECOND, |it| !it.are_unlocked());
+        self.demand(HOLDS, "no key is locked", self.are_unlocked());
+        self.expect_reply(&pending, "OK");
     }
 
     /// The coordinator survives, and its reply says what has become of the former values.
