@@ -63,6 +63,7 @@ pub(super) struct Published {
     /// makes the store visible. All accesses may therefore be relaxed.
     floor: AtomicU64,
     keys: AtomicU64,
+    bytes: AtomicU64,
     expires: AtomicU64,
     deadlines: AtomicU64,
     tombstones: AtomicU64,
@@ -78,13 +79,14 @@ impl Store {
         Version(self.published(database).floor.load(Ordering::Relaxed))
     }
 
-    /// The size of a database as of the last applied entry. Bytes are published only for the whole
-    /// store, and are 0 here.
+    /// The size of a database as of the last applied entry.
     pub fn stats_of(&self, database: Database) -> Stats {
-        let Published { keys, expires, deadlines, tombstones, .. } = self.published(database);
-        let [keys, expires, deadlines, tombstones] =
-            [keys, expires, deadlines, tombstones].map(|number| number.load(Ordering::Relaxed));
-        Stats { keys, expires, deadlines, tombstones, bytes: 0 }
+        let Published { keys, expires, deadlines, tombstones, bytes, .. } =
+            self.published(database);
+        let [keys, expires, deadlines, tombstones, bytes] =
+            [keys, expires, deadlines, tombstones, bytes]
+                .map(|number| number.load(Ordering::Relaxed));
+        Stats { keys, expires, deadlines, tombstones, bytes }
     }
 
     /// Supersedes all writes up to the ledger's floors. An older eventual write that arrives
@@ -101,6 +103,7 @@ impl Store {
         for database in ledger.databases() {
             let (published, stats) = (self.published(database), ledger.totals_of(database).stats);
             published.keys.store(stats.keys, Ordering::Relaxed);
+            published.bytes.store(stats.bytes, Ordering::Relaxed);
             published.expires.store(stats.expires, Ordering::Relaxed);
             published.deadlines.store(stats.deadlines, Ordering::Relaxed);
             published.tombstones.store(stats.tombstones, Ordering::Relaxed);

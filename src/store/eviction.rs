@@ -56,6 +56,15 @@ impl Store {
         })
     }
 
+    /// About the memory of the keys that their policies allow to evict.
+    pub fn evictable_bytes(&self) -> u64 {
+        let bytes = |evicting: EvictingDatabase| {
+            let stats = self.stats_of(evicting.database);
+            stats.memory() / stats.keys.max(1) * evicting.keys
+        };
+        self.evicting_databases().map(bytes).sum()
+    }
+
     /// Whether eviction can free memory.
     #[inline]
     pub fn evictable(&self) -> Evictable {

@@ -313,7 +313,8 @@ impl Gateway {
         job: &[u8],
     ) -> Option<Body> {
         let facts = cx.node.facts();
-        let state = (facts.level, cx.node.clock(), facts.room == 0);
+        let is_full = facts.room == 0 && cx.node.store().evictable_bytes() == 0;
+        let state = (facts.level, cx.node.clock(), is_full);
         // The job's user may be newer than this group's copy of the users.
         let job = Job::of_forwarded(job, id, cx.node.server_info(), state);
         let Some(job) = job.filter(|job| job.forwarded_level() <= facts.level) else {

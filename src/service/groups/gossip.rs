@@ -122,7 +122,7 @@ pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
         away: facts.away,
         level: facts.level,
         time: store.time().max(cx.node.clock()),
-        room: facts.room,
+        room: facts.room.saturating_add(store.evictable_bytes()),
         keys: store.stats().keys,
         metadata_digest: own_digest,
         waits_for: cx.hints.waits_for().to_owned(),

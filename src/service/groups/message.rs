@@ -266,7 +266,7 @@ pub struct Description {
     pub level: Level,
     /// The time that its log would give an entry.
     pub time: UnixTime,
-    /// The bytes of memory that it has left for data.
+    /// The bytes of memory that it has left for data, or can free by eviction.
     pub room: u64,
     /// The number of its keys.
     pub keys: u64,

@@ -310,8 +310,10 @@ impl Mover {
         // The mean hides a large key. Its slot moves alone, so that no other one is frozen with it.
         let (slots, memory) = store.copy_slots(slots).first_slots(slots, cx.settings.portion_bytes);
         let records: u64 = layout.ordered().ranges().flat_map(|it| store.records_in(it)).sum();
-        // A portion that does not fit would be copied again for ever.
-        let needed = (mean * records).max(memory);
+        // All groups have the same policies, so the destination may evict the keys of earlier
+        // portions. But a portion that does not fit would be copied again for ever.
+        let lasting = stats.memory().saturating_sub(store.evictable_bytes());
+        let needed = (mean * records).min(lasting + memory).max(memory);
         // The later portions get their share of the memory that this one leaves.
         let own: u64 = store.records_in(slots).sum();
         let others = (stats.keys + stats.tombstones).saturating_sub(own).max(1);
