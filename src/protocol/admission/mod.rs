@@ -202,7 +202,11 @@ pub fn depends_on_level(call: &Call<'_>, database: Database, conn: &ConnState) -
                 RequestContext { database, limits: &conn.server_info.limits, log: Level::NEWEST };
             let mut names = Vec::new();
             let parsed = read_in(call.spec, call.args, context, &mut names);
-            parsed.is_ok_and(|parsed| parsed.command.level() > conn.level)
+            parsed.is_ok_and(|ParsedCommand { command, .. }| {
+                // Only the memory limit in its entry bounds a short command that adds much.
+                let lacks_limit = conn.level < Level::BOUNDS && command.cost_flags().amplifies;
+                lacks_limit || command.level() > conn.level
+            })
         }
         // A script may call any command.
         Handler::Script(_) => true,
