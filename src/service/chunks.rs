@@ -46,6 +46,11 @@ impl<Chunk, Item> Chunked<Chunk, Item> {
         self.first.is_none().then(|| mem::take(&mut self.results))
     }
 
+    /// True once a chunk has had results.
+    pub fn has_results(&self) -> bool {
+        !self.results.is_empty()
+    }
+
     /// The reason for the client if a chunk was not served. Earlier chunks are done and stay done,
     /// so the reply must not say "certainly not done".
     pub fn broken_off(&self, unserved: Unserved) -> Unserved {

@@ -23,6 +23,7 @@
 mod listening;
 mod popping;
 mod rdb;
+mod retrying;
 mod routing;
 mod scripting;
 mod searching;
@@ -36,6 +37,7 @@ use bytes::Bytes;
 
 use self::popping::Popping;
 use self::rdb::RdbTransfer;
+use self::retrying::Retry;
 use self::searching::Searching;
 use self::waiting::{is_level_awaited, must_await_progress, waiting_time};
 use super::chunks::StampChunks;
@@ -153,6 +155,8 @@ enum Activity {
     Migrate(Arc<Migration>),
     /// The log has refused commands of this activity. This request forwards them.
     Refused(Box<(Activity, ForwardedRequest)>),
+    /// Commands of an activity go to the log again.
+    Retry(Box<Retry>),
     /// The connection closes without a reply to its latest work.
     Disconnect,
 }
@@ -284,6 +288,7 @@ impl SessionDriver {
             _ if self.own_changes.is_some() => WHOLE_ENTRY,
             Activity::Administer(changes) => *changes,
             Activity::WriteLong(chunks) => chunks.commands_under_way(),
+            Activity::Retry(retry) => retry.pending().count(),
             Activity::Pop(_) | Activity::ChangePolicy(_) | Activity::Search(_) => 1,
             _ => self.session.commands_under_way(),
         }
@@ -357,6 +362,7 @@ impl SessionDriver {
             Activity::Walk(walk, layout, copy) => self.walk(view, walk, layout, copy),
             Activity::Pop(popping) => self.pop(view, popping),
             Activity::Refused(refused) => self.ask(refused.0, Request::Forwarded(refused.1)),
+            Activity::Retry(retry) => self.retry(view, retry),
             Activity::Script => self.await_job(view),
             Activity::Search(searching) => self.search(view, searching),
             Activity::Wait(wait) => self.wait(view, wait),
@@ -681,6 +687,13 @@ impl SessionDriver {
                 let rest = ForwardedRequest::Rest(outcomes, entry);
                 return self.activity = Activity::Refused(Box::new((activity, rest)));
             }
+            (Activity::Retry(retry), answer) => return self.take_retry(view, retry, answer),
+            (activity, ClientAnswer::Outcomes(outcomes, entry))
+                if matches!(outcomes.last(), Some(Outcome::Elsewhere(_))) =>
+            {
+                let retry = Retry::new(activity, outcomes, entry, view.now());
+                return self.activity = Activity::Retry(retry);
+            }
             (Activity::Pop(popping), answer) => self.take_pop(view, popping, answer),
             (Activity::Search(searching), answer) => {
                 if !self.take_search_answer(view, *searching, answer) {
@@ -693,6 +706,13 @@ impl SessionDriver {
             }
             (Activity::AwaitLevel, answer) => return self.take_read_index(view, &answer),
             (Activity::AwaitRdb(transfer), answer) => self.begin_rdb(transfer, &answer),
+            (Activity::WriteLong(chunks), ClientAnswer::Unserved(why))
+                if why == Rejected::OutOfMemory.into()
+                    && let Some(pending) = chunks.as_pending() =>
+            {
+                let retry = Retry::new(Activity::WriteLong(chunks), pending, 0, view.now());
+                return self.take_retry(view, retry, ClientAnswer::Unserved(why));
+            }
             (activity, ClientAnswer::Unserved(unserved)) => self.unserved(view, activity, unserved),
             (Activity::Administer(_), ClientAnswer::Outcomes(outcomes, _)) => {
                 self.session.finish_ask(administered(outcomes));
@@ -903,7 +923,12 @@ impl SessionDriver {
     }
 
     /// Ends an activity whose request was not served.
-    fn unserved(&mut self, view: &impl NodeView, activity: Activity, unserved: Unserved) {
+    fn unserved(&mut self, view: &impl NodeView, mut activity: Activity, unserved: Unserved) {
+        if let Activity::WriteLong(chunks) = &mut activity
+            && let Some(outcomes) = chunks.fail_rest(unserved)
+        {
+            return self.written(view, outcomes);
+        }
         if unserved == Rejected::OutOfMemory.into() {
             view.count_refused_for_memory(self.session.commands_under_way() as u64);
         }

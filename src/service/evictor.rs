@@ -125,7 +125,8 @@ impl Evictor {
 
     fn evict(&mut self, pressure: MemoryPressure, store: &Store, is_idle: bool) -> Sweep {
         let headroom = (pressure.limit / HEADROOM_PART).min(HEADROOM_MAX);
-        let (data, mark) = (store.stats().memory(), pressure.limit - headroom);
+        let mark = (pressure.limit - headroom).saturating_sub(store.reserved_bytes());
+        let data = store.stats().memory();
         let databases: Vec<EvictingDatabase> = store.evicting_databases().collect();
         if data <= mark || databases.is_empty() {
             return Sweep::Sleep(if is_idle || data < mark / 2 { IDLE } else { INTERVAL });

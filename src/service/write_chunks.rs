@@ -22,7 +22,7 @@ use super::node_view::WorkPermit;
 use crate::clock::Now;
 use crate::codec::Reader;
 use crate::commands::{COMMAND_WORK_MAX, Command, Del, Estimate, Exec, Sizes};
-use crate::types::{Failure, KeyState, Outcome, ReplyBudget, Unserved, Version};
+use crate::types::{Failure, KeyState, Outcome, Rejected, ReplyBudget, Unserved, Version};
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
@@ -135,6 +135,8 @@ enum Chunk {
 #[derive(Debug)]
 pub(super) struct WriteChunks {
     chunks: Chunked<Chunk, Outcome>,
+    /// The encoded commands of the latest chunk.
+    sent: Bytes,
     /// The number of outcomes of the chunk under way.
     count: usize,
     /// True if the chunks are those of one DEL, so that their outcomes add up.
@@ -149,8 +151,16 @@ pub(super) struct WriteChunks {
 
 impl WriteChunks {
     fn new(chunks: Vec<Chunk>, is_del: bool, reply_budget: ReplyBudget) -> WriteChunks {
-        let chunks = Chunked::new(chunks);
-        WriteChunks { chunks, count: 0, is_del, reply_budget, permit: None, waits_since: None }
+        let (chunks, sent) = (Chunked::new(chunks), Bytes::new());
+        WriteChunks {
+            chunks,
+            sent,
+            count: 0,
+            is_del,
+            reply_budget,
+            permit: None,
+            waits_since: None,
+        }
     }
 
     /// Cuts a batch by its work. One chunk is enough for little work, and for a batch that cannot
@@ -224,7 +234,7 @@ impl WriteChunks {
     /// The next chunk to propose, unless one is under way.
     pub fn send(&mut self) -> Option<Bytes> {
         let Chunk::Propose { commands, count, .. } = self.chunks.send()? else { return None };
-        self.count = count;
+        (self.sent, self.count) = (commands.clone(), count);
         Some(commands)
     }
 
@@ -254,6 +264,34 @@ impl WriteChunks {
         all
     }
 
+    /// The commands of the chunk under way, as if the log had sent each back. `None` if the chunk
+    /// brings eventual writes, without which no later command may run.
+    pub fn as_pending(&self) -> Option<Vec<Outcome>> {
+        let commands = with_bytes(&self.sent);
+        commands
+            .map(|(it, bytes)| it.has_outcome().then(|| Outcome::Elsewhere(bytes.into())))
+            .collect()
+    }
+
+    /// Ends a run of which a chunk was not served. Earlier commands keep their outcomes. `None` if
+    /// there are none, or if the run is one DEL.
+    pub fn fail_rest(&mut self, mut unserved: Unserved) -> Option<Vec<Outcome>> {
+        if self.is_del || !self.chunks.has_results() {
+            return None;
+        }
+        loop {
+            let failed = vec![Outcome::Failed(Failure::Unserved(unserved)); self.count];
+            if let Some(all) = self.done(failed) {
+                return Some(all);
+            }
+            // The later chunks were never proposed, so they are certainly not done.
+            if matches!(unserved, Unserved::Unknown(_)) {
+                unserved = Rejected::Busy.into();
+            }
+            self.send();
+        }
+    }
+
     /// [`Chunked::broken_off`].
     pub fn broken_off(&self, unserved: Unserved) -> Unserved {
         self.chunks.broken_off(unserved)
@@ -267,7 +305,7 @@ mod tests {
         BitCount, BitOp, BitPos, BitSpan, Combine, FlushAll, GetBit, GetRange, Move, SetRange,
         Size, Sort, SwapDb,
     };
-    use crate::types::{Database, Record, Rejected, Unknown};
+    use crate::types::{Database, Record, Unknown};
 
     const MIB: u64 = 1 << 20;
 
@@ -353,6 +391,19 @@ mod tests {
         assert_eq!(chunks.send(), Some(encoded(&commands[4..])));
         assert_eq!(chunks.broken_off(busy), Unknown::Partly.into());
         assert_eq!(chunks.done(outcomes(2)), Some(outcomes(6)));
+    }
+
+    #[test]
+    fn only_the_chunk_under_way_has_an_unknown_result() {
+        let mut chunks = cut(&encoded(&vec![bitop("long"); 10]), false);
+        let (unknown, busy) = (Unknown::TimedOut.into(), Rejected::Busy.into());
+        chunks.send();
+        assert_eq!(chunks.fail_rest(unknown), None);
+        chunks.done(outcomes(3));
+        chunks.send();
+        let failed = |unserved, count| vec![Outcome::Failed(Failure::Unserved(unserved)); count];
+        let all = [outcomes(3), failed(unknown, 3), failed(busy, 4)].concat();
+        assert_eq!(chunks.fail_rest(unknown), Some(all));
     }
 
     #[test]

@@ -12,7 +12,11 @@
 //!    hard limit.
 //!
 //! Until a transaction ends, readers see the values that it replaces, so each changed value is in
-//! memory twice. These copies count against the hard limit too.
+//! memory twice. These copies count against the hard limit too. So does the working memory of a
+//! JSON path. The growth of prepared transactions counts as data, because no limit can refuse their
+//! writes later.
+//!
+//! The same dry run refuses a transaction that passes its [`WorkBudget`].
 //!
 //! A short command below the soft limit pays one comparison for this. These rules and their figures
 //! decide the results of entries, so each change of them needs a new feature level.
@@ -23,10 +27,11 @@ use std::sync::atomic::Ordering;
 use super::Store;
 use super::apply::{Batch, keep_ahead};
 use super::stage::Stage;
+use super::work_budget::WorkBudget;
 use crate::commands::{
-    Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
+    Command, CostFlags, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
 };
-use crate::types::{CHUNKED_LEN_MIN, Level, Outcome};
+use crate::types::{CHUNKED_LEN_MIN, Failure, Level, Outcome};
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
 /// small hash of 64 kB a large one.
@@ -35,6 +40,15 @@ const GROWTH_PER_BYTE: u64 = 2 << 10;
 /// The copies that a transaction may hold however full the store is: workers must drain their
 /// queues.
 const COPIES_MIN: u64 = 16 << 20;
+
+/// The working memory that a command may take however full the store is.
+const WORKING_BYTES_MIN: u64 = 16 << 20;
+
+/// A JSON path does at least this much work for each byte of its working memory.
+const WORK_PER_WORKING_BYTE: u64 = 8;
+
+/// Effects reserve their estimated growth if it exceeds their length by no more than this.
+const ESTIMATE_SLACK_BYTES: u64 = 4 << 10;
 
 /// The copied bytes for each change of a string: all of a short one, or a chunk of a long one.
 const COPY_PER_EDIT: u64 = 32 << 10;
@@ -63,14 +77,52 @@ impl Store {
 }
 
 impl Batch<'_> {
-    /// The size that the limit bounds.
-    fn used(&self) -> u64 {
+    /// The size of the data.
+    fn stored(&self) -> u64 {
         let stats = &self.ledger.totals.stats;
         if self.level >= Level::TOMBSTONES {
             stats.memory()
         } else {
             stats.memory_with_tombstones()
         }
+    }
+
+    /// The size that the limit bounds.
+    fn used(&self) -> u64 {
+        self.stored() + self.store.reserved_bytes()
+    }
+
+    /// The bytes that are left below the hard limit.
+    fn free(&self) -> u64 {
+        self.limit.hard.saturating_sub(self.used())
+    }
+
+    /// The working memory of the current write.
+    pub fn working_bytes_max(&self) -> u64 {
+        if self.level < Level::BUDGETS {
+            return u64::MAX;
+        }
+        // A transaction was judged whole, and must not fail halfway. Only its dry run has a bound.
+        let bytes = if self.stage.is_some() { self.headroom.0 } else { self.free() };
+        bytes.max(WORKING_BYTES_MIN)
+    }
+
+    /// True if writes have outrun eviction, so that a refused one may fit a moment later.
+    pub fn awaits_eviction(&self) -> bool {
+        // A leader that can evict logs no soft limit (`replica/eviction.rs`).
+        let can_evict = self.limit.soft == u64::MAX;
+        // Eviction frees only the reserve. A write that needs more would wait in vain.
+        self.level >= Level::EVICTION_RETRY && can_evict && self.free() < self.limit.least_reserve()
+    }
+
+    /// The outcome of a command or a transaction for which there is no memory.
+    #[cold]
+    pub fn memory_refusal(&mut self, command: &Command<'_>) -> Outcome {
+        // The leader holds only a command that grows back until it has evicted.
+        if self.awaits_eviction() && command.grows() {
+            return self.send_back(command);
+        }
+        Outcome::OUT_OF_MEMORY
     }
 
     /// True if a single write may run.
@@ -88,37 +140,79 @@ impl Batch<'_> {
 
     fn has_memory_for(&self, command: &Command<'_>) -> bool {
         self.fits(Estimate::new(self).next(command).memory())
-            || self.passes_dry_run([command.clone()].into_iter())
+            || self.dry_run([command.clone()].into_iter(), false).is_ok()
     }
 
-    /// True if the encoded commands of a transaction may run.
-    pub fn admits_transaction(&self, commands: &[u8]) -> bool {
-        self.admits_all(commands, false, Command::decode_all(commands).map_while(Result::ok))
+    /// Checks that the encoded commands of a transaction may run.
+    pub fn admit_transaction(&self, commands: &[u8], has_budget: bool) -> Result<(), Failure> {
+        let decoded = Command::decode_all(commands).map_while(Result::ok);
+        self.admit_all(commands, false, has_budget, decoded)
     }
 
     /// True if the encoded effects of scripts may run. With `allows_oom` only the hard limit holds.
     pub fn admits_effects(&self, commands: &[u8], allows_oom: bool) -> bool {
-        let applied = Command::decode_all(commands).map_while(Result::ok).map(|mut command| {
+        // Their first run has bounded their work.
+        !self.limit.is_set()
+            || self.admit_all(commands, allows_oom, false, self.as_applied(commands)).is_ok()
+    }
+
+    /// The memory to reserve for encoded effects that are admitted now, and written later.
+    pub fn reservation_for(&self, effects: &[u8]) -> u64 {
+        if self.level < Level::RESERVATIONS || !self.limit.is_set() {
+            return 0;
+        }
+        let estimate = Estimate::new(self).all(effects).growth.min(self.free());
+        if estimate <= effects.len() as u64 + ESTIMATE_SLACK_BYTES {
+            return estimate;
+        }
+        // An estimate may be far too high, and other writes would get OOM for it.
+        self.dry_run(self.as_applied(effects), false).unwrap_or(estimate)
+    }
+
+    /// Decodes effects as they would be applied now.
+    fn as_applied<'c>(&self, effects: &'c [u8]) -> impl Iterator<Item = Command<'c>> {
+        Command::decode_all(effects).map_while(Result::ok).map(|mut command| {
             keep_ahead(&mut command, self.ledger.time());
             command
-        });
-        self.admits_all(commands, allows_oom, applied)
+        })
     }
 
     /// `decoded` are the `commands` as they would be applied.
-    fn admits_all<'c>(
+    fn admit_all<'c>(
         &self,
         commands: &[u8],
         allows_oom: bool,
+        has_budget: bool,
         decoded: impl Iterator<Item = Command<'c>>,
-    ) -> bool {
-        if !self.limit.is_set() {
-            return true;
-        }
+    ) -> Result<(), Failure> {
         let flags = Command::cost_flags_of_all(commands);
         if flags.grows && !allows_oom && self.used() >= self.limit.soft {
+            return Err(Failure::OUT_OF_MEMORY);
+        }
+        let needs_dry_run = self.limit.is_set() && !self.fits_by_estimate(commands, flags)
+            || flags.takes_long && self.may_pass_budgets(commands, has_budget);
+        if needs_dry_run { self.dry_run(decoded, has_budget).map(drop) } else { Ok(()) }
+    }
+
+    /// True if these encoded commands may have a write that needs too much working memory, or
+    /// (with `has_budget`) one that finds the budget of work spent.
+    fn may_pass_budgets(&self, commands: &[u8], has_budget: bool) -> bool {
+        if self.level < Level::BUDGETS {
             return false;
         }
+        let (mut estimate, mut budget) = (Estimate::new(self), WorkBudget::default());
+        let mut writes =
+            Command::decode_all(commands).map_while(Result::ok).filter(Command::is_write);
+        writes.any(|write| {
+            let is_refused = has_budget && budget.admit(&write).is_err();
+            let work = estimate.next(&write).work;
+            budget.spend(&write, work);
+            is_refused || work / WORK_PER_WORKING_BYTE > self.working_bytes_max()
+        })
+    }
+
+    /// True if the growth and the copies of these encoded commands certainly fit.
+    fn fits_by_estimate(&self, commands: &[u8], flags: CostFlags) -> bool {
         let by_length = commands.len() as u64 * GROWTH_PER_BYTE;
         let growth = match !flags.amplifies && self.fits(by_length) {
             true => by_length,
@@ -127,7 +221,6 @@ impl Batch<'_> {
         // While all data could be copied, no key needs a look.
         self.fits(growth.saturating_add(self.used()))
             || self.fits(growth.saturating_add(self.weight_of_written(commands)))
-            || self.passes_dry_run(decoded)
     }
 
     /// The weight of the values that the writes among these encoded commands name. No transaction
@@ -143,28 +236,30 @@ impl Batch<'_> {
 
     /// True if this many more bytes stay within the hard limit. No bytes always do.
     fn fits(&self, bytes: u64) -> bool {
-        bytes <= self.limit.hard.saturating_sub(self.used())
+        bytes <= self.free()
     }
 
-    /// Runs the writes among `commands` on a stage and an account of their own. True if none of
-    /// them has passed the hard limit.
-    fn passes_dry_run<'c>(&self, commands: impl Iterator<Item = Command<'c>>) -> bool {
+    /// Runs the writes among `commands` on a stage and an account of their own. Returns their
+    /// growth, unless one has passed the hard limit, or (with `has_budget`) the budget of work.
+    fn dry_run<'c>(
+        &self,
+        commands: impl Iterator<Item = Command<'c>>,
+        has_budget: bool,
+    ) -> Result<u64, Failure> {
         let mut ledger = self.ledger.for_dry_run();
         let mut batch = Batch::new(self.store, &mut ledger, None, false);
         batch.stage = Some(Stage::default());
-        (batch.level, batch.throttle) = (self.level, self.throttle);
+        (batch.throttle, batch.level) = (self.throttle, self.level);
         // Above the limit, a script that deletes a job may still add less than it has freed.
         let mut limit = self.limit.hard.max(self.used());
-        let mut staged = Staged::default();
+        let (mut staged, mut budget) = (Staged::default(), WorkBudget::default());
         for command in commands {
             let before = batch.used();
             // The values that a transaction replaces stay in memory until its end.
             let taken = before.max(self.used() + staged.bytes);
             batch.headroom = Headroom(limit.saturating_sub(taken));
             if let Command::Scripted(Scripted::Load { text, .. }) = command {
-                if batch.headroom.take(text.len() as u64).is_err() {
-                    return false;
-                }
+                batch.headroom.take(text.len() as u64)?;
                 limit -= text.len() as u64;
             }
             match command.scope() {
@@ -174,20 +269,24 @@ impl Batch<'_> {
                 Scope::Envelope(_) => {}
                 Scope::NamedKeys | Scope::AllKeys(_) if !command.is_write() => {}
                 Scope::NamedKeys | Scope::AllKeys(_) => {
+                    if has_budget {
+                        budget.admit(&command)?;
+                    }
                     let may_grow = Estimate::new(&batch).next(&command).growth > 0;
-                    batch.ledger.matches = 0;
+                    batch.ledger.rewritten = 0;
                     let is_refused = batch.write(&command) == Outcome::OUT_OF_MEMORY;
                     if is_refused || may_grow && batch.used() > limit.max(before) {
-                        return false;
+                        return Err(Failure::OUT_OF_MEMORY);
                     }
+                    budget.spend(&command, batch.work.take());
                     staged.follow(&command, self, &batch);
                     if staged.bytes > limit.saturating_sub(self.used()).max(COPIES_MIN) {
-                        return false;
+                        return Err(Failure::OUT_OF_MEMORY);
                     }
                 }
             }
         }
-        true
+        Ok(batch.used().saturating_sub(self.used()))
     }
 }
 
@@ -215,9 +314,9 @@ impl<'c> Staged<'c> {
     fn follow(&mut self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) {
         let footprint = command.footprint();
         let (computed, mut changed) = (footprint.destination, footprint.elements as u64);
-        // Older programs count a path as one element, and all replicas must refuse the same writes.
-        if real.level >= Level::JSON_MATCHES {
-            changed = changed.max(dry_run.ledger.matches);
+        // Older programs go by the footprint alone, and all replicas must refuse the same writes.
+        if real.level >= Level::BUDGETS {
+            changed = changed.max(dry_run.ledger.rewritten);
         }
         let moved = match command {
             Command::Move(Move { from, .. }) => self.by_key.get(from).copied(),

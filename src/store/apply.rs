@@ -5,6 +5,7 @@
 //! is kept as in any other batch. So the memory limit is checked before the first write
 //! (`admission.rs`).
 
+use std::cell::Cell;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,6 +17,7 @@ use super::ledger::Ledger;
 use super::map::Map;
 use super::slot::{LockOrder, Maps, Replaced, SLOTS, database_of, slot_of, slots_of};
 use super::stage::Stage;
+use super::work_budget::WorkBudget;
 use crate::codec::Malformed;
 use crate::commands::{
     CLEAR_WORK, ChangeUser, Command, Event, Exec, Foreign, Headroom, Keyspace, Records, Scripted,
@@ -55,6 +57,8 @@ pub(super) struct Batch<'a> {
     pub limit: MemoryLimit,
     /// The memory that the current command may take for its result.
     pub headroom: Headroom,
+    /// The work that commands have counted since a [`WorkBudget`] last took it.
+    pub work: Cell<u64>,
     /// `None` if the writes are thrown away: in a script's optimistic run, and in a dry run.
     pub changes: Option<&'a mut Changes>,
     /// While a transaction runs.
@@ -94,6 +98,7 @@ impl<'a> Batch<'a> {
             level: Level::NEWEST,
             limit: MemoryLimit::NONE,
             headroom: Headroom::UNLIMITED,
+            work: Cell::new(0),
             changes,
             stage,
             writes,
@@ -110,7 +115,7 @@ impl<'a> Batch<'a> {
     /// # Errors
     /// A transaction holds a command that cannot be decoded, or another transaction.
     pub fn run(&mut self, command: &Command<'_>) -> Result<Option<Outcome>, Malformed> {
-        if self.layout.is_some()
+        if (self.layout.is_some() || self.has_refused)
             && let Some(refusal) = self.refusal(command)
         {
             return Ok(self.want_outcomes.then_some(refusal));
@@ -143,13 +148,20 @@ impl<'a> Batch<'a> {
                 self.has_refused = false;
                 return Ok(None);
             }
-            Command::Exec(Exec { watched, commands }) => self.transaction(watched, commands)?,
+            Command::Exec(Exec { watched, commands }) => {
+                match self.transaction(watched, commands)? {
+                    Outcome::Failed(Failure::OUT_OF_MEMORY) => self.memory_refusal(command),
+                    outcome => outcome,
+                }
+            }
             Command::Scripted(scripted) => self.scripted(scripted)?,
             Command::Foreign(Foreign { id, commands }) => self.foreign(*id, commands)?,
             Command::Group(group) => self.group_step(&group.step)?,
             Command::Follow(follow) => self.follow(&follow.step)?,
             // The commands of a transaction were judged with it.
-            command if self.stage.is_none() && !self.admits(command) => Outcome::OUT_OF_MEMORY,
+            command if self.stage.is_none() && !self.admits(command) => {
+                self.memory_refusal(command)
+            }
             command => {
                 let outcome = self.write(command);
                 return Ok(self.want_outcomes.then(|| self.reply_budget.take(outcome)));
@@ -204,13 +216,21 @@ impl<'a> Batch<'a> {
         if watched.iter().any(is_changed) {
             return Ok(Outcome::Nil);
         }
-        if !self.admits_transaction(commands) {
-            return Ok(Outcome::OUT_OF_MEMORY);
+        let has_budget = self.level >= Level::BUDGETS;
+        if let Err(failure) = self.admit_transaction(commands, has_budget) {
+            return Ok(Outcome::Failed(failure));
         }
+        // Earlier commands of the entry have left their work here.
+        self.work.set(0);
         self.atomically(|batch| {
-            let mut outcomes = Vec::new();
+            let (mut outcomes, mut budget) = (Vec::new(), WorkBudget::default());
             for command in Command::decode_all(commands) {
-                outcomes.extend(batch.run(&command?)?);
+                let command = command?;
+                match budget.admit(&command) {
+                    Err(failure) if has_budget => outcomes.push(Outcome::Failed(failure)),
+                    _ => outcomes.extend(batch.run(&command)?),
+                }
+                budget.spend(&command, batch.work.take());
             }
             Ok(Outcome::All(outcomes))
         })

@@ -64,8 +64,17 @@ impl Batch<'_> {
     ) -> Result<Edited, Failure> {
         let (now, time_of_fields) = (self.now(), self.time_of_fields());
         let wants_outcome = self.want_outcomes;
+        let count_before = self.stage.is_some().then(|| collection.as_ref().count());
         let propagated = self.propagated();
-        edit.apply(collection, EditContext { key, now, time_of_fields, wants_outcome, propagated })
+        let context = EditContext { key, now, time_of_fields, wants_outcome, propagated };
+        let result = edit.apply(collection, context);
+        // Small collections count too: the same elements may fill one page on this replica, and
+        // two on another.
+        if let (Some(before), Ok(edited)) = (count_before, &result) {
+            self.add_work(edited.work + edit.work(before, collection.as_ref().count()));
+            self.ledger.rewritten += edited.rewritten;
+        }
+        result
     }
 
     /// Edits a large collection that exists.

@@ -221,7 +221,8 @@ impl Batch<'_> {
         batch: &SourceBatch<'_>,
         source: Source,
     ) -> Result<Outcome, Malformed> {
-        if !self.admits_transaction(batch.commands) {
+        // The source has done these commands, so no budget of work may refuse them.
+        if self.admit_transaction(batch.commands, false).is_err() {
             return Ok(Outcome::OUT_OF_MEMORY);
         }
         let store = self.store;

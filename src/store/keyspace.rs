@@ -79,6 +79,10 @@ impl Records for Batch<'_> {
     fn headroom(&self) -> Headroom {
         self.store.headroom()
     }
+
+    fn count_read_work(&self, work: u64) {
+        self.add_work(work);
+    }
 }
 
 impl Keyspace for Batch<'_> {
@@ -203,12 +207,17 @@ impl Keyspace for Batch<'_> {
         self.headroom
     }
 
+    fn working_memory(&self) -> Headroom {
+        Headroom(self.working_bytes_max())
+    }
+
     fn count_work(&self, work: u64) {
+        self.add_work(work);
         self.store.count_work(work);
     }
 
     fn count_matches(&mut self, count: u64) {
-        self.ledger.matches += count;
+        self.ledger.rewritten += count;
     }
 
     fn count_built(&mut self, bytes: u64) {
@@ -231,6 +240,11 @@ impl Keyspace for Batch<'_> {
 }
 
 impl Batch<'_> {
+    /// Adds to the work of the current command.
+    pub(super) fn add_work(&self, work: u64) {
+        self.work.set(self.work.get().saturating_add(work));
+    }
+
     /// The store with the writes of the transaction that runs, for walks over its names.
     pub(super) fn view(&self) -> View<'_> {
         View { store: self.store, is_newest: false, clock: self.now(), stage: self.stage.as_ref() }

@@ -54,8 +54,8 @@ pub(super) struct Ledger {
     /// The weight of the collections that commands have built or copied from stored ones, less that
     /// of the large collections that the writer has freed itself since: see [`Ledger::discard`].
     pub built: u64,
-    /// The values that JSON paths have changed. Only a dry run reads it, after each command.
-    pub matches: u64,
+    /// The elements that commands have changed beyond their footprints. Only a dry run reads it.
+    pub rewritten: u64,
     /// Records in chunks, by key, that were written since a digest of the state was last complete.
     unread: BTreeMap<Key, Record>,
 }

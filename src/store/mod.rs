@@ -162,6 +162,7 @@ mod totals;
 mod undrained;
 mod view;
 mod walk;
+mod work_budget;
 mod writer;
 
 use std::fmt;
@@ -200,6 +201,7 @@ pub use sizes::{AppliedSizes, ServedSizes};
 pub use snapshot::{BackupFile, Manifest, ManifestEntry, Snapshot, SnapshotError, Summary};
 pub use view::View;
 pub use walk::Walk;
+pub use work_budget::WorkBudget;
 pub use writer::{Applied, ApplyError, Writer};
 
 /// The stored data, for reading. [`Writer::store`] returns it.
@@ -380,7 +382,7 @@ impl Store {
         // Read `applied` first: an entry that is applied in between then counts twice, and never
         // zero times.
         let applied = self.applied();
-        let data = self.stats().memory();
+        let data = self.stats().memory() + self.reserved_bytes();
         let indexes = self.indexes.memory_for(data);
         StoreMemory { bytes: data + indexes + self.memory_beside_data(), data, indexes, applied }
     }

@@ -72,6 +72,8 @@ pub struct OptimisticTransaction {
     read_set: Vec<(Key, KeyState)>,
     read_set_bytes: usize,
     timed: TimedHashes,
+    /// The work of its latest command.
+    work: u64,
     /// The eventual writes that it has seen.
     merged: Vec<Record>,
     /// The encoded writes.
@@ -136,6 +138,7 @@ impl OptimisticTransaction {
             read_set: Vec::new(),
             read_set_bytes: 0,
             timed: TimedHashes::default(),
+            work: 0,
             merged: Vec::new(),
             commands: Vec::new(),
             write_set: Vec::new(),
@@ -231,6 +234,7 @@ impl OptimisticTransaction {
         // A write that has left its keys alone needs no entry: scripts often look for work in vain.
         let has_effect = batch.writes > 0 || command.is_write() && !names_keys;
         self.stage = batch.stage.take();
+        self.work = batch.work.get();
         let outcome = outcome.expect("only the log has commands without outcomes");
         if let ((database, Command::DbSize(DbSize)), Outcome::Integer(staged)) =
             (command.without_database(), &outcome)
@@ -245,6 +249,11 @@ impl OptimisticTransaction {
             self.note_write(command);
         }
         Ok(outcome)
+    }
+
+    /// The work that its latest command has done.
+    pub fn latest_work(&self) -> u64 {
+        self.work
     }
 
     /// Notes the expiries of these fields of the hash at `key`, or of all its fields.

@@ -1,9 +1,12 @@
 //! Requests in words, applied to a store, for the unit tests of the families of commands.
 
 use super::replay::{repeat, values, with_parsed};
-use crate::commands::{COMMAND_WORK_MAX, Command, Estimate, Exec};
+use crate::commands::{COMMAND_WORK_MAX, ChangeMembers, Command, Estimate, Exec};
 use crate::store::{Applied, AppliedSizes, Snapshot, Writer};
-use crate::types::{Entry, MemoryLimit, NodeId, Outcome, Payload, Proposal, RequestId, Stamp};
+use crate::types::{
+    Entry, Level, MemberChange, Members, MemoryLimit, NodeId, Outcome, Payload, Proposal,
+    RequestId, Stamp,
+};
 
 /// The encoded commands of requests that `;` separates. Several are a transaction.
 pub fn encoded(requests: &str) -> Vec<u8> {
@@ -33,6 +36,13 @@ pub fn apply(writer: &mut Writer, commands: Vec<u8>, memory: MemoryLimit) -> Out
 /// Applies requests without a limit of memory.
 pub fn run(writer: &mut Writer, requests: &str) -> Outcome {
     apply(writer, encoded(requests), MemoryLimit::NONE)
+}
+
+/// Raises the feature level of a store.
+pub fn raise_level(writer: &mut Writer, level: Level) {
+    let members = writer.members().cloned().unwrap_or_else(|| Members::founders(&[NodeId(1)]));
+    let members = members.after(&MemberChange::Raise(level)).unwrap();
+    apply(writer, Command::from(ChangeMembers { members }).to_vec(), MemoryLimit::NONE);
 }
 
 /// False if a transaction of these encoded commands is too much work even in the best case.

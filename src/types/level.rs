@@ -18,7 +18,8 @@
 //! | 8 | memory limit in the log; slots left empty by a restore; long claims; watches in line; |
 //! | | the values that are a `ValueType`, such as JSON and sketches; eviction; DUMP as in Redis |
 //! | | following a Redis or Valkey; transactions across groups; the definitions of indexes |
-//! | 9 | each match of a JSON path counts in a dry run; a backup names the group that was asked |
+//! | 9 | budgets of work and of working memory; a backup names the group that was asked; |
+//! | | prepared transactions reserve memory; writes at the hard limit wait for eviction |
 //! | | bounded purges of tombstones, which the memory limit leaves out; the history of deletions |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
@@ -75,8 +76,15 @@ impl Level {
     /// The definitions of indexes.
     pub const SEARCH: Level = Level(8);
 
-    /// The dry run at the memory limit counts each value that a JSON path changes.
-    pub const JSON_MATCHES: Level = Level(9);
+    /// A transaction has one budget of work, and a JSON path one of memory. The dry run counts each
+    /// element that a command overwrites.
+    pub const BUDGETS: Level = Level(9);
+
+    /// A prepared transaction reserves the memory that its writes will add.
+    pub const RESERVATIONS: Level = Level(9);
+
+    /// A write that meets the hard limit of a cache is sent again after evictions.
+    pub const EVICTION_RETRY: Level = Level(9);
 
     /// The metadata group hands out all its metadata, and the caller downgrades it for each group.
     /// A group that enters its cluster twice ignores the second, partial copy.

@@ -34,6 +34,13 @@ impl MemoryLimit {
         (bound / 4).max(min)
     }
 
+    /// A lower bound of the [reserve](MemoryLimit::reserve) that the hard limit includes.
+    pub fn least_reserve(self) -> u64 {
+        let fifth = self.hard / 5;
+        // A lower limit cannot include the usual minimum.
+        if self.hard > Self::RESERVE_MIN { fifth.max(Self::RESERVE_MIN) } else { fifth }
+    }
+
     /// True unless it is [`MemoryLimit::NONE`].
     #[inline]
     pub fn is_set(self) -> bool {

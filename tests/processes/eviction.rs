@@ -8,8 +8,9 @@ use nodesync::rng::Rng;
 
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
-use crate::common::groups::Groups;
+use crate::common::groups::{Groups, UPPER};
 use crate::common::{SOON, busy, eventually, shared, skip};
+use crate::groups::assert_error;
 use crate::real_redis::Program;
 
 fn number(client: &mut Resp, field: &str) -> u64 {
@@ -395,4 +396,58 @@ fn the_hit_rate_is_that_of_redis_also_if_only_followers_are_read() {
             }
         }
     }
+}
+
+/// Adds 50 MB by one pipeline of short commands. Each must be done once, and in its turn.
+#[track_caller]
+fn set_bits(node: &Node, tag: &str) {
+    let mut lines = Vec::new();
+    for at in 0..100 {
+        // Only keys with an expiry are evicted, so the counter stays.
+        let key = format!("{{{tag}}}{at}");
+        lines.extend([format!("SETBIT {key} 4000000 1"), format!("EXPIRE {key} 1000")]);
+        lines.push(format!("INCR {tag}"));
+    }
+    let requests: Vec<Vec<_>> = lines.iter().map(|line| line.split(' ').collect()).collect();
+    for (replies, count) in node.resp().pipeline(&requests).unwrap().chunks(3).zip(1..) {
+        assert_eq!(replies, [0, 1, count].map(Reply::Integer));
+    }
+}
+
+const SMALL_CACHE: [&str; 4] = ["--maxmemory", "8mb", "--maxmemory-policy", "volatile-lru"];
+
+#[test]
+fn a_pipeline_that_outruns_eviction_waits_for_it() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &SMALL_CACHE);
+    cluster.nodes.iter().for_each(|node| await_policies(node, "volatile-lru"));
+    std::thread::scope(|scope| {
+        for (at, node) in cluster.nodes.iter().enumerate() {
+            scope.spawn(move || set_bits(node, &at.to_string()));
+        }
+    });
+    // Without keys to evict, only the commands that add data are refused.
+    let keys: Vec<String> = (0..100).map(|at| format!("lasting-{at}")).collect();
+    let mut requests: Vec<_> = keys.iter().map(|key| vec!["SETBIT", key, "4000000", "1"]).collect();
+    requests.push(vec!["GET", "0"]);
+    let replies = cluster.nodes[0].resp().pipeline(&requests).unwrap();
+    assert_error(&replies[99], &["OOM"]);
+    assert_eq!(replies[100], *"100");
+}
+
+#[test]
+fn a_full_cache_evicts_for_another_group_and_for_its_slots() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &SMALL_CACHE);
+    groups.nodes().for_each(|node| await_policies(node, "volatile-lru"));
+    let counters = [1, 2].map(|group| groups.key_of(group, "counter"));
+    counters.iter().for_each(|counter| set_bits(groups.node(1), counter));
+    // These keys take the place of the bitmaps, and are in many slots.
+    let mut client = groups.node(1).resp();
+    for at in 0..100 {
+        assert_eq!(ask(&mut client, &format!("SETRANGE {at} 200000 x")).error(), None);
+        assert_eq!(ask(&mut client, &format!("EXPIRE {at} 1000")).number(), Some(1));
+    }
+    groups.move_slots(UPPER, 1);
+    assert_eq!(counters.map(|counter| client.get(&counter).unwrap()), ["100"; 2]);
 }

@@ -9,6 +9,7 @@ mod backup;
 mod bad_input;
 mod bench_command;
 mod browser;
+mod budgets;
 mod caches;
 mod changes;
 mod cli;

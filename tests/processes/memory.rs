@@ -192,3 +192,56 @@ fn a_worker_drains_its_queue_at_maxmemory() {
     assert!((14..=16).contains(&added), "{added}");
     assert!(number(&mut client, "used_memory_dataset") <= 17 * MIB);
 }
+
+#[test]
+fn the_first_writes_of_a_new_cluster_keep_to_maxmemory() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &["--maxmemory", "8mb"]);
+    cluster.start_all();
+    let port = cluster.nodes[0].port;
+    let keys: Vec<String> = (0..40).map(|at| at.to_string()).collect();
+    let writes: Vec<_> = keys.iter().map(|key| vec!["SETRANGE", key, "1000000", "x"]).collect();
+    let done = eventually("a first write is done", SOON, || {
+        let replies = Resp::connect(port).ok()?.pipeline(&writes).ok()?;
+        Some(replies.iter().filter_map(Reply::number).count()).filter(|done| *done > 0)
+    });
+    assert!(done <= 9, "{done}");
+}
+
+#[test]
+fn prepared_transactions_reserve_their_growth() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &["--maxmemory", "8mb"]);
+    let [near, far] = [1, 2].map(|group| groups.key_of(group, "k"));
+    let mut clients: Vec<Resp> = (0..20).map(|_| groups.node(1).resp()).collect();
+    // The second round needs the memory that the first one has reserved.
+    for _ in 0..2 {
+        for (at, client) in clients.iter_mut().enumerate() {
+            let grow = format!("SETRANGE {{{far}}}{at} 3000000 x");
+            for line in ["MULTI", &format!("SET {{{near}}}{at} 1"), &grow] {
+                assert_eq!(ask(client, line).error(), None);
+            }
+        }
+        clients.iter_mut().for_each(|client| client.send(&["EXEC"]).unwrap());
+        let replies: Vec<Reply> = clients.iter_mut().map(|it| it.receive().unwrap()).collect();
+        let done = replies.iter().filter(|reply| !is_oom(reply)).count();
+        assert!((1..=3).contains(&done), "{replies:?}");
+        let mut owner = groups.node(2).resp();
+        assert!(ask(&mut owner, "FLUSHALL").is_ok());
+        let set = format!("SET {far} 1");
+        eventually("memory is free", SOON, || ask(&mut owner, &set).is_ok().then_some(()));
+    }
+}
+
+#[test]
+fn each_command_of_a_long_pipeline_that_meets_maxmemory_has_its_own_result() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--maxmemory", "5kb"]);
+    // Eight flushes are the work of one chunk. The leader refuses the next one for its length.
+    let long = "v".repeat(3_000);
+    let mut requests: Vec<_> = (0..8).flat_map(|_| [vec!["FLUSHALL"], vec!["INCR", "n"]]).collect();
+    requests.extend([vec!["FLUSHALL"], vec!["SET", "long", &long], vec!["EXISTS", "n"]]);
+    let replies = cluster.nodes[0].resp().pipeline(&requests).unwrap();
+    assert!(replies[..17].iter().all(|reply| reply.error().is_none()), "{replies:?}");
+    assert!(is_oom(&replies[17]) && replies[18].number() == Some(0), "{replies:?}");
+}

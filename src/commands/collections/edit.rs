@@ -34,8 +34,8 @@ pub trait CollectionEdit<'a>: Opcodes + Bindings {
     /// Its [`Footprint::elements`]: the elements that it names, or 1 if it works at one position.
     fn named_elements(&self) -> usize;
 
-    /// The work for each element that it has named, added or removed in a large collection. It only
-    /// decides when the next snapshot is due.
+    /// The work for each element that it has named, added or removed in a collection. It counts
+    /// towards the next snapshot, and against the budget of a transaction.
     fn element_work(&self) -> u64 {
         match self.properties().kind {
             // Their elements come and go side by side, so none needs a search of its own.
@@ -89,22 +89,29 @@ pub struct Edited {
     pub event: Option<&'static str>,
     /// The work of its searches, which neither its length nor its result shows.
     pub work: u64,
+    /// The elements that it has overwritten, if its footprint does not tell their number.
+    pub rewritten: u64,
 }
 
 impl Edited {
     /// A change with this event.
     pub fn new(event: &'static str, outcome: Outcome) -> Edited {
-        Edited { outcome, event: Some(event), work: 0 }
+        Edited { outcome, event: Some(event), work: 0, rewritten: 0 }
     }
 
     /// No change.
     pub fn nothing(outcome: Outcome) -> Edited {
-        Edited { outcome, event: None, work: 0 }
+        Edited { outcome, event: None, work: 0, rewritten: 0 }
     }
 
     /// A change of this many elements, which may be none. The number is the outcome.
     pub fn count(event: &'static str, changed: usize) -> Edited {
-        Edited { outcome: Outcome::count(changed), event: (changed > 0).then_some(event), work: 0 }
+        Edited {
+            outcome: Outcome::count(changed),
+            event: (changed > 0).then_some(event),
+            work: 0,
+            rewritten: 0,
+        }
     }
 
     /// The same result, after comparing this many elements.

@@ -230,7 +230,7 @@ impl<'a> CollectionEdit<'a> for FieldEdit<'a> {
                 Outcome::Done
             }
         };
-        Ok(Edited { outcome, event: is_changed.then_some(self.event(fate)), work: 0 })
+        Ok(Edited { outcome, event: is_changed.then_some(self.event(fate)), work: 0, rewritten: 0 })
     }
 
     fn propagate(&self, changed: CollectionRef<'_>, outcome: &Outcome, out: &mut Vec<u8>) {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::edit::*;
 use super::target::*;
 use crate::commands::prelude::*;
-use crate::values::json::{Change, JsonRef, JsonType, from_start, parse_each};
+use crate::values::json::{Change, JsonRef, JsonType, Path, from_start, parse_each};
 
 const NO_ARRAY: &str = " or not an array";
 
@@ -136,6 +136,7 @@ impl<'a> Operation<'a> for JsonArrPop<'a> {
         let (target, arguments) = (self.target, &|| vec![digits(self.index)]);
         // The element may be most of the document.
         let edit = DocumentEdit { target, name: "json.arrpop", len: usize::MAX, arguments };
+        let is_singular = Path::looks_singular(target.path);
         let texts = edit.run_for_each(keys, &|plan, found| {
             let Some(count) = array_len(found.value) else { return Ok(None) };
             let position = from_start(self.index, count).min(count as i64 - 1).max(0) as usize;
@@ -146,7 +147,10 @@ impl<'a> Operation<'a> for JsonArrPop<'a> {
             plan.search.budget.spend(element.encoded_len() as u64 / 2)?;
             let popped = plan.search.child(found, (position, element))?;
             plan.change(popped, Change::Remove)?;
-            Ok(Some(Outcome::string(&element.to_text())))
+            let text = element.to_text();
+            // A worker must be able to pop one element of any size, however full the store is.
+            plan.search.reserve(if is_singular { 0 } else { text.len() })?;
+            Ok(Some(Outcome::string(&text)))
         });
         ran(texts.and_then(|texts| outcome_of_each(target, texts, || target.no_match(NO_ARRAY))))
     }

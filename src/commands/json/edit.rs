@@ -7,6 +7,10 @@ use crate::commands::prelude::*;
 use crate::values::json::{FLAT_LEN_MAX, Json, Match, Path, Plan, Search, StepBudget};
 use crate::values::{CHUNKED_LEN_MIN, ValueType};
 
+/// The working memory for the reply to one match: its result, its outcome and its reply. It decides
+/// the results of entries, so it does not follow the sizes of these types.
+const REPLY_BYTES: usize = 128;
+
 /// Notes the changes of a command in a plan, and returns the command's outcome.
 pub type Planner<'f, 'v> =
     &'f mut dyn for<'d> FnMut(&mut Plan<'d, 'v>, &Path<'_>) -> Result<Outcome, Refusal>;
@@ -19,13 +23,20 @@ pub type MatchPlanner<'f, 'v, T> =
 pub struct EditBudget {
     steps: StepBudget,
     headroom: Headroom,
+    /// The memory for the matches and the changes of each path.
+    working_memory: Headroom,
     /// The values that they have changed so far.
     matches: u64,
 }
 
 impl EditBudget {
-    pub fn new(headroom: Headroom) -> EditBudget {
-        EditBudget { steps: StepBudget::default(), headroom, matches: 0 }
+    pub fn new(headroom: Headroom, working_memory: Headroom) -> EditBudget {
+        EditBudget { steps: StepBudget::default(), headroom, working_memory, matches: 0 }
+    }
+
+    /// The budget of a write.
+    pub fn of(keys: &impl Keyspace) -> EditBudget {
+        EditBudget::new(keys.write_headroom(), keys.working_memory())
     }
 
     /// Tells the store the work and the matches of the command's edits.
@@ -41,7 +52,8 @@ impl EditBudget {
         path: &Path<'_>,
         planner: Planner<'_, 'v>,
     ) -> Result<(Outcome, usize), Refusal> {
-        let mut plan = Plan::new(Search::new(document.root(), std::mem::take(&mut self.steps)));
+        let search = Search::new(document.root(), std::mem::take(&mut self.steps));
+        let mut plan = Plan::new(search.within(self.working_memory.0));
         let planned = planner(&mut plan, path)
             .and_then(|outcome| Ok((outcome, plan.finish(document.encoded_len())?)));
         // A refused command has done its work too, and does it again at each replay.
@@ -87,7 +99,7 @@ impl<'v> DocumentEdit<'_, 'v> {
     ) -> Result<Option<(Outcome, usize)>, Refusal> {
         let path = Path::parse(self.target.path)?;
         let is_bulk = !path.is_singular() || self.len >= CHUNKED_LEN_MIN;
-        let (mut budget, mut result) = (EditBudget::new(keys.write_headroom()), None);
+        let (mut budget, mut result) = (EditBudget::of(keys), None);
         keys.modify::<Json>(self.target.key, is_bulk, |held, propagation| {
             if let Held::Present(document) = held {
                 result = Some(budget.edit(document, &path, planner));
@@ -109,7 +121,10 @@ impl<'v> DocumentEdit<'_, 'v> {
     ) -> Result<Vec<Option<T>>, Refusal> {
         let mut replies = Vec::new();
         let result = self.run(keys, &mut |plan, path| {
-            for found in plan.search.find(path)? {
+            let matches = plan.search.find(path)?;
+            plan.search.reserve(matches.len() * REPLY_BYTES)?;
+            replies.reserve_exact(matches.len());
+            for found in matches {
                 replies.push(planner(plan, found)?);
             }
             Ok(Outcome::Done)

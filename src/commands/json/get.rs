@@ -90,11 +90,17 @@ impl<'a> JsonGet<'a> {
         self.paths.iter().map(|path| Target { key: self.key, path })
     }
 
-    fn get(&self, held: Option<Record>, headroom: Headroom) -> Result<Outcome, Refusal> {
+    fn get(&self, keys: &impl Records) -> Result<Outcome, Refusal> {
+        let held = keys.find(self.key);
         let Some(document) = typed::<Json>(held.as_ref())? else { return Ok(Outcome::Nil) };
+        with_search(keys, document, &mut StepBudget::default(), |it| {
+            self.print(it, keys.headroom())
+        })
+    }
+
+    fn print(&self, search: &mut Search<'_>, headroom: Headroom) -> Result<Outcome, Refusal> {
         let format = self.format.as_deref().copied().unwrap_or_default();
         let mut printer = Printer::new(format, text_len_max(headroom));
-        let mut search = Search::new(document.root(), StepBudget::default());
         let refuse = |limit| refusal(limit, headroom);
         // One JSONPath among the paths makes each result an array.
         let only_first = self.targets().all(Target::is_legacy);
@@ -107,7 +113,7 @@ impl<'a> JsonGet<'a> {
             if is_object {
                 printer.next_child(Some(target.path)).map_err(refuse)?;
             }
-            if !print_matches(&mut printer, &mut search, &path, only_first).map_err(refuse)? {
+            if !print_matches(&mut printer, search, &path, only_first).map_err(refuse)? {
                 let no_match = if is_object { Target::no_match_as_typed } else { Target::no_match };
                 return Err(no_match(target, ""));
             }
@@ -131,7 +137,7 @@ impl<'a> Operation<'a> for JsonGet<'a> {
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
-        ran(self.get(keys.find(self.key), keys.headroom()))
+        ran(self.get(keys))
     }
 }
 
@@ -157,16 +163,17 @@ encoding!(JsonMGet<'a> = JSON {} 12 { keys, path });
 bindings!(JsonMGet<'_> {});
 
 impl JsonMGet<'_> {
-    fn get(&self, records: Vec<Option<Record>>, headroom: Headroom) -> Result<Outcome, Refusal> {
+    fn get(&self, keys: &impl Records) -> Result<Outcome, Refusal> {
+        let (records, headroom) = (keys.find_all(&self.keys), keys.headroom());
         let (path, only_first) = (Path::parse(self.path)?, Path::is_legacy(self.path));
         let (mut budget, mut len_max) = (StepBudget::default(), text_len_max(headroom));
         let mut text_of = |document: &Json| {
             let mut printer = Printer::new(Format::default(), len_max);
-            let mut search = Search::new(document.root(), std::mem::take(&mut budget));
-            let has_text = print_matches(&mut printer, &mut search, &path, only_first)?;
+            let has_text = with_search(keys, document, &mut budget, |search| {
+                print_matches(&mut printer, search, &path, only_first)
+            })?;
             let text = printer.finish();
-            (budget, len_max) =
-                (search.budget, len_max.checked_sub(text.len()).ok_or(Limit::Text)?);
+            len_max = len_max.checked_sub(text.len()).ok_or(Limit::Text)?;
             Ok(has_text.then(|| Value::from(text)))
         };
         let documents = records.iter().map(|held| typed::<Json>(held.as_ref()).ok().flatten());
@@ -187,7 +194,7 @@ impl<'a> Operation<'a> for JsonMGet<'a> {
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
-        ran(self.get(keys.find_all(&self.keys), keys.headroom()))
+        ran(self.get(keys))
     }
 
     fn split(&self, part: Part<'_>) -> Option<Outcome> {

@@ -161,12 +161,12 @@ impl<'a> Operation<'a> for JsonMSet<'a> {
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
-        let mut budget = EditBudget::new(keys.headroom());
+        let mut budget = EditBudget::new(keys.headroom(), keys.headroom());
         ran(self.drafts(keys, &mut budget).map(|_| Outcome::Done))
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        let mut budget = EditBudget::new(keys.write_headroom());
+        let mut budget = EditBudget::of(keys);
         let drafts = self.drafts(keys, &mut budget);
         budget.report(keys);
         match drafts {

@@ -134,7 +134,7 @@ impl<'a> JsonSet<'a> {
         edit: &DocumentEdit<'_, '_>,
         value: Flat<'_>,
     ) -> Ran {
-        let (key, mut budget) = (self.target.key, EditBudget::new(keys.write_headroom()));
+        let (key, mut budget) = (self.target.key, EditBudget::of(keys));
         if self.value.len() <= IN_PLACE_LEN_MAX {
             // Built before the change, during which readers of the slot wait.
             let (document, mut is_large) = (Json::of(value), false);

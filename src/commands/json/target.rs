@@ -1,6 +1,7 @@
 //! What the commands on documents share: a key with a path, its cost, its errors, and reading it.
 
 use std::borrow::Cow;
+use std::mem;
 
 use crate::commands::prelude::*;
 use crate::values::ValueType;
@@ -52,7 +53,10 @@ impl From<Failure> for Refusal {
 
 impl From<Limit> for Refusal {
     fn from(limit: Limit) -> Refusal {
-        Refusal::new(&format!("ERR {limit}"))
+        match limit {
+            Limit::Memory => Failure::OUT_OF_MEMORY.into(),
+            limit => Refusal::new(&format!("ERR {limit}")),
+        }
     }
 }
 
@@ -209,11 +213,29 @@ impl<'a> Target<'a> {
         // A search may take seconds, so it holds the record instead of the slot's lock.
         let (held, headroom) = (keys.find(self.key), keys.headroom());
         let Some(document) = typed::<Json>(held.as_ref())? else { return Ok(None) };
-        let mut search = Search::new(document.root(), StepBudget::default());
-        let matches = search.find(&Path::parse(self.path)?)?;
-        let mut values = matches.iter().map(|found| found.value);
-        answer(&mut values, &mut ReplyBudget { steps: search.budget, headroom }).map(Some)
+        with_search(keys, document, &mut StepBudget::default(), |search| {
+            let matches = search.find(&Path::parse(self.path)?)?;
+            let mut budget = ReplyBudget { steps: mem::take(&mut search.budget), headroom };
+            let outcome = answer(&mut matches.iter().map(|found| found.value), &mut budget);
+            search.budget = budget.steps;
+            outcome.map(Some)
+        })
     }
+}
+
+/// Calls `read` with a search that keeps to the memory of a read, and tells the store its work.
+pub fn with_search<T>(
+    keys: &impl Records,
+    document: &Json,
+    budget: &mut StepBudget,
+    read: impl FnOnce(&mut Search<'_>) -> T,
+) -> T {
+    let before = budget.spent();
+    let mut search = Search::new(document.root(), mem::take(budget)).within(keys.headroom().0);
+    let result = read(&mut search);
+    *budget = search.budget;
+    keys.count_read_work((budget.spent() - before) * STEP_WORK);
+    result
 }
 
 /// Makes the outcome of a read from its matches.

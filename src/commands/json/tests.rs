@@ -1,10 +1,10 @@
 //! Documents in the store: memory limits, versions that others hold, and the commands of CHANGES.
 
-use crate::commands::{ChangeMembers, Command, error};
+use crate::commands::error;
 use crate::store::Writer;
 use crate::testing::replay::values;
 use crate::testing::requests::*;
-use crate::types::{Level, MemberChange, Members, MemoryLimit, NodeId, Outcome};
+use crate::types::{Level, MemoryLimit, Outcome};
 
 /// An array of `count` objects.
 fn rows(count: usize) -> String {
@@ -52,11 +52,8 @@ fn each_match_counts_as_a_copy_in_a_transaction_from_its_level_on() {
         let transaction = encoded(&format!("{requests}; DEL other"));
         apply(writer, transaction, MemoryLimit { soft: hard, hard }) == Outcome::OUT_OF_MEMORY
     };
-    let mut members = Members::founders(&[NodeId(1)]);
-    for (level, counts_matches) in [(Level::BOUNDS, false), (Level::JSON_MATCHES, true)] {
-        members = members.after(&MemberChange::Raise(level)).unwrap();
-        let raise = Command::from(ChangeMembers { members: members.clone() });
-        apply(&mut writer, raise.to_vec(), MemoryLimit::NONE);
+    for (level, counts_matches) in [(Level::BOUNDS, false), (Level::BUDGETS, true)] {
+        raise_level(&mut writer, level);
         for requests in [
             "JSON.NUMINCRBY d $[*].n 1",
             "JSON.MSET d $[:300].n 3 d $[300:600].n 4",

@@ -136,7 +136,12 @@ impl<'a> CollectionEdit<'a> for LTrim {
         let (len, range) = (list.as_ref().count(), list.as_ref().range(self.start, self.end));
         list.remove_range(range.end..len);
         list.remove_range(0..range.start);
-        Ok(Edited { outcome: Outcome::Done, event: (len > 0).then_some("ltrim"), work: 0 })
+        Ok(Edited {
+            outcome: Outcome::Done,
+            event: (len > 0).then_some("ltrim"),
+            work: 0,
+            rewritten: 0,
+        })
     }
 
     fn propagate(&self, _: CollectionRef<'_>, _: &Outcome, out: &mut Vec<u8>) {

@@ -7,6 +7,7 @@
 //! | figure | judged | by |
 //! |---|---|---|
 //! | work | before the log | `service/write_chunks.rs` |
+//! | work of a transaction | also where the entry is applied | `store/work_budget.rs` |
 //! | memory | where the entry is applied | `store/admission.rs` |
 //!
 //! The unit of work is the time in which BITOP reads one byte, about 0.4 ns. Work that is
@@ -14,7 +15,7 @@
 //! Only an operation with [`CostFlags`] needs the estimate.
 //!
 //! **The figures of memory are frozen for feature level 8**, because replicas of different versions
-//! must refuse the same commands. The figures of work may change freely.
+//! must refuse the same commands. From level 9 on the figures for the work of writes decide too.
 
 #[cfg(test)]
 mod tests;

@@ -54,6 +54,9 @@ pub trait Records {
     /// The eviction policy of a database.
     fn eviction_policy(&self, database: Database) -> EvictionPolicy;
 
+    /// Counts work that a read has done. Only a transaction has a budget for it.
+    fn count_read_work(&self, _work: u64) {}
+
     /// The record of a key that exists.
     fn find(&self, key: &[u8]) -> Option<Record> {
         self.see(key, |held| held.cloned())
@@ -142,7 +145,11 @@ pub trait Keyspace: Records {
     /// The memory that the result of a write may take.
     fn write_headroom(&self) -> Headroom;
 
-    /// Counts work that was done, so that a snapshot comes before a replay would take long.
+    /// The memory that a write may take only while it runs, if no estimate bounds that.
+    fn working_memory(&self) -> Headroom;
+
+    /// Counts work that was done, so that a snapshot comes before a replay would take long. It also
+    /// counts against a transaction's budget, so the figure must be the same on every replica.
     fn count_work(&self, work: u64);
 
     /// Counts the values in a document that a path has matched and changed. Each may copy a page in

@@ -150,7 +150,7 @@ impl<'a> CollectionEdit<'a> for ZAdd<'a> {
         let event = (changed > 0).then_some(if self.increments { "zincr" } else { "zadd" });
         let count = if self.counts_changes { changed } else { new };
         let outcome = if self.increments { last } else { Outcome::count(count) };
-        Ok(Edited { outcome, event, work: 0 })
+        Ok(Edited { outcome, event, work: 0, rewritten: 0 })
     }
 
     fn propagate(&self, changed: CollectionRef<'_>, _: &Outcome, out: &mut Vec<u8>) {

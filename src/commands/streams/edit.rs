@@ -87,8 +87,15 @@ impl<'a> CollectionEdit<'a> for StreamEdit<'a> {
 
     fn apply(&self, stream: &mut Collection, context: EditContext<'_>) -> Result<Edited, Failure> {
         let (stream, now) = (stream.stream_mut(), self.at.unwrap_or(context.now).0);
-        let mut editor =
-            Editor { stream, context, now, event: None, budget: REPLY_BUDGET, visited: 0 };
+        let mut editor = Editor {
+            stream,
+            context,
+            now,
+            event: None,
+            budget: REPLY_BUDGET,
+            visited: 0,
+            rewritten: 0,
+        };
         let outcome = ran(each_change!(&*self.change, it => it.apply(&mut editor)))?;
         // Without a step, a reader of CHANGES would take the whole stream as new.
         let has_no_step = editor.context.propagated.as_ref().is_some_and(|steps| steps.is_empty());
@@ -96,7 +103,8 @@ impl<'a> CollectionEdit<'a> for StreamEdit<'a> {
             let head = editor.held().head();
             editor.propagate(|| Step::of_head(&head));
         }
-        Ok(Edited { outcome, event: editor.event, work: editor.visited as u64 * ELEMENT_WORK })
+        let Editor { event, visited, rewritten, .. } = editor;
+        Ok(Edited { outcome, event, work: visited as u64 * ELEMENT_WORK, rewritten })
     }
 
     /// The `Editor` has propagated each step while it took it.
@@ -107,7 +115,7 @@ impl<'a> CollectionEdit<'a> for StreamEdit<'a> {
         Some(Words(propagated.step.command(key)))
     }
 
-    /// Also for a change with a list of IDs: another figure would need a new feature level.
+    /// Also for a change with a list of IDs: the `Editor` counts the rows that it overwrites.
     fn named_elements(&self) -> usize {
         1
     }
@@ -134,6 +142,8 @@ pub struct Editor<'e> {
     pub budget: u64,
     /// The entries and pending entries that the command has touched without naming them.
     pub visited: usize,
+    /// The pending entries that the command has written.
+    pub rewritten: u64,
 }
 
 impl Editor<'_> {

@@ -130,6 +130,7 @@ impl Editor<'_> {
     /// Makes an entry pending, or changes its owner, time and count.
     pub fn set_pending(&mut self, group: &[u8], id: StreamId, pending: Pending<'_>) {
         self.stream.set_pending(group, id, pending);
+        self.rewritten += 1;
         self.propagate(|| Step::SetPending { group, id, pending });
     }
 

@@ -15,7 +15,7 @@ use crate::script::{Host, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::service::speculation::Branches;
 use crate::store::slot::slot_number;
-use crate::store::{Abort, OptimisticTransaction, Savepoint, Store};
+use crate::store::{Abort, OptimisticTransaction, Savepoint, Store, WorkBudget};
 use crate::types::groups::SlotSet;
 use crate::types::{
     Failure, Key, KeyState, Level, Outcome, Publication, Rejected, UnixTime, Unserved, Version,
@@ -144,6 +144,8 @@ pub(super) struct Workspace {
     pub memory_limit: usize,
     busy: Vec<Busy>,
     time_limit: Duration,
+    /// For the commands that a MULTI holds beside its scripts. No time limit bounds these.
+    budget: WorkBudget,
     is_fresh: bool,
     /// True for jobs that only read, and may see an old state.
     pub passes_locks: bool,
@@ -190,6 +192,7 @@ impl Workspace {
             memory_limit: quarter.clamp(MEMORY_LIMIT_MIN, MEMORY_LIMIT_MAX),
             busy,
             time_limit,
+            budget: WorkBudget::default(),
             is_fresh,
             passes_locks: false,
             slice_end,
@@ -207,6 +210,7 @@ impl Workspace {
     /// Begins a job, which is interrupted at `slice_end`.
     pub fn begin_job(&mut self, is_fresh: bool, tracks_keys: bool, slice_end: Option<Now>) {
         (self.is_fresh, self.slice_end) = (is_fresh, slice_end);
+        self.budget = WorkBudget::default();
         if self.speculating.is_some() {
             self.job_begun = self.node.now();
             self.limit_guessing();
@@ -306,6 +310,16 @@ impl Workspace {
             self.check_fresh()?;
         }
         self.check_size().map(|()| outcome)
+    }
+
+    /// Performs a command that a MULTI holds beside its scripts.
+    pub fn run_queued(&mut self, command: &Command<'_>) -> Result<Outcome, Interrupted> {
+        if let Err(failure) = self.budget.admit(command) {
+            return Ok(Outcome::Failed(failure));
+        }
+        let outcome = self.run(command.clone())?;
+        self.budget.spend(command, self.transaction.latest_work());
+        Ok(outcome)
     }
 
     /// Counts the result of a script, which waits for the entry of its round.

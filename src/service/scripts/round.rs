@@ -255,7 +255,9 @@ impl Round {
                 self.with(|it| it.transaction.add(Scripted::Flush));
                 Reply::OK
             }
-            Step::Store(queued) => queued.reply(self.with(|it| it.run(queued.command()))?, caller),
+            Step::Store(queued) => {
+                queued.reply(self.with(|it| it.run_queued(&queued.command()))?, caller)
+            }
             Step::Failed(reply) => reply.clone(),
         })
     }

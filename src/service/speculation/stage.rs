@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::codec::byte_form;
 use crate::commands::{Command, Exec, Exists, Scope};
-use crate::store::{OptimisticTransaction, Store};
+use crate::store::{OptimisticTransaction, Store, WorkBudget};
 use crate::types::{Failure, Key, KeyState, Level, Outcome, UnixTime};
 
 /// What the log needs to repeat a command.
@@ -33,12 +33,16 @@ pub enum StageError {
 }
 
 /// The commands so far, and the states in which they have found their keys.
-pub struct BranchStage(OptimisticTransaction);
+pub struct BranchStage {
+    transaction: OptimisticTransaction,
+    budget: WorkBudget,
+}
 
 impl BranchStage {
     /// An empty stage. The same commands at the same `time` have the same outcomes.
     pub fn at(store: &Arc<Store>, time: UnixTime) -> BranchStage {
-        BranchStage(OptimisticTransaction::at(Arc::clone(store), time))
+        let transaction = OptimisticTransaction::at(Arc::clone(store), time);
+        BranchStage { transaction, budget: WorkBudget::default() }
     }
 
     /// Executes a command, whose byte form is `encoded`.
@@ -50,12 +54,14 @@ impl BranchStage {
         command: Command<'_>,
         encoded: &[u8],
     ) -> Result<(Outcome, Effect), StageError> {
-        let before = self.0.savepoint();
-        let outcome = self.run(command)?;
-        if self.0.bytes() > OptimisticTransaction::BYTES_MAX {
+        let before = self.transaction.savepoint();
+        self.budget.admit(&command).map_err(StageError::Failed)?;
+        let outcome = self.run(command.clone())?;
+        self.budget.spend(&command, self.transaction.latest_work());
+        if self.transaction.bytes() > OptimisticTransaction::BYTES_MAX {
             return Err(StageError::Failed(Failure::TransactionTooLarge));
         }
-        let effect = match self.0.written_since(before) {
+        let effect = match self.transaction.written_since(before) {
             [] => Effect::None,
             written if written == encoded => Effect::Same,
             written => Effect::Rewritten(Bytes::copy_from_slice(written)),
@@ -68,14 +74,14 @@ impl BranchStage {
         if let Command::Exec(Exec { watched, commands: [] }) = &command {
             let keys = watched.iter().map(|(key, _)| *key).collect();
             self.run(Exists { keys }.into())?;
-            let holds = watched
-                .iter()
-                .all(|(key, state)| self.0.watch(&Key::from(*key), *state, Level::TRANSACTIONS));
+            let holds = watched.iter().all(|(key, state)| {
+                self.transaction.watch(&Key::from(*key), *state, Level::TRANSACTIONS)
+            });
             return Ok(if holds { Outcome::Done } else { Outcome::Nil });
         }
         match command.scope() {
             Scope::NamedKeys | Scope::AllKeys(_) => {
-                self.0.run(command).map_err(|_| StageError::Changed)
+                self.transaction.run(command).map_err(|_| StageError::Changed)
             }
             // These would change more than the stage.
             Scope::Metadata
@@ -88,6 +94,6 @@ impl BranchStage {
 
     /// The states, in the order in which the commands have found them.
     pub fn read_set(&self) -> &[(Key, KeyState)] {
-        self.0.read_set()
+        self.transaction.read_set()
     }
 }

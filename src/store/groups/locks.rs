@@ -36,6 +36,10 @@ pub struct Locks {
     pub(super) next_position: u64,
     /// Until this time of the log no transaction gets a first lock, because a flush waits.
     pub(super) closed_until: UnixTime,
+    /// The bytes that the writes of each prepared transaction will add, unless they add none.
+    reservations: BTreeMap<TransactionId, u64>,
+    /// Their sum.
+    reserved: u64,
     /// Follows from `holders`. No decision depends on the order of its keys.
     queues: HashMap<Key, Vec<TransactionId>>,
     /// About the memory of `holders` and `queues`.
@@ -100,6 +104,10 @@ impl ByteForm for Locks {
         self.decisions.put(out);
         self.ended.put(out);
         (self.next_position, self.closed_until).put(out);
+        // A program below feature level 9 refuses further bytes.
+        if !self.reservations.is_empty() {
+            self.reservations.put(out);
+        }
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Locks, Malformed> {
@@ -109,6 +117,11 @@ impl ByteForm for Locks {
         let mut holders: Vec<_> = holders.into_iter().collect();
         holders.sort_by_key(|(_, holder)| holder.position);
         holders.into_iter().for_each(|(id, holder)| locks.insert(id, holder));
+        if !reader.is_empty() {
+            locks.reservations = ByteForm::take(reader)?;
+            let sum = locks.reservations.values().copied().try_fold(0, u64::checked_add);
+            locks.reserved = sum.filter(|sum| *sum > 0).ok_or(Malformed("reservations"))?;
+        }
         Ok(locks)
     }
 }
@@ -138,10 +151,19 @@ impl Locks {
         self.bytes -= self.holders.insert(id, holder).map_or(0, |former| former.bytes());
     }
 
+    /// Reserves memory for a transaction until it is removed.
+    pub(super) fn reserve(&mut self, id: TransactionId, bytes: u64) {
+        if bytes > 0 {
+            self.reserved += bytes;
+            self.reserved -= self.reservations.insert(id, bytes).unwrap_or(0);
+        }
+    }
+
     /// Takes a transaction out of all queues.
     pub(super) fn remove(&mut self, id: TransactionId) -> Option<Holder> {
         let holder = self.holders.remove(&id)?;
         self.bytes -= holder.bytes();
+        self.reserved -= self.reservations.remove(&id).unwrap_or(0);
         for key in &holder.keys {
             let queue = self.queues.get_mut(key).expect("a holder is in the queues of its keys");
             queue.retain(|other| *other != id);
@@ -237,6 +259,8 @@ pub(super) struct SharedLocks {
     table: RwLock<Locks>,
     /// The memory of the holders, which is 0 without any. Most commands read nothing else.
     bytes: AtomicU64,
+    /// The sum of the reservations. Relaxed: only the writer's own decisions need it exactly.
+    reserved: AtomicU64,
     revision: AtomicU64,
 }
 
@@ -262,6 +286,7 @@ impl SharedLocks {
         self.bytes.store(table.bytes.max(1) as u64, Ordering::SeqCst);
         let result = change(&mut table);
         self.bytes.store(table.bytes.max(table.holders.len()) as u64, Ordering::SeqCst);
+        self.reserved.store(table.reserved, Ordering::Relaxed);
         self.revision.fetch_add(1, Ordering::SeqCst);
         result
     }
@@ -277,6 +302,12 @@ impl Store {
     /// Grows with each step of a transaction in this process.
     pub fn locks_revision(&self) -> u64 {
         self.groups.locks.revision.load(Ordering::SeqCst)
+    }
+
+    /// The bytes that the writes of prepared transactions will add to the data.
+    #[inline]
+    pub fn reserved_bytes(&self) -> u64 {
+        self.groups.locks.reserved.load(Ordering::Relaxed)
     }
 
     /// True if a transaction has locked this key.

@@ -22,6 +22,11 @@ use crate::types::{Failure, Level, Outcome, Record, Rejected, Value};
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
     pub(in crate::store) fn refusal(&mut self, command: &Command<'_>) -> Option<Outcome> {
+        // In a single group, a write waits for eviction. All later commands wait with it, so that
+        // the last outcome tells a driver whether it must send any again.
+        if self.layout.is_none() && command.has_outcome() {
+            return self.has_refused.then(|| self.send_back(command));
+        }
         // The commands of a transaction were judged with it.
         let layout = self.layout.as_ref().filter(|_| self.stage.is_none())?;
         let verdict = match verdict(layout, command) {
@@ -49,11 +54,14 @@ impl Batch<'_> {
                 self.has_refused |= needs_transaction;
                 Some(Outcome::Failed(failure))
             }
-            (Verdict::Elsewhere | Verdict::Refused(_), _) => {
-                self.has_refused = true;
-                Some(Outcome::Elsewhere(command.to_vec().into()))
-            }
+            (Verdict::Elsewhere | Verdict::Refused(_), _) => Some(self.send_back(command)),
         }
+    }
+
+    /// The outcome of a command that its node must send again.
+    pub(in crate::store) fn send_back(&mut self, command: &Command<'_>) -> Outcome {
+        self.has_refused = true;
+        Outcome::Elsewhere(command.to_vec().into())
     }
 
     /// True if a command must wait for a transaction.

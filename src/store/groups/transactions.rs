@@ -142,7 +142,9 @@ impl Batch<'_> {
             return Err(Outcome::Nil);
         }
         if !self.admits_effects(&branch.effects, branch.allows_oom) {
-            return Err(Outcome::OUT_OF_MEMORY);
+            // As after a conflict, the coordinator tries again.
+            let may_fit_later = self.awaits_eviction();
+            return Err(if may_fit_later { Outcome::Nil } else { Outcome::OUT_OF_MEMORY });
         }
         Ok(())
     }
@@ -163,7 +165,11 @@ impl Batch<'_> {
             is_fenced: false,
         };
         let keys = branch.read_set.iter().map(|(key, _)| key);
-        self.store.groups.locks.change(|locks| locks.join(id, decider, keys, Some(prepared)));
+        let growth = self.reservation_for(&branch.effects);
+        self.store.groups.locks.change(|locks| {
+            locks.join(id, decider, keys, Some(prepared));
+            locks.reserve(id, growth);
+        });
         Outcome::Done
     }
 

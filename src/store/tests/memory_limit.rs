@@ -6,9 +6,10 @@ use super::{apply, entry, set};
 use crate::commands::*;
 use crate::store::slot::slot_of;
 use crate::store::{Applied, AppliedSizes, Writer};
+use crate::testing::requests;
 use crate::types::libraries::LibraryEffects;
 use crate::types::{
-    ExpireWhen, Expiry, MemoryLimit, Metadata, Outcome, Payload, ReplyBudget, ReplyFormat,
+    ExpireWhen, Expiry, Level, MemoryLimit, Metadata, Outcome, Payload, ReplyBudget, ReplyFormat,
 };
 use crate::values::geo::{Area, Unit};
 use crate::values::{Kind, Score, StreamId};
@@ -425,5 +426,30 @@ fn a_read_whose_result_the_node_has_no_memory_for_is_refused() {
         assert!(!matches!(store.read(&read), Outcome::Failed(_)), "{read:?}");
         store.let_results_take(10_000);
         assert_eq!(store.read(&read), REFUSED, "{read:?}");
+    }
+}
+
+#[test]
+fn each_pending_entry_that_is_overwritten_counts_as_a_copy_from_its_level_on() {
+    // More than the 16 MB of copies that a transaction may always hold.
+    let (mut writer, value) = (Writer::new(), "v".repeat(4_000));
+    let ids: Vec<String> = (1..=4_500).map(|id| id.to_string()).collect();
+    ids.iter().for_each(|id| _ = requests::run(&mut writer, &format!("XADD s {id} f {value}")));
+    let claim = format!("XCLAIM s g c 0 {} FORCE JUSTID", ids.join(" "));
+    let nack = format!("XNACK s g FAIL IDS 4500 {}", ids.join(" "));
+    for (level, counts_each) in [(Level::BOUNDS, false), (Level::BUDGETS, true)] {
+        requests::raise_level(&mut writer, level);
+        requests::run(&mut writer, &format!("XGROUP CREATE s g 0; {claim}"));
+        let is_refused = |writer: &mut Writer, request: &str| {
+            let limit = above(writer, 1 << 20, 1 << 20);
+            requests::apply(writer, requests::encoded(&format!("{request}; DEL k")), limit)
+                == REFUSED
+        };
+        assert!(!is_refused(&mut writer, "XCLAIM s g c 0 1 2 3"));
+        assert_eq!(is_refused(&mut writer, &claim), counts_each);
+        assert_eq!(is_refused(&mut writer, "XAUTOCLAIM s g c 0 0 COUNT 4500 JUSTID"), counts_each);
+        // The first XNACK removes rows, which every level counts.
+        requests::run(&mut writer, &nack);
+        assert_eq!(is_refused(&mut writer, &nack), counts_each);
     }
 }

@@ -25,7 +25,7 @@ pub enum Scenario {
     Expiry,
     /// A TTL has its length in a group whose log is an hour ahead.
     LogTimes,
-    /// A prepared transaction commits at `maxmemory`, and a new one is refused whole.
+    /// A prepared transaction reserves memory and commits at `maxmemory`. A new one is refused.
     Maxmemory,
     /// A cache evicts all but a locked key.
     Eviction,

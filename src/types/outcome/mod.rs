@@ -43,8 +43,8 @@ pub enum Outcome {
     Failed(Failure),
     /// The same as the whole text of an error, which may name keys.
     Error(Value),
-    /// Not done, because this group does not serve its keys now. It has the encoded command, which
-    /// the node sends again. No client sees it.
+    /// Not done, because this group does not serve its keys now, or must evict first. It has the
+    /// encoded command, which the node sends again. No client sees it.
     Elsewhere(Value),
 }
 

@@ -1,7 +1,7 @@
 //! The limits of documents and paths.
 //!
 //! Replicas must refuse the same writes, so **these figures are frozen for feature level 8**, and
-//! so is every place that spends steps.
+//! so is every place that spends steps. From level 9 on the figures of memory decide too.
 
 use crate::values::steps;
 
@@ -20,7 +20,7 @@ pub const TEXT_LEN_MAX: usize = 512 << 20;
 /// The most steps of one command: some three seconds. A step visits a value, or reads 64 bytes.
 pub const STEPS_MAX: u64 = 64 << 20;
 
-/// The steps for keeping a match. They bound the memory of a search.
+/// The steps for keeping a match.
 pub const MATCH_STEPS: u64 = 16;
 
 /// The steps for a change, which descends into a tree and hashes its neighbours.
@@ -28,6 +28,16 @@ pub const CHANGE_STEPS: u64 = 48;
 
 /// The steps for each byte of a large container that is built. Each byte may be an element.
 pub const BUILD_STEPS: u64 = 2;
+
+/// The working memory for the location of a value, in a list that grows by doubling.
+pub const LINK_BYTES: usize = 16;
+
+/// The working memory for a match, in such a list.
+pub const MATCH_BYTES: usize = 64;
+
+/// The working memory for a change beside its location and its value: its place in such a list and
+/// in a sort, and its share of a container that is built anew.
+pub const CHANGE_BYTES: usize = 256;
 
 /// The limit that a command would pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,6 +55,8 @@ pub enum Limit {
     Steps,
     #[error("the regular expression is too large")]
     Regex,
+    #[error("the matches of the path take too much memory")]
+    Memory,
 }
 
 /// The work of one command so far. It counts steps instead of time, so all replicas stop alike.

@@ -33,8 +33,9 @@ impl<'d, 'v> Plan<'d, 'v> {
         if patch.json_type() != JsonType::Object {
             return Ok(patch.into());
         }
-        // Each match gets its own copy, so these steps bound memory too.
+        // Each match gets its own copy.
         self.search.budget.spend(patch.bytes().len() as u64 / 2)?;
+        self.search.reserve(patch.bytes().len())?;
         let mut out = Vec::with_capacity(patch.bytes().len());
         put_without_nulls(&mut out, patch);
         Ok(Encoded(out.into()))

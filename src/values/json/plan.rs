@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::flat::{Flat, LONG_HEADER_LEN, SHORT_HEADER_LEN, Scalar};
-use super::limits::{BUILD_STEPS, CHANGE_STEPS, DEPTH_MAX, DOCUMENT_LEN_MAX, Limit, NAME_LEN_MAX};
+use super::limits::{
+    BUILD_STEPS, CHANGE_BYTES, CHANGE_STEPS, DEPTH_MAX, DOCUMENT_LEN_MAX, Limit, NAME_LEN_MAX,
+};
 use super::node::FLAT_LEN_MAX;
 use super::path::{Match, Search};
 
@@ -151,6 +153,7 @@ impl<'d, 'v> Plan<'d, 'v> {
             _ => 0,
         };
         self.search.budget.spend(CHANGE_STEPS + (location.len() + more_steps) as u64)?;
+        self.search.reserve(CHANGE_BYTES + size_of_val(&location[..]))?;
         let dropped_len = if change.drops_value() { found.value.encoded_len() } else { 0 };
         self.changes.push(Located { location, change, dropped_len });
         Ok(())

@@ -78,6 +78,14 @@ pub fn assert_error(reply: &Reply, parts: &[&str]) {
     assert!(reply.error().is_some_and(has_parts), "{reply:?}, expected {parts:?}");
 }
 
+/// Sends lines as a transaction, and returns the reply to EXEC.
+#[track_caller]
+pub fn transaction(client: &mut Resp, lines: &[&str]) -> Reply {
+    expect(client, "MULTI", "+OK");
+    lines.iter().for_each(|line| expect(client, line, "+QUEUED"));
+    ask(client, "EXEC")
+}
+
 /// Writes this many keys, all over the slots. Each has its own name as its value.
 fn fill(client: &mut Resp, count: usize) -> BTreeSet<String> {
     let keys: BTreeSet<String> = (0..count).map(|number| format!("key:{number}")).collect();

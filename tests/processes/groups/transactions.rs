@@ -2,7 +2,7 @@
 
 use nodesync::script::sha;
 
-use super::{Side, ask, assert_error, expect, slot_of};
+use super::{Side, ask, assert_error, expect, slot_of, transaction};
 use crate::common::client::{Reply, Resp};
 use crate::common::groups::{Groups, LOWER, key_in};
 use crate::common::shared;
@@ -28,14 +28,6 @@ fn transactions_and_scripts_work_in_one_group_and_across_two() {
         a_script_that_has_run_in_the_other_group_is_known_in_this_one(&side);
         a_foreign_key_is_watched(&side);
     }
-}
-
-/// Sends lines as a transaction, and returns the reply to EXEC.
-#[track_caller]
-fn transaction(client: &mut Resp, lines: &[&str]) -> Reply {
-    expect(client, "MULTI", "+OK");
-    lines.iter().for_each(|line| expect(client, line, "+QUEUED"));
-    ask(client, "EXEC")
 }
 
 fn keys_work_together(client: &mut Resp, one: &str, two: &str) {

@@ -2,10 +2,11 @@
 //! takes writes.
 
 use crate::commands::{Command, Event, Ttl};
+use crate::testing::linearizability::Seen;
 use crate::testing::sim::clients::cache::CACHES;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::world::World;
-use crate::types::{Database, Entry, Key, Lifetime, Outcome, Payload};
+use crate::types::{Database, Entry, Key, Level, Lifetime, Outcome, Payload};
 
 /// The memory that the cache gets beside all other data in the end, in bytes.
 const CACHE_BYTES: u64 = 60_000;
@@ -91,6 +92,31 @@ impl World {
                 reply => self.coverage.cache_fills += u64::from(reply.is_ok()),
             }
         }
+        self.outrun_eviction(client, node, bound / VALUE_LEN);
         self.plan.calm_memory_max = 0;
+    }
+
+    /// One pipeline adds `count` values to the full cache, far beyond the hard limit of its entry.
+    fn outrun_eviction(&mut self, client: usize, node: usize, count: u64) {
+        let members = self.nodes[node].process.as_ref().and_then(|it| it.writer.members());
+        if members.is_none_or(|members| members.level() < Level::EVICTION_RETRY) {
+            return;
+        }
+        // If the SET overtook the command before it, that command would report this length.
+        let longer = "x".repeat(VALUE_LEN as usize + 2);
+        let write = |number| format!("SETRANGE burst-{number} {VALUE_LEN} x");
+        let mut lines: Vec<_> = (1..=count).map(write).collect();
+        lines.push(format!("SET burst-{count} {longer}"));
+        for reply in self.pipeline(client, &lines) {
+            match reply {
+                Err(text) if text.starts_with("OOM") => {
+                    self.fail("a full cache takes writes", format!("#{node}: a pipeline"));
+                }
+                Ok(Seen::Integer(len)) if len != VALUE_LEN as i64 + 1 => {
+                    self.fail("a pipeline keeps its order", format!("#{node}: {len} bytes"));
+                }
+                _ => {}
+            }
+        }
     }
 }

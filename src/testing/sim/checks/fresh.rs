@@ -160,11 +160,20 @@ impl World {
 
     /// Sends a line for a [reader](World::add_reader), and runs until it has the reply.
     pub fn call(&mut self, client: usize, line: &str) -> Result<Seen, String> {
-        let reply = move |world: &World| parse(&world.load.clients[client].replies).map(|it| it.0);
+        self.pipeline(client, &[line.into()]).pop().unwrap_or(Err("no reply".into()))
+    }
+
+    /// Sends several lines at once, and runs until they have their replies.
+    pub fn pipeline(&mut self, client: usize, lines: &[String]) -> Vec<Result<Seen, String>> {
+        let replies = move |world: &World| {
+            let mut rest = &world.load.clients[client].replies[..];
+            let next = || parse(rest).inspect(|(_, len)| rest = &rest[*len..]).map(|it| it.0);
+            std::iter::from_fn(next).take(lines.len()).collect::<Vec<_>>()
+        };
         self.load.clients[client].replies.clear();
-        self.send_line(client, line);
-        self.wait("fresh requests end", SERVICE_MAX, |world| reply(world).is_some());
-        reply(self).unwrap_or(Err("no reply".into()))
+        lines.iter().for_each(|line| self.send_line(client, line));
+        self.wait("fresh requests end", SERVICE_MAX, |world| replies(world).len() == lines.len());
+        replies(self)
     }
 
     /// Sends the words of a line as a command.

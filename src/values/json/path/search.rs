@@ -11,7 +11,7 @@ use regex_lite::{Regex, RegexBuilder};
 use super::{Child, Filter, Operator, Path, Segment, Selector, Term, from_start};
 use crate::values::Content;
 use crate::values::json::flat::{Flat, JsonType, Scalar};
-use crate::values::json::limits::{Limit, MATCH_STEPS, StepBudget};
+use crate::values::json::limits::{LINK_BYTES, Limit, MATCH_BYTES, MATCH_STEPS, StepBudget};
 use crate::values::json::node::JsonRef;
 
 /// The sizes with which a regular expression is compiled, until one suffices. Matching takes time
@@ -48,12 +48,25 @@ pub struct Search<'d> {
     regexes: BTreeMap<Vec<u8>, Option<(Regex, usize)>>,
     /// The work of the command.
     pub budget: StepBudget,
+    /// The working memory that the command may still take.
+    bytes_left: u64,
 }
 
 impl<'d> Search<'d> {
     /// A search below this root that goes on with a budget.
     pub fn new(root: JsonRef<'d>, budget: StepBudget) -> Search<'d> {
-        Search { root, links: Vec::new(), regexes: BTreeMap::new(), budget }
+        Search { root, links: Vec::new(), regexes: BTreeMap::new(), budget, bytes_left: u64::MAX }
+    }
+
+    /// Bounds the working memory of its matches, and of all that the command makes for them.
+    pub fn within(self, bytes_left: u64) -> Search<'d> {
+        Search { bytes_left, ..self }
+    }
+
+    /// Takes working memory, before it is allocated.
+    pub fn reserve(&mut self, bytes: usize) -> Result<(), Limit> {
+        self.bytes_left = self.bytes_left.checked_sub(bytes as u64).ok_or(Limit::Memory)?;
+        Ok(())
     }
 
     /// The value below which it searches.
@@ -78,6 +91,7 @@ impl<'d> Search<'d> {
         (position, value): (usize, JsonRef<'d>),
     ) -> Result<Match<'d>, Limit> {
         self.budget.spend(MATCH_STEPS)?;
+        self.reserve(LINK_BYTES)?;
         self.links.push(Link { parent: parent.link, position: position as u32 });
         Ok(Match { value, link: self.links.len() as u32 - 1 })
     }
@@ -168,6 +182,7 @@ impl<'d> Search<'d> {
             {
                 continue;
             }
+            self.reserve(MATCH_BYTES)?;
             out.push(self.child(parent, (position, child))?);
         }
         Ok(())
@@ -181,6 +196,7 @@ impl<'d> Search<'d> {
     ) -> Result<(), Limit> {
         for child in children {
             if let Some(found) = self.look_up(parent.value, child)? {
+                self.reserve(MATCH_BYTES)?;
                 out.push(self.child(parent, found)?);
             }
         }
@@ -252,9 +268,10 @@ impl<'d> Search<'d> {
         if segments.is_empty() {
             return Ok(Some(value));
         }
-        let link_count = self.links.len();
+        let (link_count, bytes_left) = (self.links.len(), self.bytes_left);
         let matches = self.follow(value, segments)?;
         self.links.truncate(link_count);
+        self.bytes_left = bytes_left;
         Ok(if let [only] = matches[..] { Some(only.value) } else { None })
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::stage::{A, B, C, HOLDS, MSET, OCCURS, follower};
+use crate::store::{Snapshot, Writer};
 use crate::testing::sim::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::testing::sim::clients::cache::CACHES;
 use crate::testing::sim::features::Feature;
@@ -114,7 +115,22 @@ impl Federation {
         self.expect(A, "MSET other{a} 2 other{b} 2", "OOM");
         self.expect_reply(&deletion, "2");
         self.wait("a lock ends without a recovery", WHILE / 4, Federation::are_unlocked);
+        self.reserve_in_doubt();
         self.bound_memory(0);
+    }
+
+    fn reserve_in_doubt(&mut self) {
+        self.bound_memory(1_000_000);
+        let lines = "MULTI; SET k{a} 1; SETRANGE k{b} 699999 x; EXEC";
+        self.leave_in_doubt(lines, "[OK, 700000]", DOUBT);
+        self.expect(B, "SETRANGE other{b} 699999 x", "OOM");
+        let (mut bytes, mut restored) = (Vec::new(), Writer::new());
+        self.ownership.states[B].snapshot().write(&mut bytes).expect("a list takes all bytes");
+        drop(restored.restore(Snapshot::read(&mut &bytes[..]).expect("it was just written")));
+        let is_kept = restored.store().reserved_bytes() >= 700_000;
+        self.demand(HOLDS, "a snapshot keeps the reservation", is_kept);
+        self.end_doubt();
+        self.expect(B, "DEL k{b}; SETRANGE other{b} 699999 x; DEL other{b}", "1");
     }
 
     pub(super) fn evict_in_doubt(&mut self) {

@@ -1,0 +1,119 @@
+//! The part of a driver that proposes some commands of a request again.
+//!
+//! - A pipeline of short commands may add more than a cache has free. The store then sends the rest
+//!   back ([`Outcome::Elsewhere`]), and the leader evicts before it takes them again. Among several
+//!   groups the router sends them instead, like all commands with that outcome.
+//! - A leader without memory refuses a whole chunk. Its reads and deletions must still be done.
+
+use std::time::Duration;
+
+use super::waiting::waiting_time;
+use super::{Activity, Next, SessionDriver};
+use crate::clock::Now;
+use crate::commands::Command;
+use crate::service::completion::ClientAnswer;
+use crate::service::node_view::NodeView;
+use crate::service::shell::Request;
+use crate::service::tracking::ChangeSource;
+use crate::types::{Failure, Index, Outcome, Rejected, Unserved};
+
+/// The pause after a proposal of which nothing was done: the leader has yet to measure its store.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// A request of which some commands are not done yet.
+pub(super) struct Retry {
+    /// The activity that gets the outcomes in the end.
+    activity: Activity,
+    /// One for each command. The pending commands are `Elsewhere`.
+    outcomes: Vec<Outcome>,
+    /// The entry of the latest outcomes; 0 if there is none.
+    entry: Index,
+    /// The time of the next proposal; `None` while one is under way.
+    propose_at: Option<Now>,
+    /// The time at which a command was last done.
+    progress_at: Now,
+}
+
+impl Retry {
+    pub fn new(activity: Activity, outcomes: Vec<Outcome>, entry: Index, now: Now) -> Box<Retry> {
+        Box::new(Retry { activity, outcomes, entry, propose_at: Some(now), progress_at: now })
+    }
+
+    /// The encoded commands that are not done.
+    pub fn pending(&self) -> impl Iterator<Item = &[u8]> {
+        self.outcomes.iter().filter_map(pending_command)
+    }
+
+    /// Ends the pending commands that this reason concerns.
+    fn fail(&mut self, unserved: Unserved) {
+        // A proposal that adds no data was refused for its company, and might be so for ever.
+        let spares_others =
+            unserved == Rejected::OutOfMemory.into() && self.pending().any(Command::any_grows);
+        for outcome in &mut self.outcomes {
+            if pending_command(outcome).is_some_and(|it| !spares_others || Command::any_grows(it)) {
+                *outcome = Outcome::Failed(Failure::Unserved(unserved));
+            }
+        }
+    }
+}
+
+fn pending_command(outcome: &Outcome) -> Option<&[u8]> {
+    if let Outcome::Elsewhere(command) = outcome { Some(&command[..]) } else { None }
+}
+
+impl SessionDriver {
+    /// Proposes the pending commands when they are due. Returns the client's next need.
+    pub(super) fn retry(&mut self, view: &impl NodeView, mut retry: Box<Retry>) -> Option<Next> {
+        let Some(at) = retry.propose_at else {
+            self.activity = Activity::Retry(retry);
+            return None;
+        };
+        if waiting_time(view) < at {
+            return self.sleep(Activity::Retry(retry), Next::Wait(at));
+        }
+        retry.propose_at = None;
+        // An invalidation may have ended the tracking of a key that is only read now.
+        self.uncached.clone_from(&self.session.run_keys().read);
+        let commands = retry.pending().collect::<Vec<_>>().concat();
+        self.ask(Activity::Retry(retry), Request::Write(commands.into()))
+    }
+
+    /// Takes the answer to the pending commands.
+    pub(super) fn take_retry(
+        &mut self,
+        view: &impl NodeView,
+        mut retry: Box<Retry>,
+        answer: ClientAnswer<'_>,
+    ) {
+        let (now, pending_before) = (view.now(), retry.pending().count());
+        match answer {
+            ClientAnswer::Outcomes(outcomes, entry) => {
+                let earlier = std::mem::replace(&mut retry.entry, entry);
+                if let Some(own) = &mut self.own_changes {
+                    own.push(ChangeSource::Entry(earlier));
+                }
+                let pending = retry.outcomes.iter_mut().filter(|it| pending_command(it).is_some());
+                pending.zip(outcomes).for_each(|(pending, outcome)| *pending = outcome);
+                // Each entry has had a reply budget of its own.
+                let mut budget = self.session.limits().outcomes;
+                retry.outcomes = retry.outcomes.drain(..).map(|it| budget.take(it)).collect();
+            }
+            ClientAnswer::Unserved(unserved) => retry.fail(unserved),
+            _ => debug_assert!(false, "a write has outcomes, or is not served"),
+        }
+        retry.propose_at = Some(now);
+        if retry.pending().count() < pending_before {
+            retry.progress_at = now;
+        } else if now.since(retry.progress_at) >= self.request_timeout {
+            retry.fail(Rejected::OutOfMemory.into());
+        } else if matches!(retry.activity, Activity::Write | Activity::WriteLong(_)) {
+            // Any other request has only stood after another client's write in its entry.
+            retry.propose_at = Some(now + PAUSE);
+        }
+        if retry.pending().next().is_some() {
+            return self.activity = Activity::Retry(retry);
+        }
+        self.activity = retry.activity;
+        self.complete(view, ClientAnswer::Outcomes(retry.outcomes, retry.entry));
+    }
+}

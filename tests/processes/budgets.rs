@@ -1,0 +1,91 @@
+//! The budgets at apply: the work of a transaction, and the working memory of a command.
+
+use crate::common::client::{Reply, Resp, ask};
+use crate::common::cluster::Cluster;
+use crate::common::groups::Groups;
+use crate::common::shared;
+use crate::groups::{assert_error, expect, transaction};
+
+/// Makes a document on which [`COSTLY`] spends a whole budget. That takes no time, because the
+/// steps are counted before the work.
+fn set_long_string(client: &mut Resp, key: &str) {
+    expect(client, &format!("JSON.SET {key} $ [\"{}\"]", "a".repeat(300_000)), "+OK");
+}
+
+const COSTLY: &str = "$[?(@=~'(a?){900}b')]";
+
+#[track_caller]
+fn assert_second_is_refused(exec: &Reply) {
+    assert_error(&exec.items()[0], &["too much work in this document"]);
+    assert_error(&exec.items()[1], &["not done"]);
+}
+
+#[test]
+fn the_commands_of_a_transaction_share_one_budget_of_work() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let key = groups.key_of(2, "d");
+    set_long_string(&mut groups.node(2).resp(), &key);
+    let [write, read] = ["DEL", "GET"].map(|name| format!("JSON.{name} {key} {COSTLY}"));
+    for group in [1, 2] {
+        let client = &mut groups.node(group).resp();
+        for mark in [groups.key_of(1, "mark"), groups.key_of(2, "mark")] {
+            let exec = transaction(client, &[&format!("SET {mark} 1"), &write, &write, &write]);
+            assert_error(&exec, &["EXECABORT", "not done"]);
+            assert_eq!(client.get(&mark), None);
+        }
+        // Reads have a budget of their own, and short commands need none.
+        let (clear, len) = (format!("JSON.CLEAR {key} $[*]"), format!("JSON.ARRLEN {key}"));
+        let exec = transaction(client, &[&read, &read, &clear, &len]);
+        assert_second_is_refused(&exec);
+        assert_eq!(exec.items()[2..], [0, 1].map(Reply::Integer));
+    }
+    let client = &mut groups.node(2).resp();
+    assert_second_is_refused(&transaction(client, &[&write, &write, "EVAL return(1) 0"]));
+    // No estimate knows the cost of compiling a pattern.
+    expect(client, &format!("JSON.SET {key} $ [\"a\"]"), "+OK");
+    let write = format!("JSON.DEL {key} $[?(@=~'{}a{{3000}}')]", "(a)".repeat(300));
+    assert_second_is_refused(&transaction(client, &[&write, &write]));
+}
+
+/// Makes an array whose matches take more working memory than a node with 2 MB has.
+fn set_wide_array(client: &mut Resp) {
+    expect(client, &format!("JSON.SET wide $ [true{}]", ",0".repeat(100_000)), "+OK");
+}
+
+#[test]
+fn the_matches_of_a_json_path_keep_to_the_hard_limit() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &["--maxmemory", "2mb"]);
+    let client = &mut cluster.nodes[0].resp();
+    set_wide_array(client);
+    for write in ["TOGGLE @", "DEL @", "SET @ 1", "NUMINCRBY @ 1", "ARRPOP @", "MSET @ 1"] {
+        let write = format!("JSON.{}", write.replace('@', "wide $[*]"));
+        assert!(ask(client, &write).error().is_some_and(|it| it.starts_with("OOM")), "{write}");
+    }
+    let exec = transaction(client, &["SET mark 1", "JSON.TOGGLE wide $[*]"]);
+    assert_error(&exec, &["EXECABORT", "OOM"]);
+    let script = "redis.call('SET','mark',1)redis.call('JSON.TOGGLE','wide','$[*]')";
+    assert_error(&ask(client, &format!("EVAL {script} 0")), &["OOM"]);
+    // Values that a filter only visits take no memory.
+    expect(client, "JSON.TOGGLE wide $[?@==true]", "[:0]");
+
+    cluster.nodes[0].kill();
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let client = &mut cluster.nodes[0].resp();
+    assert_eq!(ask(client, "JSON.GET wide $[:2]").text(), "[false,0]");
+    assert_eq!(client.get("mark"), None);
+}
+
+#[test]
+fn level_8_has_neither_budget() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--maxmemory", "2mb", "--feature-level", "8"]);
+    let client = &mut cluster.nodes[0].resp();
+    set_wide_array(client);
+    assert_eq!(ask(client, "JSON.NUMINCRBY wide $[:50000] 1").error(), None);
+    set_long_string(client, "d");
+    let exec = transaction(client, &[&format!("JSON.DEL d {COSTLY}"), "JSON.DEL d $[*]"]);
+    assert_eq!(exec.items()[1], Reply::Integer(1));
+}
