@@ -196,6 +196,11 @@ fn a_cluster_that_follows_a_source_keeps_the_promises_and_takes_every_path() {
 }
 
 #[test]
+fn deletions_recover_from_full_disks() {
+    take_paths("full-disks", &[]);
+}
+
+#[test]
 fn indexes_equal_the_data_and_queries_wait_for_builds() {
     let paths: [Path; 2] = [
         ("an index was compared", |c| c.indexes_compared),

@@ -175,8 +175,28 @@ pub enum Input {
     MemoryBound(u64),
     /// The disk has no room for further log segments, or has room again.
     DiskFull(bool),
+    /// The space of the disk; `None` if its file system reports no size. Reported about once a
+    /// second, and after each snapshot.
+    DiskMeasured(Option<DiskSpace>),
+    /// Whether this node has indexes of search that all answer queries. Heartbeats pass it on.
+    ServesQueries(bool),
     /// The node is about to stop: take no new requests, hand the leadership over.
     Stop,
+}
+
+/// A measurement of the data directory and its file system, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// The free space, as `df` shows it.
+    pub free: u64,
+    /// The free space once temporary and obsolete files are gone, and the log has all its spares.
+    pub usable: u64,
+    /// The log segments that the next snapshot releases.
+    pub sealed: u64,
+    /// The latest snapshot.
+    pub snapshot: u64,
+    /// The length of a log segment.
+    pub segment: u64,
 }
 
 /// Work for the thread that owns the store, in order.

@@ -18,6 +18,8 @@
 //! | [`log`], [`progress`], [`quorum`] | the parts that Raft is made of |
 //! | [`detector`] | the failure detector; owned by its own thread, not by the replica |
 //! | `durability` | disk jobs: which part of the log is durable here |
+//! | `disk_space` | the reserve for deletions and a snapshot, and the writes that it refuses |
+//! | `snapshot_backoff` | the pauses between snapshots that find no space |
 //! | `disk_watch` | disks that are full or do not answer: what a node can still do |
 //! | `contract` | inputs and effects: the interface to the node's threads |
 //! | `classifier` | the facts about a proposal that admission needs from the state machine |
@@ -35,6 +37,7 @@
 mod classifier;
 mod contract;
 pub mod detector;
+mod disk_space;
 mod disk_watch;
 mod durability;
 pub mod eventual;
@@ -50,6 +53,7 @@ pub mod quorum;
 pub mod raft;
 mod restart;
 mod settings;
+mod snapshot_backoff;
 mod status;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -63,6 +67,7 @@ use crate::types::{Index, NodeId, Rejected, RequestId, SnapshotMeta, Stamp, Term
 pub use classifier::{Classifier, IsClaimed};
 pub use contract::*;
 use detector::Liveness;
+use disk_space::DiskMeter;
 use disk_watch::DiskWatch;
 use durability::DiskJob;
 use eventual::Eventual;
@@ -79,6 +84,7 @@ use raft::read::FollowerReads;
 use raft::{Leader, Role};
 use restart::Restart;
 pub use settings::Settings;
+use snapshot_backoff::SnapshotBackoff;
 pub use status::{PeerStatus, RoleName, Status};
 
 /// If a log may hold a request, it waits this long for a lost majority, in election timeouts: 3 s
@@ -93,6 +99,15 @@ pub(crate) struct PeerState {
     heartbeat: Option<Heartbeat>,
     /// … and its arrival.
     heard_at: Now,
+    /// The value of [`Log::bytes_taken`] at which its disk has no headroom.
+    log_limit: u64,
+}
+
+impl PeerState {
+    /// A peer that has not been heard yet.
+    fn new(now: Now) -> PeerState {
+        PeerState { liveness: Liveness::Alive, heartbeat: None, heard_at: now, log_limit: u64::MAX }
+    }
 }
 
 /// One node's consensus state.
@@ -157,7 +172,11 @@ pub struct Replica {
     /// The length of the last snapshot that this process took.
     snapshot_bytes: u64,
     snapshot_under_way: bool,
+    snapshot_backoff: SnapshotBackoff,
     disk_full: bool,
+    disk_meter: DiskMeter,
+    /// True if this node has indexes of search, and all of them answer queries.
+    serves_queries: bool,
     memory: MemoryMeter,
     eviction: Eviction,
     disk_watch: DiskWatch,
@@ -191,12 +210,11 @@ impl Replica {
         }
         let log = Log::new(snapshot, entries);
         let memory = MemoryMeter::new(log.last_index());
-        let peer = PeerState { liveness: Liveness::Alive, heartbeat: None, heard_at: now };
         let mut replica = Replica {
             durable_standing: greeting::DurableStanding::of(settings.id, &hard),
             durable: log.last_index(),
             commit: snapshot.index,
-            peers: settings.peers().map(|id| (id, peer.clone())).collect(),
+            peers: settings.peers().map(|id| (id, PeerState::new(now))).collect(),
             pending: PendingProposals::new(settings.id, settings.boot),
             role: Role::follower(now),
             eventual,
@@ -228,7 +246,10 @@ impl Replica {
             bytes_since_snapshot: 0,
             snapshot_bytes: 0,
             snapshot_under_way: false,
+            snapshot_backoff: SnapshotBackoff::default(),
             disk_full: false,
+            disk_meter: DiskMeter::new(),
+            serves_queries: false,
             memory,
             eviction: Eviction::default(),
             disk_watch: DiskWatch::default(),
@@ -296,7 +317,7 @@ impl Replica {
             Input::LinkUp(peer) => self.link_up(now, peer, effects),
             Input::Persisted(job) => self.persisted(now, job, effects),
             Input::SnapshotTaken { meta, bytes } => self.snapshot_taken(meta, bytes, effects),
-            Input::SnapshotFailed => self.snapshot_under_way = false,
+            Input::SnapshotFailed => self.snapshot_failed(now),
             Input::PersistCommit(index) if index > self.commit_written => {
                 self.persist_commit(now, effects);
             }
@@ -306,6 +327,8 @@ impl Replica {
                 self.snapshot_arrived(now, from, meta, (founding, members), effects);
             }
             Input::SnapshotSent { to, sent } => self.snapshot_sent(now, to, sent, effects),
+            Input::DiskMeasured(space) => self.disk_measured(space, effects),
+            Input::ServesQueries(serves) => self.serves_queries = serves,
             Input::DiskFull(full) => self.disk_changed(now, full, effects),
             Input::StoreMeasured { bytes, data, indexes, tombstones, applied } => {
                 self.eventual.floor.tombstones = tombstones;
@@ -453,7 +476,7 @@ impl Replica {
             Some(Rejected::NoQuorum)
         } else if let Some(reason) = self.append_refusal().or(self.cut_off()) {
             Some(reason)
-        } else if let Some(reason) = self.memory_refusal(&commands) {
+        } else if let Some(reason) = self.growth_refusal(&commands) {
             Some(reason)
         } else if !self.pending.is_empty()
             // Its own length does not count: a stream of short requests would starve a long one.

@@ -78,6 +78,9 @@ pub struct Settings {
     /// The bytes of entries after which a snapshot is taken. With a large state it is a quarter of
     /// the last snapshot's length, up to eight times this setting. A small `memory_max` lowers it.
     pub snapshot_log_bytes: usize,
+    /// The first pause after a snapshot has found no space. With `None` there is neither a pause
+    /// nor a retry: the next snapshot comes when it is due.
+    pub snapshot_retry_delay: Option<Duration>,
     /// The bytes of entries before the snapshot that stay in memory for followers a little behind.
     pub log_retain_bytes: usize,
 }
@@ -116,6 +119,7 @@ impl Settings {
             tombstone_horizon: Duration::from_secs(24 * 3600),
             purge: Purge::Bounded(64 << 10),
             snapshot_log_bytes: 64 << 20,
+            snapshot_retry_delay: Some(Duration::from_secs(1)),
             log_retain_bytes: 16 << 20,
         }
     }

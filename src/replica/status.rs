@@ -68,6 +68,16 @@ pub struct Status {
     pub checkpoint: Option<(Index, u64)>,
     /// True while the disk has no room for further log segments.
     pub disk_full: bool,
+    /// The free bytes of its disk, if the file system reports them.
+    pub disk_free: Option<u64>,
+    /// The part of them beyond the reserve for deletions and a snapshot.
+    pub disk_headroom: Option<u64>,
+    /// True while writes that add data are refused, because too few disks have space.
+    pub disks_refuse_data: bool,
+    /// True if its latest snapshot has found no space.
+    pub snapshot_failed: bool,
+    /// True if this node itself has no memory for more data.
+    pub own_memory_full: bool,
     /// True while this node, or another live one, takes no more data into memory.
     pub memory_full: bool,
     /// The bytes of entries that arrived while the disk took nothing.
@@ -89,6 +99,12 @@ pub struct PeerStatus {
     pub alive: bool,
     /// True if it may vote, as its latest heartbeat says.
     pub voter: bool,
+    /// True if its disk has no room for the log, as that heartbeat says.
+    pub disk_full: bool,
+    /// True if it has no memory for more data, as that heartbeat says.
+    pub memory_full: bool,
+    /// True if its indexes answer queries, as that heartbeat says.
+    pub serves_queries: bool,
     /// The last index of its log, from its latest heartbeat.
     pub last: Option<Index>,
     /// The peer's durable log equals the leader's up to here, as far as this node knows. Only a
@@ -140,6 +156,9 @@ impl Replica {
             id: *id,
             alive: peer.liveness == Liveness::Alive,
             voter: peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.voter),
+            disk_full: peer.heartbeat.as_ref().is_some_and(|it| it.disk_full),
+            memory_full: peer.heartbeat.as_ref().is_some_and(|it| it.memory_full),
+            serves_queries: peer.heartbeat.as_ref().is_some_and(|it| it.serves_queries),
             last: peer.heartbeat.as_ref().map(|heartbeat| heartbeat.last),
             matched: self.known_match(*id),
             progress: match &self.role {
@@ -172,6 +191,12 @@ impl Replica {
             version_lead: self.eventual.version_lead(),
             checkpoint: self.checkpoint(),
             disk_full: self.disk_full,
+            disk_free: self.disk_meter.free(),
+            disk_headroom: self.disk_headroom(),
+            disks_refuse_data: self.disks_refuse_data()
+                || self.disk_watch.majority_is_full && self.quorum_is_alive(),
+            snapshot_failed: self.snapshot_backoff.has_failed(),
+            own_memory_full: self.own_memory_is_full(),
             memory_full: self.memory_is_full(),
             unwritten: self.disk_watch.unwritten_bytes,
             last_election_cause: self.last_cause,

@@ -606,7 +606,7 @@ impl SessionDriver {
 
     /// New work of the session. Commands that add data are refused while there is no memory.
     fn new_work(&mut self, view: &impl NodeView) -> Work {
-        self.session.set_memory_is_full(view.memory_is_full());
+        self.session.set_growth_refusal(view.growth_refusal());
         // In this order: a wait that has just ended must not be paired with the level before it.
         let is_awaited = is_level_awaited(view);
         self.session.set_level(view.level(), is_awaited);

@@ -210,8 +210,8 @@ pub trait Throttling {
     /// then [`Signal::Permit`] follows.
     fn work_permit(&self) -> Option<WorkPermit>;
 
-    /// True while this node, or another live one, has no memory for more data.
-    fn memory_is_full(&self) -> bool;
+    /// The refusal of commands that add data, while memory or disk space is missing.
+    fn growth_refusal(&self) -> Option<Rejected>;
 }
 
 /// MEMBER, MIGRATE, CLIENT PAUSE and CLIENT KILL.

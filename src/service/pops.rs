@@ -639,9 +639,10 @@ impl<L> WaitingPops<L> {
             };
             client.request = None;
             let was_first = mem::take(&mut client.must_ask);
-            // Only those who add to another key must give up for want of memory.
+            // Only those who add to another key must give up for want of memory or disk space.
             let gives_up = |reason| {
-                was_first || reason == Rejected::OutOfMemory && Command::any_grows(&pop.command)
+                let is_full = matches!(reason, Rejected::OutOfMemory | Rejected::DiskFull);
+                was_first || is_full && Command::any_grows(&pop.command)
             };
             match popped {
                 // Another node was faster.

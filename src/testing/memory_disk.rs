@@ -314,6 +314,11 @@ impl Disk for MemoryDisk {
         Ok(state.names.iter().map(|(name, id)| (name.clone(), len(id))).collect())
     }
 
+    fn free_bytes(&self) -> Option<u64> {
+        let state = self.0.lock();
+        Some(state.capacity_bytes?.saturating_sub(state.used_bytes()))
+    }
+
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let state = self.0.lock();
         let id = state.id(name)?;

@@ -21,6 +21,7 @@
 //! | 9 | budgets of work and of working memory; a backup names the group that was asked; |
 //! | | prepared transactions reserve memory; writes at the hard limit wait for eviction |
 //! | | bounded purges of tombstones, which the memory limit leaves out; the history of deletions |
+//! | | heartbeats carry the headroom of the disk, and whether the indexes answer |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. A new operation, field or
@@ -95,6 +96,9 @@ impl Level {
 
     /// Tombstones do not count against the memory limit, and leave a history for WATCH.
     pub const TOMBSTONES: Level = Level(9);
+
+    /// Heartbeats carry the headroom of the disk, and whether the indexes answer queries.
+    pub const HEALTH: Level = Level(9);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);

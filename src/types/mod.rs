@@ -130,7 +130,7 @@ pub enum Rejected {
     /// The node is shutting down.
     #[error("node is shutting down")]
     Stopping,
-    /// The disk has no space for another log segment.
+    /// The disk has no space for another log segment, or too few disks have space for more data.
     #[error("disk full")]
     DiskFull,
     /// A node has no memory for more data.

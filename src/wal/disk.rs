@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, access};
+use rustix::fs::{Access, access, statvfs};
 
 use crate::platform::files;
 
@@ -25,6 +25,9 @@ pub trait Disk: Send + Sync {
     /// Names and lengths (bytes) of all files. A file that another thread renames or removes
     /// meanwhile may be missing, or be there under both names.
     fn list(&self) -> io::Result<Vec<(String, u64)>>;
+
+    /// The bytes that may still be written; `None` if the file system does not tell.
+    fn free_bytes(&self) -> Option<u64>;
 
     /// All bytes of a file.
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
@@ -136,6 +139,12 @@ impl Disk for FileDisk {
             }
         }
         Ok(found)
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        // A file system without a size, such as ramfs, reports no blocks at all.
+        let volume = statvfs(&self.dir).ok().filter(|volume| volume.f_blocks > 0)?;
+        Some(volume.f_bavail.saturating_mul(volume.f_frsize))
     }
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {

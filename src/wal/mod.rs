@@ -55,6 +55,7 @@ mod recover;
 mod retention;
 mod segment;
 mod snapshots;
+mod space;
 mod spare;
 #[cfg(test)]
 mod tests;
@@ -392,16 +393,22 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Drops the oldest segment if recovery needs nothing of it. One at a time, so that no commit
-    /// waits long; a commit adds at most one.
-    fn drop_oldest(&mut self) -> io::Result<()> {
+    /// waits long; a commit adds at most one. Returns true if it has dropped one.
+    ///
+    /// Each commit calls it. Call it too while the log is idle or full, because no commit may come.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn drop_oldest(&mut self) -> io::Result<bool> {
         if self.segments.len() > 1
             && let Some(oldest) = self.segments.front()
             && !oldest.is_retained(self.durable.snapshot.index)
         {
             self.spares.recycle(&segment::name(oldest.number), oldest.len)?;
             self.segments.pop_front();
+            return Ok(true);
         }
-        Ok(())
+        Ok(false)
     }
 }
 

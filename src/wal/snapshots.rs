@@ -19,7 +19,7 @@ use super::disk::Disk;
 use crate::replica::Chunk;
 use crate::types::{NodeId, SnapshotMeta, Term};
 
-const SUFFIX: &str = ".image";
+pub(super) const SUFFIX: &str = ".image";
 pub(super) const UNFINISHED: &str = ".part";
 
 /// Bytes of a snapshot between two syncs while it is written: the most that a sync of the log may

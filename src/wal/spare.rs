@@ -12,7 +12,7 @@ use super::disk::Disk;
 use super::segment::{self, FileKind};
 
 /// The number of spares that are kept at most.
-const SPARES_MAX: usize = 2;
+pub(super) const SPARES_MAX: usize = 2;
 /// The length of an oversized segment is a multiple of this.
 const BLOCK_BYTES: u64 = 4096;
 

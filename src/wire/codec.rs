@@ -214,9 +214,16 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     out.put_u64_le(heartbeat.incarnation);
     heartbeat.admitted.put(out);
     heartbeat.voter.put(out);
-    // Four bits of one byte: fit to lead, memory full, disk full, a memory limit stands at the end.
+    // One byte, from its lowest bit on. A memory limit and a headroom stand at the end.
     let has_limit = heartbeat.memory_limit.is_set();
-    let flags = [heartbeat.fit, heartbeat.memory_full, heartbeat.disk_full, has_limit];
+    let flags = [
+        heartbeat.fit,
+        heartbeat.memory_full,
+        heartbeat.disk_full,
+        has_limit,
+        heartbeat.disk_headroom.is_some(),
+        heartbeat.serves_queries,
+    ];
     out.put_u8(flags.iter().rev().fold(0, |byte, flag| byte << 1 | u8::from(*flag)));
     put_option(out, heartbeat.founder);
     put_option(out, heartbeat.answers);
@@ -226,6 +233,7 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     if has_limit {
         heartbeat.memory_limit.encode(out);
     }
+    put_u64s(out, heartbeat.disk_headroom.as_slice());
 }
 
 fn put_append(out: &mut Vec<u8>, append: &Append) {
@@ -330,7 +338,7 @@ fn take_option(reader: &mut Reader<'_>, field: &'static str) -> Result<Option<u6
 /// The byte with the bits of a heartbeat.
 fn take_health(reader: &mut Reader<'_>) -> Result<u8, Malformed> {
     match reader.u8("health")? {
-        health @ 0..=15 => Ok(health),
+        health @ 0..=63 => Ok(health),
         _ => Err(Malformed("health")),
     }
 }
@@ -369,6 +377,8 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
             0 => MemoryLimit::NONE,
             _ => MemoryLimit::decode(reader)?,
         },
+        disk_headroom: (health & 16 != 0).then(|| reader.u64("disk headroom")).transpose()?,
+        serves_queries: health & 32 != 0,
     })
 }
 

@@ -85,14 +85,14 @@ fn entry() -> impl Strategy<Value = Entry> {
 
 fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let numbers = any::<[u64; 8]>();
-    let options = any::<(Option<u32>, Option<u64>, Option<u64>)>();
+    let options = any::<(Option<u32>, Option<u64>, Option<u64>, Option<u64>)>();
     let checkpoint = any::<Option<(u64, u64)>>();
-    (numbers, options, any::<[bool; 5]>(), checkpoint, memory_limit()).prop_map(
+    (numbers, options, any::<[bool; 6]>(), checkpoint, memory_limit()).prop_map(
         |(numbers, options, flags, checkpoint, memory_limit)| {
             let [commit, last, matched, read_round, read_round_seen, incarnation, clock, drained] =
                 numbers;
-            let [admitted, voter, fit, memory_full, disk_full] = flags;
-            let (leader, founder, answers) = options;
+            let [admitted, voter, fit, memory_full, disk_full, serves_queries] = flags;
+            let (leader, founder, answers, disk_headroom) = options;
             let leader = leader.map(NodeId);
             Heartbeat {
                 leader,
@@ -108,6 +108,8 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 memory_full,
                 memory_limit,
                 disk_full,
+                disk_headroom,
+                serves_queries,
                 founder,
                 answers,
                 clock,

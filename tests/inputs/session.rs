@@ -211,8 +211,8 @@ impl Throttling for FakeNode<'_> {
         Some(Arc::new(()))
     }
 
-    fn memory_is_full(&self) -> bool {
-        false
+    fn growth_refusal(&self) -> Option<Rejected> {
+        None
     }
 }
 

@@ -404,8 +404,8 @@ impl Throttling for FakeNode {
         Some(Arc::new(()))
     }
 
-    fn memory_is_full(&self) -> bool {
-        false
+    fn growth_refusal(&self) -> Option<Rejected> {
+        None
     }
 }
 

@@ -206,8 +206,8 @@ impl Throttling for ClientView<'_> {
         self.shared.core.waits.permit().map(|permit| Arc::new(permit) as WorkPermit)
     }
 
-    fn memory_is_full(&self) -> bool {
-        self.shared.core.memory_is_full()
+    fn growth_refusal(&self) -> Option<Rejected> {
+        self.shared.core.growth_refusal()
     }
 }
 

@@ -296,7 +296,7 @@ fn spawn_all(shared: &Arc<Shared>, owned: Owned) -> Result<Vec<JoinHandle<()>>, 
         .spawn("apply", move |shared| apply::run(shared, writer, &queue_ends.apply, &for_apply))?;
     threads.spawn("wal", move |shared| wal::run(shared, log, &queue_ends.wal, &for_wal))?;
     threads.spawn("snapshot", move |shared| snapshot::run(shared, &snapshot_queue))?;
-    shared.core.check_spare();
+    shared.core.check_space();
     Ok(threads.handles)
 }
 

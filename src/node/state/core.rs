@@ -80,6 +80,8 @@ pub struct Core {
     leader_since: AtomicU64,
     /// True while memory is full, as of the latest turn.
     memory_is_full: AtomicBool,
+    /// True while too few disks have space for more data, as of the latest turn.
+    disks_refuse_data: AtomicBool,
     /// The cluster's feature level, as of the latest turn.
     level: AtomicU8,
     /// True while a new cluster waits for its first feature level.
@@ -162,6 +164,7 @@ impl Core {
             leader,
             leader_since,
             memory_is_full,
+            disks_refuse_data: AtomicBool::new(false),
             level: AtomicU8::new(Level::FIRST.0),
             awaits_level: AtomicBool::new(false),
             awaited: AtomicU64::new(Index::MAX),
@@ -240,6 +243,10 @@ impl Core {
         let is_full = shell.replica().memory_is_full();
         if self.memory_is_full.load(Ordering::Relaxed) != is_full {
             self.memory_is_full.store(is_full, Ordering::Relaxed);
+        }
+        let lacks_space = shell.replica().disks_refuse_data();
+        if self.disks_refuse_data.load(Ordering::Relaxed) != lacks_space {
+            self.disks_refuse_data.store(lacks_space, Ordering::Relaxed);
         }
         let level = shell.replica().committed_members().level();
         if self.level.load(Ordering::Relaxed) != level.0 {
@@ -442,9 +449,13 @@ impl Core {
         self.clock.now().since(Now(self.leader_since.load(Ordering::Relaxed)))
     }
 
-    /// True while this node, or another live one, has no memory left for data.
-    pub fn memory_is_full(&self) -> bool {
-        self.memory_is_full.load(Ordering::Relaxed)
+    /// The refusal of commands that add data, while memory or disk space is missing.
+    pub fn growth_refusal(&self) -> Option<Rejected> {
+        // The disks come first: at full memory a script may still add data.
+        if self.disks_refuse_data.load(Ordering::Relaxed) {
+            return Some(Rejected::DiskFull);
+        }
+        self.memory_is_full.load(Ordering::Relaxed).then_some(Rejected::OutOfMemory)
     }
 
     /// The cluster's feature level.
@@ -588,9 +599,9 @@ impl Core {
         self.shell.lock().replica().propose_own_change(self.clock.now())
     }
 
-    /// Lets the wal thread check whether the log needs a spare segment.
-    pub fn check_spare(&self) {
-        let _ = self.queues.wal.send(WalWork::CheckSpare);
+    /// Lets the wal thread measure the disk, and check whether the log needs a spare segment.
+    pub fn check_space(&self) {
+        let _ = self.queues.wal.send(WalWork::CheckSpace);
     }
 
     /// Gives the apply thread a job that does not come from the replica.

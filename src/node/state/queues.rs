@@ -39,8 +39,8 @@ pub enum WalWork {
         /// The time at which the replica has decided to write.
         at: Now,
     },
-    /// Check whether the log needs a spare segment.
-    CheckSpare,
+    /// Measure the disk, and check whether the log needs a spare segment.
+    CheckSpace,
     /// Report once all earlier work is durable.
     Barrier(Sender<()>),
     /// Finish the queued work and end.

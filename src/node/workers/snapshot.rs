@@ -23,7 +23,7 @@ use crate::store::{Garbage, Snapshot, SnapshotError};
 use crate::types::{NodeId, SnapshotMeta, counted_keys};
 use crate::wal::{FileDisk, FileWatch, SpareJob, is_full};
 
-/// The interval for retrying on a full disk, and for checking that the node's files still exist.
+/// The interval for measuring the disk, and for checking that the node's files still exist.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest rest between two pieces of a snapshot. It bounds the wait of a node that stops.
@@ -108,13 +108,11 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
                 }
             }
             Ok(SnapshotWork::Stop) | Err(RecvTimeoutError::Disconnected) => return,
-            // Without room for a spare segment, writes are refused. On an idle cluster no later
-            // event would trigger this check.
-            Err(RecvTimeoutError::Timeout) if spare_failed => shared.core.check_spare(),
             Err(RecvTimeoutError::Timeout) => {}
         }
         if looked.elapsed() >= LOOK_INTERVAL {
             looked = Instant::now();
+            shared.core.check_space();
             mem::take(&mut held).free(&mut held);
             // The allocator looks for pages to give back only when it is called.
             mimalloc::collect(false);
@@ -186,6 +184,7 @@ fn remove_older(shared: &Shared) {
     {
         shared.log_limiter.warn(&format!("Cannot remove an old snapshot: {error}"));
     }
+    shared.core.check_space();
 }
 
 /// Makes a spare segment. False if the disk has no room for it.

@@ -39,11 +39,12 @@ pub fn run(
 ) {
     let mut after: Vec<Envelope> = Vec::new();
     let mut barriers: Vec<Sender<()>> = Vec::new();
+    let mut was_low = false;
     // `recv` spins and yields before it sleeps, but the next job is far off. A `Select` does not.
     let mut select = Select::new();
     select.recv(work);
     while let Ok(first) = select.select().recv(work) {
-        let (mut is_stopping, mut spare_checked) = (false, false);
+        let (mut is_stopping, mut checks_space) = (false, false);
         let mut last_job: JobNo = 0;
         let mut entries: Option<(Index, Index)> = None;
         let mut next = Some(first);
@@ -60,7 +61,7 @@ pub fn run(
                     after.extend(messages);
                     last_job = job;
                 }
-                WalWork::CheckSpare => spare_checked = true,
+                WalWork::CheckSpace => checks_space = true,
                 WalWork::Barrier(durable) => barriers.push(durable),
                 WalWork::Stop => is_stopping = true,
             }
@@ -92,9 +93,12 @@ pub fn run(
         if last_job != 0 {
             shared.core.step([Input::Persisted(last_job)]);
         }
+        if checks_space {
+            was_low = check_space(shared, &log, was_low);
+        }
         let news = match log.spare_wanted() {
             Some(job) => Some(SnapshotWork::Spare(job)),
-            None if spare_checked && log.has_spare() => Some(SnapshotWork::SpareReady),
+            None if checks_space && log.has_spare() => Some(SnapshotWork::SpareReady),
             None => None,
         };
         // This fails only if the snapshot thread has ended, and then the node stops.
@@ -102,10 +106,43 @@ pub fn run(
         if is_stopping {
             break;
         }
+        if let Err(fatal) = trim(&mut log, || work.is_empty()) {
+            return shared.stop.fail(fatal);
+        }
     }
     if let Err(error) = log.close() {
         log::warn!(target: "NodeSync", "The log was not closed cleanly: {error}");
     }
+}
+
+/// Drops the segments that a snapshot has released, as long as the thread has time. Returns true
+/// if there were any.
+fn trim(log: &mut FileWal, has_time: impl Fn() -> bool) -> Result<bool, Fatal> {
+    let mut has_dropped = false;
+    while has_time() && log.drop_oldest().map_err(|error| Fatal::Io(error.to_string()))? {
+        has_dropped = true;
+    }
+    Ok(has_dropped)
+}
+
+/// Measures the disk for the replica.
+fn measure(shared: &Shared, log: &FileWal) {
+    // The process may be out of file descriptors. Then the former measurement stays in force.
+    if let Ok(space) = log.space() {
+        shared.core.step([shared.measure_store(), Input::DiskMeasured(space)]);
+    }
+}
+
+/// Measures the disk, and logs a change. Returns true if the disk has no headroom.
+fn check_space(shared: &Shared, log: &FileWal, was_low: bool) -> bool {
+    measure(shared, log);
+    let is_low = shared.core.status().disk_headroom == Some(0);
+    if is_low && !was_low {
+        log::error!(target: "FAILURE", "Disk full: no space for more data; delete keys");
+    } else if was_low && !is_low {
+        log::info!(target: "RECOVERED", "The disk has space again for more data");
+    }
+    is_low
 }
 
 /// Makes the gathered records durable. On a full disk, waits until there is room.
@@ -114,6 +151,7 @@ fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
     loop {
         match log.commit() {
             Ok(()) => break,
+            Err(WalError::Full) if trim(log, || true)? => {}
             // The records stay in the log's memory and are written once there is room. But a stop
             // must not wait for that.
             Err(WalError::Full) if shared.stop.is_set() => return Err(full_at_stop()),
@@ -124,6 +162,7 @@ fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
                     shared.core.step([Input::DiskFull(true)]);
                 }
                 was_full = true;
+                measure(shared, log);
                 std::thread::sleep(FULL_RETRY);
             }
             // Never retried. After a failed fsync the kernel may mark the lost pages as clean, so

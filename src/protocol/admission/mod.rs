@@ -103,8 +103,10 @@ pub fn admit_as<'a>(
     }
     // Refuse only this command: later commands of the pipeline may be reads and deletions, which
     // still work.
-    if conn.memory_is_full && call.spec.may_grow() {
-        return Err(Reply::Unserved(Rejected::OutOfMemory.into()).into());
+    if let Some(reason) = conn.growth_refusal
+        && call.spec.may_grow()
+    {
+        return Err(Reply::Unserved(reason.into()).into());
     }
     command::check_listener(conn, call.spec)?;
     let limits = &conn.server_info.limits;

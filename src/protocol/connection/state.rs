@@ -16,7 +16,9 @@ use crate::protocol::framing::resp::Bounds;
 use crate::protocol::server::access::{Access, Reason, Refusal};
 use crate::protocol::server::info::ServerInfo;
 use crate::types::groups::SlotSet;
-use crate::types::{Consistency, Database, EndpointKind, Level, TopicKind, UnixTime, User, Users};
+use crate::types::{
+    Consistency, Database, EndpointKind, Level, Rejected, TopicKind, UnixTime, User, Users,
+};
 
 /// The message that a client wants before its node stops: see CLIENT MAINT_NOTIFICATIONS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -190,9 +192,9 @@ pub struct ConnState {
     pub caching: Caching,
     /// True while a client of this node uses MONITOR.
     pub is_monitored: bool,
-    /// True while a node has no memory for more data.
-    pub memory_is_full: bool,
-    /// The number of commands refused for this reason.
+    /// The refusal of commands that add data, while memory or disk space is missing.
+    pub growth_refusal: Option<Rejected>,
+    /// The number of commands refused for want of memory.
     pub refused_for_memory: u64,
     /// True if this node knows that the cluster follows a source.
     pub is_following: bool,
@@ -242,7 +244,7 @@ impl ConnState {
             topics: Topics::default(),
             caching: Caching::default(),
             is_monitored: false,
-            memory_is_full: false,
+            growth_refusal: None,
             is_following: false,
             foreign_slots: None,
             level: Level::NEWEST,

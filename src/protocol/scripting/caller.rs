@@ -12,7 +12,7 @@ use crate::protocol::connection::state::{Account, ConnState};
 use crate::protocol::framing::Protocol;
 use crate::protocol::server::info::{Limits, ServerInfo};
 use crate::script::Stopped;
-use crate::types::{Database, Level, Outcome, UnixTime};
+use crate::types::{Database, Level, Outcome, Rejected, UnixTime};
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
@@ -67,7 +67,8 @@ pub struct ScriptConn {
 impl Caller {
     /// The client of this connection, as it is now.
     pub(in crate::protocol) fn new(conn: &ConnState) -> Caller {
-        let ConnState { id, knows_users, level, clock, memory_is_full, .. } = *conn;
+        let ConnState { id, knows_users, level, clock, .. } = *conn;
+        let memory_is_full = conn.growth_refusal == Some(Rejected::OutOfMemory);
         let (server_info, user) = (Arc::clone(&conn.server_info), conn.profile.user.clone());
         // Far from the numbers of the connection's own commands.
         let draws = conn.profile.commands.rotate_left(32);
@@ -133,7 +134,8 @@ impl ScriptConn {
         self.take(words);
         let (args, conn) = (Args::new(&self.request, &self.spans), &mut self.conn);
         // A script that goes on after a failed SELECT has caught its error.
-        (conn.memory_is_full, conn.has_lost_database) = (!permits.may_grow, false);
+        conn.has_lost_database = false;
+        conn.growth_refusal = (!permits.may_grow).then_some(Rejected::OutOfMemory);
         conn.profile.commands = conn.profile.commands.wrapping_add(1);
         let admitted = admit_to_script(conn, args, permits);
         self.is_admitted = admitted.is_ok();

@@ -410,9 +410,9 @@ impl Session {
         replies.iter().for_each(|reply| reply.for_each_share(&mut visit));
     }
 
-    /// Sets whether a node has no memory left for data. If so, commands that add data are refused.
-    pub fn set_memory_is_full(&mut self, is_full: bool) {
-        self.conn.memory_is_full = is_full;
+    /// Sets the refusal of commands that add data, while memory or disk space is missing.
+    pub fn set_growth_refusal(&mut self, refusal: Option<Rejected>) {
+        self.conn.growth_refusal = refusal;
     }
 
     /// Sets the cluster's feature level, which limits the commands that the log takes.
@@ -730,7 +730,7 @@ impl Session {
             return self.refuse_exec(len, reply);
         }
         self.transaction.spoil();
-        let is_refused = self.conn.memory_is_full && self.run.is_empty();
+        let is_refused = self.conn.growth_refusal.is_some() && self.run.is_empty();
         if is_refused && reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
             self.conn.refused_for_memory += 1;
         }

@@ -99,8 +99,8 @@ impl Replica {
             Some(reason)
         } else if self.eventual.skew.is_certain() {
             Some(Rejected::ClockSkew)
-        } else if self.stamp_memory_refusal(&writes).is_some() {
-            Some(Rejected::OutOfMemory)
+        } else if let Some(reason) = self.stamp_growth_refusal(&writes) {
+            Some(reason)
         } else if !requests.is_empty() && requests.bytes() + bytes > self.settings.pending_bytes_max
         {
             Some(Rejected::Busy)
@@ -127,7 +127,7 @@ impl Replica {
             && let Some(request) = self.eventual.requests.remove(seq)
         {
             let id = self.own_id(seq);
-            let first = match self.stamp_memory_refusal(&request.writes) {
+            let first = match self.stamp_growth_refusal(&request.writes) {
                 Some(reason) => Err(reason),
                 None => self.next_versions(now, request.writes.len(), effects),
             };
@@ -162,7 +162,7 @@ impl Replica {
             && self.can_answer(outbox::size_of(&writes))
         {
             last = id.node;
-            let first = match self.stamp_memory_refusal(&writes) {
+            let first = match self.stamp_growth_refusal(&writes) {
                 Some(reason) => Err(reason),
                 None => self.next_versions(now, writes.len(), effects),
             };
@@ -198,11 +198,12 @@ impl Replica {
         way.push(answer);
     }
 
-    /// The refusal of eventual writes that there is no memory for.
-    fn stamp_memory_refusal(&self, writes: &[Write]) -> Option<Rejected> {
-        let no_room = self.lacks_memory_for(outbox::size_of(writes));
-        (no_room && writes.iter().any(|write| write.value().is_some()))
-            .then_some(Rejected::OutOfMemory)
+    /// The refusal of eventual writes that there is no memory or disk space for.
+    fn stamp_growth_refusal(&self, writes: &[Write]) -> Option<Rejected> {
+        let len = outbox::size_of(writes);
+        let for_disks = self.lacks_space_for(len).then_some(Rejected::DiskFull);
+        let for_memory = || self.lacks_memory_for(len).then_some(Rejected::OutOfMemory);
+        for_disks.or_else(for_memory).filter(|_| writes.iter().any(|write| write.value().is_some()))
     }
 
     /// The first of `count` successive versions, or the reason for which this node stamps nothing.

@@ -9,8 +9,7 @@ use crate::replica::{
     WalRecord,
 };
 use crate::types::{
-    Entry, Founding, Index, NodeId, Payload, Proposal, Rejected, RequestId, SnapshotMeta, Stamp,
-    Term,
+    Entry, Founding, Index, NodeId, Payload, Proposal, Rejected, RequestId, Stamp, Term,
 };
 
 impl Replica {
@@ -144,13 +143,16 @@ impl Replica {
         } else {
             let mut refused = Vec::new();
             for proposal in proposals {
-                match self.memory_refusal(&proposal.commands) {
-                    Some(_) if !self.is_uncommitted(proposal.id) => refused.push(proposal.id),
+                match self.growth_refusal(&proposal.commands) {
+                    Some(reason) if !self.is_uncommitted(proposal.id) => {
+                        refused.push((proposal.id, reason));
+                    }
                     _ => self.append_batch(now, proposal, effects),
                 }
             }
-            if !refused.is_empty() {
-                let message = Message::Refuse { ids: refused, reason: Rejected::OutOfMemory };
+            for alike in refused.chunk_by(|one, next| one.1 == next.1) {
+                let ids = alike.iter().map(|(id, _)| *id).collect();
+                let message = Message::Refuse { ids, reason: alike[0].1 };
                 effects.send.push(self.envelope(from, message));
             }
             self.advance_commit(now, effects);
@@ -516,12 +518,9 @@ impl Replica {
                 effects.pull.insert(proposal.id.node);
             }
         }
-        let term = entries.last().map_or(0, |entry| entry.term);
         effects.apply.push(Apply::Entries(entries));
         if self.is_snapshot_due() {
-            self.snapshot_under_way = true;
-            self.bytes_since_snapshot = 0;
-            effects.apply.push(Apply::Snapshot(SnapshotMeta { index, term }));
+            self.renew_snapshot(effects);
         }
     }
 }

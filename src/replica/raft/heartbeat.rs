@@ -6,7 +6,7 @@ use crate::clock::Now;
 use crate::replica::detector::Liveness;
 use crate::replica::raft::Role;
 use crate::replica::{Cause, Effects, Envelope, Heartbeat, Message, Replica, Standing};
-use crate::types::{Index, NodeId, Term};
+use crate::types::{Index, Level, NodeId, Term};
 
 /// The time for which a node that lost the leadership because of its disk or its clock declines it,
 /// in election timeouts.
@@ -48,6 +48,9 @@ impl Replica {
             memory_full: self.own_memory_is_full(),
             memory_limit: self.own_memory_limit(),
             disk_full: self.disk_full,
+            disk_headroom: self.announced_headroom(),
+            serves_queries: self.serves_queries
+                && self.committed_members().level() >= Level::HEALTH,
             founder,
             clock: self.shown_clock(now),
             drained: self.eventual.drained_claim,
@@ -74,6 +77,8 @@ impl Replica {
             self.resend_overdue(now, effects);
         }
         self.watch_disks(now, effects);
+        self.watch_space(effects);
+        self.retry_snapshot(now, effects);
         self.watch_directories(now, effects);
         self.watch_restart(now);
         self.eventual.drained_claim = self.claim_drained(now);
@@ -151,7 +156,9 @@ impl Replica {
         heartbeat: &Heartbeat,
         effects: &mut Effects,
     ) {
+        let log_limit = self.log_limit_of(heartbeat);
         let Some(peer) = self.peers.get_mut(&from) else { return };
+        peer.log_limit = log_limit;
         let was_full = peer.heartbeat.as_ref().is_some_and(|known| known.disk_full);
         (peer.heartbeat, peer.heard_at) = (Some(heartbeat.clone()), now);
         if was_full != heartbeat.disk_full {

@@ -382,7 +382,7 @@ impl Replica {
         let lists = later.iter().map(|(_, members)| members).chain([committed]);
         let newest = if heard.epoch() > committed.epoch() { Some(heard) } else { None };
         let ids = lists.chain(newest).flat_map(Members::ids).filter(|id| *id != own);
-        let new = PeerState { liveness: Liveness::Alive, heartbeat: None, heard_at: now };
+        let new = PeerState::new(now);
         let peers: BTreeMap<NodeId, PeerState> =
             ids.map(|id| (id, self.peers.get(&id).unwrap_or(&new).clone())).collect();
         self.membership.revision += 1;

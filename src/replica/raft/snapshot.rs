@@ -4,6 +4,7 @@
 
 use super::Role;
 use crate::clock::Now;
+use crate::replica::snapshot_backoff::SnapshotBackoff;
 use crate::replica::{Append, AppendAck, Apply, Effects, Message, Replica, WalRecord};
 use crate::types::{Founding, Index, Members, NodeId, SnapshotMeta, conflict};
 
@@ -41,6 +42,8 @@ impl Replica {
     ) {
         self.snapshot_under_way = false;
         self.snapshot_bytes = bytes;
+        self.snapshot_backoff = SnapshotBackoff::default();
+        self.disk_meter.note_snapshot();
         // A snapshot from the leader has replaced this one meanwhile.
         if meta.index <= self.log.snapshot().index
             || self.log.term_at(meta.index) != Some(meta.term)
@@ -50,6 +53,21 @@ impl Replica {
         self.log.compact(meta, self.retain_after(meta.index));
         self.schedule_rewrite();
         effects.persist.push(WalRecord::Snapshot(meta));
+    }
+
+    /// Takes in that a snapshot has found no space.
+    pub(in crate::replica) fn snapshot_failed(&mut self, now: Now) {
+        self.snapshot_under_way = false;
+        if let Some(delay) = self.settings.snapshot_retry_delay {
+            self.snapshot_backoff.note_failure(now, delay);
+        }
+    }
+
+    /// At each heartbeat: repeats a failed snapshot whose pause is over.
+    pub(super) fn retry_snapshot(&mut self, now: Now, effects: &mut Effects) {
+        if self.snapshot_backoff.end_pause(now) {
+            self.renew_snapshot(effects);
+        }
     }
 
     /// True if the log has grown enough to be worth a snapshot. A snapshot holds the whole state,
@@ -93,12 +111,14 @@ impl Replica {
         }
     }
 
-    /// Takes a new snapshot from memory, because a follower received the present one and never
-    /// installed it: it may be damaged on this node's disk.
+    /// Takes a snapshot of all that is committed, even if the latest one is just that: if a
+    /// follower received that one and never installed it, it may be damaged on this node's disk.
     pub(super) fn renew_snapshot(&mut self, effects: &mut Effects) {
         if let Some(term) = self.log.term_at(self.commit)
             && !self.snapshot_under_way
+            && !self.snapshot_backoff.is_pausing()
         {
+            self.disk_meter.forget_peak();
             self.snapshot_under_way = true;
             self.bytes_since_snapshot = 0;
             let index = self.commit;

@@ -533,6 +533,13 @@ impl<L> Scripts<L> {
                 self.refuse(jobs, Unknown::TimedOut.into());
             }
             (Purpose::Commit(_), answer) if lacks_memory(&answer) => self.meet_oom(jobs),
+            // Some of the jobs may only read or delete, so each one runs again alone.
+            (Purpose::Commit(_), Answer::Unserved(Unserved::Rejected(Rejected::DiskFull)))
+                if jobs.len() > 1 =>
+            {
+                jobs.iter_mut().for_each(|pending| pending.is_slow = true);
+                self.run_again(jobs);
+            }
             // A local job is served without a leader too.
             (Purpose::Claim, Answer::Unserved(_))
                 if jobs[0].job.consistency == ReadConsistency::Local =>

@@ -57,11 +57,15 @@ pub enum Feature {
     CommitBroadcasts,
     /// A few tombstones fill their budget, and in the end a member stays dead.
     Tombstones,
+    /// Nodes measure their disks and keep a reserve. In the end a client fills all disks.
+    FullDisks,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 1] =
-    [(Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts")];
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 2] = [
+    (Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts"),
+    (Feature::Replicaof, Feature::FullDisks, "no client can fill the disks of a follower"),
+];
 
 impl Feature {
     /// One in this many seeds draws the feature.
@@ -70,7 +74,7 @@ impl Feature {
         match self {
             Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
             Streams | FieldExpiry | Json => 3,
-            SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones => 5,
+            SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | UpgradeFrom6 | Replicaof => 8,
         }
@@ -90,6 +94,9 @@ impl Feature {
     fn misfit(self, groups: usize) -> Option<&'static str> {
         match self {
             Feature::Replicaof if groups > 1 => Some("only a single group can follow a source"),
+            Feature::FullDisks if groups > 1 => {
+                Some("only the run of a single group fills its disks")
+            }
             Feature::Removals | Feature::ClusterFeed if groups == 1 => {
                 Some("it needs --groups 2 or more")
             }

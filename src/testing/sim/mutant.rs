@@ -54,6 +54,8 @@ pub enum Mutant {
     OffsetIgnored,
     /// A wildcard in the path of a write to a JSON document matches only the first element.
     WildcardTakesFirst,
+    /// A node keeps no disk space for deletions and a snapshot.
+    NoDiskReserve,
     /// A source that hears nothing of its destination serves the given slots again.
     ServedByTimeOut,
     /// A destination serves as soon as its copy is complete.
@@ -102,6 +104,7 @@ impl Mutant {
             Mutant::RewrittenKeyEvicted => Some(Feature::Eviction),
             Mutant::OffsetIgnored => Some(Feature::Replicaof),
             Mutant::WildcardTakesFirst => Some(Feature::Json),
+            Mutant::NoDiskReserve => Some(Feature::FullDisks),
             Mutant::ArrivalNotAwaited => Some(Feature::ClusterFeed),
             _ => None,
         }

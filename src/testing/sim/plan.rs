@@ -198,6 +198,9 @@ impl Plan {
         if !self.has(Feature::CommitBroadcasts) {
             self.settings.commit_broadcast_delay = None;
         }
+        if !self.has(Feature::FullDisks) {
+            self.settings.snapshot_retry_delay = None;
+        }
         if self.has(Feature::SlowScripts) {
             self.slow_script_every = 10;
         }

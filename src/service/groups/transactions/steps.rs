@@ -127,8 +127,10 @@ impl Steps {
             Err(unserved) => (Vec::new(), unserved),
         };
         let Some((group, mut call)) = self.calls.remove(&number) else { return Vec::new() };
+        let is_full =
+            matches!(unserved, Unserved::Rejected(Rejected::OutOfMemory | Rejected::DiskFull));
         // The leader has refused them only for their company, so they go again alone.
-        if let Some(again) = call.piggybacked.filter(|_| unserved == Rejected::OutOfMemory.into()) {
+        if let Some(again) = call.piggybacked.filter(|_| is_full) {
             call.askers.drain(..again.askers.len());
             self.gathered.entry((group, false)).or_default().push(*again);
         }

@@ -47,6 +47,7 @@ impl World {
         self.wait("all nodes follow the highest again", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest()
         });
+        self.recover_from_full_disks();
         self.wait("expired keys are deleted", SERVICE_MAX, |world| {
             let stores = world.nodes.iter().filter_map(|node| node.process.as_ref());
             stores.map(|process| process.writer.store().stats()).all(|stats| stats.expires == 0)

@@ -7,6 +7,7 @@ mod eviction;
 mod fairness;
 mod following;
 mod fresh;
+mod full_disks;
 mod invariants;
 pub mod search;
 mod tombstones;

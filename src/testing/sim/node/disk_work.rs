@@ -20,6 +20,9 @@ const FULL_RETRY: Duration = Duration::from_millis(200);
 /// The interval at which a spare segment tries a full disk again.
 const SPARE_RETRY: Duration = Duration::from_secs(1);
 
+/// The interval between two measurements of the disk.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The length of a chunk. It is short, so that a snapshot takes several.
 const CHUNK_BYTES: u64 = 700;
 
@@ -96,6 +99,7 @@ impl World {
             inputs.push(Input::DiskFull(false));
         }
         if std::mem::take(&mut storage.new_snapshots) > 0 {
+            storage.measure_at = None;
             self.nodes[node].disk.remove_older_snapshots();
         }
         self.want_spare(node);
@@ -111,6 +115,22 @@ impl World {
         if !std::mem::replace(&mut storage.log_full, true) {
             self.step(node, vec![Input::DiskFull(true)]);
         }
+    }
+
+    /// At a heartbeat: measures the store, and the disk if that is due.
+    pub fn measure_space(&mut self, node: usize) {
+        let machine = &mut self.nodes[node];
+        let Some(process) = &mut machine.process else { return };
+        let mut inputs = vec![process.measure_store()];
+        if process.storage.measure_at.is_none_or(|at| self.now >= at) {
+            process.storage.measure_at = Some(self.now + MEASURE_INTERVAL);
+            match machine.disk.trim_and_measure() {
+                Ok(_) if self.mutant == Some(Mutant::NoDiskReserve) => {}
+                Ok(space) => inputs.push(Input::DiskMeasured(space)),
+                Err(error) => return self.exit(node, &error.to_string()),
+            }
+        }
+        self.step(node, inputs);
     }
 
     /// Orders a spare segment, if the log wants one.

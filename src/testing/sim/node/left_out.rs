@@ -14,7 +14,7 @@ use crate::service::{
     Administration, AwaitedEntry, ChangeSource, KeyTracking, Kind, Monitoring, Prefetching, Signal,
     Throttling, WakeUps, WorkPermit,
 };
-use crate::types::{Key, MemberChange};
+use crate::types::{Key, MemberChange, Rejected};
 
 /// Only the node's progress wakes a client. Readers of CHANGES look again at random times
 /// (`clients/changes.rs`), no client calls WAIT or CLIENT UNBLOCK, and a permit is always free.
@@ -41,8 +41,8 @@ impl Throttling for RecordingView<'_> {
         Some(Arc::new(()))
     }
 
-    fn memory_is_full(&self) -> bool {
-        false
+    fn growth_refusal(&self) -> Option<Rejected> {
+        None
     }
 }
 

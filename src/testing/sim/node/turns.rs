@@ -255,6 +255,9 @@ impl World {
         if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && self.plan.settings.memory_max > 0 {
             self.press_memory(node);
         }
+        if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && self.plan.has(Feature::FullDisks) {
+            self.measure_space(node);
+        }
     }
 
     /// Schedules an event for each deadline of a node that has none yet, or none so early. Threads

@@ -13,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::log_model::LogModel;
-use crate::replica::{Greeting, HardState, Recovered, WalRecord};
+use crate::replica::{DiskSpace, Greeting, HardState, Recovered, WalRecord};
 use crate::rng::Rng;
 use crate::store::{Snapshot, SnapshotError};
 use crate::testing::{LogJob, MemoryDisk};
@@ -215,6 +215,13 @@ impl SimDisk {
     /// A job for a spare segment, if the log wants one.
     pub fn spare_wanted(&self) -> Option<SpareJob<MemoryDisk>> {
         self.log.as_ref().and_then(Wal::spare_wanted)
+    }
+
+    /// Drops the segments that a snapshot has released, and measures the disk.
+    pub fn trim_and_measure(&mut self) -> io::Result<Option<DiskSpace>> {
+        let Some(log) = &mut self.log else { return Ok(None) };
+        while log.drop_oldest()? {}
+        log.space()
     }
 
     /// True if the log has a spare segment.

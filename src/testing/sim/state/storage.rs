@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::disk::{IncomingSnapshot, Unfinished};
+use crate::clock::Now;
 use crate::store::Snapshot;
 use crate::testing::MemoryDisk;
 use crate::types::SnapshotMeta;
@@ -27,6 +28,8 @@ pub struct Storage {
     pub log_full: bool,
     /// The snapshots since the latest sync. Older ones may go once the log relies on them.
     pub new_snapshots: u64,
+    /// The time of the next measurement of the disk; `None` for the next heartbeat.
+    pub measure_at: Option<Now>,
 }
 
 impl Storage {
