@@ -102,6 +102,28 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has a full disk"
+      - alert: NodeSyncNoDiskSpace
+        expr: max by (cluster) (nodesync_condition{kind="no_disk_space"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes that add data are refused: delete keys, or add disk space"
+      - alert: NodeSyncDiskNearlyFull
+        expr: max without (kind, severity) (nodesync_condition{kind=~"disk_low|disk_reserve_reached|snapshot_failed"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is low on disk space: see nodesync_disk_headroom_bytes"
+      # The severity is that of the condition: a warning before the expiry, critical after it.
+      - alert: NodeSyncCertificate
+        expr: nodesync_condition{kind=~"certificate_expiring|certificate_expired"} == 1
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 14 days, or has expired"
+      - alert: NodeSyncIndexesTooLarge
+        expr: nodesync_condition{kind="indexes_too_large"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Queries fail at {{ $labels.instance }}: its indexes do not fit into maxmemory"
       - alert: NodeSyncMemoryFull
         expr: nodesync_memory_full == 1
         labels: {severity: critical}

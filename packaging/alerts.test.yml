@@ -42,6 +42,25 @@ tests:
             exp_annotations:
               summary: "no majority of the members is alive, strong commands are refused"
 
+  # A disk fills up. Its warning goes on when one condition replaces the other.
+  - interval: 30s
+    input_series:
+      - {series: 'nodesync_condition{instance="a1", kind="disk_low", severity="warning"}', values: "1x7 0x13"}
+      - {series: 'nodesync_condition{instance="a1", kind="disk_reserve_reached", severity="degraded"}', values: "0x7 1x13"}
+      - {series: 'nodesync_condition{instance="a1", kind="no_disk_space", severity="critical"}', values: "0x7 1x13"}
+    alert_rule_test:
+      - {alertname: NodeSyncNoDiskSpace, eval_time: 3m}
+      - alertname: NodeSyncNoDiskSpace
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "Writes that add data are refused: delete keys, or add disk space"}
+      - alertname: NodeSyncDiskNearlyFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a1}
+            exp_annotations: {summary: "a1 is low on disk space: see nodesync_disk_headroom_bytes"}
+
   # Nothing is watched any more.
   - interval: 30s
     input_series: []

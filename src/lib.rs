@@ -39,6 +39,7 @@
 //! | `psync` | a replica's side of Redis's replication; the commands in an AOF file |
 //! | `protocol` | client bytes to commands and replies to bytes; the commands without data |
 //! | `service` | pure: which client waits for which answer; calls to other groups, moves of slots |
+//! | `health` | the conditions that `status`, `doctor`, the page, `/readyz` and metrics show |
 //! | `node` | threads, channels, sockets: the only room that waits |
 //! | `testing` | the simulator, the linearizability checker, a disk in memory |
 //! | `admin` | `nodesync backup`, `restore`, `check`, `recover`, `export`, `import`, `compare` |
@@ -57,6 +58,7 @@
 //! types codec clock rng  ←  replica  ←  store  wal  wire
 //! script psync           ←  protocol  service
 //! platform               ←  wal  node  tools
+//! types                  ←  health   ←  node  tools
 //! tls                    ←  client
 //! types tls client       ←  config
 //! replica protocol store ←  service
@@ -127,6 +129,9 @@ pub mod codec;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod commands;
+#[cfg(feature = "server")]
+#[cfg_attr(not(house), doc(hidden))]
+pub mod health;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod platform;

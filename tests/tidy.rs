@@ -38,6 +38,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("values", "codec rng"),
     ("types", "codec clock rng values"),
     ("config", "types client tls"),
+    ("health", "types"),
     ("rdb", "types values"),
     ("search", "types codec rng values"),
     ("commands", "types codec rng values rdb search"),
@@ -53,7 +54,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "node",
         "types codec clock rng replica store wal wire protocol service script config client tls \
-         commands platform psync rdb search",
+         commands platform psync rdb search health",
     ),
     (
         "testing",
@@ -63,7 +64,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "tools",
         "types codec clock rng replica store wal wire protocol service config testing client \
-         tls commands platform",
+         tls commands platform health",
     ),
     (
         "admin",

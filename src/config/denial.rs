@@ -63,7 +63,8 @@ impl Denial {
         (cause.downcast_ref() == Some(&alert)).then_some(Denial::CertificateRequired)
     }
 
-    fn remedy(self) -> &'static str {
+    /// What to do about it, as a sentence.
+    pub fn remedy(self) -> &'static str {
         match self {
             Denial::PasswordRequired => "The node needs a password: pass --requirepass-file FILE.",
             Denial::WrongPassword => {

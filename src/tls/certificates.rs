@@ -21,7 +21,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
-use super::chain::{self, Fields};
+use super::chain::{self, Fields, NotAfter};
 use super::pem::{self, Content, Damage, Section};
 use super::text::as_utf8;
 
@@ -130,6 +130,7 @@ struct Loaded {
     server: Option<Arc<ServerConfig>>,
     /// For making connections. `None` without authorities.
     client: Option<Arc<ClientConfig>>,
+    expiry: Option<NotAfter>,
 }
 
 /// The time and the length of a file. A changed file has another one.
@@ -184,6 +185,11 @@ impl Certificates {
         self.state.lock().loaded.server.clone()
     }
 
+    /// The earliest expiry of the certificate and its authorities. `None` without a certificate.
+    pub fn expiry(&self) -> Option<NotAfter> {
+        self.state.lock().loaded.expiry
+    }
+
     /// The settings for making connections. `None` without authorities.
     pub fn client(&self) -> Option<Arc<ClientConfig>> {
         self.state.lock().loaded.client.clone()
@@ -200,19 +206,18 @@ impl Files {
 
     fn load(&self, asks: Demand) -> Result<Loaded, Unfit> {
         let roots = self.authorities.as_deref().map(Authorities::read).transpose()?;
+        let trusted = roots.as_ref().map_or(&[][..], |roots| &roots.certificates);
         let own = match (&self.certificate, &self.key) {
-            (Some(certificate), Some(key)) => {
-                let trusted = roots.as_ref().map_or(&[][..], |roots| &roots.certificates);
-                Some(Own::read(certificate, key, trusted)?)
-            }
+            (Some(certificate), Some(key)) => Some(Own::read(certificate, key, trusted)?),
             _ => None,
         };
+        let expiry = own.as_ref().and_then(|own| chain::expiry(&own.chain, trusted));
         let server = own.as_ref().map(|own| own.server(roots.as_ref(), asks)).transpose()?;
         if let (Some(own), Some(roots)) = (&own, &roots) {
             own.check(roots, self.is_for_peers)?;
         }
         let client = roots.map(|roots| roots.client(own)).transpose()?;
-        Ok(Loaded { server: server.map(Arc::new), client: client.map(Arc::new) })
+        Ok(Loaded { server: server.map(Arc::new), client: client.map(Arc::new), expiry })
     }
 }
 

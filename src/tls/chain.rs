@@ -6,11 +6,25 @@ use rustls::pki_types::CertificateDer;
 /// The tag of the version field. Certificates of version 1 do not have it.
 const VERSION: u8 = 0xA0;
 
+/// The end of a certificate's validity, in UTC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NotAfter {
+    /// The year.
+    pub year: i64,
+    /// From 1 to 12.
+    pub month: i64,
+    /// From 1.
+    pub day: i64,
+    /// The seconds since midnight.
+    pub second: i64,
+}
+
 /// The fields that put a chain in order (RFC 5280 §4.1), as their bytes.
 pub struct Fields<'a> {
     /// True for X.509 version 1, which has no host names.
     pub is_v1: bool,
     issuer: &'a [u8],
+    validity: &'a [u8],
     subject: &'a [u8],
     public_key: &'a [u8],
 }
@@ -26,16 +40,49 @@ impl<'a> Fields<'a> {
         }
         let (_serial, _algorithm) = (element(&mut fields)?, element(&mut fields)?);
         let (_, issuer) = element(&mut fields)?;
-        let _validity = element(&mut fields)?;
+        let (validity, _) = element(&mut fields)?;
         let (_, subject) = element(&mut fields)?;
         let (_, public_key) = element(&mut fields)?;
-        Some(Fields { is_v1, issuer, subject, public_key })
+        Some(Fields { is_v1, issuer, validity, subject, public_key })
+    }
+
+    /// RFC 5280 §4.1.2.5: `YYMMDDHHMMSSZ` for the years 1950 to 2049, else `YYYYMMDDHHMMSSZ`.
+    fn not_after(&self) -> Option<NotAfter> {
+        let mut validity = self.validity;
+        let (_not_before, (text, _)) = (element(&mut validity)?, element(&mut validity)?);
+        let digits = str::from_utf8(text).ok()?.strip_suffix('Z')?;
+        let number: i64 = digits.parse().ok()?;
+        let pair = |from_end| number / 100_i64.pow(from_end) % 100;
+        let century = match digits.len() {
+            12 if pair(5) < 50 => 20,
+            12 => 19,
+            14 => pair(6),
+            _ => return None,
+        };
+        let second = 3600 * pair(2) + 60 * pair(1) + pair(0);
+        Some(NotAfter { year: 100 * century + pair(5), month: pair(4), day: pair(3), second })
     }
 
     /// True for a root: it is its own issuer.
     fn is_top(&self) -> bool {
         self.subject == self.issuer
     }
+}
+
+/// The earliest expiry on the way from the first certificate of `chain` to its root. Of two issuers
+/// with one name the later expiry counts: an authority is being replaced.
+pub fn expiry(
+    chain: &[CertificateDer<'static>],
+    trusted: &[CertificateDer<'static>],
+) -> Option<NotAfter> {
+    let all: Vec<Fields<'_>> =
+        chain.iter().chain(trusted).filter_map(|it| Fields::read(it)).collect();
+    let path = std::iter::successors(all.first(), |child| {
+        let issuers = all.iter().filter(|it| it.subject == child.issuer && !child.is_top());
+        issuers.max_by_key(|issuer| issuer.not_after())
+    });
+    // Authorities that have signed each other form a circle.
+    path.take(all.len()).filter_map(Fields::not_after).min()
 }
 
 /// Takes the next element in DER (X.690 §8.1). Returns its content, and the whole element.

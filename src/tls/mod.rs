@@ -20,6 +20,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 pub use certificates::{Certificates, Demand, Files, Unfit};
+pub use chain::NotAfter;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 pub use text::as_utf8;

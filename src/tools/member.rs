@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 
 use super::exit::{IO, ToolError, USAGE, VIOLATION};
-use super::status::{ClusterView, Report, ask_all_groups};
+use super::status::{ClusterView, ask_all_groups};
 use crate::client::{Connection, Options, Reply};
 use crate::config::{CallError, ConnectionArgs};
+use crate::health::Report;
 
 /// The time in which a newcomer that is being started becomes a member.
 const NEWCOMER_MAX: Duration = Duration::from_secs(10);
@@ -177,7 +178,7 @@ fn table(rows: &[Reply]) -> String {
 fn table_of_groups(address: &str, options: &Options) -> Result<String, ToolError> {
     let view = ClusterView::of_all_groups(&ask_all_groups(&[address.into()], options, &[]));
     if view.groups.is_empty() {
-        return Err((IO, view.concerns.join("\n")));
+        return Err((IO, view.concerns().join("\n")));
     }
     let width = view.members.iter().map(|it| it.address.len()).fold("ADDRESS".len(), usize::max);
     let mut text = format!("{:<7} {:<9}{:<width$}  GROUP\n", "ID", "ROLE", "ADDRESS");

@@ -85,18 +85,10 @@ pub fn span(ms: u64) -> String {
     }
 }
 
-/// A number of bytes with its unit (powers of 1024, as in all flags).
-pub fn size(bytes: u64) -> String {
-    let units = [(30, "gb"), (20, "mb"), (10, "kb")];
-    let unit = units.into_iter().find(|(shift, _)| bytes >> shift > 0);
-    unit.map_or(format!("{bytes}b"), |(shift, unit)| {
-        format!("{:.1}{unit}", bytes as f64 / (1u64 << shift) as f64)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::size;
 
     #[test]
     fn times_and_sizes_have_fitting_units() {

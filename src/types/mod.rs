@@ -64,7 +64,7 @@ pub use users::{
 };
 pub use value::{KeyType, VALUE_LEN_MAX};
 pub use version::{Consistency, Stamp, UnixTime, Version};
-pub use wording::{counted, counted_keys, join_host_port};
+pub use wording::{counted, counted_keys, join_host_port, size};
 
 use std::fmt;
 

@@ -17,3 +17,12 @@ pub fn counted(count: impl Display, singular: &str, plural: &str) -> String {
 pub fn counted_keys(count: impl Display) -> String {
     counted(count, "key", "keys")
 }
+
+/// A number of bytes with its unit (powers of 1024, as in all flags).
+pub fn size(bytes: u64) -> String {
+    let units = [(30, "gb"), (20, "mb"), (10, "kb")];
+    let unit = units.into_iter().find(|(shift, _)| bytes >> shift > 0);
+    unit.map_or(format!("{bytes}b"), |(shift, unit)| {
+        format!("{:.1}{unit}", bytes as f64 / (1u64 << shift) as f64)
+    })
+}

@@ -27,6 +27,7 @@ mod figures;
 mod functions;
 mod groups;
 mod groups_tools;
+mod health;
 mod json;
 mod lab;
 mod last_words;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use nodesync::client::{Client, ClientError, Connection, Options, Reply};
 use nodesync::tls::{Certificates, Demand, Files, Tls, Wire};
+use nodesync::types::Date;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 use crate::common::cluster::{Cluster, run_to_end};
@@ -39,14 +40,14 @@ impl Authority {
     /// Signs a certificate for this machine, and writes it and its key to `name.crt` and
     /// `name.key`.
     pub fn issue(&self, dir: &Path, name: &str) -> Files {
-        self.issue_until(dir, name, 4000)
+        self.issue_until(dir, name, Date { year: 4000, month: 1, day: 1 })
     }
 
-    /// The same, valid until the beginning of this year.
-    fn issue_until(&self, dir: &Path, name: &str, year: i32) -> Files {
+    /// The same, valid until the beginning of this day.
+    pub fn issue_until(&self, dir: &Path, name: &str, end: Date) -> Files {
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let mut params = CertificateParams::new(names).unwrap();
-        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        params.not_after = rcgen::date_time_ymd(end.year as i32, end.month as u8, end.day as u8);
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         let [crt, pem] = ["crt", "key"].map(|kind| dir.join(format!("{name}.{kind}")));
@@ -377,7 +378,8 @@ fn files_that_are_no_good_are_named_at_the_start() {
         Files { certificate, key, authorities: ca.clone(), is_for_peers: false }
     };
     let Files { certificate, key, authorities, .. } = &node;
-    let expired = authority.issue_until(scratch.path(), "expired", 2020);
+    let expired =
+        authority.issue_until(scratch.path(), "expired", Date { year: 2020, month: 1, day: 1 });
     let foreign = Authority::new(scratch.path(), "foreign").issue(scratch.path(), "foreign");
     for (files, more, words) in [
         (files(certificate, &None, authorities), "", "--tls-cert-file needs --tls-key-file"),

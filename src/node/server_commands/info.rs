@@ -192,7 +192,11 @@ fn line(out: &mut String, name: &str, value: impl std::fmt::Display) {
     write!(out, "{name}:{value}\r\n").expect("writing to a string cannot fail");
 }
 
-fn server(shared: &Shared, _: &Status, out: &mut String) {
+fn yes_or_no(is: bool) -> &'static str {
+    if is { "yes" } else { "no" }
+}
+
+fn server(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "redis_version", REDIS_VERSION);
     line(out, "redis_git_sha1", "00000000");
     line(out, "redis_git_dirty", 0);
@@ -213,6 +217,9 @@ fn server(shared: &Shared, _: &Status, out: &mut String) {
     line(out, "cluster_id", id);
     line(out, "feature_level", shared.core.level());
     line(out, "feature_level_known", Level::NEWEST);
+    line(out, "feature_level_pending", yes_or_no(status.awaits_level));
+    line(out, "users_known", yes_or_no(shared.store.users().are_known()));
+    line(out, "tls_certificate_expiry_time", shared.certificate_expiry().unwrap_or(-1));
     line(out, "tcp_port", shared.port);
     line(out, "uptime_in_seconds", shared.started.elapsed().as_secs());
     line(out, "uptime_in_days", shared.started.elapsed().as_secs() / 86_400);
@@ -270,6 +277,9 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "number_of_libraries", libraries.iter().len());
     line(out, "search_number_of_indexes", shared.store.catalog().definitions().len());
     line(out, "search_used_memory_indexes", shared.store.indexes().memory());
+    line(out, "search_indexes_loading", shared.loading_indexes(status));
+    line(out, "search_indexes_building", shared.store.indexes().building());
+    line(out, "search_indexes_fit", yes_or_no(shared.store.indexes_may_grow()));
     line(out, "mem_clients_normal", parts.clients);
     line(out, "mem_clients_peak", clients.peak());
     line(out, "pending_bytes", status.pending.1);
@@ -278,7 +288,8 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     let bound = shared.server_info.config.get("maxmemory").parse().unwrap_or(0);
     line(out, "maxmemory", bound);
     line(out, "maxmemory_human", human(bound));
-    line(out, "maxmemory_reached", if status.memory_full { "yes" } else { "no" });
+    line(out, "maxmemory_reached", yes_or_no(status.memory_full));
+    line(out, "maxmemory_reached_here", yes_or_no(status.own_memory_full));
     let bound = clients.max();
     line(out, "maxmemory_clients", if bound == usize::MAX { 0 } else { bound });
     let fragmentation = resident as f64 / used.max(1) as f64;
@@ -294,7 +305,7 @@ fn eviction(shared: &Shared, database: Database, out: &mut String) {
     line(out, "maxmemory_policy", policies.of(database).name());
     line(out, "maxmemory_policies", policies.get());
     let is_ignored = ignored_flag(shared).is_some();
-    line(out, "maxmemory_policy_flag_ignored", if is_ignored { "yes" } else { "no" });
+    line(out, "maxmemory_policy_flag_ignored", yes_or_no(is_ignored));
     line(out, "evictable_keys", shared.store.evicting_databases().map(|it| it.keys).sum::<u64>());
 }
 
@@ -320,7 +331,7 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "rdb_changes_since_last_save", shared.store.changes());
     line(out, "rdb_bgsave_in_progress", 0);
     line(out, "rdb_last_save_time", shared.samples.saved_at.load(Ordering::Relaxed));
-    line(out, "rdb_last_bgsave_status", "ok");
+    line(out, "rdb_last_bgsave_status", if status.snapshot_failed { "err" } else { "ok" });
     line(out, "aof_enabled", 1);
     line(out, "aof_rewrite_in_progress", 0);
     line(out, "aof_rewrite_scheduled", 0);
@@ -336,6 +347,9 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "snapshot_index", status.snapshot);
     line(out, "durable_index", status.durable);
     line(out, "dir_bytes", shared.samples.dir_bytes.load(Ordering::Relaxed));
+    line(out, "disk_free_bytes", status.disk_free.map_or(-1, i128::from));
+    line(out, "disk_headroom_bytes", status.disk_headroom.map_or(-1, i128::from));
+    line(out, "disks_refuse_data", yes_or_no(status.disks_refuse_data));
     line(out, "recovery_ms", shared.recovery.as_millis());
 }
 
@@ -473,9 +487,9 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "raft_voter", if status.role == RoleName::Joining { "no" } else { "yes" });
     let awaited = shared.server_info.awaited.ids();
     line(out, "raft_waits_for", awaited.as_deref().unwrap_or("none"));
-    let has_caught_up = if shared.has_caught_up(status) { "yes" } else { "no" };
+    let has_caught_up = yes_or_no(shared.has_caught_up(status));
     line(out, "raft_caught_up", has_caught_up);
-    let quorum = if status.quorum { "yes" } else { "no" };
+    let quorum = yes_or_no(status.quorum);
     line(out, "raft_quorum_alive", quorum);
     line(out, "raft_heartbeat_interval_ms", shared.config.heartbeat_interval.as_millis());
     line(out, "raft_election_timeout_ms", shared.config.election_timeout.as_millis());
@@ -486,11 +500,12 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
         let heard_ms = shared.silence(peer.id).as_millis();
         let state = peer.progress.map_or("unknown", |(_, state)| state);
         let matched = peer.matched.unwrap_or(0);
-        let yes_or_no = |is: bool| if is { "yes" } else { "no" };
+        let [disk, memory, queries] =
+            [peer.disk_full, peer.memory_full, peer.serves_queries].map(yes_or_no);
         let (alive, voter) = (yes_or_no(peer.alive), yes_or_no(peer.voter));
         let value = format!(
             "addr={address},alive={alive},voter={voter},state={state},match={matched},\
-             heard_ms={heard_ms}"
+             heard_ms={heard_ms},disk_full={disk},memory_full={memory},serves_queries={queries}"
         );
         line(out, &format!("raft_node{}", peer.id), value);
     }
@@ -505,7 +520,7 @@ fn eventual(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "eventual_overlaid_keys", shared.store.overlaid());
     line(out, "eventual_late_writes", shared.store.late());
     line(out, "tombstones", shared.store.stats().tombstones);
-    line(out, "clock_trusted", if status.clock_trusted { "yes" } else { "no" });
+    line(out, "clock_trusted", yes_or_no(status.clock_trusted));
     line(out, "eventual_version_lead_ms", status.version_lead.as_millis());
     let (index, digest) = status.checkpoint.unwrap_or_default();
     line(out, "mark_index", index);

@@ -2,6 +2,7 @@
 //! exists before the first index or query.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 
 use parking_lot::{Condvar, Mutex};
@@ -20,6 +21,8 @@ pub struct SearchThreads {
     /// Wakes the thread `index`.
     pub has_backlog: Condvar,
     pub cursors: Mutex<Cursors>,
+    /// True once the indexes have caught up after the start.
+    pub has_loaded: AtomicBool,
 }
 
 /// The jobs that no thread runs, and the threads.
@@ -45,9 +48,9 @@ pub struct SearchQueue {
 impl SearchThreads {
     /// `seed` makes the ids of this node's cursors differ from those of other nodes.
     pub fn new(seed: u64, cursor_bytes_max: usize) -> SearchThreads {
-        let (queue, has_job, has_backlog) = Default::default();
+        let (queue, has_job, has_backlog, has_loaded) = Default::default();
         let cursors = Mutex::new(Cursors::new(seed, cursor_bytes_max));
-        SearchThreads { queue, has_job, has_backlog, cursors }
+        SearchThreads { queue, has_job, has_backlog, cursors, has_loaded }
     }
 
     /// Hands the end of a job to its owner.

@@ -41,8 +41,8 @@ use crate::replica::{Input, Status};
 use crate::script::STACK_BYTES_MIN;
 use crate::service::Feed;
 use crate::store::{Store, StoreMemory};
-use crate::tls::{Certificates, Demand, Tls};
-use crate::types::{MemberChange, NodeId, Unchangeable, join_host_port};
+use crate::tls::{Certificates, Demand, NotAfter, Tls};
+use crate::types::{Date, MemberChange, NodeId, Unchangeable, join_host_port};
 use crate::wal::DataDir;
 use crate::wire::handshake;
 
@@ -157,6 +157,12 @@ impl Shared {
             }
         }
         &self.certificates
+    }
+
+    /// The time at which this node's certificate chain expires, in seconds since 1970.
+    pub fn certificate_expiry(&self) -> Option<i64> {
+        let NotAfter { year, month, day, second } = self.fresh_certificates().expiry()?;
+        Some(Date { year, month, day }.day_number() * 86_400 + second)
     }
 
     /// Begins TLS on an accepted connection.
@@ -300,10 +306,10 @@ impl Shared {
 
     /// Takes samples for INFO and the live page: the use of memory, the lag, the rate of commands,
     /// and once a second the figures of the charts.
-    pub fn take_samples(&self) {
-        let (status, now) = (self.core.status(), Instant::now());
-        self.samples.memory_peak.note(self.memory_parts(&status).total());
-        self.lag(&status);
+    pub fn take_samples(&self, status: &Status) {
+        let now = Instant::now();
+        self.samples.memory_peak.note(self.memory_parts(status).total());
+        self.lag(status);
         self.statistics.sample();
         self.samples.history.note(now, || {
             let (usage, stages) = (self.statistics.total(), &self.core.stages);
@@ -328,6 +334,27 @@ impl Shared {
     /// lag since.
     pub fn has_caught_up(&self, status: &Status) -> bool {
         self.store.applied() >= status.awaited && self.lag(status) <= LAG_MAX && !self.is_outside()
+    }
+
+    /// The number of indexes that have not caught up since the start. Later builds do not count.
+    pub fn loading_indexes(&self, status: &Status) -> usize {
+        if self.search.has_loaded.load(Ordering::Relaxed) {
+            return 0;
+        }
+        // Read this first: an entry that is still to be applied may create an index.
+        let has_applied = self.store.applied() >= status.awaited;
+        let count = self.store.indexes_behind(status.awaited);
+        self.search.has_loaded.fetch_or(has_applied && count == 0, Ordering::Relaxed);
+        count
+    }
+
+    /// True if this node has indexes, and all of them answer queries.
+    pub fn serves_queries(&self, status: &Status) -> bool {
+        self.loading_indexes(status) == 0
+            && !self.store.catalog().is_empty()
+            && self.has_caught_up(status)
+            && self.store.indexes().building() == 0
+            && self.store.indexes_may_grow()
     }
 
     /// The time since a peer was last heard.

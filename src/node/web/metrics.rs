@@ -4,10 +4,10 @@
 //! Most figures are lines of INFO under the names that Prometheus expects. So there is one place
 //! that computes them, and both always agree.
 
-use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use super::Response;
+use crate::health::{self, Condition, ConditionKind, Report};
 use crate::node::monitoring::stages::Times;
 use crate::node::server_commands::info;
 use crate::node::server_commands::info::groups::groups;
@@ -28,23 +28,23 @@ const POWERS: [u32; 11] = [4, 6, 8, 10, 12, 14, 16, 18, 20, 22, 24];
 /// The response to `/metrics`.
 pub fn metrics(shared: &Shared) -> Response {
     let info = info::info(shared, &["default".into()], crate::types::Database::ZERO);
-    let lines: BTreeMap<&str, &str> =
-        info.lines().filter_map(|line| line.split_once(':')).collect();
+    let report = Report::parse(&info);
+    let value = |field| number(report.text(field));
     let mut page = Page(String::with_capacity(32 << 10));
     for figure in FIGURES.lines() {
         let mut cells = figure.split('|').map(str::trim);
         let mut cell = || cells.next().unwrap_or_default();
         let (name, kind, field, factor, help) = (cell(), cell(), cell(), cell(), cell());
-        if let Some(value) = lines.get(field).and_then(|value| number(value)) {
+        if let Some(value) = value(field) {
             page.head(name, kind, help);
             page.sample(name, "", value * number(factor).unwrap_or(1.0));
         }
     }
-    if let (Some(user), Some(system)) = (lines.get("used_cpu_user"), lines.get("used_cpu_sys")) {
-        let seconds = number(user).unwrap_or(0.0) + number(system).unwrap_or(0.0);
+    if let (Some(user), Some(system)) = (value("used_cpu_user"), value("used_cpu_sys")) {
         page.head("cpu_seconds_total", COUNTER, "CPU time of the process.");
-        page.sample("cpu_seconds_total", "", seconds);
+        page.sample("cpu_seconds_total", "", user + system);
     }
+    page.of_health(&report);
     page.of_the_cluster(shared);
     page.of_groups(shared);
     page.of_commands(shared);
@@ -86,6 +86,26 @@ impl Page {
         self.sample(&bucket, &format!("{labels},le=\"+Inf\""), count);
         self.sample(&format!("{name}_sum"), labels, micros as f64 / 1e6);
         self.sample(&format!("{name}_count"), labels, count);
+    }
+
+    fn of_health(&mut self, report: &Report) {
+        let mut conditions = health::conditions(report);
+        self.head("ready", GAUGE, "1 if /readyz answers 200.");
+        self.sample("ready", "", u8::from(!conditions.iter().any(Condition::blocks_readiness)));
+        // A live peer exports its own conditions, so that an alert names the right instance.
+        conditions.retain(|it| {
+            it.node.is_none() || it.node == report.id() || it.kind == ConditionKind::MemberDown
+        });
+        self.head("condition", GAUGE, "1 if the node or its cluster has a condition of this kind.");
+        for kind in ConditionKind::ALL {
+            let (name, severity) = (kind.as_str(), kind.severity().as_str());
+            let labels = format!("kind=\"{name}\",severity=\"{severity}\"");
+            self.sample(
+                "condition",
+                &labels,
+                u8::from(conditions.iter().any(|it| it.kind == *kind)),
+            );
+        }
     }
 
     fn of_the_cluster(&mut self, shared: &Shared) {

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::request::Request;
-use super::{Response, lab};
+use super::{Response, health, lab};
 use crate::clock::wall_micros;
+use crate::health::Condition;
 use crate::node::server_commands::info::groups::{GroupView, doubts, groups};
 use crate::node::server_commands::info::host_and_port;
 use crate::node::state::shared::Shared;
@@ -127,6 +128,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "stages": serde_json::Map::from_iter(stages),
         "lab": lab::token(shared, request),
         "peers": peers,
+        "conditions": health::conditions(shared).iter().map(Condition::json).collect::<Value>(),
         "transactions": shared.statistics.transactions.sums().across_groups,
         "locked_keys": shared.store.locked_keys(),
         "transactions_in_doubt": doubts(shared).len(),

@@ -32,6 +32,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
     let (mut is_founding, mut told, mut looked_at) = (true, None, started);
     let (mut users, mut status_line) = (UserWatch::default(), StatusLine::default());
     let mut policies = PolicyWatch::default();
+    let mut serves_queries = false;
     while !shared.stop.is_set() {
         // A note ends the node; otherwise the deadline has passed. Both need no check here, because
         // an early heartbeat does no harm.
@@ -45,7 +46,12 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         if let Err(fatal) = roster::follow(shared, &mut roster) {
             shared.stop.fail(fatal);
         }
-        shared.take_samples();
+        let status = shared.core.status();
+        shared.take_samples(&status);
+        if serves_queries != shared.serves_queries(&status) {
+            serves_queries = !serves_queries;
+            shared.core.step([Input::ServesQueries(serves_queries)]);
+        }
         for address in shared.strangers.close_overdue(Instant::now()) {
             let lacks = if shared.needs_login() { "AUTH" } else { "end of its handshake" };
             let patience = PATIENCE.as_secs();

@@ -78,6 +78,11 @@ impl Builder {
         self.position.data_bytes
     }
 
+    /// The last entry of its position.
+    pub fn applied(&self) -> u64 {
+        self.position.applied
+    }
+
     pub fn memory(&self) -> usize {
         self.index.memory()
     }

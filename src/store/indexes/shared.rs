@@ -49,14 +49,18 @@ pub struct DerivedIndex {
     data_bytes: AtomicU64,
     /// True if the builder has changes that are not in the index yet.
     is_behind: AtomicBool,
+    /// True from the moment at which the builder takes slots to read until it is complete.
+    is_building: AtomicBool,
+    /// The last entry of the latest complete version.
+    completed: AtomicU64,
 }
 
 impl DerivedIndex {
     pub(super) fn new(definition: Arc<Definition>, all: &Indexes) -> DerivedIndex {
         let builder = Mutex::new(Builder::new(Arc::clone(&definition)));
         let memory = (AtomicU64::new(0), Arc::clone(&all.memory));
-        let (data_bytes, is_behind) = Default::default();
-        DerivedIndex { definition, builder, memory, data_bytes, is_behind }
+        let (data_bytes, is_behind, is_building, completed) = Default::default();
+        DerivedIndex { definition, builder, memory, data_bytes, is_behind, is_building, completed }
     }
 
     /// Its definition.
@@ -127,6 +131,7 @@ impl DerivedIndex {
             (is_complete || is_wanted(backlog)).then(|| (mem::take(backlog), position.clone()));
         let has_reload = taken.as_ref().is_some_and(|(backlog, _)| !backlog.reloads.is_empty());
         self.is_behind.store(true, Ordering::Relaxed);
+        self.is_building.fetch_or(has_reload, Ordering::Relaxed);
         drop(backlogs);
         let has_news = taken.as_ref().is_some_and(|(backlog, _)| !backlog.is_empty());
         if let Some((backlog, position)) = taken {
@@ -143,6 +148,10 @@ impl DerivedIndex {
         let is_complete = builder.is_complete();
         if is_complete || has_reload || !may_grow {
             self.data_bytes.store(builder.data_bytes(), Ordering::Relaxed);
+        }
+        if is_complete {
+            self.is_building.store(false, Ordering::Relaxed);
+            self.completed.store(builder.applied(), Ordering::Relaxed);
         }
         self.is_behind.store(!is_complete, Ordering::Relaxed);
         has_news || has_work && may_grow
@@ -176,6 +185,14 @@ impl Indexes {
     /// All indexes.
     pub fn all(&self) -> Vec<Arc<DerivedIndex>> {
         self.backlogs.lock().indexes.values().map(|(index, _)| Arc::clone(index)).collect()
+    }
+
+    /// The number of indexes that read existing keys.
+    pub fn building(&self) -> usize {
+        let is_building = |(index, backlog): &&(Arc<DerivedIndex>, Backlog)| {
+            !backlog.reloads.is_empty() || index.is_building.load(Ordering::Relaxed)
+        };
+        self.backlogs.lock().indexes.values().filter(is_building).count()
     }
 
     /// About the memory of all indexes, without the records that they share with the store.
@@ -216,6 +233,20 @@ impl Store {
     /// The indexes of search.
     pub fn indexes(&self) -> &Indexes {
         &self.indexes
+    }
+
+    /// The number of indexes that lack writes up to this entry. It waits for no builder.
+    pub fn indexes_behind(&self, applied: u64) -> usize {
+        let catalog = self.catalog();
+        let backlogs = self.indexes.backlogs.lock();
+        let has_reached = |(index, backlog): &(Arc<DerivedIndex>, Backlog)| {
+            // A builder gets no turn for entries that do not concern it.
+            let is_idle = backlog.is_empty() && !index.is_behind.load(Ordering::Relaxed);
+            is_idle && backlogs.position.applied >= applied
+                || index.completed.load(Ordering::Relaxed) >= applied
+        };
+        let indexes = catalog.definitions().map(|it| backlogs.indexes.get(&it.name));
+        indexes.filter(|index| !index.is_some_and(has_reached)).count()
     }
 
     /// Gives each index one turn, and frees dropped ones. Returns false if there was nothing to do.

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use crate::client::{Client, Connection, Error, Options, Reply, encode};
 use crate::config::ConnectionInfo;
 use crate::config::{CallError, Denial};
+use crate::health::Report;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
-use crate::tools::status::Report;
 
 /// How often a wait looks whether the user has interrupted it.
 const PAUSE: Duration = Duration::from_millis(100);

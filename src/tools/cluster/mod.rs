@@ -20,8 +20,9 @@ use rustix::process::Signal;
 
 use crate::client::{Connection, Options, Reply};
 use crate::config::{AccessArgs, CallError};
+use crate::health::GroupReport;
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
-use crate::tools::status::{ClusterView, GroupReport, ask};
+use crate::tools::status::{ClusterView, ask};
 use crate::tools::table::{Column, table};
 use crate::tools::up::DEFAULT_DIR;
 use local::{LocalNode, Process, clusters_to_try};
@@ -354,8 +355,8 @@ fn leader(parts: &[Part], group: u32) -> Result<u32, ToolError> {
         return Err((VIOLATION, text));
     };
     let is_silent = view.members.iter().all(|member| member.report.is_none());
-    let why = view.concerns.first().filter(|_| is_silent).map(String::as_str);
-    view.leader.ok_or_else(|| (VIOLATION, why.unwrap_or("there is no leader").into()))
+    let why = view.concerns().into_iter().next().filter(|_| is_silent);
+    view.leader.ok_or_else(|| (VIOLATION, why.unwrap_or("there is no leader".into())))
 }
 
 /// Says where no cluster was found, and how to name the right place.
@@ -445,7 +446,7 @@ fn rows(nodes: &[&LocalNode], view: &ClusterView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::status::Report;
+    use crate::health::Report;
 
     #[test]
     fn the_list_shows_processes_and_states() {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::machine::Space;
 use super::network::Visit;
-use crate::tools::table::size;
+use crate::health::{Condition, ConditionKind};
+use crate::types::size;
 
 /// A sync that takes longer in the median makes each strong write of one client slow.
 const SYNC_MAX: Duration = Duration::from_millis(10);
@@ -43,8 +44,22 @@ pub fn finding(is_well: bool, subject: impl Into<String>, text: String, remedy: 
     Finding { is_well, subject: subject.into(), text }
 }
 
-/// The syncs of the disk, sorted.
+/// A condition of the cluster, unless the finding of its address or its group shows it.
+pub fn condition(condition: &Condition) -> Option<Finding> {
+    let subject = match condition.kind {
+        ConditionKind::Unreachable => return None,
+        _ if condition.is_group_outage() => return None,
+        ConditionKind::TransactionsInDoubt => "transactions".into(),
+        kind => kind.as_str().replace('_', " "),
+    };
+    Some(finding(false, subject, condition.summary(), condition.remedy))
+}
+
+/// The syncs of the disk, sorted. There are none if the disk is too full to measure them.
 pub fn disk(syncs: &[Duration]) -> Finding {
+    if syncs.is_empty() {
+        return finding(false, "disk sync", "not measured".into(), "the disk is full");
+    }
     let text = format!("{} of {} syncs", spread(syncs), syncs.len());
     let remedy = "each strong write waits for a sync; a disk with a protected cache is faster";
     finding(at(syncs, 0.5) <= SYNC_MAX, "disk sync", text, remedy)
@@ -154,7 +169,7 @@ mod tests {
     use super::super::network::Network;
     use super::*;
     use crate::config::CallError;
-    use crate::tools::status::Report;
+    use crate::health::Report;
 
     fn ms(times: &[u64]) -> Vec<Duration> {
         times.iter().map(|time| Duration::from_millis(*time)).collect()

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::advice::{Finding, finding};
-use crate::tools::status::{ClusterView, GroupReport};
+use crate::health::GroupReport;
+use crate::health::group::outage_advice;
+use crate::tools::status::ClusterView;
 
 /// The findings; none for a single group.
 pub fn findings(view: &ClusterView) -> Vec<Finding> {
@@ -16,10 +18,9 @@ pub fn findings(view: &ClusterView) -> Vec<Finding> {
                   upgrade all nodes, and remove --feature-level";
     findings.push(agreement(view, "feature level", "feature_level", levels));
     findings.push(agreement(view, "version", "nodesync_version", "finish the upgrade"));
-    let doubts: Vec<String> = view.groups.iter().filter_map(GroupReport::doubt).collect();
-    let text = if doubts.is_empty() { "none in doubt".into() } else { doubts.join("; ") };
-    let remedy = "give the deciding group a majority, or restore it";
-    findings.push(finding(doubts.is_empty(), "transactions", text, remedy));
+    if view.groups.iter().all(|group| group.in_doubt == 0) {
+        findings.push(finding(true, "transactions", "none in doubt".into(), ""));
+    }
     findings
 }
 
@@ -29,15 +30,13 @@ fn group(view: &ClusterView, group: &GroupReport) -> Finding {
     let alive = members.filter(|member| member.report.is_some() || member.is_heard).count();
     let (state, slots) = (&group.state, group.slots.len());
     let text = format!("{state}, {slots} slots, {alive} of {all} members answer");
-    let remedy = match state.as_str() {
-        "serving" if alive == 0 => Some("the other groups reach it, but this machine does not"),
-        "serving" if alive < all => Some("it gives no slots away until all are back"),
-        "serving" => None,
-        _ if let Some(remedy) = group.remedy() => Some(remedy),
-        _ if slots == 0 => Some("backups of the cluster fail; start its nodes"),
-        _ => Some("commands for its slots and backups of the cluster fail; start its nodes"),
+    let remedy = match outage_advice(group) {
+        Some((effect, remedy)) => format!("{effect}; {remedy}"),
+        None if alive == 0 => "the other groups reach it, but this machine does not".into(),
+        None if alive < all => "it gives no slots away until all are back".into(),
+        None => String::new(),
     };
-    finding(remedy.is_none(), format!("group {}", group.number), text, remedy.unwrap_or_default())
+    finding(remedy.is_empty(), format!("group {}", group.number), text, &remedy)
 }
 
 /// Whether all members that answer have the same value in a field of INFO.

@@ -3,8 +3,7 @@
 //!
 //! `machine` looks at the disk, its space, and the limit on open files; `network` at the time to
 //! the other members and at their clocks; `advice` makes findings of the figures, and `groups`
-//! of the differences between groups. Left out: what single nodes say of themselves, which
-//! `nodesync status` shows.
+//! of the differences between groups. Each condition that `nodesync status` shows is a finding too.
 
 mod advice;
 mod groups;
@@ -20,6 +19,7 @@ use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE};
 use crate::tools::paint;
 use crate::tools::status::{ClusterView, ask_all_groups};
 use crate::tools::table::{Column, table};
+use crate::wal::is_full;
 use advice::Finding;
 use network::Visit;
 
@@ -57,7 +57,10 @@ fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, ToolError> {
     let clocks = || (Instant::now(), SystemTime::now());
     let begun = clocks();
     let failed = |error: std::io::Error| (IO, format!("{}: {error}", args.dir.display()));
-    let mut syncs = sync_times(&args.dir, SYNCS).map_err(failed)?;
+    let mut syncs = match sync_times(&args.dir, SYNCS) {
+        Err(error) if is_full(&error) => Vec::new(),
+        syncs => syncs.map_err(failed)?,
+    };
     syncs.sort();
     let space = machine::space(&args.dir).map_err(failed)?;
     let answers = ask_all_groups(&info.addresses, &info.options, &[]);
@@ -81,6 +84,7 @@ fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, ToolError> {
     members.retain(|visit| group_of(visit) == asked_group);
     findings.extend(advice::time_outs(&members, &syncs));
     findings.extend(groups::findings(&view));
+    findings.extend(view.conditions.iter().filter_map(advice::condition));
     Ok(findings)
 }
 

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::client::{Connection, Error, Options, Reply};
 use crate::config::CallError;
-use crate::tools::status::{Answer, Report};
+use crate::health::Report;
+use crate::tools::status::Answer;
 
 /// The questions to each member. The quickest answer tells most about its clock.
 const PINGS: usize = 100;

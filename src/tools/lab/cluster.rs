@@ -8,10 +8,10 @@ use rustix::process::Signal;
 
 use super::stage::Stage;
 use crate::client::{Connection, Options, Reply};
+use crate::health::Report;
 use crate::tools::Port;
 use crate::tools::exit::{IO, ToolError};
 use crate::tools::process::NodeProcess;
-use crate::tools::status::Report;
 use crate::tools::table::{Column, table};
 
 /// Longest wait for an answer. A node refuses what it cannot do long before.

@@ -9,10 +9,11 @@ use super::nodes::Nodes;
 use super::plan::{Distribution, PlannedMove};
 use crate::client::Reply;
 use crate::config::ByteSize;
+use crate::health::GroupReport;
 use crate::tools::exit::{INTERRUPTED, IO, ToolError, VIOLATION};
-use crate::tools::status::GroupReport;
-use crate::tools::table::{Column, size, table};
+use crate::tools::table::{Column, table};
 use crate::types::groups::{SLOTS, SlotRange};
+use crate::types::size;
 
 const MOVE_COLUMNS: [Column; 4] =
     [Column::Left("slots"), Column::Right("from"), Column::Right("to"), Column::Right("memory")];

@@ -16,9 +16,10 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 
 use super::exit::{INTERRUPTED, IO, ToolError, USAGE, VIOLATION};
-use super::status::{GroupReport, group_table, ranges};
+use super::status::{group_table, ranges};
 use super::table::terminal_width;
 use crate::config::{ByteSize, ConnectionArgs, NodeList};
+use crate::health::GroupReport;
 use crate::types::groups::{SlotRange, SlotSet};
 use balance::PlanArgs;
 use nodes::Nodes;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use super::PAUSE;
 use crate::client::{Connection, Error, Options, Reply};
 use crate::config::CallError;
+use crate::health::GroupReport;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
-use crate::tools::status::GroupReport;
 
 /// The time for which a request is repeated. An election or a restart takes less.
 const PATIENCE: Duration = Duration::from_secs(15);

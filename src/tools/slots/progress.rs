@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::tools::status::{GroupReport, speed};
+use crate::health::GroupReport;
+use crate::tools::status::speed;
 use crate::types::groups::{SlotRange, SlotSet};
 
 /// An order has ended once its serving source has lacked it for this long. A node lists a group as

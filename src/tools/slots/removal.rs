@@ -4,8 +4,8 @@ use std::thread;
 
 use super::PAUSE;
 use super::nodes::Nodes;
+use crate::health::GroupReport;
 use crate::tools::exit::ToolError;
-use crate::tools::status::GroupReport;
 
 /// Removes a group. `show` takes the lines that say what the tool waits for.
 pub fn run(

@@ -1,8 +1,8 @@
 //! The joint state of all groups of a cluster.
 
-use super::ask::{Answer, Report};
-use super::groups::{GroupReport, slots};
-use super::view::{ClusterView, Health, Member};
+use super::ask::Answer;
+use super::view::{ClusterView, Health, Member, latest_report};
+use crate::health::{self, Condition, GroupReport, Report, Severity};
 use crate::types::groups::SlotSet;
 
 impl ClusterView {
@@ -19,7 +19,7 @@ impl ClusterView {
             leader: None,
             health: Health::Healthy,
             is_denied: false,
-            concerns: Vec::new(),
+            conditions: Vec::new(),
             members: Vec::new(),
             groups: Vec::new(),
         };
@@ -40,43 +40,26 @@ impl ClusterView {
             (group.state, group.leader) = (own.state.clone(), own.leader);
             (group.bytes_per_second, group.seconds_left) = (own.bytes_per_second, own.seconds_left);
         }
-        self.concerns.extend(view.concerns.iter().map(|text| format!("group {number}: {text}")));
-        let mut health = match view.health {
-            // No command for a key needs a group without slots.
-            health if group.slots.is_empty() => health.min(Health::Degraded),
-            // The other groups hear it: only this machine does not.
-            Health::Unreachable if group.is_serving() => Health::Degraded,
-            health => health.min(Health::NoMajority),
-        };
-        if !group.is_serving() {
-            let remedy = group.remedy().map(|remedy| format!(": {remedy}")).unwrap_or_default();
-            self.concerns.push(format!("group {number} is {}{remedy}", group.state));
-            health = health.max(Health::Degraded);
-        }
         // Below feature level 8 a member may have forgotten them in a restart.
         let reports = view.members.iter().filter_map(|member| member.report.as_ref());
-        let empty = reports.clone().map(|report| slots(report.text("slots_restored_empty_ranges")));
-        group.restored_empty = empty.fold(SlotSet::default(), |all, empty| all.or(&empty));
-        if !group.restored_empty.is_empty() {
-            self.concerns.push(format!(
-                "group {number}: slots {} came back empty, because they moved there after its \
-                 backup was made. Import their keys or give them up, then run \
-                 `nodesync slots accept`",
-                group.restored_empty
-            ));
-            health = health.max(Health::Degraded);
-        }
-        // A member that lags still has transactions that the others have finished.
-        if let Some(latest) = reports.max_by_key(|report| report.number("raft_applied_index")) {
-            group.in_doubt = latest.number("transactions_in_doubt").unwrap_or(0);
-            let deciders = latest.text("awaited_deciders").split(' ').flat_map(str::parse::<u32>);
-            group.awaited_deciders = deciders.collect();
-        }
-        if let Some(doubt) = group.doubt() {
-            self.concerns.push(doubt);
-            health = health.max(Health::Degraded);
-        }
-        self.health = self.health.max(health);
+        group.restored_empty =
+            reports.fold(SlotSet::default(), |all, it| all.or(&it.restored_empty()));
+        let latest = latest_report(&view.members);
+        group.in_doubt = latest.and_then(|it| it.number("transactions_in_doubt")).unwrap_or(0);
+        // No command for a key needs a group without slots. And if the other groups hear a group,
+        // only this machine is cut off from it.
+        let spares_clients =
+            group.slots.is_empty() || view.health == Health::Unreachable && group.is_serving();
+        let worst = if spares_clients { Severity::Degraded } else { Severity::Critical };
+        let mut conditions = view.conditions;
+        conditions.extend(health::group::outage(&group));
+        conditions.extend(health::group::restored_empty(&group.restored_empty));
+        self.conditions.extend(conditions.into_iter().map(|it| Condition {
+            group: Some(number),
+            severity: it.severity.min(worst),
+            ..it
+        }));
+        self.health = Health::of(&self.conditions);
         if self.groups.is_empty() && view.health != Health::Unreachable {
             (self.id, self.leader) = (view.id, view.leader);
         }

@@ -1,116 +1,16 @@
 //! What the nodes of a cluster say of themselves and of each other, asked all at the same time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::groups::GroupReport;
 use crate::client::{Connection, Error, Options, Reply};
 use crate::config::{CallError, Denial};
+use crate::health::{Report, SECTIONS};
 
 /// Longest time until all answers are there. A node that needs longer counts as silent.
 const ANSWER_MAX: Duration = Duration::from_millis(900);
-
-/// The sections of INFO from which a [`ClusterView`](super::ClusterView) is made.
-const SECTIONS: [&str; 8] =
-    ["INFO", "server", "memory", "persistence", "replication", "raft", "eventual", "groups"];
-
-/// The answer of one node: the fields of INFO.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
-    fields: BTreeMap<String, String>,
-    /// The other members.
-    pub peers: Vec<PeerReport>,
-    /// All groups of the cluster, ascending.
-    pub groups: Vec<GroupReport>,
-}
-
-/// What a node says of another one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PeerReport {
-    /// The other node.
-    pub id: u32,
-    /// Its address.
-    pub address: String,
-    /// True if the node hears it.
-    pub is_alive: bool,
-    /// True if it may vote.
-    pub is_voter: bool,
-    /// The end of its durable log.
-    pub matched: u64,
-    /// The time since the node has heard it last, in milliseconds.
-    pub heard_ms: u64,
-}
-
-impl Report {
-    /// Reads the lines of INFO.
-    pub fn parse(text: &str) -> Report {
-        let mut report = Report::default();
-        for (name, value) in text.lines().filter_map(|line| line.split_once(':')) {
-            let number_after = |prefix| name.strip_prefix(prefix)?.parse().ok();
-            if let Some(id) = number_after("raft_node") {
-                report.peers.extend(PeerReport::parse(id, value));
-            } else if let Some(number) = number_after("group") {
-                report.groups.push(GroupReport::new(number, &parts(value).collect()));
-            } else {
-                report.fields.insert(name.into(), value.into());
-            }
-        }
-        report
-    }
-
-    /// A field as text; a dash if the node does not have it.
-    pub fn text(&self, name: &str) -> &str {
-        self.fields.get(name).map_or("-", String::as_str)
-    }
-
-    /// A field as a number.
-    pub fn number(&self, name: &str) -> Option<u64> {
-        self.text(name).parse().ok()
-    }
-
-    /// The parts of a field such as `calls=7,usec=90`, as numbers.
-    pub fn parts(&self, name: &str) -> BTreeMap<&str, u64> {
-        let parts = parts(self.text(name));
-        parts.filter_map(|(name, value)| Some((name, value.parse().ok()?))).collect()
-    }
-
-    /// The names of all fields that begin so.
-    pub fn names<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-        self.fields.keys().map(String::as_str).filter(move |name| name.starts_with(prefix))
-    }
-
-    /// The node's own id.
-    pub fn id(&self) -> Option<u32> {
-        self.text("node_id").parse().ok()
-    }
-
-    /// The number of the node's group. A node that reports none is in the first group.
-    pub fn group(&self) -> u32 {
-        self.text("group_id").parse().unwrap_or(1)
-    }
-}
-
-impl PeerReport {
-    fn parse(id: u32, value: &str) -> Option<PeerReport> {
-        let fields: BTreeMap<&str, &str> = parts(value).collect();
-        let number = |name| fields.get(name).and_then(|value| value.parse().ok()).unwrap_or(0);
-        Some(PeerReport {
-            id,
-            address: fields.get("addr")?.to_string(),
-            is_alive: fields.get("alive") == Some(&"yes"),
-            is_voter: fields.get("voter") == Some(&"yes"),
-            matched: number("match"),
-            heard_ms: number("heard_ms"),
-        })
-    }
-}
-
-/// The parts of a field such as `calls=7,usec=90`.
-fn parts(value: &str) -> impl Iterator<Item = (&str, &str)> {
-    value.split(',').filter_map(|part| part.split_once('='))
-}
 
 /// The address of a node, and its report or the reason why there is none.
 pub type Answer = (String, Result<Report, CallError>);
@@ -150,7 +50,7 @@ fn ask_named(
     more: &[&'static str],
     named: fn(&Report) -> Vec<Named<'_>>,
 ) -> Vec<Answer> {
-    let question = [&SECTIONS, more].concat();
+    let question = [&["INFO"][..], &SECTIONS, more].concat();
     let deadline = Instant::now() + ANSWER_MAX;
     let (sender, receiver) = mpsc::channel();
     let mut answers: Vec<Answer> = Vec::new();

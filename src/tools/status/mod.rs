@@ -23,8 +23,8 @@ use crate::tools::paint;
 use crate::tools::table::terminal_width;
 #[cfg(feature = "tools")]
 pub use ask::ping;
-pub use ask::{Answer, Report, ask, ask_all_groups};
-pub use groups::{GroupReport, group_table, ranges, speed};
+pub use ask::{Answer, ask, ask_all_groups};
+pub use groups::{group_table, ranges, speed};
 pub use page::member_table;
 pub use view::{ClusterView, Health, Member};
 
@@ -35,8 +35,8 @@ const EXIT_CODES: &str = "\
 The default node is 127.0.0.1:5000. Columns: `lag` is the number of log entries that a member has
 not applied yet, `behind` that lag as a time, `disk` the size of its data directory.
 
-Exit codes: 0 healthy; 3 degraded: the cluster serves, but needs attention; 1 no majority: strong
-commands are refused; 74 no node is reachable, or access is denied; 2 usage";
+Exit codes: 0 healthy, also with warnings; 3 degraded: the cluster serves, but needs attention;
+1 no majority: strong commands are refused; 74 no node is reachable, or access is denied; 2 usage";
 
 /// The flags of `nodesync status`.
 #[derive(Debug, clap::Args)]

@@ -1,11 +1,12 @@
 //! The state of a cluster as a table for people, and as JSON for programs.
 
+use crate::health::{Condition, GroupReport, Report};
 use crate::tools::json::quoted;
-use crate::tools::table::{Column, fitting_table, size, span};
+use crate::tools::table::{Column, fitting_table, span};
 use crate::types::groups::SlotSet;
+use crate::types::size;
 
-use super::ask::Report;
-use super::groups::{GroupReport, group_table};
+use super::groups::group_table;
 use super::view::{ClusterView, Member};
 
 const COLUMNS: [Column; 13] = [
@@ -37,7 +38,7 @@ pub fn page(view: &ClusterView, width: Option<usize>) -> String {
     }
     let rows: Vec<Vec<String>> = view.members.iter().map(row).collect();
     let members = member_table(view, &COLUMNS, rows, &LEAST, width);
-    let gap = if view.concerns.is_empty() { "" } else { "\n" };
+    let gap = if view.conditions.is_empty() { "" } else { "\n" };
     let source = view.source().map(|source| source.line() + "\n").unwrap_or_default();
     format!("{}\n{source}\n{members}{gap}{}", view.headline(), view.concern_lines(width))
 }
@@ -86,7 +87,8 @@ fn row(member: &Member) -> Vec<String> {
 /// The state as one line of JSON. What is not known is null.
 pub fn json(view: &ClusterView) -> String {
     let leader = view.leader.map_or("null".into(), |leader| leader.to_string());
-    let concerns: Vec<String> = view.concerns.iter().map(|text| quoted(text)).collect();
+    let concerns: Vec<String> = view.concerns().iter().map(|text| quoted(text)).collect();
+    let conditions: serde_json::Value = view.conditions.iter().map(Condition::json).collect();
     let members: Vec<String> = view.members.iter().map(json_member).collect();
     let groups = match view.groups.iter().map(json_group).collect::<Vec<_>>() {
         groups if groups.is_empty() => String::new(),
@@ -95,7 +97,7 @@ pub fn json(view: &ClusterView) -> String {
     let source = view.source().map(|it| format!(", \"source\": {}", it.json())).unwrap_or_default();
     format!(
         "{{\"health\": {}, \"cluster\": {}, \"cluster_id\": {}, \"leader\": {leader}, \
-         \"concerns\": [{}], \"members\": [{}]{groups}{source}}}\n",
+         \"concerns\": [{}], \"members\": [{}]{groups}{source}, \"conditions\": {conditions}}}\n",
         quoted(view.health.as_str()),
         quoted(&view.name),
         quoted(&view.id),

@@ -1,6 +1,6 @@
 //! The link of a cluster that follows a Redis or Valkey (REPLICAOF).
 
-use super::ask::Report;
+use crate::health::Report;
 use crate::tools::table::span;
 use crate::types::join_host_port;
 
@@ -31,16 +31,6 @@ impl<'a> SourceReport<'a> {
         let offset = self.offset().map_or("no whole copy".into(), |it| format!("offset {it}"));
         let lag = span(self.0.number("source_lag_ms").unwrap_or(0));
         format!("source {}: link {}, {offset}, lag {lag}", self.address(), self.link())
-    }
-
-    /// What needs care, if anything does.
-    pub fn concern(&self) -> Option<String> {
-        let (link, error) = (self.link(), self.0.text("source_error"));
-        match self.offset() {
-            _ if link != "up" => Some(format!("the link to the source is {link}: {error}")),
-            None => Some("the full copy of the source is under way: reads get LOADING".into()),
-            Some(_) => None,
-        }
     }
 
     /// The same as an object.

@@ -2,19 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::ask::{Answer, Report};
-use super::groups::GroupReport;
+use super::ask::Answer;
 use super::source::SourceReport;
+use crate::config::CallError;
+use crate::health::{self, Condition, ConditionKind, GroupReport, Report, Severity};
 use crate::tools::table::span;
 use crate::tools::wrap::wrapped;
-
-/// A member further behind the leader than this needs care.
-const LAG_MS_MAX: u64 = 1000;
 
 /// The health of a cluster in a word, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// All members are well.
+    /// All members are well, perhaps with warnings.
     Healthy,
     /// The cluster serves, but something needs care.
     Degraded,
@@ -25,6 +23,18 @@ pub enum Health {
 }
 
 impl Health {
+    /// The health of a cluster with these conditions, of which some node has answered.
+    pub(super) fn of(conditions: &[Condition]) -> Health {
+        let of_one = |condition: &Condition| match (condition.severity, condition.kind) {
+            (Severity::Warning, _) => Health::Healthy,
+            (Severity::Critical, ConditionKind::NoMajority | ConditionKind::Unreachable) => {
+                Health::NoMajority
+            }
+            _ => Health::Degraded,
+        };
+        conditions.iter().map(of_one).max().unwrap_or(Health::Healthy)
+    }
+
     /// The word.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -70,8 +80,8 @@ pub struct ClusterView {
     pub health: Health,
     /// True if no node has sent a report, and one has denied access.
     pub is_denied: bool,
-    /// What needs care, one sentence each.
-    pub concerns: Vec<String>,
+    /// What needs care.
+    pub conditions: Vec<Condition>,
     /// Its members by group and id.
     pub members: Vec<Member>,
     /// Its groups, if there are several. Then `id` and `leader` are those of the first group.
@@ -90,13 +100,15 @@ impl ClusterView {
         else {
             return unreachable(answers);
         };
-        let (mut concerns, mut members) = (Vec::new(), BTreeMap::new());
+        let (mut conditions, mut members) = (Vec::new(), BTreeMap::new());
         for (address, report) in reports {
             let [other, other_id] = cluster(report);
             if other == name && (other_id == id || other_id == "none") {
                 add(&mut members, address, report);
             } else {
-                concerns.push(format!("{address} belongs to another cluster: {other} {other_id}"));
+                let cause = format!("{address} belongs to another cluster: {other} {other_id}");
+                let remedy = "check its address and its data directory";
+                conditions.push(Condition::new(ConditionKind::ForeignNode, cause, remedy));
             }
         }
         let members: Vec<Member> = members.into_values().collect();
@@ -106,35 +118,22 @@ impl ClusterView {
         let runs = members.iter().filter(|member| member.report.is_some()).count();
         let lacks_directories = !can_elect && (has_quorum || 2 * runs > members.len());
         if lacks_directories {
-            let text = "no leader can be elected: too few members have their data directories. \
-                        Give them back, or see `nodesync recover`. Beside a recovered or \
-                        restored node, start all others with empty directories";
-            concerns.push(text.into());
-        } else if !has_quorum {
-            let text = "no majority of the members is alive: strong commands are refused until \
-                        enough of them are started again. If their directories are lost, see \
-                        `nodesync recover`";
-            concerns.push(text.into());
-        } else if leader.is_none() {
-            concerns.push("there is no leader: an election is under way".into());
+            conditions.push(health::group::lost_directories());
+        } else {
+            conditions.extend(health::group::leadership(has_quorum, leader.is_some()));
         }
         // Without a leader nobody catches up, whatever is missing.
         let may_catch_up = has_quorum && can_elect;
-        let add = |member: &Member| member.add_concerns(answers, may_catch_up, &mut concerns);
-        members.iter().for_each(add);
-        concerns.extend(source_of(&members).and_then(|source| source.concern()));
-        let health = match concerns.is_empty() {
-            _ if !has_quorum || !can_elect => Health::NoMajority,
-            true => Health::Healthy,
-            false => Health::Degraded,
-        };
+        conditions.extend(members.iter().flat_map(|it| it.conditions(answers, may_catch_up)));
+        conditions.extend(latest_report(&members).into_iter().flat_map(health::group::of_data));
+        let health = Health::of(&conditions);
         ClusterView {
             name,
             id,
             leader,
             health,
             is_denied: false,
-            concerns,
+            conditions,
             members,
             groups: Vec::new(),
         }
@@ -142,7 +141,7 @@ impl ClusterView {
 
     /// The link of REPLICAOF, if the cluster has one.
     pub(super) fn source(&self) -> Option<SourceReport<'_>> {
-        source_of(&self.members)
+        SourceReport::of(latest_report(&self.members)?)
     }
 
     /// Health, name and leader in a line.
@@ -160,11 +159,17 @@ impl ClusterView {
 
     /// What needs care: a line each, or several in a terminal of `width` columns.
     pub fn concern_lines(&self, width: Option<usize>) -> String {
-        let lines = |text: &String| match width {
-            Some(width) => wrapped(text, width.saturating_sub(2)).join("\n  "),
-            None => text.clone(),
+        let lines = |text: String| match width {
+            Some(width) => wrapped(&text, width.saturating_sub(2)).join("\n  "),
+            None => text,
         };
-        self.concerns.iter().map(|text| format!("- {}\n", lines(text))).collect()
+        self.conditions.iter().map(|it| format!("- {}\n", lines(it.to_string()))).collect()
+    }
+
+    /// The conditions that make the cluster unhealthy, one sentence each.
+    pub fn concerns(&self) -> Vec<String> {
+        let serious = self.conditions.iter().filter(|it| it.severity > Severity::Warning);
+        serious.map(Condition::to_string).collect()
     }
 
     /// Adds the members that are missing in `addresses`. The node that was named may die while the
@@ -178,10 +183,10 @@ impl ClusterView {
     }
 }
 
-/// The link of REPLICAOF, as the member reports it that has applied the most.
-fn source_of(members: &[Member]) -> Option<SourceReport<'_>> {
+/// The report of the member that has applied the most.
+pub(super) fn latest_report(members: &[Member]) -> Option<&Report> {
     let reports = members.iter().filter_map(|member| member.report.as_ref());
-    SourceReport::of(reports.max_by_key(|report| report.number("raft_applied_index"))?)
+    reports.max_by_key(|report| report.number("raft_applied_index"))
 }
 
 /// The leader, and whether a majority is alive.
@@ -207,7 +212,10 @@ fn has_electorate(members: &[Member]) -> bool {
 /// The view if no node has answered.
 fn unreachable(answers: &[Answer]) -> ClusterView {
     let reasons = answers.iter().filter_map(|(address, answer)| {
-        answer.as_ref().err().map(|reason| format!("{address}: {reason}"))
+        let CallError { text, denial } = answer.as_ref().err()?;
+        let cause = format!("{address}: {}", text.trim_end_matches('.'));
+        let remedy = denial.map_or("check the address, and that the node runs", |it| it.remedy());
+        Some(Condition::new(ConditionKind::Unreachable, cause, remedy))
     });
     ClusterView {
         name: String::new(),
@@ -215,7 +223,7 @@ fn unreachable(answers: &[Answer]) -> ClusterView {
         leader: None,
         health: Health::Unreachable,
         is_denied: answers.iter().any(|(_, it)| it.as_ref().is_err_and(|it| it.denial.is_some())),
-        concerns: reasons.collect(),
+        conditions: reasons.collect(),
         members: Vec::new(),
         groups: Vec::new(),
     }
@@ -283,52 +291,32 @@ impl Member {
         }
     }
 
-    /// Adds what needs care at this member.
-    fn add_concerns(&self, answers: &[Answer], may_catch_up: bool, concerns: &mut Vec<String>) {
-        let id = self.id;
+    /// The conditions that it reports, and those that only a comparison of all answers shows.
+    fn conditions(&self, answers: &[Answer], may_catch_up: bool) -> Vec<Condition> {
+        let down = |predicate: &str| health::member::down(self.id, predicate);
         let Some(report) = &self.report else {
             let reason = answers.iter().find(|(address, _)| *address == self.address);
             let reason = reason.and_then(|(_, answer)| answer.as_ref().err());
             let reason = reason.map_or("it was not asked".into(), ToString::to_string);
-            concerns.push(match self.is_heard {
-                true => {
-                    format!("{id} is unreachable from here, but other members reach it: {reason}")
-                }
-                false => format!("{id} is silent, last heard {}: {reason}", self.contact()),
-            });
-            return;
+            let state = if self.is_heard {
+                "unreachable from here, but other members reach it".into()
+            } else {
+                format!("silent, last heard {}", self.contact())
+            };
+            return vec![down(&format!("is {state}: {reason}"))];
         };
-        let is = |name, value| report.text(name) == value;
-        let lag_ms = report.number("raft_lag_ms").unwrap_or(0);
-        let lacks_data = is("raft_caught_up", "no");
-        let is_cut_off = !self.is_heard && self.heard_ms.is_some();
-        let awaited = report.text("raft_waits_for");
-        let is_new = !["-", "none"].contains(&awaited);
-        if is_new {
-            concerns.push(format!("{id} is new and waits for {awaited}"));
+        let mut found = health::member::of_itself(report, may_catch_up);
+        found.retain(|it| may_catch_up || it.kind != ConditionKind::CatchingUp);
+        if !self.is_heard && self.heard_ms.is_some() {
+            found.insert(0, down("is cut off: the other members do not hear it"));
         }
-        let checks = [
-            (is_cut_off, "is cut off: the other members do not hear it"),
-            (!self.is_voter && !is_new && may_catch_up, "is catching up, and does not vote yet"),
-            (!self.is_voter && !is_new && !may_catch_up, "has lost its data, and does not vote"),
-            (lacks_data && self.is_voter && may_catch_up, "is catching up after its start"),
-            (is("aof_last_write_status", "err"), "has a full disk"),
-            (
-                is("maxmemory_reached", "yes"),
-                "refuses new data: memory is full, here or at another member",
-            ),
-            (is("clock_trusted", "no"), "has too much clock skew"),
-            (lag_ms > LAG_MS_MAX && !lacks_data, "is more than a second behind the leader"),
-        ];
-        let found = checks.iter().filter(|(found, _)| *found);
-        concerns.extend(found.map(|(_, text)| format!("{id} {text}")));
+        found
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::CallError;
     use crate::tools::status::page::{json, page};
 
     /// The answer of node `id` of three, which differs from that of a healthy one in `changes`.
@@ -382,7 +370,7 @@ last contact
         let page = page(&view, None);
         let row = page.lines().nth(3).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(row, "1 h:1 silent yes - - 20 - - - - - 12s ago");
-        assert!(page.ends_with("\n\n- 1 is silent, last heard 12s ago: timed out\n"), "{page}");
+        assert!(page.contains("\n\n- 1 is silent, last heard 12s ago: timed out; "), "{page}");
         let json = json(&view);
         let silent = r#""answers": false, "heard": false, "voter": true, "role": null"#;
         assert!(json.contains(silent), "{json}");
@@ -397,7 +385,9 @@ last contact
         answers.push(("i:1".into(), Err(CallError::other("timed out"))));
         let view = ClusterView::of_all_groups(&answers);
         assert_eq!(view.headline(), "no majority: cluster c 00ab, 2 groups");
-        assert_eq!(view.concerns, ["group 2: i:1: timed out", "group 2 is silent"]);
+        let causes: Vec<_> = view.conditions.iter().map(Condition::summary).collect();
+        let outage = "group 2 is silent: commands for its slots and backups of the cluster fail";
+        assert_eq!(causes, ["group 2: i:1: timed out", outage]);
 
         answers[3].1 = answer(1, "cluster_id:00cd\ngroup_id:2\n").1;
         let members = ClusterView::of_all_groups(&answers).members;
@@ -455,7 +445,7 @@ last contact
         ] {
             let view = ClusterView::new(&answers);
             assert_eq!(view.health, health, "{view:?}");
-            assert!(view.concerns.iter().any(|text| text.contains(concern)), "{concern}: {view:?}");
+            assert!(view.concerns().iter().any(|it| it.contains(concern)), "{concern}: {view:?}");
         }
     }
 }

@@ -9,11 +9,13 @@ use std::thread;
 use std::time::Duration;
 
 use crate::config::{ConnectionArgs, ConnectionInfo, NodeList};
+use crate::health::Report;
 use crate::tools::exit::{IO, ToolError, USAGE};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
-use crate::tools::status::{ClusterView, Health, Member, Report, ask_all_groups, member_table};
-use crate::tools::table::{Column, size, span, table, terminal_width};
+use crate::tools::status::{ClusterView, Health, Member, ask_all_groups, member_table};
+use crate::tools::table::{Column, span, table, terminal_width};
+use crate::types::size;
 use rates::{Pair, Rate};
 
 /// The sections of INFO with the sums of a node.
@@ -64,7 +66,7 @@ pub fn run(args: &TopArgs) -> Result<u8, ToolError> {
     for views in 0.. {
         let view = ClusterView::of_all_groups(&ask_all_groups(&addresses, &options, &SECTIONS));
         if views == 0 && view.health == Health::Unreachable {
-            return Err((IO, view.concerns.join("\n")));
+            return Err((IO, view.concerns().join("\n")));
         }
         let now = reports(&view);
         if views > 0 {

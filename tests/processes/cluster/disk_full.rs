@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::groups::{Groups, UPPER};
 use crate::common::{SOON, eventually, shared, skip, tool};
+use crate::health::{condition, wait_until_healthy};
+use crate::web::get;
 
 /// Shell command that mounts a file system of so many megabytes on the directory `$0`, and becomes
 /// the command behind it.
@@ -224,6 +226,8 @@ fn a_node_with_a_full_disk_serves_its_clients() {
     // The request time-out is 10 s: nothing has waited for it.
     assert!(slowest < Duration::from_secs(5), "{slowest:?}");
     assert_eq!(client.info("aof_last_write_status"), "err");
+    assert_eq!(condition(full, "disk_full", 3)["node"], full.port);
+    assert_eq!(get(full.port, "/readyz", "").0, 503);
     fs::remove_file(inside(full).join("ballast")).unwrap();
     eventually("the disk has room", SOON, || {
         (client.info("aof_last_write_status") == "ok").then_some(())
@@ -266,4 +270,98 @@ fn a_node_whose_memory_is_full_as_well_refuses_at_once() {
         client.call(&["SET", "back", "again"]).unwrap().is_ok().then_some(())
     });
     assert_eq!(client.get("large").map(|value| value.len()), Some(1 << 20));
+}
+
+/// A cluster whose nodes have 2 MB of disk each. Their logs alone would never reach a snapshot.
+fn on_small_disks(size: usize) -> Option<Cluster> {
+    let mut cluster = Cluster::new(size, &["--segment-size", "64kb"]);
+    if !may_mount(cluster.scratch.path()) {
+        skip(SMALL_DISK);
+        return None;
+    }
+    cluster.nodes.iter_mut().for_each(|node| start_on_disk_of(2, node));
+    cluster.start_all();
+    cluster.wait_until_ready();
+    Some(cluster)
+}
+
+fn is_refused(reply: &Reply) -> bool {
+    reply.error().is_some_and(|error| error.starts_with("MISCONF "))
+}
+
+/// Writes the keys `k0`, `k1`, …, until over 800 kB are stored and a write is refused.
+fn fill_with_keys(client: &mut Resp) {
+    let (value, mut count) = ("x".repeat(4000), 0);
+    eventually("the disks are full of data", SOON, || {
+        let reply = client.call(&["SET", &format!("k{count}"), &value]).unwrap();
+        assert!(reply.is_ok() || is_refused(&reply), "{reply:?}");
+        count += usize::from(reply.is_ok());
+        (is_refused(&reply) && count > 200).then_some(())
+    });
+}
+
+#[test]
+fn deleting_keys_recovers_from_disks_that_are_all_full_of_data() {
+    let _shared = shared();
+    let Some(mut cluster) = on_small_disks(3) else { return };
+    let client = &mut cluster.nodes[0].resp();
+    // Accepted, it would block the log for ever.
+    assert!(is_refused(&client.call(&["SET", "huge", &"x".repeat(3 << 20)]).unwrap()));
+    fill_with_keys(client);
+    for key in 0..200 {
+        assert_eq!(ask(client, &format!("DEL k{key}")).number(), Some(1));
+    }
+    fill_with_keys(client);
+    cluster.nodes[1].kill();
+    assert!(ask(client, "FLUSHALL").is_ok());
+    fill_with_keys(client);
+}
+
+#[test]
+fn without_space_for_a_snapshot_only_commands_that_add_data_are_refused() {
+    let _shared = shared();
+    let Some(cluster) = on_small_disks(2) else { return };
+    let node = &cluster.nodes[0];
+    let client = &mut node.resp();
+    assert!(ask(client, "MSET a 1 b 2 c 3 d 4").is_ok());
+    // A short entry, whose data no disk can hold.
+    assert!(ask(client, "SETRANGE large 3000000 x").error().is_none());
+    condition(node, "no_disk_space", 3);
+    cluster.nodes.iter().for_each(Node::wait_until_ready);
+    let lines = [
+        ("SET x 1", "DEL a"),
+        ("WITH eventual SET x 1", "WITH eventual DEL b"),
+        ("EVAL return(redis.call('SET','x',1)) 0", "EVAL return(redis.call('DEL','c')) 0"),
+    ];
+    for (adding, deleting) in lines {
+        assert!(is_refused(&ask(client, adding)), "{adding}");
+        assert_eq!(ask(client, deleting).number(), Some(1), "{deleting}");
+    }
+    let replies = client.pipeline(&[vec!["SET", "x", "1"], vec!["DEL", "d"]]).unwrap();
+    assert!(is_refused(&replies[0]) && replies[1].number() == Some(1), "{replies:?}");
+    let replies = client.pipeline(&[vec!["MULTI"], vec!["DEL", "large"], vec!["EXEC"]]).unwrap();
+    assert_eq!(replies[2].items()[0].number(), Some(1));
+    wait_until_healthy(node);
+    eventually("data is accepted", SOON, || ask(client, "SET x 1").is_ok().then_some(()));
+}
+
+#[test]
+fn nodes_whose_disks_are_all_full_stay_ready_for_reads() {
+    let _shared = shared();
+    let Some(cluster) = on_small_disks(2) else { return };
+    let client = &mut cluster.nodes[0].resp();
+    client.set("before", "kept");
+    cluster.nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
+    // Deletions may use the reserve, so they use it up.
+    let key = "x".repeat(4000);
+    eventually("deletions are refused", SOON, || {
+        is_refused(&client.call(&["DEL", &key]).unwrap()).then_some(())
+    });
+    for node in &cluster.nodes {
+        eventually("it is ready with a full disk", SOON, || {
+            let (code, checks) = get(node.port, "/readyz?verbose", "");
+            (code == 200 && checks.contains("[~] its disk")).then_some(())
+        });
+        assert_eq!(node.resp().get("before").as_deref(), Some("kept"));
+    }
 }

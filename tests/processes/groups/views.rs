@@ -80,7 +80,7 @@ fn transactions_are_counted_and_those_in_doubt_are_named() {
     assert_eq!(shows(second, "member list", &[&rows[0], &rows[1]]), Some(0));
     let mut page = browser.as_mut().map(|browser| browser.open(&url(second, "")));
     if let Some(page) = &mut page {
-        page.shows("#detail", "in doubt: keys stay locked");
+        page.shows("#conditions", doubt);
         page.shows("#groups", &format!("127.0.0.1:{} is down", first.port));
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::line;
+use super::{line, yes_or_no};
 use crate::node::groups::facts;
 use crate::node::state::shared::Shared;
 use crate::protocol::Reply;
@@ -162,6 +162,8 @@ pub fn section(shared: &Shared, _: &Status, out: &mut String) {
     let groups = groups(shared);
     let own = groups.iter().find(|group| group.is_own).cloned().unwrap_or_default();
     line(out, "group_id", own.number);
+    let is_removed = shared.store.layout().is_some_and(|it| it.ownership == Ownership::Removed);
+    line(out, "group_removed", yes_or_no(is_removed));
     line(out, "groups_known", groups.len());
     line(out, "groups_serving", groups.iter().filter(|group| group.state == "serving").count());
     line(out, "slots_owned", own.slots.len());

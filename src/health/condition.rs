@@ -1,0 +1,222 @@
+//! A condition, and the table of its kinds. docs/monitoring.md lists them.
+
+use std::fmt;
+
+use serde_json::{Value, json};
+
+/// How bad a condition is, from the mildest on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// The cluster counts as healthy, so a rolling upgrade may go on.
+    Warning,
+    /// The cluster serves, but another failure may stop it.
+    Degraded,
+    /// Commands are refused.
+    Critical,
+}
+
+impl Severity {
+    /// The name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Severity::Warning => "warning",
+            Severity::Degraded => "degraded",
+            Severity::Critical => "critical",
+        }
+    }
+}
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident: $name:literal, $severity:ident;)*) => {
+        /// The kind of a condition.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum ConditionKind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl ConditionKind {
+            /// All kinds.
+            pub const ALL: &[ConditionKind] = &[$(ConditionKind::$kind,)*];
+
+            /// Its name in JSON and in metrics.
+            pub fn as_str(self) -> &'static str {
+                match self {
+                    $(ConditionKind::$kind => $name,)*
+                }
+            }
+
+            /// Its severity.
+            pub fn severity(self) -> Severity {
+                match self {
+                    $(ConditionKind::$kind => Severity::$severity,)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    /// No majority of a group is alive and has its data.
+    NoMajority: "no_majority", Critical;
+    /// A group with slots does not serve.
+    GroupDown: "group_down", Critical;
+    /// A tool reaches no member of a group.
+    Unreachable: "unreachable", Critical;
+    /// A member has reached `maxmemory`, so new data is refused.
+    MemoryFull: "memory_full", Critical;
+    /// Too few disks have space, so new data is refused.
+    NoDiskSpace: "no_disk_space", Critical;
+    /// The indexes do not fit into `maxmemory`, so queries fail.
+    IndexesTooLarge: "indexes_too_large", Critical;
+    /// Keys stay locked until another group decides.
+    TransactionsInDoubt: "transactions_in_doubt", Critical;
+    /// A node's certificate, or that of its authority, has expired.
+    CertificateExpired: "certificate_expired", Critical;
+    /// An election is under way.
+    NoLeader: "no_leader", Degraded;
+    /// A member is silent or cut off.
+    MemberDown: "member_down", Degraded;
+    /// A node that a tool has asked belongs to another cluster.
+    ForeignNode: "foreign_node", Degraded;
+    /// A group without slots does not serve.
+    EmptyGroupDown: "empty_group_down", Degraded;
+    /// A node's group has left the cluster.
+    Removed: "removed", Degraded;
+    /// A member with a new directory does not vote yet.
+    Joining: "joining", Degraded;
+    /// A member has not caught up since its start, or lags by over 5 s.
+    CatchingUp: "catching_up", Degraded;
+    /// A member lags by over a second.
+    Lagging: "lagging", Degraded;
+    /// A member rebuilds its indexes after its start.
+    IndexesLoading: "indexes_loading", Degraded;
+    /// A member's disk has no space for the log.
+    DiskFull: "disk_full", Degraded;
+    /// A member's disk has no headroom for new data.
+    DiskReserveReached: "disk_reserve_reached", Degraded;
+    /// A member's latest snapshot has found no space.
+    SnapshotFailed: "snapshot_failed", Degraded;
+    /// A member's clock differs from the others'.
+    ClockSkew: "clock_skew", Degraded;
+    /// The link of `REPLICAOF` is down.
+    SourceDown: "source_down", Degraded;
+    /// The full copy of `REPLICAOF` is under way.
+    SourceCopying: "source_copying", Degraded;
+    /// A restored backup lacked some slots.
+    SlotsRestoredEmpty: "slots_restored_empty", Degraded;
+    /// A disk's headroom is less than half the size of the data directory.
+    DiskLow: "disk_low", Warning;
+    /// A certificate expires within 14 days.
+    CertificateExpiring: "certificate_expiring", Warning;
+    /// A running member builds an index.
+    IndexesBuilding: "indexes_building", Warning;
+    /// A new cluster has not agreed on its feature level yet.
+    LevelPending: "level_pending", Warning;
+}
+
+/// A check of `/readyz`, named by its line there.
+///
+/// A condition that affects all nodes alike fails no check while some commands still work: a load
+/// balancer would drop every node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadyCheck(pub &'static str);
+
+impl ReadyCheck {
+    pub(super) const MEMBER: Self = Self("is a member");
+    pub(super) const MAJORITY: Self = Self("a majority is alive");
+    pub(super) const LEADER: Self = Self("there is a leader");
+    pub(super) const CAUGHT_UP: Self = Self("has caught up");
+    pub(super) const LEVEL: Self = Self("knows its feature level");
+    pub(super) const DISK: Self = Self("its disk has free space");
+    pub(super) const INDEXES: Self = Self("has built its indexes");
+
+    /// All checks, in the order of their lines.
+    pub const ALL: [Self; 7] = [
+        Self::MEMBER,
+        Self::MAJORITY,
+        Self::LEADER,
+        Self::CAUGHT_UP,
+        Self::LEVEL,
+        Self::DISK,
+        Self::INDEXES,
+    ];
+}
+
+/// Something that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Condition {
+    /// Its kind.
+    pub kind: ConditionKind,
+    /// That of its kind. A tool lowers it if clients are not affected.
+    pub severity: Severity,
+    /// The group, in a cluster of several.
+    pub group: Option<u32>,
+    /// The member; `None` if it concerns the whole group.
+    pub node: Option<u32>,
+    /// What is wrong. It names the member.
+    pub cause: String,
+    /// What to do.
+    pub remedy: &'static str,
+    /// The checks that the reporting node fails because of it.
+    pub fails: Vec<ReadyCheck>,
+    /// True if the node is ready nonetheless, because no peer would serve better.
+    pub is_excused: bool,
+}
+
+impl Condition {
+    /// A condition of a whole group.
+    pub fn new(kind: ConditionKind, cause: impl Into<String>, remedy: &'static str) -> Condition {
+        let (severity, cause) = (kind.severity(), cause.into());
+        let (group, node, fails, is_excused) = Default::default();
+        Condition { kind, severity, group, node, cause, remedy, fails, is_excused }
+    }
+
+    /// A condition of a member, whose id is the subject of `predicate`.
+    pub fn at(id: u32, kind: ConditionKind, predicate: &str, remedy: &'static str) -> Condition {
+        Condition { node: Some(id), ..Condition::new(kind, format!("{id} {predicate}"), remedy) }
+    }
+
+    pub(super) fn failing(mut self, check: ReadyCheck) -> Condition {
+        self.fails.push(check);
+        self
+    }
+
+    /// True if load balancers should avoid the reporting node.
+    pub fn blocks_readiness(&self) -> bool {
+        !self.fails.is_empty() && !self.is_excused
+    }
+
+    /// True if it says that its group does not serve.
+    pub fn is_group_outage(&self) -> bool {
+        matches!(self.kind, ConditionKind::GroupDown | ConditionKind::EmptyGroupDown)
+    }
+
+    /// The cause, with the group in front unless the cause names it.
+    pub fn summary(&self) -> String {
+        match self.group {
+            Some(group) if !self.is_group_outage() => format!("group {group}: {}", self.cause),
+            _ => self.cause.clone(),
+        }
+    }
+
+    /// The form for `/api/status` and `nodesync status --output json`.
+    pub fn json(&self) -> Value {
+        json!({
+            "kind": self.kind.as_str(),
+            "severity": self.severity.as_str(),
+            "group": self.group,
+            "node": self.node,
+            "cause": self.summary(),
+            "remedy": self.remedy,
+        })
+    }
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mark = if self.severity == Severity::Warning { "warning: " } else { "" };
+        let is_sentence = self.remedy.ends_with('.');
+        let joint = if is_sentence { '.' } else { ';' };
+        write!(f, "{mark}{}{joint} {}", self.summary(), self.remedy)
+    }
+}

@@ -1,0 +1,194 @@
+//! The conditions of one member.
+
+use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
+use super::report::Report;
+use crate::types::{counted, date, size};
+
+/// A member further behind the leader than this needs care.
+const LAG_MS_MAX: u64 = 1000;
+
+const DAY_SECONDS: u64 = 86_400;
+
+/// The warning before a certificate expires. Automatic renewals usually come earlier.
+const EXPIRY_WARNING_SECONDS: u64 = 14 * DAY_SECONDS;
+
+/// The fields of INFO that add up to `used_memory`, except data and indexes.
+const MEMORY_PARTS: [(&str, &str); 5] = [
+    ("log", "used_memory_log"),
+    ("pending writes", "used_memory_pending"),
+    ("changes", "used_memory_feed"),
+    ("clients", "mem_clients_normal"),
+    ("tracking", "used_memory_tracking"),
+];
+
+const WAIT: &str = "wait before you stop another member";
+pub(super) const FREE_SPACE: &str = "delete keys, or add disk space";
+
+/// The conditions that a node reports of itself. `may_catch_up` is false if no leader can come.
+pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
+    let Some(id) = report.id() else { return Vec::new() };
+    let rules =
+        [removal, level, disk, snapshot, memory, index_memory, index_builds, clock, certificate];
+    let found = rules.into_iter().filter_map(|rule| rule(id, report));
+    replication(id, report, may_catch_up).into_iter().chain(found).collect()
+}
+
+/// The conditions that a node knows of its peers, from their heartbeats.
+pub(super) fn of_peers(report: &Report) -> Vec<Condition> {
+    let dead = report.peers.iter().filter(|peer| !peer.is_alive);
+    let mut found: Vec<Condition> = dead.map(|peer| down(peer.id, "is silent")).collect();
+    for peer in report.live_peers() {
+        if peer.has_full_disk {
+            found.push(full_disk(peer.id));
+        }
+        // A cache is full as a rule, and evicts.
+        if peer.has_full_memory && report.is("maxmemory_reached", "yes") {
+            found.push(full_memory(peer.id, "its memory is full"));
+        }
+    }
+    found
+}
+
+/// A member that an observer does not reach.
+pub fn down(id: u32, predicate: &str) -> Condition {
+    Condition::at(id, Kind::MemberDown, predicate, "check its process and the network")
+}
+
+fn replication(id: u32, report: &Report, may_catch_up: bool) -> Option<Condition> {
+    if report.is("raft_voter", "no") {
+        let joining = |text: &str, remedy| Condition::at(id, Kind::Joining, text, remedy);
+        let found = match report.text("raft_waits_for") {
+            "-" | "none" if may_catch_up => joining("is catching up, and does not vote yet", WAIT),
+            "-" | "none" => joining("has lost its data, and does not vote", "restore a majority"),
+            awaited => joining(&format!("is new and waits for {awaited}"), "start all members"),
+        };
+        return Some(found.failing(ReadyCheck::MEMBER).failing(ReadyCheck::CAUGHT_UP));
+    }
+    if report.is("raft_caught_up", "no") || report.is("users_known", "no") {
+        let found = Condition::at(id, Kind::CatchingUp, "is catching up after its start", WAIT);
+        return Some(found.failing(ReadyCheck::CAUGHT_UP));
+    }
+    (report.number("raft_lag_ms")? > LAG_MS_MAX).then(|| {
+        let text = "is more than a second behind the leader";
+        Condition::at(id, Kind::Lagging, text, "check its disk, its load and the network")
+    })
+}
+
+/// The nodes of a removed group still forward commands, but are about to be stopped.
+fn removal(id: u32, report: &Report) -> Option<Condition> {
+    report.is("group_removed", "yes").then(|| {
+        Condition::at(id, Kind::Removed, "belongs to a removed group", "stop it")
+            .failing(ReadyCheck::MEMBER)
+    })
+}
+
+fn level(id: u32, report: &Report) -> Option<Condition> {
+    report.is("feature_level_pending", "yes").then(|| {
+        let text = "does not know its feature level yet";
+        Condition::at(id, Kind::LevelPending, text, "wait until all members have met")
+            .failing(ReadyCheck::LEVEL)
+    })
+}
+
+fn full_disk(id: u32) -> Condition {
+    let remedy = "add disk space, but delete no file of its data directory";
+    Condition::at(id, Kind::DiskFull, "has a full disk", remedy)
+}
+
+fn disk(id: u32, report: &Report) -> Option<Condition> {
+    if report.is("aof_last_write_status", "err") {
+        // Reads still work, and must reach some node.
+        let is_excused = report.live_peers().next().is_some()
+            && report.live_peers().all(|peer| peer.has_full_disk);
+        return Some(Condition { is_excused, ..full_disk(id).failing(ReadyCheck::DISK) });
+    }
+    let headroom = report.number("disk_headroom_bytes")?;
+    let free = size(report.number("disk_free_bytes")?);
+    if headroom == 0 {
+        let text = format!("needs its last {free} of disk space for deletions and a snapshot");
+        return Some(Condition::at(id, Kind::DiskReserveReached, &text, FREE_SPACE));
+    }
+    // New data takes twice its size, so the data can grow by less than a quarter.
+    (headroom < report.number("dir_bytes")? / 2).then(|| {
+        let text = format!("is low on disk space: {free} free, {} for new data", size(headroom));
+        Condition::at(id, Kind::DiskLow, &text, FREE_SPACE)
+    })
+}
+
+fn snapshot(id: u32, report: &Report) -> Option<Condition> {
+    report.is("rdb_last_bgsave_status", "err").then(|| {
+        Condition::at(id, Kind::SnapshotFailed, "has no disk space for a snapshot", FREE_SPACE)
+    })
+}
+
+fn full_memory(id: u32, reason: &str) -> Condition {
+    let remedy = "delete keys, raise maxmemory, or set an eviction policy";
+    Condition::at(id, Kind::MemoryFull, &format!("refuses new data: {reason}"), remedy)
+}
+
+fn memory(id: u32, report: &Report) -> Option<Condition> {
+    if !report.is("maxmemory_reached", "yes") {
+        return None;
+    }
+    match report.text("maxmemory_reached_here") {
+        "yes" => Some(full_memory(id, &format!("its memory is full ({})", memory_use(report)))),
+        "no" => None,
+        // A node of an older release does not say whose memory it is.
+        _ => Some(full_memory(id, "memory is full, here or at another member")),
+    }
+}
+
+/// The limit and the parts of the memory, the largest first.
+fn memory_use(report: &Report) -> String {
+    let bytes = |field| report.number(field).unwrap_or(0);
+    let indexes = bytes("search_used_memory_indexes");
+    let data = bytes("used_memory_dataset").saturating_sub(indexes);
+    let mut parts = vec![(data, "data"), (indexes, "indexes")];
+    parts.extend(MEMORY_PARTS.map(|(name, field)| (bytes(field), name)));
+    parts.retain(|(bytes, _)| *bytes > 0);
+    parts.sort_unstable();
+    let parts = parts.iter().rev().map(|(bytes, name)| format!(", {name} {}", size(*bytes)));
+    format!("maxmemory {}{}", size(bytes("maxmemory")), parts.collect::<String>())
+}
+
+fn index_memory(id: u32, report: &Report) -> Option<Condition> {
+    report.is("search_indexes_fit", "no").then(|| {
+        let text = "has no memory for its indexes: queries fail";
+        Condition::at(id, Kind::IndexesTooLarge, text, "raise maxmemory, or drop an index")
+    })
+}
+
+fn index_builds(id: u32, report: &Report) -> Option<Condition> {
+    let indexes = |field| {
+        let count = report.number(field).filter(|count| *count > 0)?;
+        Some(counted(count, "index", "indexes"))
+    };
+    if let Some(indexes) = indexes("search_indexes_loading") {
+        let text = format!("is rebuilding {indexes} after its start");
+        let found = Condition::at(id, Kind::IndexesLoading, &text, WAIT);
+        // A peer with a full disk leaves its clients to this node.
+        let is_excused = !report.live_peers().any(|it| it.serves_queries && !it.has_full_disk);
+        return Some(Condition { is_excused, ..found.failing(ReadyCheck::INDEXES) });
+    }
+    // All members build a new index at the same time, so they stay ready.
+    let text = format!("is building {}", indexes("search_indexes_building")?);
+    Some(Condition::at(id, Kind::IndexesBuilding, &text, "FT.INFO shows the progress"))
+}
+
+fn clock(id: u32, report: &Report) -> Option<Condition> {
+    report.is("clock_trusted", "no").then(|| {
+        Condition::at(id, Kind::ClockSkew, "has too much clock skew", "synchronize the clocks")
+    })
+}
+
+fn certificate(id: u32, report: &Report) -> Option<Condition> {
+    let expiry = report.number("tls_certificate_expiry_time")?;
+    let now = report.number("server_time_usec")? / 1_000_000;
+    let (kind, verb) = match expiry.checked_sub(now) {
+        None => (Kind::CertificateExpired, "expired"),
+        Some(..EXPIRY_WARNING_SECONDS) => (Kind::CertificateExpiring, "expires"),
+        Some(_) => return None,
+    };
+    let text = format!("has a certificate chain that {verb} on {}", date(expiry / DAY_SECONDS));
+    Some(Condition::at(id, kind, &text, "replace the files, which needs no restart"))
+}

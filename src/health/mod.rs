@@ -1,0 +1,45 @@
+//! Health: the conditions that need an operator's attention.
+//!
+//! A [`Condition`] has a node or group, a severity, a cause and a remedy. The rules that find
+//! conditions read nothing but a node's INFO. A node applies them to its own INFO for `/readyz`,
+//! `/metrics` and the live page. `nodesync status`, `top` and `doctor` apply them to the INFO of
+//! each member. So all agree, and the tools also judge nodes of older releases: a field that a node
+//! lacks raises no condition.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `report`, `group_report` | INFO, parsed |
+//! | `condition` | the kinds of conditions, their severities, and the checks of `/readyz` |
+//! | [`member`] | the rules for one member |
+//! | [`group`] | the rules for a whole group |
+
+mod condition;
+pub mod group;
+mod group_report;
+pub mod member;
+mod report;
+#[cfg(test)]
+mod tests;
+
+pub use condition::{Condition, ConditionKind, ReadyCheck, Severity};
+pub use group_report::GroupReport;
+pub use report::{PeerReport, Report, SECTIONS};
+
+/// All conditions that one node knows of, the worst first.
+pub fn conditions(report: &Report) -> Vec<Condition> {
+    let has_quorum = report.is("raft_quorum_alive", "yes");
+    let has_leader = report.number("raft_leader_id").is_some();
+    let mut found = Vec::from_iter(group::leadership(has_quorum, has_leader));
+    found.extend(member::of_itself(report, has_quorum));
+    found.extend(member::of_peers(report));
+    found.extend(group::of_data(report));
+    found.extend(group::restored_empty(&report.restored_empty()));
+    if report.groups.len() > 1 {
+        found.iter_mut().for_each(|condition| condition.group = Some(report.group()));
+        // `leadership` has judged the election in the node's own group.
+        let is_judged = |it: &GroupReport| it.number == report.group() && it.state == "leaderless";
+        found.extend(report.groups.iter().filter(|it| !is_judged(it)).filter_map(group::outage));
+    }
+    found.sort_by_key(|condition| std::cmp::Reverse(condition.severity));
+    found
+}

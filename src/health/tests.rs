@@ -1,0 +1,66 @@
+//! The rules, on the fields of INFO.
+
+use super::*;
+
+/// The conditions of node 1, whose INFO differs from a healthy one's in these fields.
+fn found(fields: &str) -> Vec<Condition> {
+    let healthy = "node_id:1 raft_quorum_alive:yes raft_leader_id:3 server_time_usec:9000000";
+    conditions(&Report::parse(&format!("{healthy} {fields}").replace(' ', "\n")))
+}
+
+#[test]
+fn fields_raise_their_conditions_and_only_some_block_readiness() {
+    for (fields, kinds, is_ready) in [
+        ("", "", true),
+        ("raft_quorum_alive:no", "no_majority", false),
+        ("raft_leader_id:none", "no_leader", false),
+        ("raft_voter:no raft_caught_up:no", "joining", false),
+        ("users_known:no", "catching_up", false),
+        ("group_removed:yes", "removed", false),
+        ("feature_level_pending:yes", "level_pending", false),
+        ("raft_lag_ms:1001 search_indexes_fit:no", "indexes_too_large lagging", true),
+        ("maxmemory_reached:yes", "memory_full", true),
+        ("maxmemory_reached:no maxmemory_reached_here:yes", "", true),
+        ("aof_last_write_status:err", "disk_full", false),
+        ("disk_free_bytes:90 disk_headroom_bytes:0", "disk_reserve_reached", true),
+        ("disk_free_bytes:90 disk_headroom_bytes:49 dir_bytes:100", "disk_low", true),
+        ("disk_free_bytes:90 disk_headroom_bytes:50 dir_bytes:100", "", true),
+        ("disk_free_bytes:-1 disk_headroom_bytes:-1 dir_bytes:100", "", true),
+        ("search_indexes_loading:0 search_indexes_building:1", "indexes_building", true),
+        ("tls_certificate_expiry_time:-1", "", true),
+        ("tls_certificate_expiry_time:8", "certificate_expired", true),
+        ("tls_certificate_expiry_time:1209608", "certificate_expiring", true),
+        ("tls_certificate_expiry_time:1209609", "", true),
+        ("group1:state=serving group2:state=silent,slots=0-9", "group_down", true),
+        ("group1:state=serving group2:state=silent", "empty_group_down", true),
+    ] {
+        let found = found(fields);
+        let names: Vec<_> = found.iter().map(|it| it.kind.as_str()).collect();
+        assert_eq!(names.join(" "), kinds, "{fields}");
+        assert_eq!(!found.iter().any(Condition::blocks_readiness), is_ready, "{fields}");
+    }
+}
+
+#[test]
+fn a_node_is_unready_only_while_a_peer_serves_better() {
+    let (full, loading) = ("aof_last_write_status:err", "search_indexes_loading:1");
+    for (own, peer, is_ready) in [
+        (full, "alive=yes", false),
+        (full, "alive=yes,disk_full=yes", true),
+        (loading, "alive=yes,serves_queries=yes", false),
+        (loading, "alive=yes,serves_queries=no", true),
+        (loading, "alive=no,serves_queries=yes", true),
+        (loading, "alive=yes,serves_queries=yes,disk_full=yes", true),
+    ] {
+        let found = found(&format!("{own} raft_node2:addr=h:2 raft_node3:addr=h:3,{peer}"));
+        assert_eq!(!found.iter().any(Condition::blocks_readiness), is_ready, "{own}, {peer}");
+    }
+}
+
+#[test]
+fn the_manual_lists_each_kind_with_its_severity() {
+    for kind in ConditionKind::ALL {
+        let row = format!("| `{}` | {} |", kind.as_str(), kind.severity().as_str());
+        assert!(include_str!("../../docs/monitoring.md").contains(&row), "{row}");
+    }
+}
