@@ -21,7 +21,7 @@ use crate::protocol::framing::Protocol;
 use crate::protocol::framing::resp::TooLong;
 use crate::protocol::server::info::Limits;
 use crate::protocol::server::parameters::POLICY;
-use crate::types::{Consistency, Database, Failure, Level, Rejected};
+use crate::types::{Consistency, Database, Failure, Level};
 
 /// A command that the client may call.
 pub struct Call<'a> {

@@ -52,6 +52,8 @@ pub struct Caller {
     draws: u64,
     /// True if a node had no memory for more data.
     pub memory_is_full: bool,
+    /// True once an entry with its job was refused for want of disk space.
+    pub disks_are_full: bool,
 }
 
 /// The connection by which one script calls commands.
@@ -72,7 +74,17 @@ impl Caller {
         let (server_info, user) = (Arc::clone(&conn.server_info), conn.profile.user.clone());
         // Far from the numbers of the connection's own commands.
         let draws = conn.profile.commands.rotate_left(32);
-        Caller { id, server_info, user, knows_users, level, clock, draws, memory_is_full }
+        Caller {
+            id,
+            server_info,
+            user,
+            knows_users,
+            level,
+            clock,
+            draws,
+            memory_is_full,
+            disks_are_full: false,
+        }
     }
 
     /// What another node needs to act for the client: its user, its id and its draws.
@@ -89,7 +101,17 @@ impl Caller {
     ) -> Option<Caller> {
         let users = Some(&server_info.access.users).filter(|users| users.are_known())?;
         let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), true);
-        Some(Caller { id, server_info, user, knows_users, level, clock, draws, memory_is_full })
+        Some(Caller {
+            id,
+            server_info,
+            user,
+            knows_users,
+            level,
+            clock,
+            draws,
+            memory_is_full,
+            disks_are_full: false,
+        })
     }
 
     /// The bounds of the client.

@@ -367,8 +367,9 @@ impl<L> Scripts<L> {
         let mut is_first = true;
         while let Some(mut pending) = self.queue.pop_front() {
             let now = node.now();
-            // Without memory the leader refuses a whole entry if one of its commands adds data.
-            let is_single = pending.is_slow || pending.job.caller.memory_is_full;
+            // Without space the leader refuses a whole entry if one of its commands adds data.
+            let caller = &pending.job.caller;
+            let is_single = pending.is_slow || caller.memory_is_full || caller.disks_are_full;
             // The log drops a later copy of a forwarded job only if another entry has done it.
             let is_copy = pending.has_copy_in(&triage.ran);
             // The entry may get the time of the claim, which is too early for a later job.
@@ -533,11 +534,12 @@ impl<L> Scripts<L> {
                 self.refuse(jobs, Unknown::TimedOut.into());
             }
             (Purpose::Commit(_), answer) if lacks_memory(&answer) => self.meet_oom(jobs),
-            // Some of the jobs may only read or delete, so each one runs again alone.
+            // Some of the jobs may only read or delete, so each one runs again alone, and without
+            // storing its script.
             (Purpose::Commit(_), Answer::Unserved(Unserved::Rejected(Rejected::DiskFull)))
-                if jobs.len() > 1 =>
+                if jobs.iter().any(|pending| !pending.job.caller.disks_are_full) =>
             {
-                jobs.iter_mut().for_each(|pending| pending.is_slow = true);
+                jobs.iter_mut().for_each(|pending| pending.job.caller.disks_are_full = true);
                 self.run_again(jobs);
             }
             // A local job is served without a leader too.

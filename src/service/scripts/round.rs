@@ -294,7 +294,8 @@ impl Round {
         if declares_writes && is_full && !flags.allow_oom {
             return Ok(Reply::Unserved(Rejected::OutOfMemory.into()));
         }
-        if known.is_none() && !is_full && self.consistency != ReadConsistency::Local {
+        let may_store = !is_full && !caller.disks_are_full;
+        if known.is_none() && may_store && self.consistency != ReadConsistency::Local {
             self.with(|it| it.transaction.add(Scripted::Load { sha: &sha, text, is_kept: false }));
         }
         let may_write = !call.is_read_only && !flags.no_writes;
