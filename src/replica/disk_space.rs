@@ -1,5 +1,5 @@
 //! Free disk space. Only a snapshot frees space, and it needs space first. So writes that add data
-//! are refused while deletions and a snapshot still fit: then an operator recovers by deleting keys.
+//! are refused while deletions and a snapshot still fit. An operator recovers by deleting keys.
 //!
 //! A disk's *headroom* is its free space beyond that reserve. Each heartbeat carries it. Data is
 //! accepted while a majority of the disks has headroom. A minority may fill up completely
@@ -87,7 +87,7 @@ impl Replica {
 
     /// The size of the next snapshot, on the safe side: data takes more memory than disk space.
     fn snapshot_estimate(&self) -> u64 {
-        self.measured_data()
+        self.measured_data() + self.eventual.floor.tombstones.bytes
     }
 
     /// The bytes of the whole segments that the log has filled since the measurement.

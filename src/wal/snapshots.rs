@@ -17,9 +17,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::disk::Disk;
 use crate::replica::Chunk;
-use crate::types::{NodeId, SnapshotMeta, Term};
+use crate::types::{Index, NodeId, SnapshotMeta, Term};
 
-pub(super) const SUFFIX: &str = ".image";
+const SUFFIX: &str = ".image";
 pub(super) const UNFINISHED: &str = ".part";
 
 /// Bytes of a snapshot between two syncs while it is written: the most that a sync of the log may
@@ -134,10 +134,23 @@ impl<D: Disk> Snapshots<D> {
     /// # Errors
     /// The disk's.
     pub fn remove_older(&self, meta: SnapshotMeta) -> io::Result<()> {
-        let kept = Snapshots::<D>::name(meta);
+        self.remove_before(meta, meta)
+    }
+
+    /// At a start: removes the snapshots that a crash has left beside `kept`, as far as the log up
+    /// to `last` makes them redundant. They would take the space of the next snapshot.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn remove_redundant(&self, kept: SnapshotMeta, last: Index) -> io::Result<()> {
+        self.remove_before(SnapshotMeta { index: last + 1, term: 0 }, kept)
+    }
+
+    fn remove_before(&self, end: SnapshotMeta, kept: SnapshotMeta) -> io::Result<()> {
+        let (end, kept) = (Snapshots::<D>::name(end), Snapshots::<D>::name(kept));
         for (name, _) in self.disk.list()? {
             // Fixed-width hexadecimal numbers sort by name as by index and term.
-            if name.ends_with(SUFFIX) && name < kept {
+            if name.ends_with(SUFFIX) && name < end && name != kept {
                 self.disk.remove(&name)?;
             }
         }
@@ -343,6 +356,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         a_snapshot_has_its_name_only_when_it_is_whole(Arc::new(FileDisk::new(dir.path())));
         a_snapshot_has_its_name_only_when_it_is_whole(Arc::new(MemoryDisk::new()));
+    }
+
+    #[test]
+    fn a_start_keeps_its_snapshot_and_those_beyond_its_log() {
+        let disk = Arc::new(MemoryDisk::new());
+        let snapshots = Snapshots::new(Arc::clone(&disk));
+        let at = |index| SnapshotMeta { index, term: 2 };
+        for index in [5, 7, 9, 10] {
+            write(&snapshots, at(index), b"whole");
+        }
+        snapshots.remove_redundant(at(7), 9).unwrap();
+        assert_eq!(names(&*disk), [at(7), at(10)].map(Snapshots::<MemoryDisk>::name));
     }
 
     #[test]

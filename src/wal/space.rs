@@ -3,7 +3,7 @@
 use std::io;
 
 use super::segment::FileKind;
-use super::snapshots::{SUFFIX, UNFINISHED};
+use super::snapshots::{Snapshots, UNFINISHED};
 use super::spare::SPARES_MAX;
 use super::{Disk, Wal};
 use crate::replica::DiskSpace;
@@ -14,10 +14,9 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// The directory cannot be listed.
     pub fn space(&self) -> io::Result<Option<DiskSpace>> {
-        let mut files = self.disk.list()?;
+        let files = self.disk.list()?;
         let Some(free) = self.disk.free_bytes() else { return Ok(None) };
-        // The latest snapshot sorts last.
-        files.sort_unstable();
+        let relied_on = Snapshots::<D>::name(self.durable.snapshot);
         let (mut reusable, mut snapshot, mut sealed) = (0, 0, 0);
         for (name, len) in files {
             let is_spare =
@@ -25,8 +24,7 @@ impl<D: Disk> Wal<D> {
             // An unfinished snapshot lies in the space that is reserved for it.
             if is_spare || name.ends_with(UNFINISHED) {
                 reusable += len;
-            } else if name.ends_with(SUFFIX) {
-                reusable += snapshot;
+            } else if name == relied_on {
                 snapshot = len;
             }
         }

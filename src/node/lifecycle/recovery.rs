@@ -103,6 +103,8 @@ impl Recovery {
         }
         // A log without entries after its snapshot ends with the snapshot.
         let last = recovered.entries.last().map_or(recovered.snapshot.index, |entry| entry.index);
+        let removed = snapshots.remove_redundant(recovered.snapshot, last);
+        removed.map_err(|e| Fatal::Io(e.to_string()))?;
         let (founders, took) = (data_dir.founders(), started.elapsed());
         Ok(Recovery {
             founders,

@@ -121,6 +121,8 @@ impl World {
     pub fn measure_space(&mut self, node: usize) {
         let machine = &mut self.nodes[node];
         let Some(process) = &mut machine.process else { return };
+        // `synced` may have come too early for this. A real node waits for the snapshot's record.
+        machine.disk.remove_older_snapshots();
         let mut inputs = vec![process.measure_store()];
         if process.storage.measure_at.is_none_or(|at| self.now >= at) {
             process.storage.measure_at = Some(self.now + MEASURE_INTERVAL);
