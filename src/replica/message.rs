@@ -115,11 +115,6 @@ pub struct Heartbeat {
     pub memory_limit: MemoryLimit,
     /// True while the sender's disk has no room for the log.
     pub disk_full: bool,
-    /// The bytes by which log and data may still grow on the sender's disk, if it knows them. From
-    /// [`Level::HEALTH`] on.
-    pub disk_headroom: Option<u64>,
-    /// True if the sender has indexes of search, and all answer queries. From [`Level::HEALTH`] on.
-    pub serves_queries: bool,
     /// The *receiver's* incarnation when the sender founded the cluster with it.
     pub founder: Option<u64>,
     /// The receiver's incarnation, if the latest heartbeat from it said that it may not vote yet.
@@ -131,6 +126,11 @@ pub struct Heartbeat {
     pub drained: Version,
     /// The latest checkpoint that the sender has applied, and the digest of its state there.
     pub checkpoint: Option<(Index, u64)>,
+    /// The bytes by which log and data may still grow on the sender's disk, if it knows them. From
+    /// [`Level::HEALTH`] on.
+    pub disk_headroom: Option<u64>,
+    /// True if the sender has indexes of search, and all answer queries. From [`Level::HEALTH`] on.
+    pub serves_queries: bool,
 }
 
 impl Heartbeat {

@@ -34,6 +34,7 @@ use nodesync::wire::{self, Frame, LongMessage};
 const UNRELEASED: &[&str] = &[
     "WholeMetadata",      // src/service/groups/job_forwarding.rs
     "Checkpoint Bounded", // src/replica/eventual/checkpoints.rs
+    "disk_headroom Some", // src/replica/disk_space.rs
 ];
 
 /// Bytes of a frame's length and checksum.

@@ -28,7 +28,7 @@
 //! | `arrive 1` | with `snapshots_by_hand=true`: the snapshot sent to node 1 is durable there |
 //! | `sent 3 1 [ok=false]` | node 3 has sent the snapshot for node 1, or could not |
 //! | `stop 1`, `disk-full 1 true` | tells node 1 to stop; tells it that its disk is full |
-//! | `space 1 5000 [sealed=0]` | tells node 1 that its disk has 5000 usable bytes |
+//! | `space 1 5000` | tells node 1 that its disk has 5000 usable bytes |
 //! | `store 1 5000` | tells node 1 that its store takes 5000 bytes |
 //! | `store 1 5000 tombstones=900` | … and that its tombstones take 900 more |
 //! | `worked 1 5000` | tells node 1 that its store has read 5000 bytes of long values for writes |
@@ -337,8 +337,8 @@ impl Cluster {
             "worked" => self.step(id, Input::StoreWorked(args.take()?)),
             "bound" => self.step(id, Input::MemoryBound(args.take()?)),
             "space" => {
-                let (free, sealed) = (args.take()?, args.key("sealed", 0)?);
-                let space = DiskSpace { free, usable: free, sealed, snapshot: 0, segment: 1600 };
+                let free = args.take()?;
+                let space = DiskSpace { free, usable: free, sealed: 0, snapshot: 0, segment: 1600 };
                 self.step(id, Input::DiskMeasured(Some(space)));
             }
             "disk-full" => self.step(id, Input::DiskFull(args.take()?)),
