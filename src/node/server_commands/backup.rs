@@ -82,9 +82,15 @@ pub fn poll(pending: &PendingBackup) -> io::Result<Option<(BackupStream, Counted
 
 /// Ends a client's earlier backup, and counts its next one. An error is the refusal.
 fn admit(shared: &Shared, earlier: BackupState) -> Result<Counted, Reply> {
-    drop(earlier);
     if shared.store.applied() == 0 {
         return Err(Reply::error("LOADING this node has no data yet"));
+    }
+    // A client that starts again keeps its place among the backups.
+    if let BackupState::Open(_, counted)
+    | BackupState::AwaitingCluster(_, counted)
+    | BackupState::ReadingCluster(_, counted) = earlier
+    {
+        return Ok(counted);
     }
     shared.clients.back_up(BACKUPS_MAX).ok_or_else(|| {
         Reply::error(format!(
