@@ -63,6 +63,29 @@ impl BackupStream {
         }
     }
 
+    /// The next piece, or a single byte while the encoding thread lags; `None` after the last.
+    ///
+    /// Older tools take an empty piece for the end of the file, and the caller must not wait long.
+    /// So one piece stays in reserve. Only a pause of over a minute uses it up, and then pieces are
+    /// empty.
+    pub fn next_piece_or_byte(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let reserve_end = self.total.min(self.next_offset + 2 * PIECE_BYTES as u64);
+        loop {
+            match self.fill((reserve_end - self.buffer_offset) as usize) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                filled => return filled.and_then(|()| self.next_piece()),
+            }
+            if let Some(&byte) = self.buffer.get((self.next_offset - self.buffer_offset) as usize) {
+                self.next_offset += 1;
+                return Ok(Some(vec![byte]));
+            }
+            // The file begins without a reserve, so wait for the bytes of its first piece.
+            if self.next_offset >= PIECE_BYTES as u64 {
+                return Ok(Some(Vec::new()));
+            }
+        }
+    }
+
     /// Lets the buffer grow to at least `len` bytes.
     fn fill(&mut self, len: usize) -> io::Result<()> {
         while self.buffer.len() < len {
@@ -103,6 +126,21 @@ impl SnapshotBytes for BackupStream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_of_the_encoder_does_not_look_like_the_end_of_the_file() {
+        let file: Vec<u8> = (0..251).cycle().take(3 * PIECE_BYTES).collect();
+        let meta = SnapshotMeta { index: 1, term: 1 };
+        let (sender, mut stream) = BackupStream::channel(meta, file.len() as u64);
+        let (early, late) = file.split_at(2 * PIECE_BYTES);
+        let mut next = || stream.next_piece_or_byte().unwrap();
+        sender.send(BackupPart::Piece(early.to_vec())).unwrap();
+        let mut pieces: Vec<Vec<u8>> = std::iter::from_fn(&mut next).take(4).collect();
+        sender.send(BackupPart::Piece(late.to_vec())).unwrap();
+        pieces.extend(std::iter::from_fn(next));
+        assert!(pieces.iter().all(|piece| !piece.is_empty()));
+        assert!(pieces.concat() == file);
+    }
 
     #[test]
     fn a_read_may_come_too_early_or_twice_but_not_out_of_order() {

@@ -1,8 +1,8 @@
 //! BACKUP: a client reads a snapshot of this node's state, piece by piece.
 //!
 //! BACKUP returns null while the node measures the snapshot, then its index, term and length. Each
-//! BACKUP READ returns the next chunk, and null after the last. A chunk is empty until it is
-//! encoded. The snapshot has all that the node had applied at the first BACKUP, so send a strong
+//! BACKUP READ returns the next chunk, and null after the last. Chunks are short if the encoder
+//! lags. The snapshot has all that the node had applied at the first BACKUP, so send a strong
 //! read such as DBSIZE before. A fifth client at a time gets TRYAGAIN.
 //!
 //! BACKUP CLUSTER reads a file with the snapshots of all groups instead (`service/groups/backup`).
@@ -149,7 +149,7 @@ fn cluster_failure(reason: &str) -> Reply {
 pub fn read(shared: &Shared, client: &ConnectedClient) -> Reply {
     let mut backup = client.backup.lock();
     let reply = match &mut *backup {
-        BackupState::Open(stream, _) => match stream.next_piece() {
+        BackupState::Open(stream, _) => match stream.next_piece_or_byte() {
             Ok(Some(piece)) => return Reply::bulk(&piece),
             Ok(None) => Reply::Null,
             Err(error) => unreadable(error),
