@@ -331,7 +331,7 @@ impl Replica {
             Input::ServesQueries(serves) => self.serves_queries = serves,
             Input::DiskFull(full) => self.disk_changed(now, full, effects),
             Input::StoreMeasured { bytes, data, indexes, tombstones, applied } => {
-                self.eventual.floor.tombstones = tombstones;
+                self.eventual.floor.measured(tombstones);
                 self.store_measured(bytes, data, indexes, applied, effects);
             }
             Input::StoreWorked(bytes) => self.store_worked(bytes, effects),

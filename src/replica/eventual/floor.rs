@@ -41,10 +41,22 @@ const STUCK_TIMEOUTS: u32 = 10;
 pub(in crate::replica) struct Floor {
     /// The store's tombstones at the latest measurement.
     pub tombstones: TombstoneMemory,
+    /// True if they have been more than negligible since the store last had none.
+    is_worth_purging: bool,
     /// The live peers that cannot follow the log, and the time for which that has lasted.
     stuck: BTreeMap<NodeId, Duration>,
     /// The members that were reported as passed over, and have been absent ever since.
     reported: Vec<NodeId>,
+}
+
+impl Floor {
+    /// Takes a measurement of the store's tombstones.
+    pub fn measured(&mut self, tombstones: TombstoneMemory) {
+        // A floor may fall anywhere in a burst of deletions. The rest of the burst must go too.
+        let tolerated_bytes = if self.is_worth_purging { 0 } else { NEGLIGIBLE_BYTES };
+        self.is_worth_purging = tombstones.bytes > tolerated_bytes;
+        self.tombstones = tombstones;
+    }
 }
 
 impl Replica {
@@ -112,7 +124,7 @@ impl Replica {
 
     /// True if a checkpoint would free memory that is worth waking an idle log for.
     pub(super) fn can_free_tombstones(&self) -> bool {
-        self.eventual.floor.tombstones.bytes > NEGLIGIBLE_BYTES && self.absent_members().is_empty()
+        self.eventual.floor.is_worth_purging && self.absent_members().is_empty()
     }
 
     /// The floor of the next checkpoint.
@@ -184,5 +196,20 @@ impl Replica {
             self.eventual.floor.reported.clone_from(&absent);
             effects.events.push(Event::TombstonesPurged { absent });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_purge_that_wakes_an_idle_log_goes_on_until_no_tombstone_is_left() {
+        let mut floor = Floor::default();
+        let verdicts = [100, NEGLIGIBLE_BYTES + 1, 100, 0, 100].map(|bytes| {
+            floor.measured(TombstoneMemory { bytes, ..TombstoneMemory::default() });
+            floor.is_worth_purging
+        });
+        assert_eq!(verdicts, [false, true, true, false, false]);
     }
 }
