@@ -52,7 +52,7 @@
 //!
 //! ```text
 //! codec rng              ←  values   ←  types
-//! types values           ←  rdb      ←  commands  protocol  service  admin
+//! types codec values     ←  rdb      ←  commands  protocol  service  admin
 //! types codec rng values ←  search   ←  commands  store  protocol  service
 //! types codec rng values ←  commands ←  store  protocol  service
 //! types codec clock rng  ←  replica  ←  store  wal  wire

@@ -39,7 +39,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("types", "codec clock rng values"),
     ("config", "types client tls"),
     ("health", "types"),
-    ("rdb", "types values"),
+    ("rdb", "types codec values"),
     ("search", "types codec rng values"),
     ("commands", "types codec rng values rdb search"),
     ("protocol", "types codec values script commands rdb psync search"),
@@ -68,8 +68,8 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "admin",
-        "types clock replica store values wal config client node commands protocol psync rdb \
-         script search",
+        "types codec clock replica store values wal config client node commands protocol psync \
+         rdb script search",
     ),
     ("command_line", "admin config tools"),
     ("main", "admin config node tools command_line platform"),
