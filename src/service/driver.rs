@@ -114,7 +114,7 @@ enum Activity {
     /// Work waits for the end of CLIENT PAUSE, for a node that has just started, or for a prefetch.
     Held(Box<Work>),
     /// A run with a write is on its way through the log, as one entry.
-    Write,
+    Write(Bytes),
     /// A run with a write that takes long, in chunks.
     WriteLong(WriteChunks),
     /// Eventual writes, in chunks.
@@ -378,7 +378,7 @@ impl SessionDriver {
                 chunk.map(|chunk| Next::Ask(Request::Stamp(chunk)))
             }
             Activity::WriteLong(chunks) => self.propose_chunk(view, chunks),
-            under_way @ (Activity::Write
+            under_way @ (Activity::Write(_)
             | Activity::Read
             | Activity::ForwardedJob
             | Activity::FollowCluster
@@ -497,7 +497,9 @@ impl SessionDriver {
             }
             Ok(commands) => match WriteChunks::of_del(&commands) {
                 Some(chunks) => self.activity = Activity::WriteLong(chunks),
-                None => return self.ask(Activity::Write, Request::Write(commands)),
+                None => {
+                    return self.ask(Activity::Write(commands.clone()), Request::Write(commands));
+                }
             },
             Err(unserved) => {
                 self.end_tracked_writes(view);
@@ -706,11 +708,11 @@ impl SessionDriver {
             }
             (Activity::AwaitLevel, answer) => return self.take_read_index(view, &answer),
             (Activity::AwaitRdb(transfer), answer) => self.begin_rdb(transfer, &answer),
-            (Activity::WriteLong(chunks), ClientAnswer::Unserved(why))
+            (activity, ClientAnswer::Unserved(why))
                 if why == Rejected::OutOfMemory.into()
-                    && let Some(pending) = chunks.as_pending() =>
+                    && let Some(pending) = activity.as_pending() =>
             {
-                let retry = Retry::new(Activity::WriteLong(chunks), pending, 0, view.now());
+                let retry = Retry::new(activity, pending, 0, view.now());
                 return self.take_retry(view, retry, ClientAnswer::Unserved(why));
             }
             (activity, ClientAnswer::Unserved(unserved)) => self.unserved(view, activity, unserved),

@@ -264,13 +264,9 @@ impl WriteChunks {
         all
     }
 
-    /// The commands of the chunk under way, as if the log had sent each back. `None` if the chunk
-    /// brings eventual writes, without which no later command may run.
-    pub fn as_pending(&self) -> Option<Vec<Outcome>> {
-        let commands = with_bytes(&self.sent);
-        commands
-            .map(|(it, bytes)| it.has_outcome().then(|| Outcome::Elsewhere(bytes.into())))
-            .collect()
+    /// The encoded commands of the chunk under way.
+    pub fn sent(&self) -> &[u8] {
+        &self.sent
     }
 
     /// Ends a run of which a chunk was not served. Earlier commands keep their outcomes. `None` if

@@ -3,7 +3,7 @@
 //! - A pipeline of short commands may add more than a cache has free. The store then sends the rest
 //!   back ([`Outcome::Elsewhere`]), and the leader evicts before it takes them again. Among several
 //!   groups the router sends them instead, like all commands with that outcome.
-//! - A leader without memory refuses a whole chunk. Its reads and deletions must still be done.
+//! - A leader without memory refuses a whole proposal. Its reads and deletions must be done.
 
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::service::completion::ClientAnswer;
+use crate::service::forwarded::with_bytes;
 use crate::service::node_view::NodeView;
 use crate::service::shell::Request;
 use crate::service::tracking::ChangeSource;
@@ -55,6 +56,27 @@ impl Retry {
             }
         }
     }
+}
+
+impl Activity {
+    /// The commands of a refused proposal, as if the log had sent each back. `None` if they
+    /// fail as a whole.
+    pub(super) fn as_pending(&self) -> Option<Vec<Outcome>> {
+        match self {
+            Activity::WriteLong(chunks) => sent_back(chunks.sent()),
+            Activity::Write(commands) => sent_back(commands).filter(|pending| {
+                pending.iter().filter_map(pending_command).any(|it| !Command::any_grows(it))
+            }),
+            _ => None,
+        }
+    }
+}
+
+/// `None` if the commands bring eventual writes, without which no later command may run.
+fn sent_back(commands: &[u8]) -> Option<Vec<Outcome>> {
+    with_bytes(commands)
+        .map(|(it, bytes)| it.has_outcome().then(|| Outcome::Elsewhere(bytes.into())))
+        .collect()
 }
 
 fn pending_command(outcome: &Outcome) -> Option<&[u8]> {
@@ -106,7 +128,7 @@ impl SessionDriver {
             retry.progress_at = now;
         } else if now.since(retry.progress_at) >= self.request_timeout {
             retry.fail(Rejected::OutOfMemory.into());
-        } else if matches!(retry.activity, Activity::Write | Activity::WriteLong(_)) {
+        } else if matches!(retry.activity, Activity::Write(_) | Activity::WriteLong(_)) {
             // Any other request has only stood after another client's write in its entry.
             retry.propose_at = Some(now + PAUSE);
         }
