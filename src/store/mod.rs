@@ -144,6 +144,7 @@ mod optimistic_fields;
 mod overlay;
 mod pop_attempts;
 mod prefetch;
+mod purge;
 mod ranges;
 mod read;
 mod requests;
