@@ -435,11 +435,14 @@ fn each_pending_entry_that_is_overwritten_counts_as_a_copy_from_its_level_on() {
     let (mut writer, value) = (Writer::new(), "v".repeat(4_000));
     let ids: Vec<String> = (1..=4_500).map(|id| id.to_string()).collect();
     ids.iter().for_each(|id| _ = requests::run(&mut writer, &format!("XADD s {id} f {value}")));
+    let group =
+        XGroupCreate { group: b"g", last: Some(StreamId::MIN), read: None, makes_stream: false };
+    apply(&mut writer, edit(b"s", StreamEdit::new(group).into()));
     let claim = format!("XCLAIM s g c 0 {} FORCE JUSTID", ids.join(" "));
     let nack = format!("XNACK s g FAIL IDS 4500 {}", ids.join(" "));
     for (level, counts_each) in [(Level::BOUNDS, false), (Level::BUDGETS, true)] {
         requests::raise_level(&mut writer, level);
-        requests::run(&mut writer, &format!("XGROUP CREATE s g 0; {claim}"));
+        requests::run(&mut writer, &claim);
         let is_refused = |writer: &mut Writer, request: &str| {
             let limit = above(writer, 1 << 20, 1 << 20);
             requests::apply(writer, requests::encoded(&format!("{request}; DEL k")), limit)
