@@ -449,11 +449,13 @@ pub enum Pull {
     Snapshot(SnapshotMeta),
 }
 
-/// The tombstones of a store, as far as the schedule of checkpoints depends on them.
+/// The tombstones of a store, as far as checkpoints and the reserve of disk space depend on them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TombstoneMemory {
     /// About the bytes that they take.
     pub bytes: u64,
+    /// The most bytes that they and the history of deletions take in a snapshot.
+    pub snapshot_bytes: u64,
     /// True if the latest checkpoint has forgotten as many as it may.
     pub is_purge_unfinished: bool,
 }

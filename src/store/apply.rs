@@ -420,6 +420,7 @@ impl<'a> Batch<'a> {
             for (database, slots) in databases.iter().zip(old.chunks(SLOTS)) {
                 Arc::make_mut(&mut deletions).insert_flushed(*database, slots, self.ledger.version);
             }
+            self.store.publish_history_bytes(&deletions);
         }
         self.ledger.garbage.add_slots(old);
         replaced

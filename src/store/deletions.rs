@@ -15,6 +15,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::BufMut;
 use xxhash_rust::xxh3::xxh3_64;
@@ -37,6 +38,8 @@ const FLUSHED_MAX: usize = 16 << 10;
 pub(super) struct Deletions {
     /// Empty before the first deletion. Each bucket is sorted.
     buckets: Vec<Vec<Deletion>>,
+    /// The number of deletions in all buckets.
+    count: u64,
     /// The version of the latest flush of each database that was too large for the buckets.
     flushes: BTreeMap<Database, Version>,
     /// The latest version in the histories of the groups that have moved slots here.
@@ -70,13 +73,15 @@ impl Deletions {
         let (at, fingerprint) = locate(key);
         let (bucket, new) = (self.bucket_mut(at), Deletion { version, fingerprint });
         let same_key = bucket.iter().position(|old| old.fingerprint == fingerprint);
-        if let Some(replaced) = same_key.or((bucket.len() == WAYS).then_some(0)) {
+        let replaced = same_key.or((bucket.len() == WAYS).then_some(0));
+        if let Some(replaced) = replaced {
             if new < bucket[replaced] {
                 return;
             }
             bucket.remove(replaced);
         }
         bucket.insert(bucket.partition_point(|old| *old < new), new);
+        self.count += u64::from(replaced.is_none());
     }
 
     /// Notes that a flush at `version` has removed these slots of a database.
@@ -113,6 +118,12 @@ impl Deletions {
         xxh3_64(&bytes)
     }
 
+    /// The most bytes that the buckets take in the byte form.
+    fn encoded_len_max(&self) -> u64 {
+        let (bucket_len, deletion_len) = (2 + 1, 8 + 4);
+        self.count.min(BUCKETS.into()) * bucket_len + self.count * deletion_len
+    }
+
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.elsewhere.0);
         out.put_u16_le(self.flushes.len() as u16);
@@ -144,6 +155,7 @@ impl Deletions {
                 return Err(Malformed("bucket of deletions"));
             }
             next = at + 1;
+            deletions.count += u64::from(count);
             let bucket = deletions.bucket_mut(at.into());
             for _ in 0..count {
                 let version = Version(reader.u64("deletion")?);
@@ -158,6 +170,11 @@ impl Deletions {
 }
 
 impl Store {
+    /// Publishes the size of the history. Heartbeats read it, and must not wait for a flush.
+    pub(super) fn publish_history_bytes(&self, deletions: &Deletions) {
+        self.history_bytes.store(deletions.encoded_len_max(), Ordering::Relaxed);
+    }
+
     /// The latest version in the history, or in that of an earlier owner of this group's slots.
     pub fn latest_purged(&self) -> Option<Version> {
         let deletions = self.deletions.read();
@@ -230,6 +247,7 @@ mod tests {
         deletions.flushes.insert(Database(3), Version(7));
         deletions.encode(&mut bytes);
         assert!(bytes.len() < 800_000);
+        assert!(deletions.encoded_len_max().abs_diff(bytes.len() as u64) < 32);
         assert!(Deletions::decode(&mut Reader::new(&bytes)) == Ok(deletions));
         assert!(Deletions::decode(&mut Reader::new(&bytes[..bytes.len() - 1])).is_err());
     }

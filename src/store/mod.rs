@@ -213,6 +213,8 @@ pub struct Store {
     bytes: AtomicU64,
     tombstones: AtomicU64,
     tombstone_bytes: AtomicU64,
+    /// The most bytes that `deletions` takes in a snapshot.
+    history_bytes: AtomicU64,
     is_purge_unfinished: AtomicBool,
     expires: AtomicU64,
     deadlines: AtomicU64,
@@ -313,6 +315,7 @@ impl Store {
             bytes: AtomicU64::new(0),
             tombstones: AtomicU64::new(0),
             tombstone_bytes: AtomicU64::new(0),
+            history_bytes: AtomicU64::new(0),
             is_purge_unfinished: AtomicBool::new(false),
             expires: AtomicU64::new(0),
             deadlines: AtomicU64::new(0),

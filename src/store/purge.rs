@@ -14,8 +14,10 @@ use crate::types::{Database, Purge, Record, Version};
 impl Store {
     /// The tombstones as of the last applied entry.
     pub fn tombstone_memory(&self) -> TombstoneMemory {
+        let bytes = self.tombstone_bytes.load(Ordering::Relaxed);
         TombstoneMemory {
-            bytes: self.tombstone_bytes.load(Ordering::Relaxed),
+            bytes,
+            snapshot_bytes: bytes + self.history_bytes.load(Ordering::Relaxed),
             is_purge_unfinished: self.is_purge_unfinished.load(Ordering::Relaxed),
         }
     }
@@ -78,6 +80,7 @@ impl Store {
         for (version, key) in superfluous.iter().filter(|_| keeps_history) {
             Arc::make_mut(&mut self.deletions.write()).insert(key, *version);
         }
+        self.publish_history_bytes(&self.deletions.read());
         let (count, mut freed) = (superfluous.len(), Vec::new());
         for (_, key) in superfluous {
             let removed = self.slots[slot_of(&key)].write().base.remove(&key, &mut freed);

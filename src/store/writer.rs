@@ -438,6 +438,7 @@ impl Writer {
             self.store.metadata.users.applied(meta.index);
             self.store.publish(&self.ledger, meta.index);
         };
+        self.store.publish_history_bytes(&deletions);
         // Before the slots: the newer history covers the tombstones that they lose.
         *self.store.deletions.write() = deletions;
         self.store.due.note_all(&slots);

@@ -55,7 +55,8 @@ impl World {
     fn shrink_disks(&mut self) {
         let segment = self.plan.segment_bytes;
         let needs = self.nodes.iter().filter_map(|machine| {
-            let data = machine.process.as_ref()?.writer.store().stats().memory();
+            let store = machine.process.as_ref()?.writer.store();
+            let data = store.stats().memory() + store.tombstone_memory().snapshot_bytes;
             Some(machine.disk.files.used_bytes() + 2 * segment + 2 * (data + DATA_BYTES + segment))
         });
         let capacity = needs.max();
