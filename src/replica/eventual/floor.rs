@@ -101,7 +101,14 @@ impl Replica {
             return;
         }
         let claim = self.eventual.clock.claim(now);
-        let step = self.settings.checkpoint_interval.as_micros() as u64 / 2 * HybridClock::TICKS;
+        // Ahead of the wall clock, ticks grow only with writes. An idle log would get checkpoints
+        // that free nothing, until the wall clock has caught up.
+        let is_ahead = claim / HybridClock::TICKS > self.eventual.clock.wall(now);
+        let step = if is_ahead && self.eventual.floor.is_worth_purging {
+            1
+        } else {
+            self.settings.checkpoint_interval.as_micros() as u64 / 2 * HybridClock::TICKS
+        };
         let known = self.eventual.reserving.back().map_or(0, |(_, tick)| *tick);
         if claim >= known.max(self.eventual.reserved) + step {
             self.reserve_up_to(claim, effects);
