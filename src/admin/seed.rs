@@ -64,10 +64,7 @@ fn fill(
 ) -> Result<(), Failure> {
     let dir = config.dir.as_path();
     let disk = Arc::new(FileDisk::new(dir));
-    let options = WalOptions {
-        segment_bytes: config.segment_bytes as u64,
-        ..WalOptions::new(data_dir.incarnation())
-    };
+    let options = WalOptions::fitting(&disk, data_dir.incarnation(), config.segment_bytes as u64);
     let (mut log, _) = Wal::open(Arc::clone(&disk), options).map_err(Failure::log(dir))?;
     let index = index_ahead(&snapshot, founding.at_ms);
     let has_removals = snapshot.layout().is_some_and(Layout::has_removals);

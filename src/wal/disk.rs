@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, access, statvfs};
+use rustix::fs::{Access, StatVfs, access, statvfs};
 
 use crate::platform::files;
 
@@ -86,6 +86,16 @@ impl FileDisk {
         FileDisk { dir: dir.into() }
     }
 
+    /// The size of the file system; `None` if it does not tell.
+    pub(super) fn volume_bytes(&self) -> Option<u64> {
+        self.volume().map(|volume| volume.f_blocks.saturating_mul(volume.f_frsize))
+    }
+
+    fn volume(&self) -> Option<StatVfs> {
+        // A file system without a size, such as ramfs, reports no blocks at all.
+        statvfs(&self.dir).ok().filter(|volume| volume.f_blocks > 0)
+    }
+
     /// Checks that the directory exists and takes files.
     pub fn check(&self) -> io::Result<()> {
         if !fs::metadata(&self.dir)?.is_dir() {
@@ -142,9 +152,7 @@ impl Disk for FileDisk {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        // A file system without a size, such as ramfs, reports no blocks at all.
-        let volume = statvfs(&self.dir).ok().filter(|volume| volume.f_blocks > 0)?;
-        Some(volume.f_bavail.saturating_mul(volume.f_frsize))
+        self.volume().map(|volume| volume.f_bavail.saturating_mul(volume.f_frsize))
     }
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {

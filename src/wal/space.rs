@@ -1,12 +1,27 @@
-//! Measures the space of the data directory, for `replica/disk_space.rs`.
+//! Measures the space of the data directory, for `replica/disk_space.rs`, and fits the log to it.
 
 use std::io;
 
 use super::segment::FileKind;
 use super::snapshots::{Snapshots, UNFINISHED};
 use super::spare::SPARES_MAX;
-use super::{Disk, Wal};
+use super::{Disk, FileDisk, Wal, WalOptions};
 use crate::replica::DiskSpace;
+
+/// A segment takes at most the volume divided by this. Even an empty log keeps three segments.
+const VOLUME_PART: u64 = 128;
+
+/// A segment that is fitted to its volume is a multiple of this.
+const SEGMENT_STEP_BYTES: u64 = 64 << 10;
+
+impl WalOptions {
+    /// The options for segments of `segment_bytes`, or shorter ones if the volume is small.
+    pub fn fitting(disk: &FileDisk, log_id: u64, segment_bytes: u64) -> WalOptions {
+        let share = disk.volume_bytes().unwrap_or(u64::MAX) / VOLUME_PART;
+        let longest = (share / SEGMENT_STEP_BYTES).max(1) * SEGMENT_STEP_BYTES;
+        WalOptions { segment_bytes: segment_bytes.min(longest), ..WalOptions::new(log_id) }
+    }
+}
 
 impl<D: Disk> Wal<D> {
     /// Measures the disk. `None` if its file system reports no size.

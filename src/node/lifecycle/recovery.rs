@@ -54,11 +54,9 @@ impl Recovery {
         let opened = DataDir::open(&config.dir, &identity, wall_micros() / 1000);
         let mut data_dir = opened.map_err(|e| data_dir_error(&e))?;
         warn_of_id_zero(config);
-        let options = WalOptions {
-            segment_bytes: config.segment_bytes as u64,
-            ..WalOptions::new(data_dir.incarnation())
-        };
         let disk = Arc::new(FileDisk::new(&config.dir));
+        let options =
+            WalOptions::fitting(&disk, data_dir.incarnation(), config.segment_bytes as u64);
         let opened = FileWal::open(Arc::clone(&disk), options);
         let (mut log, mut recovered) = opened.map_err(|e| wal_error(config, &e))?;
         let snapshots = FileSnapshots::new(disk);

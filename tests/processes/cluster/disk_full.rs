@@ -274,7 +274,7 @@ fn a_node_whose_memory_is_full_as_well_refuses_at_once() {
 
 /// A cluster whose nodes have 2 MB of disk each. Their logs alone would never reach a snapshot.
 fn on_small_disks(size: usize) -> Option<Cluster> {
-    let mut cluster = Cluster::new(size, &["--segment-size", "64kb"]);
+    let mut cluster = Cluster::new(size, &[]);
     if !may_mount(cluster.scratch.path()) {
         skip(SMALL_DISK);
         return None;
