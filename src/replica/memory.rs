@@ -196,10 +196,12 @@ impl Replica {
 
     /// The bytes that data may still take; 0 while any live member is full.
     pub fn memory_left(&self) -> u64 {
+        // A long log makes way for data (`shrink_log`).
+        let freed = self.log.bytes().saturating_sub(self.log_bytes_within_bound()) as u64;
         match self.settings.memory_max {
             _ if self.is_any_member_full() => 0,
             0 => u64::MAX,
-            max => max.saturating_sub(self.memory_used()),
+            max => max.saturating_sub(self.memory_used() - freed),
         }
     }
 

@@ -19,7 +19,7 @@ use super::move_meter::MoveMeter;
 use crate::clock::Now;
 use crate::store::{CopyStream, Store};
 use crate::types::groups::{GroupStep, Layout, Leaving, Order, Ownership, SlotRange, Stage};
-use crate::types::{Index, Level, Outcome, UnixTime};
+use crate::types::{Index, Level, Outcome, Rejected, UnixTime};
 
 /// While slots are frozen, the attempt ends after this long without progress.
 const FROZEN_PATIENCE: Duration = Duration::from_secs(1);
@@ -42,6 +42,17 @@ const LONG_PASS_CHUNKS: usize = 4;
 
 /// … but clients may write faster than the copy goes.
 const PASSES_MAX: u32 = 5;
+
+/// A destination that is full writes a snapshot, which frees its log. It gets the time that the
+/// copy takes at this many bytes a microsecond, beyond the time-out of a request.
+const SNAPSHOT_BYTES_PER_MICRO: u64 = 10;
+
+/// After a refusal a chunk is this many times shorter. The destination frees its log only once it
+/// is full, and a whole chunk may be refused before that.
+const REFUSED_CHUNK_PARTS: usize = 16;
+
+/// An order that is under way ends for lack of memory only after this many failed attempts.
+const SHORTAGES_MAX: u32 = 7;
 
 /// A leader's work on its group's order.
 #[derive(Debug, Default)]
@@ -85,6 +96,8 @@ struct Attempt {
     passes: u32,
     /// The moment of the latest progress since `freeze` was proposed.
     frozen_at: Option<Now>,
+    /// Since this moment the destination refuses the next chunk for lack of memory.
+    refused_at: Option<Now>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -204,7 +217,8 @@ impl Mover {
             }
             Phase::Copy | Phase::LastChanges => {
                 let offset = own.stream.offset();
-                let Some(bytes) = own.stream.take(cx.settings.chunk_bytes) else {
+                let parts = if own.refused_at.is_some() { REFUSED_CHUNK_PARTS } else { 1 };
+                let Some(bytes) = own.stream.take(cx.settings.chunk_bytes.div_ceil(parts)) else {
                     let reason = format!("a value in slots {slots} has more than 4 GB");
                     return self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
                 };
@@ -267,17 +281,30 @@ impl Mover {
             Ok(Body::Outcomes(outcomes)) => outcomes.first().cloned(),
             _ => None,
         };
+        let lacks_memory = ended.as_ref().is_err_and(|why| *why == Rejected::OutOfMemory.into());
         match (&mut self.work, ended, outcome) {
             (&mut Work::Prove(before), Ok(Body::Description(theirs)), _) => {
                 self.begin(cx, &theirs, before);
             }
             (&mut Work::Begin(level), _, Some(Outcome::Integer(name))) => {
-                let (stream, passes, frozen_at) = Default::default();
+                let (stream, passes, frozen_at, refused_at) = Default::default();
                 let (name, phase) = (name.cast_unsigned(), Phase::Offer);
-                let attempt = Attempt { name, level, phase, stream, passes, frozen_at };
+                let attempt = Attempt { name, level, phase, stream, passes, frozen_at, refused_at };
                 self.work = Work::Attempt(Box::new(attempt));
             }
+            // The chunks fill the destination's log too, so each new attempt would fail alike.
+            (Work::Attempt(attempt), ..) if lacks_memory && attempt.phase == Phase::Copy => {
+                let now = cx.node.now();
+                let micros = attempt.stream.offset() / SNAPSHOT_BYTES_PER_MICRO;
+                let patience = cx.settings.request_timeout + Duration::from_micros(micros);
+                if now.since(*attempt.refused_at.get_or_insert(now)) >= patience {
+                    return self.give_up(cx, "memory at the destination");
+                }
+                attempt.stream.rewind();
+                self.resume_at = now + PAUSE_MIN;
+            }
             (Work::Attempt(attempt), ended, outcome) => {
+                attempt.refused_at = None;
                 if let Err(waits_for) = attempt.take(cx, &ended, outcome, self.calls) {
                     self.give_up(cx, waits_for);
                 } else if attempt.phase == Phase::Drain(false) {
@@ -323,6 +350,11 @@ impl Mover {
         let offset = cx.settings.clock_offset_max.as_millis() as u64;
         let [before, after] = [before, cx.node.clock()].map(|time| time.max(store.time()).0);
         let step = if theirs.room < needed {
+            // A member of the destination may still hold the log or the copy of the last attempt.
+            let is_under_way = layout.order_from > order.slots.first || self.failures > 0;
+            if is_under_way && self.failures < SHORTAGES_MAX {
+                return self.give_up(cx, "memory at the destination");
+            }
             let (room, needed) = (theirs.room >> 20, needed.div_ceil(1 << 20));
             GroupStep::Cancel(format!(
                 "group {to} has {room} MB of memory left, and needs {needed}"

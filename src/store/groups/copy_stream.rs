@@ -32,6 +32,8 @@ pub struct CopyStream {
     may_patch: bool,
     patch_bytes: usize,
     encoded: Bytes,
+    /// `encoded` before the latest chunk was taken.
+    with_latest: Bytes,
     offset: u64,
 }
 
@@ -78,6 +80,8 @@ impl CopyStream {
     /// The next bytes, none at the end; `None` for a record that has no byte form.
     pub fn take(&mut self, len_max: usize) -> Option<Bytes> {
         if self.encoded.is_empty() {
+            // Free the last window before the next one is encoded.
+            self.with_latest = Bytes::new();
             let mut encoded = Vec::new();
             while encoded.len() < len_max {
                 if let Some((record, offset)) = self.windowed.take() {
@@ -97,7 +101,14 @@ impl CopyStream {
         // The few bytes beyond the limit are not worth an entry of their own.
         let len = if self.encoded.len() < 2 * len_max { self.encoded.len() } else { len_max };
         self.offset += len as u64;
+        self.with_latest = self.encoded.clone();
         Some(self.encoded.split_to(len))
+    }
+
+    /// Puts the latest chunk back, because the destination has refused it.
+    pub fn rewind(&mut self) {
+        self.offset -= (self.with_latest.len() - self.encoded.len()) as u64;
+        self.encoded = self.with_latest.clone();
     }
 
     /// Appends the first window of a record, or begins its patches.
@@ -197,6 +208,9 @@ mod tests {
                 arrived.write_pieces(|piece| restored.take(piece, None)).unwrap();
                 assert_eq!(restored.memory(), arrived.memory());
                 *arrived = restored;
+                let offset = stream.offset();
+                stream.rewind();
+                assert_eq!((stream.take(CHUNK), stream.offset()), (Some(chunk), offset));
             }
         }
         assert_eq!(arrived.copy.digest(time), copy.digest(time));
