@@ -124,6 +124,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Queries fail at {{ $labels.instance }}: its indexes do not fit into maxmemory"
+      - alert: NodeSyncIndexFailed
+        expr: nodesync_condition{kind="index_failed"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "An index has failed at {{ $labels.instance }}: see its log"
       - alert: NodeSyncMemoryFull
         expr: nodesync_memory_full == 1
         labels: {severity: critical}

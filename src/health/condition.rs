@@ -68,6 +68,8 @@ kinds! {
     NoDiskSpace: "no_disk_space", Critical;
     /// The indexes do not fit into `maxmemory`, so queries fail.
     IndexesTooLarge: "indexes_too_large", Critical;
+    /// An index has failed at a member, so its queries fail there.
+    IndexFailed: "index_failed", Critical;
     /// Keys stay locked until another group decides.
     TransactionsInDoubt: "transactions_in_doubt", Critical;
     /// A node's certificate, or that of its authority, has expired.

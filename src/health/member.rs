@@ -27,8 +27,18 @@ pub(super) const FREE_SPACE: &str = "delete keys, or add disk space";
 /// The conditions that a node reports of itself. `may_catch_up` is false if no leader can come.
 pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
     let Some(id) = report.id() else { return Vec::new() };
-    let rules =
-        [removal, level, disk, snapshot, memory, index_memory, index_builds, clock, certificate];
+    let rules = [
+        removal,
+        level,
+        disk,
+        snapshot,
+        memory,
+        index_memory,
+        index_failures,
+        index_builds,
+        clock,
+        certificate,
+    ];
     let found = rules.into_iter().filter_map(|rule| rule(id, report));
     replication(id, report, may_catch_up).into_iter().chain(found).collect()
 }
@@ -156,6 +166,13 @@ fn index_memory(id: u32, report: &Report) -> Option<Condition> {
         let text = "has no memory for its indexes: queries fail";
         Condition::at(id, Kind::IndexesTooLarge, text, "raise maxmemory, or drop an index")
     })
+}
+
+fn index_failures(id: u32, report: &Report) -> Option<Condition> {
+    let count = report.number("search_indexes_failed").filter(|count| *count > 0)?;
+    let text =
+        format!("has {}, whose queries fail", counted(count, "failed index", "failed indexes"));
+    Some(Condition::at(id, Kind::IndexFailed, &text, "its log and FT.INFO show cause and remedy"))
 }
 
 fn index_builds(id: u32, report: &Report) -> Option<Condition> {

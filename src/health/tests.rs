@@ -18,6 +18,7 @@ fn fields_raise_their_conditions_and_only_some_block_readiness() {
         ("users_known:no", "catching_up", false),
         ("group_removed:yes", "removed", false),
         ("feature_level_pending:yes", "level_pending", false),
+        ("search_indexes_failed:1", "index_failed", true),
         ("raft_lag_ms:1001 search_indexes_fit:no", "indexes_too_large lagging", true),
         ("maxmemory_reached:yes", "memory_full", true),
         ("maxmemory_reached:no maxmemory_reached_here:yes", "", true),

@@ -1,6 +1,7 @@
-//! The text of a refusal.
+//! The text of a refusal, and the failure of an index.
 
 use std::borrow::Cow;
+use std::fmt;
 
 /// Why a command of search has no result: the whole line of the error reply. Libraries compare some
 /// of these lines with those of Redis, which have no code such as `ERR` before them.
@@ -16,6 +17,28 @@ impl Error {
             Error(text.replace(['\r', '\n'], " ").into())
         } else {
             Error(text)
+        }
+    }
+}
+
+/// Why an index answers no query at one node. Other nodes may have a sound copy of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IndexFailure {
+    /// The node has discarded its copy for this reason, and builds a new one at its next start.
+    Discarded(String),
+}
+
+impl IndexFailure {
+    /// The error for its queries.
+    pub fn error(&self) -> Error {
+        Error::new(format!("ERR the index has failed: {self}"))
+    }
+}
+
+impl fmt::Display for IndexFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            IndexFailure::Discarded(reason) => f.write_str(reason),
         }
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `error` | the text of a refusal |
+//! | `error` | the text of a refusal, and the failure of an index |
 //! | `budget` | the limits of time and memory of one query |
 //! | `expression` | the language of APPLY and FILTER |
 //! | `aggregate` | the pipeline of FT.AGGREGATE, and cursors |
@@ -35,7 +35,7 @@ pub mod words;
 pub use aggregate::Cursors;
 pub use budget::Budget;
 pub use catalog::Catalog;
-pub use error::Error;
+pub use error::{Error, IndexFailure};
 pub use index::{Index, KeyScope};
 pub use query::Query;
 pub use schema::Definition;

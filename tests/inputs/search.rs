@@ -108,7 +108,10 @@ fn partial(
     is_own: &dyn Fn(&[u8]) -> bool,
 ) -> Result<Bytes, Error> {
     let scope = KeyScope { may_read: Some(is_own), slots: None };
-    request.run_encoded(&IndexShard { index, scope: &scope, progress: 1.0 }, &mut budget())
+    request.run_encoded(
+        &IndexShard { index, scope: &scope, progress: 1.0, failure: None },
+        &mut budget(),
+    )
 }
 
 fn respond(

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::replies::{count, double, map, name};
 use super::request::*;
 use crate::codec::byte_form;
@@ -36,7 +38,13 @@ impl IndexQuery for FtInfo {
     }
 
     fn run(&self, shard: &IndexShard<'_>, budget: &mut Budget<'_>) -> Result<Self::Partial, Error> {
-        Ok(IndexStats::of(shard.index.statistics(shard.scope, budget)?, shard.progress))
+        let mut stats =
+            IndexStats::of(shard.index.statistics(shard.scope, budget)?, shard.progress);
+        if let Some(failure) = shard.failure {
+            // The reply shows the error of the lowest key, so an empty key hides all others.
+            stats.misfits.push(Misfits { count: 1, first: Some((Bytes::new(), failure.error())) });
+        }
+        Ok(stats)
     }
 
     fn merge(
@@ -45,7 +53,7 @@ impl IndexQuery for FtInfo {
         caller: &SearchCaller<'_>,
         _: &mut Budget<'_>,
     ) -> Result<SearchResponse, Error> {
-        let misfits = vec![Misfits::default(); self.definition.fields.len()];
+        let misfits = vec![Misfits::default(); self.definition.fields.len() + 1];
         let mut sum = IndexStats { misfits, progress: 1.0, ..IndexStats::default() };
         partials.into_iter().for_each(|partial| sum.add(partial));
         for owner in (caller.cursors)().owners() {
@@ -75,7 +83,8 @@ struct IndexStats {
     vector_bytes: u64,
     /// The bytes of the table of documents, without the documents.
     table_bytes: u64,
-    /// For each field, the documents that are left out because of their value in it.
+    /// For each field, the documents that are left out because of their value in it. A further
+    /// element is the failure of the whole index, which nodes of older releases ignore.
     misfits: Vec<Misfits>,
     /// The progress of the build, from 0 to 1.
     progress: f64,

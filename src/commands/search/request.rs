@@ -16,7 +16,7 @@ use crate::codec::ByteForm;
 use crate::commands::table::{NO_KEY, Reply, Spec, spec};
 use crate::search::aggregate::CursorOwner;
 use crate::search::words::Words;
-use crate::search::{Budget, Catalog, Cursors, Definition, Error, Index, KeyScope};
+use crate::search::{Budget, Catalog, Cursors, Definition, Error, Index, IndexFailure, KeyScope};
 
 /// The row of a command of search that stays out of the log.
 pub type SearchRow = Spec<SearchHandler>;
@@ -96,6 +96,8 @@ pub struct IndexShard<'a> {
     pub scope: &'a KeyScope<'a>,
     /// The progress of the index's build, from 0 to 1.
     pub progress: f64,
+    /// Why the index is not whole, if it has failed.
+    pub failure: Option<&'a IndexFailure>,
 }
 
 /// The client of a command, and the node that it has asked.

@@ -2,6 +2,7 @@
 //! that these hold up no fast one. A job that waits for its index takes no thread.
 
 use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::LazyLock;
 use std::thread::available_parallelism;
 use std::time::Duration;
@@ -92,7 +93,7 @@ fn run(shared: &Shared) {
     while let Some((owner, mut job)) = next_job(shared, &mut queue) {
         queue.idle -= 1;
         slow_at.set(Some(shared.clock.now() + FAST_MAX));
-        let waiting = MutexGuard::unlocked(&mut queue, || match job.run(&context) {
+        let waiting = MutexGuard::unlocked(&mut queue, || match run_guarded(&mut job, &context) {
             _ if shared.stop.is_set() => {
                 search.tell(owner, SearchEnd::Reply(Reply::Unserved(Rejected::Stopping.into())));
                 None
@@ -113,6 +114,15 @@ fn run(shared: &Shared) {
             search.has_job.notify_one();
         }
     }
+}
+
+/// Runs a job once. A panic fails only this query, which reads a version of an index and changes
+/// none. The panic hook writes the log.
+fn run_guarded(job: &mut SearchJob, context: &SearchContext<'_>) -> SearchProgress {
+    catch_unwind(AssertUnwindSafe(|| job.run(context))).unwrap_or_else(|_| {
+        let reply = Reply::error("ERR a bug has ended the query: see the log of the node");
+        SearchProgress::Done(SearchEnd::Reply(reply))
+    })
 }
 
 /// Waits for a job. `None` once the node ends and no job is left.
@@ -140,5 +150,31 @@ fn next_job(
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::protocol::SearchQuery;
+    use crate::store::Writer;
+    use crate::types::groups::SlotSet;
+
+    #[test]
+    fn a_panic_becomes_the_error_of_its_query() {
+        let context = SearchContext {
+            store: &Writer::new().store(),
+            cursors: &|| unreachable!("the clock is read first"),
+            now: &|| panic!("a planted bug"),
+            patience: Duration::ZERO,
+            query_time: Duration::ZERO,
+            bytes_max: 0,
+        };
+        let query = SearchQuery { words: Vec::new(), readable: None, is_strong: true };
+        let mut job = SearchJob::share(Now(0), query, Bytes::new(), SlotSet::new(true));
+        let end = run_guarded(&mut job, &context);
+        assert!(matches!(end, SearchProgress::Done(SearchEnd::Reply(Reply::Error(_)))), "{end:?}");
     }
 }

@@ -354,6 +354,7 @@ impl Shared {
             && !self.store.catalog().is_empty()
             && self.has_caught_up(status)
             && self.store.indexes().building() == 0
+            && self.store.indexes().failures().is_empty()
             && self.store.indexes_may_grow()
     }
 

@@ -134,8 +134,10 @@ impl SearchJob {
         let reply = match result {
             Ok(end) => return SearchProgress::Done(end),
             Err(Stop::Fail(reply)) => reply,
-            // Waiting frees no memory.
-            Err(Stop::Wait(full @ Obstacle::Index(Lag::OutOfMemory))) => full.reply(),
+            // Waiting frees no memory, and mends no index.
+            Err(Stop::Wait(lasting @ Obstacle::Index(Lag::OutOfMemory | Lag::Failed(_)))) => {
+                lasting.reply()
+            }
             Err(Stop::Wait(obstacle)) if (cx.now)() >= self.began + cx.patience => obstacle.reply(),
             Err(Stop::Wait(_)) => {
                 let at = (cx.now)() + self.pause;
@@ -224,12 +226,14 @@ impl Run<'_, '_> {
     ) -> Result<(T, SlotSet), Stop> {
         let (store, needs_documents) = (self.cx.store, request.needs_documents());
         let awaits_locks = query.is_strong && needs_documents;
-        let (version, progress) = match self.readiness.version(store, definition, awaits_locks) {
-            Ok(version) => (version, 1.0),
-            Err(Obstacle::Index(lag @ (Lag::Building(_) | Lag::OutOfMemory)))
-                if !needs_documents && let Some(index) = store.indexes().get(definition) =>
+        let (version, lag) = match self.readiness.version(store, definition, awaits_locks) {
+            Ok(version) => (version, None),
+            Err(Obstacle::Index(lag))
+                if lag != Lag::Behind
+                    && !needs_documents
+                    && let Some(index) = store.indexes().get(definition) =>
             {
-                (index.unfinished(), if let Lag::Building(done) = lag { done } else { 0.0 })
+                (index.unfinished(), Some(lag))
             }
             Err(obstacle) => return Err(Stop::Wait(obstacle)),
         };
@@ -246,7 +250,13 @@ impl Run<'_, '_> {
             slots: is_part.then_some(&slots),
             may_read: may_read.as_ref().map(|it| it as &dyn Fn(&[u8]) -> bool),
         };
-        let shard = IndexShard { index: &version.index, scope: &scope, progress };
+        let (progress, failure) = match &lag {
+            None => (1.0, None),
+            Some(Lag::Building(done)) => (*done, None),
+            Some(Lag::Failed(failure)) => (0.0, Some(failure)),
+            Some(Lag::Behind | Lag::OutOfMemory) => (0.0, None),
+        };
+        let shard = IndexShard { index: &version.index, scope: &scope, progress, failure };
         let partial = self.limited(request, |budget| run(&shard, budget))?;
         Ok((partial, slots))
     }

@@ -36,7 +36,7 @@ pub enum Share {
 byte_form!(enum Share { 0 Done { slots, partial }, 1 OtherDefinition, 2 Failed(reply) });
 
 /// Why a query cannot run yet.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Obstacle {
     /// A prepared transaction holds one of the documents.
     Locked,
@@ -58,6 +58,7 @@ impl Obstacle {
             Obstacle::Index(Lag::OutOfMemory) => {
                 Reply::error("OOM the indexes do not fit into 'maxmemory': raise it, or drop one")
             }
+            Obstacle::Index(Lag::Failed(failure)) => Reply::error(failure.error().0),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::Arc;
 
 use super::backlog::{Backlog, LogPosition, remove_slots};
-use crate::search::{Definition, Index};
+use crate::search::{Definition, Index, IndexFailure};
 use crate::store::base::Base;
 use crate::store::map::Map;
 use crate::store::slot::slot_number;
@@ -27,7 +27,7 @@ pub struct IndexVersion {
 }
 
 /// Why there is no version of an index that is recent enough.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Lag {
     /// The index reads existing keys, and has this fraction of them.
     Building(f64),
@@ -35,6 +35,8 @@ pub enum Lag {
     Behind,
     /// The indexes take all the memory that they may.
     OutOfMemory,
+    /// The index has failed at this node.
+    Failed(IndexFailure),
 }
 
 /// An index, and the changes that it is about to get.
@@ -188,14 +190,16 @@ impl Builder {
         self.kept = mem::take(&mut self.is_awaited).then(|| self.current());
     }
 
-    /// Does a step of the work that no query waits for. Returns false if there is none.
-    pub fn work_in_background(&mut self) -> bool {
-        // The index is complete and has no backlog, so every query may have it as it is.
+    /// Call it once the index is complete and has no backlog. Returns true if there is work that no
+    /// query waits for.
+    pub fn rest(&mut self) -> bool {
+        // Every query may have the index as it is.
         self.kept = None;
-        let has_work = self.index.has_work();
-        if has_work {
-            Arc::make_mut(&mut self.index).work();
-        }
-        has_work
+        self.index.has_work()
+    }
+
+    /// Does a step of that work.
+    pub fn work_in_background(&mut self) {
+        Arc::make_mut(&mut self.index).work();
     }
 }

@@ -25,6 +25,9 @@
 //! **One mechanism reads existing keys.** A new definition, a snapshot, a flush and a move of slots
 //! all *reload* slots: the index drops their documents, and reads shares of the slots as they were
 //! after that entry.
+//!
+//! **An index fails alone.** After a panic the node discards its copy of that index, and its
+//! queries get an error. The records, the other indexes and the other nodes are not affected.
 
 mod backlog;
 mod builder;

@@ -4,8 +4,9 @@
 //! the latter, and no other thread indexes or frees anything while it holds that.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::{mem, ptr};
 
 use bytes::Bytes;
@@ -13,9 +14,14 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
 use super::builder::{Builder, IndexVersion, Lag};
-use crate::search::Definition;
+use crate::search::{Definition, IndexFailure};
 use crate::store::Store;
 use crate::types::MemoryLimit;
+
+const PANICKED: &str = "a bug has stopped its indexing; restart the node, or create the index anew";
+
+/// Gets the name of an index: with true before a turn of work on it, and with false afterwards.
+type TurnObserver = Box<dyn Fn(&[u8], bool) + Send + Sync>;
 
 /// The indexes of a store.
 #[derive(Default)]
@@ -26,6 +32,9 @@ pub struct Indexes {
     /// The sum of the memory of all indexes.
     memory: Arc<AtomicU64>,
     has_short_turns: AtomicBool,
+    /// The failure with which new indexes begin.
+    disabled: Mutex<Option<IndexFailure>>,
+    observer: OnceLock<TurnObserver>,
 }
 
 /// What the writer hands to the builders.
@@ -53,6 +62,8 @@ pub struct DerivedIndex {
     is_building: AtomicBool,
     /// The last entry of the latest complete version.
     completed: AtomicU64,
+    /// It changes only under the lock of the builder. No other lock is taken under this one.
+    failure: Mutex<Option<IndexFailure>>,
 }
 
 impl DerivedIndex {
@@ -60,12 +71,27 @@ impl DerivedIndex {
         let builder = Mutex::new(Builder::new(Arc::clone(&definition)));
         let memory = (AtomicU64::new(0), Arc::clone(&all.memory));
         let (data_bytes, is_behind, is_building, completed) = Default::default();
-        DerivedIndex { definition, builder, memory, data_bytes, is_behind, is_building, completed }
+        let failure = Mutex::new(all.disabled.lock().clone());
+        DerivedIndex {
+            definition,
+            builder,
+            memory,
+            data_bytes,
+            is_behind,
+            is_building,
+            completed,
+            failure,
+        }
     }
 
     /// Its definition.
     pub fn definition(&self) -> &Arc<Definition> {
         &self.definition
+    }
+
+    /// Why it answers no query, if it has failed.
+    pub fn failure(&self) -> Option<IndexFailure> {
+        self.failure.lock().clone()
     }
 
     /// Returns a version that has reached `wanted`, after at most this many turns of work.
@@ -90,6 +116,7 @@ impl DerivedIndex {
             MutexGuard::bump(&mut builder);
         }
         builder.version(wanted).ok_or_else(|| match builder.note_miss() {
+            _ if let Some(failure) = self.failure() => Lag::Failed(failure),
             _ if !store.indexes_may_grow() => Lag::OutOfMemory,
             lag => lag,
         })
@@ -105,9 +132,9 @@ impl DerivedIndex {
     pub fn work(&self, store: &Store) -> bool {
         let mut builder = self.builder.lock();
         let mut has_worked = self.turn(store, &mut builder);
-        if !has_worked && builder.is_complete() && store.indexes_may_grow() {
-            has_worked = builder.work_in_background();
-            self.note_memory(builder.memory() as u64);
+        if !has_worked && builder.is_complete() && store.indexes_may_grow() && builder.rest() {
+            self.change(store, &mut builder, &Builder::work_in_background);
+            has_worked = true;
         }
         // A waiting query goes before the next turn.
         MutexGuard::unlock_fair(builder);
@@ -133,6 +160,10 @@ impl DerivedIndex {
         self.is_behind.store(true, Ordering::Relaxed);
         self.is_building.fetch_or(has_reload, Ordering::Relaxed);
         drop(backlogs);
+        if matches!(self.failure(), Some(IndexFailure::Discarded(_))) {
+            // Its empty builder is complete and has taken the backlog, which must not pin records.
+            return false;
+        }
         let has_news = taken.as_ref().is_some_and(|(backlog, _)| !backlog.is_empty());
         if let Some((backlog, position)) = taken {
             if !may_grow {
@@ -142,8 +173,8 @@ impl DerivedIndex {
         }
         let has_work = has_news || !builder.is_complete();
         if has_work {
-            builder.work(may_grow, store.indexes.has_short_turns.load(Ordering::Relaxed));
-            self.note_memory(builder.memory() as u64);
+            let is_short = store.indexes.has_short_turns.load(Ordering::Relaxed);
+            self.change(store, builder, &|builder| builder.work(may_grow, is_short));
         }
         let is_complete = builder.is_complete();
         if is_complete || has_reload || !may_grow {
@@ -155,6 +186,34 @@ impl DerivedIndex {
         }
         self.is_behind.store(!is_complete, Ordering::Relaxed);
         has_news || has_work && may_grow
+    }
+
+    /// Runs work that changes the index. A panic in it fails this index, and not the node.
+    fn change(&self, store: &Store, builder: &mut Builder, work: &dyn Fn(&mut Builder)) {
+        let observe = |begins| {
+            if let Some(observer) = store.indexes.observer.get() {
+                observer(&self.definition.name, begins);
+            }
+        };
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            observe(true);
+            work(builder);
+        }));
+        if result.is_err() {
+            // The index may be half changed. Running queries keep their own versions of it.
+            *builder = Builder::new(Arc::clone(&self.definition));
+            self.set_failure(Some(IndexFailure::Discarded(PANICKED.into())));
+        }
+        observe(false);
+        self.note_memory(builder.memory() as u64);
+    }
+
+    fn set_failure(&self, failure: Option<IndexFailure>) {
+        let former = mem::replace(&mut *self.failure.lock(), failure.clone());
+        if let Some(failure) = failure.filter(|it| former.as_ref() != Some(it)) {
+            let name = self.definition.name.escape_ascii();
+            log::error!(target: "FAILURE", "The index {name} has failed: {failure}");
+        }
     }
 
     fn note_memory(&self, bytes: u64) {
@@ -187,10 +246,35 @@ impl Indexes {
         self.backlogs.lock().indexes.values().map(|(index, _)| Arc::clone(index)).collect()
     }
 
+    /// The name of each failed index, with the reason.
+    pub fn failures(&self) -> Vec<(Bytes, String)> {
+        let failure = |(name, (index, _)): (&Bytes, &(Arc<DerivedIndex>, Backlog))| {
+            Some((name.clone(), index.failure()?.to_string()))
+        };
+        self.backlogs.lock().indexes.iter().filter_map(failure).collect()
+    }
+
+    /// Fails each index that the writer makes from now on, for this reason.
+    pub fn disable(&self, reason: &str) {
+        *self.disabled.lock() = Some(IndexFailure::Discarded(reason.into()));
+    }
+
+    /// Ends [`Indexes::disable`]. The failed indexes stay failed.
+    pub fn enable(&self) {
+        *self.disabled.lock() = None;
+    }
+
+    /// Sets the function that gets the name of an index: with true before each turn of work on it,
+    /// and with false afterwards. Only the first call counts.
+    pub fn observe(&self, observer: TurnObserver) {
+        self.observer.get_or_init(|| observer);
+    }
+
     /// The number of indexes that read existing keys.
     pub fn building(&self) -> usize {
         let is_building = |(index, backlog): &&(Arc<DerivedIndex>, Backlog)| {
-            !backlog.reloads.is_empty() || index.is_building.load(Ordering::Relaxed)
+            (!backlog.reloads.is_empty() || index.is_building.load(Ordering::Relaxed))
+                && index.failure().is_none()
         };
         self.backlogs.lock().indexes.values().filter(is_building).count()
     }
@@ -235,7 +319,8 @@ impl Store {
         &self.indexes
     }
 
-    /// The number of indexes that lack writes up to this entry. It waits for no builder.
+    /// The number of indexes that lack writes up to this entry and have not failed. It waits for no
+    /// builder.
     pub fn indexes_behind(&self, applied: u64) -> usize {
         let catalog = self.catalog();
         let backlogs = self.indexes.backlogs.lock();
@@ -244,6 +329,7 @@ impl Store {
             let is_idle = backlog.is_empty() && !index.is_behind.load(Ordering::Relaxed);
             is_idle && backlogs.position.applied >= applied
                 || index.completed.load(Ordering::Relaxed) >= applied
+                || index.failure().is_some()
         };
         let indexes = catalog.definitions().map(|it| backlogs.indexes.get(&it.name));
         indexes.filter(|index| !index.is_some_and(has_reached)).count()

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use proptest::prelude::*;
 
@@ -274,4 +275,27 @@ fn a_write_outside_of_all_indexes_leaves_no_work() {
     assert!(!store.indexes().take_news());
     run(&mut writer, "HSET doc:1 n 1");
     assert!(store.indexes().take_news());
+}
+
+#[test]
+fn a_panic_fails_one_index_until_it_is_created_anew() {
+    let mut writer = writer();
+    let (store, has_bug) = (writer.store(), AtomicBool::new(true));
+    run(&mut writer, &format!("{CREATE};FT.CREATE more SCHEMA n TAG"));
+    while store.work_on_indexes() {}
+    store.indexes().observe(Box::new(move |name, _| {
+        assert!(name != b"docs" || !has_bug.swap(false, Ordering::Relaxed), "a planted bug");
+    }));
+    for n in 0..2 {
+        fill(&mut writer, 10, n);
+        while store.work_on_indexes() {}
+        assert!(matches!(catch_up(&store, store.applied(), 9), Err(Lag::Failed(_))));
+        assert_eq!(store.indexes().failures().len(), 1);
+        assert_eq!((store.indexes().building(), store.indexes_behind(store.applied())), (0, 0));
+        assert!(store.indexes().backlogs.lock().indexes.values().all(|it| it.1.is_empty()));
+        assert_eq!(by_key(store.indexes().all()[1].unfinished().index.records()), scan(&store));
+    }
+    run(&mut writer, "FT.DROPINDEX docs");
+    run(&mut writer, CREATE);
+    assert_eq!(by_key(catch_up(&store, store.applied(), 9).unwrap().index.records()), scan(&store));
 }

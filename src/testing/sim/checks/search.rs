@@ -56,6 +56,7 @@ impl World {
             let versions = index.records().map(|it| (it.key().to_vec(), it.version())).collect();
             held.insert(derived.definition().words(), versions);
         }
+        assert_eq!(store.indexes().failures(), [], "#{node} has caught a panic");
         self.coverage.indexes_compared += held.len() as u64;
         if held != expected {
             let shown = |it: BTreeMap<_, BTreeMap<Vec<u8>, _>>| {
