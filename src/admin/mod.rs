@@ -19,6 +19,7 @@
 //! | `settings` | what a node would start with, and where each setting comes from |
 //! | `seed` | the directory that `restore` and `recover` make |
 //! | `survivor` | the content of a stopped node's directory |
+//! | `log_listing` | the writes in log entries, as text |
 //! | `failure` | the errors, with their exit codes |
 //!
 //! A backup file has a snapshot of each group (`store/snapshot/backup_file.rs`). Only `backup`,
@@ -34,6 +35,7 @@ mod failure;
 mod import;
 mod indexes;
 mod info;
+mod log_listing;
 mod output;
 mod recover;
 mod reply;
@@ -57,7 +59,7 @@ pub enum AdminCommand {
     Restore(Box<restore::RestoreArgs>),
     /// Verifies the checksums in the data directories of stopped nodes, or in backups
     Check(check::CheckArgs),
-    /// Makes a surviving node the first of a new cluster, after quorum is lost for good
+    /// Makes a surviving node the first of a new cluster, after a lost quorum or a fatal entry
     Recover(Box<recover::RecoverArgs>),
     /// Exports all keys as JSON, as RESP for redis-cli --pipe, or as an RDB file
     Export(export::ExportArgs),

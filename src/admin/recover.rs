@@ -1,10 +1,13 @@
-//! `nodesync recover`: founds a new cluster from a survivor's directory, after a lost majority.
+//! `nodesync recover`: founds a new cluster from a survivor's directory, after a lost majority or
+//! a fatal entry (`cut`).
 //!
 //! The cluster itself never allows this, because a survivor cannot know which writes were
 //! acknowledged. Its log may lack entries that only the lost members had, and may end with entries
 //! that were never committed. So the operator decides, and the command first lists the risks. The
 //! new cluster gets all entries of the log, and the eventual writes that are not in it yet. The
 //! nodes of the old cluster cannot join: they have another cluster id.
+
+mod cut;
 
 use std::fs;
 use std::io::{self, BufRead, IsTerminal, Write};
@@ -17,7 +20,8 @@ use super::{Failure, seed};
 use crate::clock::wall_micros;
 use crate::config::{Config, NodeArgs};
 use crate::store::{Snapshot, Writer};
-use crate::types::{Entry, Payload, counted_keys};
+use crate::types::{Entry, Index, Payload, counted_keys};
+use cut::Cut;
 
 /// The command line of `nodesync recover`.
 #[derive(Debug, Args)]
@@ -29,6 +33,11 @@ pub struct RecoverArgs {
     /// Recover one group as a separate cluster that owns all slots
     #[arg(long)]
     alone: bool,
+
+    /// Drop the log from this entry on, because it crashes every node; lists the dropped writes
+    // The first entry founds the cluster.
+    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(2..))]
+    before: Option<Index>,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -38,14 +47,22 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     let config = Config::new(args.node).map_err(Failure::config)?;
     let dir = config.dir.as_path();
     let survivor = Survivor::read(dir)?.filter(|survivor| survivor.end() > (0, 0));
-    let Some(survivor) = survivor else {
+    let Some(mut survivor) = survivor else {
         return Err(Failure::refused(format!("{}: holds no data to recover", dir.display())));
     };
-    println!("{}", stakes(&survivor));
+    let make_cut = |first| Cut::make(&mut survivor.recovered, first, &mut io::stdout());
+    let cut = args.before.map(make_cut).transpose()?;
+    println!("{}", stakes(&survivor, cut.as_ref()));
     if !args.yes && !is_confirmed()? {
         return Err(Failure::refused("nothing was changed"));
     }
     let snapshot = state(&survivor)?;
+    if !args.alone && cut.is_some_and(|cut| cut.forgets_groups(&snapshot)) {
+        return Err(Failure::refused(
+            "the kept log knows no other group, so the new cluster would own all slots: add \
+             --alone if you want a separate cluster",
+        ));
+    }
     let keys = snapshot.stats().keys;
     let aside = aside(&config);
     fs::rename(dir, &aside).map_err(Failure::at(dir))?;
@@ -70,16 +87,21 @@ fn aside(config: &Config) -> PathBuf {
 }
 
 /// The risks that the operator should know first.
-fn stakes(survivor: &Survivor) -> String {
+fn stakes(survivor: &Survivor, cut: Option<&Cut>) -> String {
     let (term, last) = survivor.end();
     let mut text = format!(
-        "{}: node {} of cluster {}\n\
-         - Its log ends at index {last} of term {term}. Later writes that the lost members have \
-         acknowledged are LOST.",
+        "{}: node {} of cluster {}",
         survivor.dir.display(),
         survivor.survey.node,
         survivor.founding.map_or("unknown".into(), |founding| founding.to_string()),
     );
+    text += &match cut {
+        Some(cut) => cut.stakes(),
+        None => format!(
+            "\n- Its log ends at index {last} of term {term}. Later writes that the lost members \
+             have acknowledged are LOST."
+        ),
+    };
     let uncertain = last.saturating_sub(survivor.recovered.commit);
     if uncertain > 0 {
         text.push_str(&format!(

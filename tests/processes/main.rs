@@ -44,6 +44,7 @@ mod pubsub;
 mod queues;
 mod rdb;
 mod real_redis;
+mod recover_before;
 mod redis_client;
 mod redis_twin;
 mod released;

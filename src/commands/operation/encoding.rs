@@ -144,6 +144,13 @@ macro_rules! operations {
 
         impl<'a> $name<'a> {
             const OPCODES: &'static [&'static [usize]] = &[$(<$operation>::OPCODES),*];
+
+            /// The name of its operation, which several commands may share.
+            pub fn operation_name(&self) -> &'static str {
+                match self {
+                    $($name::$variant(_) => stringify!($variant)),*
+                }
+            }
         }
 
         impl<'a> $crate::codec::BorrowedForm<'a> for $name<'a> {
