@@ -5,11 +5,16 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use super::log_listing::LogListing;
 use super::survivor::Survivor;
 use super::{Failure, backup};
 use crate::replica::{Standing, members_by};
 use crate::store::Snapshot;
-use crate::types::{Members, counted, counted_keys};
+use crate::types::{Entry, Members, counted, counted_keys};
+use crate::wal::Crashes;
+
+/// The most writes of a fatal entry that are shown. `recover --before` lists all.
+const WRITES_SHOWN_MAX: usize = 10;
 
 /// The command line of `nodesync check`.
 #[derive(Debug, Args)]
@@ -72,7 +77,9 @@ fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
     let standing = if members.get(node).is_some() { standing } else { "removed from the cluster" };
     let members: Vec<String> = members.ids().map(|id| id.to_string()).collect();
     let members = members.join(" ");
-    println!("{}: can start", dir.display());
+    let crashes = Crashes::read(dir);
+    let verdict = if crashes.is_loop() { "can start, but may crash again" } else { "can start" };
+    println!("{}: {verdict}", dir.display());
     println!("  node        {node} of {members} ({standing})");
     println!("  cluster     {}: {founding}", survivor.survey.cluster);
     println!("  last entry  {last} of term {term}; known to be committed: {}", recovered.commit);
@@ -86,7 +93,26 @@ fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
     if !recovered.held.is_empty() {
         println!("  eventual    {} writes that are not in the log yet", recovered.held.len());
     }
+    if crashes.is_loop() {
+        describe_crashes(&crashes, &recovered.entries);
+    }
     Ok(Some(survivor))
+}
+
+fn describe_crashes(crashes: &Crashes, entries: &[Entry]) {
+    println!("  crash loop  {crashes}");
+    if let Some(at) = entries.iter().position(|it| Some(it.index) == crashes.fatal_entry()) {
+        let lines = LogListing::after(&entries[..at]).lines(&entries[at]);
+        for line in lines.iter().take(WRITES_SHOWN_MAX) {
+            println!("                {line:.200}");
+        }
+        if lines.len() > WRITES_SHOWN_MAX {
+            println!("                and {} more", lines.len() - WRITES_SHOWN_MAX);
+        }
+    }
+    if crashes.disables_indexes() {
+        println!("              its next start builds no indexes");
+    }
 }
 
 /// Names the most complete directory of several.

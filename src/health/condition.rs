@@ -88,6 +88,8 @@ kinds! {
     Joining: "joining", Degraded;
     /// A member has not caught up since its start, or lags by over 5 s.
     CatchingUp: "catching_up", Degraded;
+    /// A starting member has crashed in two or more earlier starts.
+    CrashLoop: "crash_loop", Degraded;
     /// A member lags by over a second.
     Lagging: "lagging", Degraded;
     /// A member rebuilds its indexes after its start.

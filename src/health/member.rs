@@ -28,6 +28,7 @@ pub(super) const FREE_SPACE: &str = "delete keys, or add disk space";
 pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
     let Some(id) = report.id() else { return Vec::new() };
     let rules = [
+        crash_loop,
         removal,
         level,
         disk,
@@ -82,6 +83,16 @@ fn replication(id: u32, report: &Report, may_catch_up: bool) -> Option<Condition
         let text = "is more than a second behind the leader";
         Condition::at(id, Kind::Lagging, text, "check its disk, its load and the network")
     })
+}
+
+fn crash_loop(id: u32, report: &Report) -> Option<Condition> {
+    let starts = report.number("crash_loop_starts").filter(|count| *count > 0)?;
+    let place = match report.number("crash_loop_entry")? {
+        0 => "in an index".into(),
+        entry => format!("at entry {entry}"),
+    };
+    let text = format!("crashed or was killed in {starts} starts, last {place}");
+    Some(Condition::at(id, Kind::CrashLoop, &text, "read its log, and give it more memory"))
 }
 
 /// The nodes of a removed group still forward commands, but are about to be stopped.

@@ -16,6 +16,8 @@ fn fields_raise_their_conditions_and_only_some_block_readiness() {
         ("raft_leader_id:none", "no_leader", false),
         ("raft_voter:no raft_caught_up:no", "joining", false),
         ("users_known:no", "catching_up", false),
+        ("crash_loop_starts:0 crash_loop_entry:0", "", true),
+        ("crash_loop_starts:2 crash_loop_entry:0", "crash_loop", true),
         ("group_removed:yes", "removed", false),
         ("feature_level_pending:yes", "level_pending", false),
         ("search_indexes_failed:1", "index_failed", true),

@@ -51,6 +51,7 @@
 //! | `groups` | requests, calls | talks with other groups, moves slots | `groups/mod.rs` |
 //! | `search-i` | jobs | runs queries | `search/queries.rs` |
 //! | `index` | backlogs of indexes | builds indexes, and updates them | `search/indexer.rs` |
+//! | `start` | the node to catch up | forgets earlier crashes, ends | `lifecycle/crash_loop.rs` |
 //! | `log` | lines of the log | writes them to standard error | `process/logging.rs` |
 //!
 //! `client-i` and `reader-p` are threads of one pool (`threading/pool.rs`). `log` belongs to the

@@ -4,7 +4,7 @@
 //! belongs to; `identity.rs` has its text. It is replaced as a whole: written under another name,
 //! synced, renamed, and the directory synced. `lock` is locked by the running node, and so is the
 //! directory itself: somebody may remove the file, but a directory with files in it stays the same
-//! directory.
+//! directory. A third file exists only while the node starts (`start_trace.rs`).
 //!
 //! Only the node's own user may look inside: the directory has mode 0700, each file 0600.
 //!
@@ -12,10 +12,13 @@
 
 mod file_watch;
 mod lock;
+mod start_trace;
 mod survey;
 
 pub use file_watch::FileWatch;
 use lock::{Lock, create};
+use start_trace::STARTING;
+pub use start_trace::{Crashes, StartTrace};
 pub use survey::Survey;
 
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -344,7 +347,7 @@ fn close_to_others(dir: &Path) -> io::Result<()> {
 
 /// True if a node makes files with this name.
 fn is_ours(name: &str) -> bool {
-    [IDENTITY, LOCK].contains(&name)
+    [IDENTITY, LOCK, STARTING].contains(&name)
         || name.starts_with("snapshot-")
         || name.ends_with(UNFINISHED)
         || FileKind::of(name) != FileKind::Other

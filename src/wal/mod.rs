@@ -60,7 +60,7 @@ mod spare;
 #[cfg(test)]
 mod tests;
 
-pub use data_dir::{DataDir, DataDirError, FileWatch, LOCK, Survey};
+pub use data_dir::{Crashes, DataDir, DataDirError, FileWatch, LOCK, StartTrace, Survey};
 pub use disk::{Disk, FileDisk};
 pub use error::WalError;
 pub use identity::Identity;

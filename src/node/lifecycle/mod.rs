@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `startup` | builds the shared state, and spawns the threads |
 //! | `recovery` | opens the data directory, the log and the snapshot |
+//! | `crash_loop` | reports repeated crashes of the start, and leaves out the indexes |
 //! | `join` | `--join`: asks a member of the cluster to add this node |
 //! | `maintenance` | tells clients to connect to another node |
 
+mod crash_loop;
 mod join;
 pub mod maintenance;
 pub mod recovery;

@@ -14,7 +14,9 @@ use crate::node::threading::stop::Fatal;
 use crate::replica::{HardState, Recovered, WalRecord};
 use crate::store::{Snapshot, SnapshotError, Writer};
 use crate::types::{Entry, Index, Level, Members, Metadata, NodeId, Payload, SnapshotMeta};
-use crate::wal::{DataDir, DataDirError, FileDisk, Identity, WalError, WalOptions};
+use crate::wal::{
+    Crashes, DataDir, DataDirError, FileDisk, Identity, StartTrace, WalError, WalOptions,
+};
 
 /// A node's durable state, opened.
 pub struct Recovery {
@@ -36,6 +38,8 @@ pub struct Recovery {
     pub last: Index,
     /// The time that recovery took.
     pub took: Duration,
+    /// The trace of the rest of this start.
+    pub trace: StartTrace,
 }
 
 impl Recovery {
@@ -85,14 +89,9 @@ impl Recovery {
         if !config.peers.is_empty() {
             data_dir.note_peers(config.peers.iter().map(PeerAddress::to_string).collect());
         }
+        let crashes = Crashes::take_from(&config.dir);
         data_dir.claim().map_err(|e| data_dir_error(&e))?;
-        if let Some(former) = data_dir.former_format() {
-            let dir = config.dir.display();
-            log::info!(
-                target: "NodeSync",
-                "Upgraded {dir} from format {former}: older programs cannot read it any more"
-            );
-        }
+        log_upgrade(config, &data_dir);
         snapshots.remove_unfinished().map_err(|e| Fatal::Io(e.to_string()))?;
         let incarnation = incarnation(&data_dir, &mut log).map_err(|e| wal_error(config, &e))?;
         if !data_dir.has_begun() {
@@ -103,6 +102,9 @@ impl Recovery {
         let last = recovered.entries.last().map_or(recovered.snapshot.index, |entry| entry.index);
         let removed = snapshots.remove_redundant(recovered.snapshot, last);
         removed.map_err(|e| Fatal::Io(e.to_string()))?;
+        // An empty log has nothing to crash at.
+        let trace =
+            if last > 0 { StartTrace::begin(&config.dir, crashes) } else { StartTrace::default() };
         let (founders, took) = (data_dir.founders(), started.elapsed());
         Ok(Recovery {
             founders,
@@ -114,7 +116,18 @@ impl Recovery {
             incarnation,
             last,
             took,
+            trace,
         })
+    }
+}
+
+fn log_upgrade(config: &Config, data_dir: &DataDir) {
+    if let Some(former) = data_dir.former_format() {
+        let dir = config.dir.display();
+        log::info!(
+            target: "NodeSync",
+            "Upgraded {dir} from format {former}: older programs cannot read it any more"
+        );
     }
 }
 

@@ -11,8 +11,8 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use mio::Poll;
 use parking_lot::{Mutex, RwLock};
 
-use super::join;
 use super::recovery::Recovery;
+use super::{crash_loop, join};
 use crate::clock::Clock;
 use crate::commands::table::ReplyLimits;
 use crate::config::{Config, Http, Io, PeerAddress};
@@ -75,7 +75,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
     let clock = Clock::start();
     let (shell, groups_poll, groups) = shell(&config, &memory, clock, &mut recovery)?;
-    let Recovery { founders, data_dir, log, snapshots, writer, last, took, .. } = recovery;
+    let Recovery { founders, data_dir, log, snapshots, writer, last, took, trace, .. } = recovery;
     let ((signs, sign_queue), (snapshot_work, snapshot_queue)) = (unbounded(), unbounded());
     let ((sweep, sweep_sooner), (heartbeat, heartbeat_stop)) = (bounded(1), bounded(1));
     let server_info = server_info(&config, port, &memory, &writer);
@@ -93,6 +93,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         clock,
         started,
         recovery: took,
+        start_trace: Arc::new(trace),
         core: Core::new(shell, queues, clock, writer.store(), caches, Arc::clone(&stop)),
         feed: RwLock::new(Feed::new(config.feed_bytes_max, writer.applied().index)),
         store: writer.store(),
@@ -126,6 +127,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         config,
     });
     announce(&shared, last, maxclients_asked);
+    crash_loop::prepare(&shared);
     let owned = Owned {
         listener,
         idle_loops,
@@ -138,7 +140,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         log,
         writer,
     };
-    Ok(Node { threads: spawn_all(&shared, owned)?, shared, signs, heartbeat })
+    Ok(Node { threads: spawn_all(&shared, owned, last)?, shared, signs, heartbeat })
 }
 
 /// What the settings and the system give a node, before it looks at its directory.
@@ -251,8 +253,12 @@ fn loops(config: &Config) -> Result<(Loops, Vec<PollLoop>), Fatal> {
 }
 
 /// Spawns the dedicated threads. At the end they are joined in this order, each after those that
-/// give it work.
-fn spawn_all(shared: &Arc<Shared>, owned: Owned) -> Result<Vec<JoinHandle<()>>, Fatal> {
+/// give it work. `last` is the end of the recovered log.
+fn spawn_all(
+    shared: &Arc<Shared>,
+    owned: Owned,
+    last: Index,
+) -> Result<Vec<JoinHandle<()>>, Fatal> {
     let Owned { listener, idle_loops, heartbeat_stop, sign_queue, snapshot_queue, .. } = owned;
     let Owned { groups_poll, sweep_sooner, queue_ends, log, writer, .. } = owned;
     let web = web_listener(&shared.config)?;
@@ -286,6 +292,9 @@ fn spawn_all(shared: &Arc<Shared>, owned: Owned) -> Result<Vec<JoinHandle<()>>, 
     threads.spawn("groups", move |shared| groups::run(shared, groups_poll))?;
     if let Some(plan) = shared.config.backups.clone() {
         threads.spawn("backup", move |shared| backups::run(shared, &plan))?;
+    }
+    if shared.start_trace.is_active() {
+        threads.spawn("start", move |shared| crash_loop::run(shared, last))?;
     }
     let timeout = shared.config.election_timeout;
     let failures = FailureDetector::new(shared.clock.now(), timeout, []);

@@ -14,8 +14,8 @@
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
 use std::panic::PanicHookInfo;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -51,6 +51,16 @@ pub(in crate::node) fn set_chosen_id(id: NodeId) {
     CHOSEN_ID.store(id.0, Ordering::Relaxed);
 }
 
+/// The queue of the process's [`Log`]. A program that embeds a node may have none.
+static QUEUE: OnceLock<Arc<LineQueue>> = OnceLock::new();
+
+/// Waits until the queued lines are written, for at most [`FLUSH_MAX`].
+pub(in crate::node) fn flush() {
+    if let Some(queue) = QUEUE.get() {
+        queue.wait_until_written(FLUSH_MAX);
+    }
+}
+
 /// The log of a process.
 pub struct Log {
     queue: Arc<LineQueue>,
@@ -79,8 +89,8 @@ impl Log {
             })
             .init();
         log::set_max_level(level);
-        let hooked = Arc::clone(&queue);
-        std::panic::set_hook(Box::new(move |panic| log_panic(panic, &hooked)));
+        let _ = QUEUE.set(Arc::clone(&queue));
+        std::panic::set_hook(Box::new(log_panic));
         Ok(Log { queue })
     }
 
@@ -204,7 +214,7 @@ fn paint_of(tag: &str) -> (&'static str, &'static str) {
 }
 
 /// Replaces the default hook, which would write to standard error and could wait there.
-fn log_panic(panic: &PanicHookInfo<'_>, queue: &LineQueue) {
+fn log_panic(panic: &PanicHookInfo<'_>) {
     let thread = thread::current();
     let name = thread.name().unwrap_or("?");
     log::error!(target: "FAILURE", "thread {name}: {}", panic.to_string().replace('\n', " "));
@@ -214,7 +224,7 @@ fn log_panic(panic: &PanicHookInfo<'_>, queue: &LineQueue) {
     }
     // A panic of the main thread ends the process, so wait until the log is written.
     if name == "main" {
-        queue.wait_until_written(FLUSH_MAX);
+        flush();
     }
 }
 

@@ -352,6 +352,9 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "disk_headroom_bytes", status.disk_headroom.map_or(-1, i128::from));
     line(out, "disks_refuse_data", yes_or_no(status.disks_refuse_data));
     line(out, "recovery_ms", shared.recovery.as_millis());
+    let crashes = shared.start_trace.crashes().filter(|crashes| crashes.is_loop());
+    line(out, "crash_loop_starts", crashes.map_or(0, |crashes| crashes.count()));
+    line(out, "crash_loop_entry", crashes.and_then(|crashes| crashes.fatal_entry()).unwrap_or(0));
 }
 
 fn stats(shared: &Shared, _: &Status, out: &mut String) {

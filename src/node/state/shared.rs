@@ -43,7 +43,7 @@ use crate::service::Feed;
 use crate::store::{Store, StoreMemory};
 use crate::tls::{Certificates, Demand, NotAfter, Tls};
 use crate::types::{Date, MemberChange, NodeId, Unchangeable, join_host_port};
-use crate::wal::DataDir;
+use crate::wal::{DataDir, StartTrace};
 use crate::wire::handshake;
 
 /// The room in a frame besides the longest request and the longest batch: heads, ids, lengths.
@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     pub started: Instant,
     /// The time that recovery took.
     pub recovery: Duration,
+    /// Notes the work of the start, in case it crashes.
+    pub start_trace: Arc<StartTrace>,
     pub core: Core,
     pub store: Arc<Store>,
     pub snapshots: FileSnapshots,

@@ -295,9 +295,14 @@ impl Applier<'_> {
     /// Applies the entries. Returns the time that it took.
     fn apply_entries(&mut self, entries: &[Entry]) -> Result<Duration, Fatal> {
         let begun = Instant::now();
-        let Shared { id, boot, config, .. } = self.shared;
+        let Shared { id, boot, config, start_trace, .. } = self.shared;
         self.writer.let_changes_take(config.feed_bytes_max);
+        start_trace.note_entry(entries.first().map(|entry| entry.index));
+        let notes_each_entry = start_trace.wants_each_entry();
         for entry in entries {
+            if notes_each_entry {
+                start_trace.note_entry(Some(entry.index));
+            }
             let (own, subscribers) = (own_request(entry, *id, *boot), self.subscribe());
             let users = UserChange::begin(self.shared, entry);
             // Listeners may have heard the messages of older entries before this node started.
@@ -331,6 +336,7 @@ impl Applier<'_> {
                 // A later process uses this node's identity. From now on, the state machine refuses
                 // every request of this process, because its boot number is older.
                 Err(_) => {
+                    start_trace.note_entry(None);
                     return Err(Fatal::Config(format!(
                         "a later process of node {id} has been in this cluster: is the clock of \
                          this machine behind, or is the node running twice?"
@@ -338,6 +344,8 @@ impl Applier<'_> {
                 }
             }
         }
+        // A panic or a malformed entry leaves its note for the next start.
+        start_trace.note_entry(None);
         Ok(begun.elapsed())
     }
 }

@@ -1,0 +1,151 @@
+//! Nodes that really crash at each start, because they have less memory than they had.
+
+use std::fs;
+
+use rustix::process::Signal;
+
+use crate::common::client::{Resp, ask};
+use crate::common::cluster::{Cluster, Node};
+use crate::common::tool::{limited, run};
+use crate::common::{SOON, eventually, shared};
+use crate::recover_before::{assert_says, recover_before};
+use crate::web::get;
+
+/// `maxmemory` does not protect these nodes, and no snapshot spares them an entry.
+const FLAGS: &[&str] = &["--maxmemory=4gb", "--snapshot-log=8gb", "--io", "poll"];
+
+/// The limit under which the nodes crash.
+const MEGABYTES: u64 = 150;
+
+/// Together they take 100 MB, of documents that take 7 MB.
+const INDEXES: usize = 60;
+
+fn start_limited(node: &mut Node) {
+    let without_core = limited(&node.command(), "-c", 0);
+    node.start_by(limited(&without_core, "-d", MEGABYTES));
+}
+
+#[track_caller]
+fn crash(node: &mut Node) {
+    start_limited(node);
+    assert_eq!(node.wait(SOON).code(), None, "no signal has ended the node");
+}
+
+fn check(node: &Node) -> String {
+    run(&format!("check {}", node.dir.display())).1
+}
+
+fn wait_until_started(node: &Node) {
+    node.wait_until_ready();
+    let is_complete = || (!node.dir.join("starting").exists()).then_some(());
+    eventually("the start is complete", SOON, is_complete);
+}
+
+/// Writes one short entry that needs more than [`MEGABYTES`].
+fn write_fatal_entry(client: &mut Resp) {
+    assert!(ask(client, "MULTI").is_ok());
+    for key in 0..MEGABYTES / 15 + 1 {
+        ask(client, &format!("SETRANGE big{key} 15000000 x"));
+        // Zeros alone take no memory.
+        ask(client, &format!("BITOP NOT big{key} big{key}"));
+    }
+    let replies = ask(client, "EXEC");
+    assert!(replies.items().iter().all(|reply| reply.error().is_none()), "{replies:?}");
+}
+
+#[test]
+fn a_fatal_entry_is_named_and_a_new_cluster_begins_before_it() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(2, FLAGS);
+    let [small, large] = &mut cluster.nodes[..] else { unreachable!() };
+    let client = &mut large.resp();
+    client.set("k", "before");
+    write_fatal_entry(client);
+    // Later writes take the entry's commit to the follower's disk.
+    (0..3).for_each(|_| client.set("k", "after"));
+    small.kill();
+    large.signal(Signal::STOP);
+
+    crash(small);
+    assert_says(&check(small), &["can start\n"]);
+    crash(small);
+    let page = check(small);
+    assert_says(&page, &["in 2 starts, last while it applied entry ", "SetRange \"big0\""]);
+    let entry = page.split("applied entry ").nth(1).unwrap().lines().next().unwrap();
+    crash(small);
+    assert_says(&small.log(), &[&format!("`nodesync recover --before {entry}`")]);
+
+    // With its memory back, the node lives and waits for its silent leader.
+    let mut patient = small.command();
+    patient.arg("--election-timeout=60000");
+    small.start_by(patient);
+    eventually("the node answers", SOON, || (!small.readiness().is_empty()).then_some(()));
+    let found = get(small.port, "/api/status", "").1;
+    assert_says(&found, &[&format!("in 3 starts, last at entry {entry}")]);
+    small.kill();
+    large.kill();
+
+    let page = recover_before(small, entry.parse().unwrap(), &["--yes"], 0);
+    assert_says(&page, &["SetRange \"big0\"", "Set \"k\"", "Recovered 2 keys"]);
+    fs::remove_dir_all(&large.dir).unwrap();
+    cluster.nodes.iter_mut().for_each(start_limited);
+    cluster.wait_until_ready();
+    assert_eq!(cluster.nodes[1].resp().get("k").as_deref(), Some("before"));
+}
+
+/// Creates many indexes of the same documents, and waits until they are built.
+fn create_indexes(node: &Node) {
+    let client = &mut node.resp();
+    let vector = "aaaa".repeat(16_384);
+    for key in 0..100 {
+        assert_eq!(ask(client, &format!("HSET {key} v {vector}")).error(), None);
+    }
+    for number in 0..INDEXES {
+        create_index(client, &format!("i{number}"));
+    }
+}
+
+fn create_index(client: &mut Resp, name: &str) {
+    let schema = "v VECTOR FLAT 6 TYPE FLOAT32 DIM 16384 DISTANCE_METRIC L2";
+    assert_eq!(ask(client, &format!("FT.CREATE {name} SCHEMA {schema}")).error(), None);
+    wait_for_index(client, name);
+}
+
+#[track_caller]
+fn wait_for_index(client: &mut Resp, name: &str) {
+    let reply = eventually("the index is built", SOON, || {
+        let reply = ask(client, &format!("FT.SEARCH {name} * LIMIT 0 0"));
+        reply.error().is_none_or(|text| !text.starts_with("LOADING")).then_some(reply)
+    });
+    assert_eq!(reply.items()[0].number(), Some(100));
+}
+
+#[test]
+fn a_node_that_its_indexes_crash_serves_without_them_until_its_next_start() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, FLAGS);
+    let node = &mut cluster.nodes[0];
+    create_indexes(node);
+    node.stop();
+    crash(node);
+    crash(node);
+    assert_says(&check(node), &["built the index \"i", "builds no indexes"]);
+
+    start_limited(node);
+    wait_until_started(node);
+    assert_says(&node.log(), &["built the index \"i", "Starting without indexes"]);
+    let client = &mut node.resp();
+    client.set("k", "v");
+    let refusal = ask(client, "FT.SEARCH i0 * LIMIT 0 0");
+    assert_says(&format!("{refusal:?}"), &["has crashed repeatedly"]);
+    assert_says(&run(&format!("status --node {}", node.port)).1, &["60 failed indexes"]);
+    for number in 1..INDEXES {
+        assert!(ask(client, &format!("FT.DROPINDEX i{number}")).is_ok());
+    }
+    create_index(client, "new");
+
+    node.kill();
+    node.start();
+    wait_until_started(node);
+    wait_for_index(&mut node.resp(), "i0");
+}
