@@ -96,8 +96,6 @@ kinds! {
     IndexesLoading: "indexes_loading", Degraded;
     /// A member's disk has no space for the log.
     DiskFull: "disk_full", Degraded;
-    /// A member's disk has no headroom for new data.
-    DiskReserveReached: "disk_reserve_reached", Degraded;
     /// A member's latest snapshot has found no space.
     SnapshotFailed: "snapshot_failed", Degraded;
     /// A member's clock differs from the others'.
@@ -108,6 +106,8 @@ kinds! {
     SourceCopying: "source_copying", Degraded;
     /// A restored backup lacked some slots.
     SlotsRestoredEmpty: "slots_restored_empty", Degraded;
+    /// A member's disk has no headroom for new data.
+    DiskReserveReached: "disk_reserve_reached", Warning;
     /// A disk's headroom is less than half the size of the data directory.
     DiskLow: "disk_low", Warning;
     /// A certificate expires within 14 days.

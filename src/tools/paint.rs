@@ -10,7 +10,7 @@ const GREEN: &str = "\x1b[1;32m";
 const OFF: &str = "\x1b[0m";
 
 /// The words that begin a verdict, and their colours.
-const VERDICTS: [(&str, &str); 11] = [
+const VERDICTS: [(&str, &str); 12] = [
     ("VIOLATION", RED),
     ("BROKEN", RED),
     ("INCONCLUSIVE", YELLOW),
@@ -18,6 +18,7 @@ const VERDICTS: [(&str, &str); 11] = [
     ("linearizable", GREEN),
     ("healthy", GREEN),
     ("well", GREEN),
+    ("warn", YELLOW),
     ("care", YELLOW),
     ("degraded", YELLOW),
     ("no majority", RED),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::machine::Space;
 use super::network::Visit;
-use crate::health::{Condition, ConditionKind};
+use crate::health::{Condition, ConditionKind, Severity};
 use crate::types::size;
 
 /// A sync that takes longer in the median makes each strong write of one client slow.
@@ -32,6 +32,8 @@ const ELECTION: Duration = Duration::from_millis(300);
 pub struct Finding {
     /// False if something should be done.
     pub is_well: bool,
+    /// True if that can wait. It leaves the exit code at 0.
+    pub is_warning: bool,
     /// What it is about.
     pub subject: String,
     /// The figures, and what to do.
@@ -41,7 +43,7 @@ pub struct Finding {
 /// A finding, which names the remedy unless it is well.
 pub fn finding(is_well: bool, subject: impl Into<String>, text: String, remedy: &str) -> Finding {
     let text = if is_well { text } else { format!("{text}: {remedy}") };
-    Finding { is_well, subject: subject.into(), text }
+    Finding { is_well, is_warning: false, subject: subject.into(), text }
 }
 
 /// A condition of the cluster, unless the finding of its address or its group shows it.
@@ -52,7 +54,8 @@ pub fn condition(condition: &Condition) -> Option<Finding> {
         ConditionKind::TransactionsInDoubt => "transactions".into(),
         kind => kind.as_str().replace('_', " "),
     };
-    Some(finding(false, subject, condition.summary(), condition.remedy))
+    let is_warning = condition.severity == Severity::Warning;
+    Some(Finding { is_warning, ..finding(false, subject, condition.summary(), condition.remedy) })
 }
 
 /// The syncs of the disk, sorted. There are none if the disk is too full to measure them.

@@ -31,7 +31,8 @@ const SYNCS: usize = 300;
 #[command(after_help = "\
 Run it on each machine, ideally under the usual load. The default node is 127.0.0.1:5000.
 
-Exit codes: 0 no problem; 3 something needs attention; 2 usage; 74 the directory is not writable")]
+Exit codes: 0 no problem, or only warnings; 3 something needs attention; 2 usage;
+74 the directory is not writable")]
 pub struct DoctorArgs {
     /// An older form of --node
     #[arg(value_name = "NODE", hide = true)]
@@ -47,19 +48,14 @@ pub struct DoctorArgs {
 
 /// Runs the tool. Returns the exit code of the process.
 pub fn run(args: &DoctorArgs) -> Result<u8, ToolError> {
-    let findings = examine(args)?;
-    print!("{}", paint::verdicts(&page(&findings)));
-    Ok(if findings.iter().all(|finding| finding.is_well) { 0 } else { INCONCLUSIVE })
-}
-
-fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, ToolError> {
     let info = args.connection.resolve(&args.nodes).map_err(|error| (USAGE, error))?;
     let clocks = || (Instant::now(), SystemTime::now());
     let begun = clocks();
     let failed = |error: std::io::Error| (IO, format!("{}: {error}", args.dir.display()));
-    let mut syncs = match sync_times(&args.dir, SYNCS) {
-        Err(error) if is_full(&error) => Vec::new(),
-        syncs => syncs.map_err(failed)?,
+    // A full disk fails the run only after the findings, which name the remedy.
+    let (mut syncs, written) = match sync_times(&args.dir, SYNCS) {
+        Err(error) if is_full(&error) => (Vec::new(), Err(failed(error))),
+        syncs => (syncs.map_err(failed)?, Ok(())),
     };
     syncs.sort();
     let space = machine::space(&args.dir).map_err(failed)?;
@@ -85,7 +81,12 @@ fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, ToolError> {
     findings.extend(advice::time_outs(&members, &syncs));
     findings.extend(groups::findings(&view));
     findings.extend(view.conditions.iter().filter_map(advice::condition));
-    Ok(findings)
+    print!("{}", paint::verdicts(&page(&findings)));
+    written.map(|()| exit_code(&findings))
+}
+
+fn exit_code(findings: &[Finding]) -> u8 {
+    if findings.iter().all(|it| it.is_well || it.is_warning) { 0 } else { INCONCLUSIVE }
 }
 
 /// By how much the wall clock has run differently from the one that only counts.
@@ -100,9 +101,31 @@ fn page(findings: &[Finding]) -> String {
     let rows: Vec<Vec<String>> = findings
         .iter()
         .map(|finding| {
-            let mark = if finding.is_well { "well" } else { "care" };
+            let mark = match finding {
+                Finding { is_well: true, .. } => "well",
+                Finding { is_warning: true, .. } => "warn",
+                _ => "care",
+            };
             vec![mark.into(), finding.subject.clone(), finding.text.clone()]
         })
         .collect();
     table(&[Column::Left(""), Column::Left("subject"), Column::Left("found")], &rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::{Condition, ConditionKind};
+
+    #[test]
+    fn a_warning_is_shown_and_leaves_the_exit_code_at_0() {
+        for (kind, mark, code) in
+            [(ConditionKind::DiskLow, "warn ", 0), (ConditionKind::DiskFull, "care ", 3)]
+        {
+            let findings =
+                Vec::from_iter(advice::condition(&Condition::new(kind, "cause", "remedy")));
+            assert!(page(&findings).contains(mark), "{kind:?}");
+            assert_eq!(exit_code(&findings), code);
+        }
+    }
 }

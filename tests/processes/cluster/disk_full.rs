@@ -228,6 +228,9 @@ fn a_node_with_a_full_disk_serves_its_clients() {
     assert_eq!(client.info("aof_last_write_status"), "err");
     assert_eq!(condition(full, "disk_full", 3)["node"], full.port);
     assert_eq!(get(full.port, "/readyz", "").0, 503);
+    let (code, page, _) =
+        tool::run(&format!("doctor --dir {} --node {}", inside(full).display(), full.port));
+    assert!(code == Some(74) && page.contains("has a full disk"), "{code:?}: {page}");
     fs::remove_file(inside(full).join("ballast")).unwrap();
     eventually("the disk has room", SOON, || {
         (client.info("aof_last_write_status") == "ok").then_some(())
