@@ -709,7 +709,7 @@ impl SessionDriver {
             (Activity::AwaitLevel, answer) => return self.take_read_index(view, &answer),
             (Activity::AwaitRdb(transfer), answer) => self.begin_rdb(transfer, &answer),
             (activity, ClientAnswer::Unserved(why))
-                if why == Rejected::OutOfMemory.into()
+                if why.is_lack_of_space()
                     && let Some(pending) = activity.as_pending() =>
             {
                 let retry = Retry::new(activity, pending, 0, view.now());

@@ -641,7 +641,7 @@ impl<L> WaitingPops<L> {
             let was_first = mem::take(&mut client.must_ask);
             // Only those who add to another key must give up for want of memory or disk space.
             let gives_up = |reason| {
-                let is_full = matches!(reason, Rejected::OutOfMemory | Rejected::DiskFull);
+                let is_full = Unserved::Rejected(reason).is_lack_of_space();
                 was_first || is_full && Command::any_grows(&pop.command)
             };
             match popped {

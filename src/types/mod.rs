@@ -202,3 +202,10 @@ pub enum Unserved {
     #[error(transparent)]
     Unknown(#[from] Unknown),
 }
+
+impl Unserved {
+    /// True if memory or disk space is missing. Commands that add no data may still be served.
+    pub fn is_lack_of_space(self) -> bool {
+        matches!(self, Unserved::Rejected(Rejected::OutOfMemory | Rejected::DiskFull))
+    }
+}

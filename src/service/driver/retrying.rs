@@ -3,7 +3,8 @@
 //! - A pipeline of short commands may add more than a cache has free. The store then sends the rest
 //!   back ([`Outcome::Elsewhere`]), and the leader evicts before it takes them again. Among several
 //!   groups the router sends them instead, like all commands with that outcome.
-//! - A leader without memory refuses a whole proposal. Its reads and deletions must be done.
+//! - A leader without memory or disk space refuses a whole proposal. Its reads and deletions must
+//!   be done.
 
 use std::time::Duration;
 
@@ -48,8 +49,7 @@ impl Retry {
     /// Ends the pending commands that this reason concerns.
     fn fail(&mut self, unserved: Unserved) {
         // A proposal that adds no data was refused for its company, and might be so for ever.
-        let spares_others =
-            unserved == Rejected::OutOfMemory.into() && self.pending().any(Command::any_grows);
+        let spares_others = unserved.is_lack_of_space() && self.pending().any(Command::any_grows);
         for outcome in &mut self.outcomes {
             if pending_command(outcome).is_some_and(|it| !spares_others || Command::any_grows(it)) {
                 *outcome = Outcome::Failed(Failure::Unserved(unserved));

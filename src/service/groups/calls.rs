@@ -200,6 +200,8 @@ struct OpenCall {
     doubt: Option<Unknown>,
     /// The moment of the first refusal, and the reason of the latest.
     refused: Option<(Now, Rejected)>,
+    /// The places of the members that have refused it for lack of disk space.
+    without_space: Vec<usize>,
 }
 
 impl OpenCall {
@@ -257,6 +259,7 @@ impl Calls {
             deadline,
             doubt: None,
             refused: None,
+            without_space: Vec::new(),
         };
         let name = self.last_number + 1;
         self.open.insert(name, call);
@@ -346,8 +349,13 @@ impl Calls {
                 call.refused = Some((call.refused.map_or(now, |(since, _)| since), reason));
             }
         }
-        // All members refuse alike, and waiting does not help.
-        let is_full = unserved == Rejected::OutOfMemory.into();
+        if unserved == Rejected::DiskFull.into() && !call.without_space.contains(&place) {
+            call.without_space.push(place);
+        }
+        // All members refuse alike, and waiting does not help. But a minority may speak only of
+        // its own disks.
+        let is_full = unserved == Rejected::OutOfMemory.into()
+            || 2 * call.without_space.len() > call.addresses.len();
         if !is_full {
             hints.shun(now, &call.addresses[place]);
         }

@@ -451,9 +451,8 @@ impl FanOut {
     /// Ends a sub-request whose call has no result. True unless its group has failed before.
     pub fn fail(&mut self, part: &SubRequest, unserved: Unserved) -> bool {
         self.add_unserved(part, unserved);
-        let is_full =
-            matches!(unserved, Unserved::Rejected(Rejected::OutOfMemory | Rejected::DiskFull));
-        is_full || part.asked.is_some_and(|(group, _)| self.silent.insert(group))
+        unserved.is_lack_of_space()
+            || part.asked.is_some_and(|(group, _)| self.silent.insert(group))
     }
 
     fn add_unserved(&mut self, part: &SubRequest, unserved: Unserved) {

@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use nodesync::store::slot::slot_number;
+
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node, run_to_end};
-use crate::common::groups::{Groups, UPPER};
+use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared, skip, tool};
 use crate::health::{condition, wait_until_healthy};
 use crate::web::get;
@@ -366,5 +368,38 @@ fn nodes_whose_disks_are_all_full_stay_ready_for_reads() {
             (code == 200 && checks.contains("[~] its disk")).then_some(())
         });
         assert_eq!(node.resp().get("before").as_deref(), Some("kept"));
+    }
+}
+
+/// The second group has this many members, with 2 MB of disk each.
+fn groups_on_small_disks(size: usize) -> Option<Groups> {
+    let mut groups = Groups::new([1, size], &["--request-timeout", "2000"]);
+    if !may_mount(groups.first.scratch.path()) {
+        skip(SMALL_DISK);
+        return None;
+    }
+    groups.first.start_all();
+    groups.second.nodes.iter_mut().for_each(|node| start_on_disk_of(2, node));
+    groups.wait_until_ready();
+    Some(groups)
+}
+
+#[test]
+fn a_full_group_with_a_dead_member_takes_the_deletions_of_a_pipeline_from_any_node() {
+    let _shared = shared();
+    let Some(mut groups) = groups_on_small_disks(3) else { return };
+    let key = key_in(UPPER, "large");
+    let slot = slot_number(key.as_bytes());
+    groups.move_slots(slot..=slot, 2);
+    groups.second.nodes[0].kill();
+    let [here, there] = [groups.node(1), &groups.second.nodes[2]];
+    let small = |node: &Node| format!("{{{key}}}{}", node.port);
+    [here, there].iter().for_each(|node| there.resp().set(&small(node), "1"));
+    assert!(ask(&mut there.resp(), &format!("SETRANGE {key} 3000000 x")).error().is_none());
+    condition(there, "no_disk_space", 3);
+    for node in [here, there] {
+        let (client, small) = (&mut node.resp(), small(node));
+        let replies = client.pipeline(&[vec!["SET", &small, "2"], vec!["DEL", &small]]).unwrap();
+        assert!(is_refused(&replies[0]) && replies[1].number() == Some(1), "{replies:?}");
     }
 }

@@ -8,7 +8,7 @@ use crate::clock::Now;
 use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::service::groups::message::Body;
 use crate::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
-use crate::types::{GroupId, Outcome, Rejected, Unknown, Unserved};
+use crate::types::{GroupId, Outcome, Unknown, Unserved};
 
 /// From this many bytes on, a call takes no further step.
 const CALL_BYTES: usize = 1 << 20;
@@ -127,10 +127,8 @@ impl Steps {
             Err(unserved) => (Vec::new(), unserved),
         };
         let Some((group, mut call)) = self.calls.remove(&number) else { return Vec::new() };
-        let is_full =
-            matches!(unserved, Unserved::Rejected(Rejected::OutOfMemory | Rejected::DiskFull));
         // The leader has refused them only for their company, so they go again alone.
-        if let Some(again) = call.piggybacked.filter(|_| is_full) {
+        if let Some(again) = call.piggybacked.filter(|_| unserved.is_lack_of_space()) {
             call.askers.drain(..again.askers.len());
             self.gathered.entry((group, false)).or_default().push(*again);
         }
