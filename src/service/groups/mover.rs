@@ -51,7 +51,7 @@ const SNAPSHOT_BYTES_PER_MICRO: u64 = 10;
 /// is full, and a whole chunk may be refused before that.
 const REFUSED_CHUNK_PARTS: usize = 16;
 
-/// An order that is under way ends for lack of memory only after this many failed attempts.
+/// An order that is under way ends for lack of space only after this many failed attempts.
 const SHORTAGES_MAX: u32 = 7;
 
 /// A leader's work on its group's order.
@@ -96,7 +96,7 @@ struct Attempt {
     passes: u32,
     /// The moment of the latest progress since `freeze` was proposed.
     frozen_at: Option<Now>,
-    /// Since this moment the destination refuses the next chunk for lack of memory.
+    /// Since this moment the destination refuses the next chunk for lack of memory or disk space.
     refused_at: Option<Now>,
 }
 
@@ -197,6 +197,13 @@ impl Mover {
         }
     }
 
+    /// Ends the order. A description tells nothing of disks, so `begin` would never end it, and
+    /// each attempt would fill the destination again.
+    fn cancel_for_disk_space(&mut self, cx: &mut Context<'_>) {
+        let reason = "the destination has too little disk space".into();
+        self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
+    }
+
     fn continue_attempt(
         &mut self,
         cx: &mut Context<'_>,
@@ -281,7 +288,8 @@ impl Mover {
             Ok(Body::Outcomes(outcomes)) => outcomes.first().cloned(),
             _ => None,
         };
-        let lacks_memory = ended.as_ref().is_err_and(|why| *why == Rejected::OutOfMemory.into());
+        let is_full = ended.as_ref().is_err_and(|why| why.is_lack_of_space());
+        let lacks_disk = ended.as_ref().is_err_and(|why| *why == Rejected::DiskFull.into());
         match (&mut self.work, ended, outcome) {
             (&mut Work::Prove(before), Ok(Body::Description(theirs)), _) => {
                 self.begin(cx, &theirs, before);
@@ -293,15 +301,26 @@ impl Mover {
                 self.work = Work::Attempt(Box::new(attempt));
             }
             // The chunks fill the destination's log too, so each new attempt would fail alike.
-            (Work::Attempt(attempt), ..) if lacks_memory && attempt.phase == Phase::Copy => {
+            (Work::Attempt(attempt), ..) if is_full && attempt.phase == Phase::Copy => {
                 let now = cx.node.now();
                 let micros = attempt.stream.offset() / SNAPSHOT_BYTES_PER_MICRO;
                 let patience = cx.settings.request_timeout + Duration::from_micros(micros);
-                if now.since(*attempt.refused_at.get_or_insert(now)) >= patience {
-                    return self.give_up(cx, "memory at the destination");
+                if now.since(*attempt.refused_at.get_or_insert(now)) < patience {
+                    attempt.stream.rewind();
+                    self.resume_at = now + PAUSE_MIN;
+                } else if lacks_disk {
+                    self.cancel_for_disk_space(cx);
+                } else {
+                    self.give_up(cx, "memory at the destination");
                 }
-                attempt.stream.rewind();
-                self.resume_at = now + PAUSE_MIN;
+            }
+            // Frozen slots cannot wait for a snapshot, so the destination gets a few attempts.
+            (Work::Attempt(attempt), ..)
+                if lacks_disk
+                    && attempt.phase == Phase::LastChanges
+                    && self.failures >= SHORTAGES_MAX =>
+            {
+                self.cancel_for_disk_space(cx);
             }
             (Work::Attempt(attempt), ended, outcome) => {
                 attempt.refused_at = None;

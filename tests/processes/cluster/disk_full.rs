@@ -403,3 +403,17 @@ fn a_full_group_with_a_dead_member_takes_the_deletions_of_a_pipeline_from_any_no
         assert!(is_refused(&replies[0]) && replies[1].number() == Some(1), "{replies:?}");
     }
 }
+
+#[test]
+fn a_move_that_fills_its_destination_ends_and_leaves_it_healthy() {
+    let _shared = shared();
+    let Some(groups) = groups_on_small_disks(1) else { return };
+    let (client, key) = (&mut groups.node(1).resp(), key_in(UPPER, "large"));
+    client.set(&key, &"x".repeat(3 << 20));
+    let slot = slot_number(key.as_bytes());
+    groups.order(slot..=slot, 2, &[]);
+    eventually("the move ends", SOON, || groups.row(1).note.contains("disk space").then_some(()));
+    groups.wait_until_owned(UPPER, 1);
+    wait_until_healthy(groups.node(2));
+    assert_eq!(ask(client, &format!("STRLEN {key}")).number(), Some(3 << 20));
+}
