@@ -11,11 +11,14 @@
 //! - The memory for such entries is bounded (`Settings::unwritten_bytes_max`). A follower that
 //!   cannot take the leader's entries any more is *cut off*: after an election timeout without
 //!   progress it refuses reads and writes at once, until it follows again.
+//! - Without snapshots the log grows in memory too. While the other disks are a majority with
+//!   space, the group *bypasses* such a member: it does not lead, its log causes no OOM and no
+//!   eviction at the others, and it takes no more entries once its memory is full.
 
 use super::detector::Liveness;
-use super::{Apply, Effects, Event, Replica, Settings};
+use super::{Apply, Effects, Event, Replica};
 use crate::clock::Now;
-use crate::types::{Entry, Index, Rejected, Unknown};
+use crate::types::{Index, Rejected, Unknown};
 
 /// The state of this node's disk, and its peers' disks, as far as it limits this node.
 #[derive(Debug, Default)]
@@ -24,6 +27,8 @@ pub(super) struct DiskWatch {
     pub unwritten_bytes: usize,
     /// At a leader: the disks that have room are fewer than a majority.
     pub majority_is_full: bool,
+    /// True while the group goes on without regard to this node's disk, and its log in memory.
+    pub is_bypassed: bool,
     /// The commit index at the latest heartbeat.
     commit: Index,
     /// Since this moment the node has been behind the leader's commit index without progress.
@@ -32,15 +37,15 @@ pub(super) struct DiskWatch {
     cut_off: Option<Rejected>,
 }
 
-impl DiskWatch {
-    /// True if there is no room for these entries in memory. A single entry always fits, however
-    /// large it is.
-    pub fn is_full_of(&self, entries: &[Entry], settings: &Settings) -> bool {
-        !entries.is_empty() && self.unwritten_bytes > settings.unwritten_bytes_max
-    }
-}
-
 impl Replica {
+    /// True if the entries that wait for the disk, or for a snapshot, leave no memory for more. A
+    /// single entry always fits, however large it is.
+    pub(super) fn takes_no_entries(&self, disk_lags: bool) -> bool {
+        let watch = &self.disk_watch;
+        disk_lags && watch.unwritten_bytes > self.settings.unwritten_bytes_max
+            || watch.is_bypassed && self.is_full_of_log()
+    }
+
     /// True while the disk takes nothing.
     pub(super) fn disk_lags(&self, now: Now) -> bool {
         self.disk_full || self.disk_is_stalled(now)
@@ -64,11 +69,13 @@ impl Replica {
     /// At each heartbeat: a leader counts the full disks, a follower notices that it is cut off.
     pub(super) fn watch_disks(&mut self, now: Now, effects: &mut Effects) {
         self.count_full_disks();
-        let (commit, lags) = (self.commit, self.disk_lags(now));
+        self.watch_bypass(now, effects);
+        let (commit, lags) = (self.commit, self.disk_lags(now) || self.disk_watch.is_bypassed);
         let moved = commit != std::mem::replace(&mut self.disk_watch.commit, commit);
         // Without a leader's heartbeat the verdict stays: no new entry has come either.
         let is_behind = self.leader_heartbeat().map(|heartbeat| heartbeat.commit > commit);
         let follows = !lags || moved || self.is_leader() || is_behind == Some(false);
+        let lacks_space = self.disk_full || !self.disk_is_stalled(now);
         let watch = &mut self.disk_watch;
         if follows {
             (watch.behind_since, watch.cut_off) = (None, None);
@@ -81,7 +88,7 @@ impl Replica {
             .behind_since
             .is_some_and(|since| now.since(since) >= self.settings.election_timeout);
         if is_cut_off && watch.cut_off.is_none() {
-            let reason = if self.disk_full { Rejected::DiskFull } else { Rejected::DiskStalled };
+            let reason = if lacks_space { Rejected::DiskFull } else { Rejected::DiskStalled };
             watch.cut_off = Some(reason);
             effects.events.push(Event::CutOff(reason));
             // All pending requests wait for entries that will not come.
@@ -90,6 +97,28 @@ impl Replica {
             effects.refuse_reads.extend(reads.into_iter().map(|id| (id, reason)));
             effects.apply.push(Apply::RefuseReads(reason));
         }
+    }
+
+    /// Decides whether the group bypasses this node.
+    fn watch_bypass(&mut self, now: Now, effects: &mut Effects) {
+        let cannot_compact = self.announced_headroom().is_some_and(|headroom| {
+            self.disk_lags(now) || headroom == 0 && self.snapshot_backoff.has_failed()
+        });
+        // A disk that has space again needs time for its snapshot.
+        let awaits_snapshot = self.disk_watch.is_bypassed
+            && self.is_full_of_log()
+            && self.commit > self.log.snapshot().index;
+        if awaits_snapshot {
+            self.shrink_log(effects);
+        }
+        // A bypassed member is not fit, so two members do not rely on each other for long.
+        let is_peer_with_space = |id| {
+            let heartbeat = self.peers.get(&id).and_then(|peer| peer.heartbeat.as_ref());
+            self.is_live_voter(id)
+                && heartbeat.is_some_and(|it| it.fit && it.disk_headroom != Some(0))
+        };
+        self.disk_watch.is_bypassed =
+            (cannot_compact || awaits_snapshot) && self.is_majority(is_peer_with_space);
     }
 
     pub(super) fn count_full_disks(&mut self) {

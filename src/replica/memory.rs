@@ -151,12 +151,14 @@ impl Replica {
         if max == 0 || self.committed_members().level() < Level::BOUNDS {
             return MemoryLimit::NONE;
         }
-        let (hard, beside) = (self.hard_limit(), self.memory_beside_data());
+        // A log that no snapshot can free must not cost the other members their data.
+        let ignored = if self.disk_watch.is_bypassed { self.log_bytes() } else { 0 };
+        let (hard, beside) = (self.hard_limit(), self.memory_beside_data() - ignored);
         let mut soft = max;
         if self.eviction.evictable != Evictable::Off {
             // Eviction goes by this limit, so the node must not count as full below it.
             let log_max = (max / EVICTING_LOG_PART).max(self.log_bytes_within_bound() as u64);
-            soft = max - max / MARGIN_PART + self.log_bytes().saturating_sub(log_max);
+            soft = max - max / MARGIN_PART + self.log_bytes().saturating_sub(log_max + ignored);
         }
         // An evicted document frees its part of the indexes too. If they counted as fixed, indexes
         // above the bound would leave the data no memory at all, and every key would be evicted.
@@ -208,6 +210,11 @@ impl Replica {
     /// True if this node has no memory for more data.
     pub(super) fn own_memory_is_full(&self) -> bool {
         self.is_full_at(self.memory_used())
+    }
+
+    /// True if this node is full, and has more log in memory than its bound allows.
+    pub(super) fn is_full_of_log(&self) -> bool {
+        self.own_memory_is_full() && self.log.bytes() > self.log_bytes_within_bound()
     }
 
     fn is_full_at(&self, used: u64) -> bool {

@@ -460,6 +460,7 @@ impl Replica {
         self.is_voter()
             && !self.stopping
             && !self.disk_full
+            && !self.disk_watch.is_bypassed
             && now >= self.unfit_until
             && !self.eventual.doubts_clock()
             && !self.disk_is_stalled(now)

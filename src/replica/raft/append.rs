@@ -280,7 +280,7 @@ impl Replica {
         }
         let disk_lags = self.disk_lags(now);
         // Entries that the disk does not take fill the memory.
-        if disk_lags && self.disk_watch.is_full_of(&entries, &self.settings) {
+        if self.takes_no_entries(disk_lags) && !entries.is_empty() {
             self.verified = self.verified.max(prev_index);
             return self.learn_commit(commit, effects);
         }

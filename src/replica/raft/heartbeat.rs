@@ -45,7 +45,7 @@ impl Replica {
             admitted,
             voter: self.is_voter(),
             fit: self.is_fit(now),
-            memory_full: self.own_memory_is_full(),
+            memory_full: self.own_memory_is_full() && !self.disk_watch.is_bypassed,
             memory_limit: self.own_memory_limit(),
             disk_full: self.disk_full,
             disk_headroom: self.announced_headroom(),

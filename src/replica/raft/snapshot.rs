@@ -154,7 +154,16 @@ impl Replica {
     /// The index after which the slowest live follower of this leader needs the entries.
     fn needed_by_followers_after(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
-        let live = leader.progress.iter().filter(|(peer, _)| self.peer_is_alive(**peer));
+        // A follower without disk space may never take its entries, so they give way to data.
+        let is_given_up = |peer: &NodeId| {
+            let heartbeat = self.peers.get(peer).and_then(|known| known.heartbeat.as_ref());
+            heartbeat.is_some_and(|it| !it.fit && it.disk_headroom == Some(0))
+                && self.own_memory_is_full()
+        };
+        let live = leader
+            .progress
+            .iter()
+            .filter(|(peer, _)| self.peer_is_alive(**peer) && !is_given_up(peer));
         // A follower that is installing a snapshot will need the entries after that snapshot.
         live.map(|(_, progress)| progress.snapshot_index().unwrap_or(progress.matched)).min()
     }
@@ -196,6 +205,7 @@ impl Replica {
                 self.membership.restore(members);
             }
             self.commit = meta.index;
+            self.snapshot_backoff = SnapshotBackoff::default();
             self.bytes_since_snapshot = 0;
             self.schedule_rewrite();
             self.learn_founding(founding, effects);

@@ -92,7 +92,8 @@ impl Replica {
     pub(super) fn drive_transfer(&mut self, now: Now, effects: &mut Effects) {
         self.update_readiness(now);
         let (timeout, delay) = (self.settings.election_timeout, self.settings.takeover_delay);
-        let (stopping, disk_full, id) = (self.stopping, self.disk_full, self.settings.id);
+        let (stopping, id) = (self.stopping, self.settings.id);
+        let disk_full = self.disk_full || self.disk_watch.is_bypassed;
         let clock_is_doubted = self.eventual.doubts_clock();
         let voters: Vec<NodeId> = self.members().voter_ids().collect();
         if clock_is_doubted {

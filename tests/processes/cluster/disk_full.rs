@@ -417,3 +417,34 @@ fn a_move_that_fills_its_destination_ends_and_leaves_it_healthy() {
     wait_until_healthy(groups.node(2));
     assert_eq!(ask(client, &format!("STRLEN {key}")).number(), Some(3 << 20));
 }
+
+/// Writes a key. The snapshots that make space for it may take a while.
+fn insist(client: &mut Resp, key: &str, value: &str) {
+    eventually("a write is accepted", SOON, || {
+        client.call(&["SET", key, value]).unwrap().is_ok().then_some(())
+    });
+}
+
+#[test]
+fn a_leader_without_space_for_snapshots_causes_no_lasting_oom() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(3, &["--maxmemory", "6mb"]);
+    if !may_mount(cluster.scratch.path()) {
+        return skip(SMALL_DISK);
+    }
+    start_on_disk_of(16, &mut cluster.nodes[2]);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let [other, _, full] = &cluster.nodes[..] else { unreachable!() };
+    // The rest has space for all the log that fits into memory, but not for a snapshot.
+    let ballast = inside(full).join("ballast");
+    fs::write(&ballast, vec![1; 12 << 20]).unwrap();
+    let client = &mut other.resp();
+    assert!(ask(client, "SETRANGE large 4500000 x").error().is_none());
+    (0..200).for_each(|_| insist(client, "k", &"x".repeat(20_000)));
+    insist(client, "k", "last");
+    let read = || ask(&mut full.resp(), "GET k");
+    eventually("the member refuses", SOON, || is_refused(&read()).then_some(()));
+    fs::remove_file(ballast).unwrap();
+    eventually("the member follows again", SOON, || (read() == *"last").then_some(()));
+}

@@ -1,4 +1,5 @@
-//! In calm, a client fills all disks with data. Deleting that data must be enough to recover.
+//! The promises about full disks, checked in calm: deleting data recovers from disks that are all
+//! full, and a single full disk stops no writes.
 
 use std::time::Duration;
 
@@ -9,6 +10,9 @@ use crate::types::Level;
 
 /// The disks have space for about this many bytes of new data, and for a segment of it.
 const DATA_BYTES: u64 = 10_000;
+
+/// The memory that the nodes get beside their data while one disk is full, in bytes.
+const FREE_BYTES: u64 = 60_000;
 
 /// After this time each node has measured its disk, and finished a snapshot.
 const SETTLING: Duration = Duration::from_millis(1_500);
@@ -43,6 +47,33 @@ impl World {
                 return self.fail("deletions recover from full disks", how);
             }
         }
+        self.enlarge_disks();
+        self.write_beside_a_full_disk(node, client);
+    }
+
+    /// Fills the disk of another node than the client's, and writes more log than fits into memory.
+    fn write_beside_a_full_disk(&mut self, node: usize, client: usize) {
+        let full = &self.nodes[(node + 1) % self.nodes.len()];
+        let has_other_majority = self.oracle.members.voters() >= 3 && self.failure.is_none();
+        let Some(process) = full.process.as_ref().filter(|_| has_other_majority) else { return };
+        let data = process.writer.store().memory();
+        let free = FREE_BYTES + data / 8;
+        full.disk.files.set_capacity(Some(full.disk.files.used_bytes()));
+        self.plan.calm_memory_max = data + free;
+        self.run_until(self.now + SETTLING);
+        let value_len = (self.plan.limits.request_bytes_max / 2).min(400);
+        let line = format!("SET churn {}", "x".repeat(value_len));
+        for count in 0..2 * free / value_len as u64 {
+            if let Err(error) = self.insist(client, &line) {
+                let how = format!("after {count} writes: {error}{}", self.describe());
+                return self.fail("one full disk stops no writes", how);
+            }
+        }
+        self.plan.calm_memory_max = 0;
+        self.enlarge_disks();
+    }
+
+    fn enlarge_disks(&mut self) {
         self.nodes.iter().for_each(|machine| machine.disk.files.set_capacity(None));
         self.wait(
             "all nodes follow the highest again",

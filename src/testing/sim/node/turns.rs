@@ -252,7 +252,8 @@ impl World {
         }
         self.note(node, [9, timer.place() as u64, 0], || words::inputs(&inputs));
         self.step(node, inputs);
-        if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && self.plan.settings.memory_max > 0 {
+        let has_bound = self.plan.settings.memory_max > 0 || self.plan.has(Feature::FullDisks);
+        if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && has_bound {
             self.press_memory(node);
         }
         if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && self.plan.has(Feature::FullDisks) {
