@@ -94,7 +94,7 @@ kinds! {
     Lagging: "lagging", Degraded;
     /// A member rebuilds its indexes after its start.
     IndexesLoading: "indexes_loading", Degraded;
-    /// A member's disk has no space for the log.
+    /// A member's disk has no space for the log, or for the leader's snapshot.
     DiskFull: "disk_full", Degraded;
     /// A member's latest snapshot has found no space.
     SnapshotFailed: "snapshot_failed", Degraded;

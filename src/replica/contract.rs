@@ -129,6 +129,8 @@ pub enum Input {
     },
     /// The snapshot that [`Apply::Snapshot`] asked for could not be written.
     SnapshotFailed,
+    /// A peer's snapshot of this many bytes has found no space on the disk.
+    NoSpaceForSnapshot(u64),
     /// A restart must know that the log is committed up to here, which it is.
     PersistCommit(Index),
     /// A backup asks for a snapshot of all that is committed here, unless there is one.

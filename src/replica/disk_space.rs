@@ -135,7 +135,12 @@ impl Replica {
         self.disk_meter.data_peak = self.disk_meter.data_peak.max(data);
         let deleted = self.disk_meter.data_peak - data;
         let gain = space.sealed + self.sealed_since_measurement(space) + deleted;
-        let is_worthwhile = gain > headroom && gain >= data.max(space.segment) / GAIN_PART;
+        let gain_min = data.max(space.segment) / GAIN_PART;
+        // A follower that has no space for the latest snapshot may have it for a smaller one.
+        let needs_smaller =
+            |peer: &Heartbeat| peer.disk_full && peer.commit < self.log.base_index();
+        let is_worthwhile = gain > headroom && gain >= gain_min
+            || deleted >= gain_min && self.is_leader() && self.live_heartbeats().any(needs_smaller);
         if is_worthwhile && !self.disk_meter.is_outdated {
             self.take_snapshot(effects);
         }

@@ -14,11 +14,18 @@
 //! - Without snapshots the log grows in memory too. While the other disks are a majority with
 //!   space, the group *bypasses* such a member: it does not lead, its log causes no OOM and no
 //!   eviction at the others, and it takes no more entries once its memory is full.
+//! - A disk without space for the leader's snapshot counts as full for a pause, in which the leader
+//!   sends none.
 
 use super::detector::Liveness;
+use super::snapshot_backoff::SnapshotBackoff;
 use super::{Apply, Effects, Event, Replica};
 use crate::clock::Now;
 use crate::types::{Index, Rejected, Unknown};
+
+/// A failed transfer costs the leader and the network too, so its pauses are this many times those
+/// of a local snapshot.
+const TRANSFER_PAUSE_FACTOR: u32 = 4;
 
 /// The state of this node's disk, and its peers' disks, as far as it limits this node.
 #[derive(Debug, Default)]
@@ -29,6 +36,12 @@ pub(super) struct DiskWatch {
     pub majority_is_full: bool,
     /// True while the group goes on without regard to this node's disk, and its log in memory.
     pub is_bypassed: bool,
+    /// True while the disk has no space for another log segment.
+    log_is_full: bool,
+    /// The pauses between snapshots of the leader that find no space.
+    transfers: SnapshotBackoff,
+    /// The length of the latest of those.
+    transfer_bytes: u64,
     /// The commit index at the latest heartbeat.
     commit: Index,
     /// Since this moment the node has been behind the leader's commit index without progress.
@@ -58,7 +71,8 @@ impl Replica {
 
     /// Takes in that the disk has become full, or has room again.
     pub(super) fn disk_changed(&mut self, now: Now, full: bool, effects: &mut Effects) {
-        self.disk_full = full;
+        self.disk_watch.log_is_full = full;
+        self.disk_full = full || self.disk_watch.transfers.is_pausing();
         // Before the next heartbeat asks: the first write after the disk is full must not wait.
         self.count_full_disks();
         if full {
@@ -66,8 +80,29 @@ impl Replica {
         }
     }
 
+    /// Takes in that the leader's snapshot of this length has found no space.
+    pub(super) fn pause_transfers(&mut self, now: Now, bytes: u64) {
+        if let Some(delay) = self.settings.snapshot_retry_delay {
+            self.disk_watch.transfers.note_failure(now, delay * TRANSFER_PAUSE_FACTOR);
+            (self.disk_watch.transfer_bytes, self.disk_full) = (bytes, true);
+        }
+    }
+
+    /// Ends that pause when its time is over, the snapshot fits, or the node follows without it.
+    fn resume_transfers(&mut self, now: Now) {
+        let watch = &mut self.disk_watch;
+        if self.commit != watch.commit {
+            watch.transfers = SnapshotBackoff::default();
+        }
+        let fits = self.disk_meter.free().is_none_or(|free| free > watch.transfer_bytes);
+        watch.transfers.note_space(fits);
+        watch.transfers.end_pause(now);
+        self.disk_full = watch.log_is_full || watch.transfers.is_pausing();
+    }
+
     /// At each heartbeat: a leader counts the full disks, a follower notices that it is cut off.
     pub(super) fn watch_disks(&mut self, now: Now, effects: &mut Effects) {
+        self.resume_transfers(now);
         self.count_full_disks();
         self.watch_bypass(now, effects);
         let (commit, lags) = (self.commit, self.disk_lags(now) || self.disk_watch.is_bypassed);

@@ -113,7 +113,7 @@ pub struct Heartbeat {
     pub memory_full: bool,
     /// The size of data that the sender has memory for.
     pub memory_limit: MemoryLimit,
-    /// True while the sender's disk has no room for the log.
+    /// True while the sender's disk has no room for the log, or for the leader's snapshot.
     pub disk_full: bool,
     /// The *receiver's* incarnation when the sender founded the cluster with it.
     pub founder: Option<u64>,

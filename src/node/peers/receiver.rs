@@ -21,6 +21,7 @@ use crate::platform::own_process::set_thread_name;
 use crate::replica::{Envelope, Input};
 use crate::tls::{Demand, Tls, Wire};
 use crate::types::NodeId;
+use crate::wal::is_full;
 use crate::wire::handshake::{self, Acceptor, HandshakeError};
 use crate::wire::{Frame, FrameReader};
 
@@ -195,6 +196,9 @@ fn read_frames(shared: &Shared, wire: &mut Wire<'_, TcpStream>, peer: NodeId) ->
                         shared
                             .log_limiter
                             .warn(&format!("Cannot store a snapshot's chunk: {error}"));
+                        inputs.extend(
+                            is_full(&error).then_some(Input::NoSpaceForSnapshot(chunk.total)),
+                        );
                         incoming = None;
                         None
                     });

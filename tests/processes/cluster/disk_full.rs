@@ -448,3 +448,25 @@ fn a_leader_without_space_for_snapshots_causes_no_lasting_oom() {
     fs::remove_file(ballast).unwrap();
     eventually("the member follows again", SOON, || (read() == *"last").then_some(()));
 }
+
+#[test]
+fn a_member_without_space_for_the_snapshot_of_its_leader_says_so_and_gets_a_smaller_one() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, &["--maxmemory", "16mb"]);
+    if !may_mount(cluster.scratch.path()) {
+        return skip(SMALL_DISK);
+    }
+    let [small, _, leader] = &mut cluster.nodes[..] else { unreachable!() };
+    small.kill();
+    fs::remove_dir_all(&small.dir).unwrap();
+    let client = &mut leader.resp();
+    assert!(ask(client, "SETRANGE large 3000000 x").error().is_none());
+    eventually("the leader has dropped its first entries", SOON, || {
+        insist(client, "k", &"x".repeat(100_000));
+        (leader.log().matches("Snapshot at index").count() >= 4).then_some(())
+    });
+    start_on_disk_of(2, small);
+    assert_eq!(condition(small, "disk_full", 3)["node"], small.port);
+    assert!(ask(client, "FLUSHALL").is_ok());
+    wait_until_healthy(leader);
+}

@@ -7,6 +7,7 @@ use crate::clock::Now;
 use crate::replica::{Input, Standing};
 use crate::store::SnapshotError;
 use crate::testing::LogJob;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{ChunkPacket, IncomingSnapshot, SimEvent, Storage};
 use crate::testing::sim::words;
@@ -260,6 +261,7 @@ impl World {
             (*current, *incoming) = (generation, None);
         }
         let taken = IncomingSnapshot::take(incoming, machine.disk.snapshots(), peer, chunk);
+        let lacks_space = taken.as_ref().is_err_and(is_full);
         let complete = taken.unwrap_or_else(|_| {
             *incoming = None;
             None
@@ -268,6 +270,8 @@ impl World {
             process.storage.parts.push_back((from, chunk.meta, part));
             let at = self.in_snapshot_time();
             self.schedule(at, SimEvent::SnapshotVerified { node, life });
+        } else if lacks_space && self.plan.has(Feature::FullDisks) {
+            self.step(node, vec![Input::NoSpaceForSnapshot(chunk.total)]);
         }
     }
 
