@@ -146,6 +146,11 @@ impl Replica {
         }
     }
 
+    /// The bytes of new data for which a majority of the disks has headroom.
+    pub(super) fn disk_space_left(&self) -> u64 {
+        self.disk_meter.log_limit.saturating_sub(self.log.bytes_taken())
+    }
+
     /// True while writes that add data are refused, because too few disks have headroom.
     #[inline]
     pub fn disks_refuse_data(&self) -> bool {

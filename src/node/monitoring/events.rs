@@ -261,7 +261,7 @@ fn memory(is_full: bool, used_mb: u64) -> Line {
 fn tombstones_purged(absent: &[NodeId]) -> Line {
     let absent: Vec<String> = absent.iter().map(ToString::to_string).collect();
     failure(format!(
-        "Tombstones take too much memory, and are purged without waiting for {}. An eventual write \
+        "Tombstones take too much space, and are purged without waiting for {}. An eventual write \
          that only these members hold is lost if its key does not exist",
         absent.join(", ")
     ))

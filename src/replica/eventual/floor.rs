@@ -121,7 +121,9 @@ impl Replica {
         let own = Some(self.settings.memory_max).filter(|max| *max > 0).unwrap_or(u64::MAX);
         let limit = self.memory_limit().soft.min(own);
         let free = limit.saturating_sub(self.measured_data());
-        (free / FREE_PART).max(limit / LIMIT_PART).max(NEGLIGIBLE_BYTES)
+        let in_memory = (free / FREE_PART).max(limit / LIMIT_PART);
+        // Snapshots hold them too, and no deletion could free the disk space that they take.
+        in_memory.min(self.disk_space_left()).max(NEGLIGIBLE_BYTES)
     }
 
     /// True if the tombstones have outgrown their budget.

@@ -470,3 +470,16 @@ fn a_member_without_space_for_the_snapshot_of_its_leader_says_so_and_gets_a_smal
     assert!(ask(client, "FLUSHALL").is_ok());
     wait_until_healthy(leader);
 }
+
+#[test]
+fn the_tombstones_for_a_dead_member_do_not_fill_the_disks() {
+    let _shared = shared();
+    let Some(mut cluster) = on_small_disks(3) else { return };
+    cluster.nodes[0].kill();
+    let client = &mut cluster.nodes[2].resp();
+    for job in 0..400 {
+        let key = format!("{job:04000}");
+        insist(client, &key, "1");
+        assert_eq!(client.call(&["DEL", &key]).unwrap().number(), Some(1), "job {job}");
+    }
+}
