@@ -87,7 +87,7 @@ impl Replica {
 
     /// The size of the next snapshot, on the safe side: data takes more memory than disk space.
     fn snapshot_estimate(&self) -> u64 {
-        self.measured_data() + self.eventual.floor.tombstones.snapshot_bytes
+        self.measured_state() + self.eventual.floor.tombstones.snapshot_bytes
     }
 
     /// The bytes of the whole segments that the log has filled since the measurement.

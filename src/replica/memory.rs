@@ -126,6 +126,11 @@ impl Replica {
         self.memory.data
     }
 
+    /// The size of all that a snapshot holds: also scripts, metadata, and slots that are arriving.
+    pub(super) fn measured_state(&self) -> u64 {
+        self.memory.store.saturating_sub(self.memory.indexes)
+    }
+
     /// The last index that the store had applied at the latest measurement.
     pub(super) fn measured_index(&self) -> Index {
         self.memory.applied

@@ -87,7 +87,8 @@ impl World {
         let segment = self.plan.segment_bytes;
         let needs = self.nodes.iter().filter_map(|machine| {
             let store = machine.process.as_ref()?.writer.store();
-            let data = store.stats().memory() + store.tombstone_memory().snapshot_bytes;
+            let memory = store.measure();
+            let data = memory.bytes - memory.indexes + store.tombstone_memory().snapshot_bytes;
             Some(machine.disk.files.used_bytes() + 2 * segment + 2 * (data + DATA_BYTES + segment))
         });
         let capacity = needs.max();
