@@ -57,6 +57,9 @@ impl World {
         self.plan.calm_memory_max = 0;
         self.schedule(self.now, SimEvent::Start(0));
         self.wait("the dead member returns", RECOVERY_MAX, World::all_serve_under_the_highest);
+        // Until then an idle log gets checkpoints.
+        self.call(worker, "DEL next-job").ok();
+        self.wait("the last tombstone goes", RECOVERY_MAX, |_| store.stats().tombstones == 0);
     }
 
     /// Makes tombstones, and tries a write after each batch of them.
