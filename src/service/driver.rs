@@ -20,6 +20,7 @@
 //! }
 //! ```
 
+mod large_reads;
 mod listening;
 mod popping;
 mod rdb;
@@ -35,6 +36,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::large_reads::MemoryWait;
 use self::popping::Popping;
 use self::rdb::RdbTransfer;
 use self::retrying::Retry;
@@ -121,6 +123,8 @@ enum Activity {
     Stamp(StampChunks),
     /// A run of strong reads waits until the store may be read.
     Read,
+    /// A read waits for working memory.
+    AwaitMemory(MemoryWait),
     /// KEYS or SCAN, in turns, and the revisions of the layout and of the full copy when it began.
     Walk(Box<Walk>, u64, u64),
     /// This many changes of users, of the source, or of an order to move slots are in logs.
@@ -360,6 +364,7 @@ impl SessionDriver {
             // The work may have become an activity that has its first request to make.
             Activity::Held(work) => self.begin(view, *work).or_else(|| self.resume(view)),
             Activity::Walk(walk, layout, copy) => self.walk(view, walk, layout, copy),
+            Activity::AwaitMemory(wait) => self.await_memory(view, wait),
             Activity::Pop(popping) => self.pop(view, popping),
             Activity::Refused(refused) => self.ask(refused.0, Request::Forwarded(refused.1)),
             Activity::Retry(retry) => self.retry(view, retry),
@@ -455,7 +460,7 @@ impl SessionDriver {
             }
             Work::ReadLocal => {
                 view.count(Kind::ReadLocal);
-                let Some(needs_rest) = self.read(view, true) else {
+                let Some(needs_rest) = self.read(view, true, true) else {
                     return self.read_elsewhere(view, true);
                 };
                 self.note_time(view);
@@ -737,7 +742,7 @@ impl SessionDriver {
                 self.stamped(view, activity, existed, by);
             }
             (_, ClientAnswer::MayRead) => {
-                if self.read(view, false).is_none() {
+                if self.read(view, false, true).is_none() {
                     // A slot has gone meanwhile, or a key is locked. The work begins again, and
                     // finds that out.
                     return self.activity = Activity::Held(Box::new(Work::Read));
@@ -790,8 +795,9 @@ impl SessionDriver {
 
     /// Does reads that need no waiting, or begins a walk through the store. `is_local` includes
     /// this node's undrained eventual writes. Returns true after so much work that other clients
-    /// should have their turn; `None` if this group does not serve the reads.
-    fn read(&mut self, view: &impl NodeView, is_local: bool) -> Option<bool> {
+    /// should have their turn; `None` if this group does not serve the reads. A read that lacks
+    /// working memory fails, unless it `may_wait`.
+    fn read(&mut self, view: &impl NodeView, is_local: bool, may_wait: bool) -> Option<bool> {
         // No slot leaves while the reads run.
         let layout = view.store().and_then(Store::hold_layout);
         if layout.as_ref().is_some_and(|layout| !serves_all(layout, &self.reads())) {
@@ -814,17 +820,29 @@ impl SessionDriver {
         if self.session.commands_under_way() > 1 || !self.has_short_reads() {
             view.prefetch(self.session.reads_under_way());
         }
-        let (clock, mut work) = (view.clock(), 0);
+        let (clock, mut work, mut shortage) = (view.clock(), 0, None);
         let touches = |store: &&Store| store.tracks_access() && !self.session.profile().no_touch;
         let touched = view.store().filter(touches);
         self.session.finish_read(Ok(&mut |command, needs_rest| {
             if let Some(store) = touched {
                 store.note_access(command, clock);
             }
-            let outcome = match is_local {
+            let mut outcome = match is_local {
                 true => view.read_local(command, clock),
                 false => view.read(command, clock),
             };
+            if let Some(store) = view.store().filter(|it| it.is_large_read(command, &outcome)) {
+                let records =
+                    if is_local { store.newest_view(clock) } else { store.applied_view(clock) };
+                outcome = match records.read_for_client(command, outcome, may_wait) {
+                    Ok(outcome) => outcome,
+                    Err(_) if !may_wait => Rejected::Busy.into(),
+                    Err(found) => {
+                        shortage = Some(found);
+                        return Outcome::Elsewhere(command.to_vec().into());
+                    }
+                };
+            }
             // This thread has stood still from before the second group until after a move.
             if layout.is_none()
                 && view.store().is_some_and(|it| it.verdict(command) != Verdict::Here)
@@ -840,6 +858,10 @@ impl SessionDriver {
             }
             outcome
         }));
+        if let Some(shortage) = shortage {
+            let until = view.now() + self.request_timeout;
+            self.activity = Activity::AwaitMemory(MemoryWait { shortage, is_local, until });
+        }
         Some(work >= CHUNK_WORK_MAX)
     }
 

@@ -55,12 +55,6 @@ const COPY_PER_EDIT: u64 = 32 << 10;
 const _: () = assert!(CHUNKED_LEN_MIN as u64 <= COPY_PER_EDIT);
 
 impl Store {
-    /// Lets the result of a read, or of a script's command, take this much memory. Beyond it the
-    /// command gets OOM. No replicated state depends on it, so each node has its own bound.
-    pub fn let_results_take(&self, bytes: u64) {
-        self.result_bytes_max.store(bytes, Ordering::Relaxed);
-    }
-
     /// Sets this node's `maxmemory`, which bounds its indexes and its orders of keys.
     pub fn bound_memory(&self, bytes: u64) {
         self.memory_max.store(bytes, Ordering::Relaxed);
@@ -69,10 +63,6 @@ impl Store {
     /// `maxmemory`; 0 for no bound.
     pub(super) fn memory_max(&self) -> u64 {
         self.memory_max.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn headroom(&self) -> Headroom {
-        Headroom(self.result_bytes_max.load(Ordering::Relaxed))
     }
 }
 

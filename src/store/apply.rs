@@ -176,7 +176,9 @@ impl<'a> Batch<'a> {
             return ReplyBudget::DROPPED;
         }
         let outcome = command.read(self);
-        self.reply_budget.take(outcome)
+        let outcome = self.reply_budget.take(outcome);
+        // The outcomes for another group stay until its next request, and have their own bound.
+        if self.is_foreign { outcome } else { self.store.count_or_refuse(outcome) }
     }
 
     /// Performs a write that holds no other commands.

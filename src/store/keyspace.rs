@@ -247,7 +247,7 @@ impl Batch<'_> {
 
     /// The store with the writes of the transaction that runs, for walks over its names.
     pub(super) fn view(&self) -> View<'_> {
-        View { store: self.store, is_newest: false, clock: self.now(), stage: self.stage.as_ref() }
+        View { stage: self.stage.as_ref(), ..self.store.applied_view(self.now()) }
     }
 
     /// The same record, with a long value in chunks, so that its copies share them. It also takes

@@ -136,6 +136,7 @@ mod groups;
 mod indexes;
 mod key_order;
 mod keyspace;
+mod large_reads;
 mod ledger;
 mod map;
 mod metadata;
@@ -173,7 +174,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::RwLock;
 
 use crate::types::libraries::Libraries;
-use crate::types::{Database, Index, Record, SharedUsers, UnixTime, Value, Version};
+use crate::types::{Database, Index, Record, SharedUsers, UnixTime, Value, Version, WorkingMemory};
 use access::Hints;
 use databases::{BySlot, Published};
 use deletions::Deletions;
@@ -231,8 +232,7 @@ pub struct Store {
     changes: AtomicU64,
     /// See [`Store::take_work`].
     work: AtomicU64,
-    /// See [`Store::let_results_take`].
-    result_bytes_max: AtomicU64,
+    working_memory: Arc<WorkingMemory>,
     /// This node's `maxmemory`; 0 for no bound.
     memory_max: AtomicU64,
     due: Due,
@@ -325,7 +325,7 @@ impl Store {
             expired_fields: AtomicU64::new(0),
             changes: AtomicU64::new(0),
             work: AtomicU64::new(0),
-            result_bytes_max: AtomicU64::new(u64::MAX),
+            working_memory: Arc::default(),
             memory_max: AtomicU64::new(0),
             due: Due::default(),
             databases: Database::all().map(|_| Published::default()).collect(),

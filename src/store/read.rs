@@ -11,7 +11,7 @@ use crate::types::{Database, EvictionPolicy, KeyState, Outcome, Record, UnixTime
 
 impl Records for View<'_> {
     fn headroom(&self) -> Headroom {
-        self.store.headroom()
+        Headroom(self.reserved_bytes.max(self.store.working_memory.small_bytes()) as u64)
     }
 
     /// The remaining time of a key is told by the later of the log's time and the node's clock,
@@ -144,6 +144,8 @@ impl View<'_> {
     /// never split, so the page may be longer by nearly one slot. A cursor beyond the last slot
     /// finds nothing and ends the scan. For an eventual session DBSIZE walks the slots while the
     /// overlay holds records.
+    ///
+    /// A read that computes a large result gets OOM: [`View::read_large`] continues it.
     ///
     /// # Panics
     /// On a command that writes: those go through the log.

@@ -16,6 +16,8 @@ pub struct View<'a> {
     /// For the commands of a transaction: its writes, which are in no slot yet. Only walks over
     /// names need them here.
     pub(super) stage: Option<&'a Stage>,
+    /// The working memory that is reserved for the read.
+    pub(super) reserved_bytes: usize,
 }
 
 impl View<'_> {
@@ -45,12 +47,12 @@ impl View<'_> {
 impl Store {
     /// The records that the log has applied, for a node whose clock shows `clock`.
     pub fn applied_view(&self, clock: UnixTime) -> View<'_> {
-        View { store: self, is_newest: false, clock, stage: None }
+        View { store: self, is_newest: false, clock, stage: None, reserved_bytes: 0 }
     }
 
     /// The same for an eventual session, which sees of each key the newer of the log's record and
     /// this node's overlay's.
     pub fn newest_view(&self, clock: UnixTime) -> View<'_> {
-        View { store: self, is_newest: true, clock, stage: None }
+        View { is_newest: true, ..self.applied_view(clock) }
     }
 }

@@ -159,7 +159,7 @@ impl Store {
     pub fn walk(&self, walk: &mut Walk, work: u64) -> Option<Outcome> {
         walk.may_build = true;
         let (is_newest, clock) = (walk.is_newest, walk.clock);
-        View { store: self, is_newest, clock, stage: None }.walk(walk, work)
+        View { is_newest, ..self.applied_view(clock) }.walk(walk, work)
     }
 }
 

@@ -34,6 +34,7 @@ mod users;
 mod value;
 mod version;
 mod wording;
+mod working_memory;
 
 pub use crate::values::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use awaited::Awaited;
@@ -65,6 +66,7 @@ pub use users::{
 pub use value::{KeyType, VALUE_LEN_MAX};
 pub use version::{Consistency, Stamp, UnixTime, Version};
 pub use wording::{counted, counted_keys, join_host_port, size};
+pub use working_memory::{Reserved, Shortage, WorkingMemory};
 
 use std::fmt;
 

@@ -1,6 +1,5 @@
 //! Limits for sessions under test.
 
-use nodesync::commands::table::ReplyLimits;
 use nodesync::protocol::Limits;
 use nodesync::types::ReplyBudget;
 
@@ -14,7 +13,8 @@ pub fn tight() -> Limits {
         arguments_max: 4,
         line_bytes_max: 60,
         request_bytes_max: 70,
-        reply: ReplyLimits { bytes_max: 40, ..ReplyLimits::default() },
+        reply_bytes_max: 40,
+        working_memory: Default::default(),
         outcomes: ReplyBudget::UNLIMITED,
         output_bytes_max: 50,
         push_bytes_max: 1000,

@@ -82,7 +82,7 @@ impl Script {
                 "pattern_bytes_max" => &mut limits.pattern_bytes_max,
                 "arguments_max" => &mut limits.arguments_max,
                 "request_bytes_max" => &mut limits.request_bytes_max,
-                "reply_bytes_max" => &mut limits.reply.bytes_max,
+                "reply_bytes_max" => &mut limits.reply_bytes_max,
                 "output_bytes_max" => &mut limits.output_bytes_max,
                 "batch_bytes_max" => &mut limits.batch_bytes_max,
                 "batch_commands_max" => &mut limits.batch_commands_max,

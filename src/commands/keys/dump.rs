@@ -1,12 +1,14 @@
 //! DUMP and RESTORE. `rdb/payload.rs` has the payloads of Redis, `types/dump.rs` NodeSync's own.
 
+use std::sync::Arc;
+
 use super::del::Exists;
 use crate::commands::collections::*;
 use crate::commands::prelude::*;
 use crate::commands::strings::{Set, When, any_value};
 use crate::rdb::{Family, payload};
-use crate::types::KeyType;
 use crate::types::dump::{Dumped, pack, packed_len, unpack};
+use crate::types::{KeyType, Rejected, Reserved, WorkingMemory};
 use crate::values::ObjectType;
 
 #[rustfmt::skip]
@@ -28,18 +30,36 @@ const RESTORE_SYNTAX: &str =
     "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]";
 
 fn dump(args: Args<'_>) -> Parsed<'_> {
-    let shape = ReplyShape::Payload(|outcome, len_max| match outcome {
-        Outcome::Value(value) | Outcome::Object(value) => {
-            payload::dump_within(&value, Family::Redis, len_max).map_or_else(too_long, Reply::Bulk)
-        }
-        outcome => Reply::of(outcome),
+    let shape = ReplyShape::Payload(|outcome, memory| {
+        payload_reply(outcome, memory, &|value| {
+            payload::dump_within(value, Family::Redis, memory.max())
+        })
     });
     parsed(Dump::of(args.at(1)), shape)
 }
 
-fn too_long() -> Reply {
-    Reply::error("OOM the payload does not fit into memory: use MIGRATE or nodesync export")
+/// The reply with the payload that `encode` makes. Unlike a value, a payload shares no memory with
+/// the store.
+fn payload_reply(
+    outcome: Outcome,
+    memory: &Arc<WorkingMemory>,
+    encode: &dyn Fn(&Value) -> Option<Value>,
+) -> Reply {
+    let (Outcome::Value(value) | Outcome::Object(value)) = &outcome else {
+        return Reply::of(outcome);
+    };
+    let reserved = match packed_len(value) {
+        len if len <= memory.small_bytes() => Some(Reserved::default()),
+        len if len <= memory.max() => memory.reserve(len),
+        _ => return Reply::error(TOO_LONG),
+    };
+    let Some(reserved) = reserved else { return Reply::Unserved(Rejected::Busy.into()) };
+    let Some(payload) = encode(value) else { return Reply::error(TOO_LONG) };
+    reserved.keep_for(&payload);
+    Reply::Bulk(payload)
 }
+
+const TOO_LONG: &str = "OOM the payload does not fit into memory: use MIGRATE or nodesync export";
 
 /// DUMP → the outcome of GET for a key of any type, but a hash without its expired fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,12 +75,8 @@ impl Dump {
     }
 
     /// The reply in a cluster with a node that cannot restore the payloads of Redis.
-    pub const OWN_PAYLOAD: ReplyShape = ReplyShape::Payload(|outcome, len_max| match outcome {
-        Outcome::Value(value) | Outcome::Object(value) if packed_len(&value) > len_max => {
-            too_long()
-        }
-        Outcome::Value(value) | Outcome::Object(value) => Reply::Bulk(pack(&value)),
-        outcome => Reply::of(outcome),
+    pub const OWN_PAYLOAD: ReplyShape = ReplyShape::Payload(|outcome, memory| {
+        payload_reply(outcome, memory, &|value| Some(pack(value)))
     });
 }
 

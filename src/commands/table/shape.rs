@@ -2,8 +2,10 @@
 
 #![expect(unpredictable_function_pointer_comparisons, reason = "no code looks for a `Format`")]
 
+use std::sync::Arc;
+
 use super::reply::Reply;
-use crate::types::{Consistency, Failure, Outcome, Rejected, UnixTime, Value};
+use crate::types::{Consistency, Failure, Outcome, Rejected, UnixTime, Value, WorkingMemory};
 
 /// How the outcome of a command becomes its reply. A family brings its own replies as a `Format`.
 /// The other shapes matter to the session or to the line protocol.
@@ -13,8 +15,8 @@ pub enum ReplyShape {
     Plain,
     /// The reply that this function makes.
     Format(fn(Outcome) -> Reply),
-    /// DUMP: the reply that this function makes, with a payload of at most this many bytes.
-    Payload(fn(Outcome, usize) -> Reply),
+    /// DUMP: the reply that this function makes, with a payload in this memory.
+    Payload(fn(Outcome, &Arc<WorkingMemory>) -> Reply),
     /// An invalid argument that Redis reads only after it has found the key, and its error. The
     /// command is a read whose outcome is `Integer(0)`, `Nil` or an error without the key.
     Late(&'static str, Keyless),
@@ -70,33 +72,17 @@ impl Keyless {
     }
 }
 
-/// The limits of one reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplyLimits {
-    /// The most bytes of values and names, because MGET can name one large value a million times.
-    pub bytes_max: usize,
-    /// The longest payload of DUMP. Unlike a value it shares no memory with the store.
-    pub payload_bytes_max: usize,
-}
-
-impl Default for ReplyLimits {
-    /// The longest value with its key, and any payload.
-    fn default() -> ReplyLimits {
-        ReplyLimits { bytes_max: 513 << 20, payload_bytes_max: usize::MAX }
-    }
-}
-
 impl ReplyShape {
-    /// The reply for `outcome`, or an error if it would exceed the limits.
-    pub fn reply(self, outcome: Outcome, limits: &ReplyLimits) -> Reply {
-        let (bytes, bytes_max) = (weight(&outcome), limits.bytes_max);
+    /// The reply for `outcome`, or an error if it would have more than `bytes_max`.
+    pub fn reply(self, outcome: Outcome, bytes_max: usize, memory: &Arc<WorkingMemory>) -> Reply {
+        let bytes = weight(&outcome);
         if bytes > bytes_max {
             let text = format!("ERR the reply would take {bytes} bytes of at most {bytes_max}");
             return Reply::error(text);
         }
         match (self, outcome) {
             (ReplyShape::Format(format), outcome) => format(outcome),
-            (ReplyShape::Payload(format), outcome) => format(outcome, limits.payload_bytes_max),
+            (ReplyShape::Payload(format), outcome) => format(outcome, memory),
             (ReplyShape::Kind, outcome) if let Some(reply) = kind(&outcome) => reply,
             (ReplyShape::Late(error, keyless), Outcome::Integer(0)) => keyless.reply(error, false),
             (

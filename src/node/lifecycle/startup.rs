@@ -14,7 +14,6 @@ use parking_lot::{Mutex, RwLock};
 use super::recovery::Recovery;
 use super::{crash_loop, join};
 use crate::clock::Clock;
-use crate::commands::table::ReplyLimits;
 use crate::config::{Config, Http, Io, PeerAddress};
 use crate::node::Node;
 use crate::node::clients::caches::Caches;
@@ -413,10 +412,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         databases: config.databases,
         key_bytes_max: config.key_bytes_max,
         value_bytes_max: config.value_bytes_max,
-        reply: ReplyLimits {
-            payload_bytes_max: memory.result_bytes() as usize,
-            ..ReplyLimits::default()
-        },
+        working_memory: Arc::clone(writer.store().working_memory()),
         outcomes: ReplyBudget::new(memory.clients_max()),
         ..Limits::default()
     };

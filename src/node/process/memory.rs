@@ -6,6 +6,7 @@
 //! | `--maxmemory` | data, latest changes, log, eventual writes | `-OOM` for writes that add |
 //! | `--max-client-memory` | requests and replies of clients | the greediest client is closed |
 //! | half of that | the table of the keys that clients cache | keys leave the table |
+//! | a quarter of the process | working memory: results, copies, queries | requests wait or fail |
 //!
 //! Each bound has its own memory, so that clients that do not read cannot have writes refused. The
 //! rest of the process's memory is for what no bound counts: frames on their way to peers,
@@ -23,11 +24,11 @@ const DATA_SHARE: u64 = 2;
 /// … and clients the process's memory divided by this.
 const CLIENT_SHARE: u64 = 8;
 
-/// The result of one read may take the process's memory divided by this while it is computed.
-const RESULT_SHARE: u64 = 4;
+/// The working memory is the process's memory divided by this.
+const WORKING_SHARE: u64 = 4;
 
 /// A query may take that divided by this, because several run at a time.
-const QUERY_PARTS: u64 = 8;
+const QUERY_PARTS: usize = 8;
 
 /// Writes on their way may take the memory for data divided by this.
 const IN_FLIGHT_PARTS: usize = 8;
@@ -73,14 +74,14 @@ impl MemoryLimits {
         wanted.min(bound(self.data) / IN_FLIGHT_PARTS)
     }
 
-    /// The bound on the result of one read, such as ZUNION or SORT.
-    pub fn result_bytes(&self) -> u64 {
-        self.process / RESULT_SHARE
+    /// The bound on the [`WorkingMemory`](crate::types::WorkingMemory).
+    pub fn working_bytes(&self) -> usize {
+        bound(self.process / WORKING_SHARE)
     }
 
     /// The bound on the memory of one query of search, and on that of all cursors.
     pub fn query_bytes(&self) -> usize {
-        (self.result_bytes() / QUERY_PARTS) as usize
+        self.working_bytes() / QUERY_PARTS
     }
 
     /// The bound on the clients' memory, `usize::MAX` for none.

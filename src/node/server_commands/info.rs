@@ -283,6 +283,11 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "search_indexes_fit", yes_or_no(shared.store.indexes_may_grow()));
     line(out, "mem_clients_normal", parts.clients);
     line(out, "mem_clients_peak", clients.peak());
+    let working = shared.store.working_memory();
+    line(out, "working_memory", working.used());
+    line(out, "working_memory_peak", working.peak());
+    line(out, "working_memory_max", limits.working_bytes());
+    line(out, "working_memory_shortages", working.shortages());
     line(out, "pending_bytes", status.pending.1);
     line(out, "total_system_memory", limits.process);
     line(out, "total_system_memory_human", human(limits.process));

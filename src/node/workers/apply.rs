@@ -39,7 +39,7 @@ pub fn run(
     snapshot_work: &Sender<SnapshotWork>,
 ) {
     writer.let_outcomes_take(shared.server_info.limits.outcomes);
-    shared.store.let_results_take(shared.memory.result_bytes());
+    shared.store.working_memory().set_max(shared.memory.working_bytes());
     shared.store.bound_memory(shared.memory.data);
     writer.derive_indexes();
     indexer::note_backlogs(shared);

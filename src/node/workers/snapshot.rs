@@ -113,6 +113,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
         if looked.elapsed() >= LOOK_INTERVAL {
             looked = Instant::now();
             shared.core.check_space();
+            shared.store.working_memory().release_replies();
             mem::take(&mut held).free(&mut held);
             // The allocator looks for pages to give back only when it is called.
             mimalloc::collect(false);

@@ -5,8 +5,14 @@ use crate::commands::table::{Args, Reply};
 use crate::commands::{Command, Restore};
 use crate::protocol::server::info::Limits;
 use crate::rdb::{Content, Error, payload};
-use crate::types::Database;
+use crate::types::{Database, Rejected};
 use crate::values::{Object, ObjectType};
+
+/// Decoding takes about this many times the length of the value: as a collection with its index,
+/// and encoded.
+const COPIES: usize = 4;
+
+const TOO_LARGE: &str = "OOM the value does not fit into working memory: use nodesync import";
 
 /// The command with the decoded value of the payload in `args`, and with the stored name of its
 /// key. `buffer` gets both. An error is the reply.
@@ -18,19 +24,42 @@ pub fn decoded<'a>(
     buffer: &'a mut Vec<u8>,
 ) -> Result<Command<'a>, Reply> {
     let key_len = database.stored_len(restore.key);
-    let kind = match payload::restore(args.at(3), limits.value_bytes_max).map_err(refusal)? {
+    let (memory, mut result) = (&limits.working_memory, None);
+    // The payload may be compressed, so its own length does not tell the memory.
+    let mut fits = |bytes: usize| {
+        let len_max = limits.value_bytes_max.min(bytes / COPIES);
+        let is_cut_short =
+            |error: &Error| matches!(error, Error::TooLong(_)) && len_max < limits.value_bytes_max;
+        let converted = convert(args.at(3), len_max, key_len, buffer);
+        result = Some(converted).filter(|it| !it.as_ref().is_err_and(is_cut_short));
+        result.is_some()
+    };
+    if !fits(memory.small_bytes()) {
+        memory.compute(&mut fits).map_err(|_| Reply::Unserved(Rejected::Busy.into()))?;
+    }
+    let kind = result.ok_or_else(|| Reply::error(TOO_LARGE))?.map_err(refusal)?;
+    let len = buffer.len();
+    buffer.reserve_exact(key_len);
+    database.qualify_into(restore.key, buffer);
+    let (value, key) = buffer.split_at(len);
+    Ok(restore.with_value(key, kind, value))
+}
+
+/// Fills `buffer` with the value of a payload. Returns its type, unless it is a string.
+fn convert(
+    bytes: &[u8],
+    len_max: usize,
+    key_len: usize,
+    buffer: &mut Vec<u8>,
+) -> Result<Option<ObjectType>, Error> {
+    Ok(match payload::restore(bytes, len_max)? {
         Content::String(string) => {
             *buffer = string;
             None
         }
         Content::Collection(it) => Some(encode(&Object::Collection(it), key_len, buffer)),
         Content::Json(it) => Some(encode(&Object::Json(it), key_len, buffer)),
-    };
-    let len = buffer.len();
-    buffer.reserve_exact(key_len);
-    database.qualify_into(restore.key, buffer);
-    let (value, key) = buffer.split_at(len);
-    Ok(restore.with_value(key, kind, value))
+    })
 }
 
 /// Appends the encoding of an object, with room for a key after it. Returns the object's type.

@@ -172,8 +172,8 @@ impl ScriptConn {
                 match read((spec, args), conn.profile.database, &mut names, conn) {
                     Ok(parsed) if let Err(reply) = check_level(&parsed.command, conn) => Err(reply),
                     Ok(parsed) => {
-                        let limits = conn.server_info.limits.reply;
-                        return Ok(parsed.shape.reply(target.execute(parsed.command)?, &limits));
+                        let outcome = target.execute(parsed.command)?;
+                        return Ok(conn.server_info.limits.reply(parsed.shape, outcome));
                     }
                     Err(reply) => Err(reply),
                 }

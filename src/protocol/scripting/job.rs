@@ -74,14 +74,14 @@ pub enum JobEnd {
 impl Queued {
     /// The reply for its outcome.
     pub fn reply(&self, outcome: Outcome, caller: &Caller) -> Reply {
-        let limits = caller.limits().reply;
+        let limits = caller.limits();
         match self.shape {
             // The job is another node's, which knows the shape.
-            ReplyShape::Script if outcome.weight() > limits.bytes_max => {
+            ReplyShape::Script if outcome.weight() > limits.reply_bytes_max => {
                 Reply::of_failure(Failure::TooLongToForward)
             }
             ReplyShape::Script => Reply::bulk(&outcome.to_bytes()),
-            shape => shape.reply(outcome, &limits),
+            shape => limits.reply(shape, outcome),
         }
     }
 }

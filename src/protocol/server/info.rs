@@ -6,11 +6,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-use crate::commands::table::ReplyLimits;
+use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::server::access::Access;
 use crate::protocol::server::parameters::Parameters;
 use crate::protocol::server::sentinel::SentinelSettings;
-use crate::types::{Consistency, Endpoints, NodeId, ReplyBudget, VALUE_LEN_MAX};
+use crate::types::{
+    Consistency, Endpoints, NodeId, Outcome, ReplyBudget, VALUE_LEN_MAX, WorkingMemory,
+};
 
 /// The version of Redis that a node reports. Clients choose their commands by it. Errors and
 /// replies are those of Redis 7.0. But redis-py enables its cache only from 7.4 on, and the later
@@ -69,7 +71,7 @@ impl Awaited {
 /// The limits of one session. Announced lengths are checked against them before any allocation, so
 /// a client costs no more memory than the bytes that it has sent. Each limit must be at least 1,
 /// and `request_bytes_max` below 4 GiB.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Limits {
     /// The number of databases that a client may select, at most 256. Default 16, as in Redis.
     pub databases: usize,
@@ -93,8 +95,11 @@ pub struct Limits {
     /// too long (Redis: client-query-buffer-limit). Default 513 MiB: one largest value with its key
     /// and framing.
     pub request_bytes_max: usize,
-    /// A command with a longer reply gets an error instead.
-    pub reply: ReplyLimits,
+    /// A command with a longer reply gets an error instead, because MGET can name one large value a
+    /// million times. Default 513 MiB.
+    pub reply_bytes_max: usize,
+    /// The node's budget, for the payloads of DUMP and RESTORE. Default: no bound.
+    pub working_memory: Arc<WorkingMemory>,
     /// The memory for the outcomes of one run with writes. Default: no bound.
     pub outcomes: ReplyBudget,
     /// From this many unwritten bytes on, including shared values,
@@ -122,6 +127,14 @@ pub struct Limits {
     pub unauthenticated_value_bytes_max: usize,
 }
 
+impl Limits {
+    /// The reply of this shape for an outcome, or an error if it would exceed the limits.
+    #[inline]
+    pub fn reply(&self, shape: ReplyShape, outcome: Outcome) -> Reply {
+        shape.reply(outcome, self.reply_bytes_max, &self.working_memory)
+    }
+}
+
 impl Default for Limits {
     fn default() -> Limits {
         const KIB: usize = 1 << 10;
@@ -134,7 +147,8 @@ impl Default for Limits {
             arguments_max: 1_048_576,
             line_bytes_max: 64 * KIB,
             request_bytes_max: 513 * MIB,
-            reply: ReplyLimits::default(),
+            reply_bytes_max: 513 * MIB,
+            working_memory: Arc::default(),
             outcomes: ReplyBudget::UNLIMITED,
             output_bytes_max: MIB,
             push_bytes_max: 32 * MIB,

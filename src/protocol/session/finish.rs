@@ -34,7 +34,8 @@ impl Session {
     /// Finishes a [`Work::Read`](crate::protocol::Work::Read) or a
     /// [`Work::ReadLocal`](crate::protocol::Work::ReadLocal) with a function that executes reads,
     /// or with the reason why they cannot be served. If other clients should have their turn, or if
-    /// the output is full, `next` returns the rest of the run as new work.
+    /// the output is full, `next` returns the rest of the run as new work. A read that comes
+    /// back as [`Outcome::Elsewhere`] stays in progress with the later ones: call again for them.
     pub fn finish_read(&mut self, result: Result<&mut Execute<'_>, Unserved>) {
         debug_assert_eq!(self.in_progress, InProgress::Read);
         self.in_progress = InProgress::Nothing;
@@ -45,12 +46,19 @@ impl Session {
         let mut needs_rest = false;
         while let Some((command, shape)) = self.run.next_command() {
             let outcome = read(&command, &mut needs_rest);
-            if let (Command::Watch(Watch { keys }), Outcome::States(states)) = (&command, &outcome)
-            {
-                self.transaction.watch(keys, states);
+            match (&outcome, &command) {
+                (Outcome::States(states), Command::Watch(Watch { keys })) => {
+                    self.transaction.watch(keys, states);
+                }
+                (Outcome::Elsewhere(encoded), _) => {
+                    self.in_progress = InProgress::Read;
+                    drop(command);
+                    return self.run.put_back(encoded.len());
+                }
+                _ => {}
             }
             self.conn.calls.look_up(shape, &outcome);
-            self.put(shape, shape.reply(outcome, &self.conn.server_info.limits.reply));
+            self.put(shape, self.limits().reply(shape, outcome));
             if needs_rest || self.is_output_full() {
                 break;
             }
@@ -105,7 +113,7 @@ impl Session {
             debug_assert!(false, "no question is in progress");
             return;
         };
-        let reply = popped.map(|outcome| shape.reply(outcome, &self.conn.server_info.limits.reply));
+        let reply = popped.map(|outcome| self.limits().reply(shape, outcome));
         self.finish_ask(reply.unwrap_or_else(Reply::Unserved));
     }
 
@@ -174,7 +182,7 @@ impl Session {
                 }
                 (Some(outcome), _) => {
                     self.conn.calls.look_up(shape, &outcome);
-                    shape.reply(outcome, &self.conn.server_info.limits.reply)
+                    self.limits().reply(shape, outcome)
                 }
                 (None, _) => {
                     debug_assert!(false, "fewer outcomes than commands");

@@ -340,6 +340,14 @@ impl Run {
         Some((command, shape))
     }
 
+    /// Undoes [`Run::next_command`] for a command of this encoded length.
+    pub(super) fn put_back(&mut self, len: usize) {
+        self.answered -= 1;
+        if self.unlogged.is_none() {
+            self.at -= len;
+        }
+    }
+
     /// The shape of the next reply. With `with_key`, also the key if the command is a SET.
     pub(super) fn next_write(&mut self, with_key: bool) -> Option<(ReplyShape, Option<&[u8]>)> {
         // Only the line protocol shows the key. RESP need not decode the command again.

@@ -361,13 +361,12 @@ impl Transaction {
     /// Continues the reply to EXEC. Returns the reply, or the next question.
     pub fn resume(&mut self, conn: &mut ConnState) -> Response {
         conn.follow_users();
-        let limits = conn.server_info.limits.reply;
         let Answer { items, outcomes, replies } = &mut self.answer;
         for item in items {
             let (name, reply) = match item {
                 Item::Reply(name, reply) => (name, reply),
                 Item::Store(name, shape) => match outcomes.next() {
-                    Some(outcome) => (name, shape.reply(outcome, &limits)),
+                    Some(outcome) => (name, conn.server_info.limits.reply(shape, outcome)),
                     None => (name, Reply::Unserved(Unknown::ResultLost.into())),
                 },
                 Item::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),

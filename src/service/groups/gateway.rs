@@ -538,7 +538,14 @@ fn read(cx: &Context<'_>, commands: &[u8], reading: Reading) -> Body {
                 if store.tracks_access() {
                     store.note_access(&command, clock);
                 }
-                view.read(&command)
+                match view.read_large(&command, view.read(&command)) {
+                    Ok(outcome) => outcome,
+                    // The caller asks again, after a pause.
+                    Err(_) if outcomes.is_empty() => {
+                        return Body::Unserved(Unknown::Dropped.into());
+                    }
+                    Err(_) => break,
+                }
             }
             Verdict::Elsewhere => Outcome::Elsewhere([].into()),
             Verdict::Refused(failure) => Outcome::Failed(failure),

@@ -422,10 +422,14 @@ fn a_read_whose_result_the_node_has_no_memory_for_is_refused() {
         Some(command)
     });
     for read in reads {
-        store.let_results_take(1_000_000);
-        assert!(!matches!(store.read(&read), Outcome::Failed(_)), "{read:?}");
-        store.let_results_take(10_000);
-        assert_eq!(store.read(&read), REFUSED, "{read:?}");
+        let run = || store.applied_view(store.time()).read_large(&read, store.read(&read));
+        store.working_memory().set_max(1 << 20);
+        assert!(!matches!(run().unwrap(), Outcome::Failed(_)), "{read:?}");
+        let others = store.working_memory().reserve(1 << 20).unwrap();
+        assert!(run().is_err(), "{read:?}");
+        drop(others);
+        store.working_memory().set_max(10_000);
+        assert_eq!(run(), Ok(REFUSED), "{read:?}");
     }
 }
 

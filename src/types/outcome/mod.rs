@@ -1,5 +1,6 @@
 //! The results of commands.
 
+mod copies;
 mod elements;
 mod form;
 mod reply_budget;

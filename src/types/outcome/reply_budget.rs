@@ -8,7 +8,7 @@
 //!
 //! Outcomes are no replicated state: each node has its own bound.
 
-use super::{Failure, Outcome, Value};
+use super::{Failure, Outcome};
 use crate::types::{Unknown, Unserved};
 
 /// The least reply budget. A client that reads quickly may get more than it could leave unread.
@@ -67,7 +67,7 @@ impl ReplyBudget {
     /// Counts an outcome, or drops it. The one that passes the whole reply budget still stays.
     #[inline]
     pub fn take(&mut self, outcome: Outcome) -> Outcome {
-        match own_bytes(&outcome) {
+        match outcome.own_bytes() {
             ..=SMALL_BYTES => outcome,
             bytes => {
                 let stays = if self.is_shared_out { bytes <= self.left } else { !self.is_spent() };
@@ -75,23 +75,6 @@ impl ReplyBudget {
                 if stays { outcome } else { ReplyBudget::DROPPED }
             }
         }
-    }
-}
-
-/// About the memory that only this outcome keeps.
-fn own_bytes(outcome: &Outcome) -> usize {
-    let own = |value: &Value| if value.is_shared() { 0 } else { value.record_bytes() };
-    match outcome {
-        Outcome::Value(value) | Outcome::Object(value) => own(value),
-        Outcome::Elements(elements) => elements.of.as_ref().map_or(0, own),
-        Outcome::Values(all) => {
-            size_of_val(&all[..]) + all.iter().flatten().map(own).sum::<usize>()
-        }
-        Outcome::Names(all) | Outcome::Page(_, all) => {
-            size_of_val(&all[..]) + all.iter().map(own).sum::<usize>()
-        }
-        Outcome::All(all) => size_of_val(&all[..]) + all.iter().map(own_bytes).sum::<usize>(),
-        _ => 0,
     }
 }
 

@@ -1,0 +1,37 @@
+//! The memory of an outcome that it does not share with the store.
+
+use super::{Outcome, Value};
+
+impl Outcome {
+    /// About the memory that only this outcome keeps.
+    pub fn own_bytes(&self) -> usize {
+        let own = |value: &Value| if value.is_shared() { 0 } else { value.record_bytes() };
+        match self {
+            Outcome::Value(value) | Outcome::Object(value) => own(value),
+            Outcome::Elements(elements) => elements.of.as_ref().map_or(0, own),
+            Outcome::Values(all) => {
+                size_of_val(&all[..]) + all.iter().flatten().map(own).sum::<usize>()
+            }
+            Outcome::Names(all) | Outcome::Page(_, all) => {
+                size_of_val(&all[..]) + all.iter().map(own).sum::<usize>()
+            }
+            Outcome::All(all) => {
+                size_of_val(&all[..]) + all.iter().map(Outcome::own_bytes).sum::<usize>()
+            }
+            _ => 0,
+        }
+    }
+
+    /// The last value that only this outcome keeps.
+    pub fn last_own_value(&self) -> Option<&Value> {
+        let is_own = |value: &&Value| !value.is_shared();
+        match self {
+            Outcome::Value(value) | Outcome::Object(value) => Some(value).filter(is_own),
+            Outcome::Elements(elements) => elements.of.as_ref().filter(is_own),
+            Outcome::Values(all) => all.iter().flatten().rfind(is_own),
+            Outcome::Names(all) | Outcome::Page(_, all) => all.iter().rfind(is_own),
+            Outcome::All(all) => all.iter().rev().find_map(Outcome::last_own_value),
+            _ => None,
+        }
+    }
+}
