@@ -25,14 +25,47 @@ const INPUT_BYTES: usize = 128;
 /// Compiles and runs scripts, one at a time.
 pub struct Engine {
     memory_bytes_max: usize,
+    is_suspendable: bool,
     machine: Option<Machine>,
+    suspended: Option<Suspended>,
+}
+
+/// The facts that the end of a suspended run needs.
+struct Suspended {
+    /// The name of the script or function in errors.
+    name: Option<Vec<u8>>,
+    /// The size of the heap before the run.
+    bytes_before: usize,
 }
 
 impl Engine {
     /// Makes an engine in which each run may use `memory_bytes_max`. The Lua state is made at the
     /// first use.
     pub fn new(memory_bytes_max: usize) -> Engine {
-        Engine { memory_bytes_max, machine: None }
+        Engine { memory_bytes_max, is_suspendable: false, machine: None, suspended: None }
+    }
+
+    /// Makes an engine whose host may suspend a script by [`Host::try_call`]. Its commands cost
+    /// more, and it runs no other script during a suspension.
+    pub fn suspendable(memory_bytes_max: usize) -> Engine {
+        Engine { is_suspendable: true, ..Engine::new(memory_bytes_max) }
+    }
+
+    /// True from [`Aborted::Suspended`] until [`Engine::resume`].
+    pub fn is_suspended(&self) -> bool {
+        self.suspended.is_some()
+    }
+
+    /// Resumes the suspended script, with the host and the memory limit that it began with.
+    ///
+    /// # Panics
+    /// No script is suspended.
+    pub fn resume(&mut self) -> Result<Resp, Aborted> {
+        let Suspended { name, bytes_before } =
+            self.suspended.take().expect("a script is suspended");
+        let proceed = self.machine().proceed.as_ref().expect("the engine is suspendable");
+        let returned = proceed.call(());
+        self.finish(returned, name.as_deref(), bytes_before)
     }
 
     /// Changes the memory that each run may use. Its result may take as much again.
@@ -82,16 +115,38 @@ impl Engine {
         let bytes_max = self.memory_bytes_max;
         let machine = self.machine();
         let function = match machine.script(call.sha, call.text, entry != Entry::Script) {
-            Ok(script) => script.function.clone(),
+            Ok(script) => script.function,
             Err(reply) => return Ok(Resp::Error(convert::one_line(reply))),
         };
         // The bound comes on top of the cache, which therefore takes nothing from a script.
         let Machine { lua, run, .. } = &*machine;
         let bytes_before = lua.used_memory();
-        let outcome = run
+        let returned = run
             .begin(lua, host, call.seed, bytes_max)
             .and_then(|()| machine.call(&function, call, entry));
-        let outcome = match (run.end(lua), outcome) {
+        let name = match entry {
+            Entry::Script => Some(&call.sha[..]),
+            Entry::Function(name) => Some(name.as_bytes()),
+            Entry::TopLevel => None,
+        };
+        self.finish(returned, name, bytes_before)
+    }
+
+    /// Ends a run by the results of its `xpcall`, unless it is suspended. A top level has no name.
+    fn finish(
+        &mut self,
+        returned: mlua::Result<(bool, Value)>,
+        name: Option<&[u8]>,
+        bytes_before: usize,
+    ) -> Result<Resp, Aborted> {
+        if self.is_suspendable && self.machine().is_suspension(&returned) {
+            self.suspended = Some(Suspended { name: name.map(<[u8]>::to_vec), bytes_before });
+            return Err(Aborted::Suspended);
+        }
+        let machine = self.machine();
+        let outcome =
+            returned.and_then(|(has_returned, value)| machine.reply(has_returned, value, name));
+        let outcome = match (machine.run.end(&machine.lua), outcome) {
             (Some(reason), _) => Err(reason),
             (None, Ok(reply)) => Ok(reply),
             (None, Err(mlua::Error::MemoryError(_))) => Err(Aborted::OutOfMemory),
@@ -110,7 +165,9 @@ impl Engine {
     }
 
     fn machine(&mut self) -> &mut Machine {
-        self.machine.get_or_insert_with(|| Machine::new().expect("the prelude runs without bounds"))
+        self.machine.get_or_insert_with(|| {
+            Machine::new(self.is_suspendable).expect("the prelude runs without bounds")
+        })
     }
 }
 
@@ -128,6 +185,7 @@ enum Entry<'a> {
     Function(&'a str),
 }
 
+#[derive(Clone)]
 struct Script {
     function: Function,
     flags: Flags,
@@ -149,13 +207,15 @@ struct Machine {
     /// Luau's `xpcall`, and the prelude's handler for errors that a script does not catch.
     xpcall: Function,
     report: Function,
+    /// In a suspendable engine: the function that resumes a script.
+    proceed: Option<Function>,
     tags: Tags,
     run: Rc<Run>,
     lua: Lua,
 }
 
 impl Machine {
-    fn new() -> mlua::Result<Machine> {
+    fn new(is_suspendable: bool) -> mlua::Result<Machine> {
         // The prelude chooses from these what a script gets.
         let libraries =
             StdLib::COROUTINE | StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::DEBUG;
@@ -166,7 +226,16 @@ impl Machine {
         // No script reaches Luau's own globals, so the prelude may use its fast built-in calls.
         lua.globals().set_safeenv(true);
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude");
-        let report = prelude.call((&globals, natives))?;
+        let report = prelude.call((&globals, &natives))?;
+        let (xpcall, proceed): (Function, Option<Function>) = if is_suspendable {
+            let suspension = lua.load(include_str!("suspension.lua")).set_name("=prelude");
+            globals.set_readonly(false);
+            let results = suspension.call((&globals, &natives))?;
+            globals.set_readonly(true);
+            results
+        } else {
+            (lua.globals().get("xpcall")?, None)
+        };
         // Under the prelude's name, so that errors skip its lines too.
         let functions = lua.load(include_str!("functions.lua")).set_name("=prelude");
         let (library_globals, declare, call_function) = functions.call(&globals)?;
@@ -180,7 +249,8 @@ impl Machine {
             declare,
             call_function,
             input_names: [lua.create_string("KEYS")?, lua.create_string("ARGV")?],
-            xpcall: lua.globals().get("xpcall")?,
+            xpcall,
+            proceed,
             report,
             tags: Tags::new(&lua)?,
             run,
@@ -188,40 +258,39 @@ impl Machine {
         })
     }
 
-    fn script(
-        &mut self,
-        sha: &[u8; 40],
-        text: &[u8],
-        is_library: bool,
-    ) -> Result<&Script, Vec<u8>> {
+    fn script(&mut self, sha: &[u8; 40], text: &[u8], is_library: bool) -> Result<Script, Vec<u8>> {
         let key = (*sha, is_library);
-        if !self.cache.contains_key(&key) {
-            let (flags, text) = match is_library {
-                true => (Flags::default(), split_library(text)?.1),
-                false => shebang::split(text)?,
-            };
-            let (kind, name, globals) = match is_library {
-                true => ("function", "user_function", self.library_globals.clone()),
-                false => ("script (new function)", "user_script", self.globals.clone()),
-            };
-            let failed =
-                |problem| error_reply(&format!("{COMPILE_ERROR} {kind}: {name}:{problem}"));
-            let bytecode = source::compile(text).map_err(failed)?;
-            // Start again when it is full: the few scripts in frequent use come back at once.
-            if self.cache.len() >= CACHE_SCRIPTS_MAX || self.cache_bytes > CACHE_BYTES_MAX {
-                self.cache.clear();
-                self.cache_bytes = 0;
-                self.lua.gc_collect().map_err(|error| error_reply(&error.to_string()))?;
-            }
-            let function = source::load(&self.lua, &bytecode, name, globals)
-                .map_err(|error| error_reply(&error.to_string()))?;
-            self.cache_bytes += bytecode.len();
-            self.cache.insert(key, Script { function, flags });
+        if let Some(script) = self.cache.get(&key) {
+            return Ok(script.clone());
         }
-        Ok(&self.cache[&key])
+        let (flags, text) = match is_library {
+            true => (Flags::default(), split_library(text)?.1),
+            false => shebang::split(text)?,
+        };
+        let (kind, name, globals) = match is_library {
+            true => ("function", "user_function", self.library_globals.clone()),
+            false => ("script (new function)", "user_script", self.globals.clone()),
+        };
+        let failed = |problem| error_reply(&format!("{COMPILE_ERROR} {kind}: {name}:{problem}"));
+        let bytecode = source::compile(text).map_err(failed)?;
+        // Start again when it is full: the few scripts in frequent use come back at once.
+        if self.cache.len() >= CACHE_SCRIPTS_MAX || self.cache_bytes > CACHE_BYTES_MAX {
+            self.cache.clear();
+            self.cache_bytes = 0;
+            self.lua.gc_collect().map_err(|error| error_reply(&error.to_string()))?;
+        }
+        let function = source::load(&self.lua, &bytecode, name, globals)
+            .map_err(|error| error_reply(&error.to_string()))?;
+        self.cache_bytes += bytecode.len();
+        Ok(self.cache.entry(key).or_insert(Script { function, flags }).clone())
     }
 
-    fn call(&self, function: &Function, call: &Call<'_>, entry: Entry<'_>) -> mlua::Result<Resp> {
+    fn call(
+        &self,
+        function: &Function,
+        call: &Call<'_>,
+        entry: Entry<'_>,
+    ) -> mlua::Result<(bool, Value)> {
         let array = |items: &[&[u8]]| {
             let strings = items.iter().map(LuaString::wrap);
             let bytes = items.iter().map(|item| item.len() + INPUT_BYTES).sum();
@@ -229,18 +298,27 @@ impl Machine {
             self.run.allocate(&self.lua, bytes, make)
         };
         let (keys, args) = (array(call.keys)?, array(call.args)?);
-        let (has_returned, value): (bool, Value) = match entry {
+        match entry {
             Entry::Script => {
                 self.run.allocate(&self.lua, 0, || self.set_inputs([keys, args]))?;
-                self.xpcall.call((function, &self.report))?
+                self.xpcall.call((function, &self.report))
             }
-            Entry::TopLevel => self.xpcall.call((&self.declare, &self.report, function))?,
+            Entry::TopLevel => self.xpcall.call((&self.declare, &self.report, function)),
             Entry::Function(name) => {
                 // It must not see the inputs of another client's script.
                 self.set_inputs([Value::Nil, Value::Nil])?;
-                self.xpcall.call((&self.call_function, &self.report, function, name, keys, args))?
+                self.xpcall.call((&self.call_function, &self.report, function, name, keys, args))
             }
-        };
+        }
+    }
+
+    /// True if these results mean that the script is suspended. No script can forge them.
+    fn is_suspension(&self, returned: &mlua::Result<(bool, Value)>) -> bool {
+        matches!(returned, Ok((_, Value::Function(it))) if Some(it) == self.proceed.as_ref())
+    }
+
+    /// Converts the result of a script, or the report of its error.
+    fn reply(&self, has_returned: bool, value: Value, name: Option<&[u8]>) -> mlua::Result<Resp> {
         if has_returned {
             return convert::to_resp(&self.lua, &self.run, &self.tags, &value);
         }
@@ -252,10 +330,11 @@ impl Machine {
             });
         };
         let mut text = report.raw_get::<LuaString>("text")?.as_bytes().to_vec();
-        let name = if let Entry::Function(name) = entry { name.as_bytes() } else { call.sha };
-        if entry == Entry::TopLevel {
+        let Some(name) = name else {
             text.splice(..0, *b"ERR Error registering functions: ");
-        } else if let Some(place) = report.raw_get::<Option<LuaString>>("place")? {
+            return Ok(Resp::Error(convert::one_line(text)));
+        };
+        if let Some(place) = report.raw_get::<Option<LuaString>>("place")? {
             text.extend([b" script: ", name, b", on @", &place.as_bytes(), b"."].concat());
         }
         Ok(Resp::Error(convert::one_line(text)))

@@ -10,6 +10,7 @@
 //! | `source`, `varargs`, `shebang` | the text of a script to bytecode and flags |
 //! | `prelude.lua` | the globals that a script sees, and how it sees errors |
 //! | `functions`, `functions.lua` | libraries of functions, for FUNCTION LOAD and FCALL |
+//! | `suspension.lua` | suspends a script at a command whose reply its host does not have yet |
 //! | `convert`, `number` | values between Lua and the Redis protocol |
 //! | `library` | functions in Rust: `redis`, `cjson`, `cmsgpack`, `bit`, `struct` |
 //!
@@ -91,6 +92,12 @@ pub trait Host {
     /// As [`Resp`], short items would take several times their bytes.
     fn call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Vec<u8>, Stopped>;
 
+    /// Carries out a command at which the script can be suspended. `None` suspends it, and it calls
+    /// the same command again after [`Engine::resume`].
+    fn try_call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Option<Vec<u8>>, Stopped> {
+        self.call(words, is_resp3).map(Some)
+    }
+
     /// Answers `redis.acl_check_cmd`. The error is the text, without a code, for an unknown command
     /// or a wrong number of arguments.
     fn may_call(&mut self, words: &[&[u8]]) -> Result<bool, String>;
@@ -108,13 +115,15 @@ pub trait Host {
     fn check_interrupt(&mut self) -> Result<(), Stopped>;
 }
 
-/// Why a run ended without a reply. A script can catch neither.
+/// Why a run has no reply. A script can catch none of these.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Aborted {
     /// The host returned [`Stopped`].
     Stopped,
     /// The script needed more memory than its bound.
     OutOfMemory,
+    /// The host has suspended the script. Resume it, or drop its engine.
+    Suspended,
 }
 
 /// A script with its inputs.

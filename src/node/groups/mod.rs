@@ -177,6 +177,10 @@ impl GroupNode for Node<'_> {
         self.shared.scripts.submit(self.now(), owner, job);
     }
 
+    fn abandon_speculation(&mut self, ticket: Ticket) {
+        self.shared.scripts.abandon(ticket);
+    }
+
     fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>) {
         self.shared.scripts.speculate(ticket, speculation);
     }

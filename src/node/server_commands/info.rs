@@ -407,6 +407,7 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     line(out, "client_output_buffer_limit_disconnections", closed);
     let lost = shared.pubsub.lost.load(Ordering::Relaxed);
     line(out, "pubsub_messages_not_relayed", lost);
+    line(out, "scripts_suspended", shared.scripts.suspended_count());
     line(out, "script_conflicts", shared.scripts.conflicts.load(Ordering::Relaxed));
     let tracked = shared.core.caches.counts();
     line(out, "tracking_total_keys", tracked.keys);

@@ -47,7 +47,9 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
     match question {
         Question::Role => role(shared),
         Question::Sentinel(question) => sentinel::answer(shared, client, *question),
-        Question::KillScript { is_function } => shared.scripts.kill(*is_function),
+        Question::KillScript { is_function } => {
+            shared.scripts.kill(shared.clock.now(), *is_function)
+        }
         Question::FunctionStats => {
             shared.scripts.function_stats(shared.clock.now(), &shared.store.libraries())
         }

@@ -56,10 +56,20 @@ pub struct ScriptThread {
     state: AtomicU8,
     /// The function that runs: when it has begun, and the first words of its call.
     function: Mutex<Option<(Now, Vec<Vec<u8>>)>>,
+    /// The suspended scripts of EVAL, and the suspended functions.
+    suspended: [SuspendedScripts; 2],
     /// See [`Scripts::conflicts`](crate::service::Scripts::conflicts).
     pub conflicts: AtomicU64,
     /// See [`Scripts::lua_bytes`](crate::service::Scripts::lua_bytes).
     pub lua_bytes: AtomicU64,
+}
+
+/// The scripts of one kind that wait for other groups.
+#[derive(Default)]
+pub struct SuspendedScripts {
+    pub count: AtomicU64,
+    /// The latest time at which a client has killed them.
+    pub killed_at: Mutex<Option<Now>>,
 }
 
 /// Jobs and answers on their way to the thread.
@@ -68,6 +78,8 @@ pub struct ScriptMail {
     pub jobs: Vec<(Now, JobOwner, Job)>,
     pub answers: Vec<(Ticket, Answer)>,
     pub speculations: Vec<(Ticket, Box<Speculation>)>,
+    /// The transactions whose suspended scripts will not be resumed.
+    pub abandoned: Vec<Ticket>,
     /// True while the thread could run no new job: then only an answer wakes it.
     pub is_full: bool,
 }
@@ -76,8 +88,11 @@ impl Mail for ScriptMail {
     const OWNER: &str = "the thread that runs scripts";
 
     fn has_work(&self) -> bool {
-        let ScriptMail { jobs, answers, speculations, is_full } = self;
-        !answers.is_empty() || !speculations.is_empty() || (!jobs.is_empty() && !is_full)
+        let ScriptMail { jobs, answers, speculations, abandoned, is_full } = self;
+        !answers.is_empty()
+            || !speculations.is_empty()
+            || !abandoned.is_empty()
+            || (!jobs.is_empty() && !is_full)
     }
 
     fn add_answer(&mut self, ticket: Ticket, answer: Answer) {
@@ -102,6 +117,23 @@ impl ScriptThread {
         let _ = self.mailbox.try_stage(speculation, add);
     }
 
+    /// Drops the suspended script of a transaction across groups.
+    pub fn abandon(&self, ticket: Ticket) {
+        // A thread that has ended keeps no script.
+        let _ = self.mailbox.try_stage(ticket, |mail, ticket| mail.abandoned.push(ticket));
+        self.call();
+    }
+
+    /// The suspended functions, or the suspended scripts of EVAL.
+    pub fn suspended(&self, is_function: bool) -> &SuspendedScripts {
+        &self.suspended[usize::from(is_function)]
+    }
+
+    /// The number of suspended scripts and functions.
+    pub fn suspended_count(&self) -> u64 {
+        self.suspended.iter().map(|kind| kind.count.load(Ordering::Relaxed)).sum()
+    }
+
     /// Wakes the thread if it can run submitted jobs. A loop calls it once for all its clients, so
     /// that they share a round.
     pub fn call(&self) {
@@ -124,16 +156,28 @@ impl ScriptThread {
         *self.function.lock() = function;
     }
 
+    /// Records that the running task is suspended, and keeps a kill that it has not seen.
+    pub fn suspend_task(&self, clock: &Clock) {
+        let is_function = self.function.lock().take().is_some();
+        if self.state.swap(IDLE, Ordering::Relaxed) == KILLED {
+            *self.suspended(is_function).killed_at.lock() = Some(clock.now());
+        }
+    }
+
     /// True if a client has killed the running script or function.
     pub fn is_killed(&self) -> bool {
         self.state.load(Ordering::Relaxed) == KILLED
     }
 
-    /// Answers SCRIPT KILL, or FUNCTION KILL.
-    pub fn kill(&self, is_function: bool) -> Reply {
+    /// Answers SCRIPT KILL, or FUNCTION KILL. If no such script runs, it kills the suspended ones.
+    pub fn kill(&self, now: Now, is_function: bool) -> Reply {
         let running = if is_function { RUNNING_FUNCTION } else { RUNNING };
         match self.state.compare_exchange(running, KILLED, Ordering::Relaxed, Ordering::Relaxed) {
             Ok(_) | Err(KILLED) => Reply::OK,
+            Err(_) if self.suspended(is_function).count.load(Ordering::Relaxed) > 0 => {
+                *self.suspended(is_function).killed_at.lock() = Some(now);
+                Reply::OK
+            }
             Err(_) => Reply::NOT_BUSY,
         }
     }

@@ -38,6 +38,7 @@ pub fn run(shared: &Arc<Shared>) {
         }
         is_open = thread.mailbox.take(&mut taken);
         taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
+        taken.abandoned.drain(..).for_each(|ticket| scripts.abandon(ticket));
         taken.speculations.drain(..).for_each(|(ticket, it)| scripts.speculate(ticket, it));
         for (ticket, answer) in taken.answers.drain(..) {
             scripts.answered(shared.clock.now(), &shared.store, ticket, answer);
@@ -49,6 +50,10 @@ pub fn run(shared: &Arc<Shared>) {
             scripts.work(&node, &mut shell);
         } else {
             scripts.refuse_all();
+        }
+        for is_function in [false, true] {
+            let count = scripts.suspended(is_function) as u64;
+            thread.suspended(is_function).count.store(count, Ordering::Relaxed);
         }
         thread.lua_bytes.store(scripts.lua_bytes() as u64, Ordering::Relaxed);
         hand_over(shared, &mut scripts);
@@ -110,6 +115,14 @@ impl ScriptNode for Node {
 
     fn set_task(&self, task: Option<Task<'_>>) {
         self.0.scripts.set_task(&self.0.clock, task);
+    }
+
+    fn suspend_task(&self) {
+        self.0.scripts.suspend_task(&self.0.clock);
+    }
+
+    fn suspended_killed_at(&self, is_function: bool) -> Option<Now> {
+        *self.0.scripts.suspended(is_function).killed_at.lock()
     }
 
     fn is_monitored(&self) -> bool {

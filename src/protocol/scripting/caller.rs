@@ -190,6 +190,11 @@ impl ScriptConn {
         })
     }
 
+    /// Lets the next call, which repeats the latest one, draw the same random numbers.
+    pub fn take_back_call(&mut self) {
+        self.conn.profile.commands = self.conn.profile.commands.wrapping_sub(1);
+    }
+
     /// The latest call as MONITOR shows it, if it does.
     pub fn monitor_line(&self) -> Option<MonitorLine> {
         let words = self.is_admitted.then(|| shown(Args::new(&self.request, &self.spans)))??;

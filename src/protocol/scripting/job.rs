@@ -26,6 +26,9 @@ pub struct Job {
     pub tracks_keys: bool,
     /// True once the other groups were asked for the scripts that this one lacks.
     pub has_searched: bool,
+    /// Once a script has waited for another group: its step, and the time from which SCRIPT KILL
+    /// concerns it, in microseconds of the node's clock.
+    pub suspended: Option<(usize, u64)>,
     /// The client.
     pub caller: Caller,
     /// Set if another node has forwarded it, with the name of the request if it may write.

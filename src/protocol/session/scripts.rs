@@ -69,6 +69,7 @@ impl Session {
             },
             tracks_keys: self.run.tracks_keys,
             has_searched: false,
+            suspended: None,
             caller: Caller::new(&self.conn),
             forwarded: None,
         }

@@ -37,6 +37,7 @@ pub fn install(lua: &Lua, run: &Rc<Run>, globals: &Table) -> Result<Table> {
     Library { lua, run, table: globals.clone() }.add("collectgarbage", base::collect_garbage)?;
     let natives = Library { lua, run, table: lua.create_table()? };
     base::install(&natives)?;
+    redis::install_suspending(&natives)?;
     Ok(natives.table)
 }
 

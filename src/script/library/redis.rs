@@ -1,6 +1,6 @@
 //! The table `redis`: commands, replies and the log.
 
-use mlua::{BorrowedBytes, Error, Result, Value};
+use mlua::{BorrowedBytes, Error, IntoLuaMulti, MultiValue, Result, Value};
 
 use super::{Args, Library};
 use crate::script::{convert, number, sha};
@@ -33,15 +33,8 @@ pub(super) fn install(redis: &Library<'_>) -> Result<()> {
         redis.table.raw_set(name, value)?;
     }
     redis.table.raw_set("REDIS_VERSION", "7.4.0")?;
-    redis.add("call", |args| {
-        let reply = command(args)?;
-        if reply.starts_with(b"-") {
-            let (_, text) = convert::take_line(&mut &reply[..])?;
-            return Err(Error::external(ErrorReply(text.to_vec())));
-        }
-        convert::reply_to_lua(args.lua, args.run, &reply)
-    })?;
-    redis.add("pcall", |args| convert::reply_to_lua(args.lua, args.run, &command(args)?))?;
+    redis.add("call", |args| value_or_raise(args, &command(args)?))?;
+    redis.add("pcall", |args| value(args, &command(args)?))?;
     redis.add("acl_check_cmd", |args| {
         let verdict = with_words(args, |words| args.run.ask(|host| Ok(host.may_call(words))))?;
         verdict.map_err(refusal)?.map(Value::Boolean).map_err(|text| refusal(&text))
@@ -58,11 +51,48 @@ pub(super) fn install(redis: &Library<'_>) -> Result<()> {
     redis.add("debug", |_| Ok(()))
 }
 
+/// Adds the helpers of `suspension.lua`.
+pub(super) fn install_suspending(natives: &Library<'_>) -> Result<()> {
+    natives.add("try_call", |args| try_command(args, value_or_raise))?;
+    natives.add("try_pcall", |args| try_command(args, value))
+}
+
+/// The result of `redis.pcall` for a reply.
+fn value(args: &Args<'_>, reply: &[u8]) -> Result<Value> {
+    convert::reply_to_lua(args.lua, args.run, reply)
+}
+
+/// The result of `redis.call` for a reply.
+fn value_or_raise(args: &Args<'_>, mut reply: &[u8]) -> Result<Value> {
+    if reply.starts_with(b"-") {
+        let (_, text) = convert::take_line(&mut reply)?;
+        return Err(Error::external(ErrorReply(text.to_vec())));
+    }
+    value(args, reply)
+}
+
+/// Calls a command. Returns true and its converted reply, or false if the script must yield.
+fn try_command(
+    args: &Args<'_>,
+    convert: fn(&Args<'_>, &[u8]) -> Result<Value>,
+) -> Result<MultiValue> {
+    let is_resp3 = args.run.is_resp3.get();
+    let reply = with_words(args, |words| args.run.ask(|host| host.try_call(words, is_resp3)))?;
+    match reply.unwrap_or_else(|text| Some(error_bytes(text))) {
+        Some(reply) => (true, convert(args, &reply)?).into_lua_multi(args.lua),
+        None => false.into_lua_multi(args.lua),
+    }
+}
+
+fn error_bytes(text: &str) -> Vec<u8> {
+    format!("-ERR {text}\r\n").into_bytes()
+}
+
 /// Calls a command, and returns the bytes of its reply.
 fn command(args: &Args<'_>) -> Result<Vec<u8>> {
     let is_resp3 = args.run.is_resp3.get();
     let reply = with_words(args, |words| args.run.ask(|host| host.call(words, is_resp3)))?;
-    Ok(reply.unwrap_or_else(|text| format!("-ERR {text}\r\n").into_bytes()))
+    Ok(reply.unwrap_or_else(error_bytes))
 }
 
 /// An argument of a command. A string stays in Lua's heap.

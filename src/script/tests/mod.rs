@@ -5,6 +5,7 @@ mod language;
 mod libraries;
 mod replies;
 mod sandbox;
+mod suspension;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -14,7 +15,7 @@ use super::{Aborted, Call, Engine, Host, Resp, Stopped, sha};
 const MEMORY_BYTES_MAX: usize = 2 << 20;
 
 /// Answers `fail` with an error, `stop` with [`Stopped`], `reply` with [`Mock::reply`], and every
-/// other command with its own words.
+/// other command with its own words. It suspends a script once at each command where it can.
 #[derive(Default)]
 struct Mock {
     reply: Option<Vec<u8>>,
@@ -22,6 +23,7 @@ struct Mock {
     questions_max: Option<usize>,
     questions: usize,
     has_stopped: bool,
+    has_suspended: bool,
     log: Vec<(u8, Vec<u8>)>,
 }
 
@@ -47,6 +49,11 @@ impl Host for Mock {
         })
     }
 
+    fn try_call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Option<Vec<u8>>, Stopped> {
+        self.has_suspended = !self.has_suspended;
+        if self.has_suspended { Ok(None) } else { self.call(words, is_resp3).map(Some) }
+    }
+
     fn may_call(&mut self, words: &[&[u8]]) -> Result<bool, String> {
         if words[0] == b"fail" { Err("Invalid command".into()) } else { Ok(words[0] == b"get") }
     }
@@ -69,11 +76,21 @@ struct Bench {
     engine: Engine,
     host: Rc<RefCell<Mock>>,
     seed: u64,
+    suspensions: usize,
 }
 
 impl Bench {
     fn new() -> Bench {
-        Bench { engine: Engine::new(MEMORY_BYTES_MAX), host: Rc::default(), seed: 1 }
+        Bench {
+            engine: Engine::new(MEMORY_BYTES_MAX),
+            host: Rc::default(),
+            seed: 1,
+            suspensions: 0,
+        }
+    }
+
+    fn suspendable() -> Bench {
+        Bench { engine: Engine::suspendable(MEMORY_BYTES_MAX), ..Bench::new() }
     }
 
     fn run(&mut self, text: &str) -> Result<Resp, Aborted> {
@@ -81,7 +98,11 @@ impl Bench {
         let (keys, args): (&[&[u8]], &[&[u8]]) = (&[b"key"], &[b"one", b"two"]);
         let call = Call { sha: &sha(text), text, keys, args, seed: self.seed };
         let host: Rc<RefCell<dyn Host>> = self.host.clone();
-        let outcome = self.engine.run(&call, &host);
+        let mut outcome = self.engine.run(&call, &host);
+        while outcome == Err(Aborted::Suspended) {
+            self.suspensions += 1;
+            outcome = self.engine.resume();
+        }
         let mut host = self.host.borrow_mut();
         (host.has_stopped, host.questions) = (false, 0);
         outcome

@@ -179,6 +179,9 @@ pub trait GroupNode {
     /// back as an input.
     fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>);
 
+    /// Drops the suspended script of a transaction whose attempt is aborted.
+    fn abandon_speculation(&mut self, ticket: Ticket);
+
     /// Hands a job to a thread of search. Its end comes as an input.
     fn search(&mut self, ticket: Ticket, job: SearchJob);
 

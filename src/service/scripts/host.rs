@@ -13,7 +13,7 @@ use crate::protocol::{
 };
 use crate::script::{Host, Resp, Stopped};
 use crate::service::completion::Ticket;
-use crate::service::speculation::Branches;
+use crate::service::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
 use crate::store::slot::slot_number;
 use crate::store::{Abort, OptimisticTransaction, Savepoint, Store, WorkBudget};
 use crate::types::groups::SlotSet;
@@ -76,6 +76,9 @@ pub trait ScriptNode {
     /// Reports that a task begins, or with `None` that it ends. Only in between can it be killed.
     fn set_task(&self, _: Option<Task<'_>>) {}
 
+    /// Reports that the task is suspended. A kill that it has not seen yet must still reach it.
+    fn suspend_task(&self) {}
+
     /// True while a client uses MONITOR.
     fn is_monitored(&self) -> bool {
         false
@@ -86,6 +89,16 @@ pub trait ScriptNode {
         false
     }
 
+    /// The latest time at which a client has killed the suspended functions, or the other scripts.
+    fn suspended_killed_at(&self, _is_function: bool) -> Option<Now> {
+        None
+    }
+
+    /// The number of runs in which a transaction across groups suspends no script.
+    fn runs_before_suspension(&self) -> u64 {
+        RUNS_BEFORE_SUSPENSION
+    }
+
     /// Answers a question that changes nothing. For a publication, counts its listeners. `None` if
     /// a script may not ask it.
     fn answer(&self, question: &Question) -> Option<Reply>;
@@ -94,7 +107,7 @@ pub trait ScriptNode {
     fn log(&self, _level: u8, _message: &[u8]) {}
 }
 
-/// Why a job must run again.
+/// Why a job must run again, or be resumed.
 #[derive(Debug)]
 pub(super) enum Interrupted {
     /// It needs a key that it has to wait for.
@@ -109,6 +122,8 @@ pub(super) enum Interrupted {
     Slow,
     /// One of its scripts has passed a bound, and gets this error.
     Failed(Reply),
+    /// One of its scripts waits for another group. The steps before it have these replies.
+    Suspended(Vec<Reply>),
 }
 
 /// What a job waits for before it may touch a key.
@@ -172,6 +187,8 @@ pub(super) struct Speculating {
     pub scripts_max: usize,
     /// The messages of `redis.log`, which only the last run writes.
     pub messages: Vec<(u8, Vec<u8>)>,
+    /// True during a call at which the script can be suspended.
+    pub is_suspendable: bool,
 }
 
 impl Workspace {
@@ -223,6 +240,12 @@ impl Workspace {
     /// The calls of the transaction across groups, if the job is a part of one.
     pub fn branches(&mut self) -> Option<&mut Branches> {
         self.speculating.as_mut().map(|speculating| &mut speculating.branches)
+    }
+
+    fn set_suspendable(&mut self, is_suspendable: bool) {
+        if let Some(speculating) = &mut self.speculating {
+            speculating.is_suspendable = is_suspendable;
+        }
     }
 
     /// True if the job may have gone a wrong way, because an outcome was a guess.
@@ -286,13 +309,18 @@ impl Workspace {
             self.check_fresh()?;
         }
         self.has_called_write |= command.is_write();
-        if let Some(branches) = self.branches() {
-            let outcome = branches.run(command);
+        if let Some(Speculating { branches, is_suspendable, .. }) = self.speculating.as_deref_mut()
+        {
+            let outcome = if *is_suspendable {
+                branches.run_or_wait(command)
+            } else {
+                Some(branches.run(command))
+            };
             if branches.is_too_large() {
                 return Err(Interrupted::too_large(OptimisticTransaction::BYTES_MAX));
             }
             self.limit_guessing();
-            return Ok(outcome);
+            return outcome.ok_or(Interrupted::Suspended(Vec::new()));
         }
         let outcome = self.transaction.run(command).map_err(|abort| match abort {
             Abort::Conflict => Interrupted::Conflict,
@@ -446,9 +474,23 @@ impl ScriptHost {
         self.running = Some(Running { conn, permits, is_load, begun });
     }
 
+    /// Exempts the time of a suspension from the script's limits.
+    pub fn skip_time(&mut self, time: Duration) {
+        let Workspace { job_begun, slice_end, .. } = &mut self.workspace;
+        *job_begun += time;
+        *slice_end = slice_end.map(|end| end + time);
+        if let Some(running) = &mut self.running {
+            running.begun += time;
+        }
+    }
+
     /// Ends the script. Returns the reason if the host has stopped it.
     pub fn end(&mut self) -> Option<Interrupted> {
         self.running = None;
+        // Otherwise a kill after its last call would be lost, and the script would run again.
+        if self.workspace.has_guessed() && self.workspace.node.is_killed() {
+            self.workspace.stop(Interrupted::Failed(Reply::error(KILLED)));
+        }
         self.workspace.node.set_task(None);
         self.workspace.interrupted.take()
     }
@@ -467,6 +509,18 @@ impl Host for ScriptHost {
         // Half of the limit, because the buffer doubles as it grows.
         let bytes = reply.for_script(is_resp3, workspace.memory_limit / 2);
         bytes.ok_or_else(|| workspace.stop(Interrupted::too_large(workspace.memory_limit)))
+    }
+
+    fn try_call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Option<Vec<u8>>, Stopped> {
+        self.workspace.set_suspendable(true);
+        let reply = self.call(words, is_resp3);
+        self.workspace.set_suspendable(false);
+        if !matches!(self.workspace.interrupted, Some(Interrupted::Suspended(_))) {
+            return reply.map(Some);
+        }
+        self.workspace.interrupted = None;
+        self.running.as_mut().ok_or(Stopped)?.conn.take_back_call();
+        Ok(None)
     }
 
     fn may_call(&mut self, words: &[&[u8]]) -> Result<bool, String> {

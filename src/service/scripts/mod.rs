@@ -17,7 +17,7 @@
 //!
 //! **Other groups.** A job that needs a key of another group, or a locked one, goes to
 //! [`Groups`](super::groups::Groups). If that makes a transaction of it, it comes back for each
-//! run.
+//! run, and after each wait for another group (`speculator.rs`).
 //!
 //! **Busy keys.** Jobs that wait together run in one [`Round`], and share an entry. A job that
 //! needs a key of an entry under way waits for that entry. If other nodes or plain writes keep
@@ -47,6 +47,7 @@
 mod contention;
 mod host;
 mod round;
+mod speculator;
 
 pub use host::{ScriptNode, Task};
 
@@ -58,6 +59,7 @@ use std::time::Duration;
 use self::contention::{ClaimKind, Contention, Losses, claim, long_claim};
 use self::host::{Blocker, Busy, Interrupted, MEMORY_LIMIT_MIN};
 use self::round::Round;
+use self::speculator::Speculator;
 use super::completion::{Answer, Ticket};
 use super::shell::{Request, RequestHandle};
 use super::speculation::Speculation;
@@ -116,6 +118,7 @@ pub struct Scripts<L> {
     speculations: VecDeque<(Ticket, Box<Speculation>)>,
     /// … and those that have had it.
     speculated: Vec<(Ticket, Box<Speculation>)>,
+    speculator: Speculator,
 }
 
 /// A job without an end.
@@ -194,6 +197,7 @@ impl<L> Scripts<L> {
             shown: Vec::new(),
             speculations: VecDeque::new(),
             speculated: Vec::new(),
+            speculator: Speculator::default(),
         }
     }
 
@@ -221,6 +225,16 @@ impl<L> Scripts<L> {
         self.speculations.push_back((ticket, speculation));
     }
 
+    /// Drops the suspended script of a transaction across groups that will not come back.
+    pub fn abandon(&mut self, ticket: Ticket) {
+        self.speculator.abandon(ticket);
+    }
+
+    /// The number of suspended functions, or of suspended scripts of EVAL.
+    pub fn suspended(&self, is_function: bool) -> usize {
+        self.speculator.suspended().filter(|it| *it == is_function).count()
+    }
+
     /// Takes the transactions across groups that have run.
     pub fn take_speculated(&mut self) -> Vec<(Ticket, Box<Speculation>)> {
         mem::take(&mut self.speculated)
@@ -241,9 +255,9 @@ impl<L> Scripts<L> {
         self.conflicts
     }
 
-    /// The memory of the interpreter between two scripts, in bytes.
+    /// The memory of the interpreters between two scripts, in bytes.
     pub fn lua_bytes(&self) -> usize {
-        self.engine.used_bytes()
+        self.engine.used_bytes() + self.speculator.lua_bytes()
     }
 
     /// True if a new job could run at once.
@@ -284,7 +298,7 @@ impl<L> Scripts<L> {
         while let Some((ticket, speculation)) =
             self.speculations.pop_front_if(|_| node.now().since(now) < SPECULATING_MAX)
         {
-            let speculation = Round::speculate(node, &mut self.engine, *speculation);
+            let speculation = self.speculator.run(node, &mut self.engine, ticket, *speculation);
             self.speculated.push((ticket, Box::new(speculation)));
         }
         if !self.has_own_round() {
@@ -422,6 +436,7 @@ impl<L> Scripts<L> {
                         }
                     }
                 }
+                Err(Interrupted::Suspended(_)) => unreachable!("this engine suspends no script"),
                 Err(Interrupted::Slow) => {
                     self.queue.push_front(Pending { is_slow: true, ..pending });
                 }

@@ -4,6 +4,8 @@
 mod functions;
 mod speculation;
 
+pub(super) use speculation::SpeculativeRun;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -147,9 +149,8 @@ impl Round {
     }
 
     fn run_steps(&mut self, engine: &mut Engine, job: &mut Job) -> Result<JobEnd, Interrupted> {
-        let scripts_max = self.with(|it| it.speculating.as_ref().map(|it| it.scripts_max));
         let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
-        if has_groups && scripts_max.is_none() {
+        if has_groups && self.with(|it| it.speculating.is_none()) {
             let needs_groups = |step| self.needs_groups(step, job.has_searched);
             // A change of libraries is forwarded to the metadata group, then to all others.
             if job.steps.iter().any(Step::changes_libraries)
@@ -180,8 +181,21 @@ impl Round {
         if !self.with(|it| job.watched.iter().all(|(key, state)| it.watch(key, *state, level))) {
             return Ok(JobEnd::Discarded);
         }
-        let mut replies = Vec::with_capacity(job.steps.len());
-        for at in 0..job.steps.len() {
+        let replies = Vec::with_capacity(job.steps.len());
+        self.run_remaining_steps(engine, job, replies, has_groups)
+    }
+
+    /// Runs the steps that have no reply yet.
+    fn run_remaining_steps(
+        &self,
+        engine: &mut Engine,
+        job: &mut Job,
+        mut replies: Vec<Reply>,
+        has_groups: bool,
+    ) -> Result<JobEnd, Interrupted> {
+        let scripts_max = self.with(|it| it.speculating.as_ref().map(|it| it.scripts_max));
+        let first = replies.len();
+        for at in first..job.steps.len() {
             // All runs of a transaction across groups must take the same steps.
             let is_script = |at| matches!(job.steps[at], Step::Run(_) | Step::Failed(_));
             let has_room = || {
@@ -191,7 +205,7 @@ impl Round {
                 )
             };
             let must_be_first = || has_groups && self.needs_groups(&job.steps[at], false);
-            if at > 0 && !job.is_transaction && (!has_room() || must_be_first()) {
+            if at > first && !job.is_transaction && (!has_room() || must_be_first()) {
                 break;
             }
             match self.run_step(engine, job, at) {
@@ -207,6 +221,7 @@ impl Round {
                     job.steps[at] = Step::Failed(reply.clone());
                     return Err(Interrupted::Failed(reply));
                 }
+                Err(Interrupted::Suspended(_)) => return Err(Interrupted::Suspended(replies)),
                 Err(interrupted) => return Err(interrupted),
             }
         }
@@ -229,6 +244,7 @@ impl Round {
     ) -> Result<Reply, Interrupted> {
         let Job { steps, caller, .. } = job;
         Ok(match &steps[at] {
+            Step::Run(call) if engine.is_suspended() => return self.resume(engine, call, caller),
             Step::Run(call) if call.is_function => return self.call_function(engine, call, caller),
             Step::Library(step) => return self.library_step(engine, step, caller),
             Step::Run(call) => return self.call(engine, call, caller),
@@ -305,8 +321,13 @@ impl Round {
             self.hosted(Task::Script, caller.connect(call.database), permits, |seed, host| {
                 engine.run(&Call { sha: &sha, text, keys: &keys, args: &args, seed }, host)
             })?;
+        self.finish_script(result, caller)
+    }
+
+    /// Makes the reply of a script that has returned.
+    fn finish_script(&self, result: Resp, caller: &Caller) -> Result<Reply, Interrupted> {
         // The script has met OOM already if Redis's rules refuse one of its commands.
-        if is_full && self.with(|it| it.has_called_write) {
+        if caller.memory_is_full && self.with(|it| it.has_called_write) {
             self.allow_oom(caller);
         }
         self.with(|it| it.keep_result(result))
@@ -333,14 +354,20 @@ impl Round {
     ) -> Result<T, Interrupted> {
         let seed = conn.lot();
         self.host.borrow_mut().begin(task, conn, permits);
-        let result = run(seed, &(Rc::clone(&self.host) as Rc<RefCell<dyn Host>>));
+        self.end_task(run(seed, &(Rc::clone(&self.host) as Rc<RefCell<dyn Host>>)))
+    }
+
+    /// Takes the engine's result of the running task.
+    fn end_task<T>(&self, result: Result<T, Aborted>) -> Result<T, Interrupted> {
+        if matches!(result, Err(Aborted::Suspended)) {
+            self.node.suspend_task();
+            return Err(Interrupted::Suspended(Vec::new()));
+        }
         let interrupted = self.host.borrow_mut().end();
         match (result, interrupted) {
             (Ok(result), None) => Ok(result),
             (_, Some(interrupted)) => Err(interrupted),
-            (Err(Aborted::OutOfMemory | Aborted::Stopped), None) => {
-                Err(Interrupted::too_large(self.with(|it| it.memory_limit)))
-            }
+            (Err(_), None) => Err(Interrupted::too_large(self.with(|it| it.memory_limit))),
         }
     }
 

@@ -5,12 +5,17 @@
 //! earlier writes to them. So a call is named by its bytes and by the latest of those writes, and
 //! its outcome holds in every later run that makes the same call.
 
+#[cfg(test)]
+mod tests;
+mod waiting;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::waiting::Waiting;
 use super::stage::{BranchStage, Effect};
 use crate::codec::byte_form;
 use crate::commands::{COMMAND_WORK_MAX, Command, Estimate, MSetEx, Query, Set, When};
@@ -50,6 +55,8 @@ pub struct Changed;
 struct Call {
     group: GroupId,
     command: Bytes,
+    /// For each of its keys, the value of [`Run::keys`] before it.
+    writes: Vec<usize>,
     result: Option<(Outcome, Effect)>,
 }
 
@@ -77,6 +84,8 @@ pub struct Branches {
     bytes: usize,
     /// The reply to TIME. A script that makes keys of it must get the same in each run.
     pub time: Option<Reply>,
+    runs: u64,
+    waiting: Waiting,
     pub(super) run: Run,
 }
 
@@ -130,6 +139,8 @@ impl Branches {
             copies,
             bytes,
             time,
+            runs: 0,
+            waiting: Waiting::default(),
             run: Run::new(clock),
         }
     }
@@ -142,10 +153,17 @@ impl Branches {
 
     /// Forgets the latest run, but not the outcomes.
     pub fn begin_run(&mut self) {
+        self.runs += 1;
+        self.waiting = self.waiting.for_next_run();
         self.run = Run::new(self.clock);
         for command in self.copies.values().flat_map(|it| Command::decode_all(it).flatten()) {
             self.run.scratch.run(&self.store, &command);
         }
+    }
+
+    /// The number of runs that have begun.
+    pub fn runs(&self) -> u64 {
+        self.runs
     }
 
     /// The group that this attempt takes for the owner of a key.
@@ -158,10 +176,10 @@ impl Branches {
         let mut writes = Vec::new();
         command.for_each_key(&mut |key| writes.push(self.run.keys.get(key).copied().unwrap_or(0)));
         let (encoded, next) = (Bytes::from(command.to_vec()), self.calls.len());
-        let position = *self.positions.entry((encoded.clone(), writes)).or_insert(next);
+        let position = *self.positions.entry((encoded.clone(), writes.clone())).or_insert(next);
         if position == next {
             self.bytes += encoded.len() + CALL_BYTES;
-            self.calls.push(Call { group, command: encoded, result: None });
+            self.calls.push(Call { group, command: encoded, writes, result: None });
         }
         self.run.called.push(position);
 
@@ -178,6 +196,8 @@ impl Branches {
         });
 
         match self.local.filter(|_| self.calls[position].result.is_none()) {
+            // The call will be rolled back, which the local stage cannot do.
+            Some(_) if self.is_waiting() => {}
             Some((own, id)) if own == group => {
                 self.run.local = self.run.local.take().and_then(|it| self.catch_up(it, own, id));
             }
@@ -185,10 +205,16 @@ impl Branches {
             None => {}
         }
         if let Some((outcome, _)) = &self.calls[position].result {
-            if is_write && !self.copies.is_empty() {
+            let improves_guesses = !self.copies.is_empty() || self.waiting.is_allowed();
+            let is_duplicate = self.waiting.is_duplicate(self.run.called.len() - 1);
+            if is_write && improves_guesses && !is_duplicate {
                 self.run.scratch.run(&self.store, command);
             }
             return outcome.clone();
+        }
+        if self.waits_for(position) {
+            // The script never sees this guess. It only leads to the command's further calls.
+            return Scratch::new(self.clock).run(&self.store, command);
         }
         self.run.has_guessed = true;
         if is_watch { Outcome::Done } else { self.run.scratch.run(&self.store, command) }
@@ -225,7 +251,7 @@ impl Branches {
         let time = self.time_of(own).unwrap_or(self.clock.max(store.time()));
         let stage = local.stage.get_or_insert_with(|| BranchStage::at(store, time));
         let (states, mut latest) = (stage.read_set().len(), None);
-        for &position in &self.run.called[local.calls..] {
+        for &position in self.run.called.get(local.calls..)? {
             let Call { group, command: encoded, .. } = &self.calls[position];
             if *group != own || !self.calls[position].is_needed() {
                 continue;
@@ -274,9 +300,11 @@ impl Branches {
         self.run.keys.keys()
     }
 
-    /// True once a group has reported on this key.
-    pub fn has_read(&self, key: &[u8]) -> bool {
-        self.states.contains_key(key)
+    /// The keys of the [wanted](Branches::wanted) calls on which this group has not reported yet.
+    pub fn unread_keys(&self, group: GroupId) -> Vec<Key> {
+        let mut keys = self.guessed_keys(&self.wanted().remove(&group).unwrap_or_default());
+        keys.retain(|key| !self.states.contains_key(key));
+        keys
     }
 
     /// The time at which a group has executed the earlier calls.
@@ -284,11 +312,12 @@ impl Branches {
         self.times.get(&group).copied()
     }
 
-    /// The calls that each group must execute for the guesses of the latest run. A group keeps no
-    /// stage between two requests, so the known writes go along.
+    /// The calls that each group must execute for a suspended script, or for the guesses of the
+    /// latest run. A group keeps no stage between two requests, so the known writes go along.
     pub fn wanted(&self) -> BTreeMap<GroupId, Vec<usize>> {
         let (mut wanted, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
-        for &position in &self.run.called {
+        let calls = if self.is_waiting() { &self.waiting.awaited } else { &self.run.called };
+        for &position in calls {
             let call = &self.calls[position];
             if call.is_needed() && seen.insert(position) {
                 wanted.entry(call.group).or_default().push(position);
@@ -343,7 +372,8 @@ impl Branches {
     /// The branch of each group, after a run without a guess. Effects without keys go to `home`.
     pub fn finish(&mut self, home: GroupId) -> BTreeMap<GroupId, Branch> {
         let mut effects = BTreeMap::<GroupId, Vec<u8>>::new();
-        for Call { group, command, result } in self.run.called.iter().map(|it| &self.calls[*it]) {
+        for Call { group, command, result, .. } in self.run.called.iter().map(|it| &self.calls[*it])
+        {
             let effect = match result {
                 Some((_, Effect::Same)) => command,
                 Some((_, Effect::Rewritten(command))) => command,

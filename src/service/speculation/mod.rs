@@ -1,14 +1,17 @@
 //! The runs of a transaction across groups at its coordinator.
 //!
-//! A run never waits for another group. A command whose outcome is not known yet gets a guess, and
+//! No thread waits for another group. A command whose outcome is not known yet gets a guess, and
 //! the run goes on. Then the groups execute all commands that it has called, and it begins again.
 //! So a MULTI needs one round trip, and a script one for each outcome on which its further calls
 //! depend. Only a run without a guess counts. Commands on keys of the coordinator's own group need
 //! no guess as a rule: they run on its store at once. Neither does a plain SET or MSET.
 //!
+//! A script that still needs guesses after several runs is suspended at its calls instead.
+//!
 //! | file | idea |
 //! |---|---|
 //! | `branches` | the commands for each group, and the outcomes that are known |
+//! | `branches/waiting` | whether a script waits for an outcome, or gets a guess |
 //! | `crossing` | a command or a MULTI whose keys are in several groups |
 //! | `stage` | a member executes the commands for its group |
 
@@ -26,6 +29,13 @@ pub use self::stage::{BranchStage, StageError};
 use crate::commands::Command;
 use crate::protocol::{Job, JobEnd};
 use crate::types::Outcome;
+
+/// From this run on the guesses are made with copies of the keys, as for a loop that pops until its
+/// list is empty.
+pub const RUNS_BEFORE_COPIES: u64 = 8;
+/// Scripts may be suspended after this many runs. If copies suffice, one run guesses with them, and
+/// the next one is the last.
+pub const RUNS_BEFORE_SUSPENSION: u64 = RUNS_BEFORE_COPIES + 2;
 
 /// One client's part of a transaction.
 #[derive(Debug)]

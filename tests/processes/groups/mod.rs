@@ -20,6 +20,7 @@ mod replies;
 mod restore;
 mod scripts;
 mod search;
+mod suspended_scripts;
 mod transactions;
 mod users;
 mod views;

@@ -1,7 +1,7 @@
 //! One attempt of a transaction at its coordinator.
 //!
 //! ```text
-//!                 ┌──── guesses ────┐
+//!                 ┌─ guess or wait ─┐
 //!                 ▼                 │           ┌─▶ validate, if it has only read
 //!  (lock) ─────▶ run ─▶ (merge) ─▶ execute      │
 //!                 └──── no guess ───────────────┴─▶ prepare ─▶ commit ─▶ finish ─▶ forget
@@ -25,7 +25,7 @@ use crate::protocol::JobEnd;
 use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::service::groups::message::{Body, Call, Execute, Setback};
 use crate::service::groups::node::TransactionEnd;
-use crate::service::speculation::{Branches, Speculation, Work, WorkEnd};
+use crate::service::speculation::{Branches, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd};
 use crate::store::OptimisticTransaction;
 use crate::types::groups::{Action, Branch, Participant, TransactionId};
 use crate::types::{Failure, GroupId, Key, Outcome, Unknown, Unserved};
@@ -45,9 +45,6 @@ const COMMITTED: Action = Action::Finish { is_committed: true };
 const READ_INDEX: Call = Call::Read { commands: Bytes::new(), is_eventual: false };
 /// The most scripts of one pipeline in a transaction.
 const SCRIPTS_MAX: usize = 64;
-/// From this run on the guesses are made with copies of the keys, as for a loop that pops until its
-/// list is empty. The time of the earlier runs does not count against the deadline.
-const RUNS_BEFORE_COPIES: u64 = 8;
 /// The copies of a run may take this many bytes for each run so far, which have cost as much.
 const COPY_BYTES_PER_RUN: u64 = 64 << 10;
 
@@ -95,7 +92,6 @@ pub(super) struct Attempt {
     pub batch: Batch,
     /// `None` while the thread for scripts has it.
     speculation: Option<Box<Speculation>>,
-    runs: u64,
     phase: Phase,
     /// The calls and steps of its phase that have not ended.
     calls: usize,
@@ -131,7 +127,6 @@ impl Attempt {
             id,
             batch,
             speculation: Some(Box::new(speculation)),
-            runs: 0,
             phase: Phase::Begin,
             calls: 0,
             setback: None,
@@ -152,6 +147,9 @@ impl Attempt {
                 Ok(None) => {}
                 Ok(Some(conclusion)) => return Some(conclusion),
                 Err(setback) => {
+                    if self.speculation().branches.is_waiting() {
+                        cx.node.abandon_speculation(self.id.request.seq);
+                    }
                     self.unlock(cx, steps);
                     return Some(Conclusion::Aborted(setback));
                 }
@@ -263,11 +261,10 @@ impl Attempt {
     }
 
     fn run(&mut self, cx: &mut Context<'_>) -> Progress {
-        let now = cx.node.now();
-        if self.runs > 0 && self.batch.requests.iter().any(|(_, deadline)| *deadline <= now) {
+        let (now, has_run) = (cx.node.now(), self.speculation().branches.runs() > 0);
+        if has_run && self.batch.requests.iter().any(|(_, deadline)| *deadline <= now) {
             return Err(Setback::Changed);
         }
-        self.runs += 1;
         let (own, id, has_failed) = (cx.hints.own(), self.id, self.batch.conflicts > 0);
         let branches = &mut self.speculation().branches;
         // After a conflict this node may lag, or a key may be locked. Only asking waits for that.
@@ -283,7 +280,8 @@ impl Attempt {
 
     /// Takes the transaction back after a run of its scripts.
     pub fn speculated(&mut self, speculation: Box<Speculation>) {
-        if self.runs < RUNS_BEFORE_COPIES && self.batch.conflicts < 4 {
+        // The time of the first runs does not count against the deadline.
+        if speculation.branches.runs() < RUNS_BEFORE_COPIES && self.batch.conflicts < 4 {
             self.batch.requests.iter_mut().for_each(|(_, deadline)| *deadline += speculation.took);
         }
         (self.speculation, self.calls) = (Some(speculation), 0);
@@ -294,12 +292,15 @@ impl Attempt {
         if branches.is_too_large() {
             return Err(Setback::Failed(Failure::TransactionTooLarge));
         }
+        // The other requests of a batch get guesses, so with such a script no run would count.
+        if branches.is_nondeterministic() && branches.has_guessed() && works.len() > 1 {
+            return Err(Setback::Stuck);
+        }
         let own = cx.hints.own();
         // A script that has passed a bound has left its calls, and gets its error in the next run.
         if branches.has_guessed() || *is_stale || ends.len() < works.len() {
-            let is_new = |key: &&Key| branches.owner(key) == own && !branches.has_read(key);
-            let keys = branches.keys().filter(|_| cx.node.store().overlaid() > 0);
-            let keys: Vec<Key> = keys.filter(is_new).cloned().collect();
+            let has_overlay = cx.node.store().overlaid() > 0;
+            let keys = if has_overlay { branches.unread_keys(own) } else { Vec::new() };
             return self.merge(cx, &keys, false);
         }
         let owners: BTreeSet<GroupId> = branches.keys().map(|key| branches.owner(key)).collect();
@@ -333,14 +334,15 @@ impl Attempt {
         self.enter(Phase::Prepare(deciding))
     }
 
-    /// Asks the groups for the outcomes that the latest run has guessed.
+    /// Asks the groups for the outcomes that the latest run has guessed, or waits for.
     fn execute(&mut self, cx: &mut Context<'_>) -> Progress {
-        let (holder, runs, has_failed) = (self.id, self.runs, self.batch.conflicts > 0);
+        let (holder, has_failed) = (self.id, self.batch.conflicts > 0);
         let speculation = self.speculation();
         let (branches, wanted) = (&speculation.branches, speculation.branches.wanted());
+        let runs = branches.runs();
+        let wants_copies = runs >= RUNS_BEFORE_COPIES && !branches.is_waiting();
         let call = |(group, calls): (&GroupId, &Vec<usize>)| {
-            let keys =
-                if runs < RUNS_BEFORE_COPIES { Vec::new() } else { branches.guessed_keys(calls) };
+            let keys = if wants_copies { branches.guessed_keys(calls) } else { Vec::new() };
             let (commands, time) = (branches.commands(calls), branches.time_of(*group));
             let execute =
                 Execute { holder, commands, time, copies: (keys, runs * COPY_BYTES_PER_RUN) };

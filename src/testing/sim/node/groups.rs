@@ -138,6 +138,10 @@ impl GroupNode for Turn<'_> {
         self.search.jobs.push((self.now, FORWARDED + ticket as usize, job));
     }
 
+    fn abandon_speculation(&mut self, ticket: Ticket) {
+        self.scripts.abandon(ticket);
+    }
+
     fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>) {
         self.scripts.speculate(ticket, speculation);
     }
