@@ -109,7 +109,7 @@ pub use search::{SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cur
 pub use sentinel::{MasterChange, MasterWatch, SentinelHosts};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
 pub use snapshot_target::SnapshotTarget;
-pub use speculation::Speculation;
+pub use speculation::{RUNS_BEFORE_SUSPENSION, Speculation};
 pub use subscriptions::{Heard, Listeners, Subscriptions};
 pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};
 pub use tracking::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits, stale_after};

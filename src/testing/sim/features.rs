@@ -59,6 +59,8 @@ pub enum Feature {
     Tombstones,
     /// Nodes measure their disks and keep a reserve. In the end a client fills all disks.
     FullDisks,
+    /// Scripts across groups are suspended from their first run on.
+    SuspendedScripts,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
@@ -73,7 +75,7 @@ impl Feature {
         use Feature::*;
         match self {
             Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
-            Streams | FieldExpiry | Json => 3,
+            Streams | FieldExpiry | Json | SuspendedScripts => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | UpgradeFrom6 | Replicaof => 8,
@@ -97,7 +99,7 @@ impl Feature {
             Feature::FullDisks if groups > 1 => {
                 Some("only the run of a single group fills its disks")
             }
-            Feature::Removals | Feature::ClusterFeed if groups == 1 => {
+            Feature::Removals | Feature::ClusterFeed | Feature::SuspendedScripts if groups == 1 => {
                 Some("it needs --groups 2 or more")
             }
             _ => None,

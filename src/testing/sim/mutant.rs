@@ -90,6 +90,8 @@ pub enum Mutant {
     MetadataLeftBehind,
     /// A reader of all groups gets the changes after an arrival before those of the former owner.
     ArrivalNotAwaited,
+    /// The commit does not check the keys that were read while a script was suspended.
+    AwaitedReadUnchecked,
 }
 
 impl Mutant {
@@ -105,6 +107,7 @@ impl Mutant {
             Mutant::OffsetIgnored => Some(Feature::Replicaof),
             Mutant::WildcardTakesFirst => Some(Feature::Json),
             Mutant::NoDiskReserve => Some(Feature::FullDisks),
+            Mutant::AwaitedReadUnchecked => Some(Feature::SuspendedScripts),
             Mutant::ArrivalNotAwaited => Some(Feature::ClusterFeed),
             _ => None,
         }

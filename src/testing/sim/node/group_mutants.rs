@@ -17,7 +17,7 @@ use crate::types::groups::{
     Action, Arriving, GossipReport, GroupStep, Layout, Leaving, Owner, Ownership, SlotRange, Stage,
     TransactionId, TransactionStep,
 };
-use crate::types::{ExpireWhen, Expiry, GroupId, Index, Level, Outcome};
+use crate::types::{ExpireWhen, Expiry, GroupId, Index, KeyState, Level, Outcome, UnixTime};
 
 /// The time after which an impatient group takes its slots back, or aborts a transaction.
 const TIME_OUT: Duration = Duration::from_millis(200);
@@ -171,6 +171,21 @@ pub fn hide_arrivals(mutant: Option<Mutant>, mut input: GroupInput) -> GroupInpu
         && let Body::Listened(ListenReply::Page(page)) = &mut response.body
     {
         page.arrivals.clear();
+        *bytes = response.to_bytes();
+    }
+    input
+}
+
+/// Lets the mutant overlook the versions that a group reports while a script is suspended.
+pub fn hide_versions(mutant: Option<Mutant>, mut input: GroupInput) -> GroupInput {
+    if mutant == Some(Mutant::AwaitedReadUnchecked)
+        && let GroupInput::Response(_, bytes) = &mut input
+        && let Ok(mut response) = Response::from_bytes(bytes)
+        && let Body::Executed(report) = &mut response.body
+    {
+        for (_, state) in &mut report.read_set {
+            *state = KeyState::Until(UnixTime(u64::MAX));
+        }
         *bytes = response.to_bytes();
     }
     input

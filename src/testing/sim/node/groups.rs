@@ -9,7 +9,7 @@ use std::{io, mem};
 use bytes::Bytes;
 
 use super::group_mutants::{
-    decide_alone, hide_arrivals, hide_lapse, spoil_call, spoil_request, take_back,
+    decide_alone, hide_arrivals, hide_lapse, hide_versions, spoil_call, spoil_request, take_back,
 };
 use super::sessions::server_info;
 use crate::clock::Now;
@@ -342,6 +342,8 @@ impl World {
             take_back(mutant, turn, seen_since);
             decide_alone(mutant, turn, spoilt_since);
             let inputs = inputs.into_iter().map(|input| hide_arrivals(mutant, input));
+            let while_suspended = mutant.filter(|_| turn.scripts.suspended(false) > 0);
+            let inputs = inputs.map(|input| hide_versions(while_suspended, input));
             let spoil = |input| spoil_call(mutant, turn, hide_lapse(mutant, hold, input));
             let inputs: Vec<GroupInput> = inputs.filter_map(spoil).collect();
             *due = groups.work(turn, inputs);

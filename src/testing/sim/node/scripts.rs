@@ -18,7 +18,8 @@ use crate::protocol::{Question, Reply};
 use crate::replica::ReadId;
 use crate::service::groups::GroupInput;
 use crate::service::{
-    Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Shell, Task, Ticket,
+    Answer, Inbox, RUNS_BEFORE_SUSPENSION, ReplyTo, Request, RequestHandle, ScriptNode,
+    ScriptShell, Shell, Task, Ticket,
 };
 use crate::store::Store;
 use crate::testing::sim::features::Feature;
@@ -38,6 +39,7 @@ struct Moment {
     now: Cell<Now>,
     script_time: Duration,
     clock: UnixTime,
+    suspends_early: bool,
 }
 
 impl ScriptNode for Moment {
@@ -61,6 +63,10 @@ impl ScriptNode for Moment {
         if task.is_some() {
             self.now.set(self.now.get() + self.script_time);
         }
+    }
+
+    fn runs_before_suspension(&self) -> u64 {
+        if self.suspends_early { 0 } else { RUNS_BEFORE_SUSPENSION }
     }
 
     fn answer(&self, _: &Question) -> Option<Reply> {
@@ -108,6 +114,7 @@ fn take_turn(
     now: Now,
     clock: UnixTime,
     script_time: Duration,
+    suspends_early: bool,
 ) -> bool {
     let Process { shell, writer, scripts, script_inbox, .. } = process;
     if slow.until > now {
@@ -124,7 +131,7 @@ fn take_turn(
         slow.handles.remove(&ticket);
         scripts.answered(now, &store, ticket, answer);
     }
-    let moment = Rc::new(Moment { store, now: Cell::new(now), clock, script_time });
+    let moment = Rc::new(Moment { store, now: Cell::new(now), clock, script_time, suspends_early });
     let (node, inbox) = (Rc::clone(&moment) as Rc<dyn ScriptNode>, Arc::clone(script_inbox) as _);
     scripts.work(&node, &mut Turn { shell, inbox, now, moment: &moment, slow });
     if moment.now() > now {
@@ -143,12 +150,21 @@ impl World {
         let Some(life) = self.life(node) else { return };
         let mut slow = self.slow_rounds.remove(&(node, life)).unwrap_or_default();
         let busy_until = slow.until;
+        let (suspends_early, mut has_suspended) = (self.plan.has(Feature::SuspendedScripts), false);
         let ended = self.turn(node, |process, now| {
             process.scripts_at = None;
-            if !take_turn(process, &mut slow, now, clock, Duration::from_micros(micros)) {
+            if !take_turn(
+                process,
+                &mut slow,
+                now,
+                clock,
+                Duration::from_micros(micros),
+                suspends_early,
+            ) {
                 return Vec::new();
             }
             let scripts = process.scripts.get_mut();
+            has_suspended = scripts.suspended(false) > 0;
             let (ended, forwarded): (Vec<_>, Vec<_>) =
                 scripts.take_ended().partition(|(way, _)| *way < FORWARDED);
             for (way, end) in forwarded {
@@ -165,6 +181,9 @@ impl World {
         });
         if slow.until > busy_until && !self.calm {
             self.coverage.exercise(Feature::SlowScripts);
+        }
+        if suspends_early && has_suspended && !self.calm {
+            self.coverage.exercise(Feature::SuspendedScripts);
         }
         self.slow_rounds.insert((node, life), slow);
         for connection in ended.unwrap_or_default() {
