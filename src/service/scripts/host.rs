@@ -538,7 +538,9 @@ impl Host for ScriptHost {
     }
 
     fn seconds(&mut self) -> f64 {
-        Duration::from_micros(self.workspace.node.now().0).as_secs_f64()
+        let now = self.workspace.node.now();
+        let reading = self.workspace.branches().map_or(now, |it| it.clock_readings.read(now));
+        Duration::from_micros(reading.0).as_secs_f64()
     }
 
     fn check_interrupt(&mut self) -> Result<(), Stopped> {

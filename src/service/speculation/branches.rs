@@ -16,6 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::waiting::Waiting;
+use super::clock_readings::ClockReadings;
 use super::stage::{BranchStage, Effect};
 use crate::codec::byte_form;
 use crate::commands::{COMMAND_WORK_MAX, Command, Estimate, MSetEx, Query, Set, When};
@@ -84,6 +85,8 @@ pub struct Branches {
     bytes: usize,
     /// The reply to TIME. A script that makes keys of it must get the same in each run.
     pub time: Option<Reply>,
+    /// The results of `os.clock`, for the same reason.
+    pub clock_readings: ClockReadings,
     runs: u64,
     waiting: Waiting,
     pub(super) run: Run,
@@ -139,6 +142,7 @@ impl Branches {
             copies,
             bytes,
             time,
+            clock_readings: ClockReadings::default(),
             runs: 0,
             waiting: Waiting::default(),
             run: Run::new(clock),
@@ -154,6 +158,7 @@ impl Branches {
     /// Forgets the latest run, but not the outcomes.
     pub fn begin_run(&mut self) {
         self.runs += 1;
+        self.clock_readings.rewind();
         self.waiting = self.waiting.for_next_run();
         self.run = Run::new(self.clock);
         for command in self.copies.values().flat_map(|it| Command::decode_all(it).flatten()) {

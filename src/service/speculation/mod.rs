@@ -12,10 +12,12 @@
 //! |---|---|
 //! | `branches` | the commands for each group, and the outcomes that are known |
 //! | `branches/waiting` | whether a script waits for an outcome, or gets a guess |
+//! | `clock_readings` | `os.clock` gives each run the same times |
 //! | `crossing` | a command or a MULTI whose keys are in several groups |
 //! | `stage` | a member executes the commands for its group |
 
 mod branches;
+mod clock_readings;
 mod crossing;
 mod stage;
 

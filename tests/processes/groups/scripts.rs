@@ -3,7 +3,7 @@
 use nodesync::script::sha;
 
 use super::{Side, ask, assert_error, expect};
-use crate::common::client::Resp;
+use crate::common::client::{Reply, Resp};
 use crate::common::groups::Groups;
 use crate::common::shared;
 
@@ -66,4 +66,25 @@ fn scripts_are_known_in_all_groups_until_they_are_flushed() {
     expect(client, &format!("EVALSHA {sha} 1 {key}"), &format!("{key:?}"));
     assert_error(&ask(client, "SCRIPT FLUSH"), &["UNKNOWN"]);
     assert_error(&ask(client, &format!("EVALSHA {sha} 1 {key}")), &["NOSCRIPT"]);
+}
+
+#[test]
+fn a_script_writes_times_random_numbers_and_addresses_to_another_group() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let [near, far] = [1, 2].map(|group| groups.key_of(group, "list"));
+    let client = &mut groups.node(1).resp();
+    let push = "redis.call('RPUSH', KEYS[2], value)";
+    // No script can be suspended there, so each run must have the same value.
+    let push_in_coroutine = format!("coroutine.wrap(function() {push} end)()");
+    for (value, push) in [
+        ("os.clock()", push),
+        ("os.clock() while os.clock() < value + 0.01 do end", &push_in_coroutine[..]),
+        ("redis.call('TIME')[2] .. math.random()", &push_in_coroutine[..]),
+        ("tostring({}) .. collectgarbage('count')", push),
+    ] {
+        let script = format!("local value = {value} value = tostring(value) {push} return value");
+        let reply = client.call(&["EVAL", &script, "2", &near, &far]).unwrap();
+        assert_eq!(ask(client, &format!("LPOP {far} 2")), Reply::Array(vec![reply]), "{script}");
+    }
 }
