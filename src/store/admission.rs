@@ -115,6 +115,14 @@ impl Batch<'_> {
         Outcome::OUT_OF_MEMORY
     }
 
+    /// The outcome of the encoded effects of scripts for which there is no memory. They are not
+    /// sent back: eviction may delete keys that the scripts have read.
+    #[cold]
+    pub fn effects_refusal(&self, commands: &[u8]) -> Outcome {
+        let may_fit_later = self.awaits_eviction() && Command::any_grows(commands);
+        if may_fit_later { Outcome::AWAITS_EVICTION } else { Outcome::OUT_OF_MEMORY }
+    }
+
     /// True if a single write may run.
     #[inline]
     pub fn admits(&self, command: &Command<'_>) -> bool {

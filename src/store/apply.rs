@@ -259,7 +259,7 @@ impl<'a> Batch<'a> {
                 if !self
                     .admits_effects(commands, libraries.as_ref().is_some_and(|it| it.allows_oom))
                 {
-                    return Ok(Outcome::OUT_OF_MEMORY);
+                    return Ok(self.effects_refusal(commands));
                 }
                 let write_keys = |batch: &mut Self| {
                     Command::decode_all(commands).try_for_each(|command| {

@@ -436,6 +436,30 @@ fn a_pipeline_that_outruns_eviction_waits_for_it() {
 }
 
 #[test]
+fn scripts_that_outrun_eviction_wait_for_it() {
+    const SCRIPT: &str = "redis.call('SETRANGE', KEYS[2], 6000000, 'x') \
+        redis.call('EXPIRE', KEYS[2], 1000) return redis.call('INCR', KEYS[1])";
+    let _shared = shared();
+    let cluster = Cluster::start(3, &SMALL_CACHE);
+    cluster.nodes.iter().for_each(|node| await_policies(node, "volatile-lru"));
+    std::thread::scope(|scope| {
+        for (at, node) in cluster.nodes.iter().cycle().take(9).enumerate() {
+            scope.spawn(move || {
+                let (client, counter) = (&mut node.resp(), at.to_string());
+                for count in 1..=5 {
+                    let key = format!("{at}-{count}");
+                    let reply = client.call(&["EVAL", SCRIPT, "2", &counter, &key]).unwrap();
+                    assert_eq!(reply, Reply::Integer(count));
+                }
+            });
+        }
+    });
+    // No eviction makes room for more than the hard limit.
+    let huge = "for i = 1, 5 do redis.call('SETRANGE', 'huge' .. i, 6000000, 'x') end";
+    assert_error(&cluster.nodes[0].resp().call(&["EVAL", huge, "0"]).unwrap(), &["OOM"]);
+}
+
+#[test]
 fn a_full_cache_evicts_for_another_group_and_for_its_slots() {
     let _shared = shared();
     let groups = Groups::halved([1, 1], &SMALL_CACHE);

@@ -549,6 +549,9 @@ impl<L> Scripts<L> {
                 self.refuse(jobs, Unknown::TimedOut.into());
             }
             (Purpose::Commit(_), answer) if lacks_memory(&answer) => self.meet_oom(jobs),
+            (Purpose::Commit(_), answer) if awaits_eviction(&answer) => {
+                self.await_eviction(now, jobs)
+            }
             // Some of the jobs may only read or delete, so each one runs again alone, and without
             // storing its script.
             (Purpose::Commit(_), Answer::Unserved(Unserved::Rejected(Rejected::DiskFull)))
@@ -604,6 +607,14 @@ impl<L> Scripts<L> {
             several => several.iter_mut().for_each(|pending| pending.is_slow = true),
         }
         self.run_again(jobs);
+    }
+
+    /// Takes jobs whose entry has outrun eviction. The leader holds back their next entry until it
+    /// has evicted. This counts as no conflict, because a claim would hold up the evictions.
+    fn await_eviction(&mut self, now: Now, jobs: Vec<Pending<L>>) {
+        let (overdue, in_time) = jobs.into_iter().partition(|pending| now > pending.deadline);
+        self.refuse(overdue, Rejected::OutOfMemory.into());
+        self.run_again(in_time);
     }
 
     /// Ends fresh jobs that have only read, if the store still has the states that they have found.
@@ -739,4 +750,9 @@ fn lacks_memory(answer: &Answer) -> bool {
         Answer::Outcomes(all, _) => all.last() == Some(&Outcome::OUT_OF_MEMORY),
         _ => false,
     }
+}
+
+/// True if this answer refuses the effects of a round only until keys are evicted.
+fn awaits_eviction(answer: &Answer) -> bool {
+    matches!(answer, Answer::Outcomes(all, _) if all.last() == Some(&Outcome::AWAITS_EVICTION))
 }

@@ -63,6 +63,10 @@ impl Outcome {
     /// The outcome of a write that the limit of its entry has refused.
     pub const OUT_OF_MEMORY: Outcome = Outcome::Failed(Failure::OUT_OF_MEMORY);
 
+    /// The outcome of the effects of scripts that may fit after evictions. The scripts run again.
+    pub const AWAITS_EVICTION: Outcome =
+        Outcome::Failed(Failure::Unserved(Unserved::Rejected(Rejected::Busy)));
+
     /// A count or an index.
     pub fn count(number: usize) -> Outcome {
         Outcome::Integer(number as i64)
