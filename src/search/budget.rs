@@ -1,9 +1,11 @@
-//! The limits of time and memory of one query.
+//! The limits of time and memory of one query, or of the indexing of one document.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use super::Error;
+use crate::types::{Reserved, WorkingMemory};
 
 /// The work between two looks at the clock. A unit is about ten nanoseconds.
 const WORK_PER_CHECK: u64 = 20_000;
@@ -17,16 +19,86 @@ pub struct Budget<'a> {
     is_over: &'a dyn Fn() -> bool,
     work: u64,
     next_check: u64,
+    bytes_max: usize,
     bytes_left: usize,
+    backing: Option<Backing>,
+    /// The bytes of working memory for each held byte.
+    copies: usize,
+}
+
+/// The working memory of the node behind a budget. It stays at its peak until the budget ends.
+struct Backing {
+    reserved: Reserved,
+    bytes_max: usize,
+    refusal: Option<MemoryRefusal>,
+}
+
+/// Why the node's working memory has refused a budget. Another node might not have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemoryRefusal {
+    /// Other work holds the memory now.
+    Busy,
+    /// All of it would be too little.
+    TooLarge,
+}
+
+impl Backing {
+    fn grow_to(&mut self, bytes: usize) -> Result<(), Error> {
+        if bytes > self.bytes_max {
+            self.refusal = Some(MemoryRefusal::TooLarge);
+        } else if self.reserved.grow(bytes - self.reserved.bytes()) {
+            return Ok(());
+        } else {
+            self.refusal = Some(MemoryRefusal::Busy);
+        }
+        Err(Budget::OUT_OF_MEMORY)
+    }
 }
 
 impl<'a> Budget<'a> {
     /// The error of a query whose time is over, in the words of Redis.
     pub const TIMED_OUT: &'static str = "Timeout limit was reached";
 
+    /// The error of a query that has too much memory.
+    pub const OUT_OF_MEMORY: Error =
+        Error(Cow::Borrowed("OOM the query needs too much memory: ask for fewer results"));
+
     /// A budget that ends once `is_over` is true, or after `bytes_max` bytes.
     pub fn new(is_over: &'a dyn Fn() -> bool, bytes_max: usize) -> Budget<'a> {
-        Budget { is_over, work: 0, next_check: WORK_PER_CHECK, bytes_left: bytes_max }
+        Budget {
+            is_over,
+            work: 0,
+            next_check: WORK_PER_CHECK,
+            bytes_max,
+            bytes_left: bytes_max,
+            backing: None,
+            copies: 1,
+        }
+    }
+
+    /// Reserves each held byte twice, because a reply will copy it.
+    pub fn with_reply(self) -> Budget<'a> {
+        Budget { copies: 2, ..self }
+    }
+
+    /// Lets it reserve the bytes that it holds from the node's working memory.
+    pub fn backed_by(self, memory: &Arc<WorkingMemory>) -> Budget<'a> {
+        let (reserved, bytes_max) = (memory.count(0), memory.max());
+        let backing = Backing { reserved, bytes_max, refusal: None };
+        Budget { backing: Some(backing), ..self }
+    }
+
+    /// Runs work within the limits of another budget, and with the working memory of this one.
+    pub fn lend<T>(&mut self, other: &mut Budget<'_>, run: impl FnOnce(&mut Budget<'_>) -> T) -> T {
+        other.backing = self.backing.take();
+        let result = run(other);
+        self.backing = other.backing.take();
+        result
+    }
+
+    /// Why the node's working memory has refused it, if it ever has.
+    pub fn refusal(&self) -> Option<MemoryRefusal> {
+        self.backing.as_ref()?.refusal
     }
 
     /// A budget that never ends.
@@ -59,10 +131,27 @@ impl<'a> Budget<'a> {
     /// The query has too much.
     #[inline]
     pub fn hold(&mut self, bytes: usize) -> Result<(), Error> {
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(Error(Cow::Borrowed(
-            "OOM the query needs too much memory: ask for fewer results",
-        )))?;
-        Ok(())
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(Budget::OUT_OF_MEMORY)?;
+        self.reserve(0)
+    }
+
+    /// Reserves working memory for a short-lived allocation, which its own limit does not count.
+    ///
+    /// # Errors
+    /// The node has too little.
+    #[inline]
+    pub fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
+        let Some(backing) = &mut self.backing else { return Ok(()) };
+        let needed = self.bytes_max.saturating_sub(self.bytes_left) * self.copies + bytes;
+        if needed > backing.reserved.bytes() { backing.grow_to(needed) } else { Ok(()) }
+    }
+
+    /// Makes sure that it could hold these bytes. Call it before a copy that the caller will hold.
+    ///
+    /// # Errors
+    /// The query would have too much.
+    pub fn admit(&mut self, bytes: usize) -> Result<(), Error> {
+        self.hold(bytes).map(|()| self.release(bytes))
     }
 
     /// Gives back memory that [`Budget::hold`] has counted.

@@ -10,7 +10,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-pub use values::{INDEXED_LEN_MAX, Misfit, Values, geohash_of};
+pub use values::{INDEXED_LEN_MAX, Misfit, Tags, Values, geohash_of};
 
 use super::expression::Datum;
 use super::schema::{Definition, Field, FieldId, FieldKind, Language, Source};
@@ -27,6 +27,12 @@ const PRINTED_LEN_MAX: usize = 2 * json::DOCUMENT_LEN_MAX;
 
 /// A path gets an eighth of the steps of a JSON command, because no time-out can interrupt it.
 const UNUSED_STEPS: u64 = json::STEPS_MAX / 8 * 7;
+
+/// The memory that the matches of paths get without a reservation.
+const MATCH_BYTES_MIN: usize = 256 << 10;
+
+/// JSON with a longer encoding is measured before it is printed.
+const UNMEASURED_LEN_MAX: usize = 64 << 10;
 
 /// A hash or a JSON document at one time.
 #[derive(Clone, Copy)]
@@ -107,6 +113,7 @@ impl<'a> Document<'a> {
         let (hash, time) = match self.body {
             Body::Hash(hash, time) => (hash, time),
             Body::Json(root) => {
+                admit_text(&[root], budget)?;
                 let text =
                     if dialect < DIALECT_OF_ARRAYS { root.to_text() } else { array(&[root])? };
                 budget.spend(1 + text.len() as u64 / 4)?;
@@ -115,10 +122,12 @@ impl<'a> Document<'a> {
         };
         let Definition { language_field, score_field, payload_field, .. } = self.definition;
         let hidden = [language_field, score_field, payload_field].map(|it| it.as_deref());
-        let mut fields = Vec::new();
+        let (mut fields, mut bytes) = (Vec::new(), 0);
         for entry in hash.from(0) {
             budget.spend(8 + entry.second.len() as u64 / 64)?;
             if !hash.is_expired(entry.first, time.0) && !hidden.contains(&Some(entry.first)) {
+                bytes += size_of::<(Bytes, Datum)>() + entry.first.len() + entry.second.len();
+                budget.admit(bytes)?;
                 fields.push((Bytes::copy_from_slice(entry.first), Datum::string(entry.second)));
             }
         }
@@ -143,13 +152,14 @@ impl<'a> Document<'a> {
                         break;
                     }
                 }
-                first.map(Value::of)
+                first.map(|value| Value::of(value, budget)).transpose()?
             }
         };
         Ok(match value {
             Some(value) if field.kind == FieldKind::Numeric => value.number().map(SortKey::Number),
             Some(Value::String(string)) if sorts_folded(field) => {
                 budget.spend(string.len() as u64 / 8)?;
+                budget.reserve(2 * string.len())?;
                 Some(SortKey::String(match string {
                     Cow::Borrowed(string) => text::fold(string),
                     Cow::Owned(string) => text::fold(&string).into_owned().into(),
@@ -179,6 +189,20 @@ impl<'a> Document<'a> {
         own.unwrap_or(self.definition.score as f32)
     }
 
+    /// Reserves the working memory for reading the payload, the language and the score.
+    pub fn reserve_for_special_fields(self, budget: &mut Budget<'_>) -> Result<(), Error> {
+        let Definition { language_field, score_field, payload_field, .. } = self.definition;
+        // The fields of a hash are read in place.
+        let Body::Json(_) = self.body else { return Ok(()) };
+        for path in [language_field, score_field, payload_field].into_iter().flatten() {
+            // After any other error the field counts as missing.
+            if self.first(path, budget).is_err() && budget.refusal().is_some() {
+                return Err(Budget::OUT_OF_MEMORY);
+            }
+        }
+        Ok(())
+    }
+
     fn special(self, path: &Option<Bytes>) -> Option<Value<'a>> {
         self.first(path.as_ref()?, &mut Budget::unlimited()).ok()?
     }
@@ -201,6 +225,7 @@ impl<'a> Document<'a> {
             && dialect >= DIALECT_OF_ARRAYS
         {
             let matches = find(root, path, budget)?;
+            admit_text(&matches, budget)?;
             let text = array(&matches)?;
             budget.spend(text.len() as u64 / 4)?;
             return Ok((!matches.is_empty()).then(|| Datum::String(text.into())));
@@ -217,9 +242,13 @@ impl<'a> Document<'a> {
         let datum = match (value.truth(), value) {
             (Some(is_true), _) if has_numbers => Datum::truth(is_true),
             (Some(is_true), _) => Datum::string(if is_true { b"1" } else { b"0" }),
-            (_, Value::String(string)) => Datum::String(string.into_owned().into()),
+            (_, Value::String(string)) => {
+                budget.admit(string.len())?;
+                Datum::String(string.into_owned().into())
+            }
             (_, Value::Json(null)) if null.scalar() == Some(Scalar::Null) => Datum::Null,
             (_, Value::Json(value)) => {
+                admit_text(&[value], budget)?;
                 // Redis returns the float 1.0 as `1`. Only a number's text can end so.
                 let text = Bytes::from(value.to_text());
                 Datum::String(text.slice(..text.strip_suffix(b".0").unwrap_or(&text).len()))
@@ -235,14 +264,19 @@ impl<'a> Document<'a> {
                 budget.spend(10 + path.len() as u64 / 64)?;
                 hash.value_at(path, time.0).map(|value| Value::String(value.into()))
             }
-            Body::Json(root) => find(root, path, budget)?.first().copied().map(Value::of),
+            Body::Json(root) => {
+                let first = find(root, path, budget)?.first().copied();
+                first.map(|value| Value::of(value, budget)).transpose()?
+            }
         })
     }
 }
 
 impl<'a> Value<'a> {
-    fn of(value: JsonRef<'a>) -> Value<'a> {
-        value.string().map_or(Value::Json(value), |string| Value::String(string.join()))
+    fn of(value: JsonRef<'a>, budget: &mut Budget<'_>) -> Result<Value<'a>, Error> {
+        let Some(string) = value.string() else { return Ok(Value::Json(value)) };
+        budget.reserve(string.len())?;
+        Ok(Value::String(string.join()))
     }
 
     fn string(self) -> Option<Cow<'a, [u8]>> {
@@ -264,10 +298,10 @@ impl<'a> Value<'a> {
 
 impl SortKey<'_> {
     /// A copy that outlives the record.
-    pub fn to_datum(&self) -> Datum {
+    pub fn to_datum(&self, budget: &mut Budget<'_>) -> Result<Datum, Error> {
         match self {
-            SortKey::Number(number) => Datum::Number(number.get()),
-            SortKey::String(string) => Datum::string(string),
+            SortKey::Number(number) => Ok(Datum::Number(number.get())),
+            SortKey::String(string) => budget.admit(string.len()).map(|()| Datum::string(string)),
         }
     }
 }
@@ -313,10 +347,24 @@ fn truth_name(is_true: bool) -> &'static [u8] {
     if is_true { b"true" } else { b"false" }
 }
 
-fn path_search(root: JsonRef<'_>) -> Search<'_> {
-    let mut budget = json::StepBudget::default();
-    budget.spend(UNUSED_STEPS).expect("they are fewer than the limit");
-    Search::new(root, budget)
+/// Runs searches of paths that share one limit of steps. `run` returns `None` after
+/// [`Limit::Memory`]. It then starts again with twice the memory, so its steps are the same on all
+/// nodes.
+fn search_paths<'a, T>(
+    root: JsonRef<'a>,
+    budget: &mut Budget<'_>,
+    run: impl Fn(&mut Search<'a>) -> Option<T>,
+) -> Result<T, Error> {
+    let mut bytes = MATCH_BYTES_MIN;
+    loop {
+        let mut steps = json::StepBudget::default();
+        steps.spend(UNUSED_STEPS).expect("they are fewer than the limit");
+        if let Some(found) = run(&mut Search::new(root, steps).within(bytes as u64)) {
+            return Ok(found);
+        }
+        bytes *= 2;
+        budget.reserve(bytes)?;
+    }
 }
 
 /// The matches of a path. A name that is no path has none.
@@ -327,10 +375,30 @@ fn find<'a>(
 ) -> Result<Vec<JsonRef<'a>>, Error> {
     budget.spend(10 + path.len() as u64)?;
     let Ok(path) = Path::parse(path) else { return Ok(Vec::new()) };
-    let mut search = path_search(root);
-    let matches = search.find(&path).map_err(beyond)?;
-    budget.spend(search.budget.spent() - UNUSED_STEPS)?;
+    let (matches, steps) = search_paths(root, budget, |search| match search.find(&path) {
+        Err(Limit::Memory) => None,
+        matches => Some((matches, search.budget.spent() - UNUSED_STEPS)),
+    })?;
+    let matches = matches.map_err(beyond)?;
+    budget.spend(steps)?;
     Ok(matches.into_iter().map(|found| found.value).collect())
+}
+
+/// Makes sure that the budget can hold the text of these values, before it is printed.
+fn admit_text(values: &[JsonRef<'_>], budget: &mut Budget<'_>) -> Result<(), Error> {
+    if values.iter().map(|value| value.encoded_len()).sum::<usize>() <= UNMEASURED_LEN_MAX {
+        return Ok(());
+    }
+    let mut len = 0;
+    for value in values {
+        // Such an array is never printed, so measuring the rest would only take time.
+        if len > PRINTED_LEN_MAX {
+            return Err(beyond(Limit::Text));
+        }
+        value.print(&mut |piece| len += piece.len());
+        budget.admit(len)?;
+    }
+    Ok(())
 }
 
 fn array(values: &[JsonRef<'_>]) -> Result<Vec<u8>, Error> {

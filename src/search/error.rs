@@ -3,6 +3,11 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use bytes::Bytes;
+
+/// The most bytes of a key that the text of a failure shows.
+const SHOWN_KEY_LEN_MAX: usize = 256;
+
 /// Why a command of search has no result: the whole line of the error reply. Libraries compare some
 /// of these lines with those of Redis, which have no code such as `ERR` before them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,12 +31,22 @@ impl Error {
 pub enum IndexFailure {
     /// The node has discarded its copy for this reason, and builds a new one at its next start.
     Discarded(String),
+    /// The node has too little memory to index the document with this key. Leaving it out would
+    /// make nodes answer differently, so the index waits until the key or the memory changes.
+    DocumentTooLarge(Bytes),
 }
 
 impl IndexFailure {
-    /// The error for its queries.
+    /// The error for its queries. It names no key, since the user may lack the right to read it.
     pub fn error(&self) -> Error {
-        Error::new(format!("ERR the index has failed: {self}"))
+        match self {
+            IndexFailure::Discarded(reason) => {
+                Error::new(format!("ERR the index has failed: {reason}"))
+            }
+            IndexFailure::DocumentTooLarge(_) => {
+                Error::new("OOM a document needs too much memory to be indexed: see FT.INFO")
+            }
+        }
     }
 }
 
@@ -39,6 +54,11 @@ impl fmt::Display for IndexFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             IndexFailure::Discarded(reason) => f.write_str(reason),
+            IndexFailure::DocumentTooLarge(key) => write!(
+                f,
+                "the document {} needs too much memory; shorten it, delete it, or add memory",
+                key[..key.len().min(SHOWN_KEY_LEN_MAX)].escape_ascii()
+            ),
         }
     }
 }

@@ -5,7 +5,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `error` | the text of a refusal, and the failure of an index |
-//! | `budget` | the limits of time and memory of one query |
+//! | `budget` | the limits of time and memory of one query, or of indexing one document |
 //! | `expression` | the language of APPLY and FILTER |
 //! | `aggregate` | the pipeline of FT.AGGREGATE, and cursors |
 //! | `shared` | copy-on-write containers |
@@ -33,7 +33,7 @@ pub mod vector;
 pub mod words;
 
 pub use aggregate::Cursors;
-pub use budget::Budget;
+pub use budget::{Budget, MemoryRefusal};
 pub use catalog::Catalog;
 pub use error::{Error, IndexFailure};
 pub use index::{Index, KeyScope};

@@ -14,7 +14,7 @@ use crate::search::index::{Misfits, Statistics};
 use crate::search::schema::{Definition, Field, FieldKind, Language, algorithm_name};
 use crate::search::vector::{Algorithm, HnswOptions};
 use crate::search::words::Words;
-use crate::search::{Budget, Error};
+use crate::search::{Budget, Error, IndexFailure};
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[
@@ -41,8 +41,14 @@ impl IndexQuery for FtInfo {
         let mut stats =
             IndexStats::of(shard.index.statistics(shard.scope, budget)?, shard.progress);
         if let Some(failure) = shard.failure {
+            let reason = match (failure, shard.scope.may_read) {
+                (IndexFailure::DocumentTooLarge(key), Some(may_read)) if !may_read(key) => {
+                    failure.error()
+                }
+                _ => Error::new(format!("The index has failed: {failure}")),
+            };
             // The reply shows the error of the lowest key, so an empty key hides all others.
-            stats.misfits.push(Misfits { count: 1, first: Some((Bytes::new(), failure.error())) });
+            stats.misfits.push(Misfits { count: 1, first: Some((Bytes::new(), reason)) });
         }
         Ok(stats)
     }

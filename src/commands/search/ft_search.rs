@@ -226,7 +226,8 @@ impl FtSearch {
     fn ranked(&self, found: &Match<'_>, budget: &mut Budget<'_>) -> Result<Hit, Error> {
         let sort_key = match &self.order {
             Order::Field { field, .. } => {
-                found.document().sort_key(*field, budget)?.map(|it| it.to_datum())
+                let key = found.document().sort_key(*field, budget)?;
+                key.map(|key| key.to_datum(budget)).transpose()?
             }
             Order::Distance { name, .. } => found.distance(name).map(Datum::Number),
             Order::Key | Order::Score => None,
@@ -249,6 +250,9 @@ impl FtSearch {
         let mut writer = self.excerpts.writer(&self.selection.query, language, budget)?;
         let mut hits = Vec::with_capacity(ranked.len());
         for (mut hit, found) in ranked {
+            if self.format.payload || writer.is_some() {
+                found.document().reserve_for_special_fields(budget)?;
+            }
             if self.format.payload
                 && let Some(payload) = found.document().payload()
             {

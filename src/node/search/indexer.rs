@@ -53,10 +53,11 @@ fn run(shared: &Shared) {
         if !has_memory {
             shared.log_limiter.warn("The indexes do not fit into maxmemory: queries fail");
         }
+        let is_done = has_memory && !store.indexes().has_work_left();
         let mut queue = search.queue.lock();
         match queue.has_backlog || queue.is_closed {
             true => {}
-            false if has_memory => search.has_backlog.wait(&mut queue),
+            false if is_done => search.has_backlog.wait(&mut queue),
             false => _ = search.has_backlog.wait_for(&mut queue, PAUSE_WITHOUT_MEMORY),
         }
     }

@@ -223,7 +223,9 @@ fn pass(
         let BoundExpression { expression, inputs } = bound;
         let value = match expression.evaluate(&|input| values[inputs[input]].clone(), budget) {
             Ok(value) => value,
-            Err(error) if error.0 == Budget::TIMED_OUT => return Err(error),
+            Err(error) if error.0 == Budget::TIMED_OUT || budget.refusal().is_some() => {
+                return Err(error);
+            }
             Err(error) => return Ok(Verdict::Failed(error)),
         };
         match processor {

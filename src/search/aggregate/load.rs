@@ -93,7 +93,10 @@ impl Origin {
                 Some(number) => Some(Datum::Number(number)),
                 None => otherwise.load(found, budget)?,
             },
-            Origin::SortKey(id) => found.document().sort_key(*id, budget)?.map(|it| it.to_datum()),
+            Origin::SortKey(id) => {
+                let key = found.document().sort_key(*id, budget)?;
+                key.map(|key| key.to_datum(budget)).transpose()?
+            }
             Origin::All(dialect) => {
                 let fields = found.document().all(*dialect, budget)?.into_iter();
                 let items = fields.flat_map(|(name, value)| [Datum::String(name), value]);

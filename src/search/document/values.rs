@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{Body, Document, beyond, json_number, path_search, truth_name};
+use super::{Body, Document, beyond, json_number, search_paths, truth_name};
 use crate::search::schema::{Field, FieldId, FieldKind, TagOptions};
 use crate::search::vector::{Vector, VectorOptions};
 use crate::search::words::quoted;
-use crate::search::{Error, text};
+use crate::search::{Budget, Error, text};
 use crate::types::Record;
 use crate::values::Score;
 use crate::values::geo::Point;
-use crate::values::json::{JsonRef, JsonType, Path, Scalar, Search};
+use crate::values::json::{JsonRef, JsonType, Limit, Match, Path, Scalar};
 
 /// The most bytes in all indexed values of one document. It bounds the time and the memory of one
 /// step of a build, also where many fields read the same long value.
@@ -22,6 +22,19 @@ pub const INDEXED_LEN_MAX: usize = 16 << 20;
 
 /// What each value counts toward that limit beside its own bytes.
 const VALUE_BYTES: usize = 8;
+
+/// The memory of an element of a JSON array: in a list that grows by doubling, and in the index.
+const ELEMENT_MEMORY: usize = 48;
+
+/// The memory of a tag or a vector beside its bytes: while it is indexed, and in the index.
+const TAG_MEMORY: usize = 128;
+const VECTOR_MEMORY: usize = 256;
+
+/// The different tags of one field in one document.
+pub type Tags<'a> = BTreeSet<Cow<'a, [u8]>>;
+
+/// The matches of a field's path.
+type PathMatches<'a> = Result<Vec<Match<'a>>, Limit>;
 
 /// The values of one field in one document. A JSON null or an empty array is present and has none.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -47,12 +60,14 @@ pub struct Misfit {
 }
 
 impl<'a> Document<'a> {
-    /// The values of each field of the schema.
+    /// The values of each field of the schema, or why the document does not fit it. The budget
+    /// holds their memory, and that which numbers and vectors will take in an index.
     ///
     /// # Errors
-    /// The document does not fit the schema.
-    pub fn values(self) -> Result<Vec<Values<'a>>, Misfit> {
-        let mut reader = Reader { bytes_left: INDEXED_LEN_MAX, search: None };
+    /// The budget has ended. Unlike a misfit, that may differ between nodes.
+    pub fn values(self, budget: &mut Budget<'_>) -> Result<Result<Vec<Values<'a>>, Misfit>, Error> {
+        let mut matches = self.path_matches(budget)?.into_iter();
+        let mut reader = Reader { bytes_left: INDEXED_LEN_MAX, budget };
         let mut all = Vec::with_capacity(self.definition.fields.len());
         for (id, field) in self.definition.fields.iter().enumerate() {
             let values = match self.body {
@@ -61,11 +76,31 @@ impl<'a> Document<'a> {
                     Some(value) => reader.hash_field(self.record, field, value),
                     None => Ok(Values::Missing),
                 },
-                Body::Json(root) => reader.json_field(field, root),
+                Body::Json(_) => reader
+                    .json_field(field, matches.next().expect("each indexed field has its own")),
             };
-            all.push(values.map_err(|reason| Misfit { field: id, reason })?);
+            match values {
+                Ok(values) => all.push(values),
+                Err(error) if error == Budget::OUT_OF_MEMORY => return Err(error),
+                Err(reason) => return Ok(Err(Misfit { field: id, reason })),
+            }
         }
-        Ok(all)
+        Ok(Ok(all))
+    }
+
+    /// The matches of each indexed field of a JSON document.
+    fn path_matches(self, budget: &mut Budget<'_>) -> Result<Vec<PathMatches<'a>>, Error> {
+        let Body::Json(root) = self.body else { return Ok(Vec::new()) };
+        search_paths(root, budget, |search| {
+            let mut all = Vec::new();
+            for field in self.definition.fields.iter().filter(|field| field.is_indexed) {
+                match Path::parse(&field.path).map_or(Ok(Vec::new()), |path| search.find(&path)) {
+                    Err(Limit::Memory) => return None,
+                    matches => all.push(matches),
+                }
+            }
+            Some(all)
+        })
     }
 }
 
@@ -85,23 +120,29 @@ impl<'a> Values<'a> {
         if let Values::Vectors(vectors) = self { vectors } else { &[] }
     }
 
-    /// The tags in the strings of a TAG field.
-    pub fn tags(&self, options: TagOptions, keeps_empty: bool) -> BTreeSet<Cow<'_, [u8]>> {
+    /// The tags in the strings of a TAG field. The budget holds their memory in an index too.
+    pub fn tags(
+        &self,
+        options: TagOptions,
+        keeps_empty: bool,
+        budget: &mut Budget<'_>,
+    ) -> Result<Tags<'_>, Error> {
         let mut tags = BTreeSet::new();
         for string in self.strings() {
             for part in string.split(|byte| Some(*byte) == options.separator) {
                 // Redis trims only the strings that it splits.
                 let tag = if options.separator.is_some() { part.trim_ascii() } else { part };
                 if keeps_empty || !tag.is_empty() {
-                    tags.insert(if options.is_case_sensitive {
-                        tag.into()
-                    } else {
-                        text::fold(tag)
-                    });
+                    let bytes = TAG_MEMORY + 2 * tag.len();
+                    budget.hold(bytes)?;
+                    let tag = if options.is_case_sensitive { tag.into() } else { text::fold(tag) };
+                    if !tags.insert(tag) {
+                        budget.release(bytes);
+                    }
                 }
             }
         }
-        tags
+        Ok(tags)
     }
 }
 
@@ -119,13 +160,12 @@ impl AsRef<[u8]> for HashField {
 }
 
 /// Reads the fields of one document.
-struct Reader<'a> {
+struct Reader<'r, 'b> {
     bytes_left: usize,
-    /// One for all paths, so that they share one limit of steps.
-    search: Option<Search<'a>>,
+    budget: &'r mut Budget<'b>,
 }
 
-impl<'a> Reader<'a> {
+impl Reader<'_, '_> {
     fn count(&mut self, len: usize) -> Result<(), Error> {
         self.bytes_left = self.bytes_left.checked_sub(len + VALUE_BYTES).ok_or_else(|| {
             Error::new(format!("The indexed values exceed {INDEXED_LEN_MAX} bytes"))
@@ -133,7 +173,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn hash_field(
+    fn hash_field<'a>(
         &mut self,
         record: &Record,
         field: &Field,
@@ -148,18 +188,19 @@ impl<'a> Reader<'a> {
             }
             FieldKind::Geo => Values::Numbers(vec![geohash(value)?]),
             FieldKind::Vector(options) => {
+                self.budget.hold(VECTOR_MEMORY + options.dimensions)?;
                 let owner = HashField { record: record.clone(), name: field.path.clone() };
                 Values::Vectors(vec![Vector::from_shared_blob(options, Bytes::from_owner(owner))?])
             }
         })
     }
 
-    fn json_field(&mut self, field: &Field, root: JsonRef<'a>) -> Result<Values<'a>, Error> {
-        let search = self.search.get_or_insert_with(|| path_search(root));
-        let matches = match Path::parse(&field.path) {
-            Ok(path) => search.find(&path).map_err(beyond)?,
-            Err(_) => Vec::new(),
-        };
+    fn json_field<'a>(
+        &mut self,
+        field: &Field,
+        matches: PathMatches<'a>,
+    ) -> Result<Values<'a>, Error> {
+        let matches = matches.map_err(beyond)?;
         let mut values = match &field.kind {
             _ if matches.is_empty() => return Ok(Values::Missing),
             FieldKind::Text(_) | FieldKind::Tag(_) => Values::Strings(Vec::new()),
@@ -170,6 +211,7 @@ impl<'a> Reader<'a> {
             match (&field.kind, value.json_type(), &mut values) {
                 (FieldKind::Vector(options), JsonType::Array, Values::Vectors(vectors)) => {
                     self.count(options.blob_len())?;
+                    self.budget.hold(VECTOR_MEMORY + options.dimensions + options.blob_len())?;
                     vectors.push(vector(options, value)?);
                 }
                 (kind, JsonType::Array, values) => value
@@ -181,13 +223,15 @@ impl<'a> Reader<'a> {
         Ok(values)
     }
 
-    fn json_scalar(
+    fn json_scalar<'a>(
         &mut self,
         kind: &FieldKind,
         value: JsonRef<'a>,
         values: &mut Values<'a>,
     ) -> Result<(), Error> {
-        self.count(value.string().map_or(0, |string| string.len()))?;
+        let len = value.string().map_or(0, |string| string.len());
+        self.count(len)?;
+        self.budget.hold(ELEMENT_MEMORY + len)?;
         match (value.scalar(), kind, values) {
             (Some(Scalar::Null), ..) => {}
             (Some(Scalar::String(string)), _, Values::Strings(all)) => all.push(string.join()),

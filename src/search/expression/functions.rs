@@ -34,6 +34,7 @@ impl<'a, 'b> Meter<'a, 'b> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
             Error::new(format!("Expression makes more than {MADE_BYTES_MAX} bytes for one row"))
         })?;
+        self.budget.reserve(MADE_BYTES_MAX - self.bytes_left)?;
         self.read(bytes)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::fields::FieldIndex;
+use super::fields::{FieldChange, FieldIndex};
 use super::table::{FOREVER, Norms, Table};
 use super::words::{Terms, WordIndex};
 use crate::search::document::{Document, Misfit, Values};
@@ -42,9 +42,13 @@ struct Indexed<'a> {
 }
 
 impl<'a> Indexed<'a> {
-    fn of(document: Document<'a>) -> Result<Indexed<'a>, Misfit> {
-        let values = document.values()?;
-        Ok(Indexed { values, language: document.language(), score: document.score() })
+    fn of(
+        document: Document<'a>,
+        budget: &mut Budget<'_>,
+    ) -> Result<Result<Indexed<'a>, Misfit>, Error> {
+        document.reserve_for_special_fields(budget)?;
+        let (language, score) = (document.language(), document.score());
+        Ok(document.values(budget)?.map(|values| Indexed { values, language, score }))
     }
 }
 
@@ -80,50 +84,73 @@ impl Index {
         self.documents.iter().map(|id| self.table.record(id))
     }
 
+    /// Does [`Index::try_put`] without a limit of memory.
+    pub fn put(&mut self, record: Record, time: UnixTime) {
+        self.try_put(&record, time, &mut Budget::unlimited()).expect("the budget never ends");
+    }
+
     /// Takes the new state of a key at `time`. A tombstone, an expired value, another type or a
     /// failed FILTER removes the key's document. So does a misfit, which is counted while it lasts.
-    pub fn put(&mut self, record: Record, time: UnixTime) {
+    ///
+    /// # Errors
+    /// The budget cannot hold the old and the new values. The index is unchanged then.
+    pub fn try_put(
+        &mut self,
+        record: &Record,
+        time: UnixTime,
+        budget: &mut Budget<'_>,
+    ) -> Result<(), Error> {
         let definition = Arc::clone(&self.definition);
         let is_covered = record.is_live(time) && definition.covers(record.key());
-        let document = Document::of(&record, time, &definition).filter(|_| is_covered);
+        let document = Document::of(record, time, &definition).filter(|_| is_covered);
         let field_expiry = record.timed_hash().and_then(|hash| hash.next_deadline(time.0));
-        let passed = document.filter(|document| self.passes_filter(*document) == Ok(true));
-        let known = self.table.id(record.key());
+        let passed = match document {
+            Some(document) if self.passes_filter(document, budget)? => Some(document),
+            _ => None,
+        };
         if passed.is_none() && (document.is_none() || field_expiry.is_none()) {
-            if let Some(id) = known {
-                self.remove(id);
-            }
-            return;
+            return self.remove(record.key(), budget);
         }
-        let id = known.unwrap_or_else(|| self.table.add(record.key()));
-        let new = passed.map(Indexed::of);
-        self.replace(id, new.as_ref().and_then(|new| new.as_ref().ok()));
+        let new = passed.map(|document| Indexed::of(document, budget)).transpose()?;
+        let fitting = new.as_ref().and_then(|new| new.as_ref().ok());
+        let id = self.replace(record.key(), self.table.id(record.key()), fitting, budget)?;
         if let Some(Err(misfit)) = new {
             self.fields[misfit.field].misfits.set(id, true);
         }
         let expiry =
             record.deadline().unwrap_or(FOREVER).min(field_expiry.map_or(FOREVER, UnixTime));
-        self.table.set(id, record, expiry);
+        self.table.set(id, record.clone(), expiry);
+        Ok(())
     }
 
-    /// True if [`Index::advance`] has something to do at `time`.
-    pub fn is_due(&self, time: UnixTime) -> bool {
-        self.table.due(time).is_some()
+    /// Removes a key. That takes no more memory than putting it in has taken.
+    ///
+    /// # Errors
+    /// The budget cannot hold the old values. The index is unchanged then.
+    pub fn remove(&mut self, key: &[u8], budget: &mut Budget<'_>) -> Result<(), Error> {
+        let Some(id) = self.table.id(key) else { return Ok(()) };
+        self.replace(key, Some(id), None, budget)?;
+        self.table.remove(id);
+        if self.table.is_empty() {
+            // The arrays by number never shrink otherwise.
+            *self = Index::new(Arc::clone(&self.definition));
+        }
+        Ok(())
     }
 
-    /// Drops one key that has expired at `time`, or indexes anew one hash of which a field has.
-    /// Returns the weight of its value, or `None` if none was due.
-    pub fn advance(&mut self, time: UnixTime) -> Option<usize> {
-        let record = self.table.record(self.table.due(time)?).clone();
-        let weight = record.value_weight();
-        self.put(record, time);
-        Some(weight)
+    /// True if it holds a record of this key.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.table.id(key).is_some()
     }
 
-    /// Drops the keys of these slots.
-    pub fn drop_slots(&mut self, slots: SlotRange) {
-        let ids: Vec<_> = self.table.in_slots(slots).collect();
-        ids.into_iter().for_each(|id| self.remove(id));
+    /// A record that must be put in again, because it or one of its fields has expired at `time`.
+    pub fn due(&self, time: UnixTime) -> Option<&Record> {
+        self.table.due(time).map(|id| self.table.record(id))
+    }
+
+    /// All records that it holds in these slots, also those that are left out.
+    pub fn in_slots(&self, slots: SlotRange) -> impl Iterator<Item = &Record> {
+        self.table.in_slots(slots).map(|id| self.table.record(id))
     }
 
     /// True if an HNSW graph lacks a vector or holds a removed one. No query waits for that work.
@@ -145,61 +172,80 @@ impl Index {
             .expect("the table holds only records of the definition's type")
     }
 
-    fn passes_filter(&self, document: Document<'_>) -> Result<bool, Error> {
+    fn passes_filter(
+        &self,
+        document: Document<'_>,
+        budget: &mut Budget<'_>,
+    ) -> Result<bool, Error> {
         let Some(filter) = &self.definition.filter else { return Ok(true) };
-        // All nodes must agree, so no clock may end it.
-        let budget = &mut Budget::of_work(FILTER_WORK_MAX, FILTER_BYTES_MAX);
-        // Each value is copied once, however often the expression names it.
-        let mut values = Vec::with_capacity(filter.properties().len());
-        for name in filter.properties() {
-            let value = match &name[..] {
-                b"__key" => Some(Datum::string(document.key())),
-                name => document.datum(name, 1, budget)?,
-            };
-            budget.hold(value.as_ref().map_or(0, Datum::size))?;
-            values.push(value);
-        }
-        filter.accepts(&|at| values[at].clone(), budget)
-    }
-
-    fn remove(&mut self, id: DocumentId) {
-        self.replace(id, None);
-
-        self.table.remove(id);
-        if self.table.is_empty() {
-            // The arrays by number never shrink otherwise.
-            *self = Index::new(Arc::clone(&self.definition));
+        // All nodes must agree, so neither a clock nor this node's memory may decide.
+        let verdict =
+            budget.lend(&mut Budget::of_work(FILTER_WORK_MAX, FILTER_BYTES_MAX), |budget| {
+                // Each value is copied once, however often the expression names it.
+                let mut values = Vec::with_capacity(filter.properties().len());
+                for name in filter.properties() {
+                    let value = match &name[..] {
+                        b"__key" => Some(Datum::string(document.key())),
+                        name => document.datum(name, 1, budget)?,
+                    };
+                    budget.hold(value.as_ref().map_or(0, Datum::size))?;
+                    values.push(value);
+                }
+                filter.accepts(&|at| values[at].clone(), budget)
+            });
+        if budget.refusal().is_some() {
+            Err(Budget::OUT_OF_MEMORY)
+        } else {
+            Ok(verdict == Ok(true))
         }
     }
 
-    /// Replaces what was derived from the record that the table still has under this number.
-    fn replace(&mut self, id: DocumentId, new: Option<&Indexed<'_>>) {
+    /// Replaces what was derived from the record that the table still has under the `known` number.
+    /// Returns the number of the key, which is new if it had none.
+    fn replace(
+        &mut self,
+        key: &[u8],
+        known: Option<DocumentId>,
+        new: Option<&Indexed<'_>>,
+        budget: &mut Budget<'_>,
+    ) -> Result<DocumentId, Error> {
         let definition = &*self.definition;
-        let old = self.documents.contains(id).then(|| {
-            Document::of(self.table.record(id), self.table.expiry(id), definition)
-                .and_then(|document| Indexed::of(document).ok())
-                .expect("the same record at the same time fits the schema again")
-        });
+        let former = known.filter(|id| self.documents.contains(*id));
+        let former = former.map(|id| (self.table.record(id).clone(), self.table.expiry(id)));
+        let old =
+            former.as_ref().and_then(|(record, time)| Document::of(record, *time, definition));
+        let old = old.map(|document| Indexed::of(document, budget)).transpose()?;
+        let old = old.map(|it| it.expect("the same record at the same time fits the schema again"));
         let mut has_same_text = old.as_ref().map(|it| it.language) == new.map(|it| it.language);
-        for (at, (field, index)) in definition.fields.iter().zip(&mut self.fields).enumerate() {
+        let mut changes = Vec::with_capacity(definition.fields.len());
+        for (at, field) in definition.fields.iter().enumerate() {
             let (old, new) = (old.as_ref().map(|it| &it.values[at]), new.map(|it| &it.values[at]));
             has_same_text &= field.text().is_none() || old == new;
-            index.replace(field, id, old, new);
+            changes.push(FieldChange::new(field, old, new, budget)?);
+        }
+        let [old_terms, new_terms] = [old.as_ref(), new].map(|indexed| match indexed {
+            Some(it) if !has_same_text => Terms::of(&it.values, definition, it.language, budget),
+            _ => Ok(Terms::default()),
+        });
+        let (old_terms, new_terms) = (old_terms?, new_terms?);
+
+        // All memory is reserved, so nothing fails from here on.
+        let id = known.unwrap_or_else(|| self.table.add(key));
+        for (at, change) in changes.into_iter().enumerate() {
+            self.fields[at].replace(&definition.fields[at], id, change);
         }
         let old_norms = self.norms.get(id as usize).copied().unwrap_or_default();
         let mut norms = Norms { score: new.map_or(0.0, |it| it.score), ..old_norms };
         if !has_same_text {
-            let [old, new] = [old.as_ref(), new].map(|indexed| match indexed {
-                Some(it) => Terms::of(&it.values, definition, it.language),
-                None => Terms::default(),
-            });
-            self.words.replace(id, &old, &new);
-            (norms.len, norms.frequency_max) = (new.weighted_len(), new.frequency_max());
+            self.words.replace(id, &old_terms, &new_terms);
+            (norms.len, norms.frequency_max) =
+                (new_terms.weighted_len(), new_terms.frequency_max());
             self.total_len = self.total_len + u64::from(norms.len) - u64::from(old_norms.len);
         }
         if norms != old_norms {
             *self.norms.entry(id as usize) = norms;
         }
         self.documents.set(id, new.is_some());
+        Ok(id)
     }
 }

@@ -1,10 +1,11 @@
 //! The part of an index that belongs to one field.
 
 use super::numbers::NumberIndex;
-use crate::search::document::Values;
+use crate::search::document::{Tags, Values};
 use crate::search::schema::{Field, FieldKind};
 use crate::search::shared::{CompactBytes, DocumentId, DocumentSet, SharedMap};
 use crate::search::vector::{Vector, VectorIndex};
+use crate::search::{Budget, Error};
 
 /// The structures of one field. Those that its type does not use stay empty. The words of all TEXT
 /// fields are in one place, `WordIndex`.
@@ -20,6 +21,36 @@ pub struct FieldIndex {
     /// The number of entries in all sets of `tags`.
     tagged_count: usize,
     tag_heap_bytes: usize,
+}
+
+/// The old and the new values of a document in one field. `None` stands for a document that is not
+/// indexed.
+pub struct FieldChange<'a> {
+    old: Option<&'a Values<'a>>,
+    new: Option<&'a Values<'a>>,
+    /// The old and the new tags, if the values differ.
+    tags: Option<[Tags<'a>; 2]>,
+}
+
+impl<'a> FieldChange<'a> {
+    pub fn new(
+        field: &Field,
+        old: Option<&'a Values<'a>>,
+        new: Option<&'a Values<'a>>,
+        budget: &mut Budget<'_>,
+    ) -> Result<FieldChange<'a>, Error> {
+        let mut tags = None;
+        if let FieldKind::Tag(options) = field.kind
+            && old != new
+        {
+            let mut tags_of = |values: Option<&'a Values<'a>>| match values {
+                Some(values) => values.tags(options, field.indexes_empty, budget),
+                None => Ok(Tags::new()),
+            };
+            tags = Some([tags_of(old)?, tags_of(new)?]);
+        }
+        Ok(FieldChange { old, new, tags })
+    }
 }
 
 impl FieldIndex {
@@ -39,14 +70,9 @@ impl FieldIndex {
             + self.vectors.as_ref().map_or(0, |vectors| vectors.memory())
     }
 
-    /// Replaces the values of a document. `None` stands for a document that is not indexed.
-    pub fn replace(
-        &mut self,
-        field: &Field,
-        id: DocumentId,
-        old: Option<&Values<'_>>,
-        new: Option<&Values<'_>>,
-    ) {
+    /// Replaces the values of a document.
+    pub fn replace(&mut self, field: &Field, id: DocumentId, change: FieldChange<'_>) {
+        let FieldChange { old, new, tags } = change;
         self.misfits.set(id, false);
         let is_missing = |values| matches!(values, Some(&Values::Missing));
         if field.indexes_missing && is_missing(old) != is_missing(new) {
@@ -57,8 +83,7 @@ impl FieldIndex {
         if old == new && !new.vectors().iter().any(Vector::is_shared) {
             return;
         }
-        if let FieldKind::Tag(options) = field.kind {
-            let [old, new] = [old, new].map(|values| values.tags(options, field.indexes_empty));
+        if let Some([old, new]) = tags {
             old.difference(&new).for_each(|tag| self.set_tag(tag, id, false));
             new.difference(&old).for_each(|tag| self.set_tag(tag, id, true));
         } else if let Some(vectors) = &mut self.vectors {

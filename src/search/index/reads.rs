@@ -151,10 +151,13 @@ impl Index {
             let own = field.misfits.to_bitmap() - &foreign;
             let count = own.len() as usize;
             let readable = self.in_scope(own, &KeyScope { slots: None, ..*scope }, budget)?;
-            let first = self.table.first_by_key(&readable, 1, budget)?.pop().and_then(|id| {
-                let document = self.document(id);
-                Some((Bytes::copy_from_slice(document.key()), document.values().err()?.reason))
-            });
+            let mut first = None;
+            if let Some(id) = self.table.first_by_key(&readable, 1, budget)?.pop() {
+                // The values of a document may exceed the limit of a query.
+                let (document, unlimited) = (self.document(id), &mut Budget::unlimited());
+                let misfit = budget.lend(unlimited, |budget| document.values(budget))?.err();
+                first = misfit.map(|it| (Bytes::copy_from_slice(document.key()), it.reason));
+            }
             misfits.push(Misfits { count, first });
         }
         let vectors = self.fields.iter().filter_map(|field| field.vectors.as_ref());

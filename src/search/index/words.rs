@@ -3,6 +3,7 @@
 //! Positions run on from one field to the next, and stop words have none, as in Redis.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::postings::{Postings, put_varint, take_varint};
@@ -10,7 +11,7 @@ use crate::search::document::Values;
 use crate::search::query::TextFields;
 use crate::search::schema::{Definition, Field, Language};
 use crate::search::shared::{CompactBytes, DocumentId, SharedMap};
-use crate::search::text;
+use crate::search::{Budget, Error, text};
 
 /// A shorter word of a document is not stemmed (Redis: `MINSTEMLEN`).
 const STEMMED_LEN_MIN: usize = 4;
@@ -18,6 +19,13 @@ const STEMMED_LEN_MIN: usize = 4;
 /// The distance between the strings of a JSON array (Redis: `MULTI_TEXT_SLOP`). The limit on the
 /// indexed bytes of a document keeps all positions below 2^31.
 const ELEMENT_GAP: u32 = 100;
+
+/// The memory of a term beside its bytes: in [`Terms`], and in a dictionary that lacks it.
+const TERM_MEMORY: usize = 224;
+
+/// The copies of a packed occurrence: two in a list that grows by doubling, and two in the block
+/// that [`Postings::set`] writes.
+const PACKED_COPIES: usize = 4;
 
 /// Terms with their documents.
 pub type Dictionary = SharedMap<CompactBytes, Postings>;
@@ -37,19 +45,32 @@ pub struct WordIndex {
     heap_bytes: usize,
 }
 
-/// One occurrence of a term in a document. They sort by term, and then by position.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Occurrence<'a> {
-    is_stem: bool,
-    term: Cow<'a, [u8]>,
+/// One occurrence of a term in a document.
+#[derive(Clone, Copy)]
+struct Occurrence {
     position: u32,
     ordinal: u8,
     weight: u32,
 }
 
+/// All occurrences of a term in a document. They are packed as they come: unpacked, they would take
+/// twenty times the memory of a text of short words.
+#[derive(Default)]
+struct Occurrences {
+    packed: Vec<u8>,
+    last_position: u32,
+    last_ordinal: u8,
+    total_weight: u32,
+}
+
+type TermMap<'a> = BTreeMap<Cow<'a, [u8]>, Occurrences>;
+
 /// The terms of one document.
 #[derive(Default)]
-pub struct Terms<'a>(Vec<Occurrence<'a>>);
+pub struct Terms<'a> {
+    words: TermMap<'a>,
+    stems: TermMap<'a>,
+}
 
 impl WordIndex {
     pub fn new(definition: &Definition) -> WordIndex {
@@ -71,47 +92,63 @@ impl WordIndex {
 
     /// Replaces the terms of a document. Those that occur as before are not touched.
     pub fn replace(&mut self, id: DocumentId, old: &Terms<'_>, new: &Terms<'_>) {
-        let (mut old, mut packed) = (old.by_term().peekable(), Vec::new());
-        for term in new.by_term() {
-            while let Some(gone) = old.next_if(|it| it[0].name() < term[0].name()) {
-                self.set(&gone[0], id, &[]);
+        for (is_stem, old, new) in [(false, &old.words, &new.words), (true, &old.stems, &new.stems)]
+        {
+            let mut old = old.iter().peekable();
+            for (term, occurrences) in new {
+                while let Some((gone, _)) = old.next_if(|it| it.0[..] < term[..]) {
+                    self.set(is_stem, gone, id, &[]);
+                }
+                let former = old.next_if(|it| it.0[..] == term[..]);
+                if former.is_none_or(|(_, former)| former.packed != occurrences.packed) {
+                    self.set(is_stem, term, id, &occurrences.packed);
+                }
             }
-            if old.next_if(|it| it[0].name() == term[0].name()) != Some(term) {
-                packed.clear();
-                pack(term, &mut packed);
-                self.set(&term[0], id, &packed);
-            }
+            old.for_each(|(gone, _)| self.set(is_stem, gone, id, &[]));
         }
-        old.for_each(|gone| self.set(&gone[0], id, &[]));
     }
 
-    fn set(&mut self, of: &Occurrence<'_>, id: DocumentId, occurrences: &[u8]) {
-        let dictionary = if of.is_stem { &mut self.stems } else { &mut self.words };
-        let (term, mut fresh) = (CompactBytes::from(&*of.term), Postings::default());
+    fn set(&mut self, is_stem: bool, term: &[u8], id: DocumentId, occurrences: &[u8]) {
+        let dictionary = if is_stem { &mut self.stems } else { &mut self.words };
+        let term_bytes = CompactBytes::heap_bytes(term.len());
+        let (term, mut fresh) = (CompactBytes::from(term), Postings::default());
         let postings = dictionary.get_mut(&term).unwrap_or(&mut fresh);
         let old_len = postings.len();
         self.heap_bytes = self.heap_bytes.saturating_add_signed(postings.set(id, occurrences));
         self.posting_count = self.posting_count + postings.len() - old_len;
         if postings.len() == 0 {
             dictionary.remove(&term);
-            self.heap_bytes -= CompactBytes::heap_bytes(of.term.len());
+            self.heap_bytes -= term_bytes;
         } else if old_len == 0 {
             dictionary.insert(term, fresh);
-            self.heap_bytes += CompactBytes::heap_bytes(of.term.len());
+            self.heap_bytes += term_bytes;
         }
     }
 }
 
-impl Occurrence<'_> {
-    fn name(&self) -> (bool, &[u8]) {
-        (self.is_stem, &self.term)
+impl Occurrences {
+    /// Each occurrence is its distance from the previous one, and a bit that says whether the
+    /// ordinal of another field follows.
+    fn push(&mut self, Occurrence { position, ordinal, weight }: Occurrence) {
+        let is_other_field = ordinal != self.last_ordinal;
+        let step = (position - self.last_position) << 1 | u32::from(is_other_field);
+        put_varint(&mut self.packed, step);
+        self.packed.extend(is_other_field.then_some(ordinal));
+        (self.last_position, self.last_ordinal) = (position, ordinal);
+        self.total_weight = self.total_weight.saturating_add(weight);
     }
 }
 
 impl<'a> Terms<'a> {
-    /// The terms in the values of a document's fields.
-    pub fn of(values: &'a [Values<'_>], definition: &Definition, language: Language) -> Terms<'a> {
-        let (mut all, mut position) = (Vec::new(), 0);
+    /// The terms in the values of a document's fields. The budget holds their memory, and that
+    /// which they will take in an index.
+    pub fn of(
+        values: &'a [Values<'_>],
+        definition: &Definition,
+        language: Language,
+        budget: &mut Budget<'_>,
+    ) -> Result<Terms<'a>, Error> {
+        let (mut terms, mut position) = (Terms::default(), 0);
         for (field, values) in definition.fields.iter().zip(values) {
             let Some(options) = field.text() else { continue };
             let (ordinal, weight) = (options.ordinal, counted(options.weight));
@@ -119,60 +156,57 @@ impl<'a> Terms<'a> {
                 position += if number > 0 { ELEMENT_GAP - 1 } else { 0 };
                 if string.is_empty() && field.indexes_empty {
                     // It is no word, so it adds nothing to the length of the document.
-                    let term = Cow::default();
-                    all.push(Occurrence { is_stem: false, term, position, ordinal, weight: 0 });
+                    let occurrence = Occurrence { position, ordinal, weight: 0 };
+                    add(&mut terms.words, Cow::default(), occurrence, budget)?;
                 }
+                // The whole string may be one word, which is unescaped and folded.
+                budget.reserve(2 * string.len())?;
                 let words = text::tokens(string, language.is_chinese()).map(|token| token.word);
                 for word in words.filter(|word| !definition.is_stop_word(word)) {
+                    let occurrence = Occurrence { position, ordinal, weight };
                     if options.is_stemmed
                         && word.len() >= STEMMED_LEN_MIN
                         && let Some(stem) = stem(&word, language)
                     {
-                        let term = stem.into();
-                        all.push(Occurrence { is_stem: true, term, position, ordinal, weight });
+                        add(&mut terms.stems, stem.into(), occurrence, budget)?;
                     }
-                    all.push(Occurrence { is_stem: false, term: word, position, ordinal, weight });
+                    add(&mut terms.words, word, occurrence, budget)?;
                     position += 1;
                 }
             }
         }
-        all.sort_unstable();
-        Terms(all)
+        Ok(terms)
     }
 
     /// The number of words, each times the weight of its field.
     pub fn weighted_len(&self) -> u32 {
-        total_weight(&self.0[..self.0.partition_point(|it| !it.is_stem)])
+        self.words.values().map(|it| it.total_weight).fold(0, u32::saturating_add)
     }
 
     /// The highest frequency of one term.
     pub fn frequency_max(&self) -> u32 {
-        self.by_term().map(total_weight).max().unwrap_or_default()
-    }
-
-    fn by_term(&self) -> impl Iterator<Item = &[Occurrence<'a>]> {
-        self.0.chunk_by(|a, b| a.name() == b.name())
+        let all = self.words.values().chain(self.stems.values());
+        all.map(|it| it.total_weight).max().unwrap_or_default()
     }
 }
 
-fn total_weight(occurrences: &[Occurrence<'_>]) -> u32 {
-    occurrences.iter().fold(0, |sum, it| sum.saturating_add(it.weight))
+fn add<'a>(
+    terms: &mut TermMap<'a>,
+    term: Cow<'a, [u8]>,
+    occurrence: Occurrence,
+    budget: &mut Budget<'_>,
+) -> Result<(), Error> {
+    let term_bytes = TERM_MEMORY + 2 * term.len();
+    let occurrences = terms.entry(term).or_default();
+    let old_len = occurrences.packed.len();
+    occurrences.push(occurrence);
+    let packed_bytes = PACKED_COPIES * (occurrences.packed.len() - old_len);
+    budget.hold(packed_bytes + if old_len == 0 { term_bytes } else { 0 })
 }
 
 /// How often an occurrence in a field of this weight counts. Redis rounds down, to at least 1.
 fn counted(weight: f64) -> u32 {
     (weight as u32).max(1)
-}
-
-/// Each occurrence is its distance from the previous one, and a bit that says whether the ordinal
-/// of another field follows.
-fn pack(occurrences: &[Occurrence<'_>], out: &mut Vec<u8>) {
-    let (mut position, mut ordinal) = (0, 0);
-    for next in occurrences {
-        put_varint(out, (next.position - position) << 1 | u32::from(next.ordinal != ordinal));
-        out.extend((next.ordinal != ordinal).then_some(next.ordinal));
-        (position, ordinal) = (next.position, next.ordinal);
-    }
 }
 
 /// The position and the field's ordinal of each packed occurrence.

@@ -3,13 +3,15 @@
 use std::mem;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::backlog::{Backlog, LogPosition, remove_slots};
-use crate::search::{Definition, Index, IndexFailure};
+use crate::search::{Budget, Definition, Index, IndexFailure, MemoryRefusal};
 use crate::store::base::Base;
 use crate::store::map::Map;
 use crate::store::slot::slot_number;
-use crate::types::Record;
 use crate::types::groups::SlotSet;
+use crate::types::{Record, WorkingMemory};
 
 /// A turn ends after records of this many bytes, …
 const TURN_BYTES: usize = 128 << 10;
@@ -39,16 +41,37 @@ pub enum Lag {
     Failed(IndexFailure),
 }
 
+/// The limits of one turn.
+pub(super) struct TurnLimits<'a> {
+    pub memory: &'a Arc<WorkingMemory>,
+    /// The most memory for putting in one document. With `None` the turn stops before the first.
+    pub document_bytes: Option<usize>,
+    /// True if the turn takes only one document.
+    pub is_short: bool,
+}
+
+impl TurnLimits<'_> {
+    fn budget(&self, bytes_max: usize) -> Budget<'static> {
+        Budget::new(&|| false, bytes_max).backed_by(self.memory)
+    }
+}
+
 /// An index, and the changes that it is about to get.
 pub(super) struct Builder {
     /// It reaches `position` once all records below are in it. They go in in this order.
     index: Arc<Index>,
     position: LogPosition,
+    /// Only the keys of these records count: they leave the index.
+    leaving: Vec<Record>,
+    /// A document that has not fitted into this many bytes.
+    oversized: Option<(Record, usize)>,
     reading: Vec<Record>,
     unread: Vec<(u16, Base)>,
     changed: Map,
     /// The most slots that were unread during this build; 0 if there is no build.
     slots_to_read: usize,
+    /// True if the latest turn has ended because other work held the working memory.
+    is_starved: bool,
     /// True if a query has missed a version since the latest one was complete.
     is_awaited: bool,
     /// That version. Under steady writes the next turn begins before such a query returns.
@@ -61,10 +84,13 @@ impl Builder {
         Builder {
             index: Arc::new(Index::new(definition)),
             position: LogPosition::default(),
+            leaving: Vec::new(),
+            oversized: None,
             reading: Vec::new(),
             unread: Vec::new(),
             changed: Map::default(),
             slots_to_read: 0,
+            is_starved: false,
             is_awaited: false,
             kept: None,
         }
@@ -92,7 +118,28 @@ impl Builder {
     /// True if the index has reached its position.
     pub fn is_complete(&self) -> bool {
         let has_all = self.reading.is_empty() && self.unread.is_empty() && self.changed.is_empty();
-        has_all && !self.index.is_due(self.position.time)
+        has_all
+            && self.leaving.is_empty()
+            && self.oversized.is_none()
+            && self.index.due(self.position.time).is_none()
+    }
+
+    pub fn is_starved(&self) -> bool {
+        self.is_starved
+    }
+
+    /// The failure of an index that waits because a document is too large.
+    pub fn failure(&self) -> Option<IndexFailure> {
+        let (record, _) = self.oversized.as_ref()?;
+        Some(IndexFailure::DocumentTooLarge(Bytes::copy_from_slice(record.key())))
+    }
+
+    /// True if documents may go in, given this much memory for each. One that was too large is
+    /// tried again only with an eighth more, because a try may take seconds.
+    pub fn resume(&mut self, document_bytes: usize) -> bool {
+        let retried = self.oversized.take_if(|(_, tried)| document_bytes / 9 > *tried / 8);
+        self.reading.extend(retried.map(|(record, _)| record));
+        self.oversized.is_none()
     }
 
     /// A complete version that has reached `wanted`.
@@ -121,6 +168,7 @@ impl Builder {
             self.unread.extend(reload.bases.iter().cloned());
             self.slots_to_read = self.slots_to_read.max(self.unread.len());
         }
+        self.oversized.take_if(|(record, _)| backlog.changed.contains(record.key()));
         if self.changed.is_empty() {
             self.changed = backlog.changed;
         } else {
@@ -130,41 +178,43 @@ impl Builder {
     }
 
     fn drop_slots(&mut self, slots: &SlotSet) {
+        self.oversized.take_if(|(record, _)| slots.get(slot_number(record.key())));
         self.reading.retain(|record| !slots.get(slot_number(record.key())));
         self.unread.retain(|(slot, _)| !slots.get(*slot));
         remove_slots(&mut self.changed, slots);
         if *slots == SlotSet::new(true) {
             self.index = Arc::new(Index::new(Arc::clone(self.index.definition())));
-            self.slots_to_read = 0;
+            (self.leaving, self.slots_to_read) = (Vec::new(), 0);
         } else {
-            slots.ranges().for_each(|range| Arc::make_mut(&mut self.index).drop_slots(range));
+            self.leaving
+                .extend(slots.ranges().flat_map(|range| self.index.in_slots(range)).cloned());
         }
     }
 
     /// Removes the documents of keys that have changed. That frees memory while no document may be
     /// added.
     pub fn remove(&mut self, changed: &Map) {
-        for record in changed.iter() {
-            let tombstone = Record::new(record.version(), record.key(), None);
-            Arc::make_mut(&mut self.index).put(tombstone, self.position.time);
-        }
+        self.leaving.extend(changed.iter().cloned());
     }
 
-    /// Works for one turn. With `may_grow` false it stops before the first document.
-    /// A turn that `is_short` takes one document.
-    pub fn work(&mut self, may_grow: bool, is_short: bool) {
+    /// Works for one turn.
+    pub fn work(&mut self, limits: &TurnLimits<'_>) {
         let (time, mut bytes) = (self.position.time, 0);
-        while bytes < if is_short { RECORD_BYTES } else { TURN_BYTES } {
-            if let Some(record) = self.reading.pop() {
+        self.is_starved = false;
+        while bytes < if limits.is_short { RECORD_BYTES } else { TURN_BYTES } {
+            if let Some(record) = self.leaving.pop() {
+                if !self.take_out(&record, limits) {
+                    return self.leaving.push(record);
+                }
+            } else if let Some(record) = self.reading.pop() {
                 // A later record of its key follows. This one may be what has not fitted.
                 if self.changed.contains(record.key()) {
                     continue;
                 }
-                if record.has_value() && !may_grow {
+                bytes += record.value_weight() + RECORD_BYTES;
+                if !self.put(&record, limits) {
                     return self.reading.push(record);
                 }
-                bytes += record.value_weight() + RECORD_BYTES;
-                Arc::make_mut(&mut self.index).put(record, time);
             } else if let Some((_, base)) = self.unread.pop() {
                 let records = base.iter().inspect(|_| bytes += RECORD_BYTES / 16);
                 let definition = self.index.definition();
@@ -173,20 +223,59 @@ impl Builder {
             } else if !self.changed.is_empty() {
                 self.reading.extend(mem::take(&mut self.changed).into_records());
                 // The simulator must repeat its runs, whatever the order of a hash table.
-                if is_short {
+                if limits.is_short {
                     self.reading.sort_unstable_by(|one, other| one.key().cmp(other.key()));
                 }
-            } else if self.index.is_due(time) {
-                let weight = Arc::make_mut(&mut self.index).advance(time);
-                bytes += weight.unwrap_or(0) + RECORD_BYTES;
+            } else if let Some(record) = self.index.due(time) {
+                self.reading.push(record.clone());
+            } else if self.oversized.is_some() {
+                return;
             } else {
                 return self.finish();
             }
         }
     }
 
+    /// Puts a record into the index, or aside as oversized. False if it must wait for memory.
+    fn put(&mut self, record: &Record, limits: &TurnLimits<'_>) -> bool {
+        let time = self.position.time;
+        if !record.is_live(time) {
+            return self.take_out(record, limits);
+        }
+        let (Some(bytes_max), None) = (limits.document_bytes, &self.oversized) else {
+            return false;
+        };
+        loop {
+            let mut budget = limits.budget(bytes_max);
+            if Arc::make_mut(&mut self.index).try_put(record, time, &mut budget).is_ok() {
+                return true;
+            }
+            self.is_starved = budget.refusal() == Some(MemoryRefusal::Busy);
+            drop(budget);
+            if !self.index.contains(record.key()) {
+                break;
+            }
+            // The old and the new values may fit one after the other.
+            if !self.take_out(record, limits) {
+                return false;
+            }
+        }
+        if !self.is_starved {
+            self.oversized = Some((record.clone(), bytes_max));
+        }
+        !self.is_starved
+    }
+
+    /// Removes the key of a record from the index. False if it must wait for working memory.
+    fn take_out(&mut self, record: &Record, limits: &TurnLimits<'_>) -> bool {
+        let budget = &mut limits.budget(usize::MAX);
+        self.is_starved = Arc::make_mut(&mut self.index).remove(record.key(), budget).is_err();
+        !self.is_starved
+    }
+
     fn finish(&mut self) {
-        (self.reading, self.unread, self.slots_to_read) = (Vec::new(), Vec::new(), 0);
+        (self.leaving, self.reading, self.unread) = (Vec::new(), Vec::new(), Vec::new());
+        self.slots_to_read = 0;
         self.kept = mem::take(&mut self.is_awaited).then(|| self.current());
     }
 

@@ -26,6 +26,9 @@
 //! all *reload* slots: the index drops their documents, and reads shares of the slots as they were
 //! after that entry.
 //!
+//! **Memory never changes an answer.** A document reserves working memory before it goes in. If it
+//! gets none, the index waits at that document, and hands out no later version.
+//!
 //! **An index fails alone.** After a panic the node discards its copy of that index, and its
 //! queries get an error. The records, the other indexes and the other nodes are not affected.
 

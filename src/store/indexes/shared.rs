@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
-use super::builder::{Builder, IndexVersion, Lag};
+use super::builder::{Builder, IndexVersion, Lag, TurnLimits};
 use crate::search::{Definition, IndexFailure};
 use crate::store::Store;
 use crate::types::MemoryLimit;
@@ -144,7 +144,8 @@ impl DerivedIndex {
     /// Brings changes into the index for one turn. Returns false if there was nothing to do, or no
     /// memory for it.
     fn turn(&self, store: &Store, builder: &mut Builder) -> bool {
-        let may_grow = store.indexes_may_grow();
+        let document_bytes = store.document_bytes_max().filter(|bytes| builder.resume(*bytes));
+        let may_grow = document_bytes.is_some();
         // An index that took changes all the time would never be complete. But a reload saves work,
         // and deletions save memory.
         let is_wanted = |backlog: &Backlog| !backlog.reloads.is_empty() || !may_grow;
@@ -162,6 +163,7 @@ impl DerivedIndex {
         drop(backlogs);
         if matches!(self.failure(), Some(IndexFailure::Discarded(_))) {
             // Its empty builder is complete and has taken the backlog, which must not pin records.
+            self.is_behind.store(false, Ordering::Relaxed);
             return false;
         }
         let has_news = taken.as_ref().is_some_and(|(backlog, _)| !backlog.is_empty());
@@ -174,7 +176,8 @@ impl DerivedIndex {
         let has_work = has_news || !builder.is_complete();
         if has_work {
             let is_short = store.indexes.has_short_turns.load(Ordering::Relaxed);
-            self.change(store, builder, &|builder| builder.work(may_grow, is_short));
+            let limits = TurnLimits { memory: store.working_memory(), document_bytes, is_short };
+            self.change(store, builder, &|builder| builder.work(&limits));
         }
         let is_complete = builder.is_complete();
         if is_complete || has_reload || !may_grow {
@@ -185,7 +188,7 @@ impl DerivedIndex {
             self.completed.store(builder.applied(), Ordering::Relaxed);
         }
         self.is_behind.store(!is_complete, Ordering::Relaxed);
-        has_news || has_work && may_grow
+        has_news || has_work && may_grow && !builder.is_starved()
     }
 
     /// Runs work that changes the index. A panic in it fails this index, and not the node.
@@ -203,6 +206,8 @@ impl DerivedIndex {
             // The index may be half changed. Running queries keep their own versions of it.
             *builder = Builder::new(Arc::clone(&self.definition));
             self.set_failure(Some(IndexFailure::Discarded(PANICKED.into())));
+        } else {
+            self.set_failure(builder.failure());
         }
         observe(false);
         self.note_memory(builder.memory() as u64);
@@ -244,6 +249,13 @@ impl Indexes {
     /// All indexes.
     pub fn all(&self) -> Vec<Arc<DerivedIndex>> {
         self.backlogs.lock().indexes.values().map(|(index, _)| Arc::clone(index)).collect()
+    }
+
+    /// True if a builder has changes left. After [`Store::work_on_indexes`] has found nothing to
+    /// do, these wait for memory.
+    pub fn has_work_left(&self) -> bool {
+        let backlogs = self.backlogs.lock();
+        backlogs.indexes.values().any(|(index, _)| index.is_behind.load(Ordering::Relaxed))
     }
 
     /// The name of each failed index, with the reason.
@@ -350,10 +362,24 @@ impl Store {
     /// queries fail: a definition of a few bytes can ask for gigabytes on every node, at every
     /// start.
     pub fn indexes_may_grow(&self) -> bool {
+        self.index_headroom().is_some()
+    }
+
+    /// The most memory for indexing one document; `None` if the indexes may not grow.
+    fn document_bytes_max(&self) -> Option<usize> {
+        // An ordinary document may cross the limit, so that full indexes show as such.
+        let bytes = self.index_headroom()?.saturating_add(MemoryLimit::RESERVE_MIN);
+        Some(bytes.min(self.working_memory().max() as u64) as usize)
+    }
+
+    fn index_headroom(&self) -> Option<u64> {
         let max = self.memory_max();
+        if max == 0 {
+            return Some(u64::MAX);
+        }
         // The reserve is theirs also if the bound was lowered below the data.
         let headroom = max.saturating_sub(self.stats().memory());
         let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);
-        max == 0 || self.indexes.memory() <= headroom.saturating_add(reserve)
+        headroom.saturating_add(reserve).checked_sub(self.indexes.memory())
     }
 }

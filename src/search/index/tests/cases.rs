@@ -186,7 +186,7 @@ fn an_expired_field_is_neither_found_nor_returned() {
     hash.set_deadline(b"t", Some(20));
     index.put(Record::of_collection(Version(1), b"k", hash, Some(UnixTime(30))), UnixTime(0));
     let mut at = |time| {
-        while index.advance(UnixTime(time)).is_some() {}
+        super::advance(&mut index, UnixTime(time));
         let budget = &mut Budget::unlimited();
         let all =
             index.find(&Query::All, &Options::default(), &KeyScope::default(), budget).unwrap();

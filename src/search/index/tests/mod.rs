@@ -20,6 +20,13 @@ use crate::types::groups::{SlotRange, SlotSet, key_slot};
 use crate::types::{Record, UnixTime, Version};
 use scan::Scan;
 
+/// Lets keys and fields expire.
+fn advance(index: &mut Index, time: UnixTime) {
+    while let Some(record) = index.due(time).cloned() {
+        index.put(record, time);
+    }
+}
+
 /// Checks an index of [`sample::definition`] against the latest records of all keys: its
 /// statistics, its tags, and `query_count` random queries. Returns the number of matches.
 pub fn check_against_scan<'a>(
@@ -108,7 +115,7 @@ fn sort(matches: &mut [Match<'_>], order: &Order) {
         Order::Field { field, is_descending } => {
             let key = |it: &Match<'_>| {
                 let key = it.document().sort_key(*field, &mut Budget::unlimited()).unwrap();
-                key.map(|key| key.to_datum())
+                key.map(|key| key.to_datum(&mut Budget::unlimited()).unwrap())
             };
             by(key(a), key(b), *is_descending)
         }
@@ -133,11 +140,12 @@ fn run(seed: u64, source: Source, key_count: u64, rounds: usize, query_count: us
         if rng.chance(1, 4) {
             let first = rng.below(14_000) as u16;
             let slots = SlotRange { first, last: first + 2_000 };
-            index.drop_slots(slots);
+            let dropped: Vec<_> = index.in_slots(slots).cloned().collect();
+            dropped.iter().for_each(|it| index.remove(it.key(), &mut Budget::unlimited()).unwrap());
             records.retain(|key, _| !slots.contains(key_slot(key)));
         }
-        while index.advance(time).is_some() {}
-        assert!(!index.is_due(time));
+        advance(&mut index, time);
+        assert!(index.due(time).is_none());
         versions.push((index.clone(), records.clone(), time));
     }
     let mut match_count = 0;
@@ -151,7 +159,7 @@ fn run(seed: u64, source: Source, key_count: u64, rounds: usize, query_count: us
     records.keys().for_each(|key| index.put(Record::new(Version(2), key, None), time));
     let left = index.statistics(&KeyScope::default(), &mut Budget::unlimited()).unwrap();
     assert_eq!((left.documents, left.terms, left.records, index.words.memory()), (0, 0, 0, 0));
-    assert!(!index.is_due(UnixTime(u64::MAX)));
+    assert!(index.due(UnixTime(u64::MAX)).is_none());
     let all = index.find(
         &Query::All,
         &Options::default(),

@@ -59,7 +59,9 @@ impl<'a> Scanned<'a> {
         let (mut position, mut len) = (0, 0.0);
         for (id, field) in definition.fields.iter().enumerate() {
             if let FieldKind::Tag(options) = field.kind {
-                let own = values[id].tags(options, field.indexes_empty);
+                let own = values[id]
+                    .tags(options, field.indexes_empty, &mut Budget::unlimited())
+                    .unwrap();
                 tags.extend(own.into_iter().map(|tag| (id, tag.into_owned())));
             }
             let Some(options) = field.text() else { continue };
@@ -109,7 +111,7 @@ impl<'a> Scan<'a> {
                 let property = |at| document.datum(name(at), 1, &mut Budget::unlimited()).unwrap();
                 filter.accepts(&property, &mut Budget::unlimited()) == Ok(true)
             });
-            match document.values() {
+            match document.values(&mut Budget::unlimited()).unwrap() {
                 _ if !passes => {}
                 Ok(values) => documents.push(Scanned::of(document, values, definition)),
                 Err(misfit) => misfits[misfit.field].push(document.key()),
