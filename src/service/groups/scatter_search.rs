@@ -20,7 +20,7 @@ use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::SearchHandler;
 use crate::protocol::{Reply, SearchCall, SearchQuery};
-use crate::service::search::{Share, query_time};
+use crate::service::search::{Share, admit_partial, query_time};
 use crate::service::{Answer, Answers, ReplyTo};
 use crate::store::Store;
 use crate::types::groups::SlotSet;
@@ -182,6 +182,9 @@ impl ScatterSearch {
                 self.needs_definition = false;
             }
             Ok(Body::Searched(Share::Done { slots, partial })) if !slots.is_empty() => {
+                let Some(partial) = admit_partial(partial, cx.node.store().working_memory()) else {
+                    return Some(Answer::Unserved(Rejected::Busy.into()));
+                };
                 self.missing = self.missing.without(&slots);
                 self.parts.push(partial);
                 self.deadline = cx.deadline();

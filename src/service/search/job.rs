@@ -1,5 +1,5 @@
-//! One piece of work for a thread of search. If its index is not ready, it gives the thread back
-//! and says when to run it again.
+//! One piece of work for a thread of search. If its index is not ready or memory is short, it gives
+//! the thread back and says when to run it again.
 
 use std::ops::DerefMut;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::key_filter::KeyFilter;
+use super::partials::{MERGE_COPIES, count_partial};
 use super::readiness::{Obstacle, Readiness, Share};
 use crate::clock::Now;
 use crate::commands::{
@@ -17,7 +18,7 @@ use crate::commands::{
 use crate::protocol::{Reply, SearchCall, SearchQuery};
 use crate::search::aggregate::CursorOwner;
 use crate::search::words::Words;
-use crate::search::{Budget, Cursors, Definition, Error, KeyScope};
+use crate::search::{Budget, Cursors, Definition, Error, KeyScope, MemoryRefusal};
 use crate::store::{Lag, Store};
 use crate::types::Rejected;
 use crate::types::groups::SlotSet;
@@ -125,7 +126,8 @@ impl SearchJob {
         if is_first_run && (cx.now)() > self.began + cx.patience {
             return SearchProgress::Done(SearchEnd::Reply(Reply::Unserved(Rejected::Busy.into())));
         }
-        let mut run = Run { cx, readiness: &mut self.readiness };
+        let memory = Budget::unlimited().backed_by(cx.store.working_memory());
+        let mut run = Run { cx, readiness: &mut self.readiness, memory };
         let result = match &self.task {
             Task::Whole(call) => run.whole(call),
             Task::Share { query, definition, slots } => run.share(query, definition, slots),
@@ -153,6 +155,8 @@ impl SearchJob {
 struct Run<'a, 'c> {
     cx: &'a SearchContext<'c>,
     readiness: &'a mut Readiness,
+    /// Holds the working memory from the first half of a query to the end of the second.
+    memory: Budget<'static>,
 }
 
 impl Run<'_, '_> {
@@ -162,7 +166,7 @@ impl Run<'_, '_> {
             SearchHandler::Names(list) => list(&self.cx.store.catalog().names()),
             SearchHandler::Local(serve) => {
                 let (words, catalog) = (slices(&call.query.words[1..]), self.cx.store.catalog());
-                self.with_caller(call, |caller| serve(Words::new(&words), &catalog, caller))?
+                self.cx.with_caller(call, |caller| serve(Words::new(&words), &catalog, caller))?
             }
         };
         Ok(SearchEnd::Reply(reply))
@@ -203,6 +207,7 @@ impl Run<'_, '_> {
             self.partial(query, request, definition, slots, |shard, budget| {
                 request.run_encoded(shard, budget)
             })?;
+        let partial = count_partial(partial, self.cx.store.working_memory());
         Ok(SearchEnd::Share(Share::Done { slots, partial }))
     }
 
@@ -211,6 +216,7 @@ impl Run<'_, '_> {
         let target = SearchTarget { definition, is_single_shard: false };
         let request = &*call.row.parse(&slices(&call.query.words), target)?;
         self.respond(call, request, definition, |caller, budget| {
+            budget.reserve(MERGE_COPIES * parts.iter().map(Bytes::len).sum::<usize>())?;
             request.merge_encoded(&parts[1..], caller, budget)
         })
     }
@@ -263,13 +269,14 @@ impl Run<'_, '_> {
 
     /// Ends a client's command with the result of `merge`.
     fn respond(
-        &self,
+        &mut self,
         call: &SearchCall,
         request: &dyn SearchRequest,
         definition: &Definition,
         merge: impl FnOnce(&SearchCaller<'_>, &mut Budget<'_>) -> Result<SearchResponse, Error>,
     ) -> Result<SearchEnd, Stop> {
-        match self.with_caller(call, |caller| self.limited(request, |it| merge(caller, it)))? {
+        let cx = self.cx;
+        match cx.with_caller(call, |caller| self.limited(request, |it| merge(caller, it)))? {
             SearchResponse::Reply(reply) => Ok(SearchEnd::Reply(reply)),
             SearchResponse::DropDocuments(keys) => {
                 let filter = call.deletable.as_deref().map(KeyFilter::new);
@@ -281,6 +288,26 @@ impl Run<'_, '_> {
         }
     }
 
+    /// Runs a part of a request within its limits. The wait for the index does not count, so that a
+    /// query which has waited for a build still gets its time.
+    fn limited<T>(
+        &mut self,
+        request: &dyn SearchRequest,
+        run: impl FnOnce(&mut Budget<'_>) -> Result<T, Error>,
+    ) -> Result<T, Stop> {
+        let time = request.time_limit_ms().map_or(self.cx.query_time, query_time);
+        let deadline = Now((self.cx.now)().0.saturating_add(time.as_micros() as u64));
+        let is_over = || (self.cx.now)() >= deadline;
+        let budget = &mut Budget::new(&is_over, self.cx.bytes_max).with_reply();
+        self.memory.lend(budget, run).map_err(|error| match self.memory.refusal() {
+            // The job gives all its memory back while it waits, so jobs never wait for each other.
+            Some(MemoryRefusal::Busy) => Stop::Wait(Obstacle::Memory),
+            Some(MemoryRefusal::TooLarge) | None => error.into(),
+        })
+    }
+}
+
+impl SearchContext<'_> {
     fn with_caller<T>(&self, call: &SearchCall, run: impl FnOnce(&SearchCaller<'_>) -> T) -> T {
         run(&SearchCaller {
             is_resp3: call.is_resp3,
@@ -289,17 +316,9 @@ impl Run<'_, '_> {
                 let user = format!("{} {}", call.user.name(), call.user.rights().life);
                 CursorOwner { user: user.into(), index: Bytes::copy_from_slice(index) }
             },
-            cursors: &|| (self.cx.cursors)(),
-            now_ms: &|| cursor_time((self.cx.now)()),
+            cursors: &|| (self.cursors)(),
+            now_ms: &|| cursor_time((self.now)()),
         })
-    }
-
-    /// Runs a part of a request within its limits. The wait for the index does not count, so that a
-    /// query which has waited for a build still gets its time.
-    fn limited<T>(&self, request: &dyn SearchRequest, run: impl FnOnce(&mut Budget<'_>) -> T) -> T {
-        let time = request.time_limit_ms().map_or(self.cx.query_time, query_time);
-        let deadline = Now((self.cx.now)().0.saturating_add(time.as_micros() as u64));
-        run(&mut Budget::new(&|| (self.cx.now)() >= deadline, self.cx.bytes_max))
     }
 }
 
