@@ -1,5 +1,8 @@
 //! FT.DROPINDEX and FT.DROP. A drop that keeps the documents is a change of the catalog. A drop
 //! that deletes them must ask the index for their keys first, so it begins as a query.
+//!
+//! The keys come in pages, by the query `FT.DROPINDEX index CHECK|DELETE [after]`. Nodes of older
+//! releases send neither word and expect all keys, and they return all keys whatever the words.
 
 use bytes::Bytes;
 
@@ -9,6 +12,9 @@ use crate::commands::prelude::*;
 use crate::search::index::Options;
 use crate::search::words::Words;
 use crate::search::{Budget, Catalog, Error, Query};
+
+/// A group's page of keys is full from this much memory on.
+const PAGE_BYTES: usize = 256 << 10;
 
 #[rustfmt::skip]
 pub const ROWS: &[Row] = &[
@@ -89,8 +95,25 @@ impl FtDropIndex<'_> {
     }
 }
 
-/// The query for the keys of all documents.
-struct DocumentKeys;
+/// The query for the first page of keys. Unless it `deletes`, all pages are checked first, so that
+/// a user who may not delete one of the keys deletes none.
+pub fn drop_documents_words(index: &[u8], deletes: bool) -> Vec<Bytes> {
+    let pass = if deletes { "DELETE" } else { "CHECK" };
+    vec!["FT.DROPINDEX".into(), Bytes::copy_from_slice(index), pass.into()]
+}
+
+/// The query for a page of the documents' keys, in ascending order.
+struct DocumentKeys {
+    /// The name of the index. An alias might move between two pages.
+    index: Bytes,
+    deletes: bool,
+    after: Option<Bytes>,
+    page_bytes: usize,
+}
+
+fn key_bytes(key: &[u8]) -> usize {
+    size_of::<Bytes>() + key.len()
+}
 
 impl IndexQuery for DocumentKeys {
     type Partial = Vec<Bytes>;
@@ -98,29 +121,56 @@ impl IndexQuery for DocumentKeys {
     const PARTIAL_TAG: u8 = 3;
     const NEEDS_DOCUMENTS: bool = true;
 
-    /// [`drop_documents_row`] has checked the only option.
-    fn parse(_: Words<'_>, _: SearchTarget<'_>) -> Result<Self, Error> {
-        Ok(DocumentKeys)
+    /// [`drop_documents_row`] has checked the client's only option.
+    fn parse(mut words: Words<'_>, target: SearchTarget<'_>) -> Result<Self, Error> {
+        let deletes = !words.accept("CHECK");
+        let is_paged = !deletes || words.accept("DELETE");
+        Ok(DocumentKeys {
+            index: target.definition.name.clone(),
+            deletes,
+            after: words.next().filter(|_| is_paged).map(Bytes::copy_from_slice),
+            page_bytes: if is_paged { PAGE_BYTES } else { usize::MAX },
+        })
     }
 
     fn run(&self, shard: &IndexShard<'_>, budget: &mut Budget<'_>) -> Result<Self::Partial, Error> {
-        let mut keys = Vec::new();
-        for found in shard.index.find(&Query::All, &Options::default(), shard.scope, budget)?.iter()
-        {
+        let matches = shard.index.find(&Query::All, &Options::default(), shard.scope, budget)?;
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        for key in matches.after(self.after.as_deref()).map(|found| found.key()) {
             budget.spend(20)?;
-            budget.hold(size_of::<Bytes>() + found.record.key().len())?;
-            keys.push(Bytes::copy_from_slice(found.record.key()));
+            budget.hold(key_bytes(key))?;
+            keys.push(Bytes::copy_from_slice(key));
+            bytes += key_bytes(key);
+            if bytes >= self.page_bytes {
+                break;
+            }
         }
         Ok(keys)
     }
 
     fn merge(
         &self,
-        partials: Vec<Self::Partial>,
+        mut partials: Vec<Self::Partial>,
         _: &SearchCaller<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<SearchResponse, Error> {
-        sorted_union(partials, budget).map(SearchResponse::DropDocuments)
+        // A group of an older release repeats the keys of earlier pages.
+        for keys in &mut partials {
+            keys.retain(|key| Some(key) > self.after.as_ref());
+        }
+        // A group with a full page may have further keys after its last one.
+        let is_full = |keys: &&Vec<Bytes>| {
+            keys.iter().map(|key| key_bytes(key)).sum::<usize>() >= self.page_bytes
+        };
+        let end = partials.iter().filter(is_full).filter_map(|keys| keys.iter().max()).min();
+        let next = match end {
+            Some(end) => {
+                Some([drop_documents_words(&self.index, self.deletes), vec![end.clone()]].concat())
+            }
+            None => (!self.deletes).then(|| drop_documents_words(&self.index, true)),
+        };
+        let keys = sorted_union(partials, budget)?;
+        Ok(SearchResponse::DropDocuments { keys, deletes: self.deletes, next })
     }
 
     fn unknown_index(_: &[u8]) -> Error {

@@ -37,7 +37,9 @@ pub use change::ChangeCatalog;
 pub use ft_alias::{FtAliasAdd, FtAliasDel, FtAliasUpdate};
 pub use ft_alter::FtAlter;
 pub use ft_create::FtCreate;
-pub use ft_dropindex::{DROP_DOCUMENTS_ROWS, FtDropIndex, drop_documents_row};
+pub use ft_dropindex::{
+    DROP_DOCUMENTS_ROWS, FtDropIndex, drop_documents_row, drop_documents_words,
+};
 pub use request::{
     IndexHandler, IndexShard, ParsedRequest, PendingMerge, SearchCaller, SearchHandler,
     SearchRequest, SearchResponse, SearchRow, SearchTarget, decode_query_part,

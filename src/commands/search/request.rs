@@ -117,8 +117,16 @@ pub struct SearchCaller<'a> {
 pub enum SearchResponse {
     /// The client's reply.
     Reply(Reply),
-    /// The node must delete these keys, and then drop the index.
-    DropDocuments(Vec<Bytes>),
+    /// Some keys of an index that is dropped with its documents. The user must have the right to
+    /// delete them all.
+    DropDocuments {
+        /// The keys.
+        keys: Vec<Bytes>,
+        /// False if the node only checks the rights.
+        deletes: bool,
+        /// The words of the query for further keys. Without one the node drops the index.
+        next: Option<Vec<Bytes>>,
+    },
 }
 
 /// A command that reads one index in all groups.

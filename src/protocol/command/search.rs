@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::commands::table::{Args, Reply};
-use crate::commands::{DROP_DOCUMENTS_ROWS, SearchRow, drop_documents_row, search_row};
+use crate::commands::{
+    DROP_DOCUMENTS_ROWS, SearchRow, drop_documents_row, drop_documents_words, search_row,
+};
 use crate::protocol::command::connection::ask;
 use crate::protocol::command::question::Question;
 use crate::protocol::command::rights::key_patterns;
@@ -53,7 +55,11 @@ fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> 
     let (readable, deletable) =
         if deletes { (None, keys.flatten()) } else { (keys.flatten(), None) };
     let is_eventual = conn.readonly || conn.profile.consistency == Consistency::Eventual;
-    let words = args.rest(0).map(Bytes::copy_from_slice).collect();
+    let words = if deletes {
+        drop_documents_words(args.at(1), deletable.is_none())
+    } else {
+        args.rest(0).map(Bytes::copy_from_slice).collect()
+    };
     let query = SearchQuery { words, readable, is_strong: deletes || !is_eventual };
     let is_resp3 = conn.profile.protocol == Protocol::Resp3;
     ask(Question::Search(Arc::new(SearchCall { query, row, user, deletable, is_resp3 })))

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::codec::byte_form;
-use crate::commands::SearchRow;
+use crate::commands::{SearchRow, search_row};
 use crate::protocol::connection::state::Account;
 
 /// A command of search, as each group gets it.
@@ -33,6 +33,14 @@ pub struct SearchCall {
     pub deletable: Option<Vec<Bytes>>,
     /// True if the reply has the shape of RESP3.
     pub is_resp3: bool,
+}
+
+impl SearchCall {
+    /// The query with which the client's command goes on. It has the same rights.
+    pub fn continued_by(&self, words: Vec<Bytes>) -> SearchCall {
+        let row = search_row(&words[0]).expect("a command of this program has made the words");
+        SearchCall { row, query: SearchQuery { words, ..self.query.clone() }, ..self.clone() }
+    }
 }
 
 impl SearchQuery {

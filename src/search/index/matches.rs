@@ -125,6 +125,12 @@ impl Matches<'_> {
         self.set.iter().enumerate().map(|(position, id)| self.at(position, id))
     }
 
+    /// The matches with keys above this one, or all, in the order of their keys.
+    pub fn after(&self, key: Option<&[u8]>) -> impl Iterator<Item = Match<'_>> {
+        let ids = self.index.table.after(key).filter(|id| self.set.contains(*id));
+        ids.map(|id| self.with_id(id))
+    }
+
     /// The first `k` matches in an order.
     pub fn first(
         &self,
@@ -133,11 +139,10 @@ impl Matches<'_> {
         budget: &mut Budget<'_>,
     ) -> Result<Vec<Match<'_>>, Error> {
         let ids = self.first_ids(k, order, budget)?;
-        // Only scores need the position, and in a dense set it costs a thousand additions.
         let (has_scores, mut first) = (!self.scores.is_empty(), Vec::with_capacity(ids.len()));
         for id in ids {
             budget.spend(if has_scores { 30 } else { 1 })?;
-            first.push(self.at(if has_scores { self.set.rank(id) as usize - 1 } else { 0 }, id));
+            first.push(self.with_id(id));
         }
         Ok(first)
     }
@@ -202,6 +207,11 @@ impl Matches<'_> {
                 None => Rank::Unranked,
             })
         })
+    }
+
+    fn with_id(&self, id: DocumentId) -> Match<'_> {
+        // Only scores need the position, and in a dense set it costs a thousand additions.
+        self.at(if self.scores.is_empty() { 0 } else { self.set.rank(id) as usize - 1 }, id)
     }
 
     fn at(&self, position: usize, id: DocumentId) -> Match<'_> {

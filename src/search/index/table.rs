@@ -74,6 +74,12 @@ impl Table {
         entries.take_while(move |(slot, _)| *slot <= slots.last).map(|(_, id)| id)
     }
 
+    /// The records with keys above this one, or all, in the order of their keys.
+    pub fn after(&self, key: Option<&[u8]>) -> impl Iterator<Item = DocumentId> + use<'_> {
+        let own = usize::from(key.is_some_and(|key| self.id(key).is_some()));
+        self.by_key.iter_from(&key.unwrap_or_default().into()).skip(own).map(|entry| entry.1)
+    }
+
     /// Gives a new key a number. [`Table::set`] must follow.
     pub fn add(&mut self, key: &[u8]) -> DocumentId {
         // The memory of a node ends long before the numbers do.

@@ -1,7 +1,7 @@
 //! The part of a driver that serves the commands of [`search`](crate::service::search).
 //!
-//! No entry reads an index. So FT.DROPINDEX with DD asks for the keys, deletes them like any
-//! client, and drops the index last: after a failure the same command deletes the rest.
+//! No entry reads an index. So FT.DROPINDEX with DD asks for the keys page by page, deletes them
+//! like any client, and drops the index last: after a failure the same command deletes the rest.
 
 use std::sync::Arc;
 
@@ -22,13 +22,33 @@ use crate::types::{Outcome, Rejected, Unknown};
 const DELETED_BYTES: usize = 1 << 20;
 
 /// A command of search under way.
-pub(super) enum Searching {
+pub(super) struct Searching {
+    /// Its current query.
+    call: Arc<SearchCall>,
+    stage: SearchStage,
+    has_deleted: bool,
+}
+
+enum SearchStage {
+    /// The query is about to begin.
+    Due,
     /// It waits for its ReadIndex, or for the shares of all groups.
-    Asked(Arc<SearchCall>),
+    Asked,
     /// A thread of search has its job.
-    Job(Arc<SearchCall>),
-    /// It deletes these keys, and then drops the index.
-    Deleting { keys: Vec<Bytes>, index: Bytes, is_asked: bool, has_deleted: bool },
+    Job,
+    /// It deletes these keys. Then it goes on with the `next` query, or drops the index.
+    Deleting { keys: Vec<Bytes>, index: Bytes, next: Option<Arc<SearchCall>>, is_asked: bool },
+}
+
+impl Searching {
+    fn continue_with(&mut self, call: Arc<SearchCall>) {
+        (self.call, self.stage) = (call, SearchStage::Due);
+    }
+
+    fn submit(&mut self, view: &impl NodeView, job: SearchJob) {
+        view.search(job);
+        self.stage = SearchStage::Job;
+    }
 }
 
 impl SessionDriver {
@@ -38,100 +58,102 @@ impl SessionDriver {
         view: &impl NodeView,
         call: Arc<SearchCall>,
     ) -> Option<Next> {
-        let request = match call.row.handler {
-            SearchHandler::Local(_) => None,
-            _ if layout_revision(view) > 0 => {
-                Some(Request::Forwarded(ForwardedRequest::Search(Arc::clone(&call))))
-            }
-            _ => call.query.is_strong.then_some(Request::Read),
-        };
-        match request {
-            Some(request) => self.ask(Activity::Search(Box::new(Searching::Asked(call))), request),
-            None => {
-                self.submit_search(view, SearchJob::whole(view.now(), Arc::clone(&call)), call);
-                None
-            }
-        }
-    }
-
-    fn submit_search(&mut self, view: &impl NodeView, job: SearchJob, call: Arc<SearchCall>) {
-        view.search(job);
-        self.activity = Activity::Search(Box::new(Searching::Job(call)));
+        self.search(view, Box::new(Searching { call, stage: SearchStage::Due, has_deleted: false }))
     }
 
     /// Continues a command of search. Returns the client's next need, if this command decides it.
     pub(super) fn search(&mut self, view: &impl NodeView, mut it: Box<Searching>) -> Option<Next> {
-        match &mut *it {
-            Searching::Job(call) => match view.search_end() {
+        match &mut it.stage {
+            SearchStage::Due => {
+                if let Some(request) = first_request(view, &it.call) {
+                    it.stage = SearchStage::Asked;
+                    return self.ask(Activity::Search(it), request);
+                }
+                let job = SearchJob::whole(view.now(), Arc::clone(&it.call));
+                it.submit(view, job);
+            }
+            SearchStage::Job => match view.search_end() {
                 // The job has time-outs of its own, so this time only has to be far.
                 None => {
                     let until = view.now() + self.request_timeout;
-                    self.sleep(Activity::Search(it), Next::Wait(until))
+                    return self.sleep(Activity::Search(it), Next::Wait(until));
                 }
                 Some(SearchEnd::Reply(reply)) => {
-                    self.session.finish_ask(reply);
-                    self.note_time(view);
-                    None
+                    if self.end_query(*it, reply) {
+                        self.note_time(view);
+                    }
+                    return None;
                 }
-                Some(SearchEnd::Keys(keys, index)) => {
-                    *it = Searching::Deleting { keys, index, is_asked: false, has_deleted: false };
-                    self.search(view, it)
+                Some(SearchEnd::Keys(keys, index, next)) => {
+                    it.stage = SearchStage::Deleting { keys, index, next, is_asked: false };
                 }
-                Some(SearchEnd::Elsewhere | SearchEnd::Share(_)) => {
-                    self.begin_search(view, Arc::clone(call))
-                }
+                Some(SearchEnd::Continue(call)) => it.continue_with(call),
+                Some(SearchEnd::Share(_)) => it.stage = SearchStage::Due,
             },
-            Searching::Deleting { keys, index, is_asked: false, .. } if keys.is_empty() => {
-                let drop = FtDropIndex::command(index).to_vec();
-                self.ask(Activity::Administer(1), Request::Write(drop.into()))
+            SearchStage::Deleting { keys, index, next, is_asked: false } if keys.is_empty() => {
+                let Some(call) = next.take() else {
+                    let drop = FtDropIndex::command(index).to_vec();
+                    return self.ask(Activity::Administer(1), Request::Write(drop.into()));
+                };
+                it.continue_with(call);
             }
-            Searching::Deleting { keys, is_asked: is_asked @ false, .. } => {
+            SearchStage::Deleting { keys, is_asked: is_asked @ false, .. } => {
                 *is_asked = true;
                 let commands = take_deletion(keys);
-                self.ask(Activity::Search(it), Request::Write(commands))
+                return self.ask(Activity::Search(it), Request::Write(commands));
             }
-            Searching::Asked(_) | Searching::Deleting { .. } => {
-                self.activity = Activity::Search(it);
-                None
-            }
+            SearchStage::Asked | SearchStage::Deleting { .. } => {}
         }
+        self.activity = Activity::Search(it);
+        None
     }
 
     /// Takes the answer to the request of a command of search. True if that has ended the command.
     pub(super) fn take_search_answer(
         &mut self,
         view: &impl NodeView,
-        searching: Searching,
+        mut it: Searching,
         answer: ClientAnswer<'_>,
     ) -> bool {
-        let reply = match (searching, answer) {
-            (Searching::Asked(call), ClientAnswer::MayRead) => {
-                self.submit_search(view, SearchJob::whole(view.now(), Arc::clone(&call)), call);
-                return false;
+        match (&mut it.stage, answer) {
+            (SearchStage::Asked, ClientAnswer::MayRead) => {
+                it.submit(view, SearchJob::whole(view.now(), Arc::clone(&it.call)));
             }
-            (Searching::Asked(call), ClientAnswer::Shares(parts)) => {
-                let job = SearchJob::merge(view.now(), Arc::clone(&call), parts);
-                self.submit_search(view, job, call);
-                return false;
+            (SearchStage::Asked, ClientAnswer::Shares(parts)) => {
+                it.submit(view, SearchJob::merge(view.now(), Arc::clone(&it.call), parts));
             }
-            (Searching::Deleting { keys, index, .. }, ClientAnswer::Outcomes(outcomes, _))
+            (SearchStage::Deleting { is_asked, .. }, ClientAnswer::Outcomes(outcomes, _))
                 if matches!(outcomes[..], [Outcome::Integer(_)]) =>
             {
-                let deleting =
-                    Searching::Deleting { keys, index, is_asked: false, has_deleted: true };
-                self.activity = Activity::Search(Box::new(deleting));
-                return false;
+                (*is_asked, it.has_deleted) = (false, true);
             }
-            (Searching::Deleting { has_deleted: true, .. }, _) => {
-                Reply::Unserved(Unknown::Partly.into())
+            (_, ClientAnswer::Outcomes(outcomes, _)) => {
+                return self.end_query(it, administered(outcomes));
             }
-            (_, ClientAnswer::Outcomes(outcomes, _)) => administered(outcomes),
-            (_, ClientAnswer::Reply(reply)) => *reply,
-            (_, ClientAnswer::Unserved(unserved)) => Reply::Unserved(unserved),
-            _ => Reply::Unserved(Rejected::Stopping.into()),
-        };
+            (_, ClientAnswer::Reply(reply)) => return self.end_query(it, *reply),
+            (_, ClientAnswer::Unserved(why)) => return self.end_query(it, Reply::Unserved(why)),
+            _ => return self.end_query(it, Reply::Unserved(Rejected::Stopping.into())),
+        }
+        self.activity = Activity::Search(Box::new(it));
+        false
+    }
+
+    /// Takes the reply to a query, or the error of a deletion. True if that has ended the command.
+    fn end_query(&mut self, it: Searching, reply: Reply) -> bool {
+        let reply = if it.has_deleted { Reply::Unserved(Unknown::Partly.into()) } else { reply };
         self.session.finish_ask(reply);
         true
+    }
+}
+
+/// The request that a query needs before its job.
+fn first_request(view: &impl NodeView, call: &Arc<SearchCall>) -> Option<Request> {
+    match call.row.handler {
+        SearchHandler::Local(_) => None,
+        _ if layout_revision(view) > 0 => {
+            Some(Request::Forwarded(ForwardedRequest::Search(Arc::clone(call))))
+        }
+        _ => call.query.is_strong.then_some(Request::Read),
     }
 }
 

@@ -355,7 +355,7 @@ impl Gateway {
                 Body::Unserved(why)
             }
             SearchEnd::Reply(error) => Body::Searched(Share::Failed(error)),
-            SearchEnd::Keys(..) | SearchEnd::Elsewhere => Body::Refused(NONSENSE.into()),
+            SearchEnd::Keys(..) | SearchEnd::Continue(_) => Body::Refused(NONSENSE.into()),
         };
         respond(cx, origin, body);
     }

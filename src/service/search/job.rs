@@ -79,10 +79,10 @@ pub enum SearchProgress {
 pub enum SearchEnd {
     /// The client's reply, or the error of a share.
     Reply(Reply),
-    /// The keys that the client's command deletes, and the name of their index.
-    Keys(Vec<Bytes>, Bytes),
-    /// The cluster has got a second group meanwhile.
-    Elsewhere,
+    /// Keys that the client's command deletes, the name of their index, and the query for more.
+    Keys(Vec<Bytes>, Bytes, Option<Arc<SearchCall>>),
+    /// The client's command goes on with this query.
+    Continue(Arc<SearchCall>),
     /// This group's share.
     Share(Share),
 }
@@ -184,7 +184,8 @@ impl Run<'_, '_> {
             request.run_local(shard, budget)
         })?;
         if slots != all {
-            return Ok(SearchEnd::Elsewhere);
+            // The cluster has got a second group meanwhile.
+            return Ok(SearchEnd::Continue(Arc::new(call.clone())));
         }
         self.respond(call, request, definition, merge)
     }
@@ -278,12 +279,14 @@ impl Run<'_, '_> {
         let cx = self.cx;
         match cx.with_caller(call, |caller| self.limited(request, |it| merge(caller, it)))? {
             SearchResponse::Reply(reply) => Ok(SearchEnd::Reply(reply)),
-            SearchResponse::DropDocuments(keys) => {
+            SearchResponse::DropDocuments { keys, deletes, next } => {
                 let filter = call.deletable.as_deref().map(KeyFilter::new);
                 if filter.is_some_and(|filter| !keys.iter().all(|key| filter.allows(key))) {
                     return Err(Stop::Fail(Reply::error("NOPERM No permissions to access a key")));
                 }
-                Ok(SearchEnd::Keys(keys, definition.name.clone()))
+                let next = next.map(|words| Arc::new(call.continued_by(words)));
+                let keys = if deletes { keys } else { Vec::new() };
+                Ok(SearchEnd::Keys(keys, definition.name.clone(), next))
             }
         }
     }
