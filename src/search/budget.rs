@@ -180,6 +180,11 @@ impl<'a> Budget<'a> {
         self.sort(after, order)
     }
 
+    /// The most bytes that it holds.
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
     /// The work so far.
     pub fn work(&self) -> u64 {
         self.work

@@ -545,7 +545,7 @@ impl SessionDriver {
                 let wait = Wait::new(now, &status, replicas, timeout_ms, self.request_timeout);
                 self.activity = Activity::Wait(wait);
             }
-            Question::Search(call) => return self.begin_search(view, call),
+            Question::Search(call) => return self.begin_search(call),
             Question::Changes { .. } => return self.begin_changes(view, question),
             Question::Rdb { only_functions } => {
                 let transfer = RdbTransfer { only_functions, has_begun: false };

@@ -19,11 +19,12 @@ pub const ROWS: &[SearchRow] = &[
                  [LIMIT offset count] [WITHCURSOR] [PARAMS count name value...] [DIALECT dialect]"),
 ];
 
-struct FtAggregate {
-    selection: Selection,
-    aggregation: Aggregation,
+/// A parsed FT.AGGREGATE.
+pub struct FtAggregate {
+    pub selection: Selection,
+    pub aggregation: Aggregation,
     /// The name of the index, not an alias.
-    index: Bytes,
+    pub index: Bytes,
 }
 
 impl IndexQuery for FtAggregate {

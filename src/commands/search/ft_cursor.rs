@@ -1,10 +1,18 @@
-//! FT.CURSOR. A cursor holds the rest of a finished aggregation, at the node that has merged it.
+//! FT.CURSOR. A cursor holds the rest of an aggregation, at the node that has merged it.
+//!
+//! A result that fits into memory is computed at once, and so at one point of the log. A larger one
+//! is computed in batches, as the client reads it.
 
-use super::ft_aggregate::cursor_reply;
+use bytes::Bytes;
+
+use super::ft_aggregate::{self, FtAggregate, cursor_reply};
 use super::request::*;
+use crate::codec::ByteForm;
 use crate::commands::table::Reply;
+use crate::search::aggregate::{BatchPosition, CursorOwner, PartialBatch};
 use crate::search::words::Words;
-use crate::search::{Catalog, Error};
+use crate::search::{Budget, Catalog, Error};
+use crate::types::Failure;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[
@@ -13,11 +21,15 @@ pub const ROWS: &[SearchRow] = &[
         .syntax("(READ|DEL) name cursor [COUNT count]"),
 ];
 
+/// The query for one batch. Only nodes send it, so the table of commands lacks it.
+pub const BATCH_ROW: &SearchRow =
+    &read_row("ft.aggregate-in-batches", -4, AggregateBatch::HANDLER, "Returns rows for a cursor.");
+
 fn cursor(
     mut words: Words<'_>,
     catalog: &Catalog,
     caller: &SearchCaller<'_>,
-) -> Result<Reply, Error> {
+) -> Result<SearchResponse, Error> {
     let deletes = words.accept("DEL");
     if !deletes && !words.accept("READ") {
         return Err(Error::new("Unknown subcommand"));
@@ -32,9 +44,101 @@ fn cursor(
     let index = catalog.get(index).map_or(index, |definition| &definition.name);
     let (owner, now_ms) = ((caller.cursor_owner)(index), (caller.now_ms)());
     if deletes {
-        return (caller.cursors)().delete(id, &owner, now_ms).map(|()| Reply::OK);
+        (caller.cursors)().delete(id, &owner, now_ms)?;
+        return Ok(SearchResponse::Reply(Reply::OK));
     }
     let count = count.map(|count| usize::try_from(count).unwrap_or(usize::MAX));
-    let page = (caller.cursors)().read(id, &owner, count, now_ms)?;
-    Ok(cursor_reply(page, caller.is_resp3))
+    read(id, &owner, count, caller)
+}
+
+/// The next page of a cursor, or the query for the batch that it needs first.
+fn read(
+    id: u64,
+    owner: &CursorOwner,
+    count: Option<usize>,
+    caller: &SearchCaller<'_>,
+) -> Result<SearchResponse, Error> {
+    let (now_ms, mut cursors) = ((caller.now_ms)(), (caller.cursors)());
+    if let Some((position, arguments)) = cursors.missing_batch(id, owner, count, now_ms) {
+        let words = batch_words(&owner.index, Some((id, position)), &arguments);
+        return Ok(SearchResponse::Continue(words));
+    }
+    let page = cursors.read(id, owner, count, now_ms)?;
+    drop(cursors);
+    Ok(SearchResponse::Reply(cursor_reply(page, caller.is_resp3)))
+}
+
+/// The query for the first batch, if this reply refuses the whole result of a cursor for its size.
+pub fn retry_in_batches(row: &SearchRow, words: &[Bytes], reply: &Reply) -> Option<Vec<Bytes>> {
+    let is_too_large =
+        reply.error_code()? == "OOM" || *reply == Reply::of_failure(Failure::TooLongToForward);
+    let has_cursor = ft_aggregate::ROWS.contains(row)
+        && words.iter().any(|word| word.eq_ignore_ascii_case(b"withcursor"));
+    (is_too_large && has_cursor).then(|| batch_words(&words[1], None, &words[2..]))
+}
+
+fn batch_words(
+    index: &Bytes,
+    cursor: Option<(u64, BatchPosition)>,
+    arguments: &[Bytes],
+) -> Vec<Bytes> {
+    let mut words = vec![Bytes::from(BATCH_ROW.name), index.clone(), cursor.to_bytes()];
+    words.extend_from_slice(arguments);
+    words
+}
+
+/// The query for one batch of an FT.AGGREGATE.
+struct AggregateBatch {
+    /// The id of the cursor and its position; `None` for the batch that opens it.
+    cursor: Option<(u64, BatchPosition)>,
+    arguments: Vec<Bytes>,
+    whole: FtAggregate,
+}
+
+impl AggregateBatch {
+    fn position(&self) -> Option<&BatchPosition> {
+        self.cursor.as_ref().map(|(_, position)| position)
+    }
+}
+
+impl IndexQuery for AggregateBatch {
+    type Partial = PartialBatch;
+
+    const PARTIAL_TAG: u8 = 5;
+    const NEEDS_DOCUMENTS: bool = true;
+
+    fn parse(mut words: Words<'_>, target: SearchTarget<'_>) -> Result<Self, Error> {
+        let cursor = decode_query_part(words.value("the cursor")?)?;
+        let arguments = words.rest().iter().map(|word| Bytes::copy_from_slice(word)).collect();
+        Ok(AggregateBatch { cursor, arguments, whole: FtAggregate::parse(words, target)? })
+    }
+
+    fn run(&self, shard: &IndexShard<'_>, budget: &mut Budget<'_>) -> Result<Self::Partial, Error> {
+        let matches = self.whole.selection.find(shard, budget)?;
+        self.whole.aggregation.run_batch(&matches, self.position(), budget)
+    }
+
+    fn merge(
+        &self,
+        partials: Vec<Self::Partial>,
+        caller: &SearchCaller<'_>,
+        budget: &mut Budget<'_>,
+    ) -> Result<SearchResponse, Error> {
+        // The word WITHCURSOR may have been an argument of another option.
+        let options = self.whole.aggregation.cursor().ok_or(Budget::OUT_OF_MEMORY)?;
+        let batch = self.whole.aggregation.merge_batch(partials, self.position(), budget)?;
+        let (owner, now_ms) = ((caller.cursor_owner)(&self.whole.index), (caller.now_ms)());
+        let id = if let Some((id, from)) = &self.cursor {
+            (caller.cursors)().append(*id, from, batch, now_ms)?;
+            *id
+        } else {
+            let arguments = self.arguments.clone();
+            (caller.cursors)().open_in_batches(batch, arguments, options, owner.clone(), now_ms)?
+        };
+        read(id, &owner, None, caller)
+    }
+
+    fn timeout_ms(&self) -> Option<u64> {
+        self.whole.timeout_ms()
+    }
 }

@@ -37,6 +37,7 @@ pub use change::ChangeCatalog;
 pub use ft_alias::{FtAliasAdd, FtAliasDel, FtAliasUpdate};
 pub use ft_alter::FtAlter;
 pub use ft_create::FtCreate;
+pub use ft_cursor::retry_in_batches;
 pub use ft_dropindex::{
     DROP_DOCUMENTS_ROWS, FtDropIndex, drop_documents_row, drop_documents_words,
 };
@@ -76,7 +77,8 @@ operations! {
 
 /// The row with this name in upper or lower case, among the commands that stay out of the log.
 pub fn search_row(name: &[u8]) -> Result<&'static SearchRow, Error> {
-    let mut rows = SEARCH_ROWS.iter().copied().flatten().chain(DROP_DOCUMENTS_ROWS);
+    let internal = DROP_DOCUMENTS_ROWS.iter().chain([ft_cursor::BATCH_ROW]);
+    let mut rows = SEARCH_ROWS.iter().copied().flatten().chain(internal);
     // A group with a newer program may send a query that this one does not know.
     rows.find(|row| name.eq_ignore_ascii_case(row.name.as_bytes()))
         .ok_or_else(|| unsupported(&quoted(name)))

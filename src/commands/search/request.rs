@@ -29,7 +29,7 @@ pub enum SearchHandler {
     /// The metadata group lists the names of all indexes, and this function makes the reply.
     Names(fn(&[Bytes]) -> Reply),
     /// The asked node answers alone, from the words after the command's name.
-    Local(fn(Words<'_>, &Catalog, &SearchCaller<'_>) -> Result<Reply, Error>),
+    Local(fn(Words<'_>, &Catalog, &SearchCaller<'_>) -> Result<SearchResponse, Error>),
 }
 
 /// The functions of an `IndexQuery` that need no parsed query.
@@ -117,6 +117,8 @@ pub struct SearchCaller<'a> {
 pub enum SearchResponse {
     /// The client's reply.
     Reply(Reply),
+    /// The command goes on with the query of these words.
+    Continue(Vec<Bytes>),
     /// Some keys of an index that is dropped with its documents. The user must have the right to
     /// delete them all.
     DropDocuments {

@@ -47,7 +47,9 @@ fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> 
     }
     let user = conn.profile.user.clone();
     let keys = conn.is_limited.then(|| {
-        let spec = table.iter().find(|spec| args.is(0, spec.name));
+        // A cursor may run its FT.AGGREGATE again, which must find no key beyond its own rights.
+        let name = if row.name == "ft.cursor" { "ft.aggregate" } else { row.name };
+        let spec = table.iter().find(|spec| spec.name == name);
         let spec = spec.expect("the table has named this function");
         key_patterns(user.rights(), spec, KeyAccess { reads: !deletes, writes: deletes })
     });

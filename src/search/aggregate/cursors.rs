@@ -1,4 +1,5 @@
 //! The results of FT.AGGREGATE WITHCURSOR that clients have not read yet. They live at one node.
+//! A cursor holds all its rows, or some of them and the query for the next batch.
 
 use std::collections::BTreeMap;
 use std::vec;
@@ -6,6 +7,7 @@ use std::vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::batches::{BatchPosition, RowBatch};
 use super::result::{Aggregate, NamedRow, named_row_size};
 use crate::search::Error;
 
@@ -17,6 +19,9 @@ const COUNT_DEFAULT: usize = 1000;
 
 /// The longest time between two reads of a cursor, and that without MAXIDLE, as in Redis.
 const IDLE_MS_MAX: u64 = 300_000;
+
+/// A read returns fewer rows than COUNT once they take the memory of all cursors divided by this.
+const PAGE_PARTS: usize = 4;
 
 /// The arguments of WITHCURSOR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,10 +72,38 @@ struct Cursor {
     deadline_ms: u64,
     total: u64,
     rows: vec::IntoIter<NamedRow>,
+    /// The memory of `rows`.
     bytes: usize,
+    /// The start of the next batch, and the words of FT.AGGREGATE after the name of the index.
+    next: Option<(BatchPosition, Vec<Bytes>)>,
 }
 
 impl Cursor {
+    fn new(aggregate: Aggregate, options: CursorOptions, owner: CursorOwner) -> Cursor {
+        let (total, rows) = (aggregate.total, Vec::new().into_iter());
+        let mut cursor =
+            Cursor { owner, options, deadline_ms: 0, total, rows, bytes: 0, next: None };
+        cursor.append(aggregate.rows);
+        cursor
+    }
+
+    fn append(&mut self, mut rows: Vec<NamedRow>) {
+        rows.splice(..0, self.rows.by_ref());
+        rows.shrink_to_fit();
+        self.bytes = rows.iter().map(named_row_size).sum();
+        self.rows = rows.into_iter();
+    }
+
+    fn memory(&self) -> usize {
+        let Some((position, words)) = &self.next else { return self.bytes };
+        let words = words.iter().map(|word| size_of::<Bytes>() + word.len());
+        self.bytes + position.last.size() + words.sum::<usize>()
+    }
+
+    fn set_count(&mut self, count: Option<usize>) {
+        self.options.count = count.filter(|count| *count > 0).unwrap_or(self.options.count);
+    }
+
     fn read(&mut self, now_ms: u64) -> Aggregate {
         self.deadline_ms = now_ms.saturating_add(self.options.idle_ms.min(IDLE_MS_MAX));
         let rows: Vec<_> = self.rows.by_ref().take(self.options.count.max(1)).collect();
@@ -93,34 +126,76 @@ impl Cursors {
     /// The node has too many cursors, or too many bytes in them.
     pub fn open(
         &mut self,
-        mut aggregate: Aggregate,
+        aggregate: Aggregate,
         options: CursorOptions,
         owner: CursorOwner,
         now_ms: u64,
     ) -> Result<CursorRead, Error> {
-        aggregate.rows.shrink_to_fit();
-        let bytes = aggregate.rows.iter().map(named_row_size).sum();
-        let (total, rows) = (aggregate.total, aggregate.rows.into_iter());
-        let mut cursor = Cursor { owner, options, deadline_ms: 0, total, rows, bytes };
+        let mut cursor = Cursor::new(aggregate, options, owner);
         let aggregate = cursor.read(now_ms);
         if cursor.rows.len() == 0 {
             return Ok(CursorRead { aggregate, id: 0 });
         }
-        self.expire(now_ms);
-        if self.open.len() >= CURSORS_MAX {
-            return Err(Error::new(format!(
-                "Too many cursors: a node keeps {CURSORS_MAX} at most"
-            )));
+        Ok(CursorRead { aggregate, id: self.insert(cursor, now_ms)? })
+    }
+
+    /// Keeps the first batch of a result, and the `arguments` of its query. Returns the id.
+    ///
+    /// # Errors
+    /// The node has too many cursors, or too many bytes in them.
+    pub fn open_in_batches(
+        &mut self,
+        first: RowBatch,
+        arguments: Vec<Bytes>,
+        options: CursorOptions,
+        owner: CursorOwner,
+        now_ms: u64,
+    ) -> Result<u64, Error> {
+        let mut cursor = Cursor::new(first.aggregate, options, owner);
+        cursor.next = first.next.map(|position| (position, arguments));
+        cursor.deadline_ms = now_ms.saturating_add(IDLE_MS_MAX);
+        self.insert(cursor, now_ms)
+    }
+
+    /// The position and the arguments of the batch that a cursor needs before this read, if any.
+    pub fn missing_batch(
+        &mut self,
+        id: u64,
+        owner: &CursorOwner,
+        count: Option<usize>,
+        now_ms: u64,
+    ) -> Option<(BatchPosition, Vec<Bytes>)> {
+        let cursor =
+            self.open.get_mut(&id).filter(|it| it.owner == *owner && now_ms < it.deadline_ms)?;
+        cursor.set_count(count);
+        let is_short =
+            cursor.rows.len() < cursor.options.count && cursor.bytes < self.bytes_max / PAGE_PARTS;
+        let next = cursor.next.as_ref().filter(|_| is_short || cursor.rows.len() == 0)?;
+        // A cursor that waits for a batch is not idle.
+        cursor.deadline_ms = now_ms.saturating_add(IDLE_MS_MAX);
+        Some(next.clone())
+    }
+
+    /// Adds the batch that starts at `from` to a cursor.
+    ///
+    /// # Errors
+    /// The cursors have too many bytes. The cursor stays as it was, so the client may read again.
+    pub fn append(
+        &mut self,
+        id: u64,
+        from: &BatchPosition,
+        batch: RowBatch,
+        now_ms: u64,
+    ) -> Result<(), Error> {
+        self.make_room(batch.aggregate.rows.iter().map(named_row_size).sum(), now_ms)?;
+        // Another connection may have deleted the cursor, or have fetched the same batch.
+        if let Some(cursor) = self.open.get_mut(&id)
+            && let Some((_, arguments)) = cursor.next.take_if(|next| next.0.passed == from.passed)
+        {
+            cursor.append(batch.aggregate.rows);
+            cursor.next = batch.next.map(|position| (position, arguments));
         }
-        let bytes_max = self.bytes_max;
-        if self.bytes() + cursor.bytes > bytes_max {
-            return Err(Error::new(format!(
-                "OOM the cursors of a node hold {bytes_max} bytes at most: ask for fewer results"
-            )));
-        }
-        let id = self.unused_id();
-        self.open.insert(id, cursor);
-        Ok(CursorRead { aggregate, id })
+        Ok(())
     }
 
     /// FT.CURSOR READ. As in Redis, a `count` above 0 also holds for later reads.
@@ -135,9 +210,9 @@ impl Cursors {
         now_ms: u64,
     ) -> Result<CursorRead, Error> {
         let mut cursor = self.take(id, owner, now_ms).ok_or(Error::new("Cursor not found"))?;
-        cursor.options.count = count.filter(|count| *count > 0).unwrap_or(cursor.options.count);
+        cursor.set_count(count);
         let aggregate = cursor.read(now_ms);
-        if cursor.rows.len() == 0 {
+        if cursor.rows.len() == 0 && cursor.next.is_none() {
             return Ok(CursorRead { aggregate, id: 0 });
         }
         self.open.insert(id, cursor);
@@ -164,7 +239,30 @@ impl Cursors {
 
     /// The bytes that the cursors hold.
     pub fn bytes(&self) -> usize {
-        self.open.values().map(|cursor| cursor.bytes).sum()
+        self.open.values().map(Cursor::memory).sum()
+    }
+
+    fn insert(&mut self, cursor: Cursor, now_ms: u64) -> Result<u64, Error> {
+        self.make_room(cursor.memory(), now_ms)?;
+        if self.open.len() >= CURSORS_MAX {
+            return Err(Error::new(format!(
+                "Too many cursors: a node keeps {CURSORS_MAX} at most"
+            )));
+        }
+        let id = self.unused_id();
+        self.open.insert(id, cursor);
+        Ok(id)
+    }
+
+    fn make_room(&mut self, bytes: usize, now_ms: u64) -> Result<(), Error> {
+        self.expire(now_ms);
+        let bytes_max = self.bytes_max;
+        if self.bytes() + bytes > bytes_max {
+            return Err(Error::new(format!(
+                "OOM the cursors of a node hold {bytes_max} bytes at most: ask for fewer results"
+            )));
+        }
+        Ok(())
     }
 
     fn take(&mut self, id: u64, owner: &CursorOwner, now_ms: u64) -> Option<Cursor> {

@@ -17,9 +17,9 @@ use crate::search::{Budget, Error};
 #[derive(Clone, Debug, Default)]
 pub struct PartialAggregate {
     /// The number of rows that have reached the barrier.
-    count: u64,
+    pub(super) count: u64,
     /// Before a window: the rows that may be in it.
-    rows: Vec<Row>,
+    pub(super) rows: Vec<Row>,
     /// Before GROUPBY: the states of its reducers.
     buckets: Buckets,
     /// The least key for which an expression has failed, and the error. So the reply names the same
@@ -35,12 +35,19 @@ static ALL_ROWS: Processor = Processor::Window(Window::ALL);
 impl Plan {
     /// The processors that take each row alone; the barrier, which is the first that needs all
     /// rows; and the processors after it.
-    fn halves(&self) -> (&[Processor], &Processor, &[Processor]) {
-        let is_local = |it: &&Processor| matches!(it, Processor::Apply(..) | Processor::Filter(_));
-        let count = self.processors.iter().take_while(is_local).count();
+    pub fn halves(&self) -> (&[Processor], &Processor, &[Processor]) {
+        let count = self.processors.iter().take_while(|it| it.takes_rows_alone()).count();
         let (local, rest) = self.processors.split_at(count);
         let (barrier, rest) = rest.split_first().unwrap_or((&ALL_ROWS, &[]));
         (local, barrier, rest)
+    }
+
+    /// The columns that are needed up to the barrier, and those that only the rows after it need.
+    pub fn early_and_late_columns(&self) -> (Vec<Column>, Vec<Column>) {
+        let (local, barrier, _) = self.halves();
+        let touched: BTreeSet<Column> =
+            local.iter().chain([barrier]).flat_map(Processor::columns).collect();
+        (0..self.origins.len()).partition(|column| touched.contains(column))
     }
 
     /// The first half: up to the barrier.
@@ -51,20 +58,16 @@ impl Plan {
     ) -> Result<PartialAggregate, Error> {
         let (local, barrier, _) = self.halves();
         let window = barrier.window().unwrap_or(const { &Window::ALL });
-        // Only the few rows in the window need the columns that nothing before it touches.
-        let touched: BTreeSet<Column> =
-            local.iter().chain([barrier]).flat_map(Processor::columns).collect();
-        let (early, late): (Vec<_>, Vec<_>) =
-            (0..self.origins.len()).partition(|column| touched.contains(column));
+        let (early, late) = self.early_and_late_columns();
         let mut leaders = Leaders::new(window);
         let is_by_key = window.keys.is_empty() && window.end() < matches.count();
         let mut partial = if local.is_empty() && (is_by_key || window.end() == 0) {
             // The index finds the least keys without a look at each match.
             let first = matches.first(window.end(), &Order::Key, budget)?;
-            let partial = self.scan(&mut first.into_iter(), &early, &mut leaders, budget)?;
+            let partial = self.scan(&mut first.into_iter(), true, &early, &mut leaders, budget)?;
             PartialAggregate { count: matches.count() as u64, ..partial }
         } else {
-            self.scan(&mut matches.iter(), &early, &mut leaders, budget)?
+            self.scan(&mut matches.iter(), false, &early, &mut leaders, budget)?
         };
         for (mut row, found) in leaders.finish(budget) {
             self.load(&found, &late, &mut row.values, budget)?;
@@ -73,10 +76,12 @@ impl Plan {
         Ok(partial)
     }
 
-    /// Takes each match to the barrier: into its group, or to the leaders of the window.
-    fn scan<'m>(
+    /// Takes each match to the barrier: into its group, or to the leaders of the window. Matches
+    /// that `are_sorted` in the window's order are read only until the leaders have enough.
+    pub fn scan<'m>(
         &self,
         matches: &mut dyn Iterator<Item = Match<'m>>,
+        are_sorted: bool,
         columns: &[Column],
         leaders: &mut Leaders<'_, Match<'m>>,
         budget: &mut Budget<'_>,
@@ -104,12 +109,15 @@ impl Plan {
                 Some(grouper) => grouper.add(&values, &key, budget)?,
                 None => leaders.offer(&values, &key, found, budget)?,
             }
+            if are_sorted && leaders.has_dropped() {
+                break;
+            }
         }
         partial.buckets = grouper.map(Grouper::into_buckets).unwrap_or_default();
         Ok(partial)
     }
 
-    fn load(
+    pub fn load(
         &self,
         found: &Match<'_>,
         columns: &[Column],
@@ -131,11 +139,8 @@ impl Plan {
         partials: Vec<PartialAggregate>,
         budget: &mut Budget<'_>,
     ) -> Result<Aggregate, Error> {
-        if let Some((_, error)) = partials.iter().filter_map(|it| it.failure.as_ref()).min() {
-            return Err(Error::new(error.clone()));
-        }
+        let mut total = self.checked_count(&partials)?;
         let (_, barrier, rest) = self.halves();
-        let mut total = partials.iter().fold(0, |sum: u64, it| sum.saturating_add(it.count));
         let mut rows = self.gather(barrier, partials, budget)?;
         for (position, processor) in [barrier].into_iter().chain(rest).enumerate() {
             if position > 0 {
@@ -146,9 +151,32 @@ impl Plan {
                 total = rows.len() as u64;
             }
         }
+        Ok(Aggregate { total, rows: self.name_all(rows, budget)? })
+    }
+
+    /// The number of rows that have reached the barrier in all groups.
+    ///
+    /// # Errors
+    /// An expression has failed in a group, or its rows are not of this pipeline.
+    pub fn checked_count(&self, partials: &[PartialAggregate]) -> Result<u64, Error> {
+        if let Some((_, error)) = partials.iter().filter_map(|it| it.failure.as_ref()).min() {
+            return Err(Error::new(error.clone()));
+        }
+        let mut rows = partials.iter().flat_map(|partial| &partial.rows);
+        if rows.any(|row| row.values.len() != self.origins.len()) {
+            return Err(foreign_partial());
+        }
+        Ok(partials.iter().map(|partial| partial.count).fold(0, u64::saturating_add))
+    }
+
+    /// The rows after the last processor, with their names.
+    pub fn name_all(
+        &self,
+        rows: Vec<Row>,
+        budget: &mut Budget<'_>,
+    ) -> Result<Vec<NamedRow>, Error> {
         let named = self.names.iter().flatten().map(|name| &name[..]).collect();
-        let rows = rows.into_iter().map(|row| self.name(row, &named, budget));
-        Ok(Aggregate { total, rows: rows.collect::<Result<_, _>>()? })
+        rows.into_iter().map(|row| self.name(row, &named, budget)).collect()
     }
 
     /// The rows after the barrier.
@@ -166,9 +194,6 @@ impl Plan {
             return grouper.into_rows(budget);
         }
         let mut rows: Vec<Row> = partials.into_iter().flat_map(|partial| partial.rows).collect();
-        if rows.iter().any(|row| row.values.len() != self.origins.len()) {
-            return Err(foreign_partial());
-        }
         budget.hold(rows.iter().map(Row::size).sum())?;
         if let Some(window) = barrier.window() {
             window.sort(&mut rows, budget)?;
@@ -238,7 +263,7 @@ fn pass(
 }
 
 /// One processor after the barrier. Here the rows have their order already.
-fn process(
+pub fn process(
     processor: &Processor,
     mut rows: Vec<Row>,
     budget: &mut Budget<'_>,

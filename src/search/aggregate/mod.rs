@@ -6,6 +6,7 @@
 //! | `plan` | clauses to processors, names to columns |
 //! | `load` | the properties of a match |
 //! | `execution` | the two halves of a pipeline |
+//! | `batches` | the halves of one batch of a result that is too large |
 //! | `rows` | rows, SORTBY and LIMIT |
 //! | `grouping`, `reducer` | GROUPBY; REDUCE |
 //! | `moments`, `sum` | the state of SUM, AVG and STDDEV; sums without rounding |
@@ -23,6 +24,7 @@
 //! until SORTBY says otherwise, and that order breaks all ties. Sums are exact, and a random sample
 //! follows from hashes of the keys.
 
+mod batches;
 mod clauses;
 mod cursors;
 mod execution;
@@ -37,6 +39,7 @@ mod sum;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use batches::{BatchPosition, PartialBatch, RowBatch};
 pub use clauses::Clauses;
 pub use cursors::{CURSORS_MAX, CursorOptions, CursorOwner, CursorRead, Cursors};
 pub use execution::PartialAggregate;
@@ -105,5 +108,31 @@ impl Aggregation {
         budget: &mut Budget<'_>,
     ) -> Result<Aggregate, Error> {
         self.plan.merge(partials, budget)
+    }
+
+    /// One group's share of the first batch, or of the batch after a position.
+    ///
+    /// # Errors
+    /// The budget ends, or the pipeline needs all rows at once.
+    pub fn run_batch(
+        &self,
+        matches: &Matches<'_>,
+        position: Option<&BatchPosition>,
+        budget: &mut Budget<'_>,
+    ) -> Result<PartialBatch, Error> {
+        self.plan.run_batch(matches, position, budget)
+    }
+
+    /// That batch, from the shares of all groups in any order.
+    ///
+    /// # Errors
+    /// An expression fails, a share is not of this aggregation, or the budget ends.
+    pub fn merge_batch(
+        &self,
+        shares: Vec<PartialBatch>,
+        position: Option<&BatchPosition>,
+        budget: &mut Budget<'_>,
+    ) -> Result<RowBatch, Error> {
+        self.plan.merge_batch(shares, position, budget)
     }
 }

@@ -51,6 +51,11 @@ impl Processor {
         }
     }
 
+    /// True for APPLY and FILTER.
+    pub fn takes_rows_alone(&self) -> bool {
+        matches!(self, Processor::Apply(..) | Processor::Filter(_))
+    }
+
     /// The window that it cuts.
     pub fn window(&self) -> Option<&Window> {
         match self {

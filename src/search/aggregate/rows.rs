@@ -85,10 +85,15 @@ impl Window {
         orders.find(|order| order.is_ne()).unwrap_or_else(|| rank().cmp(&other.rank))
     }
 
+    /// The order of two rows: by its keys, and then by rank.
+    pub fn order(&self, a: &Row, b: &Row) -> Ordering {
+        self.compare(&a.values, &|| &a.rank, b)
+    }
+
     /// Sorts rows by its keys, and then by rank.
     pub fn sort(&self, rows: &mut [Row], budget: &mut Budget<'_>) -> Result<(), Error> {
         budget.spend((rows.len() * self.keys.len()) as u64)?;
-        budget.sort(rows, &|a, b| self.compare(&a.values, &|| &a.rank, b))
+        budget.sort(rows, &|a, b| self.order(a, b))
     }
 
     /// Drops the rows outside of the window.
@@ -103,14 +108,35 @@ impl Window {
 pub struct Leaders<'a, T> {
     window: &'a Window,
     rows: Vec<(Row, T)>,
-    /// True once the row at `window.end() - 1` is the last one that can still be needed.
+    /// The number of rows that it needs. It shrinks while they take more than `bytes_max`.
+    end: usize,
+    bytes: usize,
+    bytes_max: usize,
+    /// It takes only rows after this one.
+    after: Option<&'a Row>,
+    /// True once the row at `end - 1` is the last one that can still be needed.
     has_threshold: bool,
 }
 
 impl<'a, T> Leaders<'a, T> {
     /// Leaders before the first row.
     pub fn new(window: &'a Window) -> Leaders<'a, T> {
-        Leaders { window, rows: Vec::new(), has_threshold: false }
+        Leaders::of_batch(window, None, usize::MAX)
+    }
+
+    /// Leaders among the rows `after` one, as many as fit into some bytes, and at least one.
+    pub fn of_batch(
+        window: &'a Window,
+        after: Option<&'a Row>,
+        bytes_max: usize,
+    ) -> Leaders<'a, T> {
+        let (rows, end) = (Vec::new(), window.end());
+        Leaders { window, rows, end, bytes: 0, bytes_max, after, has_threshold: false }
+    }
+
+    /// True if it has dropped rows that follow its own.
+    pub fn has_dropped(&self) -> bool {
+        self.has_threshold
     }
 
     /// Keeps a copy of a row, unless enough rows precede it.
@@ -121,9 +147,10 @@ impl<'a, T> Leaders<'a, T> {
         source: T,
         budget: &mut Budget<'_>,
     ) -> Result<(), Error> {
-        let end = self.window.end();
+        let end = self.end;
+        let is_early = self.after.is_some_and(|it| self.window.compare(values, rank, it).is_le());
         let is_late = || self.window.compare(values, rank, &self.rows[end - 1].0).is_gt();
-        if end == 0 || (self.has_threshold && is_late()) {
+        if end == 0 || is_early || (self.has_threshold && is_late()) {
             return Ok(());
         }
         let row = Row { rank: Bytes::copy_from_slice(rank()), values: values.to_vec() };
@@ -131,7 +158,11 @@ impl<'a, T> Leaders<'a, T> {
         budget.spend(size as u64 / 8)?;
         budget.hold(size)?;
         self.rows.push((row, source));
-        if self.rows.len() / 2 >= end {
+        self.bytes += size;
+        if self.bytes > self.bytes_max {
+            self.end = end.min(self.rows.len() / 2).max(1);
+        }
+        if self.rows.len() / 2 >= self.end {
             self.trim(budget);
         }
         Ok(())
@@ -139,18 +170,18 @@ impl<'a, T> Leaders<'a, T> {
 
     /// The rows up to the end of the window, in no order.
     pub fn finish(mut self, budget: &mut Budget<'_>) -> Vec<(Row, T)> {
-        if self.rows.len() > self.window.end() {
+        if self.rows.len() > self.end {
             self.trim(budget);
         }
         self.rows
     }
 
     fn trim(&mut self, budget: &mut Budget<'_>) {
-        let (window, end) = (self.window, self.window.end());
-        self.rows.select_nth_unstable_by(end - 1, |(a, _), (b, _)| {
-            window.compare(&a.values, &|| &a.rank, b)
-        });
-        budget.release(self.rows.drain(end..).map(|(row, _)| row.size()).sum());
+        let (window, end) = (self.window, self.end);
+        self.rows.select_nth_unstable_by(end - 1, |(a, _), (b, _)| window.order(a, b));
+        let dropped: usize = self.rows.drain(end..).map(|(row, _)| row.size()).sum();
+        budget.release(dropped);
+        self.bytes -= dropped;
         self.has_threshold = true;
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Activity, Next, SessionDriver, administered, layout_revision};
-use crate::commands::{Command, Del, FtDropIndex, SearchHandler};
+use crate::commands::{Command, Del, FtDropIndex, SearchHandler, retry_in_batches};
 use crate::protocol::{Reply, SearchCall};
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::ForwardedRequest;
@@ -53,59 +53,60 @@ impl Searching {
 
 impl SessionDriver {
     /// Begins a command of search.
-    pub(super) fn begin_search(
-        &mut self,
-        view: &impl NodeView,
-        call: Arc<SearchCall>,
-    ) -> Option<Next> {
-        self.search(view, Box::new(Searching { call, stage: SearchStage::Due, has_deleted: false }))
+    pub(super) fn begin_search(&mut self, call: Arc<SearchCall>) -> Option<Next> {
+        let searching = Searching { call, stage: SearchStage::Due, has_deleted: false };
+        self.activity = Activity::Search(Box::new(searching));
+        None
     }
 
     /// Continues a command of search. Returns the client's next need, if this command decides it.
     pub(super) fn search(&mut self, view: &impl NodeView, mut it: Box<Searching>) -> Option<Next> {
-        match &mut it.stage {
-            SearchStage::Due => {
-                if let Some(request) = first_request(view, &it.call) {
-                    it.stage = SearchStage::Asked;
-                    return self.ask(Activity::Search(it), request);
-                }
-                let job = SearchJob::whole(view.now(), Arc::clone(&it.call));
-                it.submit(view, job);
-            }
-            SearchStage::Job => match view.search_end() {
-                // The job has time-outs of its own, so this time only has to be far.
-                None => {
-                    let until = view.now() + self.request_timeout;
-                    return self.sleep(Activity::Search(it), Next::Wait(until));
-                }
-                Some(SearchEnd::Reply(reply)) => {
-                    if self.end_query(*it, reply) {
-                        self.note_time(view);
+        loop {
+            match &mut it.stage {
+                SearchStage::Due => {
+                    if let Some(request) = first_request(view, &it.call) {
+                        it.stage = SearchStage::Asked;
+                        return self.ask(Activity::Search(it), request);
                     }
+                    let job = SearchJob::whole(view.now(), Arc::clone(&it.call));
+                    it.submit(view, job);
+                }
+                SearchStage::Job => match view.search_end() {
+                    // The job has time-outs of its own, so this time only has to be far.
+                    None => {
+                        let until = view.now() + self.request_timeout;
+                        return self.sleep(Activity::Search(it), Next::Wait(until));
+                    }
+                    Some(SearchEnd::Reply(reply)) => {
+                        if self.end_query(&mut it, reply) {
+                            self.note_time(view);
+                            return None;
+                        }
+                    }
+                    Some(SearchEnd::Keys(keys, index, next)) => {
+                        it.stage = SearchStage::Deleting { keys, index, next, is_asked: false };
+                    }
+                    Some(SearchEnd::Continue(call)) => it.continue_with(call),
+                    Some(SearchEnd::Share(_)) => it.stage = SearchStage::Due,
+                },
+                SearchStage::Deleting { keys, index, next, is_asked: false } if keys.is_empty() => {
+                    let Some(call) = next.take() else {
+                        let drop = FtDropIndex::command(index).to_vec();
+                        return self.ask(Activity::Administer(1), Request::Write(drop.into()));
+                    };
+                    it.continue_with(call);
+                }
+                SearchStage::Deleting { keys, is_asked: is_asked @ false, .. } => {
+                    *is_asked = true;
+                    let commands = take_deletion(keys);
+                    return self.ask(Activity::Search(it), Request::Write(commands));
+                }
+                SearchStage::Asked | SearchStage::Deleting { .. } => {
+                    self.activity = Activity::Search(it);
                     return None;
                 }
-                Some(SearchEnd::Keys(keys, index, next)) => {
-                    it.stage = SearchStage::Deleting { keys, index, next, is_asked: false };
-                }
-                Some(SearchEnd::Continue(call)) => it.continue_with(call),
-                Some(SearchEnd::Share(_)) => it.stage = SearchStage::Due,
-            },
-            SearchStage::Deleting { keys, index, next, is_asked: false } if keys.is_empty() => {
-                let Some(call) = next.take() else {
-                    let drop = FtDropIndex::command(index).to_vec();
-                    return self.ask(Activity::Administer(1), Request::Write(drop.into()));
-                };
-                it.continue_with(call);
             }
-            SearchStage::Deleting { keys, is_asked: is_asked @ false, .. } => {
-                *is_asked = true;
-                let commands = take_deletion(keys);
-                return self.ask(Activity::Search(it), Request::Write(commands));
-            }
-            SearchStage::Asked | SearchStage::Deleting { .. } => {}
         }
-        self.activity = Activity::Search(it);
-        None
     }
 
     /// Takes the answer to the request of a command of search. True if that has ended the command.
@@ -115,31 +116,39 @@ impl SessionDriver {
         mut it: Searching,
         answer: ClientAnswer<'_>,
     ) -> bool {
-        match (&mut it.stage, answer) {
+        let reply = match (&mut it.stage, answer) {
             (SearchStage::Asked, ClientAnswer::MayRead) => {
                 it.submit(view, SearchJob::whole(view.now(), Arc::clone(&it.call)));
+                None
             }
             (SearchStage::Asked, ClientAnswer::Shares(parts)) => {
                 it.submit(view, SearchJob::merge(view.now(), Arc::clone(&it.call), parts));
+                None
             }
             (SearchStage::Deleting { is_asked, .. }, ClientAnswer::Outcomes(outcomes, _))
                 if matches!(outcomes[..], [Outcome::Integer(_)]) =>
             {
                 (*is_asked, it.has_deleted) = (false, true);
+                None
             }
-            (_, ClientAnswer::Outcomes(outcomes, _)) => {
-                return self.end_query(it, administered(outcomes));
-            }
-            (_, ClientAnswer::Reply(reply)) => return self.end_query(it, *reply),
-            (_, ClientAnswer::Unserved(why)) => return self.end_query(it, Reply::Unserved(why)),
-            _ => return self.end_query(it, Reply::Unserved(Rejected::Stopping.into())),
+            (_, ClientAnswer::Outcomes(outcomes, _)) => Some(administered(outcomes)),
+            (_, ClientAnswer::Reply(reply)) => Some(*reply),
+            (_, ClientAnswer::Unserved(unserved)) => Some(Reply::Unserved(unserved)),
+            _ => Some(Reply::Unserved(Rejected::Stopping.into())),
+        };
+        let has_ended = reply.is_some_and(|reply| self.end_query(&mut it, reply));
+        if !has_ended {
+            self.activity = Activity::Search(Box::new(it));
         }
-        self.activity = Activity::Search(Box::new(it));
-        false
+        has_ended
     }
 
     /// Takes the reply to a query, or the error of a deletion. True if that has ended the command.
-    fn end_query(&mut self, it: Searching, reply: Reply) -> bool {
+    fn end_query(&mut self, it: &mut Searching, reply: Reply) -> bool {
+        if let Some(words) = retry_in_batches(it.call.row, &it.call.query.words, &reply) {
+            it.continue_with(Arc::new(it.call.continued_by(words)));
+            return false;
+        }
         let reply = if it.has_deleted { Reply::Unserved(Unknown::Partly.into()) } else { reply };
         self.session.finish_ask(reply);
         true

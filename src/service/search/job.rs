@@ -161,15 +161,17 @@ struct Run<'a, 'c> {
 
 impl Run<'_, '_> {
     fn whole(&mut self, call: &SearchCall) -> Result<SearchEnd, Stop> {
-        let reply = match call.row.handler {
+        let response = match call.row.handler {
             SearchHandler::Index(handler) => return self.query(call, handler),
-            SearchHandler::Names(list) => list(&self.cx.store.catalog().names()),
+            SearchHandler::Names(list) => {
+                SearchResponse::Reply(list(&self.cx.store.catalog().names()))
+            }
             SearchHandler::Local(serve) => {
                 let (words, catalog) = (slices(&call.query.words[1..]), self.cx.store.catalog());
                 self.cx.with_caller(call, |caller| serve(Words::new(&words), &catalog, caller))?
             }
         };
-        Ok(SearchEnd::Reply(reply))
+        end(call, call.query.index(), response)
     }
 
     /// Runs both halves of a query in a cluster of one group.
@@ -277,18 +279,9 @@ impl Run<'_, '_> {
         merge: impl FnOnce(&SearchCaller<'_>, &mut Budget<'_>) -> Result<SearchResponse, Error>,
     ) -> Result<SearchEnd, Stop> {
         let cx = self.cx;
-        match cx.with_caller(call, |caller| self.limited(request, |it| merge(caller, it)))? {
-            SearchResponse::Reply(reply) => Ok(SearchEnd::Reply(reply)),
-            SearchResponse::DropDocuments { keys, deletes, next } => {
-                let filter = call.deletable.as_deref().map(KeyFilter::new);
-                if filter.is_some_and(|filter| !keys.iter().all(|key| filter.allows(key))) {
-                    return Err(Stop::Fail(Reply::error("NOPERM No permissions to access a key")));
-                }
-                let next = next.map(|words| Arc::new(call.continued_by(words)));
-                let keys = if deletes { keys } else { Vec::new() };
-                Ok(SearchEnd::Keys(keys, definition.name.clone(), next))
-            }
-        }
+        let response =
+            cx.with_caller(call, |caller| self.limited(request, |it| merge(caller, it)))?;
+        end(call, &definition.name, response)
     }
 
     /// Runs a part of a request within its limits. The wait for the index does not count, so that a
@@ -322,6 +315,23 @@ impl SearchContext<'_> {
             cursors: &|| (self.cursors)(),
             now_ms: &|| cursor_time((self.now)()),
         })
+    }
+}
+
+/// The end of a job whose command on this index has given `response`.
+fn end(call: &SearchCall, index: &[u8], response: SearchResponse) -> Result<SearchEnd, Stop> {
+    let continued = |words| Arc::new(call.continued_by(words));
+    match response {
+        SearchResponse::Reply(reply) => Ok(SearchEnd::Reply(reply)),
+        SearchResponse::Continue(words) => Ok(SearchEnd::Continue(continued(words))),
+        SearchResponse::DropDocuments { keys, deletes, next } => {
+            let filter = call.deletable.as_deref().map(KeyFilter::new);
+            if filter.is_some_and(|filter| !keys.iter().all(|key| filter.allows(key))) {
+                return Err(Stop::Fail(Reply::error("NOPERM No permissions to access a key")));
+            }
+            let keys = if deletes { keys } else { Vec::new() };
+            Ok(SearchEnd::Keys(keys, Bytes::copy_from_slice(index), next.map(continued)))
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Aggregations against replies of Redis, against a naive computation, and over any split.
 
+mod batches;
 mod bounds;
 mod cursors;
 mod properties;
