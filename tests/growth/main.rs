@@ -17,6 +17,7 @@ mod costs;
 #[path = "../protocol/driven.rs"]
 mod driven;
 mod footprint;
+mod indexing;
 mod language;
 #[path = "../protocol/scripted.rs"]
 mod scripted;

@@ -52,6 +52,7 @@ mod released;
 mod replicaof;
 mod scripts;
 mod search;
+mod search_memory;
 mod secrets;
 mod sentinel;
 mod service_manager;

@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use super::{IndexVersion, Lag, LogPosition};
 use crate::commands::{ChangeCatalog, Command, Event, FtCreate, Put};
 use crate::rng::Rng;
+use crate::search::IndexFailure;
 use crate::search::index::tests::{check_against_scan, sample};
 use crate::search::schema::Source;
 use crate::store::{Snapshot, Store, Writer};
@@ -298,4 +299,55 @@ fn a_panic_fails_one_index_until_it_is_created_anew() {
     run(&mut writer, "FT.DROPINDEX docs");
     run(&mut writer, CREATE);
     assert_eq!(by_key(catch_up(&store, store.applied(), 9).unwrap().index.records()), scan(&store));
+}
+
+/// A store with 1 MB of working memory, and an index of the tags in the field `g`.
+fn writer_with_little_memory() -> Writer {
+    let mut writer = writer();
+    writer.store().working_memory().set_max(1 << 20);
+    run(&mut writer, "FT.CREATE docs PREFIX 1 doc: SCHEMA g TAG");
+    writer
+}
+
+/// The request that gives a document this many different tags. About 7,500 fit.
+fn tagging(key: &str, count: u64) -> String {
+    format!("HSET doc:{key} g {}", Vec::from_iter((0..count).map(|n| n.to_string())).join(","))
+}
+
+#[test]
+fn an_oversized_document_fails_its_index_until_there_is_more_memory() {
+    let mut writer = writer_with_little_memory();
+    let store = writer.store();
+    run(&mut writer, &tagging("large", 9_000));
+    let failure = IndexFailure::DocumentTooLarge("doc:large".into());
+    assert_eq!(catch_up(&store, store.applied(), 9).err(), Some(Lag::Failed(failure)));
+    assert!(!store.work_on_indexes() && store.indexes().has_work_left());
+    store.working_memory().set_max(2 << 20);
+    assert_eq!(by_key(catch_up(&store, store.applied(), 9).unwrap().index.records()), scan(&store));
+    assert_eq!((store.indexes().failures().len(), store.working_memory().used()), (0, 0));
+}
+
+#[test]
+fn a_lack_of_memory_delays_a_version_and_never_changes_it() {
+    let (mut writer, mut rng) = (writer_with_little_memory(), Rng::new(3));
+    let (store, mut counts, mut waits, mut failures) = (writer.store(), [0; 3], 0, 0);
+    for step in 0..60 {
+        // Two versions of 4,000 tags do not fit at once.
+        let (key, count) = (rng.below(3), [0, 1, 600, 4_000, 4_001, 9_000][rng.below(6) as usize]);
+        counts[key as usize] = count;
+        let request =
+            if count == 0 { format!("DEL doc:{key}") } else { tagging(&key.to_string(), count) };
+        run(&mut writer, &request);
+        if step % 25 == 24 {
+            drop(writer.restore(writer.snapshot()));
+        }
+        let others = rng.chance(1, 2).then(|| store.working_memory().count(1 << 20));
+        match catch_up(&store, store.applied(), 99) {
+            Ok(version) => assert!(by_key(version.index.records()) == scan(&store), "step {step}"),
+            Err(Lag::Failed(_)) if counts.contains(&9_000) => failures += 1,
+            Err(Lag::Behind | Lag::Building(_)) if others.is_some() => waits += 1,
+            Err(lag) => panic!("step {step}: {lag:?} with {counts:?} tags"),
+        }
+    }
+    assert!(waits > 0 && failures > 0, "{waits} waits, {failures} failures");
 }

@@ -1,0 +1,150 @@
+//! Search on nodes with little memory: large documents, large results and large indexes.
+
+use crate::common::client::{Reply, Resp, ask};
+use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::{Groups, UPPER};
+use crate::common::tool::limited;
+use crate::common::{SOON, eventually, shared};
+use crate::groups::{assert_error, expect};
+use crate::search::{CREATE, found};
+
+/// The `ulimit -d` of a node. It has 64 MB of working memory, and a query may take 8 MB.
+const MEGABYTES: u64 = 256;
+
+/// On a busy machine a query waits long for its index.
+const FLAGS: &[&str] = &["--request-timeout", "60000"];
+
+fn start_limited(node: &mut Node) {
+    node.start_by(limited(&node.command(), "-d", MEGABYTES));
+}
+
+fn one_group() -> Cluster {
+    let mut cluster = Cluster::new(1, FLAGS);
+    start_limited(&mut cluster.nodes[0]);
+    cluster.wait_until_ready();
+    cluster
+}
+
+fn two_groups() -> Groups {
+    let mut groups = Groups::new([1, 1], FLAGS);
+    start_limited(&mut groups.first.nodes[0]);
+    start_limited(&mut groups.second.nodes[0]);
+    groups.wait_until_ready();
+    groups.move_slots(UPPER, 2);
+    groups
+}
+
+/// Sends a write until it is done. It gets OOM while the log waits for a snapshot.
+fn write(client: &mut Resp, words: &[&str]) {
+    eventually("it is written", SOON, || {
+        client.call(words).unwrap().error().is_none().then_some(())
+    });
+}
+
+#[test]
+fn a_long_text_is_indexed_or_fails_its_index_until_it_is_deleted() {
+    let _shared = shared();
+    let mut cluster = one_group();
+    let client = &mut cluster.nodes[0].resp();
+    expect(client, "FT.CREATE docs STOPWORDS 0 SCHEMA t TEXT NOSTEM", "+OK");
+    write(client, &["HSET", "repeats", "t", &"0,1,".repeat(2_100_000)]);
+    assert_eq!(found(client, "1"), ["repeats"]);
+    write(client, &["DEL", "repeats"]);
+    let words = Vec::from_iter((0..400_000).map(|n| n.to_string())).join(" ");
+    write(client, &["HSET", "varied", "t", &words]);
+    write(client, &["HSET", "short", "t", "1"]);
+
+    cluster.nodes[0].kill();
+    start_limited(&mut cluster.nodes[0]);
+    cluster.wait_until_ready();
+    let client = &mut cluster.nodes[0].resp();
+    assert_error(&ask(client, "FT.SEARCH docs 1"), &["OOM", "FT.INFO"]);
+    assert_eq!(client.info("search_indexes_failed"), "1");
+    let names_key = |text: String| text.contains("the document varied needs too much memory");
+    assert!(names_key(format!("{:?}", ask(client, "FT.INFO docs"))));
+    eventually("the log tells", SOON, || names_key(cluster.nodes[0].log()).then_some(()));
+    let user = &mut cluster.nodes[0].resp();
+    expect(client, "ACL SETUSER ann on nopass ~short +@search", "+OK");
+    expect(user, "AUTH ann any", "+OK");
+    let info = format!("{:?}", ask(user, "FT.INFO docs"));
+    assert!(info.contains("too much memory") && !info.contains("varied"), "{info}");
+
+    expect(client, "DEL varied", ":1");
+    assert_eq!(found(client, "1"), ["short"]);
+    assert_eq!(client.info("search_indexes_failed"), "0");
+}
+
+#[test]
+fn queries_for_large_documents_are_refused_before_they_copy_them() {
+    let _shared = shared();
+    let groups = two_groups();
+    let (client, text) = (&mut groups.node(2).resp(), "x".repeat(1 << 20));
+    let (hash, json) = (groups.key_of(2, "doc"), groups.key_of(2, "json"));
+    expect(client, CREATE, "+OK");
+    expect(client, "FT.CREATE json ON JSON SCHEMA $.n NUMERIC", "+OK");
+    (0..50).for_each(|field| write(client, &["HSET", &hash, &field.to_string(), &text]));
+    write(client, &["JSON.SET", &json, "$", &format!("[\"{text}\"]")]);
+    let repeated = format!("FT.SEARCH json * RETURN 1 $[0{}] DIALECT 3", ",0".repeat(120));
+    let mut clients: Vec<_> = (0..12).map(|at| groups.node(1 + at % 2).resp()).collect();
+    for line in ["FT.SEARCH docs *", "FT.AGGREGATE docs * LOAD *", &repeated] {
+        let words: Vec<_> = line.split(' ').collect();
+        clients.iter_mut().for_each(|client| client.send(&words).unwrap());
+        clients.iter_mut().for_each(|client| assert_error(&client.receive().unwrap(), &["OOM"]));
+    }
+    assert_eq!(ask(&mut clients[0], "FT.SEARCH docs * RETURN 2 0 1").items().len(), 3);
+    eventually("all is given back", SOON, || (client.info("working_memory") == "0").then_some(()));
+}
+
+/// The property `n` of all rows of a cursor, which loads it first.
+fn read_cursor(client: &mut Resp, clauses: &str) -> Vec<usize> {
+    let line = format!("FT.AGGREGATE docs * LOAD 2 n __key {clauses} WITHCURSOR COUNT 50");
+    let (mut reply, mut numbers) = (ask(client, &line), Vec::new());
+    loop {
+        assert_eq!(reply.error(), None, "{line}, after {} rows", numbers.len());
+        let [page, Reply::Integer(id)] = reply.items() else { panic!("{reply:?}") };
+        let rows = page.items()[1..].iter();
+        numbers.extend(rows.map(|row| row.items()[1].text().parse::<usize>().unwrap()));
+        if *id == 0 {
+            return numbers;
+        }
+        reply = ask(client, &format!("FT.CURSOR READ docs {id}"));
+    }
+}
+
+/// Reads and drops an index with this many keys of 10 KB, which are too many for one query.
+fn read_and_drop(node: &Node, count: usize) {
+    let (client, user, padding) = (&mut node.resp(), &mut node.resp(), "k".repeat(10_000));
+    expect(client, CREATE, "+OK");
+    let key = |n: usize| format!("doc:{n:04}{padding}");
+    let request = |n: usize| vec!["HSET".into(), key(n), "n".into(), n.to_string()];
+    for requests in Vec::from_iter((0..count).map(request)).chunks(50) {
+        assert!(client.pipeline(requests).unwrap().iter().all(|it| it.error().is_none()));
+    }
+    assert_error(&ask(client, "FT.AGGREGATE docs * LOAD 2 n __key"), &["OOM"]);
+    assert_eq!(read_cursor(client, "FILTER @n>9"), Vec::from_iter(10..count));
+    assert_eq!(read_cursor(client, "SORTBY 1 @n LIMIT 300 500"), Vec::from_iter(300..800));
+
+    // Only the last page has a key that the user may not touch, except by FT.CURSOR.
+    expect(client, "HSET doc:last n 0", ":1");
+    let rules =
+        ["ACL", "SETUSER", "ann", "on", "nopass", "~doc:[01]*", "+@search", "(+ft.cursor ~*)"];
+    assert!(client.call(&rules).unwrap().is_ok());
+    eventually("the user exists", SOON, || ask(user, "AUTH ann any").is_ok().then_some(()));
+    assert_error(&ask(user, "FT.DROPINDEX docs DD"), &["NOPERM"]);
+    assert_eq!(read_cursor(user, "DIALECT 2"), Vec::from_iter(0..count));
+    expect(client, "DEL doc:last", ":1");
+    expect(user, "FT.DROPINDEX docs DD", "+OK");
+    expect(client, "KEYS doc:*", "[]");
+}
+
+#[test]
+fn a_large_index_is_read_and_dropped_in_pages() {
+    let _shared = shared();
+    read_and_drop(&one_group().nodes[0], 900);
+}
+
+#[test]
+fn a_large_index_of_two_groups_is_read_and_dropped_in_pages() {
+    let _shared = shared();
+    read_and_drop(two_groups().node(1), 1_800);
+}
