@@ -100,6 +100,9 @@ impl Level {
     /// Heartbeats carry the headroom of the disk, and whether the indexes answer queries.
     pub const HEALTH: Level = Level(9);
 
+    /// A node fetches a long response of another group once it has memory for it.
+    pub const LONG_RESPONSES: Level = Level(9);
+
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);
 

@@ -33,6 +33,10 @@ use nodesync::wire::{self, Frame, LongMessage};
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
 const UNRELEASED: &[&str] = &[
     "WholeMetadata",      // src/service/groups/job_forwarding.rs
+    "Offered",            // src/service/groups/gateway.rs
+    "Fetch",              // src/service/groups/gateway.rs
+    "Fetched",            // src/service/groups/gateway.rs
+    "Dismiss",            // src/service/groups/gateway.rs
     "Checkpoint Bounded", // src/replica/eventual/checkpoints.rs
     "disk_headroom Some", // src/replica/disk_space.rs
 ];

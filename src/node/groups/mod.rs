@@ -67,6 +67,7 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
         request_timeout: shared.config.request_timeout,
         clock_offset_max: shared.config.clock_offset_max,
         response_bytes_max: shared.server_info.limits.request_bytes_max,
+        piece_bytes: shared.store.working_memory().small_bytes(),
         extends: shared.config.extend.as_ref().map(|at| at.address()),
         // Distant nodes have longer heartbeats, and need longer for a hold and its release.
         hold_lease: shared.config.heartbeat_interval.max(Duration::from_millis(50)) * 8 / 5,

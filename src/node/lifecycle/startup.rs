@@ -408,11 +408,13 @@ fn io_loops(config: &Config) -> usize {
 
 /// The identity, limits and settings that all sessions of this node share.
 fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Writer) -> ServerInfo {
+    let working_memory = Arc::clone(writer.store().working_memory());
+    working_memory.set_max(memory.working_bytes());
     let limits = Limits {
         databases: config.databases,
         key_bytes_max: config.key_bytes_max,
         value_bytes_max: config.value_bytes_max,
-        working_memory: Arc::clone(writer.store().working_memory()),
+        working_memory,
         outcomes: ReplyBudget::new(memory.clients_max()),
         ..Limits::default()
     };

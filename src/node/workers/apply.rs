@@ -39,7 +39,6 @@ pub fn run(
     snapshot_work: &Sender<SnapshotWork>,
 ) {
     writer.let_outcomes_take(shared.server_info.limits.outcomes);
-    shared.store.working_memory().set_max(shared.memory.working_bytes());
     shared.store.bound_memory(shared.memory.data);
     writer.derive_indexes();
     indexer::note_backlogs(shared);

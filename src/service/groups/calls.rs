@@ -13,6 +13,7 @@ use super::hints::Hints;
 use super::listen_calls::ListenCall;
 use super::message::{Addressed, Body, Call, Response};
 use super::node::{GroupNode, GroupSettings};
+use super::offers::Offers;
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::service::Answers;
@@ -26,13 +27,16 @@ pub(super) const OWN: &str = "";
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// Long calls get the time that they take at this many bytes a microsecond.
-const BYTES_PER_MICRO: u64 = 20;
+pub(super) const BYTES_PER_MICRO: u64 = 20;
 
 /// The pause after all members have refused.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// A call that is certainly not done ends once all members have refused it for this long.
 const REFUSALS_MAX: Duration = Duration::from_secs(1);
+
+/// The most superseded copies whose addresses are kept. The offer for an older one times out.
+const SUPERSEDED_MAX: usize = 1_024;
 
 /// The longest [`retry_pause`].
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(16);
@@ -50,6 +54,7 @@ pub(super) fn retry_pause(setbacks: u32) -> Duration {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
     Route(u64),
+    Fetch(u64),
     Move(u64),
     MoveProgress(GroupId),
     Gossip(Talk),
@@ -102,6 +107,7 @@ pub(super) struct Context<'a> {
     pub node: &'a mut dyn GroupNode,
     pub settings: &'a GroupSettings,
     pub calls: &'a mut Calls,
+    pub offers: &'a mut Offers,
     pub hints: &'a mut Hints,
     pub answers: &'a mut Answers,
 }
@@ -177,6 +183,18 @@ pub(super) struct Calls {
     /// Copies to send: address, number, bytes.
     pub outbox: Vec<(String, u64, Bytes)>,
     pub ended: Vec<(Purpose, Ended)>,
+    /// The long responses to fetch, by the number of their copy.
+    pub offered: Vec<(u64, Offered)>,
+    /// The addresses of copies whose responses are no longer awaited.
+    superseded: BTreeMap<u64, String>,
+}
+
+/// A long response that waits at another node.
+#[derive(Debug)]
+pub(super) struct Offered {
+    pub address: String,
+    /// About its length.
+    pub len: usize,
 }
 
 #[derive(Debug)]
@@ -243,7 +261,10 @@ impl Calls {
         };
         self.open_seqs.extend(seq);
         let micros = wait_ms * 1_000 + bytes.len() as u64 / BYTES_PER_MICRO;
-        let is_pinned = matches!(addressed.call, Call::AwaitElements { .. });
+        let is_pinned = matches!(
+            addressed.call,
+            Call::AwaitElements { .. } | Call::Fetch { .. } | Call::Dismiss(_)
+        );
         let is_publication = matches!(addressed.call, Call::Publish(_) | Call::Deliver(_));
         let call = OpenCall {
             purpose,
@@ -293,9 +314,60 @@ impl Calls {
     fn end(&mut self, name: u64, body: Option<Body>) {
         let Some(call) = self.open.remove(&name) else { return };
         self.agenda.remove(&(call.next_at, name));
-        call.unanswered.iter().for_each(|number| _ = self.copies.remove(number));
+        self.supersede(&call.unanswered, &call.addresses);
         call.seq.iter().for_each(|seq| _ = self.open_seqs.remove(seq));
         self.ended.push((call.purpose, body.ok_or_else(|| call.unserved())));
+    }
+
+    /// Stops waiting for these copies of a call to these addresses.
+    fn supersede(&mut self, numbers: &[u64], addresses: &[String]) {
+        for number in numbers {
+            if let Some((_, place)) = self.copies.remove(number) {
+                self.superseded.insert(*number, addresses[place].clone());
+            }
+            if self.superseded.len() > SUPERSEDED_MAX {
+                self.superseded.pop_first();
+            }
+        }
+    }
+
+    /// Takes the offer of a long response. The call then waits for this copy alone.
+    fn take_offer(&mut self, number: u64, len: usize) {
+        let Some(&(name, place)) = self.copies.get(&number) else {
+            let address = self.superseded.remove(&number);
+            return self.offered.extend(address.map(|address| (number, Offered { address, len })));
+        };
+        let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
+        let others: Vec<u64> = call.unanswered.extract_if(.., |it| *it != number).collect();
+        let (addresses, deadline) = (call.addresses.clone(), call.deadline);
+        self.supersede(&others, &addresses);
+        self.schedule(name, deadline);
+        self.offered.push((number, Offered { address: addresses[place].clone(), len }));
+    }
+
+    /// True while a call waits for the response to this copy.
+    pub fn is_awaited(&self, number: u64) -> bool {
+        self.copies.contains_key(&number)
+    }
+
+    /// Lets the call of an offered response wait until this time at least.
+    pub fn prolong(&mut self, number: u64, deadline: Now) {
+        if let Some(&(name, _)) = self.copies.get(&number)
+            && let Some(call) = self.open.get_mut(&name).filter(|call| call.deadline < deadline)
+        {
+            call.deadline = deadline;
+            self.schedule(name, deadline);
+        }
+    }
+
+    /// Ends the call of an offered response that this node can never hold.
+    pub fn decline(&mut self, number: u64) {
+        if let Some((name, _)) = self.copies.remove(&number)
+            && let Some(call) = self.open.get_mut(&name)
+        {
+            (call.unanswered, call.doubt) = (Vec::new(), Some(Unknown::Dropped));
+            self.end(name, None);
+        }
     }
 
     /// Repeats the calls that are due, and ends those that are overdue.
@@ -316,12 +388,18 @@ impl Calls {
 
     /// Takes the response to a copy; `None` if it cannot be read.
     pub fn responded(&mut self, now: Now, hints: &mut Hints, number: u64, got: Option<Response>) {
+        if let Some(Response { body: Body::Offered(len), .. }) = got {
+            return self.take_offer(number, len as usize);
+        }
         let Some(&(name, _)) = self.copies.get(&number) else { return };
         got.iter().flat_map(|response| &response.owners).for_each(|told| hints.correct(told));
         match got.map(|response| response.body) {
             None => self.failed(now, hints, number, Unknown::TimedOut.into()),
             Some(Body::Unserved(unserved)) => self.failed(now, hints, number, unserved),
-            Some(body) => self.end(name, Some(body)),
+            Some(body) => {
+                self.copies.remove(&number);
+                self.end(name, Some(body));
+            }
         }
     }
 
@@ -370,6 +448,11 @@ impl Calls {
         };
         match (is_hopeless, has_asked_all) {
             (true, _) => self.end(name, None),
+            // The member has computed a long response in vain. It needs time to send its others.
+            _ if unserved == Unknown::Dropped.into() => {
+                let pause = PATIENCE * call.sent.min(4) as u32;
+                self.schedule(name, now + pause);
+            }
             (false, true) => self.schedule(name, now + PAUSE),
             (false, false) => self.send(now, name),
         }

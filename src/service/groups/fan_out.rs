@@ -459,6 +459,7 @@ impl FanOut {
         let has_begun = part.slots().is_some_and(|slots| *slots != SlotSet::of(SlotRange::ALL));
         let unserved = match unserved {
             // A read has done nothing.
+            Unserved::Unknown(Unknown::Dropped) if !part.command.is_write => Rejected::Busy.into(),
             Unserved::Unknown(_) if !part.command.is_write => Rejected::NoOwner.into(),
             Unserved::Rejected(_) if part.command.is_write && has_begun => Unknown::Partly.into(),
             unserved => unserved,

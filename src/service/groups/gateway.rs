@@ -119,6 +119,13 @@ impl Gateway {
                 gossip.hear(cx, *theirs);
                 Some(locate(cx))
             }
+            Call::Fetch { number, offset } if let Origin::Link(way, _) = origin => {
+                Some(cx.offers.piece(cx.node, cx.settings, (way, number), offset))
+            }
+            Call::Dismiss(number) if let Origin::Link(way, _) = origin => {
+                cx.offers.remove((way, number));
+                Some(Body::Done(true))
+            }
             Call::Admit(newcomer) => self.admit(cx, origin, newcomer),
             Call::Enter { id, report } if is_own => {
                 let request = Request::Write(GroupStep::Enter { id, report }.command());
@@ -372,7 +379,7 @@ impl Gateway {
             (Then::Outcomes(withheld), Answer::Outcomes(mut outcomes, _)) => match outcomes.pop() {
                 Some(Outcome::All(mut outcomes)) => {
                     withheld.explain(&mut outcomes);
-                    Body::Outcomes(fitting(cx, outcomes))
+                    Body::Outcomes(outcomes)
                 }
                 _ => Body::Unserved(Unknown::Forgotten.into()),
             },
@@ -459,15 +466,13 @@ impl Gateway {
             };
             body.into_iter().for_each(|body| respond(cx, origin, body));
         }
+        cx.offers.tick(now);
         self.backups.tick(cx);
         self.watchers.tick(cx.node).into_iter().for_each(|(it, body)| respond(cx, it, body));
         self.listeners.tick(cx).into_iter().for_each(|(it, body)| respond(cx, it, body));
         if let Some((origin, mut read)) = self.scatter_reads.pop_front() {
             match read.advance(cx.node.store()) {
-                Some((slots, outcome)) => {
-                    let outcome = fitting(cx, vec![outcome]).remove(0);
-                    respond(cx, origin, Body::Surveyed { slots, outcome });
-                }
+                Some((slots, outcome)) => respond(cx, origin, Body::Surveyed { slots, outcome }),
                 None => self.scatter_reads.push_back((origin, read)),
             }
         }
@@ -504,14 +509,7 @@ fn description(cx: &Context<'_>, recipient: Recipient<'_>) -> Body {
 /// The report on a branch that no lock holds up.
 fn executed(cx: &Context<'_>, execute: &Execute) -> Body {
     match participant::execute(cx.node.store(), cx.node.clock(), execute) {
-        Ok(report) => {
-            let bytes: usize = report.results.iter().map(|(outcome, _)| outcome.weight()).sum();
-            // A script must not go on as if one of its writes had failed.
-            if bytes > cx.settings.response_bytes_max {
-                return Body::Setback(Setback::Failed(Failure::TooLongToForward));
-            }
-            Body::Executed(Box::new(report))
-        }
+        Ok(report) => Body::Executed(Box::new(report)),
         Err(setback) => Body::Setback(setback),
     }
 }
@@ -559,20 +557,14 @@ fn read(cx: &Context<'_>, commands: &[u8], reading: Reading) -> Body {
             break;
         }
     }
-    Body::Outcomes(fitting(cx, outcomes))
+    Body::Outcomes(outcomes)
 }
 
-/// The same outcomes, but a failure for each that has no room in a response.
-fn fitting(cx: &Context<'_>, mut outcomes: Vec<Outcome>) -> Vec<Outcome> {
-    let mut room = cx.settings.response_bytes_max;
-    for outcome in &mut outcomes {
-        match room.checked_sub(outcome.weight()) {
-            Some(left) => room = left,
-            None if outcome.weight() <= size_of::<Outcome>() => {}
-            None => *outcome = Outcome::Failed(Failure::TooLongToForward),
-        }
-    }
-    outcomes
+/// True unless the caller may be too old to fetch a long response. A group that this node has not
+/// heard does not count: it may be down for days, and an old caller only asks again.
+fn may_offer(cx: &Context<'_>) -> bool {
+    let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
+    groups.filter_map(|it| cx.hints.reached_level(*it)).min() >= Some(Level::LONG_RESPONSES)
 }
 
 /// The caller may be in a group below the level of transactions, and cannot read `Locked` then.
@@ -582,7 +574,11 @@ fn refusal_for_lock(cx: &Context<'_>) -> Rejected {
     if is_known_to_all { Rejected::Locked } else { Rejected::Busy }
 }
 
-fn respond(cx: &mut Context<'_>, origin: Origin, body: Body) {
+fn respond(cx: &mut Context<'_>, origin: Origin, mut body: Body) {
+    let weight = body.weight();
+    if weight > cx.settings.response_bytes_max {
+        body.shorten_to(cx.settings.response_bytes_max);
+    }
     let is_misrouted = |outcome: &Outcome| match outcome {
         Outcome::Failed(failure) => failure.needs_transaction(),
         outcome => matches!(outcome, Outcome::Elsewhere(_)),
@@ -598,6 +594,10 @@ fn respond(cx: &mut Context<'_>, origin: Origin, body: Body) {
     let response = Response { body, owners: layout.map(|layout| layout.owners.clone()) };
     match origin {
         Origin::Own(number) => cx.calls.responded(cx.node.now(), cx.hints, number, Some(response)),
+        Origin::Link(way, number) if weight > cx.settings.piece_bytes && may_offer(cx) => {
+            let offer = cx.offers.add(cx.node, cx.settings, (way, number), response);
+            cx.node.respond(way, number, offer.to_bytes());
+        }
         Origin::Link(way, number) => cx.node.respond(way, number, response.to_bytes()),
     }
 }

@@ -92,6 +92,11 @@ pub enum Call {
     /// → `Searched`. A query by this encoded definition, as far as the group serves these slots.
     /// It may run for this time. From level 8 on
     Search { query: SearchQuery, definition: Bytes, slots: SlotSet, millis: u64 },
+    /// → `Fetched`, or `Done` to ask again. A piece of the response that this very member has
+    /// offered to the call with this number, on this link. From level 9 on
+    Fetch { number: u64, offset: u64 },
+    /// → `Done`. The member drops that response. From level 9 on
+    Dismiss(u64),
 }
 
 /// What the clients of a node wait for at a key from now on.
@@ -179,6 +184,13 @@ pub enum Body {
     /// The encoded definition of the named index, if there is one; or the names of all.
     Definitions(Vec<Bytes>),
     Searched(Share),
+    /// The response has about this many bytes, and the caller must fetch it.
+    Offered(u64),
+    /// A piece of an encoded response, and the length of all.
+    Fetched {
+        total: u64,
+        bytes: Bytes,
+    },
     Listened(ListenReply),
     Backup(BackupReply),
     /// `None` while no copy is under way.
@@ -303,6 +315,8 @@ byte_form!(enum Call {
     110 MoveProgress,
     120 Definitions(index),
     121 Search { query, definition, slots, millis },
+    130 Fetch { number, offset },
+    131 Dismiss(number),
 });
 byte_form!(struct WantsChange { key, wants });
 byte_form!(struct Execute { holder, commands, time, copies });
@@ -326,6 +340,8 @@ byte_form!(enum Body {
     110 MoveProgress(progress),
     120 Definitions(found),
     121 Searched(share),
+    130 Offered(len),
+    131 Fetched { total, bytes },
 });
 byte_form!(struct MoveProgress { bytes_per_second, seconds_left });
 byte_form!(struct BackupId { log, request });

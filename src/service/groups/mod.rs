@@ -16,6 +16,7 @@
 //! | `node` | the node as this room uses it |
 //! | `message` | calls and responses |
 //! | `calls` | repeats a call at one member after the other; not done, or unknown |
+//! | `offers`, `fetches` | a long response, at the called node and at its caller |
 //! | `hints` | what this node has heard of owners and members |
 //! | `router` | the forwarded requests of this node's clients, joined into calls |
 //! | `fan_out` | the commands of one request, until each has its outcome |
@@ -43,6 +44,7 @@ mod backup;
 mod calls;
 mod discovery;
 mod fan_out;
+mod fetches;
 mod gateway;
 mod gossip;
 mod hints;
@@ -57,6 +59,7 @@ mod move_meter;
 mod move_poll;
 mod mover;
 mod node;
+mod offers;
 mod parked_calls;
 mod relay;
 mod remote_waits;
@@ -74,6 +77,7 @@ use self::backup::BackupCoordinator;
 pub use self::backup::{BackupReader, Delivery, SnapshotBytes};
 use self::calls::{Calls, Context, OWN, Purpose};
 use self::discovery::Discovery;
+use self::fetches::Fetches;
 use self::gateway::Gateway;
 use self::gossip::Gossip;
 use self::hints::Hints;
@@ -87,6 +91,7 @@ use self::move_poll::MovePoll;
 use self::mover::Mover;
 use self::node::Origin;
 pub use self::node::{Facts, GroupNode, GroupSettings, TransactionEnd, TransactionReport, Way};
+use self::offers::Offers;
 use self::relay::Relay;
 use self::remote_waits::RemoteWaits;
 use self::router::Router;
@@ -148,6 +153,8 @@ pub enum GroupInput {
 pub struct Groups {
     settings: GroupSettings,
     calls: Calls,
+    offers: Offers,
+    fetches: Fetches,
     hints: Hints,
     router: Router,
     waits: RemoteWaits,
@@ -171,6 +178,8 @@ impl Groups {
         Groups {
             settings,
             calls,
+            offers: Offers::default(),
+            fetches: Fetches::default(),
             hints,
             router,
             waits: RemoteWaits::default(),
@@ -197,9 +206,9 @@ impl Groups {
     ) -> Option<Now> {
         let Groups { settings, calls, hints, router, waits, coordinator, gateway, .. } = self;
         let Groups { gossip, mover, relay, backups, discovery, .. } = self;
-        let Groups { listeners, searches, .. } = self;
+        let Groups { listeners, searches, offers, fetches, .. } = self;
         let mut answers = Answers::default();
-        let cx = &mut Context { node, settings, calls, hints, answers: &mut answers };
+        let cx = &mut Context { node, settings, calls, offers, hints, answers: &mut answers };
         cx.hints.follow(cx.node.store());
         if cx.hints.layout().is_some() && cx.hints.own_level < Level::NEWEST {
             cx.hints.own_level = cx.node.facts().level;
@@ -244,6 +253,7 @@ impl Groups {
             for (purpose, result) in mem::take(&mut cx.calls.ended) {
                 match purpose {
                     Purpose::Route(number) => router.ended(cx, number, result),
+                    Purpose::Fetch(number) => fetches.ended(cx, number, result),
                     Purpose::Wait(group, number) => waits.ended(cx, group, number, result),
                     Purpose::Scripts(number) => router.scripts.ended(cx, number, result),
                     Purpose::Search(number) => searches.ended(cx, number, result),
@@ -257,6 +267,7 @@ impl Groups {
                     Purpose::Discovery => discovery::ended(cx, result),
                 }
             }
+            fetches.tick(cx);
             router.tick(cx, coordinator);
             waits.tick(cx);
             coordinator.tick(cx);
@@ -285,6 +296,8 @@ impl Groups {
     fn next_at(&self) -> Option<Now> {
         let times = [
             self.calls.next_at(),
+            self.offers.next_at(),
+            self.fetches.next_at(),
             self.router.next_at(),
             self.waits.next_at(),
             self.coordinator.next_at(),

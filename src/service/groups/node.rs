@@ -42,6 +42,8 @@ pub struct GroupSettings {
     pub clock_offset_max: Duration,
     /// The longest response, in bytes.
     pub response_bytes_max: usize,
+    /// A longer response travels in pieces of at least this many bytes.
+    pub piece_bytes: usize,
     /// The address of a node of the cluster that this group extends, unless it has entered it.
     pub extends: Option<String>,
     /// The most records of a portion, unless one slot has more. It bounds the time in which no
@@ -64,6 +66,7 @@ impl GroupSettings {
             request_timeout: Duration::from_secs(5),
             clock_offset_max: Duration::from_millis(500),
             response_bytes_max: 1 << 30,
+            piece_bytes: 16 << 20,
             extends: None,
             portion_records: 10_000,
             portion_bytes: 4 << 20,

@@ -266,6 +266,10 @@ impl Router {
         for (number, parts) in requests {
             let Some(request) = self.requests.get_mut(&number) else { continue };
             let Task::Commands(fan_out, _) = &mut request.task else { continue };
+            // The response was full with the outcomes of earlier requests, so the line has moved.
+            if unserved.is_none() && outcomes.as_slice().is_empty() {
+                request.deadline = cx.deadline();
+            }
             let (mut has_progress, mut is_behind) = (false, false);
             for part in parts {
                 // A read must not overtake the one that is sent again.

@@ -5,7 +5,16 @@ use super::{Outcome, Value};
 impl Outcome {
     /// About the memory that only this outcome keeps.
     pub fn own_bytes(&self) -> usize {
-        let own = |value: &Value| if value.is_shared() { 0 } else { value.record_bytes() };
+        self.bytes_beside(Value::is_shared)
+    }
+
+    /// About the memory that it does not share with the store, even if it has clones.
+    pub fn copied_bytes(&self) -> usize {
+        self.bytes_beside(|value| value.is_shared() && value.has_key())
+    }
+
+    fn bytes_beside(&self, is_stored: impl Fn(&Value) -> bool + Copy) -> usize {
+        let own = |value: &Value| if is_stored(value) { 0 } else { value.record_bytes() };
         match self {
             Outcome::Value(value) | Outcome::Object(value) => own(value),
             Outcome::Elements(elements) => elements.of.as_ref().map_or(0, own),
@@ -16,7 +25,8 @@ impl Outcome {
                 size_of_val(&all[..]) + all.iter().map(own).sum::<usize>()
             }
             Outcome::All(all) => {
-                size_of_val(&all[..]) + all.iter().map(Outcome::own_bytes).sum::<usize>()
+                size_of_val(&all[..])
+                    + all.iter().map(|it| it.bytes_beside(is_stored)).sum::<usize>()
             }
             _ => 0,
         }

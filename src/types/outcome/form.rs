@@ -75,20 +75,26 @@ impl ByteForm for Elements {
 
     fn take(reader: &mut Reader<'_>) -> Result<Elements, Malformed> {
         let (shown, kind) = ByteForm::take(reader)?;
-        let mut entries = Vec::new();
-        for _ in 0..reader.count(8, "entries")? {
-            let (first, second) = (reader.bytes("entry")?, reader.bytes("entry")?);
+        let rows = reader.count(8, "entries")?;
+        // Read twice: a list of short entries would take four times the memory of their bytes.
+        let mut again = reader.clone();
+        for _ in 0..rows {
+            let Entry { second, .. } = take_entry(reader)?;
             if kind == Kind::SortedSet && !Score::is_packed(second) {
                 return Err(Malformed("score"));
             }
-            entries.push(Entry { first, second });
         }
-        let shapes = (kind == Kind::Stream).then(|| Shapes::of(entries.iter().copied()));
+        let mut entries = (0..rows).map_while(move |_| take_entry(&mut again).ok());
+        let shapes = (kind == Kind::Stream).then(|| Shapes::of(entries.clone()));
         let start = shapes.map_or(0, |shapes| shapes.rows().len());
-        let count = entries.len() - start;
-        let of = share(Object::Collection(Collection::listed(kind, &mut entries.into_iter())));
+        let count = rows - start;
+        let of = share(Object::Collection(Collection::listed(kind, &mut entries)));
         Ok(Elements { of, start, count, ..Elements::none(shown) })
     }
+}
+
+fn take_entry<'a>(reader: &mut Reader<'a>) -> Result<Entry<'a>, Malformed> {
+    Ok(Entry { first: reader.bytes("entry")?, second: reader.bytes("entry")? })
 }
 
 /// A share of an object; `None` if it is an empty collection.

@@ -59,6 +59,11 @@ impl SharedBytes {
         self.field == Field::Key
     }
 
+    /// True if its record has a key. That of a copy has none.
+    pub fn has_key(&self) -> bool {
+        !self.record.key().is_empty()
+    }
+
     /// The object that it shares; as bytes it is empty then.
     pub fn object(&self) -> Option<ObjectRef<'_>> {
         self.record.object()

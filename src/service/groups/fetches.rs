@@ -1,0 +1,144 @@
+//! Fetches the long responses that other nodes offer (`offers.rs`): in the order of their calls,
+//! and as fast as this node's clients take their replies.
+//!
+//! The call stays open meanwhile. If a fetch fails, it goes to the next member, as after any lost
+//! response.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use super::calls::{BYTES_PER_MICRO, Context, Ended, Offered, Purpose};
+use super::message::{Addressed, Body, Call, Response};
+use crate::clock::Now;
+use crate::codec::ByteForm;
+use crate::types::{Reserved, WorkingMemory};
+
+/// The wait for a piece. The first response in line waits as long for unread replies. Then it may
+/// use the whole budget, and `--max-client-memory` closes the clients that do not read.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The responses by the number of their call's copy.
+#[derive(Debug, Default)]
+pub(super) struct Fetches {
+    waiting: BTreeMap<u64, Offered>,
+    /// Since this moment no waiting response has got memory.
+    stalled_at: Option<Now>,
+    running: BTreeMap<u64, Fetch>,
+    next_at: Option<Now>,
+}
+
+#[derive(Debug)]
+struct Fetch {
+    offered: Offered,
+    bytes: Vec<u8>,
+    /// For the bytes, and for the decoded response.
+    _reserved: Reserved,
+    /// The time of the call for the next piece; `None` while one is under way.
+    due_at: Option<Now>,
+}
+
+impl Fetches {
+    /// Begins the fetches that have memory, and asks for the pieces that are due.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.waiting.extend(mem::take(&mut cx.calls.offered));
+        self.next_at = None;
+        if self.waiting.is_empty() && self.running.is_empty() {
+            return;
+        }
+        let now = cx.node.now();
+        self.waiting.retain(|number, offered| is_wanted(cx, *number, offered));
+        self.running.retain(|number, fetch| is_wanted(cx, *number, &fetch.offered));
+        while self.begin_first(cx).is_some() {
+            self.stalled_at = None;
+        }
+        for (&number, fetch) in &mut self.running {
+            if fetch.due_at.take_if(|at| *at <= now).is_some() {
+                let offset = fetch.bytes.len() as u64;
+                call(cx, number, &fetch.offered, Call::Fetch { number, offset });
+            }
+        }
+        if self.waiting.is_empty() {
+            self.stalled_at = None;
+        }
+        let look_at = self.stalled_at.map(|_| now + WorkingMemory::PAUSE);
+        self.next_at = self.running.values().filter_map(|it| it.due_at).chain(look_at).min();
+    }
+
+    /// Takes the first waiting response out of the line, unless it must wait for memory.
+    fn begin_first(&mut self, cx: &mut Context<'_>) -> Option<()> {
+        let (first, now) = (self.waiting.first_entry()?, cx.node.now());
+        let (memory, len) = (cx.node.store().working_memory(), first.get().len);
+        if len > memory.max() / 2 + cx.settings.piece_bytes {
+            let (number, offered) = first.remove_entry();
+            cx.calls.decline(number);
+            call(cx, number, &offered, Call::Dismiss(number));
+            return Some(());
+        }
+        // A running fetch is progress.
+        self.stalled_at = self.stalled_at.filter(|_| self.running.is_empty());
+        let may_wait = now.since(*self.stalled_at.get_or_insert(now)) < PATIENCE;
+        memory.admit_reply(len, may_wait).ok()?;
+        let _reserved = memory.reserve(len.saturating_mul(2).min(memory.max()))?;
+        let (number, offered) = first.remove_entry();
+        self.running
+            .insert(number, Fetch { offered, bytes: Vec::new(), _reserved, due_at: Some(now) });
+        Some(())
+    }
+
+    /// Takes the end of a call for a piece.
+    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
+        let Some(fetch) = self.running.get_mut(&number) else { return };
+        let (now, deadline) = (cx.node.now(), cx.deadline());
+        let response = match ended {
+            // The other node has no memory to encode it yet.
+            Ok(Body::Done(_)) => return fetch.due_at = Some(now + WorkingMemory::PAUSE),
+            Ok(Body::Fetched { total, bytes }) if !bytes.is_empty() => {
+                // Progress for the responses that wait for this one too.
+                self.waiting.keys().chain([&number]).for_each(|it| cx.calls.prolong(*it, deadline));
+                if fetch.bytes.is_empty() {
+                    fetch
+                        .bytes
+                        .reserve_exact((total as usize).min(fetch.offered.len + bytes.len()));
+                }
+                fetch.bytes.extend_from_slice(&bytes);
+                if (fetch.bytes.len() as u64) < total {
+                    return fetch.due_at = Some(now);
+                }
+                Response::from_bytes(&fetch.bytes).ok()
+            }
+            _ => None,
+        };
+        call(cx, number, &fetch.offered, Call::Dismiss(number));
+        self.running.remove(&number);
+        let memory = cx.node.store().working_memory();
+        response.iter().flat_map(|it| it.body.outcomes()).for_each(|it| memory.count_reply(it));
+        cx.calls.responded(now, cx.hints, number, response);
+    }
+
+    /// The time at which [`Fetches::tick`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        self.next_at
+    }
+}
+
+/// True if a call still waits for this response. Otherwise the other node is told to drop it.
+fn is_wanted(cx: &mut Context<'_>, number: u64, offered: &Offered) -> bool {
+    let is_awaited = cx.calls.is_awaited(number);
+    if !is_awaited {
+        call(cx, number, offered, Call::Dismiss(number));
+    }
+    is_awaited
+}
+
+/// Calls the node that has a response. Its link tells it the caller, so the call names no group.
+fn call(cx: &mut Context<'_>, number: u64, offered: &Offered, call: Call) {
+    let until =
+        cx.node.now() + PATIENCE + Duration::from_micros(offered.len as u64 / BYTES_PER_MICRO);
+    cx.call_at(
+        vec![offered.address.clone()],
+        Addressed { to: 0, call },
+        Purpose::Fetch(number),
+        until,
+    );
+}
