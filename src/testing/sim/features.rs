@@ -61,6 +61,8 @@ pub enum Feature {
     FullDisks,
     /// Scripts across groups are suspended from their first run on.
     SuspendedScripts,
+    /// Most responses between groups count as long, and are fetched in pieces.
+    LongResponses,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
@@ -77,6 +79,7 @@ impl Feature {
             Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
             Streams | FieldExpiry | Json | SuspendedScripts => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
+            LongResponses => 4,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | UpgradeFrom6 | Replicaof => 8,
         }
@@ -99,7 +102,12 @@ impl Feature {
             Feature::FullDisks if groups > 1 => {
                 Some("only the run of a single group fills its disks")
             }
-            Feature::Removals | Feature::ClusterFeed | Feature::SuspendedScripts if groups == 1 => {
+            Feature::Removals
+            | Feature::LongResponses
+            | Feature::ClusterFeed
+            | Feature::SuspendedScripts
+                if groups == 1 =>
+            {
                 Some("it needs --groups 2 or more")
             }
             _ => None,

@@ -112,7 +112,7 @@ impl Federation {
             place,
             since: self.now,
             backup,
-            settings: self.plan.settings(place, plan.request_timeout),
+            settings: self.plan.settings(place, &plan),
             has_seen_restore: false,
             layout: None,
             committed: Vec::new(),

@@ -8,6 +8,7 @@ use super::state::links::{Cut, End, Link, Message};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::service::groups::{Addressed, Body, Call, GroupInput, Response};
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{Address, Sent};
 use crate::types::Outcome;
 
@@ -160,6 +161,7 @@ impl Federation {
             Ok(Body::Outcomes(all)) if all.iter().any(|it| matches!(it, Outcome::Elsewhere(_))) => {
                 self.coverage.count("calls that found their slot elsewhere");
             }
+            Ok(Body::Fetched { .. }) => self.worlds[0].coverage.exercise(Feature::LongResponses),
             Ok(Body::Unserved(why)) => {
                 self.check_level_of_refusal(self.links.all[way].ends[0].0.group, why);
             }

@@ -7,6 +7,7 @@ use crate::replica::Settings;
 use crate::rng::Rng;
 use crate::service::groups::GroupSettings;
 use crate::testing::sim::faults::Fault;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::options::Options;
 use crate::testing::sim::plan::{OldRelease, Plan, Travel};
 use crate::testing::sim::scenario::Scenario;
@@ -94,14 +95,16 @@ impl ClusterPlan {
     }
 
     /// The settings of the group at this place.
-    pub fn settings(&self, place: usize, request_timeout: Duration) -> GroupSettings {
+    pub fn settings(&self, place: usize, plan: &Plan) -> GroupSettings {
+        let usual = GroupSettings::new(NodeId(0), 0);
         GroupSettings {
-            request_timeout,
+            request_timeout: plan.request_timeout,
+            piece_bytes: if plan.has(Feature::LongResponses) { 100 } else { usual.piece_bytes },
             // The third group asks the second one, which must show it the way to the first.
             extends: place.checked_sub(1).map(|group| Address { group, node: 0 }.text()),
             portion_records: self.portion_records,
             chunk_bytes: self.chunk_bytes,
-            ..GroupSettings::new(NodeId(0), 0)
+            ..usual
         }
     }
 }
