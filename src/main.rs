@@ -26,6 +26,9 @@ use nodesync::platform::own_process::is_ignored;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// The number of signals that have asked the node to stop.
+static SIGNALS: AtomicU32 = AtomicU32::new(0);
+
 fn main() -> ExitCode {
     restart_if_addresses_are_limited();
     let args = match command_line::read(std::env::args_os().collect()) {
@@ -54,10 +57,19 @@ fn main() -> ExitCode {
             return ExitCode::from(74);
         }
     };
-    match run(args) {
+    let stop = Arc::new(Stop::default());
+    match run(args, Arc::clone(&stop)) {
         Ok(()) => {
             log.end(None);
             ExitCode::SUCCESS
+        }
+        Err(fatal) if stop.wants_restart() => {
+            log.end(None);
+            if SIGNALS.load(Ordering::Relaxed) > 0 {
+                return ExitCode::SUCCESS;
+            }
+            eprintln!("nodesync: cannot restart: {}", restart(&[]));
+            ExitCode::from(fatal.exit_code())
         }
         Err(fatal) => {
             log.end(Some(&format!("nodesync: {fatal}")));
@@ -78,12 +90,22 @@ fn restart_if_addresses_are_limited() {
     if address_limit().is_none() || std::env::var_os(RESERVE).is_some() {
         return;
     }
-    let mut words = std::env::args_os();
-    let (Ok(program), Some(name)) = (std::env::current_exe(), words.next()) else { return };
-    let mut command = std::process::Command::new(program);
-    command.arg0(name).args(words).env(RESERVE, "64MiB").env("MALLOC_ARENA_MAX", "1");
-    let error = command.exec();
+    let error = restart(&[(RESERVE, "64MiB"), ("MALLOC_ARENA_MAX", "1")]);
     eprintln!("nodesync: cannot restart with smaller reservations of addresses: {error}");
+}
+
+/// Replaces this process by the same command with further variables. Returns only if that fails.
+fn restart(variables: &[(&str, &str)]) -> std::io::Error {
+    let mut command = match std::env::current_exe() {
+        Ok(program) => std::process::Command::new(program),
+        Err(error) => return error,
+    };
+    let mut words = std::env::args_os();
+    command
+        .arg0(words.next().unwrap_or_default())
+        .args(words)
+        .envs(variables.iter().copied())
+        .exec()
 }
 
 /// Runs another command than a node; its exit code.
@@ -128,17 +150,16 @@ fn keep_ignored_signals() -> nix::Result<()> {
     blocked.thread_block()
 }
 
-fn run(args: NodeArgs) -> Result<(), Fatal> {
+fn run(args: NodeArgs, stop: Arc<Stop>) -> Result<(), Fatal> {
     for sentence in unknown_variables(std::env::vars_os()) {
         log::warn!(target: "NodeSync", "{sentence}");
     }
     let config = Config::new(args).map_err(Fatal::Config)?;
     // Before the node takes its first write: from then on a signal must stop it in an orderly way.
-    let stop = Arc::new(Stop::default());
-    let (signals, stop_of_signal) = (AtomicU32::new(0), Arc::clone(&stop));
+    let stop_of_signal = Arc::clone(&stop);
     ctrlc::set_handler(move || {
         // The second signal ends the process without an orderly stop.
-        if signals.fetch_add(1, Ordering::Relaxed) > 0 {
+        if SIGNALS.fetch_add(1, Ordering::Relaxed) > 0 {
             std::process::exit(1);
         }
         log::info!(target: "NodeSync", routine = true; "Stopping (a second signal stops at once)");

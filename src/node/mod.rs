@@ -204,11 +204,14 @@ impl Node {
     /// Blocks until the node is asked to stop or fails, then ends it.
     ///
     /// # Errors
-    /// The first failure, if there was one.
+    /// The first failure, if there was one. [`Stop::wants_restart`] says if a new start removes it.
     pub fn run_until_stopped(self) -> Result<(), Fatal> {
         self.shared.stop.wait();
         self.shared.core.journal.note_stop();
-        self.shared.supervisor.tell("STOPPING=1");
+        // The service manager would wait for the end of the process, and then kill it.
+        if !self.shared.stop.wants_restart() {
+            self.shared.supervisor.tell("STOPPING=1");
+        }
         self.finish();
         self.end()
     }

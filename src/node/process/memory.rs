@@ -10,8 +10,7 @@
 //!
 //! Each bound has its own memory, so that clients that do not read cannot have writes refused. The
 //! rest of the process's memory is for what no bound counts: frames on their way to peers,
-//! snapshots that are written or installed, the allocator's gaps. An installed snapshot stands
-//! beside the data that it replaces, so data may take no more than half by default.
+//! snapshots that are written or installed, the allocator's gaps.
 
 use super::address_space;
 use crate::config::Config;

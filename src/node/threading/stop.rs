@@ -57,6 +57,7 @@ impl Fatal {
 #[derive(Debug, Default)]
 pub struct Stop {
     stopped: AtomicBool,
+    wants_restart: AtomicBool,
     /// The first failure.
     cause: Mutex<Option<Fatal>>,
     asked: Mutex<bool>,
@@ -94,6 +95,21 @@ impl Stop {
         log::error!(target: "FAILURE", "fatal: {cause}");
         self.cause.lock().get_or_insert(cause);
         self.ask();
+    }
+
+    /// Stops the node for a cause that a new start removes, unless it is stopping already.
+    pub(in crate::node) fn restart(&self, cause: Fatal) {
+        if !self.wait_for(Duration::ZERO) {
+            log::warn!(target: "NodeSync", "Restarting, because {cause}");
+            self.wants_restart.store(true, Ordering::Relaxed);
+            self.cause.lock().get_or_insert(cause);
+            self.ask();
+        }
+    }
+
+    /// True if the node has ended only to free its memory: start it again at once.
+    pub fn wants_restart(&self) -> bool {
+        self.wants_restart.load(Ordering::Relaxed)
     }
 
     /// True if the node stops because of a failure.

@@ -31,6 +31,9 @@ use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, Re
 const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because they are older \
     than a flush or than purged tombstones. INFO counts them as eventual_late_writes";
 
+const SNAPSHOT_NEEDS_RESTART: &str =
+    "the leader's snapshot does not fit into memory beside the old data: the next start loads it";
+
 /// Applies until the node ends.
 pub fn run(
     shared: &Shared,
@@ -147,6 +150,12 @@ impl Applier<'_> {
                     self.shared.stop.fail(fatal);
                 }
             },
+            // The log relies on the snapshot by now, and is written before the node ends.
+            ApplyWork::Restore(snapshot) if snapshot.is_outline() => {
+                self.failed = true;
+                self.shared.start_trace.complete();
+                self.shared.stop.restart(Fatal::Io(SNAPSHOT_NEEDS_RESTART.into()));
+            }
             ApplyWork::Restore(snapshot) => {
                 let subscribers = self.subscribe();
                 let replaced = Box::new(self.writer.restore(*snapshot));

@@ -64,17 +64,33 @@ impl Write for Unhurried<'_> {
 
 /// Verifies a snapshot from a peer, and makes it durable.
 fn verify(
-    snapshots: &FileSnapshots,
+    shared: &Shared,
     part: SnapshotFile,
     meta: SnapshotMeta,
 ) -> Result<Snapshot, SnapshotError> {
-    let snapshot = Snapshot::read(&mut part.read()?)?;
+    let snapshot = read_if_it_fits(shared, &part)?;
     // The snapshot is sound in itself. It must also be the one that its chunks were named after.
     if snapshot.meta() != meta {
         return Err(SnapshotError::Corrupt { offset: 0, what: "it is another snapshot" });
     }
-    snapshots.finish(part, meta)?;
+    shared.snapshots.finish(part, meta)?;
     Ok(snapshot)
+}
+
+/// Reads a snapshot, or only its outline if it does not fit beside the data that it replaces. The
+/// node then loads it by a restart. That frees the old values wherever they are held, in indexes
+/// and replies too, and no reader can see a store that is half loaded.
+fn read_if_it_fits(shared: &Shared, part: &SnapshotFile) -> Result<Snapshot, SnapshotError> {
+    let (held, process) =
+        (shared.memory_parts(&shared.core.status()).total(), shared.memory.process);
+    // With less, a restart would free too little to help.
+    if held > process / 8 {
+        let outline = Snapshot::read_outline(&mut part.read()?)?;
+        if outline.is_outline() && held + outline.stats().memory() > process / 4 * 3 {
+            return Ok(outline);
+        }
+    }
+    Snapshot::read(&mut part.read()?)
 }
 
 /// Works until the node ends.
@@ -153,7 +169,7 @@ fn write_own(shared: &Shared, snapshot: Snapshot) {
 }
 
 fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile) {
-    match verify(&shared.snapshots, part, meta) {
+    match verify(shared, part, meta) {
         Ok(snapshot) => {
             log::info!(
                 target: "NodeSync",

@@ -64,6 +64,7 @@
 //! Left out: compression.
 
 mod backup_file;
+mod outline;
 mod records;
 mod reshard;
 mod section;

@@ -117,6 +117,15 @@ fn read(input: &mut StreamReader<'_>, key: &mut Vec<u8>) -> Result<Record, Malfo
     Ok(Record::of_object(version, key, object, Record::read_deadline(code, input)?))
 }
 
+impl Stats {
+    /// Takes the counts with which the end of a snapshot begins.
+    pub(super) fn read_counts(&mut self, end: &mut Reader<'_>) -> Result<(), Malformed> {
+        (self.keys, self.bytes) = (end.u64("count of keys")?, end.u64("count of bytes")?);
+        self.tombstones = end.u64("count of tombstones")?;
+        Ok(())
+    }
+}
+
 impl Totals {
     /// Reads the records whose digests the totals lack.
     pub(super) fn encode(&self, unread: Vec<Record>, out: &mut Vec<u8>) {
@@ -130,9 +139,9 @@ impl Totals {
     /// Compares the totals of all records that were read with the end of the snapshot, and takes
     /// floor, latest version and time from there.
     pub(super) fn check(mut self, end: &mut Reader<'_>) -> Result<Totals, Malformed> {
-        let (keys, bytes) = (end.u64("count of keys")?, end.u64("count of bytes")?);
-        let tombstones = end.u64("count of tombstones")?;
-        if self.stats != (Stats { keys, bytes, tombstones, ..self.stats }) {
+        let mut written = self.stats;
+        written.read_counts(end)?;
+        if self.stats != written {
             return Err(Malformed("records are missing"));
         }
         self.floor = Version(end.u64("floor")?);

@@ -1,0 +1,56 @@
+//! The outline of a snapshot: its index, its members and its size, without its state. That is all
+//! that Raft needs, and a node can read it even if it has no memory for a single further value.
+
+use std::io::Read;
+
+use super::section::{SectionReader, decode_whole};
+use super::{END, MEMBERS, RECORDS, Snapshot, SnapshotError};
+use crate::codec::Reader;
+use crate::store::totals::Totals;
+use crate::types::Members;
+
+impl Snapshot {
+    /// Verifies the checksums of the byte form, and returns its outline. No store may restore it.
+    pub fn read_outline(input: &mut dyn Read) -> Result<Snapshot, SnapshotError> {
+        let mut source = SectionReader::new(input, 0);
+        let (meta, founding) = source.head()?;
+        let (mut section, mut members, mut skipped) = (source.section()?, None, Vec::new());
+        while section != END {
+            if section == MEMBERS {
+                members = Some(source.sound(decode_whole(&source.content, Members::decode))?);
+            }
+            if section == RECORDS {
+                source.next_records(&mut section, &mut skipped)?;
+                skipped.clear();
+            } else {
+                section = source.section()?;
+            }
+        }
+        let mut totals = Totals::default();
+        source.sound(totals.stats.read_counts(&mut Reader::new(&source.content)))?;
+        source.finish()?;
+        let (metadata, scripts, deletions, groups, source) = Default::default();
+        let (requests, slots, parts, unread, freed) = Default::default();
+        Ok(Snapshot {
+            meta,
+            founding,
+            members,
+            metadata,
+            scripts,
+            deletions,
+            groups,
+            source,
+            requests,
+            slots,
+            totals,
+            parts,
+            unread,
+            freed,
+        })
+    }
+
+    /// True if it counts keys, and lacks their records.
+    pub fn is_outline(&self) -> bool {
+        self.totals.stats.keys > 0 && self.slots.is_empty()
+    }
+}
