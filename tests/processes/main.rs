@@ -71,3 +71,4 @@ mod transfer;
 mod verify;
 mod waiting;
 mod web;
+mod working_memory;
