@@ -29,7 +29,7 @@ pub fn fill(client: &mut Resp, key_type: KeyType, shape: Shape) {
     let target = client.info("maxmemory").parse::<usize>().unwrap() / 10 * 9;
     let bytes = match (shape, key_type) {
         (Shape::Small, _) => SMALL_BYTES,
-        (_, KeyType::Object(ObjectType::Json)) => DOCUMENT_LEN_MAX,
+        (_, KeyType::Object(ObjectType::Json)) => DOCUMENT_LEN_MAX.min(target),
         (_, KeyType::Object(ObjectType::TDigest)) => 400 << 10,
         _ => target,
     };
@@ -93,6 +93,25 @@ fn addition(key_type: KeyType, round: usize, kilobytes: usize) -> Words {
         command.extend(item.split(' ').map(|word| word.replace('#', &number)));
     }
     command
+}
+
+/// A command that reads about a megabyte of a huge value, or what else the type can tell.
+pub fn long_read(key_type: KeyType) -> String {
+    let KeyType::Object(object_type) = key_type else { return format!("GETRANGE {KEY} 1 1000000") };
+    let command = match object_type {
+        ObjectType::Collection(Kind::List) => "LRANGE KEY 0 999",
+        ObjectType::Collection(Kind::Hash) => "HSCAN KEY 0 COUNT 1000",
+        ObjectType::Collection(Kind::Set) => "SSCAN KEY 0 COUNT 1000",
+        ObjectType::Collection(Kind::SortedSet) => "ZRANGE KEY 0 4999",
+        ObjectType::Collection(Kind::Stream) => "XRANGE KEY - + COUNT 2",
+        ObjectType::Json => "JSON.GET KEY $[:1000]",
+        ObjectType::TDigest => "TDIGEST.QUANTILE KEY 0.5",
+        ObjectType::Bloom => "BF.SCANDUMP KEY 1",
+        ObjectType::Cuckoo => "CF.SCANDUMP KEY 1",
+        ObjectType::CountMin => "CMS.QUERY KEY item",
+        ObjectType::TopK => "TOPK.LIST KEY",
+    };
+    command.replace("KEY", KEY)
 }
 
 fn words(line: &str) -> Words {

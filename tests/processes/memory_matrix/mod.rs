@@ -4,13 +4,14 @@
 //! tools run under `ulimit -d`, with too little memory to hold the data twice. The data takes one
 //! path after the other, and must be the same at the end.
 //!
-//! Left out, because they still need the memory twice: a snapshot for a follower that has data,
-//! RESTORE, and replies through another group.
+//! A follower that has data loads a snapshot by a restart, and reads no value before that. So
+//! `working_memory.rs` tests that path with one type.
 
 mod fill;
 mod paths;
 
 use std::panic::catch_unwind;
+use std::time::Instant;
 
 use nodesync::types::KeyType;
 use nodesync::values::{Kind, ObjectType};
@@ -21,7 +22,9 @@ use fill::{Shape, fill};
 
 /// Each step is a path. It prints its name first, so that a failure names it.
 fn run(key_type: KeyType, shape: Shape) {
-    let step = |path: &str| println!("{}: {path}", name(key_type, shape));
+    let begun = Instant::now();
+    let step =
+        |path: &str| println!("{} at {:.1?}: {path}", name(key_type, shape), begun.elapsed());
     let mut cluster = Cluster::growing(2, &paths::FLAGS);
     let (node, file) = (&mut cluster.nodes[0], cluster.scratch.path().join("backup"));
     step("fill");
@@ -33,8 +36,10 @@ fn run(key_type: KeyType, shape: Shape) {
     paths::restart(node);
     step("SYNC and BACKUP");
     paths::download_together(node, key_type);
-    step("MIGRATE and DUMP");
-    paths::migrate_and_dump(node);
+    step("reads");
+    paths::read_together(node, node, key_type);
+    step("MIGRATE, DUMP and RESTORE");
+    paths::migrate_dump_and_restore(node);
     step("export");
     paths::export(&file, key_type);
     step("restore");
@@ -43,6 +48,8 @@ fn run(key_type: KeyType, shape: Shape) {
     paths::add_follower(&mut cluster);
     step("move");
     let mut groups = paths::move_to_new_group(cluster);
+    step("reads through another group");
+    paths::read_together(groups.node(1), groups.node(2), key_type);
     step("restart after the move");
     paths::restart(&mut groups.second.nodes[0]);
     step("backup of all groups");

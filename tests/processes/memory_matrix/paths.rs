@@ -14,7 +14,7 @@ use nodesync::types::KeyType;
 use nodesync::types::dump::unpack;
 use nodesync::values::ObjectType;
 
-use super::fill::KEY;
+use super::fill::{KEY, long_read};
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{ALL, Groups, extension_of};
@@ -22,7 +22,9 @@ use crate::common::tool::{command, limited, output_of, result_of};
 use crate::common::{SOON, eventually};
 
 /// The memory of each process. A node chooses half of it as its `maxmemory`.
-const CAP_MB: u64 = 300;
+fn cap_mb() -> u64 {
+    std::env::var("NODESYNC_MATRIX_MB").map_or(300, |text| text.parse().unwrap())
+}
 
 /// The flags of all nodes: a string may fill the memory too.
 pub const FLAGS: [&str; 4] = ["--max-value-size", "512mb", "--io", "poll"];
@@ -30,7 +32,7 @@ pub const FLAGS: [&str; 4] = ["--max-value-size", "512mb", "--io", "poll"];
 const CLIENTS: usize = 32;
 
 pub fn start(node: &mut Node) {
-    node.start_by(limited(&node.command(), "-d", CAP_MB));
+    node.start_by(limited(&node.command(), "-d", cap_mb()));
     eventually("the node is ready", 4 * SOON, || {
         assert!(node.runs(), "the node has ended");
         node.readiness().starts_with("HTTP/1.1 200 ").then_some(())
@@ -39,7 +41,7 @@ pub fn start(node: &mut Node) {
 
 #[track_caller]
 fn run_tool(plain: &Command) {
-    let mut capped = limited(plain, "-d", CAP_MB);
+    let mut capped = limited(plain, "-d", cap_mb());
     let child = capped.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let (code, _, said) = result_of(output_of(child));
     assert_eq!(code, Some(0), "{plain:?}: {said}");
@@ -114,6 +116,27 @@ pub fn download_together(node: &Node, key_type: KeyType) {
     });
 }
 
+/// Many clients of `node` read at once, and each gets the reply that `owner` gives to a single one.
+pub fn read_together(node: &Node, owner: &Node, key_type: KeyType) {
+    let read = |node: &Node| {
+        let mut client = node.resp();
+        // An unread part of a value counts as the whole value.
+        assert!(ask(&mut client, "CLIENT NO-EVICT on").is_ok());
+        let reply = eventually("the read has its turn", SOON, || {
+            let reply = ask(&mut client, &long_read(key_type));
+            Some(reply).filter(|it| !it.error().is_some_and(|it| it.starts_with("TRYAGAIN ")))
+        });
+        assert_eq!(reply.error(), None);
+        reply
+    };
+    let expected = read(owner);
+    thread::scope(|scope| {
+        for _ in 0..CLIENTS {
+            scope.spawn(|| assert!(read(node) == expected, "another reply"));
+        }
+    });
+}
+
 fn read_backup(client: &mut Resp) {
     let open = || Some(ask(client, "BACKUP")).filter(|reply| *reply != Reply::Nil);
     let (total, mut len) = (eventually("the backup is open", SOON, open).items()[2].number(), 0);
@@ -124,7 +147,8 @@ fn read_backup(client: &mut Resp) {
 }
 
 /// MIGRATE sends a sound payload. DUMP returns the same one, or refuses it if it is too long.
-pub fn migrate_and_dump(node: &Node) {
+/// RESTORE takes it, or refuses it if it does not fit beside the data.
+pub fn migrate_dump_and_restore(node: &Node) {
     let (target, mut client) = (TcpListener::bind("127.0.0.1:0").unwrap(), node.resp());
     let port = target.local_addr().unwrap().port();
     let target = thread::spawn(move || accept_restore(&target));
@@ -134,11 +158,22 @@ pub fn migrate_and_dump(node: &Node) {
     // Otherwise a reply above `--max-client-memory` would close the connection.
     assert!(ask(&mut client, "CLIENT NO-EVICT on").is_ok());
     let dumped = ask(&mut client, &format!("DUMP {KEY}"));
-    if payload.len() as u64 > (CAP_MB << 20) / 4 {
+    if payload.len() as u64 > (cap_mb() << 20) / 4 {
         assert!(dumped.error().is_some_and(|error| error.starts_with("OOM ")));
     } else {
-        assert!(dumped == Reply::Bulk(payload), "{:?}", dumped.error());
+        assert!(matches!(&dumped, Reply::Bulk(it) if *it == payload), "{:?}", dumped.error());
     }
+    let words: [&[u8]; 5] = [b"RESTORE", KEY.as_bytes(), b"0", &payload, b"REPLACE"];
+    let is_long = payload.len() > 1 << 20;
+    eventually("RESTORE has its result", SOON, || match node.resp().call(&words) {
+        Ok(Reply::Error(error)) if error.starts_with("OOM ") => is_long.then_some(()),
+        reply => {
+            // The node closes a client whose request exceeds `--max-client-memory`.
+            assert!(reply.as_ref().map_or(is_long, Reply::is_ok), "{reply:?}");
+            Some(())
+        }
+    });
+    assert_eq!(ask(&mut client, &format!("EXISTS {KEY}")).number(), Some(1));
 }
 
 /// Plays the target of one MIGRATE, and returns the payload.
