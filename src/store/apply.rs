@@ -304,6 +304,11 @@ impl<'a> Batch<'a> {
         if !cleared.is_empty() && were_empty {
             self.store.publish_floors(self.ledger);
         }
+        if self.level >= Level::TOMBSTONES {
+            for key in &stage.flushed_keys {
+                self.store.note_deletion(key, self.ledger.version);
+            }
+        }
         let records = stage.into_records();
         let replaced = match cleared.is_empty() || were_empty {
             true => self.store.put_all(&records),

@@ -170,6 +170,13 @@ impl Deletions {
 }
 
 impl Store {
+    /// Notes in the history that a key's record of this version is gone.
+    pub(super) fn note_deletion(&self, key: &[u8], version: Version) {
+        let mut deletions = self.deletions.write();
+        Arc::make_mut(&mut deletions).insert(key, version);
+        self.publish_history_bytes(&deletions);
+    }
+
     /// Publishes the size of the history. Heartbeats read it, and must not wait for a flush.
     pub(super) fn publish_history_bytes(&self, deletions: &Deletions) {
         self.history_bytes.store(deletions.encoded_len_max(), Ordering::Relaxed);

@@ -184,7 +184,7 @@ impl Keyspace for Batch<'_> {
             Some(database) => self.ledger.clear_database(database),
         }
         match (&mut self.stage, database) {
-            (Some(stage), None) => *stage = Stage::cleared(),
+            (Some(stage), None) => stage.clear(),
             (Some(stage), Some(database)) => stage.clear_database(database),
             (None, _) if is_empty => self.store.publish_floors(self.ledger),
             (None, None) => _ = self.empty_slots(&self.store.used_databases(), &[]),

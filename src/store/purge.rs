@@ -2,7 +2,6 @@
 //! refuses every write that they would refuse. `replica/eventual/floor.rs` chooses the floor.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Store;
@@ -78,9 +77,8 @@ impl Store {
         let superfluous: Vec<_> = superfluous.take(count_max).cloned().collect();
         // The history comes first, so that a reader finds a deletion in one place or the other.
         for (version, key) in superfluous.iter().filter(|_| keeps_history) {
-            Arc::make_mut(&mut self.deletions.write()).insert(key, *version);
+            self.note_deletion(key, *version);
         }
-        self.publish_history_bytes(&self.deletions.read());
         let (count, mut freed) = (superfluous.len(), Vec::new());
         for (_, key) in superfluous {
             let removed = self.slots[slot_of(&key)].write().base.remove(&key, &mut freed);

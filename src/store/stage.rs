@@ -21,6 +21,8 @@ pub(super) struct Stage {
     pub is_cleared: bool,
     /// The single databases that it has cleared before the writes to them.
     pub cleared_databases: BTreeSet<Database>,
+    /// The keys that it has written and then flushed. WATCH must notice those writes too.
+    pub flushed_keys: Vec<Box<[u8]>>,
     /// The event of the latest write that has replaced a record.
     pub event: Event,
     /// The definitions of indexes, if it has changed them.
@@ -33,8 +35,17 @@ impl Stage {
         Stage { is_cleared: true, ..Stage::default() }
     }
 
+    /// Clears all databases.
+    pub fn clear(&mut self) {
+        let mut flushed_keys = std::mem::take(&mut self.flushed_keys);
+        flushed_keys.extend(self.records.iter().map(|record| Box::from(record.key())));
+        *self = Stage { flushed_keys, ..Stage::cleared() };
+    }
+
     /// Clears one database.
     pub fn clear_database(&mut self, database: Database) {
+        let keys = self.records.iter().map(Record::key);
+        self.flushed_keys.extend(keys.filter(|key| Database::of(key) == database).map(Box::from));
         self.changed().remove_if(|record| Database::of(record.key()) == database);
         self.cleared_databases.insert(database);
     }

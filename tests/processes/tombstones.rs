@@ -191,6 +191,12 @@ fn watch_notices_a_key_that_was_set_and_flushed() {
         client.set("visitor", "1");
         assert!(ask(client, flush).is_ok());
         assert!(!commits(visited, "PING") && commits(spared, "SET other 1"), "{flush}");
+
+        let [visited, spared] = ["visitor", "nobody"].map(|key| watch(node, key));
+        for line in ["MULTI", "SET visitor 1", flush, "EXEC"] {
+            assert_eq!(ask(client, line).error(), None, "{line}");
+        }
+        assert!(!commits(visited, "PING") && commits(spared, "SET other 1"), "{flush} in MULTI");
     }
     let visited = watch(node, "key7");
     let pairs: String = (0..20_000).map(|number| format!(" key{number} 1")).collect();
