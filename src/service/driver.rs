@@ -292,7 +292,7 @@ impl SessionDriver {
             _ if self.own_changes.is_some() => WHOLE_ENTRY,
             Activity::Administer(changes) => *changes,
             Activity::WriteLong(chunks) => chunks.commands_under_way(),
-            Activity::Retry(retry) => retry.pending().count(),
+            Activity::Retry(retry) => retry.commands_under_way(),
             Activity::Pop(_) | Activity::ChangePolicy(_) | Activity::Search(_) => 1,
             _ => self.session.commands_under_way(),
         }

@@ -245,3 +245,19 @@ fn each_command_of_a_long_pipeline_that_meets_maxmemory_has_its_own_result() {
     assert!(replies[..17].iter().all(|reply| reply.error().is_none()), "{replies:?}");
     assert!(is_oom(&replies[17]) && replies[18].number() == Some(0), "{replies:?}");
 }
+
+#[test]
+fn a_full_group_does_the_reads_and_deletions_that_come_with_other_writes() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let (queue, mut client) = (&*groups.key_of(2, "queue"), groups.node(1).resp());
+    assert_eq!(client.call(&["RPUSH", queue, "a", "b"]).unwrap().number(), Some(2));
+    let owner = &mut groups.node(2).resp();
+    assert!(ask(owner, "CONFIG SET maxmemory 1").is_ok());
+    let probe = format!("SET {{{queue}}}probe 1");
+    eventually("memory is full", SOON, || is_oom(&ask(owner, &probe)).then_some(()));
+    let requests = [vec!["LPOP", queue], vec!["RPUSH", queue, "c"], vec!["LLEN", queue]];
+    let replies = client.pipeline(&requests).unwrap();
+    assert!(replies[0] == *"a" && is_oom(&replies[1]), "{replies:?}");
+    assert_eq!(replies[2].number(), Some(1), "{replies:?}");
+}

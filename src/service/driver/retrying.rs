@@ -12,6 +12,7 @@ use super::waiting::waiting_time;
 use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
 use crate::commands::Command;
+use crate::service::coalescer::WHOLE_ENTRY;
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::with_bytes;
 use crate::service::node_view::NodeView;
@@ -34,22 +35,31 @@ pub(super) struct Retry {
     propose_at: Option<Now>,
     /// The time at which a command was last done.
     progress_at: Now,
+    /// True after a refusal, which the writes of other clients in the proposal may have caused.
+    is_alone: bool,
 }
 
 impl Retry {
     pub fn new(activity: Activity, outcomes: Vec<Outcome>, entry: Index, now: Now) -> Box<Retry> {
-        Box::new(Retry { activity, outcomes, entry, propose_at: Some(now), progress_at: now })
+        let (propose_at, progress_at) = (Some(now), now);
+        Box::new(Retry { activity, outcomes, entry, propose_at, progress_at, is_alone: false })
+    }
+
+    /// The number of outcomes of its proposal, or [`WHOLE_ENTRY`].
+    pub fn commands_under_way(&self) -> usize {
+        if self.is_alone { WHOLE_ENTRY } else { self.pending().count() }
     }
 
     /// The encoded commands that are not done.
-    pub fn pending(&self) -> impl Iterator<Item = &[u8]> {
+    fn pending(&self) -> impl Iterator<Item = &[u8]> {
         self.outcomes.iter().filter_map(pending_command)
     }
 
     /// Ends the pending commands that this reason concerns.
     fn fail(&mut self, unserved: Unserved) {
-        // A proposal that adds no data was refused for its company, and might be so for ever.
-        let spares_others = unserved.is_lack_of_space() && self.pending().any(Command::any_grows);
+        let may_have_grown = !self.is_alone || self.pending().any(Command::any_grows);
+        self.is_alone = true;
+        let spares_others = unserved.is_lack_of_space() && may_have_grown;
         for outcome in &mut self.outcomes {
             if pending_command(outcome).is_some_and(|it| !spares_others || Command::any_grows(it)) {
                 *outcome = Outcome::Failed(Failure::Unserved(unserved));

@@ -127,6 +127,11 @@ impl SubRequest {
         }
     }
 
+    /// True if the command may add data.
+    pub fn grows(&self) -> bool {
+        self.decoded().grows()
+    }
+
     /// True if it may share a transaction with the other commands of its pipeline.
     fn is_short(&self) -> bool {
         self.command.bytes.len() <= BUNDLE_BYTES_MAX && !self.decoded().may_take_long()

@@ -52,6 +52,8 @@ struct Underway {
     calls: usize,
     /// The number of rounds in a row without progress.
     setbacks: u32,
+    /// True once a full group has refused it because of other commands. It shares no further call.
+    is_alone: bool,
     cache_changes: CacheChanges,
 }
 
@@ -121,7 +123,15 @@ impl Router {
             }
         };
         let (number, deadline) = (self.next_number(), cx.deadline());
-        let request = Underway { reply_to, task, deadline, calls: 0, setbacks: 0, cache_changes };
+        let request = Underway {
+            reply_to,
+            task,
+            deadline,
+            calls: 0,
+            setbacks: 0,
+            is_alone: false,
+            cache_changes,
+        };
         self.requests.insert(number, request);
         self.agenda.insert((cx.node.now(), number));
     }
@@ -193,7 +203,7 @@ impl Router {
         round: Round,
         gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
     ) {
-        let deadline = self.requests[&number].deadline;
+        let Underway { deadline, is_alone, .. } = self.requests[&number];
         let is_finishing = |part: &SubRequest| match part.slots() {
             Some(_) => coordinator.is_finishing_any(),
             None => part.any_key(|key| coordinator.is_finishing(key)),
@@ -214,12 +224,10 @@ impl Router {
                 _ => Mode::Read,
             };
             let is_scatter_read = mode != Mode::Write && parts[0].slots().is_some();
+            let is_alone = is_alone || is_scatter_read;
             let mut alone = Gathered::default();
-            let call = if is_scatter_read {
-                &mut alone
-            } else {
-                gathered.entry((group, mode)).or_default()
-            };
+            let call =
+                if is_alone { &mut alone } else { gathered.entry((group, mode)).or_default() };
             if mode == Mode::Write && has_transactions && !call.parts.is_empty() {
                 call.commands.extend_from_slice(Boundary::ENCODED);
             }
@@ -229,7 +237,7 @@ impl Router {
             parts.iter().for_each(|part| call.commands.extend_from_slice(&part.for_log()));
             call.parts.push((number, parts));
             call.deadline = call.deadline.max(deadline);
-            if is_scatter_read || call.commands.len() >= CALL_BYTES {
+            if is_alone || call.commands.len() >= CALL_BYTES {
                 self.send(cx, (group, mode), mem::take(call));
             }
         }
@@ -263,6 +271,9 @@ impl Router {
             Ok(_) => (Vec::new().into_iter(), None, Some(Unknown::Forgotten.into())),
             Err(unserved) => (Vec::new().into_iter(), None, Some(unserved)),
         };
+        // A full group refuses a whole call, but its reads and deletions must be done.
+        let is_refused_for_growth = unserved.is_some_and(Unserved::is_lack_of_space)
+            && requests.iter().flat_map(|(_, parts)| parts).any(SubRequest::grows);
         for (number, parts) in requests {
             let Some(request) = self.requests.get_mut(&number) else { continue };
             let Task::Commands(fan_out, _) = &mut request.task else { continue };
@@ -275,6 +286,10 @@ impl Router {
                 // A read must not overtake the one that is sent again.
                 let outcome = outcomes.next().filter(|_| !is_behind || part.command.is_write);
                 match (unserved, &covered, outcome) {
+                    _ if is_refused_for_growth && !part.grows() => {
+                        request.is_alone = true;
+                        fan_out.take(part, None);
+                    }
                     (Some(unserved), ..) => has_progress |= fan_out.fail(&part, unserved),
                     (_, Some(slots), Some(outcome)) => {
                         has_progress |= fan_out.cover(part, slots, outcome)
