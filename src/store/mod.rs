@@ -393,7 +393,8 @@ impl Store {
 
     /// The part of [`Store::memory`] that is neither in records nor derived from them.
     fn memory_beside_data(&self) -> u64 {
-        (self.metadata.memory() + self.scripts.read().bytes()) as u64 + self.groups.memory()
+        (self.metadata.memory() + self.scripts.read().bytes()) as u64
+            + self.groups.memory(self.memory_max())
     }
 
     /// The size of all databases as of the last applied entry. Takes no lock.

@@ -12,8 +12,12 @@ use crate::store::requests::{Admission, AppliedRequests};
 use crate::types::groups::ForeignId;
 use crate::types::{Failure, NodeId, Outcome, RequestId, Unknown};
 
-/// The most bytes of kept outcomes, unless there is only one.
-const KEPT_BYTES_MAX: usize = 32 << 20;
+/// The kept outcomes before the latest one take at most this many bytes, …
+const KEPT_BYTES_MAX: u64 = 32 << 20;
+
+/// … and at most `maxmemory` divided by this. A caller's floor stands still while it waits for a
+/// dead group, or is dead itself. Its outcomes must not cause OOM here meanwhile.
+const KEPT_PART: u64 = 16;
 
 /// The requests that are done, by the id of their group's log.
 #[derive(Clone, Debug, Default)]
@@ -59,7 +63,7 @@ pub(super) struct KeptOutcomes {
 
 impl KeptOutcomes {
     /// Keeps an outcome, and drops those of the same node that it no longer waits for.
-    pub fn keep(&mut self, id: ForeignId, outcome: Outcome) {
+    pub fn keep(&mut self, id: ForeignId, outcome: Outcome, memory_max: u64) {
         let ForeignId { group, request, floor } = id;
         let kept = self.by_node.entry((group, request.node)).or_default();
         while let Some((_, _, weight)) =
@@ -68,7 +72,7 @@ impl KeptOutcomes {
             self.bytes -= weight;
         }
         // The node with the most outcomes gives way: it is the one whose floor does not rise.
-        while self.bytes > KEPT_BYTES_MAX
+        while self.bytes as u64 > kept_bytes_max(memory_max)
             && let Some(longest) = self.by_node.values_mut().max_by_key(|kept| kept.len())
             && let Some((_, _, weight)) = longest.pop_front()
         {
@@ -89,7 +93,15 @@ impl KeptOutcomes {
         }
     }
 
-    pub fn bytes(&self) -> usize {
-        self.bytes
+    /// The bytes that count against `maxmemory`.
+    pub fn memory(&self, memory_max: u64) -> u64 {
+        // The latest outcome may be of any size. Only a further request drops it, which a full
+        // group would refuse. So its excess counts as a reply, and not as data.
+        (self.bytes as u64).min(kept_bytes_max(memory_max))
     }
+}
+
+/// The bound on kept outcomes at this `maxmemory`, which is 0 if there is none.
+fn kept_bytes_max(memory_max: u64) -> u64 {
+    if memory_max == 0 { KEPT_BYTES_MAX } else { KEPT_BYTES_MAX.min(memory_max / KEPT_PART) }
 }

@@ -211,9 +211,9 @@ impl Groups {
     }
 
     /// About the memory of the copy, the kept outcomes and the locks.
-    pub fn memory(&self) -> u64 {
+    pub fn memory(&self, memory_max: u64) -> u64 {
         let books = self.books.lock();
-        books.arrived.memory() + books.outcomes.bytes() as u64 + self.locks.bytes()
+        books.arrived.memory() + books.outcomes.memory(memory_max) + self.locks.bytes()
     }
 }
 

@@ -97,7 +97,7 @@ impl Batch<'_> {
         for attempt in &mut self.pop_attempts()[earlier..] {
             attempt.caller = Some((id.group, id.request.node));
         }
-        self.store.groups.books.lock().outcomes.keep(id, outcome.clone());
+        self.store.groups.books.lock().outcomes.keep(id, outcome.clone(), self.store.memory_max());
         Ok(outcome)
     }
 
@@ -327,7 +327,7 @@ impl Batch<'_> {
         let mut books = self.store.groups.books.lock();
         for Receipt { id, response } in receipts.iter().filter(|_| outcome == Outcome::Done) {
             books.requests.admit(*id);
-            books.outcomes.keep(*id, Outcome::Value(response[..].into()));
+            books.outcomes.keep(*id, Outcome::Value(response[..].into()), self.store.memory_max());
         }
         Ok(outcome)
     }

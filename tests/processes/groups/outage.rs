@@ -2,8 +2,9 @@
 
 use rustix::process::Signal;
 
-use super::{ask, assert_error, expect, fill};
+use super::{ask, assert_error, expect, fill, transaction};
 use crate::browser::Browser;
+use crate::common::cluster::Cluster;
 use crate::common::groups::{Groups, UPPER, extension_of, key_in};
 use crate::common::{SOON, eventually, shared};
 use crate::web::get;
@@ -56,18 +57,25 @@ fn page_and_metrics_name_a_dead_group_and_the_other_keys_stay_visible() {
     assert!(page.errors.is_empty(), "{:?}", page.errors);
 }
 
+/// Adds a group without slots, which sets the key `k` of each other group to `old`.
+fn third_group(groups: &Groups, flags: &[&str]) -> Cluster {
+    let mut third = extension_of(&groups.first, 1, flags);
+    third.start_all();
+    third.nodes[0].wait_until_ready();
+    let mset = format!("MSET {} old {} old", groups.key_of(1, "k"), groups.key_of(2, "k"));
+    eventually("all groups know each other", SOON, || {
+        ask(&mut third.nodes[0].resp(), &mset).is_ok().then_some(())
+    });
+    third
+}
+
 #[test]
 fn a_transaction_with_a_silent_group_locks_no_key_of_another() {
     let _shared = shared();
     let groups = Groups::halved([1, 1], &[]);
-    let mut third = extension_of(&groups.first, 1, &["--request-timeout", "1500"]);
-    third.start_all();
-    third.nodes[0].wait_until_ready();
+    let third = third_group(&groups, &["--request-timeout", "1500"]);
     let (client, [one, two]) =
         (&mut third.nodes[0].resp(), [1, 2].map(|it| groups.key_of(it, "k")));
-    eventually("all groups know each other", SOON, || {
-        ask(client, &format!("MSET {one} old {two} old")).is_ok().then_some(())
-    });
     let owner = &mut groups.node(2).resp();
     expect(owner, &format!("GET {two}"), "\"old\"");
     // Like a dead machine, a stopped process neither answers nor refuses.
@@ -79,4 +87,30 @@ fn a_transaction_with_a_silent_group_locks_no_key_of_another() {
     eventually("it takes part again", SOON, || {
         ask(client, &format!("MSET {one} new {two} new")).is_ok().then_some(())
     });
+}
+
+#[test]
+fn the_outcomes_that_a_group_keeps_during_an_outage_cause_no_oom() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &["--maxmemory", "2mb"]);
+    let third = third_group(&groups, &["--request-timeout", "60000"]);
+    let [one, two] = [1, 2].map(|group| groups.key_of(group, "k"));
+    let [mut stuck, mut client] = [(); 2].map(|()| third.nodes[0].resp());
+    expect(&mut client, &format!("SETRANGE {two} 49999 x"), ":50000");
+    let owner = &mut groups.node(2).resp();
+    let mut assert_is_not_full = || {
+        let used: u64 = owner.info("used_memory_dataset").parse().unwrap();
+        assert!(used < 1 << 20, "{used} bytes");
+        expect(owner, &format!("SET {{{two}}}other 1"), "+OK");
+    };
+    // This write stays open, so its node confirms none of the later outcomes.
+    groups.node(1).signal(Signal::STOP);
+    stuck.send(&["SET", &one, "new"]).unwrap();
+    let write = format!("SET {two} new NX GET");
+    (0..100).for_each(|_| assert_eq!(ask(&mut client, &write).error(), None));
+    assert_is_not_full();
+    // No later request confirms this one outcome, which is larger than `maxmemory`.
+    assert_eq!(transaction(&mut client, &[&*write; 50]).items().len(), 50);
+    assert_is_not_full();
+    groups.node(1).signal(Signal::CONT);
 }
