@@ -262,7 +262,7 @@ impl Groups {
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
                     Purpose::Listen(purpose) => listeners.ended(cx, purpose, result),
-                    Purpose::Relay(number) => relay.ended(number),
+                    Purpose::Relay(number) => relay.ended(number, &result),
                     Purpose::Backup(number, group) => backups.ended(cx, number, group, result),
                     Purpose::Discovery => discovery::ended(cx, result),
                 }

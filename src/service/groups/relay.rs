@@ -5,12 +5,16 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use super::calls::{Context, Purpose};
+use super::calls::{Context, Ended, Purpose};
 use super::message::{Addressed, Call};
 use crate::types::{GroupId, Level, Publication};
 
 /// The most bytes that wait for one recipient. A single longer publication may wait alone.
 const WAITING_BYTES_MAX: usize = 16 << 20;
+
+/// The most bytes that still wait after a call has failed. The next call and its link each copy
+/// them, and a frozen group would hold these copies for each of its members.
+const AFTER_FAILURE_BYTES_MAX: usize = 1 << 20;
 
 /// The publications that wait.
 #[derive(Debug, Default)]
@@ -71,21 +75,42 @@ impl Relay {
         }
     }
 
-    /// Notes that the call with this number has ended, however.
-    pub fn ended(&mut self, number: u64) {
-        self.queues.values_mut().for_each(|queue| _ = queue.call.take_if(|it| *it == number));
+    /// Takes the end of the call with this number.
+    pub fn ended(&mut self, number: u64, ended: &Ended) {
+        let Some(queue) = self.queues.values_mut().find(|it| it.call == Some(number)) else {
+            return;
+        };
+        queue.call = None;
+        if ended.is_err() {
+            queue.drop_oldest();
+        }
     }
 }
 
 impl Queue {
     /// Adds a publication, unless there is no room.
     fn push(&mut self, publication: &Publication) {
-        let len = size_of::<Publication>() + publication.channel.len() + publication.message.len();
+        let len = weight(publication);
         if self.publications.is_empty() || self.bytes + len <= WAITING_BYTES_MAX {
             self.bytes += len;
             self.publications.push(publication.clone());
         }
     }
+
+    /// Drops publications until at most [`AFTER_FAILURE_BYTES_MAX`] are left.
+    fn drop_oldest(&mut self) {
+        let mut count = 0;
+        while self.bytes > AFTER_FAILURE_BYTES_MAX {
+            self.bytes -= weight(&self.publications[count]);
+            count += 1;
+        }
+        self.publications.drain(..count);
+    }
+}
+
+/// About the memory of a publication.
+fn weight(publication: &Publication) -> usize {
+    size_of::<Publication>() + publication.channel.len() + publication.message.len()
 }
 
 /// The recipients that make up all other groups.
@@ -102,4 +127,30 @@ fn recipients(cx: &Context<'_>) -> Vec<Recipient> {
         }
     }
     recipients
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::groups::message::Body;
+    use crate::types::{Unknown, Value};
+
+    /// Of 100 long publications during a call, the numbers of those that the next call takes.
+    fn sent_after(ended: &Ended) -> Vec<u8> {
+        let (mut relay, message) = (Relay::default(), Value::from(vec![0; 400 << 10]));
+        let queue = relay.queues.entry(Recipient::Member(1, "member".into())).or_default();
+        queue.call = Some(7);
+        for number in 0..100 {
+            let (channel, message) = (Value::from(vec![number]), message.clone());
+            queue.push(&Publication { is_sharded: false, channel, message });
+        }
+        relay.ended(7, ended);
+        relay.queues.values().flat_map(|it| &it.publications).map(|it| it.channel[0]).collect()
+    }
+
+    #[test]
+    fn a_slow_member_gets_its_backlog_and_a_silent_one_only_the_end() {
+        assert_eq!(sent_after(&Ok(Body::Outcomes(Vec::new()))), Vec::from_iter(0..40));
+        assert_eq!(sent_after(&Err(Unknown::TimedOut.into())), [38, 39]);
+    }
 }
