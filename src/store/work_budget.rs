@@ -5,8 +5,8 @@
 //! that may take long begins. Thus a single command always runs, however large its keys are.
 //!
 //! A transaction whose writes may spend the budget gets a dry run, and is refused whole
-//! (`admission.rs`). The real run counts too, so the bound holds even where an estimate is too low.
-//! Then the commands beyond the budget fail one by one, like any other error within EXEC.
+//! (`admission.rs`). The real run counts too: it refuses reads one by one, like any other error
+//! within EXEC. It refuses a write only if an estimate was wrong, and so keeps the bound even then.
 
 use crate::commands::{COMMAND_WORK_MAX, Command};
 use crate::types::Failure;

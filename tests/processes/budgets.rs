@@ -14,12 +14,6 @@ fn set_long_string(client: &mut Resp, key: &str) {
 
 const COSTLY: &str = "$[?(@=~'(a?){900}b')]";
 
-#[track_caller]
-fn assert_second_is_refused(exec: &Reply) {
-    assert_error(&exec.items()[0], &["too much work in this document"]);
-    assert_error(&exec.items()[1], &["not done"]);
-}
-
 #[test]
 fn the_commands_of_a_transaction_share_one_budget_of_work() {
     let _shared = shared();
@@ -37,15 +31,35 @@ fn the_commands_of_a_transaction_share_one_budget_of_work() {
         // Reads have a budget of their own, and short commands need none.
         let (clear, len) = (format!("JSON.CLEAR {key} $[*]"), format!("JSON.ARRLEN {key}"));
         let exec = transaction(client, &[&read, &read, &clear, &len]);
-        assert_second_is_refused(&exec);
+        assert_error(&exec.items()[0], &["too much work in this document"]);
+        assert_error(&exec.items()[1], &["not done"]);
         assert_eq!(exec.items()[2..], [0, 1].map(Reply::Integer));
     }
-    let client = &mut groups.node(2).resp();
-    assert_second_is_refused(&transaction(client, &[&write, &write, "EVAL return(1) 0"]));
-    // No estimate knows the cost of compiling a pattern.
-    expect(client, &format!("JSON.SET {key} $ [\"a\"]"), "+OK");
-    let write = format!("JSON.DEL {key} $[?(@=~'{}a{{3000}}')]", "(a)".repeat(300));
-    assert_second_is_refused(&transaction(client, &[&write, &write]));
+}
+
+#[test]
+fn a_transaction_with_scripts_or_small_documents_is_refused_whole_too() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let [key, mark] = ["d", "mark"].map(|name| groups.key_of(2, name));
+    expect(&mut groups.node(2).resp(), &format!("JSON.SET {key} $ [\"a\"]"), "+OK");
+    // Compiling this pattern spends a whole budget.
+    let path = format!("$[?(@=~'{}a{{3000}}')]", "(a)".repeat(300));
+    let (set, write) = (format!("SET {mark} 1"), format!("JSON.DEL {key} {path}"));
+    let call = "redis.pcall('JSON.DEL',KEYS[1],ARGV[1])";
+    let script = format!("EVAL {call}{call}return(1) 1 {key} {path}");
+    for group in [1, 2] {
+        let client = &mut groups.node(group).resp();
+        assert_error(&transaction(client, &[&set, &write, &write]), &["EXECABORT", "not done"]);
+        for [first, second] in [[&write, &script], [&script, &write], [&script, &script]] {
+            let exec = transaction(client, &[&set, first, second]);
+            assert_eq!(exec.items().len(), 3, "{exec:?}");
+            exec.items().iter().for_each(|reply| assert_error(reply, &["not done"]));
+        }
+        assert_eq!(client.get(&mark), None);
+        // A single script has only its time limit.
+        expect(client, &script, ":1");
+    }
 }
 
 /// Makes an array whose matches take more working memory than a node with 2 MB has.

@@ -17,6 +17,9 @@ pub const LEVEL: Level = Level(Json::LEVEL);
 /// The work of one step of a search, some 50 ns.
 pub const STEP_WORK: u64 = COMMAND_WORK_MAX / STEPS_MAX;
 
+/// Each visit may read the names and literals of its path. Up to this length that adds few steps.
+const SHORT_PATH_LEN_MAX: usize = 1 << 10;
+
 family_row!("json", "@json");
 
 /// The outcome of a command that ends early.
@@ -182,10 +185,19 @@ impl<'a> Target<'a> {
         Path::parse(self.path).map_or(0, |path| path.visits_per_value(len).saturating_mul(len))
     }
 
+    /// True if the number of visits does not bound the work of the search.
+    fn has_costly_visits(self) -> bool {
+        !Path::looks_singular(self.path)
+            && (self.path.len() > SHORT_PATH_LEN_MAX
+                || Path::parse(self.path).is_ok_and(|path| path.has_costly_filter()))
+    }
+
     /// The cost of finding the matches, and of changing each.
     pub fn cost(self, estimate: &Estimate<'a, impl Sizes>) -> Cost {
         let visits = self.visits(estimate);
-        let worst = visits.saturating_mul(MATCH_STEPS + CHANGE_STEPS).min(STEPS_MAX);
+        let per_visit =
+            if self.has_costly_visits() { STEPS_MAX } else { MATCH_STEPS + CHANGE_STEPS };
+        let worst = visits.saturating_mul(per_visit).min(STEPS_MAX);
         // A value takes some eight bytes, and few values match. One command must always be allowed
         // to try, because only the budget can tell.
         let least = (visits / 8).min(STEPS_MAX / 4);

@@ -159,8 +159,12 @@ pub(super) struct Workspace {
     pub memory_limit: usize,
     busy: Vec<Busy>,
     time_limit: Duration,
-    /// For the commands that a MULTI holds beside its scripts. No time limit bounds these.
+    /// The work of the job. Every replica repeats its writes in one entry.
     budget: WorkBudget,
+    /// The work of a MULTI before its current step. Within a script only the time limit counts.
+    budget_before_step: WorkBudget,
+    /// True once a write of the job has found the budget spent.
+    pub is_over_budget: bool,
     is_fresh: bool,
     /// True for jobs that only read, and may see an old state.
     pub passes_locks: bool,
@@ -210,6 +214,8 @@ impl Workspace {
             busy,
             time_limit,
             budget: WorkBudget::default(),
+            budget_before_step: WorkBudget::default(),
+            is_over_budget: false,
             is_fresh,
             passes_locks: false,
             slice_end,
@@ -227,7 +233,7 @@ impl Workspace {
     /// Begins a job, which is interrupted at `slice_end`.
     pub fn begin_job(&mut self, is_fresh: bool, tracks_keys: bool, slice_end: Option<Now>) {
         (self.is_fresh, self.slice_end) = (is_fresh, slice_end);
-        self.budget = WorkBudget::default();
+        (self.budget, self.budget_before_step, self.is_over_budget) = Default::default();
         if self.speculating.is_some() {
             self.job_begun = self.node.now();
             self.limit_guessing();
@@ -292,8 +298,29 @@ impl Workspace {
         self.is_fresh.then_some(()).ok_or(Interrupted::Stale)
     }
 
+    /// Begins the next command or script of a MULTI.
+    pub fn begin_queued(&mut self) {
+        self.budget_before_step = self.budget;
+    }
+
     /// Performs a command on keys.
     pub fn run(&mut self, command: Command<'_>) -> Result<Outcome, Interrupted> {
+        if !command.may_take_long() {
+            return self.run_admitted(command);
+        }
+        if let Err(failure) = self.budget_before_step.admit(&command) {
+            if !command.is_write() {
+                return Ok(Outcome::Failed(failure));
+            }
+            self.is_over_budget = true;
+            return Err(Interrupted::Failed(Reply::of_failure(failure)));
+        }
+        let outcome = self.run_admitted(command.clone())?;
+        self.budget.spend(&command, self.transaction.latest_work());
+        Ok(outcome)
+    }
+
+    fn run_admitted(&mut self, command: Command<'_>) -> Result<Outcome, Interrupted> {
         let (mut free, mut keys) = (Ok(()), 0);
         command.for_each_key(&mut |key| {
             keys += 1;
@@ -338,16 +365,6 @@ impl Workspace {
             self.check_fresh()?;
         }
         self.check_size().map(|()| outcome)
-    }
-
-    /// Performs a command that a MULTI holds beside its scripts.
-    pub fn run_queued(&mut self, command: &Command<'_>) -> Result<Outcome, Interrupted> {
-        if let Err(failure) = self.budget.admit(command) {
-            return Ok(Outcome::Failed(failure));
-        }
-        let outcome = self.run(command.clone())?;
-        self.budget.spend(command, self.transaction.latest_work());
-        Ok(outcome)
     }
 
     /// Counts the result of a script, which waits for the entry of its round.

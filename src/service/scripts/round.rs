@@ -218,7 +218,7 @@ impl Round {
                 }
                 // The job runs again without this step.
                 Err(Interrupted::Failed(reply)) => {
-                    job.steps[at] = Step::Failed(reply.clone());
+                    self.fail_step(job, at, &reply);
                     return Err(Interrupted::Failed(reply));
                 }
                 Err(Interrupted::Suspended(_)) => return Err(Interrupted::Suspended(replies)),
@@ -227,6 +227,14 @@ impl Round {
         }
         let read = self.with(Workspace::take_read);
         Ok(JobEnd::Done { replies, rest: Vec::new(), read, shown: Vec::new() })
+    }
+
+    /// Replaces a step by its error.
+    fn fail_step(&self, job: &mut Job, at: usize, error: &Reply) {
+        // A MULTI that is too much work does nothing, like one without scripts.
+        let failed =
+            if self.with(|it| it.is_over_budget) { 0..job.steps.len() } else { at..at + 1 };
+        job.steps[failed].fill_with(|| Step::Failed(error.clone()));
     }
 
     /// True if a step concerns the scripts of other groups: see `groups/script_cache.rs`.
@@ -242,6 +250,9 @@ impl Round {
         job: &mut Job,
         at: usize,
     ) -> Result<Reply, Interrupted> {
+        if job.is_transaction {
+            self.with(Workspace::begin_queued);
+        }
         let Job { steps, caller, .. } = job;
         Ok(match &steps[at] {
             Step::Run(call) if engine.is_suspended() => return self.resume(engine, call, caller),
@@ -271,9 +282,7 @@ impl Round {
                 self.with(|it| it.transaction.add(Scripted::Flush));
                 Reply::OK
             }
-            Step::Store(queued) => {
-                queued.reply(self.with(|it| it.run_queued(&queued.command()))?, caller)
-            }
+            Step::Store(queued) => queued.reply(self.with(|it| it.run(queued.command()))?, caller),
             Step::Failed(reply) => reply.clone(),
         })
     }

@@ -142,6 +142,15 @@ impl<'a> Path<'a> {
     pub fn visits_per_value(&self, len: u64) -> u64 {
         visits_per_value(&self.segments, len)
     }
+
+    /// True if one test of a filter may take far more work than the size of the tested value.
+    pub fn has_costly_filter(&self) -> bool {
+        has_costly_filter(&self.segments)
+    }
+}
+
+fn has_costly_filter(segments: &[Segment<'_>]) -> bool {
+    segments.iter().any(|it| matches!(&it.selector, Selector::Filter(filter) if filter.is_costly()))
 }
 
 fn visits_per_value(segments: &[Segment<'_>], len: u64) -> u64 {
@@ -165,6 +174,24 @@ fn visits_per_value(segments: &[Segment<'_>], len: u64) -> u64 {
 }
 
 impl Filter<'_> {
+    fn is_costly(&self) -> bool {
+        let is_costly = |term: &Term<'_>| match term {
+            Term::Literal(_) => false,
+            Term::Current(path) => has_costly_filter(path),
+            // Each test reads this value again, and it may be most of the document.
+            Term::Root(_) => true,
+        };
+        match self {
+            Filter::Any(filters) | Filter::All(filters) => filters.iter().any(Filter::is_costly),
+            Filter::Not(filter) => filter.is_costly(),
+            Filter::Exists(term) => is_costly(term),
+            // A short pattern may take long to compile.
+            Filter::Compare(left, operator, right) => {
+                *operator == Operator::Regex || is_costly(left) || is_costly(right)
+            }
+        }
+    }
+
     fn visits_per_value(&self, len: u64) -> u64 {
         let of_term = |term: &Term<'_>| match term {
             Term::Literal(_) => 0,
