@@ -181,7 +181,7 @@ fn slow_scripts_and_functions_keep_the_promises_while_loops_delay_commits() {
 
 #[test]
 fn documents_keep_the_promises_while_memory_is_short_and_caches_evict() {
-    take_paths("json,maxmemory,eviction", &[("a cache was filled", |c| c.cache_fills)]);
+    take_paths("json,maxmemory,eviction,bursts", &[("a cache was filled", |c| c.cache_fills)]);
 }
 
 #[test]

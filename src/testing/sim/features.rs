@@ -63,12 +63,15 @@ pub enum Feature {
     SuspendedScripts,
     /// Most responses between groups count as long, and are fetched in pieces.
     LongResponses,
+    /// Memory is short, and pipelines and transactions add more data at once than is free.
+    Bursts,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 2] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 3] = [
     (Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts"),
     (Feature::Replicaof, Feature::FullDisks, "no client can fill the disks of a follower"),
+    (Feature::Replicaof, Feature::Bursts, "no client can fill the memory of a follower"),
 ];
 
 impl Feature {
@@ -81,7 +84,7 @@ impl Feature {
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             LongResponses => 4,
             // Many requests are refused in these runs, which leaves less for the other checks.
-            Maxmemory | UpgradeFrom6 | Replicaof => 8,
+            Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }
     }
 

@@ -72,6 +72,9 @@
 //! A key is evicted only if its policy allows it and it was not written since the leader chose it.
 //! No older write brings it back. In calm, a full cache takes writes.
 //!
+//! A pipeline that meets the memory limit does each write once and in order, or reports that it is
+//! not done. Its reads and deletions get no OOM.
+//!
 //! All nodes note the same changes of keys. A client of CHANGES learns of each once and in order,
 //! though it goes on at other nodes; a node forgets changes only for want of memory.
 //!

@@ -204,7 +204,8 @@ impl Plan {
         if self.has(Feature::SlowScripts) {
             self.slow_script_every = 10;
         }
-        if self.has(Feature::Maxmemory) || self.has(Feature::Eviction) {
+        if self.has(Feature::Maxmemory) || self.has(Feature::Eviction) || self.has(Feature::Bursts)
+        {
             (self.settings.memory_max, self.settings.memory_reserve_min) = (MEMORY_MAX, 0);
         }
         self.settings.purge = Purge::Unbounded;

@@ -16,6 +16,7 @@ use crate::testing::sim::plan::Plan;
 use crate::testing::sim::recording::Recording;
 use crate::testing::sim::report::Coverage;
 use crate::testing::sim::state::audience::Audience;
+use crate::testing::sim::state::bursts::Bursts;
 use crate::testing::sim::state::feed_readers::FeedReaders;
 use crate::testing::sim::state::oracle::Oracle;
 use crate::testing::sim::state::search::Searchers;
@@ -101,6 +102,7 @@ pub struct World {
     pub searchers: Searchers,
     /// Each unanswered request of the greedy clients (`clients/memory.rs`) holds this inbox.
     pub greedy_inbox: Arc<LoopInbox>,
+    pub bursts: Bursts,
     pub oracle: Oracle,
     pub promises: Promises,
     pub trace: Trace,
@@ -161,6 +163,7 @@ impl World {
             feed_readers: FeedReaders::new(0),
             searchers: Searchers::default(),
             greedy_inbox: Arc::default(),
+            bursts: Bursts::default(),
             oracle: Oracle::new(founders),
             promises: Promises::new(size),
             fault_seed: rng.bits(),

@@ -5,6 +5,7 @@ use crate::service::{
     Answers, ApplyWork, Consequence, ReplyTo, RequestHandle, Superseded, consequence, own_request,
 };
 use crate::store::Applied;
+use crate::testing::sim::clients::memory::bounded_size;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::oracle::{Committed, hash, hash_applied, versions_before};
 use crate::testing::sim::trace::{mix, mix_bytes};
@@ -353,7 +354,7 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         let store = process.writer.store();
         let least = versions_before(entry, &store);
-        let (size_before, arrived_before) = (store.stats().memory(), store.arrived_bytes());
+        let (size_before, arrived_before) = (bounded_size(&store), store.arrived_bytes());
         let applied = match process.writer.apply(spoilt.as_ref().unwrap_or(entry), true) {
             Ok(applied) => applied,
             Err(error) => return self.fail("committed entries can be applied", error.to_string()),

@@ -31,6 +31,11 @@ fn marks(tag: &str) -> [Vec<u8>; 2] {
     ["greedy-first", "greedy-last"].map(|name| [name, tag].concat().into_bytes())
 }
 
+/// The size that the limit of an entry bounds: the data, and the growth of prepared transactions.
+pub fn bounded_size(store: &Store) -> u64 {
+    store.stats().memory() + store.reserved_bytes()
+}
+
 impl World {
     /// The bound of a node: each has a tenth more than the one before. Operators lift it in calm.
     pub fn memory_max(&self, node: usize) -> u64 {
@@ -57,6 +62,9 @@ impl World {
             .extend((self.calm || is_following).then(|| Input::MemoryBound(self.memory_max(node))));
         self.step(node, inputs);
         self.send_hints(node);
+        if self.plan.has(Feature::Bursts) {
+            self.tend_bursts(node);
+        }
         // Only a group without keys can extend a cluster.
         let is_entering = self.membership.is_some() && store.layout_revision() == 0;
         // A forwarded request is repeated after each broken link. Clients that never wait would
@@ -130,7 +138,7 @@ impl World {
             return;
         };
         let store = process.writer.store();
-        let (size, own) = (store.stats().memory(), proposal.commands.len() as u64 * PLAIN_GROWTH);
+        let (size, own) = (bounded_size(&store), proposal.commands.len() as u64 * PLAIN_GROWTH);
         let read = |key: Vec<u8>| store.read(&Command::Get(Get { key: &key }));
         let mut pairs = self.greedy_tags().iter().map(|tag| marks(tag).map(read));
         let torn = pairs.find(|[first, last]| first != last);

@@ -1,5 +1,6 @@
 //! Simulated clients. `requests` sends commands and reads replies; the other files add workloads.
 
+mod bursts;
 pub mod cache;
 mod changes;
 mod documents;

@@ -545,3 +545,15 @@ pub fn parse(bytes: &[u8]) -> Option<(Result<Seen, String>, usize)> {
     };
     Some((reply, len))
 }
+
+/// Takes the first `count` replies out of these bytes, if all of them have come.
+pub fn take_all(bytes: &mut Vec<u8>, count: usize) -> Option<Vec<Result<Seen, String>>> {
+    let (mut replies, mut end) = (Vec::new(), 0);
+    for _ in 0..count {
+        let (reply, len) = parse(&bytes[end..])?;
+        replies.push(reply);
+        end += len;
+    }
+    bytes.drain(..end);
+    Some(replies)
+}

@@ -22,6 +22,7 @@
 //! | `inspectors` | clients that know the right reply to commands on several slots |
 //! | `tellers` | the clients of the [bank](crate::testing::bank) |
 //! | `search` | the answers of queries across groups |
+//! | `bursts` | pipelines and transactions that meet the memory limits |
 //! | `scenarios/` | scripted runs for the rare cases |
 //! | `ending` | calm and judgement |
 //!
@@ -66,6 +67,7 @@
 //! before the last group had entered.
 
 mod backups;
+mod bursts;
 mod ending;
 mod federation;
 mod followers;

@@ -7,7 +7,7 @@ use super::federation::Federation;
 use crate::testing::bank::{ACCOUNTS, HOT, Job, Reply, Request, command};
 use crate::testing::linearizability::Seen;
 use crate::testing::serializability::End;
-use crate::testing::sim::clients::requests::{encode, parse};
+use crate::testing::sim::clients::requests::{encode, take_all};
 use crate::testing::sim::state::{MIXED, TAGS, tagged};
 use crate::types::{Key, Level, Rejected};
 
@@ -236,16 +236,4 @@ impl Federation {
         let broken = self.tellers.bank.accounts().flatten().find(differs);
         broken.into_iter().for_each(|key| self.fail(CHANGES_ARE_COMMITTED, key));
     }
-}
-
-/// Takes the first `count` replies out of these bytes, if all of them have come.
-pub fn take_all(bytes: &mut Vec<u8>, count: usize) -> Option<Vec<Reply>> {
-    let (mut replies, mut end) = (Vec::new(), 0);
-    for _ in 0..count {
-        let (reply, len) = parse(&bytes[end..])?;
-        replies.push(reply);
-        end += len;
-    }
-    bytes.drain(..end);
-    Some(replies)
 }

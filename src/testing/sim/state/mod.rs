@@ -2,6 +2,7 @@
 //! remember. No file here knows the world.
 
 pub mod audience;
+pub mod bursts;
 mod client_loop;
 mod connection;
 mod disk;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use crate::store::slot::slot_number;
 use crate::testing::bank::Reply;
 use crate::testing::sim::checks::ending::SERVICE_MAX;
+use crate::testing::sim::clients::requests::take_all;
 use crate::testing::sim::groups::federation::{Federation, TURN};
 use crate::testing::sim::groups::state::links::Cut;
-use crate::testing::sim::groups::tellers::take_all;
 use crate::testing::sim::state::{Address, TAGS};
 use crate::types::groups::{GroupStep, Order, SlotRange};
 
@@ -74,7 +74,7 @@ impl Federation {
     }
 
     /// Lets time pass.
-    pub(super) fn pass(&mut self, time: Duration) {
+    pub fn pass(&mut self, time: Duration) {
         self.run_until(time, |_| false);
     }
 
@@ -107,7 +107,7 @@ impl Federation {
     }
 
     /// A new client sends commands, which are separated by semicolons.
-    pub(super) fn send_lines(&mut self, Address { group, node }: Address, lines: &str) -> Pending {
+    pub fn send_lines(&mut self, Address { group, node }: Address, lines: &str) -> Pending {
         self.note(group, || format!("CLIENT at #{node}: {lines}"));
         let client = self.worlds[group].add_reader(node);
         self.send_more(&Pending { group, client, commands: 0 }, lines)
@@ -121,7 +121,7 @@ impl Federation {
     }
 
     /// All replies of a client, if they have come.
-    pub(super) fn replies_so_far(&self, pending: &Pending) -> Option<Vec<Reply>> {
+    pub fn replies_so_far(&self, pending: &Pending) -> Option<Vec<Reply>> {
         let mut bytes = self.worlds[pending.group].load.clients[pending.client].replies.clone();
         take_all(&mut bytes, pending.commands)
     }
