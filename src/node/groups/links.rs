@@ -1,7 +1,7 @@
 //! The streams that carry calls: one to each node that this one calls, made at the first call, and
 //! one from each node that calls this one. None of them ever blocks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,6 +20,10 @@ use crate::wire::calls::{put_frame, take_frame};
 
 /// With this many bytes waiting, a link takes no further call, and reads none either.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
+
+/// Calls are copied into the output only up to this length. Each member of a frozen group gets the
+/// same calls, and their links share the bytes of the others.
+const COPIED_BYTES: usize = 1 << 20;
 
 /// A link is closed if its other end owes a response, or takes no byte, for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -55,6 +59,9 @@ struct Link {
     address: Option<String>,
     input: BytesMut,
     output: BytesMut,
+    /// The calls that follow `output`, with their numbers. There are none while that is empty.
+    queued: VecDeque<(u64, Bytes)>,
+    queued_bytes: usize,
     /// The number of calls without a response.
     open_calls: usize,
     /// The latest moment at which the other end owed nothing, or has sent or taken a byte.
@@ -104,9 +111,20 @@ impl Links {
         self.registry.register(&mut stream, Token(way as usize), both)?;
         self.last_way = way;
         self.dialled.extend(address.clone().map(|address| (address, way)));
-        let (input, output, open_calls, has_hung_up) = Default::default();
+        let (input, output, queued, queued_bytes, open_calls, has_hung_up) = Default::default();
         let heard_at = Instant::now();
-        let link = Link { stream, tls, address, input, output, open_calls, heard_at, has_hung_up };
+        let link = Link {
+            stream,
+            tls,
+            address,
+            input,
+            output,
+            queued,
+            queued_bytes,
+            open_calls,
+            heard_at,
+            has_hung_up,
+        };
         self.open.insert(way, link);
         // TLS may hold bytes that came with the handshake.
         self.readable.insert(way);
@@ -124,11 +142,17 @@ impl Links {
         self.dialling.entry(address.to_owned()).or_default().push((number, bytes));
     }
 
-    fn put_call(&mut self, way: Way, number: u64, bytes: &[u8]) {
-        match self.open.get_mut(&way).filter(|link| link.output.len() < BACKLOG_BYTES_MAX) {
+    fn put_call(&mut self, way: Way, number: u64, bytes: &Bytes) {
+        let has_room = |link: &&mut Link| link.output.len() + link.queued_bytes < BACKLOG_BYTES_MAX;
+        match self.open.get_mut(&way).filter(has_room) {
             None => self.inputs.push(GroupInput::Unsent(number)),
             Some(link) => {
-                link.put(number, bytes);
+                if link.output.len() < COPIED_BYTES && link.queued.is_empty() {
+                    link.put(number, bytes);
+                } else {
+                    link.queued_bytes += bytes.len();
+                    link.queued.push_back((number, bytes.clone()));
+                }
                 link.open_calls += 1;
                 self.writable.insert(way);
             }
@@ -278,6 +302,12 @@ impl Link {
         let (mut wire, is_long) =
             (Wire::new(&self.stream, &mut self.tls), self.output.len() > BUFFER_BYTES);
         let written = loop {
+            while self.output.len() < COPIED_BYTES
+                && let Some((number, bytes)) = self.queued.pop_front()
+            {
+                self.queued_bytes -= bytes.len();
+                put_frame(number, &bytes, &mut self.output);
+            }
             if self.output.is_empty() {
                 break wire.flush();
             }
@@ -296,5 +326,40 @@ impl Link {
             self.output = BytesMut::new();
         }
         written.or_else(|error| (error.kind() == ErrorKind::WouldBlock).then_some(()).ok_or(error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn calls_to_a_frozen_node_are_not_copied_and_arrive_in_order_later() {
+        let (listener, poll) =
+            (TcpListener::bind("127.0.0.1:0").unwrap(), mio::Poll::new().unwrap());
+        let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let mut links = Links::new(poll.registry().try_clone().unwrap());
+        let caller = links.add((stream, None), Some("callee".into())).unwrap();
+        let callee = links.add((listener.accept().unwrap().0, None), None).unwrap();
+        let call = Bytes::from(vec![7; COPIED_BYTES / 2]);
+        (0..20).for_each(|number| links.put_call(caller, number, &call));
+        let [mut caller, mut callee] = [caller, callee].map(|way| links.open.remove(&way).unwrap());
+        let mut inputs = Vec::new();
+        while inputs.len() < 20 {
+            assert!(caller.output.len() < 2 * COPIED_BYTES, "{} bytes", caller.output.len());
+            caller.write().unwrap();
+            assert!(
+                caller.has_output() || caller.queued_bytes == 0,
+                "no event would send the rest"
+            );
+            callee.read(&mut links.buffer).unwrap();
+            callee.take_frames(0, usize::MAX, &mut inputs).unwrap();
+        }
+        for (input, expected) in inputs.into_iter().zip(0_u64..) {
+            let GroupInput::Call { number, bytes, .. } = input else { panic!("no call") };
+            assert!(number == expected && bytes == call, "call {expected}");
+        }
     }
 }
