@@ -167,12 +167,16 @@ impl Replica {
     }
 
     /// The refusal of a proposal that adds data, for which memory or disk space is missing.
-    pub(super) fn growth_refusal(&self, commands: &[u8]) -> Option<Rejected> {
+    pub(super) fn growth_refusal(
+        &mut self,
+        commands: &[u8],
+        effects: &mut Effects,
+    ) -> Option<Rejected> {
         // Ask the classifier last, because it decodes the commands.
         if self.lacks_space_for(commands.len()) && self.classifier.grows(commands) {
             return Some(Rejected::DiskFull);
         }
-        self.memory_refusal(commands)
+        self.memory_refusal(commands).inspect(|_| self.shrink_log_for(commands.len(), effects))
     }
 }
 

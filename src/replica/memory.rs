@@ -250,6 +250,16 @@ impl Replica {
         is_refused.then_some(Rejected::OutOfMemory)
     }
 
+    /// Frees the log if a write of this length was refused only because of it. An idle node would
+    /// take no snapshot, and refuse each further attempt too.
+    #[cold]
+    pub(super) fn shrink_log_for(&mut self, len: usize, effects: &mut Effects) {
+        let without_log = self.memory_used() - self.log_bytes() + COPIES * len as u64;
+        if !self.has_memory_for(len) && without_log <= self.settings.memory_max {
+            self.shrink_log(effects);
+        }
+    }
+
     /// True if there is no memory for a write of this length, and eviction will free none.
     pub(super) fn lacks_memory_for(&self, len: usize) -> bool {
         (self.is_any_member_full() || !self.has_memory_for(len)) && !self.can_evict_for(len)

@@ -478,7 +478,7 @@ impl Replica {
             Some(Rejected::NoQuorum)
         } else if let Some(reason) = self.append_refusal().or(self.cut_off()) {
             Some(reason)
-        } else if let Some(reason) = self.growth_refusal(&commands) {
+        } else if let Some(reason) = self.growth_refusal(&commands, effects) {
             Some(reason)
         } else if !self.pending.is_empty()
             // Its own length does not count: a stream of short requests would starve a long one.

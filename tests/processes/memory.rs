@@ -261,3 +261,20 @@ fn a_full_group_does_the_reads_and_deletions_that_come_with_other_writes() {
     assert!(replies[0] == *"a" && is_oom(&replies[1]), "{replies:?}");
     assert_eq!(replies[2].number(), Some(1), "{replies:?}");
 }
+
+#[test]
+fn an_idle_node_frees_its_log_for_a_long_write() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--maxmemory", "8mb"]);
+    let client = &mut cluster.nodes[0].resp();
+    // After a snapshot of this value, the next one is due at 1 MB of log.
+    assert_eq!(ask(client, "SETRANGE data 4000000 x").error(), None);
+    eventually("the log is long", SOON, || {
+        client.set("other", &"x".repeat(50_000));
+        (700_000..900_000).contains(&number(client, "used_memory_log")).then_some(())
+    });
+    // A write needs twice its length.
+    let len = (8 * MIB - number(client, "used_memory_dataset") - 500_000) / 2;
+    let set = format!("SET long {}", "x".repeat(len as usize));
+    eventually("the write fits", SOON, || ask(client, &set).is_ok().then_some(()));
+}

@@ -143,7 +143,7 @@ impl Replica {
         } else {
             let mut refused = Vec::new();
             for proposal in proposals {
-                match self.growth_refusal(&proposal.commands) {
+                match self.growth_refusal(&proposal.commands, effects) {
                     Some(reason) if !self.is_uncommitted(proposal.id) => {
                         refused.push((proposal.id, reason));
                     }
