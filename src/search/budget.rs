@@ -29,6 +29,8 @@ pub struct Budget<'a> {
 /// The working memory of the node behind a budget. It stays at its peak until the budget ends.
 struct Backing {
     reserved: Reserved,
+    /// The largest reservation. Only one budget at a time can have it, and so go beyond it.
+    reserved_max: usize,
     bytes_max: usize,
     refusal: Option<MemoryRefusal>,
 }
@@ -46,7 +48,7 @@ impl Backing {
     fn grow_to(&mut self, bytes: usize) -> Result<(), Error> {
         if bytes > self.bytes_max {
             self.refusal = Some(MemoryRefusal::TooLarge);
-        } else if self.reserved.grow(bytes - self.reserved.bytes()) {
+        } else if self.reserved.grow(bytes.min(self.reserved_max) - self.reserved.bytes()) {
             return Ok(());
         } else {
             self.refusal = Some(MemoryRefusal::Busy);
@@ -83,9 +85,19 @@ impl<'a> Budget<'a> {
 
     /// Lets it reserve the bytes that it holds from the node's working memory.
     pub fn backed_by(self, memory: &Arc<WorkingMemory>) -> Budget<'a> {
-        let (reserved, bytes_max) = (memory.count(0), memory.max());
-        let backing = Backing { reserved, bytes_max, refusal: None };
+        // Not all of it: on a busy node some is always taken.
+        let (reserved, reserved_max) = (memory.count(0), memory.max() / 8 * 7);
+        let backing = Backing { reserved, reserved_max, bytes_max: reserved_max, refusal: None };
         Budget { backing: Some(backing), ..self }
+    }
+
+    /// Lets it reach its own limit also beyond the working memory. The caller must know that the
+    /// node has that much memory unused.
+    pub fn with_overdraft(mut self) -> Budget<'a> {
+        if let Some(backing) = &mut self.backing {
+            backing.bytes_max = backing.bytes_max.max(self.bytes_max);
+        }
+        self
     }
 
     /// Runs work within the limits of another budget, and with the working memory of this one.

@@ -50,7 +50,7 @@ fn a_long_text_is_indexed_or_fails_its_index_until_it_is_deleted() {
     write(client, &["HSET", "repeats", "t", &"0,1,".repeat(2_100_000)]);
     assert_eq!(found(client, "1"), ["repeats"]);
     write(client, &["DEL", "repeats"]);
-    let words = Vec::from_iter((0..400_000).map(|n| n.to_string())).join(" ");
+    let words = Vec::from_iter((0..650_000).map(|n| n.to_string())).join(" ");
     write(client, &["HSET", "varied", "t", &words]);
     write(client, &["HSET", "short", "t", "1"]);
 

@@ -52,7 +52,7 @@ pub(super) struct TurnLimits<'a> {
 
 impl TurnLimits<'_> {
     fn budget(&self, bytes_max: usize) -> Budget<'static> {
-        Budget::new(&|| false, bytes_max).backed_by(self.memory)
+        Budget::new(&|| false, bytes_max).backed_by(self.memory).with_overdraft()
     }
 }
 
@@ -268,6 +268,7 @@ impl Builder {
 
     /// Removes the key of a record from the index. False if it must wait for working memory.
     fn take_out(&mut self, record: &Record, limits: &TurnLimits<'_>) -> bool {
+        // The limit under which the document went in bounds its removal too.
         let budget = &mut limits.budget(usize::MAX);
         self.is_starved = Arc::make_mut(&mut self.index).remove(record.key(), budget).is_err();
         !self.is_starved

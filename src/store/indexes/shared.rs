@@ -369,7 +369,14 @@ impl Store {
     fn document_bytes_max(&self) -> Option<usize> {
         // An ordinary document may cross the limit, so that full indexes show as such.
         let bytes = self.index_headroom()?.saturating_add(MemoryLimit::RESERVE_MIN);
-        Some(bytes.min(self.working_memory().max() as u64) as usize)
+        let working = self.working_memory().max() as u64;
+        let unused = match self.memory_max() {
+            0 => u64::MAX,
+            max => max.saturating_sub(self.stats().memory() + self.indexes.memory()),
+        };
+        // About half of a document's bytes stay in the index, and may come from unused `maxmemory`.
+        // Its removal needs the other half again, also on a full node.
+        Some(bytes.min(working.saturating_add(unused.min(working))) as usize)
     }
 
     fn index_headroom(&self) -> Option<u64> {

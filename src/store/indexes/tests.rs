@@ -301,10 +301,10 @@ fn a_panic_fails_one_index_until_it_is_created_anew() {
     assert_eq!(by_key(catch_up(&store, store.applied(), 9).unwrap().index.records()), scan(&store));
 }
 
-/// A store with 1 MB of working memory, and an index of the tags in the field `g`.
+/// A store with 1 MB for indexing a document, and an index of the tags in the field `g`.
 fn writer_with_little_memory() -> Writer {
     let mut writer = writer();
-    writer.store().working_memory().set_max(1 << 20);
+    writer.store().working_memory().set_max(512 << 10);
     run(&mut writer, "FT.CREATE docs PREFIX 1 doc: SCHEMA g TAG");
     writer
 }
