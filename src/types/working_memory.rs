@@ -35,6 +35,7 @@ const STEP_BYTES: usize = 64 << 10;
 /// The budget of a node. The default has no bound.
 pub struct WorkingMemory {
     max: AtomicUsize,
+    spare: AtomicUsize,
     used: AtomicUsize,
     peak: AtomicUsize,
     shortages: AtomicU64,
@@ -67,6 +68,27 @@ impl WorkingMemory {
     #[inline]
     pub fn max(&self) -> usize {
         self.max.load(Relaxed)
+    }
+
+    /// Sets the memory that is meant for data, and that the data leaves unused.
+    pub fn set_spare(&self, bytes: usize) {
+        self.spare.store(bytes, Relaxed);
+    }
+
+    /// The bytes that a request may take beyond the budget while it holds
+    /// [nearly all](WorkingMemory::nearly_all) of it.
+    pub fn spare(&self) -> usize {
+        self.spare.load(Relaxed)
+    }
+
+    /// With this many bytes a request counts as alone. A query or a slow client may keep the rest.
+    pub fn nearly_all(&self) -> usize {
+        self.max() - self.max() / 16
+    }
+
+    /// The longest response between groups. Its caller holds it twice: as bytes, and decoded.
+    pub fn response_bytes_max(&self) -> usize {
+        self.max() / 2 + self.spare() / 2
     }
 
     /// The most bytes that a request may take without a reservation.
@@ -117,8 +139,7 @@ impl WorkingMemory {
     /// reserved for it, and returns false if it needs more: first a share, then all that is free.
     /// After `Ok` its latest result is final.
     pub fn compute(self: &Arc<Self>, fits: &mut dyn FnMut(usize) -> bool) -> Result<(), Shortage> {
-        // Not all of it: a cursor may keep a few bytes for minutes.
-        let (share, most) = (self.max() / SHARE_PARTS, self.max() / 4 * 3);
+        let (share, most) = (self.max() / SHARE_PARTS, self.nearly_all());
         let mut reserved = self.reserve(share).ok_or(Shortage(share))?;
         if fits(share) {
             return Ok(());
@@ -131,11 +152,11 @@ impl WorkingMemory {
     }
 
     /// Checks that there is room for a reply with this many copied bytes. A reply that `may_wait`
-    /// leaves half of the budget free, unless it is alone. With the default settings the unread
+    /// leaves over half of the budget free, unless it is alone. With the default settings the unread
     /// replies then stay below `--max-client-memory`, so no client is closed for them.
     pub fn admit_reply(&self, bytes: usize, may_wait: bool) -> Result<(), Shortage> {
-        let spared = if may_wait { self.max() / 2 + self.max() / 16 } else { 0 };
-        let wanted = bytes.saturating_add(spared).min(self.max());
+        let left_free = if may_wait { self.max() / 16 * 9 } else { 0 };
+        let wanted = bytes.saturating_add(left_free).min(self.nearly_all());
         if bytes <= self.small_bytes() || wanted <= self.free() {
             return Ok(());
         }
@@ -193,8 +214,8 @@ impl WorkingMemory {
 
 impl Default for WorkingMemory {
     fn default() -> WorkingMemory {
-        let (used, peak, shortages, replies) = Default::default();
-        WorkingMemory { max: AtomicUsize::new(usize::MAX), used, peak, shortages, replies }
+        let (spare, used, peak, shortages, replies) = Default::default();
+        WorkingMemory { max: AtomicUsize::new(usize::MAX), spare, used, peak, shortages, replies }
     }
 }
 
@@ -288,7 +309,8 @@ mod tests {
         assert!(memory.admit_reply(2 * MB, true).is_err());
         assert!(memory.admit_reply(2 * MB, false).is_ok());
         drop(outcome);
-        assert_eq!((memory.used(), memory.admit_reply(7 * MB, true)), (0, Ok(())));
+        let _query = memory.reserve(STEP_BYTES).unwrap();
+        assert_eq!((memory.used(), memory.admit_reply(7 * MB, true)), (STEP_BYTES, Ok(())));
     }
 
     #[test]
@@ -306,6 +328,6 @@ mod tests {
         assert_eq!(run(9), (vec![1, 8], Ok(())));
         let _other = memory.reserve(4 * MB).unwrap();
         assert_eq!(run(3), (vec![1, 4], Ok(())));
-        assert_eq!(run(5), (vec![1, 4], Err(Shortage(6 * MB))));
+        assert_eq!(run(5), (vec![1, 4], Err(Shortage(memory.nearly_all()))));
     }
 }

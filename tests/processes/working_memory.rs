@@ -121,8 +121,9 @@ fn restore_unpacks_no_more_than_fits() {
     };
     let refusal = restore(1_000_000);
     assert!(refusal.error().is_some_and(|error| error.starts_with("OOM ")), "{refusal:?}");
-    assert_eq!(restore(10_000), *"OK");
-    assert_eq!(ask(&mut client, "STRLEN key").number(), Some(2_640_001));
+    // More than a quarter of the working memory: the node has no data yet.
+    eventually("the value is restored", SOON, || restore(60_000).is_ok().then_some(()));
+    assert_eq!(ask(&mut client, "STRLEN key").number(), Some(15_840_001));
 }
 
 #[test]

@@ -78,6 +78,11 @@ impl MemoryLimits {
         bound(self.process / WORKING_SHARE)
     }
 
+    /// The part of the process's share for data that a store of this size leaves unused.
+    pub fn spare_bytes(&self, store_bytes: u64) -> usize {
+        (self.process / DATA_SHARE).saturating_sub(store_bytes) as usize
+    }
+
     /// The bound on the memory of one query of search, and on that of all cursors.
     pub fn query_bytes(&self) -> usize {
         self.working_bytes() / QUERY_PARTS

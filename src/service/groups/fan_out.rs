@@ -457,6 +457,7 @@ impl FanOut {
     pub fn fail(&mut self, part: &SubRequest, unserved: Unserved) -> bool {
         self.add_unserved(part, unserved);
         unserved.is_lack_of_space()
+            || unserved == Unknown::Dropped.into()
             || part.asked.is_some_and(|(group, _)| self.silent.insert(group))
     }
 

@@ -69,7 +69,7 @@ impl Fetches {
     fn begin_first(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let (first, now) = (self.waiting.first_entry()?, cx.node.now());
         let (memory, len) = (cx.node.store().working_memory(), first.get().len);
-        if len > memory.max() / 2 + cx.settings.piece_bytes {
+        if len > memory.response_bytes_max() + cx.settings.piece_bytes {
             let (number, offered) = first.remove_entry();
             cx.calls.decline(number);
             call(cx, number, &offered, Call::Dismiss(number));
@@ -79,7 +79,7 @@ impl Fetches {
         self.stalled_at = self.stalled_at.filter(|_| self.running.is_empty());
         let may_wait = now.since(*self.stalled_at.get_or_insert(now)) < PATIENCE;
         memory.admit_reply(len, may_wait).ok()?;
-        let _reserved = memory.reserve(len.saturating_mul(2).min(memory.max()))?;
+        let _reserved = memory.reserve(len.saturating_mul(2).min(memory.nearly_all()))?;
         let (number, offered) = first.remove_entry();
         self.running
             .insert(number, Fetch { offered, bytes: Vec::new(), _reserved, due_at: Some(now) });

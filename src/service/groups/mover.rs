@@ -47,8 +47,7 @@ const PASSES_MAX: u32 = 5;
 /// copy takes at this many bytes a microsecond, beyond the time-out of a request.
 const SNAPSHOT_BYTES_PER_MICRO: u64 = 10;
 
-/// After a refusal a chunk is this many times shorter. The destination frees its log only once it
-/// is full, and a whole chunk may be refused before that.
+/// After a refusal a chunk is this many times shorter, because a write needs twice its length free.
 const REFUSED_CHUNK_PARTS: usize = 16;
 
 /// An order that is under way ends for lack of space only after this many failed attempts.

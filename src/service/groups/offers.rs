@@ -47,8 +47,7 @@ impl Offers {
         mut response: Response,
     ) -> Response {
         let memory = node.store().working_memory();
-        // The caller holds it twice: as bytes, and decoded.
-        response.body.shorten_to(memory.max() / 2);
+        response.body.shorten_to(memory.response_bytes_max());
         let len = response.body.weight();
         if len <= settings.piece_bytes {
             return response;
