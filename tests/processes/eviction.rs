@@ -146,8 +146,9 @@ fn tombstones_do_not_fill_a_cache_of_small_values_while_a_node_is_dead() {
     let mut client = cluster.nodes[1].resp();
     // The memory holds 13,000 keys, or 15,000 tombstones.
     fill(&mut client, "", 40_000, |_| 1);
-    let keys = ask(&mut client, "DBSIZE");
-    assert!(keys.number() > Some(6_000), "{keys:?}");
+    let (keys, tombstones) = (ask(&mut client, "DBSIZE"), number(&mut client, "tombstones"));
+    assert!(keys.number() > Some(6_000) && tombstones < 15_000, "{keys:?} and {tombstones}");
+    // The purge waits for the next heartbeat of each live member.
     eventually("tombstones go", SOON, || (number(&mut client, "tombstones") < 3_000).then_some(()));
 }
 

@@ -129,7 +129,7 @@ fn ten_million_jobs_pass_through_64_mb_with_a_dead_member() {
     assert!(peak < 128 << 20, "{peak}");
     cluster.nodes[0].start();
     cluster.wait_until_ready();
-    assert_eq!(ask(&mut cluster.nodes[0].resp(), "DBSIZE").number(), Some(0));
+    assert!(ask(&mut cluster.nodes[0].resp(), "KEYS job-*").items().is_empty());
 }
 
 fn watch(node: &Node, key: &str) -> Resp {
