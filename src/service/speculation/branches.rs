@@ -89,6 +89,9 @@ pub struct Branches {
     pub clock_readings: ClockReadings,
     runs: u64,
     waiting: Waiting,
+    /// The groups that have executed a long write apart from the rest of their branch. Such writes
+    /// share one budget of work, which only one stage can count.
+    unbudgeted: BTreeSet<GroupId>,
     pub(super) run: Run,
 }
 
@@ -144,6 +147,7 @@ impl Branches {
             time,
             clock_readings: ClockReadings::default(),
             runs: 0,
+            unbudgeted: BTreeSet::new(),
             waiting: Waiting::default(),
             run: Run::new(clock),
         }
@@ -218,6 +222,9 @@ impl Branches {
             return outcome.clone();
         }
         if self.waits_for(position) {
+            if is_write && command.may_take_long() {
+                self.unbudgeted.insert(group);
+            }
             // The script never sees this guess. It only leads to the command's further calls.
             return Scratch::new(self.clock).run(&self.store, command);
         }
@@ -328,8 +335,21 @@ impl Branches {
                 wanted.entry(call.group).or_default().push(position);
             }
         }
-        wanted.retain(|_, calls| calls.iter().any(|it| self.calls[*it].result.is_none()));
+        wanted.retain(|group, calls| {
+            self.has_all_outcomes() && self.unbudgeted.contains(group)
+                || calls.iter().any(|it| self.calls[*it].result.is_none())
+        });
         wanted
+    }
+
+    fn has_all_outcomes(&self) -> bool {
+        !self.has_guessed() && !self.is_waiting()
+    }
+
+    /// True if groups must execute the [wanted](Branches::wanted) calls of a run without a guess,
+    /// to count their work.
+    pub fn needs_work_check(&self) -> bool {
+        !self.unbudgeted.is_empty() && !self.wanted().is_empty()
     }
 
     /// The encoded commands of these calls.
@@ -359,6 +379,9 @@ impl Branches {
     ) -> Result<(), Changed> {
         let Executed { time, results, read_set, copies } = report;
         self.times.insert(group, time);
+        if self.has_all_outcomes() {
+            self.unbudgeted.remove(&group);
+        }
         for (key, state) in read_set {
             add_state(self.states.entry(key).or_default(), state)?;
         }

@@ -82,6 +82,12 @@ impl Speculation {
         Speculation { works, branches, scripts_max, is_fresh, is_stale, ends, took }
     }
 
+    /// True if the latest run counts. A script that has passed a bound has no end: it has left its
+    /// calls, and gets its error in the next run.
+    pub fn is_complete(&self) -> bool {
+        !self.branches.has_guessed() && self.ends.len() == self.works.len()
+    }
+
     /// Runs it, unless it needs the interpreter. True if it has run.
     pub fn run_without_scripts(&mut self) -> bool {
         if self.works.iter().any(|work| matches!(work, Work::Job(_))) {

@@ -9,6 +9,10 @@ use crate::common::{SOON, eventually, shared};
 const SUM: &str = "redis.pcall('ECHO', 'run') local sum = 0 \
     for i = 1, 1000 do sum = sum + redis.call('GET', 'k' .. i) end return sum";
 
+/// Computes that sum by writes that count against the budget of work.
+const SKETCH_SUM: &str = "redis.pcall('ECHO', 'run') local sum = 0 for i = 1, 500 do \
+    sum = sum + redis.call('CMS.INCRBY', 's' .. i, 'x', 1001)[1] end return sum";
+
 /// Writes, and then makes ever new calls that fail on a guess.
 const ENDLESS: &str = "redis.call('INCR', 'k1') \
     for i = 1, 1e9 do local _ = 0 + redis.call('GETRANGE', 'k' .. i % 1000 + 1, 0, i) end";
@@ -39,11 +43,13 @@ fn a_script_does_not_run_again_for_each_key_of_another_group() {
     let client = &mut groups.node(1).resp();
     expect(client, "ACL SETUSER counted on >secret ~* +@all -echo", "+OK");
     expect(client, "AUTH counted secret", "+OK");
-    for request in [["EVAL", SUM, "0"], ["EVAL_RO", SUM, "0"], ["FCALL", "sum", "0"]] {
+    let create = "for i = 1, 500 do redis.call('CMS.INITBYDIM', 's' .. i, 1, 1) end";
+    assert_eq!(client.call(&["EVAL", create, "0"]).unwrap(), Reply::Nil);
+    for request in [["EVAL", SKETCH_SUM, "0"], ["EVAL_RO", SUM, "0"], ["FCALL", "sum", "0"]] {
         expect(client, "ACL LOG RESET", "+OK");
         assert_eq!(client.call(&request).unwrap(), Reply::Integer(500_500));
         let runs = ask(client, "ACL LOG").items()[0].items()[1].number().unwrap();
-        assert!(runs < 100, "{} has run {runs} times for 500 remote keys", request[0]);
+        assert!(runs < 100, "{} has run {runs} times", request[0]);
     }
     let (increment, sum) = (vec!["INCR", "k1"], vec!["EVAL", SUM, "0"]);
     let requests = [vec!["MULTI"], increment.clone(), sum.clone(), increment, sum, vec!["EXEC"]];

@@ -200,6 +200,9 @@ impl Attempt {
             (Phase::Probe { is_before_run: true }, None) => self.lock(cx, steps),
             (Phase::Run | Phase::Probe { is_before_run: false }, None) => self.after_run(cx, steps),
             (Phase::Merge { is_before_run: false }, None) => self.execute(cx),
+            (Phase::Execute(_), None) if self.speculation().is_complete() => {
+                self.after_run(cx, steps)
+            }
             (Phase::Execute(_), None) => self.run(cx),
             (Phase::Validate, None) => {
                 self.unlock(cx, steps);
@@ -288,7 +291,8 @@ impl Attempt {
     }
 
     fn after_run(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
-        let Speculation { branches, is_stale, works, ends, .. } = self.speculation();
+        let is_complete = self.speculation().is_complete();
+        let Speculation { branches, works, .. } = self.speculation();
         if branches.is_too_large() {
             return Err(Setback::Failed(Failure::TransactionTooLarge));
         }
@@ -297,8 +301,7 @@ impl Attempt {
             return Err(Setback::Stuck);
         }
         let own = cx.hints.own();
-        // A script that has passed a bound has left its calls, and gets its error in the next run.
-        if branches.has_guessed() || *is_stale || ends.len() < works.len() {
+        if !is_complete || branches.needs_work_check() {
             let has_overlay = cx.node.store().overlaid() > 0;
             let keys = if has_overlay { branches.unread_keys(own) } else { Vec::new() };
             return self.merge(cx, &keys, false);

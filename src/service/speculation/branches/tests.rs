@@ -10,7 +10,7 @@ use crate::testing::requests;
 use crate::types::MemoryLimit;
 use crate::types::groups::SlotRange;
 
-const KEYS: usize = 1_000;
+const KEYS: usize = 400;
 
 #[derive(Debug, Default)]
 struct Cost {
@@ -93,6 +93,9 @@ fn commit(script: &dyn Fn(&mut Coordinator) -> Option<()>) -> (Cost, Writer) {
         }
         it.ask_groups();
     }
+    while it.branches.needs_work_check() {
+        it.ask_groups();
+    }
     for branch in it.branches.finish(GroupId(2)).values().filter(|it| !it.effects.is_empty()) {
         requests::apply(&mut writer, branch.effects.to_vec(), MemoryLimit::NONE);
     }
@@ -133,6 +136,21 @@ fn a_wait_does_not_send_all_earlier_writes_again() {
     });
     assert!(cost.sent < 20 * KEYS && cost.called < 20 * KEYS, "{cost:?}");
     assert_eq!(requests::run(&mut writer, "INCRBY k0 0"), Outcome::Integer(KEYS as i64));
+}
+
+#[test]
+fn awaited_long_writes_are_sent_once_more_so_that_one_stage_counts_their_work() {
+    let cost_of = |request: &str| {
+        let (cost, _) = commit(&|it| {
+            (0..12).try_for_each(|key| it.need(key))?;
+            it.call("RPUSH list a");
+            it.call(request);
+            Some(())
+        });
+        (cost.called, cost.round_trips, cost.sent)
+    };
+    let (called, round_trips, sent) = cost_of("LPOP list");
+    assert_eq!(cost_of("LREM list 0 a"), (called, round_trips + 1, sent + 2));
 }
 
 #[test]

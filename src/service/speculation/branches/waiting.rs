@@ -165,14 +165,9 @@ impl Branches {
         self.waiting.is_waiting
     }
 
-    /// A call with all writes that it depends on, which have lower positions. `None` if its group
-    /// should get it together with the whole branch.
+    /// A call with all writes that it depends on, which have lower positions. `None` if they are
+    /// too many to send again.
     fn with_dependencies(&self, position: usize) -> Option<BTreeSet<usize>> {
-        let command = Command::decode_all(&self.calls[position].command).next()?.ok()?;
-        // The long writes of a branch share one budget of work, which only one stage can count.
-        if command.is_write() && command.may_take_long() {
-            return None;
-        }
         let (mut found, mut unvisited) = (BTreeSet::from([position]), vec![position]);
         let mut bytes_left = RESENT_BYTES_MAX;
         while let Some(call) = unvisited.pop() {
