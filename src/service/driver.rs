@@ -115,8 +115,9 @@ enum Activity {
     Idle,
     /// Work waits for the end of CLIENT PAUSE, for a node that has just started, or for a prefetch.
     Held(Box<Work>),
-    /// A run with a write is on its way through the log, as one entry.
-    Write(Bytes),
+    /// A run with a write is on its way through the log, as one entry. It keeps its commands for a
+    /// retry, unless the session has them.
+    Write(Option<Bytes>),
     /// A run with a write that takes long, in chunks.
     WriteLong(WriteChunks),
     /// Eventual writes, in chunks.
@@ -503,7 +504,10 @@ impl SessionDriver {
             Ok(commands) => match WriteChunks::of_del(&commands) {
                 Some(chunks) => self.activity = Activity::WriteLong(chunks),
                 None => {
-                    return self.ask(Activity::Write(commands.clone()), Request::Write(commands));
+                    // The first clone allocates, which a short write must not pay for.
+                    let is_in_session = self.session.writes_under_way().len() == commands.len();
+                    let kept = (!is_in_session).then(|| commands.clone());
+                    return self.ask(Activity::Write(kept), Request::Write(commands));
                 }
             },
             Err(unserved) => {
@@ -715,7 +719,7 @@ impl SessionDriver {
             (Activity::AwaitRdb(transfer), answer) => self.begin_rdb(transfer, &answer),
             (activity, ClientAnswer::Unserved(why))
                 if why.is_lack_of_space()
-                    && let Some(pending) = activity.as_pending() =>
+                    && let Some(pending) = activity.as_pending(&self.session) =>
             {
                 let retry = Retry::new(activity, pending, 0, view.now());
                 return self.take_retry(view, retry, ClientAnswer::Unserved(why));

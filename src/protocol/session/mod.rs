@@ -466,6 +466,12 @@ impl Session {
         self.run.len()
     }
 
+    /// The encoded commands of the [`Work::Write`] that the driver has taken. Empty if they were
+    /// too long to copy.
+    pub fn writes_under_way(&self) -> &[u8] {
+        self.run.unanswered()
+    }
+
     /// The encoded commands of the [`Work::Read`] or [`Work::ReadLocal`] that the driver has taken.
     pub fn reads_under_way(&self) -> &[u8] {
         self.run.unanswered()

@@ -12,6 +12,7 @@ use super::waiting::waiting_time;
 use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
 use crate::commands::Command;
+use crate::protocol::Session;
 use crate::service::coalescer::WHOLE_ENTRY;
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::with_bytes;
@@ -71,12 +72,14 @@ impl Retry {
 impl Activity {
     /// The commands of a refused proposal, as if the log had sent each back. `None` if they
     /// fail as a whole.
-    pub(super) fn as_pending(&self) -> Option<Vec<Outcome>> {
+    pub(super) fn as_pending(&self, session: &Session) -> Option<Vec<Outcome>> {
         match self {
             Activity::WriteLong(chunks) => sent_back(chunks.sent()),
-            Activity::Write(commands) => sent_back(commands).filter(|pending| {
-                pending.iter().filter_map(pending_command).any(|it| !Command::any_grows(it))
-            }),
+            Activity::Write(kept) => {
+                let pending = sent_back(kept.as_deref().unwrap_or(session.writes_under_way()))?;
+                let all_grow = pending.iter().filter_map(pending_command).all(Command::any_grows);
+                (!all_grow).then_some(pending)
+            }
             _ => None,
         }
     }
