@@ -1,6 +1,7 @@
 //! The promises of eviction: it takes only the keys that it may, they stay away, and a full cache
 //! takes writes.
 
+use super::ending::RECOVERY_MAX;
 use crate::commands::{Command, Event, Ttl};
 use crate::testing::linearizability::Seen;
 use crate::testing::sim::clients::cache::CACHES;
@@ -93,6 +94,11 @@ impl World {
             }
         }
         self.outrun_eviction(client, node, bound / VALUE_LEN);
+        // Among faults the caches are seldom so large that the rest of a burst fits later.
+        if self.plan.has(Feature::Bursts) && self.bursts.open.is_none() {
+            self.send_burst(node, "", CACHE_BYTES / 12);
+            self.wait("fresh requests end", RECOVERY_MAX, |world| world.bursts.open.is_none());
+        }
         self.plan.calm_memory_max = 0;
     }
 

@@ -7,7 +7,7 @@ use crate::testing::sim::state::bursts::Burst;
 use crate::testing::sim::world::World;
 use crate::types::Level;
 
-/// The growth of a string by one command. The first fits mostly, and the last never in all rounds.
+/// The growth of a string by one command. A burst with the longest steps never fits.
 const STEP_LENS: [u64; 3] = [2_000, 5_000, 10_000];
 
 impl World {
@@ -20,18 +20,18 @@ impl World {
             && self.bursts.open.is_none()
             && self.oracle.members.level() >= Level::BOUNDS;
         if may_begin && self.rng.chance(1, 4) {
-            self.send_burst(node, "");
+            let step_len = STEP_LENS[self.rng.below(STEP_LENS.len() as u64) as usize];
+            self.send_burst(node, "", step_len);
         }
     }
 
-    /// Sends a burst whose keys have this hash tag.
-    pub fn send_burst(&mut self, node: usize, tag: &str) {
+    /// Sends a burst whose keys have this hash tag, and whose string grows in steps of this length.
+    pub fn send_burst(&mut self, node: usize, tag: &str, step_len: u64) {
         let known = self.bursts.clients.get(&node).copied();
         let client = known.unwrap_or_else(|| self.add_reader(node));
         self.bursts.clients.insert(node, client);
         let Some(connection) = self.connect_client(client) else { return };
         self.bursts.count += 1;
-        let step_len = STEP_LENS[self.rng.below(STEP_LENS.len() as u64) as usize];
         let burst = Burst::new(self.bursts.count, tag, step_len);
         let bytes: Vec<u8> = burst.lines().flat_map(encoded).collect();
         self.send_bytes(connection, &bytes, false);

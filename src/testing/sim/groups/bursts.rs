@@ -32,7 +32,7 @@ impl Federation {
         self.pass(SETTLING);
         for tag in TAGS {
             let at = self.any_node();
-            self.act(at.group, |world| world.send_burst(at.node, tag));
+            self.act(at.group, |world| world.send_burst(at.node, tag, FREE_BYTES / 6));
             self.wait("fresh requests end", RECOVERY_MAX, |cluster| {
                 cluster.worlds[at.group].bursts.open.is_none()
             });

@@ -45,7 +45,7 @@ enum Expected {
 }
 
 impl Burst {
-    /// The burst with this number, whose string grows by `step_len` bytes at a time.
+    /// The burst with this number (from 1), whose string grows by `step_len` bytes at a time.
     pub fn new(number: u64, tag: &str, step_len: u64) -> Burst {
         let key = format!("burst{tag}{number}");
         let earlier = number.saturating_sub(LEFTOVERS)..number;
