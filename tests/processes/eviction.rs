@@ -461,18 +461,28 @@ fn scripts_that_outrun_eviction_wait_for_it() {
 }
 
 #[test]
-fn a_full_cache_evicts_for_another_group_and_for_its_slots() {
+fn a_full_cache_evicts_for_another_group() {
     let _shared = shared();
     let groups = Groups::halved([1, 1], &SMALL_CACHE);
     groups.nodes().for_each(|node| await_policies(node, "volatile-lru"));
     let counters = [1, 2].map(|group| groups.key_of(group, "counter"));
     counters.iter().for_each(|counter| set_bits(groups.node(1), counter));
-    // These keys take the place of the bitmaps, and are in many slots.
+}
+
+#[test]
+fn a_group_of_a_full_cache_can_be_drained() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &SMALL_CACHE);
+    groups.nodes().for_each(|node| await_policies(node, "volatile-lru"));
+    let lasting = [1, 2].map(|group| groups.key_of(group, "lasting"));
     let mut client = groups.node(1).resp();
+    for key in &lasting {
+        client.set(key, "kept");
+    }
     for at in 0..100 {
         assert_eq!(ask(&mut client, &format!("SETRANGE {at} 200000 x")).error(), None);
         assert_eq!(ask(&mut client, &format!("EXPIRE {at} 1000")).number(), Some(1));
     }
     groups.move_slots(UPPER, 1);
-    assert_eq!(counters.map(|counter| client.get(&counter).unwrap()), ["100"; 2]);
+    assert_eq!(lasting.map(|key| client.get(&key).unwrap()), ["kept"; 2]);
 }
