@@ -9,7 +9,7 @@
 //! RDB 10 lacks the time at which the consumer of a stream was last active. Redis and Valkey ignore
 //! bytes after the value, so these times stand there, and NodeSync's own RESTORE keeps them.
 
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
 
@@ -23,7 +23,7 @@ use super::write_value::Writable;
 use crate::codec::pieces::{self, ByteCount};
 use crate::types::libraries::{BYTES_MAX, LIBRARIES_MAX};
 use crate::types::{UnixTime, Value, dump as own};
-use crate::values::{Consumer, Kind, ObjectRef, StreamRef};
+use crate::values::{Chunks, Consumer, Kind, ObjectRef, StreamRef};
 
 /// A value may be this many times as long as its payload, so that the work for a request stays in
 /// proportion to it. LZF reaches 88, and integers are two or three times as long in digits.
@@ -35,7 +35,8 @@ const UNCHECKED_VERSIONS: std::ops::Range<u16> = 12..VALKEY_VERSION_MIN;
 /// Stands before the group, the name and the active time of a consumer.
 const ACTIVE_TIME: u8 = b'A';
 
-/// A longer value is encoded twice, first to learn its length, rather than held in a second buffer.
+/// A longer payload is held in chunks. Under `ulimit` the free memory lies in the allocator's gaps,
+/// where one long block finds no place.
 const BUFFERED_LEN_MAX: usize = 1 << 20;
 
 /// The payload of a string or an object, in the oldest version that holds all of it.
@@ -44,23 +45,33 @@ const BUFFERED_LEN_MAX: usize = 1 << 20;
 /// `family`, or that of Redis 8.8. A document needs a JSON module there. A type that RDB lacks
 /// has NodeSync's own payload.
 pub fn dump(value: &Value, family: Family) -> Value {
-    dump_within(value, family, usize::MAX).expect("no payload is that long")
-}
-
-/// The payload of [`dump`]; `None` if it is longer than `len_max`, or if the value is.
-pub fn dump_within(value: &Value, family: Family, len_max: usize) -> Option<Value> {
     let likely_len = own::packed_len(value);
-    if likely_len > len_max {
-        return None;
-    }
     if likely_len <= BUFFERED_LEN_MAX {
         let mut payload = Vec::with_capacity(likely_len + 32);
         write(value, family, &mut payload).expect("a vector takes all bytes");
-        return (payload.len() <= len_max).then(|| payload.into());
+        return payload.into();
     }
-    let fill = |mut to: &mut [u8]| write(value, family, &mut to).expect("it was measured");
-    let len = len(value, family);
-    (len <= len_max).then(|| Value::filled(len, fill))
+    let mut sink = BufWriter::with_capacity(BUFFERED_LEN_MAX, ChunkSink::default());
+    write(value, family, &mut sink).and_then(|()| sink.flush()).expect("chunks take all bytes");
+    sink.into_parts().0.chunks.into()
+}
+
+#[derive(Default)]
+struct ChunkSink {
+    chunks: Chunks,
+}
+
+impl Write for ChunkSink {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let end = self.chunks.len();
+        self.chunks.grow(end + bytes.len());
+        self.chunks.write(end, bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The length of the payload of [`dump`]. It takes as long as writing that.

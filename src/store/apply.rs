@@ -176,9 +176,14 @@ impl<'a> Batch<'a> {
             return ReplyBudget::DROPPED;
         }
         let outcome = command.read(self);
+        let before = self.reply_budget;
         let outcome = self.reply_budget.take(outcome);
-        // The outcomes for another group stay until its next request, and have their own bound.
-        if self.is_foreign { outcome } else { self.store.count_or_refuse(outcome) }
+        // A short outcome leaves the reply budget as it is. Those for another group stay until its
+        // next request, and have their own bound.
+        if self.reply_budget != before && !self.is_foreign {
+            self.store.working_memory().count_reply(&outcome);
+        }
+        outcome
     }
 
     /// Performs a write that holds no other commands.

@@ -9,7 +9,7 @@ use super::Store;
 use super::view::View;
 use crate::commands::{Command, Headroom, Query, QueryCollection};
 use crate::types::dump::packed_len;
-use crate::types::{Failure, Outcome, Rejected, Shortage, WorkingMemory};
+use crate::types::{Failure, Outcome, Shortage, WorkingMemory};
 
 impl Store {
     /// The budget of the node that has this store. No replicated state depends on it.
@@ -18,28 +18,20 @@ impl Store {
         &self.working_memory
     }
 
-    /// The memory for the result of a script's command, or of a read in the log.
+    /// The memory for the result of a script's command, or of a read in the log. It ignores other
+    /// requests: such a read cannot wait, and the writes beside it are done even if it fails.
     pub(super) fn headroom(&self) -> Headroom {
-        Headroom(self.working_memory.bytes_at_once() as u64)
-    }
-
-    /// Counts the outcome of such a read. It cannot wait, so without room it fails.
-    pub(super) fn count_or_refuse(&self, outcome: Outcome) -> Outcome {
-        let bytes = outcome.own_bytes();
-        if bytes > self.working_memory.small_bytes() {
-            if self.working_memory.admit_reply(bytes, false).is_err() {
-                return Rejected::Busy.into();
-            }
-            self.working_memory.count_reply(&outcome);
-        }
-        outcome
+        Headroom(self.working_memory.max() as u64)
     }
 
     /// True if a read with this first outcome must go on with [`View::read_for_client`].
     #[inline]
     pub fn is_large_read(&self, command: &Command<'_>, first: &Outcome) -> bool {
-        lacks_memory(first)
-            || first.own_bytes() + payload_len(command, first) > self.working_memory.small_bytes()
+        // GET shares its value with the store.
+        !matches!(command, Command::Get(_))
+            && (lacks_memory(first)
+                || first.own_bytes() + payload_len(command, first)
+                    > self.working_memory.small_bytes())
     }
 }
 
@@ -65,9 +57,7 @@ impl View<'_> {
         may_wait: bool,
     ) -> Result<Outcome, Shortage> {
         let (outcome, memory) = (self.read_large(command, first)?, &self.store.working_memory);
-        // DUMP reserves its payload itself, and refuses one that never fits.
-        let payload_len = Some(payload_len(command, &outcome)).filter(|len| *len <= memory.max());
-        memory.admit_reply(payload_len.unwrap_or(0) + outcome.own_bytes(), may_wait)?;
+        memory.admit_reply(payload_len(command, &outcome) + outcome.own_bytes(), may_wait)?;
         memory.count_reply(&outcome);
         Ok(outcome)
     }

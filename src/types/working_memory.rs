@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | a read that computes, such as SUNION | before it runs | waits |
 //! | a long reply that is a copy, such as DUMP's | until its client has it | waits |
-//! | the same within a transaction or a script | the same | fails |
+//! | such a reply beside writes | until its client has it | counts anyway; DUMP fails |
 //! | RESTORE | while it decodes | fails |
 //! | a long response between groups | at both nodes, before it travels | waits |
 //! | queries and indexes | as they grow | `search/budget.rs` |
@@ -75,8 +75,7 @@ impl WorkingMemory {
         self.spare.store(bytes, Relaxed);
     }
 
-    /// The bytes that a request may take beyond the budget while it holds
-    /// [nearly all](WorkingMemory::nearly_all) of it.
+    /// The bytes by which a payload or a response between groups may exceed the budget.
     pub fn spare(&self) -> usize {
         self.spare.load(Relaxed)
     }
@@ -95,11 +94,6 @@ impl WorkingMemory {
     #[inline]
     pub fn small_bytes(&self) -> usize {
         self.max() / SMALL_PARTS
-    }
-
-    /// The most bytes of a computation that can neither wait nor run twice.
-    pub fn bytes_at_once(&self) -> usize {
-        self.free().max(self.max() / SHARE_PARTS)
     }
 
     /// The bytes that are reserved.
@@ -152,8 +146,8 @@ impl WorkingMemory {
     }
 
     /// Checks that there is room for a reply with this many copied bytes. A reply that `may_wait`
-    /// leaves over half of the budget free, unless it is alone. With the default settings the unread
-    /// replies then stay below `--max-client-memory`, so no client is closed for them.
+    /// leaves over half of the budget free, unless it is alone. By default the unread replies then
+    /// stay below `--max-client-memory`, so no client is closed for them.
     pub fn admit_reply(&self, bytes: usize, may_wait: bool) -> Result<(), Shortage> {
         let left_free = if may_wait { self.max() / 16 * 9 } else { 0 };
         let wanted = bytes.saturating_add(left_free).min(self.nearly_all());

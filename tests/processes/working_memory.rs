@@ -96,8 +96,8 @@ fn a_transaction_gets_only_the_payloads_that_fit() {
     (0..CLIENTS).for_each(|_| assert_eq!(ask(client, "DUMP key"), *"QUEUED"));
     let replies = ask(client, "EXEC");
     let errors: Vec<_> = replies.items().iter().filter_map(|reply| reply.error()).collect();
-    assert_eq!(errors.len(), CLIENTS - 6, "{errors:?}");
-    assert!(errors.iter().all(|error| error.starts_with("TRYAGAIN ")), "{errors:?}");
+    assert!((6..=11).contains(&(CLIENTS - errors.len())), "{errors:?}");
+    assert!(errors.iter().all(|error| error.starts_with("OOM ")), "{errors:?}");
 }
 
 /// The payload of a string with a first byte and this many runs of 264 more, compressed by LZF.

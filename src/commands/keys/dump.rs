@@ -8,7 +8,7 @@ use crate::commands::prelude::*;
 use crate::commands::strings::{Set, When, any_value};
 use crate::rdb::{Family, payload};
 use crate::types::dump::{Dumped, pack, packed_len, unpack};
-use crate::types::{KeyType, Rejected, Reserved, WorkingMemory};
+use crate::types::{KeyType, WorkingMemory};
 use crate::values::ObjectType;
 
 #[rustfmt::skip]
@@ -31,9 +31,7 @@ const RESTORE_SYNTAX: &str =
 
 fn dump(args: Args<'_>) -> Parsed<'_> {
     let shape = ReplyShape::Payload(|outcome, memory| {
-        payload_reply(outcome, memory, &|value| {
-            payload::dump_within(value, Family::Redis, memory.max())
-        })
+        payload_reply(outcome, memory, |value| payload::dump(value, Family::Redis))
     });
     parsed(Dump::of(args.at(1)), shape)
 }
@@ -43,18 +41,21 @@ fn dump(args: Args<'_>) -> Parsed<'_> {
 fn payload_reply(
     outcome: Outcome,
     memory: &Arc<WorkingMemory>,
-    encode: &dyn Fn(&Value) -> Option<Value>,
+    encode: fn(&Value) -> Value,
 ) -> Reply {
     let (Outcome::Value(value) | Outcome::Object(value)) = &outcome else {
         return Reply::of(outcome);
     };
-    let reserved = match packed_len(value) {
-        len if len <= memory.small_bytes() => Some(Reserved::default()),
-        len if len <= memory.max() => memory.reserve(len),
-        _ => return Reply::error(TOO_LONG),
-    };
-    let Some(reserved) = reserved else { return Reply::Unserved(Rejected::Busy.into()) };
-    let Some(payload) = encode(value) else { return Reply::error(TOO_LONG) };
+    let len = packed_len(value);
+    if len <= memory.small_bytes() {
+        return Reply::Bulk(encode(value));
+    }
+    let reserved = memory.count(len);
+    // Not TRYAGAIN, which promises that nothing is done: a script may have written already.
+    if memory.used() > memory.max().saturating_add(memory.spare()) {
+        return Reply::error(TOO_LONG);
+    }
+    let payload = encode(value);
     reserved.keep_for(&payload);
     Reply::Bulk(payload)
 }
@@ -75,9 +76,8 @@ impl Dump {
     }
 
     /// The reply in a cluster with a node that cannot restore the payloads of Redis.
-    pub const OWN_PAYLOAD: ReplyShape = ReplyShape::Payload(|outcome, memory| {
-        payload_reply(outcome, memory, &|value| Some(pack(value)))
-    });
+    pub const OWN_PAYLOAD: ReplyShape =
+        ReplyShape::Payload(|outcome, memory| payload_reply(outcome, memory, pack));
 }
 
 impl<'a> CollectionQuery<'a> for Dump {

@@ -29,6 +29,9 @@ const WORKING_SHARE: u64 = 4;
 /// A query may take that divided by this, because several run at a time.
 const QUERY_PARTS: usize = 8;
 
+/// About the memory of a node without data.
+const EMPTY_BYTES: u64 = 64 << 20;
+
 /// Writes on their way may take the memory for data divided by this.
 const IN_FLIGHT_PARTS: usize = 8;
 
@@ -80,7 +83,7 @@ impl MemoryLimits {
 
     /// The part of the process's share for data that a store of this size leaves unused.
     pub fn spare_bytes(&self, store_bytes: u64) -> usize {
-        (self.process / DATA_SHARE).saturating_sub(store_bytes) as usize
+        (self.process / DATA_SHARE).saturating_sub(store_bytes + EMPTY_BYTES) as usize
     }
 
     /// The bound on the memory of one query of search, and on that of all cursors.

@@ -5,13 +5,14 @@ use crate::commands::table::{Args, Reply};
 use crate::commands::{Command, Restore};
 use crate::protocol::server::info::Limits;
 use crate::rdb::{Content, Error, payload};
-use crate::types::{Database, Rejected};
+use crate::types::Database;
 use crate::values::{Object, ObjectType};
 
 /// Decoding takes about this many times the length of the value: as a collection with its index,
 /// and encoded.
 const COPIES: usize = 4;
 
+const IN_USE: &str = "OOM other requests hold the working memory: try again";
 const TOO_LARGE: &str = "OOM the value does not fit into working memory: use nodesync import";
 
 /// The command with the decoded value of the payload in `args`, and with the stored name of its
@@ -36,7 +37,8 @@ pub fn decoded<'a>(
         result.is_some()
     };
     if !fits(memory.small_bytes()) {
-        memory.compute(&mut fits).map_err(|_| Reply::Unserved(Rejected::Busy.into()))?;
+        // Not TRYAGAIN, as for DUMP.
+        memory.compute(&mut fits).map_err(|_| Reply::error(IN_USE))?;
     }
     let kind = result.ok_or_else(|| Reply::error(TOO_LARGE))?.map_err(refusal)?;
     let len = buffer.len();

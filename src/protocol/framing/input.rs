@@ -122,12 +122,15 @@ impl InputBuffer {
         self.start = 0;
     }
 
-    /// Sets the length of the buffer to exactly `len` bytes.
+    /// Sets the length of the buffer to exactly `len` bytes, if the allocator has them.
     fn resize(&mut self, len: usize) {
         self.compact();
         if len > self.bytes.len() {
-            self.bytes.reserve_exact(len - self.bytes.len());
-            self.bytes.resize(len, 0);
+            // Under `ulimit` a long block may find no place. Then the space runs out, a read gives
+            // no bytes, and the front end closes this client.
+            if self.bytes.try_reserve_exact(len - self.bytes.len()).is_ok() {
+                self.bytes.resize(len, 0);
+            }
         } else {
             self.bytes.truncate(len);
             self.bytes.shrink_to_fit();

@@ -212,8 +212,9 @@ impl Session {
         }
     }
 
-    /// The free space for the client's bytes, at least 4 KiB. Ask for it before each read. It grows
-    /// only as the bytes of a large value arrive, and shrinks afterwards.
+    /// The free space for the client's bytes, at least 4 KiB unless memory has run out. Ask for it
+    /// before each read. It grows only as the bytes of a large value arrive, and shrinks
+    /// afterwards.
     pub fn space(&mut self) -> &mut [u8] {
         self.output.shrink_to(KEEP_BYTES);
         if self.words.is_empty() {
@@ -251,8 +252,8 @@ impl Session {
         if !is_line || self.input_has_ended || self.input.unread().is_empty() {
             return false;
         }
-        self.input_has_ended = true;
-        self.input.space(0)[0] = b'\n';
+        let Some(end) = self.input.space(0).first_mut() else { return false };
+        (*end, self.input_has_ended) = (b'\n', true);
         self.input.filled(1);
         true
     }

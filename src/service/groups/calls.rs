@@ -360,7 +360,7 @@ impl Calls {
         }
     }
 
-    /// Ends the call of an offered response that this node can never hold.
+    /// Ends the call of an offered response for which waiting brings no memory.
     pub fn decline(&mut self, number: u64) {
         if let Some((name, _)) = self.copies.remove(&number)
             && let Some(call) = self.open.get_mut(&name)

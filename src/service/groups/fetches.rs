@@ -12,7 +12,7 @@ use super::calls::{BYTES_PER_MICRO, Context, Ended, Offered, Purpose};
 use super::message::{Addressed, Body, Call, Response};
 use crate::clock::Now;
 use crate::codec::ByteForm;
-use crate::types::{Reserved, WorkingMemory};
+use crate::types::{Reserved, Unknown, Unserved, WorkingMemory};
 
 /// The wait for a piece. The first response in line waits as long for unread replies. Then it may
 /// use the whole budget, and `--max-client-memory` closes the clients that do not read.
@@ -96,10 +96,9 @@ impl Fetches {
             Ok(Body::Fetched { total, bytes }) if !bytes.is_empty() => {
                 // Progress for the responses that wait for this one too.
                 self.waiting.keys().chain([&number]).for_each(|it| cx.calls.prolong(*it, deadline));
-                if fetch.bytes.is_empty() {
-                    fetch
-                        .bytes
-                        .reserve_exact((total as usize).min(fetch.offered.len + bytes.len()));
+                let rest = (total as usize).saturating_sub(fetch.bytes.len());
+                if fetch.bytes.try_reserve_exact(rest).is_err() {
+                    return cx.calls.decline(number);
                 }
                 fetch.bytes.extend_from_slice(&bytes);
                 if (fetch.bytes.len() as u64) < total {
@@ -107,6 +106,7 @@ impl Fetches {
                 }
                 Response::from_bytes(&fetch.bytes).ok()
             }
+            Err(Unserved::Unknown(Unknown::Dropped)) => return cx.calls.decline(number),
             _ => None,
         };
         call(cx, number, &fetch.offered, Call::Dismiss(number));

@@ -379,7 +379,13 @@ impl Gateway {
             (Then::Outcomes(withheld), Answer::Outcomes(mut outcomes, _)) => match outcomes.pop() {
                 Some(Outcome::All(mut outcomes)) => {
                     withheld.explain(&mut outcomes);
-                    Body::Outcomes(outcomes)
+                    let mut body = Body::Outcomes(outcomes);
+                    // The writes are done, so no error may invite their client to ask elsewhere.
+                    if let Origin::Link(..) = origin {
+                        let room = cx.node.store().working_memory().response_bytes_max();
+                        body.shorten_to(room, Failure::Unserved(Unknown::Dropped.into()));
+                    }
+                    body
                 }
                 _ => Body::Unserved(Unknown::Forgotten.into()),
             },
@@ -577,7 +583,7 @@ fn refusal_for_lock(cx: &Context<'_>) -> Rejected {
 fn respond(cx: &mut Context<'_>, origin: Origin, mut body: Body) {
     let weight = body.weight();
     if weight > cx.settings.response_bytes_max {
-        body.shorten_to(cx.settings.response_bytes_max);
+        body.shorten_to(cx.settings.response_bytes_max, Failure::TooLongToForward);
     }
     let is_misrouted = |outcome: &Outcome| match outcome {
         Outcome::Failed(failure) => failure.needs_transaction(),

@@ -47,7 +47,7 @@ impl Offers {
         mut response: Response,
     ) -> Response {
         let memory = node.store().working_memory();
-        response.body.shorten_to(memory.response_bytes_max());
+        response.body.shorten_to(memory.response_bytes_max(), Failure::TooLongToForward);
         let len = response.body.weight();
         if len <= settings.piece_bytes {
             return response;
@@ -87,7 +87,11 @@ impl Offers {
                 let reserved =
                     if is_sending { memory.reserve(*len) } else { Some(memory.count(*len)) };
                 let Some(reserved) = reserved else { return Body::Done(false) };
-                let mut encoded = Vec::with_capacity(len + settings.piece_bytes);
+                let mut encoded = Vec::new();
+                // Under `ulimit` a long block may find no place, although it fits the budget.
+                if encoded.try_reserve_exact(len + settings.piece_bytes).is_err() {
+                    return Body::Unserved(Unknown::Dropped.into());
+                }
                 response.put(&mut encoded);
                 offer.reserved = reserved;
                 Bytes::from(encoded)
@@ -151,15 +155,15 @@ impl Body {
         }
     }
 
-    /// Puts a failure in the place of each outcome that has no room in this many bytes.
-    pub(super) fn shorten_to(&mut self, mut room: usize) {
+    /// Puts this failure in the place of each outcome that has no room in this many bytes.
+    pub(super) fn shorten_to(&mut self, mut room: usize, failure: Failure) {
         let outcomes = match self {
             Body::Outcomes(outcomes) => &mut outcomes[..],
             Body::Surveyed { outcome, .. } => std::slice::from_mut(outcome),
             Body::Executed(_) => {
                 // A script must not go on as if one of its writes had failed.
                 if self.weight() > room {
-                    *self = Body::Setback(Setback::Failed(Failure::TooLongToForward));
+                    *self = Body::Setback(Setback::Failed(failure));
                 }
                 return;
             }
@@ -169,7 +173,7 @@ impl Body {
             match room.checked_sub(outcome.weight()) {
                 Some(left) => room = left,
                 None if outcome.weight() <= size_of::<Outcome>() => {}
-                None => *outcome = Outcome::Failed(Failure::TooLongToForward),
+                None => *outcome = Outcome::Failed(failure),
             }
         }
     }

@@ -3,10 +3,13 @@
 use super::{Elements, Failure, Lifetime, Outcome, ReplyFormat, Value};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
 use crate::types::{Publication, Record, Rejected, RuleError, Unknown, Unserved, Version};
-use crate::values::{Collection, Entry, Kind, Object, ObjectType, Score, Shapes};
+use crate::values::{Collection, Content, Entry, Kind, Object, ObjectType, Score, Shapes};
 
 /// The deepest nesting: a request, a transaction, and the seven levels of XINFO STREAM FULL.
 const DEPTH_MAX: usize = 10;
+
+/// A longer string is decoded into chunks, which fit into the allocator's gaps.
+const WHOLE_LEN_MAX: usize = 4 << 20;
 
 byte_form!(enum Kind { 0 List, 1 Hash, 2 Set, 3 SortedSet, 4 Stream });
 byte_form!(enum ReplyFormat {
@@ -146,7 +149,10 @@ fn take_nested(reader: &mut Reader<'_>, depth: usize) -> Result<Outcome, Malform
         0 => Outcome::Done,
         1 => Outcome::Nil,
         2 => Outcome::Integer(ByteForm::take(reader)?),
-        3 => Outcome::Value(ByteForm::take(reader)?),
+        3 => Outcome::Value(match reader.bytes("value")? {
+            bytes if bytes.len() > WHOLE_LEN_MAX => Content::Whole(bytes).to_chunks().into(),
+            bytes => bytes.into(),
+        }),
         4 => {
             let (of, len): (ObjectType, u64) = ByteForm::take(reader)?;
             let bytes = reader.take(usize::try_from(len).unwrap_or(usize::MAX), "object")?;

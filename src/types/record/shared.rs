@@ -10,7 +10,7 @@ use std::ops::Deref;
 
 use super::{Apart, Head, RECORD_HEAD_BYTES, Record};
 use crate::types::{Content, Version};
-use crate::values::{CollectionRef, ObjectRef};
+use crate::values::{Chunks, CollectionRef, ObjectRef};
 
 /// A key or a value that shares its record's memory: bytes that are cheap to clone.
 #[derive(Clone)]
@@ -141,6 +141,12 @@ impl<const N: usize> From<[u8; N]> for SharedBytes {
 impl From<Vec<u8>> for SharedBytes {
     fn from(bytes: Vec<u8>) -> SharedBytes {
         SharedBytes::from(&bytes[..])
+    }
+}
+
+impl From<Chunks> for SharedBytes {
+    fn from(chunks: Chunks) -> SharedBytes {
+        Record::chunked(Version::default(), &[], chunks, None).into_value()
     }
 }
 

@@ -158,9 +158,9 @@ pub fn migrate_dump_and_restore(node: &Node) {
     // Otherwise a reply above `--max-client-memory` would close the connection.
     assert!(ask(&mut client, "CLIENT NO-EVICT on").is_ok());
     let dumped = ask(&mut client, &format!("DUMP {KEY}"));
-    if payload.len() as u64 > (cap_mb() << 20) / 4 {
-        assert!(dumped.error().is_some_and(|error| error.starts_with("OOM ")));
-    } else {
+    let is_refused = dumped.error().is_some_and(|error| error.starts_with("OOM "));
+    assert_eq!(is_refused, payload.len() as u64 > (cap_mb() << 20) / 4);
+    if !is_refused {
         assert!(matches!(&dumped, Reply::Bulk(it) if *it == payload), "{:?}", dumped.error());
     }
     let words: [&[u8]; 5] = [b"RESTORE", KEY.as_bytes(), b"0", &payload, b"REPLACE"];
