@@ -86,6 +86,8 @@ pub struct Progress {
     pub commit_wanted: Index,
     /// The moment since which it has been alive, fit and nearly caught up without a break.
     pub ready_since: Option<Now>,
+    /// Until then it may be silent because it loads a snapshot by a restart.
+    pub loads_until: Option<Now>,
 }
 
 impl Progress {
@@ -102,6 +104,7 @@ impl Progress {
             commit_sent: 0,
             commit_wanted: 0,
             ready_since: None,
+            loads_until: None,
         }
     }
 
@@ -232,6 +235,7 @@ impl Progress {
     pub fn link_is_new(&mut self, now: Now, last: Index) {
         *self = Progress {
             heard_at: self.heard_at,
+            loads_until: self.loads_until,
             commit_wanted: self.commit_wanted,
             ..Progress::new(now, last)
         };

@@ -115,6 +115,7 @@ impl Replica {
         let Some(leader) = self.leader_state() else { return };
         let (mut installing, mut snapshot_is_suspect) = (Vec::new(), false);
         for (peer, progress) in &mut leader.progress {
+            progress.loads_until.take_if(|until| *until <= now);
             if progress.is_overdue(now, timeout) {
                 snapshot_is_suspect |= progress.installing().is_some();
                 progress.probe();

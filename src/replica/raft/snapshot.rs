@@ -4,6 +4,7 @@
 
 use super::Role;
 use crate::clock::Now;
+use crate::replica::progress::time_for;
 use crate::replica::snapshot_backoff::SnapshotBackoff;
 use crate::replica::{Append, AppendAck, Apply, Effects, Message, Replica, WalRecord};
 use crate::types::{Founding, Index, Members, NodeId, SnapshotMeta, conflict};
@@ -160,10 +161,10 @@ impl Replica {
             heartbeat.is_some_and(|it| !it.fit && it.disk_headroom == Some(0))
                 && self.own_memory_is_full()
         };
-        let live = leader
-            .progress
-            .iter()
-            .filter(|(peer, _)| self.peer_is_alive(**peer) && !is_given_up(peer));
+        // Without its entries, a follower that restarts for a snapshot would need the next one.
+        let live = leader.progress.iter().filter(|(peer, progress)| {
+            (self.peer_is_alive(**peer) || progress.loads_until.is_some()) && !is_given_up(peer)
+        });
         // A follower that is installing a snapshot will need the entries after that snapshot.
         live.map(|(_, progress)| progress.snapshot_index().unwrap_or(progress.matched)).min()
     }
@@ -228,8 +229,12 @@ impl Replica {
         sent: bool,
         effects: &mut Effects,
     ) {
+        // Only a state that fills much of the memory may not fit beside the follower's old one.
+        let (data, max) = (self.measured_data(), self.settings.memory_max);
+        let may_restart = sent && max > 0 && data > max / 4;
         let Some(leader) = self.leader_state() else { return };
         if let Some(progress) = leader.progress.get_mut(&to) {
+            progress.loads_until = may_restart.then(|| now + time_for(data as usize));
             progress.snapshot_ended(now, sent);
             effects.pull.insert(to);
         }
