@@ -14,10 +14,8 @@ use crate::types::{Entry, Level, Rejected};
 /// A write takes this many times its length: once in the log, once in the next snapshot.
 const COPIES: u64 = 2;
 
-/// A write may pass the headroom by a segment divided by this. So usual writes use it up, and
-/// sessions then refuse them one by one. Otherwise the replica would refuse whole batches, with the
-/// deletions in them.
-const OVERSHOOT_PART: u64 = 16;
+/// The most bytes by which a write may pass the headroom.
+const OVERSHOOT_BYTES_MAX: u64 = 1 << 20;
 
 /// An early snapshot must free at least its own size divided by this.
 const GAIN_PART: u64 = 16;
@@ -81,7 +79,7 @@ impl Replica {
             return Some(0);
         }
         let snapshot = self.snapshot_estimate() + self.unmeasured();
-        let reserve = snapshot + snapshot / GAIN_PART + COPIES * space.segment / OVERSHOOT_PART;
+        let reserve = snapshot + snapshot / GAIN_PART + COPIES * overshoot(space);
         Some(space.usable.saturating_sub(self.sealed_since_measurement(space) + reserve))
     }
 
@@ -161,9 +159,8 @@ impl Replica {
     #[inline]
     pub(super) fn lacks_space_for(&self, len: usize) -> bool {
         let DiskMeter { space, log_limit, .. } = &self.disk_meter;
-        let overshoot = || space.map_or(0, |space| space.segment / OVERSHOOT_PART);
         let excess = (self.log.bytes_taken() + len as u64).checked_sub(*log_limit);
-        excess.is_some_and(|excess| self.disks_refuse_data() || excess > overshoot())
+        excess.is_some_and(|excess| self.disks_refuse_data() || excess > space.map_or(0, overshoot))
     }
 
     /// The refusal of a proposal that adds data, for which memory or disk space is missing.
@@ -178,6 +175,12 @@ impl Replica {
         }
         self.memory_refusal(commands).inspect(|_| self.shrink_log_for(commands.len(), effects))
     }
+}
+
+/// The bytes by which a write may pass the headroom. So usual writes use it up: sessions then
+/// refuse them one by one, and the cluster does not look healthy while it refuses them.
+fn overshoot(space: DiskSpace) -> u64 {
+    (space.segment / 2).min(OVERSHOOT_BYTES_MAX)
 }
 
 fn log_limit(bytes_taken: u64, headroom: Option<u64>) -> u64 {

@@ -294,15 +294,20 @@ fn is_refused(reply: &Reply) -> bool {
     reply.error().is_some_and(|error| error.starts_with("MISCONF "))
 }
 
-/// Writes the keys `k0`, `k1`, …, until over 800 kB are stored and a write is refused.
-fn fill_with_keys(client: &mut Resp) {
+/// Writes the keys `k0`, `k1`, …, until over 700 kB are stored and a write is refused. Returns
+/// their number.
+fn fill_with_keys(client: &mut Resp) -> usize {
     let (value, mut count) = ("x".repeat(4000), 0);
     eventually("the disks are full of data", SOON, || {
-        let reply = client.call(&["SET", &format!("k{count}"), &value]).unwrap();
-        assert!(reply.is_ok() || is_refused(&reply), "{reply:?}");
-        count += usize::from(reply.is_ok());
-        (is_refused(&reply) && count > 200).then_some(())
-    });
+        loop {
+            let reply = client.call(&["SET", &format!("k{count}"), &value]).unwrap();
+            if is_refused(&reply) {
+                return (count > 175).then_some(count);
+            }
+            assert!(reply.is_ok(), "{reply:?}");
+            count += 1;
+        }
+    })
 }
 
 #[test]
@@ -312,8 +317,7 @@ fn deleting_keys_recovers_from_disks_that_are_all_full_of_data() {
     let client = &mut cluster.nodes[0].resp();
     // Accepted, it would block the log for ever.
     assert!(is_refused(&client.call(&["SET", "huge", &"x".repeat(3 << 20)]).unwrap()));
-    fill_with_keys(client);
-    for key in 0..200 {
+    for key in 0..fill_with_keys(client) {
         assert_eq!(ask(client, &format!("DEL k{key}")).number(), Some(1));
     }
     fill_with_keys(client);
