@@ -32,12 +32,14 @@ impl<D: Disk> Wal<D> {
         let files = self.disk.list()?;
         let Some(free) = self.disk.free_bytes() else { return Ok(None) };
         let relied_on = Snapshots::<D>::name(self.durable.snapshot);
-        let (mut reusable, mut snapshot, mut sealed) = (0, 0, 0);
+        let (mut spares, mut reusable, mut snapshot, mut sealed) = (0, 0, 0, 0);
         for (name, len) in files {
             let is_spare =
                 matches!(FileKind::of(&name), FileKind::Spare(_) | FileKind::Unfinished(_));
-            // An unfinished snapshot lies in the space that is reserved for it.
-            if is_spare || name.ends_with(UNFINISHED) {
+            if is_spare {
+                spares += len;
+            } else if name.ends_with(UNFINISHED) {
+                // An unfinished snapshot lies in the space that is reserved for it.
                 reusable += len;
             } else if name == relied_on {
                 snapshot = len;
@@ -52,7 +54,31 @@ impl<D: Disk> Wal<D> {
             }
         }
         let segment = self.options.segment_bytes;
-        let usable = free.saturating_add(reusable).saturating_sub(SPARES_MAX as u64 * segment);
+        // A job that ends after two segments were recycled leaves a third spare, which stays.
+        let missing = (SPARES_MAX as u64 * segment).saturating_sub(spares);
+        let usable = free.saturating_add(reusable).saturating_sub(missing);
         Ok(Some(DiskSpace { free, usable, sealed, snapshot, segment }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::testing::MemoryDisk;
+    use crate::wal::segment::spare_name;
+
+    #[test]
+    fn two_spares_are_reserved_and_a_third_one_is_not_usable() {
+        let disk = Arc::new(MemoryDisk::default());
+        disk.set_capacity(Some(10_000));
+        let options = WalOptions { segment_bytes: 1_000, ..WalOptions::new(1) };
+        let (wal, _) = Wal::open(Arc::clone(&disk), options).unwrap();
+        let usable = [1, 2, 3].map(|number| {
+            disk.create(&spare_name(number), 1_000).unwrap();
+            wal.space().unwrap().unwrap().usable
+        });
+        assert_eq!(usable, [8_000, 8_000, 7_000]);
     }
 }
