@@ -99,7 +99,7 @@ fn a_restarted_node_is_ready_only_with_its_indexes_while_a_peer_answers_queries(
         let words = (0..200).map(|at| format!("w{} ", (number * 31 + at * 17) % 5000)).collect();
         vec!["HSET".into(), format!("doc:{number}"), "text".into(), words]
     };
-    client.pipeline::<String>(&(0..300).map(document).collect::<Vec<_>>()).unwrap();
+    client.pipeline::<String>(&(0..1000).map(document).collect::<Vec<_>>()).unwrap();
     assert!(ask(client, "FT.CREATE docs SCHEMA text TEXT").is_ok());
     let peer = format!("raft_node{}", cluster.nodes[1].port);
     let node = &mut cluster.nodes[0];
@@ -109,8 +109,10 @@ fn a_restarted_node_is_ready_only_with_its_indexes_while_a_peer_answers_queries(
     node.kill();
     node.start();
     node.wait_until_ready();
+    // Before FT.INFO, which would build a small index itself.
+    assert_eq!(node.resp().info("search_indexes_loading"), "0");
     let info = ask(&mut node.resp(), "FT.INFO docs");
     let count = info.items().iter().skip_while(|item| **item != *"num_docs").nth(1);
-    assert_eq!(count.and_then(|count| count.number()), Some(300), "{info:?}");
+    assert_eq!(count.and_then(|count| count.number()), Some(1000), "{info:?}");
     wait_until_healthy(node);
 }
