@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -486,4 +487,26 @@ fn the_tombstones_for_a_dead_member_do_not_fill_the_disks() {
         insist(client, &key, "1");
         assert_eq!(client.call(&["DEL", &key]).unwrap().number(), Some(1), "job {job}");
     }
+}
+
+#[test]
+fn the_metrics_follow_the_free_space_and_warn_before_data_is_refused() {
+    let _shared = shared();
+    let Some(cluster) = on_small_disks(1) else { return };
+    let node = &cluster.nodes[0];
+    let shows = |name: &str, kilobytes: Range<u64>| {
+        eventually(&format!("{name} is {kilobytes:?} kB"), SOON, || {
+            let metrics = get(node.port, "/metrics", "").1;
+            let bytes: u64 =
+                metrics.lines().find_map(|it| it.strip_prefix(name))?.trim().parse().ok()?;
+            kilobytes.contains(&(bytes >> 10)).then_some(())
+        });
+    };
+    // A segment and a spare take 128 kB. The reserve is as large again.
+    shows("nodesync_disk_free_bytes", 1900..1920);
+    fs::write(inside(node).join("ballast"), vec![1; 1750 << 10]).unwrap();
+    shows("nodesync_disk_free_bytes", 150..170);
+    shows("nodesync_disk_headroom_bytes", 20..40);
+    condition(node, "disk_low", 0);
+    node.resp().set("still", "accepted");
 }
