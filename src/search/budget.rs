@@ -85,8 +85,7 @@ impl<'a> Budget<'a> {
 
     /// Lets it reserve the bytes that it holds from the node's working memory.
     pub fn backed_by(self, memory: &Arc<WorkingMemory>) -> Budget<'a> {
-        // Not all of it: on a busy node some is always taken.
-        let (reserved, reserved_max) = (memory.count(0), memory.max() / 8 * 7);
+        let (reserved, reserved_max) = (memory.count(0), memory.nearly_all());
         let backing = Backing { reserved, reserved_max, bytes_max: reserved_max, refusal: None };
         Budget { backing: Some(backing), ..self }
     }

@@ -23,8 +23,8 @@ pub const INDEXED_LEN_MAX: usize = 16 << 20;
 /// What each value counts toward that limit beside its own bytes.
 const VALUE_BYTES: usize = 8;
 
-/// The memory of an element of a JSON array: in a list that grows by doubling, and in the index.
-const ELEMENT_MEMORY: usize = 48;
+/// The memory of an element of a JSON array: in a list while that doubles, or in the index.
+const ELEMENT_MEMORY: usize = 72;
 
 /// The memory of a tag or a vector beside its bytes: while it is indexed, and in the index.
 const TAG_MEMORY: usize = 128;
