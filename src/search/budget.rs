@@ -38,8 +38,8 @@ struct Backing {
 /// Why the node's working memory has refused a budget. Another node might not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryRefusal {
-    /// Other work holds the memory now.
-    Busy,
+    /// Other work holds the memory now. The budget has needed this many bytes so far.
+    Busy(usize),
     /// All of it would be too little.
     TooLarge,
 }
@@ -51,7 +51,7 @@ impl Backing {
         } else if self.reserved.grow(bytes.min(self.reserved_max) - self.reserved.bytes()) {
             return Ok(());
         } else {
-            self.refusal = Some(MemoryRefusal::Busy);
+            self.refusal = Some(MemoryRefusal::Busy(bytes));
         }
         Err(Budget::OUT_OF_MEMORY)
     }
@@ -105,6 +105,11 @@ impl<'a> Budget<'a> {
         let result = run(other);
         self.backing = other.backing.take();
         result
+    }
+
+    /// The working memory that it has reserved.
+    pub fn reserved(&self) -> usize {
+        self.backing.as_ref().map_or(0, |backing| backing.reserved.bytes())
     }
 
     /// Why the node's working memory has refused it, if it ever has.

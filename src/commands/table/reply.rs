@@ -166,6 +166,13 @@ impl Reply {
                 let mut visit: &mut dyn FnMut(&Value) = visit;
                 items.iter().for_each(|item| item.for_each_share(&mut visit));
             }
+            Reply::Map(pairs) => {
+                let mut visit: &mut dyn FnMut(&Value) = visit;
+                for (name, value) in pairs {
+                    name.for_each_share(&mut visit);
+                    value.for_each_share(&mut visit);
+                }
+            }
             _ => {}
         }
     }

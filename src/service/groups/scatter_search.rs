@@ -182,11 +182,11 @@ impl ScatterSearch {
                 self.needs_definition = false;
             }
             Ok(Body::Searched(Share::Done { slots, partial })) if !slots.is_empty() => {
-                let Some(partial) = admit_partial(partial, cx.node.store().working_memory()) else {
-                    return Some(Answer::Unserved(Rejected::Busy.into()));
-                };
+                match admit_partial(partial, &self.parts, cx.node.store().working_memory()) {
+                    Ok(partial) => self.parts.push(partial),
+                    Err(refusal) => return Some(reply(refusal)),
+                }
                 self.missing = self.missing.without(&slots);
-                self.parts.push(partial);
                 self.deadline = cx.deadline();
             }
             Ok(Body::Searched(Share::OtherDefinition)) => self.needs_definition = true,

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::key_filter::KeyFilter;
-use super::partials::{MERGE_COPIES, count_partial};
 use super::readiness::{Obstacle, Readiness, Share};
+use super::results::{MERGE_COPIES, count_reply};
 use crate::clock::Now;
 use crate::commands::{
     IndexHandler, IndexShard, SearchCaller, SearchHandler, SearchRequest, SearchResponse,
@@ -29,6 +29,10 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 /// The pauses of a job that waits grow from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(32);
+
+/// A job that has found too little memory starts again with this many times as much. Otherwise many
+/// jobs would each get a part of their memory again and again, and none would end.
+const RETRY_GROWTH: usize = 8;
 
 /// The node as a job uses it.
 pub struct SearchContext<'a> {
@@ -53,6 +57,8 @@ pub struct SearchJob {
     began: Now,
     readiness: Readiness,
     pause: Duration,
+    /// The working memory that its next run reserves at the start.
+    start_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -116,7 +122,7 @@ impl SearchJob {
     }
 
     fn new(began: Now, task: Task) -> SearchJob {
-        SearchJob { task, began, readiness: Readiness::default(), pause: PAUSE_MIN }
+        SearchJob { task, began, readiness: Readiness::default(), pause: PAUSE_MIN, start_bytes: 0 }
     }
 
     /// Does the job, unless its index is not ready.
@@ -127,12 +133,21 @@ impl SearchJob {
             return SearchProgress::Done(SearchEnd::Reply(Reply::Unserved(Rejected::Busy.into())));
         }
         let memory = Budget::unlimited().backed_by(cx.store.working_memory());
-        let mut run = Run { cx, readiness: &mut self.readiness, memory };
-        let result = match &self.task {
+        // Clients that do not read hold a query up for half of its patience. The partials of a
+        // merge have waited for them already.
+        let awaits_readers =
+            !matches!(self.task, Task::Merge(..)) && (cx.now)() < self.began + cx.patience / 2;
+        let mut run = Run { cx, readiness: &mut self.readiness, memory, awaits_readers };
+        let result = run.reserve(self.start_bytes).and_then(|()| match &self.task {
             Task::Whole(call) => run.whole(call),
             Task::Share { query, definition, slots } => run.share(query, definition, slots),
             Task::Merge(call, parts) => run.merge(call, parts),
-        };
+        });
+        match &result {
+            Ok(SearchEnd::Reply(reply)) => count_reply(reply, cx.store.working_memory()),
+            Err(Stop::Wait(Obstacle::Memory(bytes))) => self.start_bytes = *bytes,
+            _ => {}
+        }
         let reply = match result {
             Ok(end) => return SearchProgress::Done(end),
             Err(Stop::Fail(reply)) => reply,
@@ -157,9 +172,23 @@ struct Run<'a, 'c> {
     readiness: &'a mut Readiness,
     /// Holds the working memory from the first half of a query to the end of the second.
     memory: Budget<'static>,
+    /// True if a long result waits until other clients have read theirs.
+    awaits_readers: bool,
 }
 
 impl Run<'_, '_> {
+    /// Replaces its working memory by this many bytes, of which half may become a reply.
+    fn reserve(&mut self, bytes: usize) -> Result<(), Stop> {
+        let memory = self.cx.store.working_memory();
+        if bytes <= memory.small_bytes() {
+            return Ok(());
+        }
+        self.memory = Budget::unlimited().backed_by(memory);
+        let fits = memory.admit_reply(bytes / 2, self.awaits_readers).is_ok()
+            && self.memory.reserve(bytes).is_ok();
+        if fits { Ok(()) } else { Err(Stop::Wait(Obstacle::Memory(bytes))) }
+    }
+
     fn whole(&mut self, call: &SearchCall) -> Result<SearchEnd, Stop> {
         let response = match call.row.handler {
             SearchHandler::Index(handler) => return self.query(call, handler),
@@ -210,7 +239,6 @@ impl Run<'_, '_> {
             self.partial(query, request, definition, slots, |shard, budget| {
                 request.run_encoded(shard, budget)
             })?;
-        let partial = count_partial(partial, self.cx.store.working_memory());
         Ok(SearchEnd::Share(Share::Done { slots, partial }))
     }
 
@@ -267,6 +295,8 @@ impl Run<'_, '_> {
         };
         let shard = IndexShard { index: &version.index, scope: &scope, progress, failure };
         let partial = self.limited(request, |budget| run(&shard, budget))?;
+        // Only now is the size of the result known.
+        self.reserve(self.memory.reserved())?;
         Ok((partial, slots))
     }
 
@@ -297,7 +327,10 @@ impl Run<'_, '_> {
         let budget = &mut Budget::new(&is_over, self.cx.bytes_max).with_reply();
         self.memory.lend(budget, run).map_err(|error| match self.memory.refusal() {
             // The job gives all its memory back while it waits, so jobs never wait for each other.
-            Some(MemoryRefusal::Busy) => Stop::Wait(Obstacle::Memory),
+            Some(MemoryRefusal::Busy(bytes)) => {
+                let grown = (RETRY_GROWTH * bytes).min(2 * self.cx.bytes_max);
+                Stop::Wait(Obstacle::Memory(grown.max(bytes)))
+            }
             Some(MemoryRefusal::TooLarge) | None => error.into(),
         })
     }

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `job` | one piece of work for a thread of search, and its result |
 //! | `readiness` | waits until an index has all that a query must see |
-//! | `partials` | counts the results of groups as working memory |
+//! | `results` | counts partials and replies as working memory |
 //! | `key_filter` | the keys that a user's patterns allow |
 //!
 //! The driver's part is `driver/searching.rs`, that of several groups `groups/scatter_search.rs`.
@@ -17,10 +17,10 @@
 
 mod job;
 mod key_filter;
-mod partials;
 mod readiness;
+mod results;
 
 pub(super) use job::query_time;
 pub use job::{SearchContext, SearchEnd, SearchJob, SearchProgress, cursor_time};
-pub(super) use partials::admit_partial;
 pub use readiness::Share;
+pub(super) use results::admit_partial;

@@ -40,8 +40,8 @@ byte_form!(enum Share { 0 Done { slots, partial }, 1 OtherDefinition, 2 Failed(r
 pub(super) enum Obstacle {
     /// A prepared transaction holds one of the documents.
     Locked,
-    /// Other work holds the working memory.
-    Memory,
+    /// Other work holds the working memory. The next run reserves this many bytes at its start.
+    Memory(usize),
     Index(Lag),
 }
 
@@ -50,7 +50,7 @@ impl Obstacle {
     pub fn reply(self) -> Reply {
         match self {
             Obstacle::Locked => Reply::Unserved(Rejected::Locked.into()),
-            Obstacle::Memory => Reply::Unserved(Rejected::Busy.into()),
+            Obstacle::Memory(_) => Reply::Unserved(Rejected::Busy.into()),
             Obstacle::Index(Lag::Building(done)) => Reply::error(format!(
                 "LOADING the index is being built, and has {:.0} % of the keys: see FT.INFO",
                 done * 100.0

@@ -250,7 +250,7 @@ impl Builder {
             if Arc::make_mut(&mut self.index).try_put(record, time, &mut budget).is_ok() {
                 return true;
             }
-            self.is_starved = budget.refusal() == Some(MemoryRefusal::Busy);
+            self.is_starved = matches!(budget.refusal(), Some(MemoryRefusal::Busy(_)));
             drop(budget);
             if !self.index.contains(record.key()) {
                 break;

@@ -1,0 +1,85 @@
+//! A partial counts as working memory until its merge, and a reply until its client has it.
+
+use std::mem;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::protocol::Reply;
+use crate::search::Budget;
+use crate::types::{Rejected, Reserved, WorkingMemory};
+
+/// A merge decodes its partials, and copies them into the reply.
+pub(super) const MERGE_COPIES: usize = 2;
+
+/// Shorter partials are not worth a reservation.
+const COUNTED_LEN_MIN: usize = 64 << 10;
+
+struct CountedPartial {
+    bytes: Bytes,
+    _reserved: Reserved,
+}
+
+impl AsRef<[u8]> for CountedPartial {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Counts a partial that has arrived after the `earlier` ones, until its last clone is dropped.
+///
+/// # Errors
+/// The client's reply, if the partials would leave no memory for their own merge.
+pub fn admit_partial(
+    bytes: Bytes,
+    earlier: &[Bytes],
+    memory: &Arc<WorkingMemory>,
+) -> Result<Bytes, Reply> {
+    if bytes.len() < COUNTED_LEN_MIN {
+        return Ok(bytes);
+    }
+    let total = bytes.len() + earlier.iter().map(Bytes::len).sum::<usize>();
+    if (1 + MERGE_COPIES) * total > memory.nearly_all() {
+        return Err(Reply::error(Budget::OUT_OF_MEMORY.0));
+    }
+    if bytes.len() + MERGE_COPIES * total > memory.free() {
+        return Err(Reply::Unserved(Rejected::Busy.into()));
+    }
+    Ok(Bytes::from_owner(CountedPartial { _reserved: memory.count(bytes.len()), bytes }))
+}
+
+/// Counts a long reply until it is written.
+pub(super) fn count_reply(reply: &Reply, memory: &Arc<WorkingMemory>) {
+    let mut bytes = 0;
+    reply.for_each_share(&mut |value| {
+        bytes += size_of::<Reply>() + value.len();
+        // A reply is written in order, so each value can stand for the short ones before it.
+        if bytes > memory.small_bytes() {
+            memory.count(mem::take(&mut bytes)).keep_for(value);
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: usize = 1 << 20;
+
+    #[test]
+    fn results_count_while_they_live_and_leave_room_for_the_merge() {
+        let memory = Arc::<WorkingMemory>::default();
+        memory.set_max(8 * MB);
+        let admit = |earlier: &[Bytes]| {
+            let admitted = admit_partial(vec![0; 2 * MB].into(), earlier, &memory);
+            admitted.map_err(|reply| reply.error_code().unwrap())
+        };
+        let first = [admit(&[]).unwrap()];
+        assert_eq!(admit(&first).err().as_deref(), Some("OOM"));
+        let reply = Reply::fields([("text", Reply::bulk(&vec![0; MB]))]);
+        count_reply(&reply, &memory);
+        assert_eq!(admit(&[]).err().as_deref(), Some("TRYAGAIN"));
+        drop((first, reply));
+        assert_eq!(memory.used(), 0);
+    }
+}
