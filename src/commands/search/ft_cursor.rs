@@ -129,7 +129,11 @@ impl IndexQuery for AggregateBatch {
         let batch = self.whole.aggregation.merge_batch(partials, self.position(), budget)?;
         let (owner, now_ms) = ((caller.cursor_owner)(&self.whole.index), (caller.now_ms)());
         let id = if let Some((id, from)) = &self.cursor {
-            (caller.cursors)().append(*id, from, batch, now_ms)?;
+            let mut cursors = (caller.cursors)();
+            if !cursors.append(*id, from, batch, now_ms)? {
+                let page = cursors.read(*id, &owner, None, now_ms)?;
+                return Ok(SearchResponse::Reply(cursor_reply(page, caller.is_resp3)));
+            }
             *id
         } else {
             let arguments = self.arguments.clone();

@@ -21,7 +21,7 @@ const COUNT_DEFAULT: usize = 1000;
 const IDLE_MS_MAX: u64 = 300_000;
 
 /// A read returns fewer rows than COUNT once they take the memory of all cursors divided by this.
-const PAGE_PARTS: usize = 4;
+const PAGE_PARTS: usize = 8;
 
 /// The arguments of WITHCURSOR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,18 +176,23 @@ impl Cursors {
         Some(next.clone())
     }
 
-    /// Adds the batch that starts at `from` to a cursor.
+    /// Adds the batch that starts at `from` to a cursor. Returns false if there is no room for it,
+    /// and the cursor should return the rows that it has.
     ///
     /// # Errors
-    /// The cursors have too many bytes. The cursor stays as it was, so the client may read again.
+    /// There is no room, and it has no rows. It stays as it was, so the client may read again.
     pub fn append(
         &mut self,
         id: u64,
         from: &BatchPosition,
         batch: RowBatch,
         now_ms: u64,
-    ) -> Result<(), Error> {
-        self.make_room(batch.aggregate.rows.iter().map(named_row_size).sum(), now_ms)?;
+    ) -> Result<bool, Error> {
+        let bytes = batch.aggregate.rows.iter().map(named_row_size).sum();
+        if let Err(error) = self.make_room(bytes, now_ms) {
+            let has_rows = self.open.get(&id).is_some_and(|cursor| cursor.rows.len() > 0);
+            return if has_rows { Ok(false) } else { Err(error) };
+        }
         // Another connection may have deleted the cursor, or have fetched the same batch.
         if let Some(cursor) = self.open.get_mut(&id)
             && let Some((_, arguments)) = cursor.next.take_if(|next| next.0.passed == from.passed)
@@ -195,7 +200,7 @@ impl Cursors {
             cursor.append(batch.aggregate.rows);
             cursor.next = batch.next.map(|position| (position, arguments));
         }
-        Ok(())
+        Ok(true)
     }
 
     /// FT.CURSOR READ. As in Redis, a `count` above 0 also holds for later reads.

@@ -31,7 +31,7 @@ fn batch(groups: &[Index], line: &str, from: Option<&BatchPosition>) -> Result<R
 
 /// Reads a cursor to its end, three rows at a time.
 fn read_all(groups: &[Index], line: &str) -> Result<Aggregate, Error> {
-    let (mut cursors, mut rows) = (Cursors::new(1, BYTES_MAX), Vec::new());
+    let (mut cursors, mut rows) = (Cursors::new(1, usize::MAX), Vec::new());
     let owner = CursorOwner { user: "ann".into(), index: "i".into() };
     let options = CursorOptions { count: 3, ..CursorOptions::default() };
     let first = batch(groups, line, None)?;
@@ -75,4 +75,18 @@ fn batches_add_up_to_the_whole_result() {
         assert!(read_all(&groups, line).unwrap().rows == aggregate(&groups, line).unwrap().rows);
         assert_eq!(read_all(&groups, "* GROUPBY 1 @n"), Err(Budget::OUT_OF_MEMORY));
     }
+}
+
+#[test]
+fn a_cursor_without_room_for_a_batch_returns_its_rows_and_stays() {
+    let (groups, mut cursors) = (groups(1), Cursors::new(1, 2_000));
+    let owner = CursorOwner { user: "ann".into(), index: "i".into() };
+    let first = batch(&groups, "* LOAD 1 n", None).unwrap();
+    let (from, options) = (first.next.clone().unwrap(), CursorOptions::default());
+    let id = cursors.open_in_batches(first, Vec::new(), options, owner.clone(), 0).unwrap();
+    let large = || RowBatch { aggregate: aggregate(&groups, "* LOAD 1 n").unwrap(), next: None };
+    assert_eq!(cursors.append(id, &from, large(), 0), Ok(false));
+    assert_eq!(cursors.read(id, &owner, None, 0).unwrap().id, id);
+    assert!(cursors.append(id, &from, large(), 0).is_err());
+    assert!(cursors.missing_batch(id, &owner, None, 0).is_some());
 }
