@@ -1,13 +1,16 @@
 //! FT.DROPINDEX and FT.DROP. A drop that keeps the documents is a change of the catalog. A drop
 //! that deletes them must ask the index for their keys first, so it begins as a query.
 //!
-//! The keys come in pages, by the query `FT.DROPINDEX index CHECK|DELETE [after]`. Nodes of older
-//! releases send neither word and expect all keys, and they return all keys whatever the words.
+//! The keys come in pages, by the query `FT.DROPINDEX index CHECK|DELETE [digest [after]]`. Nodes
+//! of older releases send none of these words and expect all keys. They also return all keys,
+//! whatever the words.
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::change::*;
 use super::request::*;
+use crate::codec::ByteForm;
 use crate::commands::prelude::*;
 use crate::search::index::Options;
 use crate::search::words::Words;
@@ -106,9 +109,20 @@ pub fn drop_documents_words(index: &[u8], deletes: bool) -> Vec<Bytes> {
 struct DocumentKeys {
     /// The name of the index. An alias might move between two pages.
     index: Bytes,
+    /// The digest of its definition. Another index might take the name between two pages.
+    digest: Bytes,
     deletes: bool,
     after: Option<Bytes>,
     page_bytes: usize,
+}
+
+impl DocumentKeys {
+    fn next_words(&self, deletes: bool, after: Option<&Bytes>) -> Vec<Bytes> {
+        let mut words = drop_documents_words(&self.index, deletes);
+        words.push(self.digest.clone());
+        words.extend(after.cloned());
+        words
+    }
 }
 
 fn key_bytes(key: &[u8]) -> usize {
@@ -125,10 +139,15 @@ impl IndexQuery for DocumentKeys {
     fn parse(mut words: Words<'_>, target: SearchTarget<'_>) -> Result<Self, Error> {
         let deletes = !words.accept("CHECK");
         let is_paged = !deletes || words.accept("DELETE");
+        let digest = ByteForm::to_bytes(&xxh3_64(&target.definition.to_bytes()));
+        if words.next().is_some_and(|first| is_paged && *first != *digest) {
+            return Err(Error::new("TRYAGAIN the index has changed meanwhile"));
+        }
         Ok(DocumentKeys {
+            digest,
             index: target.definition.name.clone(),
             deletes,
-            after: words.next().filter(|_| is_paged).map(Bytes::copy_from_slice),
+            after: words.next().map(Bytes::copy_from_slice),
             page_bytes: if is_paged { PAGE_BYTES } else { usize::MAX },
         })
     }
@@ -164,10 +183,8 @@ impl IndexQuery for DocumentKeys {
         };
         let end = partials.iter().filter(is_full).filter_map(|keys| keys.iter().max()).min();
         let next = match end {
-            Some(end) => {
-                Some([drop_documents_words(&self.index, self.deletes), vec![end.clone()]].concat())
-            }
-            None => (!self.deletes).then(|| drop_documents_words(&self.index, true)),
+            Some(_) => Some(self.next_words(self.deletes, end)),
+            None => (!self.deletes).then(|| self.next_words(true, None)),
         };
         let keys = sorted_union(partials, budget)?;
         Ok(SearchResponse::DropDocuments { keys, deletes: self.deletes, next })

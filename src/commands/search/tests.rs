@@ -251,3 +251,18 @@ fn a_reply_counts_against_the_memory_of_its_query() {
     assert!(!fits("LIMIT 0 100") && !fits("LIMIT 0 100 RETURN 1 t"));
     assert!(!fits(&format!("HIGHLIGHT TAGS {} x", "<".repeat(100))));
 }
+
+#[test]
+fn a_drop_does_not_go_on_in_another_index_of_the_same_name() {
+    let [own, other] = [SCHEMA, "i PREFIX 1 a SCHEMA t TEXT"].map(|it| index(it, ["a t x"]));
+    let checked = respond(&own, "FT.DROPINDEX i CHECK", &mut Budget::unlimited());
+    let Ok(SearchResponse::DropDocuments { next: Some(next), deletes: false, .. }) = checked else {
+        panic!("{checked:?}")
+    };
+    let words: Vec<&[u8]> = next.iter().map(|word| &word[..]).collect();
+    let goes_on = |index: &Index| {
+        let target = SearchTarget { definition: index.definition(), is_single_shard: true };
+        search_row(words[0]).unwrap().parse(&words, target).is_ok()
+    };
+    assert!(goes_on(&own) && !goes_on(&other));
+}
