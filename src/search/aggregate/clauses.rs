@@ -1,6 +1,5 @@
 //! The arguments of FT.AGGREGATE that FT.SEARCH does not have. Properties are still names here.
 
-use super::cursors::CursorOptions;
 use crate::search::Error;
 use crate::search::expression::{Expression, LIST_DEPTH_MAX};
 use crate::search::words::{Words, bad_arguments, is_keyword, keyword, quoted};
@@ -17,6 +16,27 @@ pub const EXPRESSIONS_LEN_MAX: usize = 256 << 10;
 
 // Each GROUPBY can put a list into a list, and a partial result must be able to carry that.
 const _: () = assert!(CLAUSES_MAX < LIST_DEPTH_MAX);
+
+/// The rows of one read of a cursor without COUNT, as in Redis.
+const COUNT_DEFAULT: usize = 1000;
+
+/// The longest time between two reads of a cursor, and that without MAXIDLE, as in Redis.
+pub const IDLE_MS_MAX: u64 = 300_000;
+
+/// The arguments of WITHCURSOR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CursorOptions {
+    /// COUNT: the rows of one read.
+    pub count: usize,
+    /// MAXIDLE: the cursor ends when nobody reads it for this long, or for five minutes.
+    pub idle_ms: u64,
+}
+
+impl Default for CursorOptions {
+    fn default() -> CursorOptions {
+        CursorOptions { count: COUNT_DEFAULT, idle_ms: IDLE_MS_MAX }
+    }
+}
 
 /// The clauses of a pipeline, as a client wrote them.
 #[derive(Debug, Default)]

@@ -8,35 +8,15 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batches::{BatchPosition, RowBatch};
+use super::clauses::{CursorOptions, IDLE_MS_MAX};
 use super::result::{Aggregate, NamedRow, named_row_size};
 use crate::search::Error;
 
 /// The most open cursors of a node.
 pub const CURSORS_MAX: usize = 1024;
 
-/// The rows of one read without COUNT, as in Redis.
-const COUNT_DEFAULT: usize = 1000;
-
-/// The longest time between two reads of a cursor, and that without MAXIDLE, as in Redis.
-const IDLE_MS_MAX: u64 = 300_000;
-
 /// A read returns fewer rows than COUNT once they take the memory of all cursors divided by this.
 const PAGE_PARTS: usize = 8;
-
-/// The arguments of WITHCURSOR.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CursorOptions {
-    /// COUNT: the rows of one read.
-    pub count: usize,
-    /// MAXIDLE: the cursor ends when nobody reads it for this long, or for five minutes.
-    pub idle_ms: u64,
-}
-
-impl Default for CursorOptions {
-    fn default() -> CursorOptions {
-        CursorOptions { count: COUNT_DEFAULT, idle_ms: IDLE_MS_MAX }
-    }
-}
 
 /// The user and the index of a cursor. It does not exist for any other user or index.
 #[derive(Clone, Debug, PartialEq, Eq)]

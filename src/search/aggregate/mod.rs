@@ -40,8 +40,8 @@ mod sum;
 pub(crate) mod tests;
 
 pub use batches::{BatchPosition, PartialBatch, RowBatch};
-pub use clauses::Clauses;
-pub use cursors::{CURSORS_MAX, CursorOptions, CursorOwner, CursorRead, Cursors};
+pub use clauses::{Clauses, CursorOptions};
+pub use cursors::{CURSORS_MAX, CursorOwner, CursorRead, Cursors};
 pub use execution::PartialAggregate;
 pub use result::{Aggregate, NamedRow};
 
