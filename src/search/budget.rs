@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::Error;
 use crate::types::{Reserved, WorkingMemory};
 
@@ -64,6 +66,9 @@ impl<'a> Budget<'a> {
     /// The error of a query that has too much memory.
     pub const OUT_OF_MEMORY: Error =
         Error(Cow::Borrowed("OOM the query needs too much memory: ask for fewer results"));
+
+    /// From this length on, a block may fit into none of the allocator's gaps.
+    pub const LONG_BLOCK_BYTES: usize = 512 << 10;
 
     /// A budget that ends once `is_over` is true, or after `bytes_max` bytes.
     pub fn new(is_over: &'a dyn Fn() -> bool, bytes_max: usize) -> Budget<'a> {
@@ -157,8 +162,8 @@ impl<'a> Budget<'a> {
     /// The node has too little.
     #[inline]
     pub fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
+        let needed = self.held() * self.copies + bytes;
         let Some(backing) = &mut self.backing else { return Ok(()) };
-        let needed = self.bytes_max.saturating_sub(self.bytes_left) * self.copies + bytes;
         if needed > backing.reserved.bytes() { backing.grow_to(needed) } else { Ok(()) }
     }
 
@@ -168,6 +173,42 @@ impl<'a> Budget<'a> {
     /// The query would have too much.
     pub fn admit(&mut self, bytes: usize) -> Result<(), Error> {
         self.hold(bytes).map(|()| self.release(bytes))
+    }
+
+    /// Makes room in a list whose memory is reserved already.
+    ///
+    /// # Errors
+    /// The allocator has no such block now. Under `ulimit` the free memory of a full node lies in
+    /// gaps, which may all be too short.
+    pub fn allocate<T>(&mut self, list: &mut Vec<T>, additional: usize) -> Result<(), Error> {
+        if list.try_reserve(additional).is_err()
+            && let Some(backing) = &mut self.backing
+        {
+            backing.refusal = Some(MemoryRefusal::Busy(backing.reserved.bytes()));
+            return Err(Budget::OUT_OF_MEMORY);
+        }
+        Ok(())
+    }
+
+    /// Copies bytes that the caller will hold.
+    ///
+    /// # Errors
+    /// The query would have too much memory, or the node has none.
+    pub fn copy(&mut self, bytes: &[u8]) -> Result<Bytes, Error> {
+        self.admit(bytes.len())?;
+        if bytes.len() < Budget::LONG_BLOCK_BYTES {
+            return Ok(Bytes::copy_from_slice(bytes));
+        }
+        let mut copy = Vec::new();
+        self.allocate(&mut copy, bytes.len())?;
+        copy.extend_from_slice(bytes);
+        Ok(copy.into())
+    }
+
+    /// The bytes that it holds.
+    #[inline]
+    pub fn held(&self) -> usize {
+        self.bytes_max.saturating_sub(self.bytes_left)
     }
 
     /// Gives back memory that [`Budget::hold`] has counted.
@@ -204,5 +245,17 @@ impl<'a> Budget<'a> {
     /// The work so far.
     pub fn work(&self) -> u64 {
         self.work
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_that_the_allocator_refuses_means_waiting() {
+        let mut budget = Budget::unlimited().backed_by(&Arc::default());
+        assert_eq!(budget.allocate(&mut vec![0_u8], usize::MAX), Err(Budget::OUT_OF_MEMORY));
+        assert_eq!(budget.refusal(), Some(MemoryRefusal::Busy(0)));
     }
 }

@@ -16,8 +16,8 @@ use super::expression::Datum;
 use super::schema::{Definition, Field, FieldId, FieldKind, Language, Source};
 use super::{Budget, Error, text};
 use crate::types::{Record, UnixTime};
-use crate::values::json::{self, Format, Json, JsonRef, Limit, Path, Printer, Scalar, Search};
-use crate::values::{CollectionRef, Kind, Listed, Score};
+use crate::values::json::{self, Json, JsonRef, Limit, Path, Scalar, Search};
+use crate::values::{CollectionRef, Content, Kind, Listed, Score};
 
 /// From this dialect on, a JSON path gives the array of all its matches instead of the first.
 pub const DIALECT_OF_ARRAYS: u8 = 3;
@@ -113,9 +113,7 @@ impl<'a> Document<'a> {
         let (hash, time) = match self.body {
             Body::Hash(hash, time) => (hash, time),
             Body::Json(root) => {
-                admit_text(&[root], budget)?;
-                let text =
-                    if dialect < DIALECT_OF_ARRAYS { root.to_text() } else { array(&[root])? };
+                let text = print(&[root], dialect >= DIALECT_OF_ARRAYS, budget)?;
                 budget.spend(1 + text.len() as u64 / 4)?;
                 return Ok(vec![(Bytes::from_static(b"$"), Datum::String(text.into()))]);
             }
@@ -128,7 +126,7 @@ impl<'a> Document<'a> {
             if !hash.is_expired(entry.first, time.0) && !hidden.contains(&Some(entry.first)) {
                 bytes += size_of::<(Bytes, Datum)>() + entry.first.len() + entry.second.len();
                 budget.admit(bytes)?;
-                fields.push((Bytes::copy_from_slice(entry.first), Datum::string(entry.second)));
+                fields.push((budget.copy(entry.first)?, Datum::String(budget.copy(entry.second)?)));
             }
         }
         Ok(fields)
@@ -225,8 +223,7 @@ impl<'a> Document<'a> {
             && dialect >= DIALECT_OF_ARRAYS
         {
             let matches = find(root, path, budget)?;
-            admit_text(&matches, budget)?;
-            let text = array(&matches)?;
+            let text = print(&matches, true, budget)?;
             budget.spend(text.len() as u64 / 4)?;
             return Ok((!matches.is_empty()).then(|| Datum::String(text.into())));
         }
@@ -242,15 +239,12 @@ impl<'a> Document<'a> {
         let datum = match (value.truth(), value) {
             (Some(is_true), _) if has_numbers => Datum::truth(is_true),
             (Some(is_true), _) => Datum::string(if is_true { b"1" } else { b"0" }),
-            (_, Value::String(string)) => {
-                budget.admit(string.len())?;
-                Datum::String(string.into_owned().into())
-            }
+            (_, Value::String(Cow::Borrowed(string))) => Datum::String(budget.copy(string)?),
+            (_, Value::String(Cow::Owned(string))) => Datum::String(string.into()),
             (_, Value::Json(null)) if null.scalar() == Some(Scalar::Null) => Datum::Null,
             (_, Value::Json(value)) => {
-                admit_text(&[value], budget)?;
                 // Redis returns the float 1.0 as `1`. Only a number's text can end so.
-                let text = Bytes::from(value.to_text());
+                let text = Bytes::from(print(&[value], false, budget)?);
                 Datum::String(text.slice(..text.strip_suffix(b".0").unwrap_or(&text).len()))
             }
         };
@@ -276,7 +270,7 @@ impl<'a> Value<'a> {
     fn of(value: JsonRef<'a>, budget: &mut Budget<'_>) -> Result<Value<'a>, Error> {
         let Some(string) = value.string() else { return Ok(Value::Json(value)) };
         budget.reserve(string.len())?;
-        Ok(Value::String(string.join()))
+        join(string, budget).map(Value::String)
     }
 
     fn string(self) -> Option<Cow<'a, [u8]>> {
@@ -301,7 +295,7 @@ impl SortKey<'_> {
     pub fn to_datum(&self, budget: &mut Budget<'_>) -> Result<Datum, Error> {
         match self {
             SortKey::Number(number) => Ok(Datum::Number(number.get())),
-            SortKey::String(string) => budget.admit(string.len()).map(|()| Datum::string(string)),
+            SortKey::String(string) => budget.copy(string).map(Datum::String),
         }
     }
 }
@@ -384,27 +378,45 @@ fn find<'a>(
     Ok(matches.into_iter().map(|found| found.value).collect())
 }
 
-/// Makes sure that the budget can hold the text of these values, before it is printed.
-fn admit_text(values: &[JsonRef<'_>], budget: &mut Budget<'_>) -> Result<(), Error> {
-    if values.iter().map(|value| value.encoded_len()).sum::<usize>() <= UNMEASURED_LEN_MAX {
-        return Ok(());
+/// A JSON string in one piece. Its memory must be reserved.
+fn join<'a>(string: Content<'a>, budget: &mut Budget<'_>) -> Result<Cow<'a, [u8]>, Error> {
+    if let Content::Whole(bytes) = string {
+        return Ok(bytes.into());
     }
-    let mut len = 0;
-    for value in values {
-        // Such an array is never printed, so measuring the rest would only take time.
-        if len > PRINTED_LEN_MAX {
-            return Err(beyond(Limit::Text));
-        }
-        value.print(&mut |piece| len += piece.len());
-        budget.admit(len)?;
-    }
-    Ok(())
+    let mut joined = Vec::new();
+    budget.allocate(&mut joined, string.len())?;
+    string.pieces(0).for_each(|piece| joined.extend_from_slice(piece));
+    Ok(joined.into())
 }
 
-fn array(values: &[JsonRef<'_>]) -> Result<Vec<u8>, Error> {
-    let mut printer = Printer::new(Format::default(), PRINTED_LEN_MAX);
-    printer.array(values.iter().copied()).map_err(beyond)?;
-    Ok(printer.finish())
+/// The text of the array of some values, or else of the only one. The caller will hold it.
+fn print(
+    values: &[JsonRef<'_>],
+    is_array: bool,
+    budget: &mut Budget<'_>,
+) -> Result<Vec<u8>, Error> {
+    let mut text = Vec::new();
+    if values.iter().map(|value| value.encoded_len()).sum::<usize>() > UNMEASURED_LEN_MAX {
+        // The commas and the brackets.
+        let mut len = values.len() + 1;
+        for value in values {
+            value.print(&mut |piece| len += piece.len());
+            if is_array && len > PRINTED_LEN_MAX {
+                return Err(beyond(Limit::Text));
+            }
+            budget.admit(len)?;
+        }
+        budget.allocate(&mut text, len)?;
+    } else if !is_array {
+        return Ok(values[0].to_text());
+    }
+    text.extend(is_array.then_some(b'['));
+    for (at, value) in values.iter().enumerate() {
+        text.extend((at > 0).then_some(b','));
+        value.print(&mut |piece| text.extend_from_slice(piece));
+    }
+    text.extend(is_array.then_some(b']'));
+    Ok(text)
 }
 
 fn beyond(limit: Limit) -> Error {

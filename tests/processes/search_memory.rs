@@ -91,7 +91,16 @@ fn queries_for_large_documents_are_refused_before_they_copy_them() {
         clients.iter_mut().for_each(|client| client.send(&words).unwrap());
         clients.iter_mut().for_each(|client| assert_error(&client.receive().unwrap(), &["OOM"]));
     }
-    assert_eq!(ask(&mut clients[0], "FT.SEARCH docs * RETURN 2 0 1").items().len(), 3);
+    for (index, name, wanted) in [
+        ("docs", "0", text.clone()),
+        ("json", "$[0]", text.clone()),
+        ("json", "$", format!("[\"{text}\"]")),
+        ("json", "$[0,0] DIALECT 3", format!("[\"{text}\",\"{text}\"]")),
+    ] {
+        let reply = ask(&mut clients[0], &format!("FT.SEARCH {index} * RETURN 1 {name}"));
+        assert_eq!(reply.error(), None, "{name}");
+        assert!(reply.items()[2].items()[1].text() == wanted, "{name}");
+    }
     eventually("all is given back", SOON, || (client.info("working_memory") == "0").then_some(()));
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::excerpts::{Excerpts, Writer};
-use super::replies::{counted, double, envelope, result, row};
+use super::replies::{bulk, counted, double, envelope, result, row};
 use super::request::*;
 use super::returned::{Returned, read_columns};
 use super::selection::{Selection, SelectionWords};
@@ -256,8 +256,8 @@ impl FtSearch {
             if self.format.payload
                 && let Some(payload) = found.document().payload()
             {
+                hit.payload = Some(budget.copy(&payload)?);
                 budget.hold(payload.len())?;
-                hit.payload = Some(payload.into_owned().into());
             }
             if self.format.fields {
                 hit.fields = self.returned.load(&found, budget)?;
@@ -333,7 +333,7 @@ fn parts(hit: Hit, format: HitFormat) -> Vec<(&'static str, Reply)> {
         parts.push(("score", double(hit.score)));
     }
     if format.payload {
-        parts.push(("payload", hit.payload.map_or(Reply::Null, |it| Reply::bulk(&it))));
+        parts.push(("payload", hit.payload.map_or(Reply::Null, |it| bulk(&it))));
     }
     if format.sort_key {
         parts.push(("sortkey", hit.sort_key.map_or(Reply::Null, sort_key)));

@@ -1,20 +1,29 @@
 //! The parts that the replies of several commands share, in the shapes that Redis gives them.
 
 use crate::commands::table::Reply;
+use crate::search::Budget;
 use crate::search::aggregate::NamedRow;
 use crate::search::expression::Datum;
-use crate::values::Score;
+use crate::values::{Content, Score};
 
 /// The fields of a document, or the properties of an aggregated row.
 pub fn row(row: NamedRow) -> Reply {
-    Reply::Map(row.iter().map(|(name, value)| (Reply::bulk(name), datum(value))).collect())
+    Reply::Map(row.iter().map(|(name, value)| (bulk(name), datum(value))).collect())
 }
 
 fn datum(value: &Datum) -> Reply {
     match value {
         Datum::List(items) => Reply::Array(items.iter().map(datum).collect()),
-        _ => value.text().map_or(Reply::Null, |text| Reply::bulk(&text)),
+        _ => value.text().map_or(Reply::Null, |text| bulk(&text)),
     }
+}
+
+/// A copy of a part of a document. A long one is in chunks, which fit into the allocator's gaps.
+pub fn bulk(bytes: &[u8]) -> Reply {
+    if bytes.len() < Budget::LONG_BLOCK_BYTES {
+        return Reply::bulk(bytes);
+    }
+    Reply::Bulk(Content::Whole(bytes).to_chunks().into())
 }
 
 /// The results in RESP2: their total, and then the page.

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use crate::codec::ByteForm;
 use crate::commands::table::{NO_KEY, Reply, Spec, spec};
 use crate::search::aggregate::CursorOwner;
+use crate::search::expression::Datum;
 use crate::search::words::Words;
 use crate::search::{Budget, Catalog, Cursors, Definition, Error, Index, IndexFailure, KeyScope};
 
@@ -224,7 +225,14 @@ impl<Q: IndexQuery> SearchRequest for Q {
     }
 
     fn run_encoded(&self, shard: &IndexShard<'_>, budget: &mut Budget<'_>) -> Result<Bytes, Error> {
-        Ok((Q::PARTIAL_TAG, self.run(shard, budget)?).to_bytes())
+        let (partial, mut encoded) = (self.run(shard, budget)?, Vec::new());
+        // A partial is shorter than its memory. A list that doubles would take thrice as much.
+        budget.allocate(&mut encoded, budget.held())?;
+        (Q::PARTIAL_TAG, partial).put(&mut encoded);
+        if encoded.len() < encoded.capacity() / 2 {
+            encoded.shrink_to_fit();
+        }
+        Ok(encoded.into())
     }
 
     fn merge_encoded(
@@ -244,7 +252,13 @@ impl<Q: IndexQuery> SearchRequest for Q {
 
 /// Reads a definition or a partial that another group has sent.
 pub fn decode_query_part<T: ByteForm>(bytes: &[u8]) -> Result<T, Error> {
-    T::from_bytes(bytes).map_err(|_| Error::new("ERR another group's part of the query is damaged"))
+    T::from_bytes(bytes).map_err(|error| {
+        if error == Datum::NO_MEMORY {
+            Budget::OUT_OF_MEMORY
+        } else {
+            Error::new("ERR another group's part of the query is damaged")
+        }
+    })
 }
 
 /// Merges partials that are lists of strings: each string once, in ascending order.

@@ -24,6 +24,10 @@ static FAST_THREADS_MAX: LazyLock<usize> =
 /// The most threads, and so the most queries that run at a time.
 const THREADS_MAX: usize = 24;
 
+/// A node has one thread for slow queries for this much memory. A thread keeps its stack, and the
+/// allocator keeps pages for it.
+const SLOW_THREAD_BYTES: u64 = 128 << 20;
+
 /// A query is slow after this time, and other queries may get a further thread.
 const FAST_MAX: Duration = Duration::from_millis(5);
 
@@ -48,7 +52,8 @@ pub fn submit(shared: &Shared, owner: JobOwner, job: SearchJob) {
 
 /// Starts a thread if the idle ones are too few for this many jobs, and another one may start.
 fn add_thread_for(shared: &Shared, queue: &mut SearchQueue, jobs: usize) {
-    let threads_max = THREADS_MAX.min(*FAST_THREADS_MAX + queue.slow);
+    let slow = queue.slow.min((shared.memory.process / SLOW_THREAD_BYTES).max(1) as usize);
+    let threads_max = THREADS_MAX.min(*FAST_THREADS_MAX + slow);
     if queue.is_closed || queue.idle >= jobs || queue.searchers >= threads_max {
         return;
     }

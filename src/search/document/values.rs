@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{Body, Document, beyond, json_number, search_paths, truth_name};
+use super::{Body, Document, beyond, join, json_number, search_paths, truth_name};
 use crate::search::schema::{Field, FieldId, FieldKind, TagOptions};
 use crate::search::vector::{Vector, VectorOptions};
 use crate::search::words::quoted;
@@ -212,6 +212,7 @@ impl Reader<'_, '_> {
                 (FieldKind::Vector(options), JsonType::Array, Values::Vectors(vectors)) => {
                     self.count(options.blob_len())?;
                     self.budget.hold(VECTOR_MEMORY + options.dimensions + options.blob_len())?;
+                    self.budget.allocate(vectors, 1)?;
                     vectors.push(vector(options, value)?);
                 }
                 (kind, JsonType::Array, values) => value
@@ -234,14 +235,20 @@ impl Reader<'_, '_> {
         self.budget.hold(ELEMENT_MEMORY + len)?;
         match (value.scalar(), kind, values) {
             (Some(Scalar::Null), ..) => {}
-            (Some(Scalar::String(string)), _, Values::Strings(all)) => all.push(string.join()),
+            (Some(Scalar::String(string)), _, Values::Strings(all)) => {
+                self.budget.allocate(all, 1)?;
+                all.push(join(string, self.budget)?);
+            }
             (Some(Scalar::String(string)), FieldKind::Geo, Values::Numbers(all)) => {
-                all.push(geohash(&string.join())?);
+                self.budget.allocate(all, 1)?;
+                all.push(geohash(&join(string, self.budget)?)?);
             }
             (Some(Scalar::Boolean(is_true)), FieldKind::Tag(_), Values::Strings(all)) => {
+                self.budget.allocate(all, 1)?;
                 all.push(truth_name(is_true).into());
             }
             (Some(Scalar::Number(number)), FieldKind::Numeric, Values::Numbers(all)) => {
+                self.budget.allocate(all, 1)?;
                 all.extend(Score::new(number.to_float()));
             }
             _ => return Err(wrong_type(value)),

@@ -28,6 +28,9 @@ pub enum Datum {
 }
 
 impl Datum {
+    /// The error of a decoder that has found no block for a long string.
+    pub const NO_MEMORY: Malformed = Malformed("memory for a string");
+
     /// A string with a copy of these bytes.
     pub fn string(bytes: &[u8]) -> Datum {
         Datum::String(Bytes::copy_from_slice(bytes))
@@ -90,7 +93,12 @@ impl Datum {
         match reader.u8("datum")? {
             0 => Ok(Datum::Null),
             1 => Ok(Datum::Number(f64::from_bits(reader.u64("number")?))),
-            2 => Bytes::take(reader).map(Datum::String),
+            2 => {
+                let (bytes, mut copy) = (reader.bytes("bytes")?, Vec::new());
+                copy.try_reserve_exact(bytes.len()).map_err(|_| Datum::NO_MEMORY)?;
+                copy.extend_from_slice(bytes);
+                Ok(Datum::String(copy.into()))
+            }
             3 if depth_left > 0 => (0..reader.count(1, "list")?)
                 .map(|_| Datum::take_within(reader, depth_left - 1))
                 .collect::<Result<_, _>>()
