@@ -70,7 +70,7 @@ mod value_type;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub use builder::CollectionBuilder;
-pub use chunks::{CHUNKED_LEN_MIN, Chunks, Content};
+pub use chunks::{CHUNK_LEN, CHUNKED_LEN_MIN, Chunks, Content};
 pub use deadlines::DEADLINE_MAX;
 pub use diff::Diff;
 pub use object::Listed;

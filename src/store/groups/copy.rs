@@ -23,6 +23,7 @@ use crate::store::map::Map;
 use crate::store::slot::{SLOTS, slot_of, slots_of};
 use crate::types::groups::SlotRange;
 use crate::types::{Database, Record, UnixTime, Version};
+use crate::values::CHUNK_LEN;
 
 /// The length of the pieces in which a snapshot holds a copy.
 const PIECE_LEN: usize = 256 << 10;
@@ -148,7 +149,9 @@ impl Arrived {
 
     /// Takes the next bytes. The records that they complete get `version`, if there is one.
     pub fn take(&mut self, bytes: &[u8], version: Option<Version>) -> Result<(), Malformed> {
-        self.rest.push(Bytes::copy_from_slice(bytes));
+        // Longer blocks take nearly twice their length in addresses, and the chunks of the value
+        // could not reuse them.
+        self.rest.extend(bytes.chunks(CHUNK_LEN).map(Bytes::copy_from_slice));
         self.rest_len += bytes.len();
         if self.rest_len < self.needed {
             return Ok(());
