@@ -90,7 +90,10 @@ fn restart_if_addresses_are_limited() {
     if address_limit().is_none() || std::env::var_os(RESERVE).is_some() {
         return;
     }
-    let error = restart(&[(RESERVE, "64MiB"), ("MALLOC_ARENA_MAX", "1")]);
+    // `ulimit -d` counts only writable addresses. An empty arena must not take the last of them:
+    // no thread could start any more, not even for a peer.
+    let commit_on_use = ("MIMALLOC_ARENA_EAGER_COMMIT", "0");
+    let error = restart(&[(RESERVE, "64MiB"), commit_on_use, ("MALLOC_ARENA_MAX", "1")]);
     eprintln!("nodesync: cannot restart with smaller reservations of addresses: {error}");
 }
 
