@@ -229,7 +229,8 @@ impl World {
         self.has_short_horizon() || !self.promises.absentees.is_empty()
     }
 
-    fn has_short_horizon(&self) -> bool {
+    /// True if the seed lets tombstones end by their age.
+    pub fn has_short_horizon(&self) -> bool {
         self.plan.settings.tombstone_horizon < Duration::from_secs(60)
     }
 

@@ -1,7 +1,9 @@
 //! The promises about tombstones while a member stays dead: they cause no OOM, they go, and WATCH
-//! notices a deletion after its tombstone has gone.
+//! notices a deletion after its tombstone has gone. No purge passes the writes of a live member.
 
 use super::ending::RECOVERY_MAX;
+use crate::replica::Message;
+use crate::testing::linearizability::Seen;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{Death, SimEvent};
 use crate::testing::sim::world::World;
@@ -12,6 +14,12 @@ const FREE_BYTES: u64 = 120_000;
 
 /// The keys of one DEL. Their names must fit the shortest limit on a request.
 const KEYS_PER_REQUEST: u64 = 24;
+
+/// A DEL of the keys with numbers from `first` on.
+fn deletion(first: u64) -> String {
+    let keys: String = (first..first + KEYS_PER_REQUEST).map(|it| format!(" {it:x}:")).collect();
+    format!("DEL{keys}")
+}
 
 impl World {
     /// In calm, with the first node dead, a client deletes more keys than would fit into memory.
@@ -25,6 +33,9 @@ impl World {
                 && world.oracle.members.level() >= Level::TOMBSTONES
                 && world.all_drained()
         });
+        if self.failure.is_none() && !self.has_short_horizon() {
+            self.purge_beside_an_undrained_write();
+        }
         // A follower may lose results, because a snapshot can overtake their entries.
         let node = self.nodes.len() - 1;
         let Some(process) = self.nodes[node].process.as_ref().filter(|_| self.failure.is_none())
@@ -62,13 +73,38 @@ impl World {
         self.wait("the last tombstone goes", RECOVERY_MAX, |_| store.stats().tombstones == 0);
     }
 
+    /// Tombstones outgrow their budget while only a live follower holds an eventual write.
+    fn purge_beside_an_undrained_write(&mut self) {
+        let (holder, leader) = (0, self.nodes.len() - 1);
+        let pause = self.plan.settings.election_timeout * 3;
+        // A node that hears no peer stamps writes itself. Its heartbeats keep it alive.
+        for peer in 1..=leader {
+            self.link(peer, holder).loses = Some(|_| true);
+            self.link(holder, peer).loses = Some(|it| matches!(it.message, Message::Spread(_)));
+        }
+        self.run_until(self.now + pause);
+        let [writer, worker] = [holder, leader].map(|node| self.add_reader(node));
+        let is_acknowledged = self.call(writer, "WITH eventual SET undrained 1").is_ok();
+        (1..=leader).for_each(|peer| self.link(peer, holder).loses = None);
+        self.run_until(self.now + pause);
+        // Only an eventual write takes the versions of the log to the time of day.
+        self.call(worker, "WITH eventual SET later 1").ok();
+        self.call(worker, &deletion(0)).ok();
+        self.run_until(self.now + pause);
+        (1..=leader).for_each(|peer| self.link(holder, peer).loses = None);
+        self.wait("the held write drains", RECOVERY_MAX, |world| {
+            world.all_serve_under_the_highest() && world.all_drained()
+        });
+        if is_acknowledged && matches!(self.call(worker, "GET undrained"), Ok(Seen::Nil)) {
+            self.fail("no write comes too late", format!("#{holder} was alive"));
+        }
+    }
+
     /// Makes tombstones, and tries a write after each batch of them.
     fn delete_many_keys(&mut self, client: usize) {
         let count = self.plan.calm_memory_max * 3 / 2 / Record::OVERHEAD_BYTES;
         for first in (0..count).step_by(KEYS_PER_REQUEST as usize) {
-            let keys: String =
-                (first..first + KEYS_PER_REQUEST).map(|it| format!(" {it:x}:")).collect();
-            self.call(client, &format!("DEL{keys}")).ok();
+            self.call(client, &deletion(first)).ok();
             if self.call(client, "SET next-job 1").is_err_and(|text| text.starts_with("OOM")) {
                 return self.fail("tombstones cause no OOM", format!("after {first} deletions"));
             }

@@ -22,7 +22,8 @@ use crate::testing::sim::world::World;
 const BACKLOG_MAX: usize = 64;
 
 impl World {
-    fn link(&mut self, from: usize, to: usize) -> &mut SimLink {
+    /// One direction between two nodes.
+    pub fn link(&mut self, from: usize, to: usize) -> &mut SimLink {
         let nodes = self.nodes.len();
         &mut self.links[from * nodes + to]
     }
@@ -36,7 +37,7 @@ impl World {
         let (from, to) = (self.position(envelope.from), self.position(envelope.to));
         let recorded = self.record_sent(&envelope);
         let link = self.link(from, to);
-        if !link.up {
+        if !link.up || link.loses.is_some_and(|loses| loses(&envelope)) {
             return;
         }
         let (life, generation) = (link.life, link.generation);

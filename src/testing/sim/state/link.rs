@@ -16,6 +16,8 @@ pub struct SimLink {
     pub life: u64,
     /// The number of faults that block it.
     pub blocks: u32,
+    /// The messages that it loses, also in calm.
+    pub loses: Option<fn(&Envelope) -> bool>,
     /// Messages sent while it was blocked.
     pub parked: Vec<Packet>,
     /// Chunks of snapshots sent while it was blocked.
