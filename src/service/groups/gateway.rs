@@ -255,7 +255,9 @@ impl Gateway {
         }
         let sizes = AppliedSizes(Some(cx.node.store()));
         let (commands, withheld) = Withheld::split(commands, &decoded, sizes);
-        let request = Command::Foreign(Foreign { id, commands: &commands }).to_vec();
+        // The log keeps this buffer. Without room for the id after the commands, it would double.
+        let mut request = Vec::with_capacity(commands.len() + size_of::<Foreign<'_>>());
+        Command::Foreign(Foreign { id, commands: &commands }).encode(&mut request);
         self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld))
     }
 
