@@ -99,16 +99,12 @@ fn restart_if_addresses_are_limited() {
 
 /// Replaces this process by the same command with further variables. Returns only if that fails.
 fn restart(variables: &[(&str, &str)]) -> std::io::Error {
-    let mut command = match std::env::current_exe() {
-        Ok(program) => std::process::Command::new(program),
-        Err(error) => return error,
-    };
     let mut words = std::env::args_os();
-    command
-        .arg0(words.next().unwrap_or_default())
-        .args(words)
-        .envs(variables.iter().copied())
-        .exec()
+    let name = words.next().unwrap_or_default();
+    // After an upgrade has replaced the file, Linux reports a path that ends in " (deleted)".
+    let own_file = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut command = std::process::Command::new(own_file.unwrap_or_else(|| name.clone().into()));
+    command.arg0(name).args(words).envs(variables.iter().copied()).exec()
 }
 
 /// Runs another command than a node; its exit code.
