@@ -196,13 +196,21 @@ impl<'a> Budget<'a> {
     /// The query would have too much memory, or the node has none.
     pub fn copy(&mut self, bytes: &[u8]) -> Result<Bytes, Error> {
         self.admit(bytes.len())?;
+        self.copy_reserved(bytes).map(Bytes::from)
+    }
+
+    /// Copies bytes for which the memory is reserved already.
+    ///
+    /// # Errors
+    /// The allocator has no such block now.
+    pub fn copy_reserved(&mut self, bytes: &[u8]) -> Result<Vec<u8>, Error> {
         if bytes.len() < Budget::LONG_BLOCK_BYTES {
-            return Ok(Bytes::copy_from_slice(bytes));
+            return Ok(bytes.to_vec());
         }
         let mut copy = Vec::new();
         self.allocate(&mut copy, bytes.len())?;
         copy.extend_from_slice(bytes);
-        Ok(copy.into())
+        Ok(copy)
     }
 
     /// The bytes that it holds.

@@ -158,10 +158,7 @@ impl<'a> Document<'a> {
             Some(Value::String(string)) if sorts_folded(field) => {
                 budget.spend(string.len() as u64 / 8)?;
                 budget.reserve(2 * string.len())?;
-                Some(SortKey::String(match string {
-                    Cow::Borrowed(string) => text::fold(string),
-                    Cow::Owned(string) => text::fold(&string).into_owned().into(),
-                }))
+                Some(SortKey::String(text::try_fold(string, budget)?))
             }
             Some(Value::String(string)) => Some(SortKey::String(string)),
             Some(value) => value.truth().map(|it| SortKey::String(truth_name(it).into())),

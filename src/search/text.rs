@@ -7,6 +7,8 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use super::{Budget, Error};
+
 /// True if this byte ends a word, unless a backslash stands before it.
 pub fn is_separator(byte: u8) -> bool {
     byte.is_ascii() && !byte.is_ascii_alphanumeric() && !matches!(byte, b'_' | b'\\')
@@ -14,13 +16,39 @@ pub fn is_separator(byte: u8) -> bool {
 
 /// A word or a tag in lower case. Bytes that are no UTF-8 stay as they are.
 pub fn fold(text: &[u8]) -> Cow<'_, [u8]> {
-    if !text.iter().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii()) {
+    if is_lower_ascii(text) {
         return Cow::Borrowed(text);
     }
     if text.is_ascii() {
         return Cow::Owned(text.to_ascii_lowercase());
     }
-    let mut folded = Vec::with_capacity(text.len());
+    Cow::Owned(fold_letters(text, Vec::with_capacity(text.len())))
+}
+
+/// Folds a string that may be long. Twice its length must be reserved.
+///
+/// # Errors
+/// The allocator has no block for the copy.
+pub fn try_fold<'a>(text: Cow<'a, [u8]>, budget: &mut Budget<'_>) -> Result<Cow<'a, [u8]>, Error> {
+    if is_lower_ascii(&text) {
+        return Ok(text);
+    }
+    let mut folded = Vec::new();
+    if !text.is_ascii() {
+        // A few letters of two bytes have three in lower case.
+        budget.allocate(&mut folded, text.len() + text.len() / 2)?;
+        return Ok(fold_letters(&text, folded).into());
+    }
+    budget.allocate(&mut folded, text.len())?;
+    folded.extend(text.iter().map(u8::to_ascii_lowercase));
+    Ok(folded.into())
+}
+
+fn is_lower_ascii(text: &[u8]) -> bool {
+    !text.iter().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii())
+}
+
+fn fold_letters(text: &[u8], mut folded: Vec<u8>) -> Vec<u8> {
     for chunk in text.utf8_chunks() {
         // Letter by letter: `str::to_lowercase` looks at the end of a word for the Greek sigma, so
         // a folded prefix would not begin the folded word.
@@ -30,7 +58,7 @@ pub fn fold(text: &[u8]) -> Cow<'_, [u8]> {
         }
         folded.extend(chunk.invalid());
     }
-    Cow::Owned(folded)
+    folded
 }
 
 /// A word of a text.
@@ -144,5 +172,8 @@ mod tests {
     fn all_letters_are_folded() {
         assert_eq!(words("ÄPFEL Straße ΟΔΟΣ οδος"), ["äpfel", "straße", "οδοσ", "οδοσ"]);
         assert_eq!(*fold(b"A\xff\xc3\x84"), *b"a\xff\xc3\xa4");
+        for text in ["low", "Mixed", "ȺÄς"].map(str::as_bytes) {
+            assert_eq!(try_fold(text.into(), &mut Budget::unlimited()), Ok(fold(text)));
+        }
     }
 }

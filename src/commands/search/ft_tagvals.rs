@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::replies::bulk;
 use super::request::*;
 use crate::commands::table::Reply;
 use crate::search::schema::FieldId;
@@ -43,7 +44,7 @@ impl IndexQuery for FtTagVals {
         budget: &mut Budget<'_>,
     ) -> Result<SearchResponse, Error> {
         let tags = sorted_union(partials, budget)?;
-        Ok(SearchResponse::Reply(Reply::Set(tags.iter().map(|tag| Reply::bulk(tag)).collect())))
+        Ok(SearchResponse::Reply(Reply::Set(tags.iter().map(|tag| bulk(tag)).collect())))
     }
 
     fn unknown_index(_: &[u8]) -> Error {

@@ -270,7 +270,7 @@ impl Reducer {
         let (number, work) = match (state, self.function) {
             (Accumulator::Count(count), _) => (count as f64, 1),
             (Accumulator::Distinct(values), Function::ToList) => {
-                return Ok(Datum::List(values.into_keys().collect()));
+                return Ok(Datum::List(Vec::from_iter(values.into_keys()).into()));
             }
             (Accumulator::Distinct(values), _) => (values.len() as f64, values.len()),
             (Accumulator::Registers(registers), _) => {
@@ -296,7 +296,7 @@ impl Reducer {
                 return Ok(best.and_then(|best| best.value).unwrap_or(Datum::Null));
             }
             (Accumulator::Sample(sample), _) => {
-                return Ok(Datum::List(sample.into_values().collect()));
+                return Ok(Datum::List(Vec::from_iter(sample.into_values()).into()));
             }
         };
         budget.spend(work as u64).map(|()| Datum::Number(number))

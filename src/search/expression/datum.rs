@@ -24,7 +24,8 @@ pub enum Datum {
     Null,
     Number(f64),
     String(Bytes),
-    List(Arc<[Datum]>),
+    // An `Arc<[Datum]>` would copy a long list, and abort the node if no block is free.
+    List(Arc<Vec<Datum>>),
 }
 
 impl Datum {
@@ -102,7 +103,7 @@ impl Datum {
             3 if depth_left > 0 => (0..reader.count(1, "list")?)
                 .map(|_| Datum::take_within(reader, depth_left - 1))
                 .collect::<Result<_, _>>()
-                .map(Datum::List),
+                .map(|items: Vec<Datum>| Datum::List(items.into())),
             _ => Err(Malformed("datum")),
         }
     }

@@ -91,8 +91,8 @@ static FUNCTIONS: [Function; 29] = [
     dated("monthofyear", |time| time.date.month - 1),
     general("timefmt", 1..=2, timefmt),
     general("parsetime", 2..=2, parsetime),
-    general("upper", 1..=1, |it, meter| recase(it, meter, <[u8]>::to_ascii_uppercase)),
-    general("lower", 1..=1, |it, meter| recase(it, meter, <[u8]>::to_ascii_lowercase)),
+    general("upper", 1..=1, |it, meter| recase(it, meter, <[u8]>::make_ascii_uppercase)),
+    general("lower", 1..=1, |it, meter| recase(it, meter, <[u8]>::make_ascii_lowercase)),
     general("strlen", 1..=1, |it, _| Ok(Datum::Number(it.string(0)?.len() as f64))),
     general("startswith", 2..=2, |it, _| {
         Ok(Datum::truth(it.string(0)?.starts_with(it.string(1)?)))
@@ -163,11 +163,13 @@ impl Arguments<'_> {
 fn recase(
     arguments: &Arguments<'_>,
     meter: &mut Meter<'_, '_>,
-    recased: fn(&[u8]) -> Vec<u8>,
+    change_case: fn(&mut [u8]),
 ) -> Result<Datum, Error> {
     let Datum::String(string) = &arguments.values[0] else { return Ok(Datum::Null) };
     meter.make(string.len())?;
-    Ok(Datum::String(recased(string).into()))
+    let mut copy = meter.budget.copy_reserved(string)?;
+    change_case(&mut copy);
+    Ok(Datum::String(copy.into()))
 }
 
 /// The number of occurrences, also of those that overlap.
@@ -192,7 +194,7 @@ fn substr(arguments: &Arguments<'_>, meter: &mut Meter<'_, '_>) -> Result<Datum,
     let part = &string[start as usize..end.clamp(start, len) as usize];
     // A copy: a slice would keep the whole string in memory, and no budget would count it.
     meter.make(part.len())?;
-    Ok(Datum::string(part))
+    Ok(Datum::String(meter.budget.copy_reserved(part)?.into()))
 }
 
 fn format(arguments: &Arguments<'_>, meter: &mut Meter<'_, '_>) -> Result<Datum, Error> {
@@ -200,6 +202,7 @@ fn format(arguments: &Arguments<'_>, meter: &mut Meter<'_, '_>) -> Result<Datum,
     meter.make(pattern.len())?;
     let (mut out, mut values, mut bytes) =
         (Vec::new(), arguments.values[1..].iter(), pattern.iter());
+    meter.budget.allocate(&mut out, pattern.len())?;
     while let Some(byte) = bytes.next() {
         if *byte != b'%' {
             out.push(*byte);
@@ -214,6 +217,8 @@ fn format(arguments: &Arguments<'_>, meter: &mut Meter<'_, '_>) -> Result<Datum,
                     None => return Err(Error::new("Not enough arguments for format")),
                 };
                 meter.make(text.len())?;
+                // With room for the rest of the pattern, so that no `push` allocates.
+                meter.budget.allocate(&mut out, text.len() + bytes.len())?;
                 out.extend_from_slice(&text);
             }
             Some(_) => return Err(Error::new("Unknown format specifier passed")),
@@ -232,15 +237,19 @@ fn split(arguments: &Arguments<'_>, meter: &mut Meter<'_, '_>) -> Result<Datum, 
     };
     let is_separator = set_of(arguments.string_or(1, b",")?);
     let is_stripped = set_of(arguments.string_or(2, b" ")?);
-    let mut items = Vec::new();
-    for part in arguments.string(0)?.split(is_separator) {
-        let is_kept = |byte| !is_stripped(byte);
-        if let Some((first, last)) =
-            part.iter().position(is_kept).zip(part.iter().rposition(is_kept))
-        {
-            meter.make(size_of::<Datum>() + part.len())?;
-            items.push(Datum::string(&part[first..=last]));
-        }
+    let is_kept = |byte: &u8| !is_stripped(byte);
+    let parts = arguments.string(0)?.split(is_separator).filter_map(|part| {
+        Some((part, part.iter().position(is_kept)?..=part.iter().rposition(is_kept)?))
+    });
+    // Count first: a list that doubles would take thrice its reserved memory.
+    let (mut items, mut count) = (Vec::new(), 0);
+    for (part, _) in parts.clone() {
+        meter.make(size_of::<Datum>() + part.len())?;
+        count += 1;
+    }
+    meter.budget.allocate(&mut items, count)?;
+    for (part, kept) in parts {
+        items.push(Datum::String(meter.budget.copy_reserved(&part[kept])?.into()));
     }
     Ok(Datum::List(items.into()))
 }

@@ -176,7 +176,7 @@ fn length_depth_memory_and_time_have_limits() {
 
 #[test]
 fn a_byte_form_cannot_nest_lists_without_end() {
-    let nested = |depth| (0..depth).fold(Datum::Null, |inner, _| Datum::List([inner].into()));
+    let nested = |depth| (0..depth).fold(Datum::Null, |inner, _| Datum::List(vec![inner].into()));
     assert_eq!(Datum::from_bytes(&nested(LIST_DEPTH_MAX).to_bytes()), Ok(nested(LIST_DEPTH_MAX)));
     assert!(Datum::from_bytes(&nested(LIST_DEPTH_MAX + 1).to_bytes()).is_err());
 }

@@ -179,10 +179,16 @@ impl<'a> Node<'a> {
                 let range = cursor.seek(id);
                 for posting in cursor.postings(range) {
                     let Term::Word(_, fields) = cursor.terms[posting.term as usize] else { break };
-                    let held = positions.capacity();
                     let matched = unpack(posting.occurrences).filter(|it| fields.contains(it.1));
-                    positions.extend(matched.map(|(position, _)| position));
-                    budget.hold((positions.capacity() - held) * size_of::<u32>())?;
+                    for (position, _) in matched {
+                        // Ask before the list doubles: one word may occur millions of times.
+                        if positions.len() == positions.capacity() {
+                            let additional = positions.len().max(4);
+                            budget.hold(additional * size_of::<u32>())?;
+                            budget.allocate(positions, additional)?;
+                        }
+                        positions.push(position);
+                    }
                     budget.spend(1 + posting.occurrences.len() as u64)?;
                 }
                 Ok(())

@@ -65,7 +65,7 @@ pub enum Order {
 }
 
 /// The rank of a value that is not known as a number.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Rank<'a> {
     Ascending(SortKey<'a>),
     Descending(Reverse<SortKey<'a>>),
@@ -73,7 +73,7 @@ enum Rank<'a> {
 }
 
 /// A place in an order: the lowest comes first.
-trait Ranked: Ord + Clone {
+trait Ranked: Ord {
     fn heap_bytes(&self) -> usize {
         0
     }
@@ -275,8 +275,12 @@ fn narrow<R: Ranked>(
     k: usize,
     budget: &mut Budget<'_>,
 ) -> (Option<R>, Union) {
-    let bound = better.select_nth_unstable(k - 1).1.0.clone();
+    better.select_nth_unstable(k - 1);
+    // Moved, not cloned: a rank may own a string of many megabytes.
+    let (bound, id) = better.remove(k - 1);
+    budget.release(bound.heap_bytes());
     let mut tied = Union::default();
+    tied.add(id);
     better.retain(|(rank, id)| {
         if *rank == bound {
             tied.add(*id);

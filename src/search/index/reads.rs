@@ -128,8 +128,8 @@ impl Index {
             let passed = set.iter().take_while(|id| !visible.contains(*id)).count();
             budget.spend(5 + passed as u64)?;
             if passed < set.len() {
+                tags.push(budget.copy(tag)?);
                 budget.hold(size_of::<Bytes>() + tag.len())?;
-                tags.push(Bytes::copy_from_slice(tag));
             }
         }
         Ok(tags)
