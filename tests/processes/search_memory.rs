@@ -104,6 +104,74 @@ fn queries_for_large_documents_are_refused_before_they_copy_them() {
     eventually("all is given back", SOON, || (client.info("working_memory") == "0").then_some(()));
 }
 
+/// Fills three quarters of a node's `maxmemory`, and adds a document with this `value` in its field
+/// `t` of this `kind`. Then 32 clients send each query at once, and `check` sees their replies.
+fn query_full_node(kind: &str, value: &str, queries: &[&str], check: &(dyn Fn(&Reply) + Sync)) {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &[]);
+    let command = limited(&cluster.nodes[0].command(), "-d", 2 * MEGABYTES);
+    cluster.nodes[0].start_by(command);
+    cluster.wait_until_ready();
+    let node = &cluster.nodes[0];
+    let (client, filler) = (&mut node.resp(), "x".repeat(1_000_000));
+    (0..200).for_each(|key| write(client, &["SET", &key.to_string(), &filler]));
+    expect(client, &format!("FT.CREATE docs SCHEMA t {kind}"), "+OK");
+    write(client, &["HSET", "long", "t", value]);
+    for query in queries {
+        let words: &[&str] = &Vec::from_iter(query.split(' '));
+        let run = |mut client: Resp| {
+            check(&eventually("the query gets its turn", 4 * SOON, || {
+                let reply = client.call(words).unwrap_or_else(|error| panic!("{query}: {error}"));
+                let must_retry =
+                    |text: &str| text.starts_with("TRYAGAIN") || text.contains("Timeout");
+                (!reply.error().is_some_and(must_retry)).then_some(reply)
+            }));
+        };
+        std::thread::scope(|scope| {
+            for client in (0..32).map(|_| node.resp()) {
+                scope.spawn(move || run(client));
+            }
+        });
+    }
+    eventually("all is given back", SOON, || (client.info("working_memory") == "0").then_some(()));
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_full_node_returns_a_long_field_to_many_clients() {
+    let text = "x".repeat(14 << 20);
+    query_full_node("TEXT NOINDEX", &text, &["FT.SEARCH docs *"], &|reply| {
+        assert!(reply.items()[2].items()[1].text() == text, "the field differs");
+    });
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_full_node_sorts_lists_and_formats_a_long_tag() {
+    let queries = [
+        "FT.SEARCH docs * NOCONTENT SORTBY t",
+        "FT.TAGVALS docs t",
+        "FT.AGGREGATE docs * LOAD 1 t APPLY strlen(format('%s.',@t)) AS t",
+    ];
+    let tag = "X".repeat(15_000_000);
+    query_full_node("TAG SORTABLE", &tag, &queries, &|reply| assert_eq!(reply.error(), None));
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_full_node_splits_a_string_into_many_parts() {
+    let (text, query) =
+        ("x,".repeat(400_000), "FT.AGGREGATE docs * LOAD 1 t APPLY !split(@t) AS t");
+    query_full_node("TEXT NOINDEX", &text, &[query], &|reply| assert_eq!(reply.error(), None));
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_full_node_refuses_a_phrase_with_millions_of_positions() {
+    let (text, query) = ("x ".repeat(7_500_000), "FT.SEARCH docs \"x,x\" NOCONTENT");
+    query_full_node("TEXT", &text, &[query], &|reply| assert_error(reply, &["OOM the query"]));
+}
+
 /// The property `n` of all rows of a cursor, which loads it first.
 fn read_cursor(client: &mut Resp, clauses: &str) -> Vec<usize> {
     let line = format!("FT.AGGREGATE docs * LOAD 2 n __key {clauses} WITHCURSOR COUNT 50");
