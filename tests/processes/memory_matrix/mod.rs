@@ -16,8 +16,9 @@ use std::time::Instant;
 use nodesync::types::KeyType;
 use nodesync::values::{Kind, ObjectType};
 
-use crate::common::busy;
+use crate::common::client::ask;
 use crate::common::cluster::Cluster;
+use crate::common::{SOON, busy, eventually};
 use fill::{Shape, fill};
 
 /// Each step is a path. It prints its name first, so that a failure names it.
@@ -53,7 +54,9 @@ fn run(key_type: KeyType, shape: Shape) {
     step("restart after the move");
     paths::restart(&mut groups.second.nodes[0]);
     step("backup of all groups");
-    groups.wait_until_ready();
+    // The replayed log of the move may fill the memory until the next snapshot.
+    let write = || ask(&mut groups.node(1).resp(), "SET ready yes").is_ok().then_some(());
+    eventually("the destination takes writes again", SOON, write);
     assert!(paths::back_up(groups.node(1), &file) == contents, "the data has changed");
 }
 
