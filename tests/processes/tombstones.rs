@@ -78,8 +78,7 @@ fn a_queue_outlives_a_dead_member_whose_late_writes_are_counted() {
     drain_stranded(&mut cluster);
     assert_eq!(ask(client, "EXISTS job-7 missing").number(), Some(0));
     assert!(number(client, "eventual_late_writes") >= 2);
-    for line in ["Tombstones take too much space", "Eventual writes to missing keys were refused"]
-    {
+    for line in ["Tombstones take too much space", "Eventual writes to missing keys were refused"] {
         eventually(line, SOON, || cluster.nodes.iter().find(|node| node.log().contains(line)));
     }
 }

@@ -37,7 +37,7 @@ const TIME_LIMIT: Duration = Duration::from_millis(200);
 struct Moment {
     store: Arc<Store>,
     now: Cell<Now>,
-    script_time: Duration,
+    script_time: Cell<Duration>,
     clock: UnixTime,
     suspends_early: bool,
 }
@@ -61,7 +61,7 @@ impl ScriptNode for Moment {
 
     fn set_task(&self, task: Option<Task<'_>>) {
         if task.is_some() {
-            self.now.set(self.now.get() + self.script_time);
+            self.now.set(self.now.get() + self.script_time.get());
         }
     }
 
@@ -131,9 +131,12 @@ fn take_turn(
         slow.handles.remove(&ticket);
         scripts.answered(now, &store, ticket, answer);
     }
+    let script_time = Cell::new(script_time);
     let moment = Rc::new(Moment { store, now: Cell::new(now), clock, script_time, suspends_early });
     let (node, inbox) = (Rc::clone(&moment) as Rc<dyn ScriptNode>, Arc::clone(script_inbox) as _);
     scripts.work(&node, &mut Turn { shell, inbox, now, moment: &moment, slow });
+    // A suspended script keeps this moment. It has had its time, and takes none when it resumes.
+    moment.script_time.set(Duration::ZERO);
     if moment.now() > now {
         slow.until = moment.now();
     }
