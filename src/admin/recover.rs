@@ -125,7 +125,7 @@ fn stakes(survivor: &Survivor, cut: Option<&Cut>) -> String {
          a second cluster.",
     );
     text + "\nIf several members have survived, `nodesync check DIR...` names the most complete. \
-            If a majority can still be started, do that instead: nothing is lost then."
+            If a majority can still run, start it instead: nothing is lost then."
 }
 
 fn is_confirmed() -> Result<bool, Failure> {
