@@ -156,19 +156,23 @@ impl Replica {
             (cannot_compact || awaits_snapshot) && self.is_majority(is_peer_with_space);
     }
 
-    pub(super) fn count_full_disks(&mut self) {
-        let has_room = |id| match self.peers.get(&id) {
+    /// True if a majority is alive and has disk space. Commits need that, and so do votes.
+    pub(super) fn has_majority_with_space(&self) -> bool {
+        self.is_majority(|id| match self.peers.get(&id) {
             Some(peer) => {
                 let full = peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.disk_full);
                 peer.liveness == Liveness::Alive && !full
             }
             None => !self.disk_full,
-        };
+        })
+    }
+
+    pub(super) fn count_full_disks(&mut self) {
         let is_any_full = self
             .peers
             .values()
             .any(|peer| peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.disk_full));
         // Only a full disk is a reason to refuse writes at once: for dead nodes the leader waits.
-        self.disk_watch.majority_is_full = is_any_full && !self.is_majority(has_room);
+        self.disk_watch.majority_is_full = is_any_full && !self.has_majority_with_space();
     }
 }

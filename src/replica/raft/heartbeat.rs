@@ -97,8 +97,9 @@ impl Replica {
     fn check_followers(&mut self, now: Now, effects: &mut Effects) {
         let timeout = self.settings.election_timeout;
         // A leader whose disk does not answer steps down, even if followers commit without it: its
-        // own copy of the log no longer counts, and its jobs pile up in memory.
-        if self.disk_is_stalled(now) {
+        // own copy of the log no longer counts, and its jobs pile up in memory. But full disks can
+        // elect no successor. The leader then appends nothing, and stays to serve reads.
+        if self.disk_is_stalled(now) && (!self.disk_full || self.has_majority_with_space()) {
             self.unfit_until = now + timeout * UNFIT_TIMEOUTS;
             return self.step_down(now, Cause::DiskStalled, effects);
         }

@@ -312,6 +312,33 @@ fn fill_with_keys(client: &mut Resp) -> usize {
 }
 
 #[test]
+fn a_leader_whose_log_is_stuck_serves_reads_if_no_other_can_be_elected() {
+    let _shared = shared();
+    for size in [1, 3] {
+        let mut cluster = Cluster::new(size, &["--request-timeout", "3000"]);
+        if !may_mount(cluster.scratch.path()) {
+            return skip(SMALL_DISK);
+        }
+        cluster.nodes.iter_mut().for_each(|node| start_on_disk_of(2, node));
+        cluster.wait_until_ready();
+        let node = &cluster.nodes[0];
+        node.resp().set("before", "kept");
+        cluster.nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
+        // It is longer than all spare segments, and waits for longer than the disk timeout.
+        let keys: String = (0..10).map(|number| format!(" {number:050000}")).collect();
+        let reply = ask(&mut node.resp(), &format!("DEL{keys}"));
+        assert!(reply.error().is_some_and(|error| error.starts_with("UNKNOWN")), "{reply:?}");
+        assert_eq!(node.resp().get("before").as_deref(), Some("kept"));
+
+        cluster
+            .nodes
+            .iter()
+            .for_each(|node| fs::remove_file(inside(node).join("ballast")).unwrap());
+        cluster.wait_until_ready();
+    }
+}
+
+#[test]
 fn deleting_keys_recovers_from_disks_that_are_all_full_of_data() {
     let _shared = shared();
     let Some(mut cluster) = on_small_disks(3) else { return };
