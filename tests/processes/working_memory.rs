@@ -83,6 +83,8 @@ fn reads_that_compute_or_copy_wait_for_each_other() {
     let clients = send_together(node, node, &["SCARD key", "SUNION key none"]);
     expect_replies(clients, ":200\r\n*200\r\n", 6 + len);
     expect_replies(send_together(node, node, &["DUMP key"]), "$800", 8_000_000);
+    // A client that waits for its second reply is not charged for the first one any more.
+    expect_replies(send_together(node, node, &["SUNION key none"; 2]), "*200", 2 * len);
     expect_all_released(node);
 }
 

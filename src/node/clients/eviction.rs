@@ -28,6 +28,9 @@ pub struct Charge {
     small: usize,
     /// The address and length of each larger record, ascending.
     pins: Vec<(usize, usize)>,
+    /// Its only value, if that is a copy. The working memory counts a copy while it has clones, and
+    /// must not admit the next long reply while this one is still charged.
+    copy: Option<Value>,
     /// The revision of the session for which `small` and `pins` were computed.
     revision: u64,
 }
@@ -41,6 +44,7 @@ impl Charge {
             own: 0,
             small: 0,
             pins: Vec::new(),
+            copy: None,
             revision: 0,
         }
     }
@@ -48,22 +52,34 @@ impl Charge {
     /// Updates the memory of a client that waits. `is_blocked` is false if all its replies are
     /// written. Returns true if all clients together now exceed the limit.
     pub fn update(&mut self, driver: &SessionDriver, is_blocked: bool) -> bool {
-        let before = (self.own, self.revision);
+        let own_before = self.own;
         let revision = if is_blocked { driver.held_revision() } else { 0 };
         // Within one revision, values can only disappear, so the old charge is an upper bound.
-        if revision != self.revision {
+        let is_outdated = revision != self.revision || self.copy.is_some();
+        if is_outdated {
             self.revision = revision;
             let (small, pins) = if is_blocked { held(driver) } else { (0, Vec::new()) };
             self.memory.exchange_pins(&self.pins, &pins);
             (self.small, self.pins) = (small, pins);
+            self.copy = None;
+            if small == 0 && self.pins.len() == 1 {
+                driver.for_each_held(|it: &Value| self.copy = (!it.has_key()).then(|| it.clone()));
+            }
         }
         self.set_own(driver.own_bytes() + self.small);
-        if before != (self.own, self.revision) {
+        if is_outdated || self.own != own_before {
             let shared: usize = self.pins.iter().map(|(_, bytes)| bytes).sum();
             self.client.set_memory(self.own + shared);
             self.memory.note_peak();
         }
         self.memory.is_over()
+    }
+
+    /// Frees the charge for a copied reply if it is written. Call it when the output is empty.
+    pub fn note_written(&mut self, driver: &SessionDriver) {
+        if self.copy.is_some() {
+            self.update(driver, true);
+        }
     }
 
     /// Updates the memory of a client that would read ahead. False if its buffer, which may double,

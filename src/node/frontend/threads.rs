@@ -291,6 +291,7 @@ impl ClientThread<'_> {
                 written => self.client.traffic.add_output(written?),
             }
         }
+        self.charge.note_written(&self.driver);
         wire.flush()
     }
 }
