@@ -21,8 +21,8 @@ use crate::wire::calls::{put_frame, take_frame};
 /// With this many bytes waiting, a link takes no further call, and reads none either.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
-/// Calls are copied into the output only up to this length. Each member of a frozen group gets the
-/// same calls, and their links share the bytes of the others.
+/// Frames are copied into the output only up to this length. So the links to the members of a
+/// frozen group share their calls, and many responses need no long block, which a full node lacks.
 const COPIED_BYTES: usize = 1 << 20;
 
 /// A link is closed if its other end owes a response, or takes no byte, for this long.
@@ -59,7 +59,7 @@ struct Link {
     address: Option<String>,
     input: BytesMut,
     output: BytesMut,
-    /// The calls that follow `output`, with their numbers. There are none while that is empty.
+    /// The frames that follow `output`, with their numbers. There are none while that is empty.
     queued: VecDeque<(u64, Bytes)>,
     queued_bytes: usize,
     /// The number of calls without a response.
@@ -143,16 +143,10 @@ impl Links {
     }
 
     fn put_call(&mut self, way: Way, number: u64, bytes: &Bytes) {
-        let has_room = |link: &&mut Link| link.output.len() + link.queued_bytes < BACKLOG_BYTES_MAX;
-        match self.open.get_mut(&way).filter(has_room) {
+        match self.open.get_mut(&way).filter(|link| link.has_room()) {
             None => self.inputs.push(GroupInput::Unsent(number)),
             Some(link) => {
-                if link.output.len() < COPIED_BYTES && link.queued.is_empty() {
-                    link.put(number, bytes);
-                } else {
-                    link.queued_bytes += bytes.len();
-                    link.queued.push_back((number, bytes.clone()));
-                }
+                link.put(number, bytes);
                 link.open_calls += 1;
                 self.writable.insert(way);
             }
@@ -160,7 +154,7 @@ impl Links {
     }
 
     /// See [`GroupNode::respond`](crate::service::groups::GroupNode::respond).
-    pub fn respond(&mut self, way: Way, number: u64, bytes: &[u8]) {
+    pub fn respond(&mut self, way: Way, number: u64, bytes: &Bytes) {
         if let Some(link) = self.open.get_mut(&way) {
             link.put(number, bytes);
             self.writable.insert(way);
@@ -246,14 +240,23 @@ impl Link {
 
     /// Back pressure: a caller that takes no responses gets no further call served.
     fn may_read(&self) -> bool {
-        self.address.is_some() || self.output.len() < BACKLOG_BYTES_MAX
+        self.address.is_some() || self.has_room()
     }
 
-    fn put(&mut self, number: u64, bytes: &[u8]) {
+    fn put(&mut self, number: u64, bytes: &Bytes) {
         if !self.is_owed() {
             self.heard_at = Instant::now();
         }
-        put_frame(number, bytes, &mut self.output);
+        if self.output.len() < COPIED_BYTES && self.queued.is_empty() {
+            put_frame(number, bytes, &mut self.output);
+        } else {
+            self.queued_bytes += bytes.len();
+            self.queued.push_back((number, bytes.clone()));
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.output.len() + self.queued_bytes < BACKLOG_BYTES_MAX
     }
 
     /// Reads for one turn. True if there may be more.
