@@ -330,11 +330,11 @@ fn a_leader_whose_log_is_stuck_serves_reads_if_no_other_can_be_elected() {
         assert!(reply.error().is_some_and(|error| error.starts_with("UNKNOWN")), "{reply:?}");
         assert_eq!(node.resp().get("before").as_deref(), Some("kept"));
 
-        cluster
-            .nodes
-            .iter()
-            .for_each(|node| fs::remove_file(inside(node).join("ballast")).unwrap());
-        cluster.wait_until_ready();
+        for node in &cluster.nodes {
+            fs::remove_file(inside(node).join("ballast")).unwrap();
+        }
+        let write = || ask(&mut node.resp(), "SET after 1").is_ok().then_some(());
+        eventually("writes are taken again", SOON, write);
     }
 }
 
