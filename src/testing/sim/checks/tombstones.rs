@@ -33,9 +33,6 @@ impl World {
                 && world.oracle.members.level() >= Level::TOMBSTONES
                 && world.all_drained()
         });
-        if self.failure.is_none() && !self.has_short_horizon() {
-            self.purge_beside_an_undrained_write();
-        }
         // A follower may lose results, because a snapshot can overtake their entries.
         let node = self.nodes.len() - 1;
         let Some(process) = self.nodes[node].process.as_ref().filter(|_| self.failure.is_none())
@@ -43,9 +40,12 @@ impl World {
             return;
         };
         let store = process.writer.store();
+        self.plan.calm_memory_max = store.memory() + FREE_BYTES;
+        if !self.has_short_horizon() {
+            self.purge_beside_an_undrained_write();
+        }
         self.die(0, Death::Killed);
         self.note_loss(0, false);
-        self.plan.calm_memory_max = store.memory() + FREE_BYTES;
         let [worker, aborted, spared] = [(); 3].map(|()| self.add_reader(node));
         let lines = [
             (aborted, "WATCH visitor"),
