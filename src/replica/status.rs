@@ -41,6 +41,8 @@ pub struct Status {
     pub durable: Index,
     /// The last index of the leader's log, as far as this node knows.
     pub leader_last: Index,
+    /// The index from which the lag counts. It leaves out entries that full disks cannot commit.
+    pub lag_target: Index,
     /// The index that the store must have applied before this node knows the state of its
     /// cluster: see [`Replica::awaited`].
     pub awaited: Index,
@@ -144,6 +146,12 @@ impl Cause {
 }
 
 impl Replica {
+    fn lag_target(&self) -> Index {
+        let own = (self.log.last_index(), self.commit);
+        let (last, commit) = self.leader_heartbeat().map_or(own, |beat| (beat.last, beat.commit));
+        if self.disk_watch.majority_is_full { commit } else { last }
+    }
+
     /// This replica at this moment.
     pub fn status(&self) -> Status {
         let role = match &self.role {
@@ -178,6 +186,7 @@ impl Replica {
             last: self.log.last_index(),
             durable: self.durable,
             leader_last: self.leader_heartbeat().map_or(self.log.last_index(), |beat| beat.last),
+            lag_target: self.lag_target(),
             awaited: self.awaited(),
             awaits_level: self.awaits_level(),
             snapshot: self.log.snapshot().index,

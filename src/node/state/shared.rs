@@ -329,7 +329,7 @@ impl Shared {
 
     /// How far the store is behind the leader's log, as a time.
     pub fn lag(&self, status: &Status) -> Duration {
-        self.samples.lag.note(Instant::now(), self.store.applied(), status.leader_last)
+        self.samples.lag.note(Instant::now(), self.store.applied(), status.lag_target)
     }
 
     /// True if the store has all that the cluster had when this node started, and has only a small

@@ -329,6 +329,11 @@ fn a_leader_whose_log_is_stuck_serves_reads_if_no_other_can_be_elected() {
         let reply = ask(&mut node.resp(), &format!("DEL{keys}"));
         assert!(reply.error().is_some_and(|error| error.starts_with("UNKNOWN")), "{reply:?}");
         assert_eq!(node.resp().get("before").as_deref(), Some("kept"));
+        if size > 1 {
+            // A lag would make every node unready, although each serves reads.
+            assert_eq!(node.resp().info("raft_lag_ms"), "0");
+            cluster.nodes.iter().for_each(Node::wait_until_ready);
+        }
 
         for node in &cluster.nodes {
             fs::remove_file(inside(node).join("ballast")).unwrap();
