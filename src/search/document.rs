@@ -15,6 +15,7 @@ pub use values::{INDEXED_LEN_MAX, Misfit, Tags, Values, geohash_of};
 use super::expression::Datum;
 use super::schema::{Definition, Field, FieldId, FieldKind, Language, Source};
 use super::{Budget, Error, text};
+use crate::codec::pieces;
 use crate::types::{Record, UnixTime};
 use crate::values::json::{self, Json, JsonRef, Limit, Path, Scalar, Search};
 use crate::values::{CollectionRef, Content, Kind, Listed, Score};
@@ -397,7 +398,7 @@ fn print(
         // The commas and the brackets.
         let mut len = values.len() + 1;
         for value in values {
-            value.print(&mut |piece| len += piece.len());
+            len += pieces::len(|put| value.print(put));
             if is_array && len > PRINTED_LEN_MAX {
                 return Err(beyond(Limit::Text));
             }
