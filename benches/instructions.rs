@@ -34,23 +34,42 @@ const LIMITER: &str = "local count = redis.call('INCR', KEYS[1]) \
     if count == 1 then redis.call('PEXPIRE', KEYS[1], 60000) end \
     return {count, redis.call('PTTL', KEYS[1])}";
 
-/// A command, and one that writes its data. `KEY` stands for each key in turn.
+/// A command, and those that write its data. `KEY` stands for each key in turn, and `NUMBER` for as
+/// many unsorted numbers.
 struct Load {
     name: &'static str,
+    /// Sent once, if all requests share one value.
+    create: Option<&'static [&'static str]>,
     before: &'static [&'static str],
     words: &'static [&'static str],
 }
 
 const SET: &[&str] = &["SET", "KEY", VALUE];
 const HSET: &[&str] = &["HSET", "KEY", "field", VALUE];
-const LOADS: [Load; 4] = [
-    Load { name: "GET", before: SET, words: &["GET", "KEY"] },
-    Load { name: "SET", before: SET, words: SET },
-    Load { name: "HSET", before: HSET, words: &["HSET", "KEY", "field", "KEY"] },
+const CF_INSERT: &[&str] = &["CF.INSERT", "filter", "ITEMS", "KEY"];
+const LOADS: [Load; 6] = [
+    Load { name: "GET", create: None, before: SET, words: &["GET", "KEY"] },
+    Load { name: "SET", create: None, before: SET, words: SET },
+    Load { name: "HSET", create: None, before: HSET, words: &["HSET", "KEY", "field", "KEY"] },
     Load {
         name: "script",
+        create: None,
         before: &["EVAL", LIMITER, "1", "KEY"],
         words: &["EVALSHA", "SHA", "1", "KEY"],
+    },
+    // The first pass fills the filter. A refused item must not search the same buckets many times.
+    Load {
+        name: "CF.INSERT",
+        create: Some(&["CF.RESERVE", "filter", "510", "BUCKETSIZE", "255", "EXPANSION", "0"]),
+        before: CF_INSERT,
+        words: CF_INSERT,
+    },
+    // All numbers stay in the buffer, which a read must not sort again.
+    Load {
+        name: "TDIGEST.QUANTILE",
+        create: Some(&["TDIGEST.CREATE", "digest", "COMPRESSION", "1000"]),
+        before: &["TDIGEST.ADD", "digest", "NUMBER"],
+        words: &["TDIGEST.QUANTILE", "digest", "0.5"],
     },
 ];
 
@@ -109,6 +128,9 @@ fn run(name: &str, pipeline: &str, passes: &str) -> Result<(), String> {
     let load = LOADS.iter().find(|load| load.name == name).ok_or("no such load")?;
     let number = |text: &str| text.parse::<usize>().map_err(|error| error.to_string());
     let mut node = Node::new();
+    if let Some(words) = load.create {
+        node.serve(&requests(words, 1)[0]);
+    }
     requests(load.before, 1).iter().for_each(|bytes| node.serve(bytes));
     let all = requests(load.words, number(pipeline)?);
     for _ in 0..number(passes)? {
@@ -123,6 +145,7 @@ fn requests(words: &[&str], pipeline: usize) -> Vec<Vec<u8>> {
     let request = |key: usize| {
         let word = |word: &&str| match *word {
             "KEY" => format!("key:{key:012}"),
+            "NUMBER" => (key * 7_919 % KEYS).to_string(),
             "SHA" => sha.clone(),
             other => other.to_owned(),
         };
