@@ -50,10 +50,8 @@ pub struct Caller {
     clock: UnixTime,
     /// Makes the numbers of [`ConnState::lot`] differ from script to script.
     draws: u64,
-    /// True if a node had no memory for more data.
-    pub memory_is_full: bool,
-    /// True once an entry with its job was refused for want of disk space.
-    pub disks_are_full: bool,
+    /// The refusal of new data, if the job has met one: memory or disk space is missing.
+    pub growth_refusal: Option<Rejected>,
 }
 
 /// The connection by which one script calls commands.
@@ -69,22 +67,11 @@ pub struct ScriptConn {
 impl Caller {
     /// The client of this connection, as it is now.
     pub(in crate::protocol) fn new(conn: &ConnState) -> Caller {
-        let ConnState { id, knows_users, level, clock, .. } = *conn;
-        let memory_is_full = conn.growth_refusal == Some(Rejected::OutOfMemory);
+        let ConnState { id, knows_users, level, clock, growth_refusal, .. } = *conn;
         let (server_info, user) = (Arc::clone(&conn.server_info), conn.profile.user.clone());
         // Far from the numbers of the connection's own commands.
         let draws = conn.profile.commands.rotate_left(32);
-        Caller {
-            id,
-            server_info,
-            user,
-            knows_users,
-            level,
-            clock,
-            draws,
-            memory_is_full,
-            disks_are_full: false,
-        }
+        Caller { id, server_info, user, knows_users, level, clock, draws, growth_refusal }
     }
 
     /// What another node needs to act for the client: its user, its id and its draws.
@@ -101,17 +88,14 @@ impl Caller {
     ) -> Option<Caller> {
         let users = Some(&server_info.access.users).filter(|users| users.are_known())?;
         let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), true);
-        Some(Caller {
-            id,
-            server_info,
-            user,
-            knows_users,
-            level,
-            clock,
-            draws,
-            memory_is_full,
-            disks_are_full: false,
-        })
+        let growth_refusal = memory_is_full.then_some(Rejected::OutOfMemory);
+        Some(Caller { id, server_info, user, knows_users, level, clock, draws, growth_refusal })
+    }
+
+    /// True if Redis's rules for scripts at `maxmemory` apply.
+    #[inline]
+    pub fn memory_is_full(&self) -> bool {
+        matches!(self.growth_refusal, Some(Rejected::OutOfMemory))
     }
 
     /// The bounds of the client.

@@ -382,8 +382,7 @@ impl<L> Scripts<L> {
         while let Some(mut pending) = self.queue.pop_front() {
             let now = node.now();
             // Without space the leader refuses a whole entry if one of its commands adds data.
-            let caller = &pending.job.caller;
-            let is_single = pending.is_slow || caller.memory_is_full || caller.disks_are_full;
+            let is_single = pending.is_slow || pending.job.caller.growth_refusal.is_some();
             // The log drops a later copy of a forwarded job only if another entry has done it.
             let is_copy = pending.has_copy_in(&triage.ran);
             // The entry may get the time of the claim, which is too early for a later job.
@@ -548,17 +547,11 @@ impl<L> Scripts<L> {
             (Purpose::Commit(_), Answer::Unserved(Unserved::Unknown(Unknown::ResultLost))) => {
                 self.refuse(jobs, Unknown::TimedOut.into());
             }
-            (Purpose::Commit(_), answer) if lacks_memory(&answer) => self.meet_oom(jobs),
+            (Purpose::Commit(_), answer) if let Some(reason) = growth_refusal(&answer) => {
+                self.meet_growth_refusal(jobs, reason);
+            }
             (Purpose::Commit(_), answer) if awaits_eviction(&answer) => {
                 self.await_eviction(now, jobs)
-            }
-            // Some of the jobs may only read or delete, so each one runs again alone, and without
-            // storing its script.
-            (Purpose::Commit(_), Answer::Unserved(Unserved::Rejected(Rejected::DiskFull)))
-                if jobs.iter().any(|pending| !pending.job.caller.disks_are_full) =>
-            {
-                jobs.iter_mut().for_each(|pending| pending.job.caller.disks_are_full = true);
-                self.run_again(jobs);
             }
             // A local job is served without a leader too.
             (Purpose::Claim, Answer::Unserved(_))
@@ -595,14 +588,18 @@ impl<L> Scripts<L> {
         }
     }
 
-    /// Takes jobs whose entry was refused for want of memory, before the log or at apply.
-    fn meet_oom(&mut self, mut jobs: Vec<Pending<L>>) {
+    /// Takes jobs whose entry was refused for want of memory or disk space.
+    fn meet_growth_refusal(&mut self, mut jobs: Vec<Pending<L>>, reason: Rejected) {
         match &mut jobs[..] {
-            [only] if only.job.caller.memory_is_full => {
-                return self.refuse(jobs, Rejected::OutOfMemory.into());
+            [only] => {
+                let caller = &mut only.job.caller;
+                if caller.memory_is_full() || caller.growth_refusal == Some(reason) {
+                    return self.refuse(jobs, reason.into());
+                }
+                // The next run does not store its script, so a job that only deletes gets through.
+                // At `maxmemory`, Redis's rules may let other jobs through too.
+                caller.growth_refusal = Some(reason);
             }
-            // Memory has filled since the job came. Redis's rules may still let it through.
-            [only] => only.job.caller.memory_is_full = true,
             // One of them may be the cause, and must not take the others along.
             several => several.iter_mut().for_each(|pending| pending.is_slow = true),
         }
@@ -743,12 +740,16 @@ impl<L> std::fmt::Debug for Scripts<L> {
     }
 }
 
-/// True if this answer refuses the effects of a round for want of memory.
-fn lacks_memory(answer: &Answer) -> bool {
+/// The reason, if this answer refuses the effects of a round for want of memory or disk space.
+fn growth_refusal(answer: &Answer) -> Option<Rejected> {
     match answer {
-        Answer::Unserved(unserved) => *unserved == Rejected::OutOfMemory.into(),
-        Answer::Outcomes(all, _) => all.last() == Some(&Outcome::OUT_OF_MEMORY),
-        _ => false,
+        Answer::Unserved(Unserved::Rejected(reason)) => {
+            matches!(reason, Rejected::OutOfMemory | Rejected::DiskFull).then_some(*reason)
+        }
+        Answer::Outcomes(all, _) => {
+            (all.last() == Some(&Outcome::OUT_OF_MEMORY)).then_some(Rejected::OutOfMemory)
+        }
+        _ => None,
     }
 }
 

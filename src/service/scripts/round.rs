@@ -259,7 +259,7 @@ impl Round {
             Step::Run(call) if call.is_function => return self.call_function(engine, call, caller),
             Step::Library(step) => return self.library_step(engine, step, caller),
             Step::Run(call) => return self.call(engine, call, caller),
-            Step::Load(_) if caller.memory_is_full && !self.allow_oom(caller) => {
+            Step::Load(_) if caller.memory_is_full() && !self.allow_oom(caller) => {
                 Reply::Unserved(Rejected::OutOfMemory.into())
             }
             Step::Load(text) => {
@@ -311,7 +311,7 @@ impl Round {
             Ok(flags) => flags,
             Err(error) => return Ok(Reply::of_script(Resp::Error(error))),
         };
-        let is_full = caller.memory_is_full;
+        let is_full = caller.memory_is_full();
         let declares_writes = flags.has_shebang && !flags.no_writes;
         if declares_writes && call.is_read_only {
             return Ok(Reply::error(WRITE_FLAG));
@@ -319,7 +319,7 @@ impl Round {
         if declares_writes && is_full && !flags.allow_oom {
             return Ok(Reply::Unserved(Rejected::OutOfMemory.into()));
         }
-        let may_store = !is_full && !caller.disks_are_full;
+        let may_store = caller.growth_refusal.is_none();
         if known.is_none() && may_store && self.consistency != ReadConsistency::Local {
             self.with(|it| it.transaction.add(Scripted::Load { sha: &sha, text, is_kept: false }));
         }
@@ -336,7 +336,7 @@ impl Round {
     /// Makes the reply of a script that has returned.
     fn finish_script(&self, result: Resp, caller: &Caller) -> Result<Reply, Interrupted> {
         // The script has met OOM already if Redis's rules refuse one of its commands.
-        if caller.memory_is_full && self.with(|it| it.has_called_write) {
+        if caller.memory_is_full() && self.with(|it| it.has_called_write) {
             self.allow_oom(caller);
         }
         self.with(|it| it.keep_result(result))

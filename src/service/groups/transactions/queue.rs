@@ -79,7 +79,7 @@ impl Batch {
     fn takes(&self, other: &Batch) -> bool {
         // A script may be allowed to add data at `maxmemory`. No other client may profit.
         let is_exempt =
-            |it: &Batch| matches!(&it.works[0], Work::Job(job) if job.caller.memory_is_full);
+            |it: &Batch| matches!(&it.works[0], Work::Job(job) if job.caller.memory_is_full());
         self.requests.len() + other.requests.len() <= REQUESTS_MAX
             && self.bytes + other.bytes <= BYTES_MAX
             && !is_exempt(self)

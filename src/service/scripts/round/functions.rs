@@ -50,7 +50,7 @@ impl Round {
         if may_write && call.is_read_only {
             return Ok(Reply::error(WRITE_FLAG));
         }
-        if may_write && caller.memory_is_full {
+        if may_write && caller.memory_is_full() {
             if !function.has_flag("allow-oom") {
                 return Ok(Reply::Unserved(Rejected::OutOfMemory.into()));
             }
@@ -177,7 +177,7 @@ impl Round {
         caller: &mut Caller,
     ) -> Result<Library, Unchanged> {
         // A transaction may have queued the step while there was memory.
-        if caller.memory_is_full {
+        if caller.memory_is_full() {
             return Err(Unchanged::Refused(Reply::Unserved(Rejected::OutOfMemory.into())));
         }
         let (sha, conn) = (script::sha(code), caller.connect(Database::ZERO));
