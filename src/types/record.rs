@@ -424,6 +424,7 @@ impl Record {
     }
 
     /// The collection, if the value is one.
+    #[inline(always)] // most callers need one field of it
     pub fn collection(&self) -> Option<CollectionRef<'_>> {
         self.object()?.collection()
     }

@@ -152,12 +152,25 @@ pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
     let mut bucket = bucket_of(name);
     loop {
         let spec = TABLE.get(usize::from(BUCKETS[bucket]))?;
-        if spec.name.as_bytes().eq_ignore_ascii_case(name) {
+        let lower = |byte: u8| LOWER_CASE[usize::from(byte)];
+        if spec.name.len() == name.len()
+            && spec.name.bytes().zip(name).all(|(own, byte)| lower(own) == lower(*byte))
+        {
             return Some(spec);
         }
         bucket = (bucket + 1) % BUCKET_COUNT;
     }
 }
+
+/// Each byte in lower case. For a short name this is cheaper than `eq_ignore_ascii_case`.
+static LOWER_CASE: [u8; 256] = {
+    let (mut table, mut byte) = ([0; 256], 0);
+    while byte < table.len() {
+        table[byte] = (byte as u8).to_ascii_lowercase();
+        byte += 1;
+    }
+    table
+};
 
 /// Most buckets are empty, so a name is mostly compared with one row.
 const BUCKET_COUNT: usize = 2048;

@@ -40,7 +40,7 @@ fn has_brace(key: &[u8]) -> bool {
 
 /// CRC16/XMODEM: polynomial 0x1021, start 0, most significant bit first, no final xor. Takes eight
 /// bytes a step, then four, whose table look-ups are independent of each other.
-#[inline]
+#[inline(always)] // the call would add a fifth for a short key
 fn crc16(bytes: &[u8]) -> u16 {
     let (eights, rest) = bytes.as_chunks::<8>();
     let (fours, rest) = rest.as_chunks::<4>();
@@ -54,10 +54,10 @@ fn crc16(bytes: &[u8]) -> u16 {
 /// The checksum after two or more further bytes.
 #[inline]
 fn crc16_step<const LEN: usize>(crc: u16, bytes: &[u8; LEN]) -> u16 {
-    let (mut bytes, [high, low]) = (*bytes, crc.to_be_bytes());
-    (bytes[0], bytes[1]) = (bytes[0] ^ high, bytes[1] ^ low);
-    let tables = CRC16[..LEN].iter().rev();
-    tables.zip(bytes).fold(0, |crc, (table, byte)| crc ^ table[usize::from(byte)])
+    let look_up = |at: usize, byte: u8| CRC16[LEN - 1 - at][usize::from(byte)];
+    let [high, low] = crc.to_be_bytes();
+    let first = look_up(0, bytes[0] ^ high) ^ look_up(1, bytes[1] ^ low);
+    (2..LEN).fold(first, |crc, at| crc ^ look_up(at, bytes[at]))
 }
 
 /// The contribution of a byte to the checksum, with none to seven bytes behind it.
