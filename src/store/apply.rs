@@ -309,10 +309,9 @@ impl<'a> Batch<'a> {
         if !cleared.is_empty() && were_empty {
             self.store.publish_floors(self.ledger);
         }
-        if self.level >= Level::TOMBSTONES {
-            for key in &stage.flushed_keys {
-                self.store.note_deletion(key, self.ledger.version);
-            }
+        if !stage.flushed_keys.is_empty() && self.level >= Level::TOMBSTONES {
+            let version = self.ledger.version;
+            self.store.note_deletions(stage.flushed_keys.iter().map(|key| (&key[..], version)));
         }
         let records = stage.into_records();
         let replaced = match cleared.is_empty() || were_empty {

@@ -170,11 +170,12 @@ impl Deletions {
 }
 
 impl Store {
-    /// Notes in the history that a key's record of this version is gone.
-    pub(super) fn note_deletion(&self, key: &[u8], version: Version) {
-        let mut deletions = self.deletions.write();
-        Arc::make_mut(&mut deletions).insert(key, version);
-        self.publish_history_bytes(&deletions);
+    /// Notes in the history that the records of these keys and versions are gone.
+    pub(super) fn note_deletions<'a>(&self, gone: impl Iterator<Item = (&'a [u8], Version)>) {
+        let mut shared = self.deletions.write();
+        let deletions = Arc::make_mut(&mut shared);
+        gone.for_each(|(key, version)| deletions.insert(key, version));
+        self.publish_history_bytes(deletions);
     }
 
     /// Publishes the size of the history. Heartbeats read it, and must not wait for a flush.

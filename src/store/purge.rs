@@ -76,8 +76,8 @@ impl Store {
             ledger.tombstones.up_to(database, floor).filter(|(_, key)| !shielded.contains(key));
         let superfluous: Vec<_> = superfluous.take(count_max).cloned().collect();
         // The history comes first, so that a reader finds a deletion in one place or the other.
-        for (version, key) in superfluous.iter().filter(|_| keeps_history) {
-            self.note_deletion(key, *version);
+        if keeps_history && !superfluous.is_empty() {
+            self.note_deletions(superfluous.iter().map(|(version, key)| (&key[..], *version)));
         }
         let (count, mut freed) = (superfluous.len(), Vec::new());
         for (_, key) in superfluous {
