@@ -84,7 +84,7 @@ fn a_queue_outlives_a_dead_member_whose_late_writes_are_counted() {
 }
 
 #[test]
-fn tombstones_wait_for_a_dead_member_while_they_have_memory_and_then_leave_an_idle_log() {
+fn tombstones_wait_for_a_dead_member_while_they_have_memory() {
     let _shared = shared();
     let mut cluster = Cluster::start(3, &["--maxmemory=16mb"]);
     strand_writes(&mut cluster, &["job-7", "present"]);
@@ -96,6 +96,22 @@ fn tombstones_wait_for_a_dead_member_while_they_have_memory_and_then_leave_an_id
     assert_eq!(number(client, "tombstones"), 2_000);
     drain_stranded(&mut cluster);
     assert_eq!(client.get("job-7"), None);
+    await_fewer_tombstones(&cluster.nodes[2], 1);
+}
+
+#[test]
+fn tombstones_go_when_a_member_returns_although_nobody_writes() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, &["--maxmemory=16mb"]);
+    await_level(&cluster.nodes[0]);
+    cluster.nodes[0].kill();
+    let client = &mut cluster.nodes[2].resp();
+    run_jobs(client, "job-", 0..2_000);
+    eventually("a checkpoint ends the log", SOON, || {
+        (number(client, "mark_index") == number(client, "raft_applied_index")).then_some(())
+    });
+    assert_eq!(number(client, "tombstones"), 2_000);
+    cluster.nodes[0].start();
     await_fewer_tombstones(&cluster.nodes[2], 1);
 }
 
