@@ -631,7 +631,10 @@ impl<L> WaitingPops<L> {
             _ => unreachable!("a write has outcomes, or is not served"),
         };
         let mut abandoned = Vec::new();
-        for ((id, pop), popped) in pops.into_iter().zip(outcomes) {
+        for ((mut id, pop), popped) in pops.into_iter().zip(outcomes) {
+            if ticket != BATCH && matches!(popped, Ok(Outcome::All(_) | Outcome::Value(_))) {
+                id = self.pass_to_earlier_client(now, id, &pop);
+            }
             let Some(client) = self.clients.get_mut(&id) else {
                 served.doubtful += usize::from(matches!(popped, Err(Unserved::Unknown(_))));
                 abandoned.extend(popped.ok().and_then(|outcome| put_back(&pop, &outcome)));
@@ -672,6 +675,28 @@ impl<L> WaitingPops<L> {
         // The last one that was taken goes back first.
         abandoned.into_iter().for_each(|command| self.returns.push_front(command));
         served
+    }
+
+    /// The client that gets the elements of a forwarded pop. The first pop of a client can reach
+    /// an element before the owner has reported it for the earlier clients. If one of those waits
+    /// with the same command, the pop counts as its own, and the later client waits on.
+    fn pass_to_earlier_client(&mut self, now: Now, id: BlockedId, pop: &BlockingPop) -> BlockedId {
+        if pop.only_reads() || !self.clients.get(&id).is_some_and(|client| client.must_ask) {
+            return id;
+        }
+        let queue = pop.keys.first().and_then(|key| self.queues.by_key().get(key));
+        let waiting = queue.into_iter().flatten().map(|((_, other), _)| *other);
+        let earlier = waiting.take_while(|other| *other < id).find(|other| {
+            let client = &self.clients[other];
+            client.request.is_none()
+                && client.pop.command == pop.command
+                && client.pop.is_permitted()
+        });
+        let Some(earlier) = earlier else { return id };
+        // Nothing has shown yet that the keys are empty, so the later client needs another pop.
+        self.clients.entry(id).and_modify(|later| later.request = None);
+        self.first_pops.push_back((now + FIRST_POP_AFTER, id));
+        earlier
     }
 
     /// Takes the answer to commands that put elements back. Returns the number of those in doubt.
@@ -926,6 +951,24 @@ mod tests {
         assert_eq!(node.serve(), "c3 a: 3");
         assert_eq!(node.pops.state(node.ids["c3"], false), PopState::Nothing);
         assert!(node.pops.is_empty() && node.pops.queues.by_key().is_empty());
+    }
+
+    #[test]
+    fn the_first_pop_of_a_later_client_serves_the_earlier_one() {
+        let mut node = Node::default();
+        node.wait("c1", "a");
+        let pop = Arc::clone(&node.pops.clients[&node.ids["c1"]].pop);
+        node.ids.insert("c2", node.pops.join(node.now, "c2", Arc::clone(&pop), true));
+        for (client, element) in [("c1", "1"), ("c2", "2")] {
+            node.now += FIRST_POP_AFTER;
+            let work = node.pops.next_work(node.now, &node.writer.store(), UnixTime(1_000));
+            let [(ticket, Request::Forwarded(_))] = work.requests[..] else { panic!("{work:?}") };
+            node.push("a", element);
+            let answer = Answer::Outcomes(node.apply(pop.command.clone()), 1);
+            assert_eq!(node.pops.answered(node.now, ticket, answer).woken, [client]);
+            assert_eq!(node.take(client), format!("a: {element}"));
+        }
+        assert!(node.pops.is_empty());
     }
 
     #[test]
