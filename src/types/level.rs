@@ -20,6 +20,7 @@
 //! | | following a Redis or Valkey; transactions across groups; the definitions of indexes |
 //! | 9 | budgets of work and of working memory; a backup names the group that was asked; |
 //! | | prepared transactions reserve memory; writes at the hard limit wait for eviction |
+//! | | streams move between groups in patches |
 //! | | bounded purges of tombstones, which the memory limit leaves out; the history of deletions |
 //! | | heartbeats carry the headroom of the disk, and whether the indexes answer |
 //!
@@ -90,6 +91,9 @@ impl Level {
     /// The metadata group hands out all its metadata, and the caller downgrades it for each group.
     /// A group that enters its cluster twice ignores the second, partial copy.
     pub const WHOLE_METADATA: Level = Level(9);
+
+    /// A long stream moves to another group in patches, as the other collections do.
+    pub const STREAM_PATCHES: Level = Level(9);
 
     /// A backup of all groups names the group that was asked for it.
     pub const BACKUP_ORIGIN: Level = Level(9);

@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use super::page::{Entry, Page, Width, put_field, take_field};
 use super::pages::Pages;
 use super::tree::{Found, Order, Tree};
-use super::{Collection, CollectionRef, Kind, Score, hash};
+use super::{Collection, CollectionRef, Kind, Score};
 use crate::codec::Malformed;
 
-/// A field with its value, a member of a set, or a member with its packed score.
+/// A field with its value, a member of a set, a member with its packed score, or a stream's row.
 const PUT: u8 = 0;
 const REMOVE: u8 = 1;
 /// A field, and its deadline as a packed score.
@@ -35,13 +35,13 @@ pub struct Diff {
 
 #[derive(Debug)]
 enum Rest {
-    /// The entries of a hash, set or sorted set, and then the deadlines of fields.
+    /// The entries of a hash, set, sorted set or stream, and then the deadlines of fields.
     Names { entries: Merge, deadlines: Merge },
     /// The elements of a list before `front`, and from `back` on.
     List { new: Tree, front: usize, back: usize },
 }
 
-/// Two trees in the order of hashes, and the numbers of their next entries.
+/// Two trees in the same order, and the numbers of their next entries.
 #[derive(Debug)]
 struct Merge {
     old: Tree,
@@ -56,8 +56,8 @@ fn put_step(out: &mut Vec<u8>, tag: u8, entry: Entry<'_>) {
 }
 
 impl Diff {
-    /// The diff between two versions. `None` unless both are lists that share a page, or large
-    /// hashes, sets or sorted sets.
+    /// The diff between two versions. `None` unless both are lists that share a page, streams, or
+    /// large hashes, sets or sorted sets.
     pub fn between(old: CollectionRef<'_>, new: CollectionRef<'_>) -> Option<Diff> {
         let (old, new) = (old.to_owned(), new.to_owned());
         match (old.kind, new.kind) {
@@ -69,6 +69,12 @@ impl Diff {
                 put_step(&mut first, TRIM, Entry::two(&front, &back));
                 let rest = Rest::List { new: new.entries, front: from, back: from + kept.len() };
                 Some(Diff { first, rest })
+            }
+            // Both have a head, so the removals never leave nothing.
+            (Kind::Stream, Kind::Stream) => {
+                let entries = Merge { old: old.entries, new: new.entries, next: (0, 0) };
+                let rest = Rest::Names { entries, deadlines: Merge::of(None, None) };
+                Some(Diff { first: Vec::new(), rest })
             }
             (one, other) if one == other && old.as_ref().is_indexed() => {
                 // An entry that stays comes first: the removals must not leave nothing.
@@ -87,10 +93,10 @@ impl Diff {
     }
 
     /// A collection with the first entry of this one, and the diff that brings the others. `None`
-    /// for a stream, and for a small hash, set or sorted set.
+    /// for a small hash, set or sorted set.
     pub fn from_first_entry(new: CollectionRef<'_>) -> Option<(Collection, Diff)> {
         let (entry, mut packed) = (new.get(0)?, Vec::new());
-        (new.kind == Kind::List || new.is_indexed()).then_some(())?;
+        (matches!(new.kind, Kind::List | Kind::Stream) || new.is_indexed()).then_some(())?;
         put_field(&mut packed, entry.first);
         if new.kind.width() == Width::Two {
             put_field(&mut packed, entry.second);
@@ -165,7 +171,9 @@ impl Merge {
             loop {
                 let order = match (olds.peek(), news.peek()) {
                     (Some(a), Some(b)) if a.first == b.first => Ordering::Equal,
-                    (Some(a), Some(b)) => (hash(a.first), a.first).cmp(&(hash(b.first), b.first)),
+                    (Some(a), Some(b)) => {
+                        (new.order().mark(*a), a.first).cmp(&(new.order().mark(*b), b.first))
+                    }
                     (Some(_), None) if next.1 == new.count() => Ordering::Less,
                     (None, Some(_)) if next.0 == old.count() => Ordering::Greater,
                     _ => break,
@@ -235,6 +243,8 @@ impl Collection {
                 self.set_deadline(first, Some(score()?.get() as u64));
             }
             (Kind::Hash, PERSIST) => _ = self.set_deadline(first, None),
+            (Kind::Stream, PUT) => self.stream_mut().patch_row(first, Some(second))?,
+            (Kind::Stream, REMOVE) => self.stream_mut().patch_row(first, None)?,
             (Kind::List, TRIM) => {
                 let number =
                     |bytes: &[u8]| usize::try_from(u64::from_le_bytes(bytes.try_into().ok()?)).ok();

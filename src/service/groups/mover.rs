@@ -47,9 +47,6 @@ const PASSES_MAX: u32 = 5;
 /// copy takes at this many bytes a microsecond, beyond the time-out of a request.
 const SNAPSHOT_BYTES_PER_MICRO: u64 = 10;
 
-/// After a refusal a chunk is this many times shorter, because a write needs twice its length free.
-const REFUSED_CHUNK_PARTS: usize = 16;
-
 /// An order that is under way ends for lack of space only after this many failed attempts.
 const SHORTAGES_MAX: u32 = 7;
 
@@ -223,8 +220,7 @@ impl Mover {
             }
             Phase::Copy | Phase::LastChanges => {
                 let offset = own.stream.offset();
-                let parts = if own.refused_at.is_some() { REFUSED_CHUNK_PARTS } else { 1 };
-                let Some(bytes) = own.stream.take(cx.settings.chunk_bytes.div_ceil(parts)) else {
+                let Some(bytes) = own.stream.take(cx.settings.chunk_bytes) else {
                     let reason = format!("a value in slots {slots} has more than 4 GB");
                     return self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
                 };

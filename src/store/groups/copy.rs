@@ -14,28 +14,20 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
-use crate::codec::{ByteForm, Malformed, Reader, StreamReader, pieces};
+use super::copy_reader::{CopyItem, CopyReader, LENGTH_LEN};
+use crate::codec::{ByteForm, Malformed, Reader, pieces};
 use crate::store::Store;
 use crate::store::digest::digest_at;
 use crate::store::map::Map;
 use crate::store::slot::{SLOTS, slot_of, slots_of};
 use crate::types::groups::SlotRange;
 use crate::types::{Database, Record, UnixTime, Version};
-use crate::values::CHUNK_LEN;
 
 /// The length of the pieces in which a snapshot holds a copy.
 const PIECE_LEN: usize = 256 << 10;
 
 /// The most records of a slot that are weighed at a time. Other clients wait meanwhile.
 const MEASURED_MAX: usize = 10_000;
-
-/// The bytes of the length before each record.
-pub(super) const LENGTH_LEN: usize = size_of::<u64>();
-
-/// Stands in the length of a patch.
-pub(super) const PATCH: u64 = 1 << 63;
 
 /// The records of some slots of all databases. It shares them with the store, which therefore
 /// changes none of them in place.
@@ -134,11 +126,7 @@ pub(super) struct Arrived {
     pub received: u64,
     pub copy: SlotCopy,
     copy_bytes: u64,
-    /// The beginning of the next record.
-    rest: Vec<Bytes>,
-    rest_len: usize,
-    /// `rest` needs this length before a record is complete.
-    needed: usize,
+    reader: CopyReader,
 }
 
 impl Arrived {
@@ -148,42 +136,11 @@ impl Arrived {
     }
 
     /// Takes the next bytes. The records that they complete get `version`, if there is one.
-    pub fn take(&mut self, bytes: &[u8], version: Option<Version>) -> Result<(), Malformed> {
-        // Longer blocks take nearly twice their length in addresses, and the chunks of the value
-        // could not reuse them.
-        self.rest.extend(bytes.chunks(CHUNK_LEN).map(Bytes::copy_from_slice));
-        self.rest_len += bytes.len();
-        if self.rest_len < self.needed {
-            return Ok(());
-        }
-        // Each piece is freed once it is read, so a long value is not held twice.
-        let mut pieces = std::mem::take(&mut self.rest).into_iter();
-        let next_piece = |buffer: &mut Vec<u8>| {
-            Ok::<_, Malformed>(
-                pieces.next().inspect(|piece| buffer.extend_from_slice(piece)).is_some(),
-            )
-        };
-        StreamReader::over(next_piece, |input| self.take_records(input, version))?
-    }
-
-    /// Takes the complete records of the `rest_len` bytes in `input`, and keeps the other bytes.
-    fn take_records(
-        &mut self,
-        input: &mut StreamReader<'_>,
-        version: Option<Version>,
-    ) -> Result<(), Malformed> {
-        self.needed = loop {
-            let Some(head) = input.peek(LENGTH_LEN).first_chunk() else { break 0 };
-            let head = u64::from_le_bytes(*head);
-            let len = u32::try_from(head & !PATCH).map_err(|_| Malformed("record"))? as usize;
-            if self.rest_len < LENGTH_LEN + len {
-                break LENGTH_LEN + len;
-            }
-            input.take(LENGTH_LEN, "record")?;
-            let record = if head & PATCH == 0 {
-                input.within(len, "record", Record::read)?
-            } else {
-                self.patched(&mut Reader::new(input.take(len, "patch")?))?
+    pub fn take(&mut self, mut bytes: &[u8], version: Option<Version>) -> Result<(), Malformed> {
+        while let Some(item) = self.reader.read(&mut bytes)? {
+            let record = match item {
+                CopyItem::Record(record) => record,
+                CopyItem::Patch(patch) => self.patched(&mut Reader::new(&patch))?,
             };
             if record.has_value() || record.version() != Version::default() {
                 let version = version.unwrap_or(record.version());
@@ -191,9 +148,7 @@ impl Arrived {
             } else {
                 self.remove(record.key());
             }
-            self.rest_len -= LENGTH_LEN + len;
-        };
-        self.rest = vec![Bytes::copy_from_slice(input.take_rest())];
+        }
         Ok(())
     }
 
@@ -222,12 +177,12 @@ impl Arrived {
 
     /// True unless a record has come in part.
     pub fn is_whole(&self) -> bool {
-        self.rest_len == 0
+        self.reader.pending_len() == 0
     }
 
     /// About its memory.
     pub fn memory(&self) -> u64 {
-        self.copy_bytes + self.rest_len as u64
+        self.copy_bytes + self.reader.pending_len() as u64
     }
 
     /// Calls `put` with a stream that brings the same state. Equal states have equal pieces.
@@ -237,7 +192,7 @@ impl Arrived {
         records.extend(self.copy.tombstones_since(&nothing, time));
         let encode = |put: &mut dyn FnMut(&[u8])| {
             records.iter().for_each(|record| encode_record(record, put));
-            self.rest.iter().for_each(|piece| put(piece));
+            self.reader.encode(put);
         };
         let last = pieces::in_parts(encode, PIECE_LEN, &mut put)?;
         if last.is_empty() { Ok(()) } else { put(&last) }

@@ -6,16 +6,20 @@
 
 use bytes::{BufMut, Bytes};
 
-use super::copy::{LENGTH_LEN, PATCH, SlotCopy, encode_record};
+use super::copy::{SlotCopy, encode_record};
+use super::copy_reader::{LENGTH_LEN, PATCH};
 use crate::codec::{ByteForm, pieces, put_bytes};
 use crate::types::{Level, Record, UnixTime, Version};
-use crate::values::Diff;
+use crate::values::{Diff, Kind};
 
 /// The least length of a window.
 const WINDOW_LEN_MIN: usize = 4 << 20;
 
 /// The most windows of a record. Each costs a walk over the pieces of its value.
 const WINDOWS_MAX: usize = 16;
+
+/// From this length on, a value is removed at the destination before its next version travels.
+const REMOVED_FIRST_LEN_MIN: usize = 256 << 10;
 
 /// Records on their way into chunks.
 #[derive(Debug, Default)]
@@ -29,7 +33,8 @@ pub struct CopyStream {
     patched: Option<(Record, Diff)>,
     /// The record whose windows are under way, and the offset of the next one.
     windowed: Option<(Record, usize)>,
-    may_patch: bool,
+    /// The feature level of the destination.
+    level: Level,
     patch_bytes: usize,
     encoded: Bytes,
     /// `encoded` before the latest chunk was taken.
@@ -42,7 +47,6 @@ impl CopyStream {
     /// The previous pass must have ended. Only a destination at level 8 takes patches and
     /// tombstones.
     pub fn renew(&mut self, copy: SlotCopy, time: UnixTime, destination: Level) {
-        let may_patch = destination >= Level::BOUNDS;
         let with_base = |record: Record| {
             // A record that had expired has left no value at the destination.
             let base = self.copy.get(record.key()).filter(|sent| sent.is_live(self.time));
@@ -53,7 +57,7 @@ impl CopyStream {
             records.extend(copy.tombstones_since(&self.copy, time));
         }
         self.records = records.into_iter().map(with_base).collect::<Vec<_>>().into_iter();
-        (self.copy, self.time, self.may_patch, self.patch_bytes) = (copy, time, may_patch, 0);
+        (self.copy, self.time, self.level, self.patch_bytes) = (copy, time, destination, 0);
     }
 
     /// The copy of the latest pass.
@@ -114,7 +118,15 @@ impl CopyStream {
     /// Appends the first window of a record, or begins its patches.
     fn begin(&mut self, record: Record, base: Option<&Record>, out: &mut Vec<u8>, len_max: usize) {
         let is_long = record.encoded_len() >= len_max;
-        let Some(new) = record.collection().filter(|_| self.may_patch && is_long) else {
+        let may_patch = |kind: Kind| {
+            self.level >= if kind == Kind::Stream { Level::STREAM_PATCHES } else { Level::BOUNDS }
+        };
+        let Some(new) = record.collection().filter(|it| is_long && may_patch(it.kind())) else {
+            // The destination may have no memory for both versions of a long value.
+            if base.is_some_and(|base| base.encoded_len() >= REMOVED_FIRST_LEN_MIN) {
+                let removal = Record::new(Version::default(), record.key(), None);
+                encode_record(&removal, &mut |piece| out.put_slice(piece));
+            }
             return self.put_window(record, 0, out);
         };
         if let Some(diff) = base.and_then(|base| Diff::between(base.collection()?, new)) {
@@ -157,7 +169,7 @@ mod tests {
     use crate::rng::Rng;
     use crate::store::groups::copy::Arrived;
     use crate::store::slot::slot_of;
-    use crate::values::{Collection, Entry, Kind, Score};
+    use crate::values::{Collection, Entry, Head, Score, StreamId};
 
     const CHUNK: usize = 4 << 10;
     const ENTRIES: u64 = 20_000;
@@ -174,7 +186,12 @@ mod tests {
             Kind::List => collection.insert(if value.is_multiple_of(2) { 0 } else { count }, &name),
             Kind::Set => _ = collection.put(Entry::one(&name)),
             Kind::SortedSet => _ = collection.set_score(&name, Score::new(value as f64).unwrap()),
-            _ => {
+            Kind::Stream => {
+                let mut stream = collection.stream_mut();
+                stream.set_head(Head { added: value, ..Head::default() });
+                stream.add(StreamId { ms: number, seq: 0 }, &[&b"field"[..], &name[..]]);
+            }
+            Kind::Hash => {
                 collection.put(Entry::two(&name, &value.to_le_bytes()));
                 collection.set_deadline(&name, (value.is_multiple_of(3)).then_some(1_000 + value));
             }
@@ -187,6 +204,9 @@ mod tests {
             Kind::List if number.is_multiple_of(2) => collection.remove_range(0..1),
             Kind::List => collection.remove_range(count - 1..count),
             Kind::SortedSet => _ = collection.remove_member(&name),
+            Kind::Stream => {
+                _ = collection.stream_mut().remove_entry(StreamId { ms: number, seq: 0 })
+            }
             _ => _ = collection.remove(&name),
         }
     }
@@ -219,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_large_collection_comes_in_parts_and_then_only_its_changes() {
-        for kind in Kind::PLAIN {
+        for kind in Kind::ALL {
             let (mut rng, mut collection) = (Rng::new(1), Collection::new(kind));
             (0..ENTRIES).for_each(|number| add(&mut collection, number, number));
             let (stream, arrived) = &mut (CopyStream::default(), Arrived::default());
@@ -240,6 +260,23 @@ mod tests {
             let mut other = Collection::new(kind);
             (2 * ENTRIES..2 * ENTRIES + 1_000).for_each(|number| add(&mut other, number, 1));
             pass(stream, arrived, copy_of(&other, None), 2);
+        }
+    }
+
+    #[test]
+    fn a_destination_of_the_last_release_gets_a_stream_whole_and_never_holds_two_versions() {
+        let mut collection = Collection::new(Kind::Stream);
+        (0..ENTRIES).for_each(|number| add(&mut collection, number, number));
+        let (mut stream, mut arrived) = (CopyStream::default(), Arrived::default());
+        for number in [ENTRIES, ENTRIES + 1] {
+            add(&mut collection, number, number);
+            stream.renew(copy_of(&collection, None), UnixTime(0), Level::BOUNDS);
+            while !stream.has_ended() {
+                arrived.take(&stream.take(CHUNK).unwrap(), Some(Version(2))).unwrap();
+                assert_eq!(arrived.copy.get(b"key").is_some(), stream.has_ended());
+            }
+            assert_eq!(stream.patch_bytes(), 0);
+            assert_eq!(arrived.copy.digest(UnixTime(0)), stream.copy().digest(UnixTime(0)));
         }
     }
 

@@ -7,6 +7,7 @@
 //! | `verdict` | whether a command is done here |
 //! | `steps` | applies the steps of groups, and moves records when the layout changes |
 //! | `copy` | the records of a portion: at the source, as bytes, and at the destination |
+//! | `copy_stream`, `copy_reader` | write and read those bytes |
 //! | `foreign` | the requests of other groups, each done once |
 //! | `locks` | the keys that transactions have locked, and their decisions |
 //! | `read_guard` | checks that no thread takes a read lock twice |
@@ -17,6 +18,7 @@
 //! That lock comes before those of slots.
 
 mod copy;
+mod copy_reader;
 mod copy_stream;
 mod foreign;
 mod locks;

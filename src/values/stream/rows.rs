@@ -106,9 +106,12 @@ impl<'a> RowReader<'a> {
 
 /// True if rows of a disk, a peer or a client begin with a head, and only entries are long.
 pub fn are_sound<'a>(mut rows: impl Iterator<Item = Entry<'a>>) -> bool {
-    let is_short = |row: Entry<'_>| row.first.len() + row.second.len() <= 3 * STREAM_NAME_LEN_MAX;
-    rows.next().is_some_and(|head| head.first == [HEAD] && is_short(head))
-        && rows.all(|row| row.first >= &[ENTRY][..] || is_short(row))
+    rows.next().is_some_and(|head| head.first == [HEAD] && is_sound(head)) && rows.all(is_sound)
+}
+
+/// True if a row is an entry, or short.
+fn is_sound(row: Entry<'_>) -> bool {
+    row.first >= &[ENTRY][..] || row.first.len() + row.second.len() <= 3 * STREAM_NAME_LEN_MAX
 }
 
 impl<'a> StreamRef<'a> {
@@ -152,6 +155,13 @@ impl StreamMut<'_> {
     /// Removes a row; true if there was one.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
         self.change(key, None)
+    }
+
+    /// Puts or removes a row of a peer. `None` if a snapshot could not load the result.
+    pub(in crate::values) fn patch_row(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<()> {
+        let row = value.map(|value| Entry::two(key, value));
+        let head_stays_first = !key.is_empty() && (row.is_some() || key != [HEAD]);
+        (head_stays_first && row.is_none_or(is_sound)).then(|| _ = self.change(key, row))
     }
 
     /// Puts `new` in the place of a key; true if there was a row.
