@@ -31,8 +31,8 @@ use address::{check_members, endpoints};
 pub use connection::{ConnectionArgs, ConnectionInfo, NodeList};
 #[doc(hidden)]
 pub use denial::{CallError, Denial};
+pub use environment::{KEPT_SETTINGS, unknown_variables, without_empty_variables};
 pub(crate) use environment::{MARK_ROUTINE, ROUTINE_MARK};
-pub use environment::{unknown_variables, without_empty_variables};
 pub use file::{Completed, complete, name as setting_name, settings};
 pub use mistakes::explained;
 pub use place::{Place, is_list, values as setting_values};

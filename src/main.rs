@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use anstream::{AutoStream, ColorChoice};
 use command_line::{Command, Wish};
 use nix::sys::signal::{SigSet, Signal};
-use nodesync::config::{Config, NodeArgs, Switch, unknown_variables};
+use nodesync::config::{Config, KEPT_SETTINGS, NodeArgs, Switch, unknown_variables};
 use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit};
 use nodesync::platform::own_process::is_ignored;
 
@@ -58,6 +58,7 @@ fn main() -> ExitCode {
         }
     };
     let stop = Arc::new(Stop::default());
+    stop.settings.inherit(&std::env::var(KEPT_SETTINGS).unwrap_or_default());
     match run(args, Arc::clone(&stop)) {
         Ok(()) => {
             log.end(None);
@@ -68,7 +69,8 @@ fn main() -> ExitCode {
             if SIGNALS.load(Ordering::Relaxed) > 0 {
                 return ExitCode::SUCCESS;
             }
-            eprintln!("nodesync: cannot restart: {}", restart(&[]));
+            let error = restart(&[(KEPT_SETTINGS, stop.settings.encode().as_str())]);
+            eprintln!("nodesync: cannot restart: {error}");
             ExitCode::from(fatal.exit_code())
         }
         Err(fatal) => {

@@ -19,8 +19,12 @@ pub const MARK_ROUTINE: &str = "NODESYNC_MARK_ROUTINE";
 /// Begins a line that every start or stop of a whole cluster may cause.
 pub const ROUTINE_MARK: &[u8] = b"<routine>";
 
+/// A node that restarts itself passes its values of CONFIG SET on in this variable.
+pub const KEPT_SETTINGS: &str = "NODESYNC_KEPT_SETTINGS";
+
 /// Variables that are not settings of a node, but may be in its environment.
 const OTHERS: &[&str] = &[
+    KEPT_SETTINGS,
     // Of tools.
     MARK_ROUTINE,
     "NODESYNC_HISTORY",

@@ -142,6 +142,7 @@ pub use process::logging::{Log, LogStyle};
 pub use process::memory::MemoryLimits;
 use state::queues::SnapshotWork;
 use state::shared::Shared;
+pub use threading::kept_settings::KeptSettings;
 pub use threading::stop::{Fatal, Stop};
 
 /// The longest time that an orderly stop waits for the transfer of the leadership and for current

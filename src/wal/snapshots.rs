@@ -198,6 +198,16 @@ impl<D: Disk> SnapshotWriter<D> {
         let file = self.disk.open(name)?;
         Ok(SnapshotReader { disk: Arc::clone(&self.disk), file, offset: 0 })
     }
+
+    /// Reads the last `len` bytes written so far.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn read_last(&self, len: u64) -> io::Result<SnapshotReader<D>> {
+        let mut reader = self.read()?;
+        reader.offset = self.offset.saturating_sub(len);
+        Ok(reader)
+    }
 }
 
 impl<D: Disk> Write for SnapshotWriter<D> {

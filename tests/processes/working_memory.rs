@@ -165,7 +165,7 @@ fn a_full_follower_takes_a_snapshot_that_does_not_fit_beside_its_data() {
     for key in 0..130 {
         assert_eq!(ask(leader, &format!("SETRANGE {key} 1000000 x")).error(), None);
     }
-    let follower = &mut cluster.nodes[0];
+    let (follower, others) = cluster.nodes.split_first_mut().unwrap();
     assert_eq!(ask(&mut follower.resp(), "STRLEN 129").number(), Some(1_000_001));
     follower.stop();
     // More than the leader keeps of its log before a snapshot.
@@ -178,12 +178,20 @@ fn a_full_follower_takes_a_snapshot_that_does_not_fit_beside_its_data() {
         leader.set("filler", "");
         (leader.info("snapshot_index").parse::<u64>().unwrap() >= written).then_some(())
     });
+    // The snapshot must not arrive before the settings.
+    others.iter().for_each(|node| node.signal(Signal::STOP));
     start(follower);
+    let mut client = eventually("the follower listens", SOON, || Resp::connect(follower.port).ok());
+    let words = ["CONFIG", "SET", "maxmemory", "150000000", "masteruser", "a \"b\"\0"];
+    assert_eq!(client.call(&words).unwrap(), *"OK");
+    others.iter().for_each(|node| node.signal(Signal::CONT));
     eventually("the follower has caught up", SOON, || {
         assert!(follower.runs(), "the follower has ended");
         let reply = Resp::connect(follower.port).ok()?.call(&["GET", "0"]).ok()?;
         reply.error().is_none().then(|| assert!(reply == *"new", "a stale read"))
     });
     assert!(follower.log().contains("Restarting, because"));
+    assert_eq!(follower.resp().info("maxmemory"), words[3]);
+    assert_eq!(ask(&mut follower.resp(), "CONFIG GET masteruser").items()[1], *words[5]);
     assert_eq!(ask(&mut follower.resp(), "DBSIZE"), ask(leader, "DBSIZE"));
 }

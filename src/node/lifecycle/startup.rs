@@ -34,7 +34,7 @@ use crate::node::process::files::FileWal;
 use crate::node::process::log_limiter::LogLimiter;
 use crate::node::process::memory::MemoryLimits;
 use crate::node::process::supervisor::Supervisor;
-use crate::node::server_commands::config_set::level_name;
+use crate::node::server_commands::config_set::{level_name, restore_settings};
 use crate::node::server_commands::members::differing_peers;
 use crate::node::state::core::Core;
 use crate::node::state::groups_thread::GroupsThread;
@@ -126,6 +126,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         config,
     });
     announce(&shared, last, maxclients_asked);
+    restore_settings(&shared);
     crash_loop::prepare(&shared);
     let owned = Owned {
         listener,

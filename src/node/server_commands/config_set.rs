@@ -27,6 +27,18 @@ fn client_bytes(value: &str, maxmemory: &str) -> usize {
     if bytes == 0 { usize::MAX } else { bytes }
 }
 
+/// Repeats the changes from before a restart that the node has made by itself.
+pub fn restore_settings(shared: &Shared) {
+    for (name, value) in shared.stop.settings.list() {
+        // The restart may have loaded another version of the program.
+        let change = shared.server_info.config.parse(name.as_bytes(), value.as_bytes());
+        let reply = change.map(|change| configure(shared, &vec![change]));
+        if matches!(reply, Err(_) | Ok(Reply::Error(_))) {
+            log::warn!(target: "NodeSync", "The restart has lost the value of CONFIG SET {name}");
+        }
+    }
+}
+
 /// Applies all `changes`, or none of them.
 pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
     let parameters = &shared.server_info.config;
@@ -41,6 +53,7 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
         ));
     }
     for (name, value) in changes {
+        shared.stop.settings.set(name, value);
         match *name {
             "maxclients" => shared.maxclients.store(number(value), Ordering::Relaxed),
             "maxmemory" => {

@@ -6,7 +6,9 @@
 //! | `mailbox` | mail for a thread, which is woken only if it sleeps |
 //! | `waiter` | the inbox of a thread that waits for one answer |
 //! | `stop` | the end of a node: its flag, its cause, and the sockets to shut down |
+//! | `kept_settings` | the values of CONFIG SET that outlive a node's own restart |
 
+pub mod kept_settings;
 pub mod mailbox;
 pub mod pool;
 pub mod stop;

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
+use super::kept_settings::KeptSettings;
 use crate::tls::Unfit;
 
 /// The reason why a node cannot go on. Each kind has its exit code.
@@ -58,6 +59,8 @@ impl Fatal {
 pub struct Stop {
     stopped: AtomicBool,
     wants_restart: AtomicBool,
+    /// The values of CONFIG SET, which a restart passes on to the next `Stop`.
+    pub settings: KeptSettings,
     /// The first failure.
     cause: Mutex<Option<Fatal>>,
     asked: Mutex<bool>,

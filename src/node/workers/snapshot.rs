@@ -84,11 +84,12 @@ fn read_if_it_fits(shared: &Shared, part: &SnapshotFile) -> Result<Snapshot, Sna
     let (held, process) =
         (shared.memory_parts(&shared.core.status()).total(), shared.memory.process);
     // With less, a restart would free too little to help.
-    if held > process / 8 {
-        let outline = Snapshot::read_outline(&mut part.read()?)?;
-        if outline.is_outline() && held + outline.stats().memory() > process / 4 * 3 {
-            return Ok(outline);
-        }
+    if held > process / 8
+        && let Some(stats) = Snapshot::read_stats(&mut part.read_last(Snapshot::END_LEN)?)
+        && stats.keys > 0
+        && held + stats.memory() > process / 4 * 3
+    {
+        return Snapshot::read_outline(&mut part.read()?);
     }
     Snapshot::read(&mut part.read()?)
 }

@@ -252,11 +252,7 @@ impl Parameters {
     ///
     /// # Errors
     /// Redis's text without its `ERR`.
-    pub(in crate::protocol) fn parse(
-        &self,
-        name: &[u8],
-        value: &[u8],
-    ) -> Result<(&'static str, String), String> {
+    pub fn parse(&self, name: &[u8], value: &[u8]) -> Result<(&'static str, String), String> {
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         let value = String::from_utf8_lossy(value);
         let failed = |why: String| {

@@ -3,13 +3,26 @@
 
 use std::io::Read;
 
-use super::section::{SectionReader, decode_whole};
+use super::section::{SECTION_HEAD_LEN, SectionReader, decode_whole};
 use super::{END, MEMBERS, RECORDS, Snapshot, SnapshotError};
 use crate::codec::Reader;
+use crate::store::Stats;
 use crate::store::totals::Totals;
 use crate::types::Members;
 
 impl Snapshot {
+    /// The length of the last section of the byte form.
+    pub const END_LEN: u64 = (SECTION_HEAD_LEN + 7 * size_of::<u64>()) as u64;
+
+    /// The size of the state, from the last [`Snapshot::END_LEN`] bytes. `None` if they are
+    /// damaged, or of the format before the present one.
+    pub fn read_stats(end: &mut dyn Read) -> Option<Stats> {
+        let (mut source, mut stats) = (SectionReader::new(end, 0), Stats::default());
+        source.section().ok().filter(|section| *section == END)?;
+        stats.read_counts(&mut Reader::new(&source.content)).ok()?;
+        Some(stats)
+    }
+
     /// Verifies the checksums of the byte form, and returns its outline. No store may restore it.
     pub fn read_outline(input: &mut dyn Read) -> Result<Snapshot, SnapshotError> {
         let mut source = SectionReader::new(input, 0);

@@ -14,7 +14,7 @@ const HEAD_LEN: usize = HEAD_START_LEN + Founding::ENCODED_LEN + CHECKSUM_LEN;
 const HEAD_START_LEN: usize = 8 + 1 + 4 + 8 + 8;
 
 const CHECKSUM_LEN: usize = 4;
-const SECTION_HEAD_LEN: usize = 1 + 4 + 4 + 4;
+pub(super) const SECTION_HEAD_LEN: usize = 1 + 4 + 4 + 4;
 
 /// The memory of a buffer that is kept from one section to the next, in bytes.
 const BUFFER_LEN_KEPT: usize = 1 << 20;
