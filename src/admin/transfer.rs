@@ -25,9 +25,11 @@
 //! `FUNCTION LOAD REPLACE code`.
 
 mod catalog;
+mod documents;
 mod fields;
 mod json;
 mod json_text;
+mod long_string;
 mod read;
 mod streams;
 
@@ -39,7 +41,9 @@ use crate::codec::pieces;
 use crate::search::Catalog;
 use crate::types::dump::pack;
 use crate::types::{Database, Record, UnixTime, Value, Version};
-use crate::values::{Collection, CollectionRef, Entry, Kind, Object, ObjectRef, ObjectType, Score};
+use crate::values::{
+    CHUNK_LEN, Collection, CollectionRef, Entry, Kind, Object, ObjectRef, ObjectType, Score,
+};
 
 pub use catalog::commands as catalog_commands;
 pub use fields::expire;
@@ -74,6 +78,8 @@ pub struct Item {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
     Text(Vec<u8>),
+    /// A whole string, in pieces of up to [`CHUNK_LEN`] bytes.
+    LongText(Vec<Vec<u8>>),
     Elements(Collection),
     Stream(Steps),
     /// A whole value that is a `ValueType`.
@@ -119,6 +125,10 @@ impl Item {
                 words.extend(keeps.then_some(&b"NX"[..]));
                 return encode(&words, out);
             }
+            Content::LongText(pieces) => {
+                let joined = Item::text(self.key.clone(), pieces.concat(), self.deadline);
+                return joined.write_request(keeps, out);
+            }
             Content::Elements(elements) => Object::Collection(elements.clone()),
             Content::Stream(steps) => Object::Collection(steps.build()),
             Content::Object(object) => object.clone(),
@@ -132,15 +142,38 @@ impl Item {
 }
 
 impl Content {
+    /// True if it is a string.
+    pub fn is_string(&self) -> bool {
+        matches!(self, Content::Text(_) | Content::LongText(_))
+    }
+
+    /// About the number of its bytes in a request.
+    pub fn encoded_len(&self) -> usize {
+        match self {
+            Content::Text(bytes) | Content::Piece(_, bytes) => bytes.len(),
+            Content::LongText(pieces) => pieces.iter().map(Vec::len).sum(),
+            Content::Elements(elements) => elements.as_ref().len(),
+            Content::Stream(steps) => steps.bytes,
+            Content::Object(object) => object.as_ref().encoded_len(),
+        }
+    }
+
     /// Calls `put` with the commands that add it to a key, a part at a time, up to the first error.
-    /// A string has none.
     pub fn rewrite<E>(
         &self,
         key: &[u8],
         mut put: impl FnMut(Vec<Vec<Vec<u8>>>) -> Result<(), E>,
     ) -> Result<(), E> {
+        let append = |part: Vec<u8>| vec![vec![b"APPEND".to_vec(), key.to_vec(), part]];
         match self {
-            Content::Text(_) | Content::Piece(..) => unreachable!("neither comes in parts"),
+            Content::Piece(..) => unreachable!("the reader joins pieces"),
+            Content::Text(text) => {
+                text.chunks(PART_BYTES).try_for_each(|it| put(append(it.to_vec())))
+            }
+            Content::LongText(pieces) => {
+                pieces.chunks(PART_BYTES / CHUNK_LEN).try_for_each(|it| put(append(it.concat())))
+            }
+            Content::Object(Object::Json(it)) => documents::rewrite(key, it.root(), &mut put),
             Content::Object(object) => rewrite(key, object.as_ref(), |command| put(vec![command])),
             Content::Stream(steps) => steps.parts().try_for_each(|part| put(part.commands(key))),
             Content::Elements(elements) => match elements.as_ref().stream() {

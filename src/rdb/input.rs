@@ -12,6 +12,9 @@ use crate::types::VALUE_LEN_MAX;
 /// A string takes memory in steps that double, from this size on, as its bytes arrive.
 const STEP_MIN: usize = 4 << 10;
 
+/// After this many bytes a string takes all its memory. Further steps would hold it nearly twice.
+const TRUSTED_LEN_MIN: usize = 8 << 20;
+
 /// A source of RDB data.
 pub struct Input<R> {
     source: R,
@@ -181,7 +184,8 @@ impl<R: Read> Input<R> {
         while out.len() < len {
             let start = out.len();
             let step = start.max(STEP_MIN).min(len - start);
-            out.reserve_exact(step);
+            let wanted = if start < TRUSTED_LEN_MIN { step } else { len - start };
+            out.try_reserve_exact(wanted).map_err(std::io::Error::other)?;
             out.resize(start + step, 0);
             self.fill(&mut out[start..])?;
         }

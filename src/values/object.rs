@@ -108,10 +108,16 @@ impl ObjectType {
 
     /// The object that the commands of [`ValueType::rewrite`] build. An import reads collections
     /// in parts instead.
-    pub fn replay(self, commands: &[Vec<Vec<u8>>]) -> Result<Object, Malformed> {
+    pub fn replay(
+        self,
+        commands: &mut dyn Iterator<Item = Vec<Vec<u8>>>,
+    ) -> Result<Object, Malformed> {
         let built = each_type!(self, _ => None, T => {
-            let next = |built, command: &Vec<Vec<u8>>| T::replay(built, command).map(Some);
-            commands.iter().try_fold(None, next)?.map(T::into_object)
+            let mut built = None;
+            for command in commands {
+                built = Some(T::replay(built, &command)?);
+            }
+            built.map(T::into_object)
         });
         built.ok_or(Malformed("commands of a value"))
     }

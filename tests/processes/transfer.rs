@@ -7,6 +7,7 @@ mod documents;
 mod files;
 mod following;
 mod indexes;
+mod long_values;
 mod sample;
 mod sources;
 mod way_back;

@@ -39,6 +39,11 @@ pub fn is_not_done_yet(text: &str) -> bool {
     ["TRYAGAIN", "CLUSTERDOWN", "LOADING", "MISCONF"].iter().any(|kind| text.starts_with(kind))
 }
 
+/// True for OOM. It may pass: the log of an import takes memory too, until the next snapshot.
+pub fn is_out_of_memory(text: &str) -> bool {
+    text.starts_with("OOM ")
+}
+
 /// The nodes of `--node`.
 #[derive(Clone)]
 pub struct Destination {

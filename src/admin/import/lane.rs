@@ -6,7 +6,7 @@
 use std::mem;
 use std::time::Duration;
 
-use super::destination::{Destination, Refusal};
+use super::destination::{Destination, Refusal, is_out_of_memory};
 use crate::admin::Failure;
 use crate::client::{Connection, Reply};
 
@@ -59,6 +59,11 @@ pub struct Lane {
     pub next: Batch,
     /// The batch whose replies are not read yet.
     sent: Batch,
+    /// For each of its requests, true once it has written its key.
+    has_written: Vec<bool>,
+    /// The number of its first requests that need no repetition, and the errors among them.
+    settled: usize,
+    refused: Vec<String>,
     /// While there is such a batch, `None` means that it must be sent again.
     connection: Option<Connection>,
 }
@@ -66,14 +71,16 @@ pub struct Lane {
 impl Lane {
     /// Returns the result of the batch under way, and sends the next one.
     pub fn advance(&mut self, to: &Destination, database: u32) -> Result<Taken, Failure> {
-        let mut taken = Taken::default();
         if !self.sent.starts.is_empty() {
-            taken = to.patiently(|| {
+            to.patiently(|| {
                 let connection = self.connection.take();
                 self.receive(connection.map_or_else(|| self.send(None, to, database), Ok)?)
             })?;
         }
+        let written = self.has_written.iter().filter(|it| **it).count() as u64;
+        let taken = Taken { written, refused: mem::take(&mut self.refused) };
         self.sent = mem::take(&mut self.next);
+        (self.has_written, self.settled) = (vec![false; self.sent.starts.len()], 0);
         if !self.sent.starts.is_empty() {
             // A failure shows again when the replies are wanted.
             let connection = self.connection.take();
@@ -89,15 +96,15 @@ impl Lane {
         database: u32,
     ) -> Result<Connection, Refusal> {
         let mut connection = connection.map_or_else(|| to.connect(database), Ok)?;
-        connection.send(&self.sent.bytes)?;
+        connection.send(&self.sent.bytes[self.sent.starts[self.settled]..])?;
         Ok(connection)
     }
 
-    fn receive(&mut self, mut connection: Connection) -> Result<Taken, Refusal> {
+    fn receive(&mut self, mut connection: Connection) -> Result<(), Refusal> {
         // The time-out began with the request, and the input may have been slow since then.
         connection.wait(Duration::ZERO)?;
-        let mut taken = Taken::default();
-        for start in &self.sent.starts {
+        let mut shortage = None;
+        for (number, start) in self.sent.starts.iter().enumerate().skip(self.settled) {
             match connection.receive()? {
                 // The key or the library exists already, and is kept.
                 Reply::Nil => {}
@@ -107,13 +114,22 @@ impl Lane {
                 Reply::Error(ref text) if let Some(text) = text.strip_prefix("ERR ") => {
                     let key = self.sent.key_at(*start).filter(|_| !text.contains(TOO_LONG));
                     let key = key.map(|key| format!("{}: ", key.escape_ascii()));
-                    taken.refused.push(key.unwrap_or_default() + text);
+                    self.refused.extend(shortage.is_none().then(|| key.unwrap_or_default() + text));
                 }
+                // Read on: with `--keep`, a repetition cannot tell which keys this attempt wrote.
+                Reply::Error(text) if is_out_of_memory(&text) => shortage = Some(text),
                 Reply::Error(text) => return Err(Refusal::of_reply(text)),
-                _ => taken.written += 1,
+                _ => self.has_written[number] = true,
+            }
+            // All requests after a refused one are repeated, so that a later value of its key wins.
+            if shortage.is_none() {
+                self.settled = number + 1;
             }
         }
+        if let Some(text) = shortage {
+            return Err(Refusal::ForNow(text));
+        }
         self.connection = Some(connection);
-        Ok(taken)
+        Ok(())
     }
 }

@@ -7,8 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::destination::{PATIENCE, PAUSE};
-use crate::admin::Failure;
+use super::destination::{PATIENCE, PAUSE, is_not_done_yet, is_out_of_memory};
 use crate::admin::transfer::Content;
 use crate::client::{Client, ClientError, Command, Transaction};
 use crate::clock::wall_micros;
@@ -35,7 +34,7 @@ pub enum Ending {
 #[derive(Debug)]
 pub struct LongValue {
     client: Client,
-    key: Vec<u8>,
+    pub key: Vec<u8>,
     /// The key that gets the elements.
     built: Vec<u8>,
     /// The key that counts the parts.
@@ -51,7 +50,7 @@ pub struct LongValue {
 
 impl LongValue {
     /// Begins with the value of this key. With `keeps` a key that exists stays.
-    pub fn begin(client: Client, key: &[u8], keeps: bool) -> Result<LongValue, Failure> {
+    pub fn begin(client: Client, key: &[u8], keeps: bool) -> Result<LongValue, ClientError> {
         let (built, count) = (temporary_key(key, "value"), temporary_key(key, "parts"));
         let (key, (parts, ending, has_deadlines)) = (key.to_vec(), Default::default());
         let mut value =
@@ -63,14 +62,14 @@ impl LongValue {
     }
 
     /// Adds elements, however many they are.
-    pub fn add(&mut self, content: &Content) -> Result<(), Failure> {
+    pub fn add(&mut self, content: &Content) -> Result<(), ClientError> {
         if let Content::Elements(elements) = content {
             self.has_deadlines |= elements.as_ref().has_deadlines();
         }
         content.rewrite(&self.built.clone(), |commands| self.add_part(commands))
     }
 
-    fn add_part(&mut self, commands: Vec<Vec<Vec<u8>>>) -> Result<(), Failure> {
+    fn add_part(&mut self, commands: Vec<Vec<Vec<u8>>>) -> Result<(), ClientError> {
         if self.ending.is_some() {
             return Ok(());
         }
@@ -90,17 +89,18 @@ impl LongValue {
                 let text = format!("{}: {text}", self.key.escape_ascii());
                 self.ending = Some(Ending::Refused(text));
             }
-            Err(error) => return Err(self.failed(&error)),
+            // So it does after an error inside the transaction, such as for too long a string.
+            Err(ClientError::Unexpected(text)) => {
+                self.ending = Some(Ending::Refused(format!("{}: {text}", self.key.escape_ascii())));
+            }
+            Err(error) => return Err(error),
         }
         Ok(())
     }
 
     /// Gives the value to its key.
-    pub fn finish(mut self, deadline: Option<UnixTime>) -> Result<Ending, Failure> {
+    pub fn finish(mut self, deadline: Option<UnixTime>) -> Result<Ending, ClientError> {
         if let Some(ending) = self.ending.take() {
-            if self.parts > 0 {
-                self.abandon()?;
-            }
             return Ok(ending);
         }
         let (key, built, count) = (&self.key, &self.built, &self.count);
@@ -124,8 +124,7 @@ impl LongValue {
                 tx.add(&Command::new("HDEL").arg(key).arg(count));
             }
             tx.del(count);
-        })
-        .map_err(|error| self.failed(&error))?;
+        })?;
         // If it still exists, it has not become the value.
         if self.keeps && self.exists(built)? {
             return self.abandon().map(|()| Ending::Kept);
@@ -134,39 +133,54 @@ impl LongValue {
     }
 
     /// Removes what has been written.
-    pub fn abandon(self) -> Result<(), Failure> {
+    pub fn abandon(&self) -> Result<(), ClientError> {
         let delete = Command::new("DEL").arg(&self.built).arg(&self.count);
-        patiently(|| self.client.idempotent().run(delete.clone())).map_err(|it| self.failed(&it))
+        patiently(|| self.client.idempotent().run(delete.clone()))
     }
 
-    fn exists(&self, key: &[u8]) -> Result<bool, Failure> {
+    fn exists(&self, key: &[u8]) -> Result<bool, ClientError> {
         patiently(|| self.client.run(Command::read("EXISTS").arg(key)))
-            .map_err(|it| self.failed(&it))
     }
 
     /// Makes these writes, which change the count, exactly once.
     fn once(&self, write: &dyn Fn(&mut Transaction<'_>)) -> Result<(), ClientError> {
-        let mut attempts = 0;
-        patiently(|| {
-            attempts += 1;
-            self.client.transaction([&self.count], |tx| {
-                match tx.get::<u64>(&self.count)?.unwrap_or_default() {
-                    count if count == self.parts => write(tx),
-                    // An earlier attempt has done it.
-                    _ if attempts > 1 => {}
-                    _ => {
-                        let text = "another client has deleted the keys of this import";
-                        return Err(ClientError::Refused(text.into()));
-                    }
+        let mut may_be_done = false;
+        let result = patiently(|| {
+            let result = self.client.transaction([&self.count, &self.built], |tx| {
+                let count = tx.get::<u64>(&self.count)?.unwrap_or_default();
+                // An earlier attempt has done it.
+                if count != self.parts && may_be_done {
+                    return Ok(());
                 }
+                // A hash disappears with its last field that expires.
+                let must_exist = self.parts > 0 && !self.has_deadlines;
+                if count != self.parts || must_exist && !self.exists(&self.built)? {
+                    // An earlier attempt may have renamed it just now.
+                    if may_be_done && tx.get::<u64>(&self.count)?.is_none() {
+                        return Ok(());
+                    }
+                    let text = "the temporary keys of this import were deleted or evicted";
+                    return Err(ClientError::Refused(text.into()));
+                }
+                write(tx);
                 Ok(())
-            })
-        })
+            });
+            may_be_done |= result.as_ref().is_err_and(ClientError::may_be_done);
+            result
+        });
+        if matches!(result, Err(ClientError::Refused(_) | ClientError::Unexpected(_))) {
+            // The parts may fill the memory. If this fails too, they expire.
+            let _ = self.abandon();
+        }
+        result
     }
+}
 
-    fn failed(&self, error: &ClientError) -> Failure {
-        Failure::refused(format!("{}: {error}", self.key.escape_ascii()))
-    }
+/// True if a refused command or transaction may succeed later.
+fn may_pass(error: &str) -> bool {
+    // Redis's words, if the shortage has begun only after the commands were queued.
+    let cause = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
+    is_out_of_memory(cause) || is_not_done_yet(cause)
 }
 
 /// Repeats an attempt that may succeed later.
@@ -179,6 +193,9 @@ fn patiently<T>(mut attempt: impl FnMut() -> Result<T, ClientError>) -> Result<T
                 | ClientError::Unknown(_)
                 | ClientError::Conflict { .. },
             ) if Instant::now() < deadline => std::thread::sleep(PAUSE),
+            Err(ClientError::Refused(text)) if may_pass(&text) && Instant::now() < deadline => {
+                std::thread::sleep(PAUSE);
+            }
             result => return result,
         }
     }

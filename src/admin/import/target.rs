@@ -6,7 +6,7 @@ use super::long::{Ending, LongValue};
 use super::progress::Progress;
 use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item, loading};
-use crate::client::{Client, Connection, Reply};
+use crate::client::{Client, ClientError, Connection, Reply};
 use crate::config::Denial;
 use crate::types::{UnixTime, VALUE_LEN_MAX};
 
@@ -15,6 +15,15 @@ const LANES: usize = 4;
 
 /// A RESTORE above this length is a batch of its own.
 const SHORT_BYTES_MAX: usize = 1 << 20;
+
+/// A value goes in parts above the node's `--maxmemory` divided by this, …
+const MEMORY_SHARE: usize = 32;
+
+/// … above its `--max-client-memory` divided by this, …
+const CLIENT_MEMORY_SHARE: usize = 4;
+
+/// … and above this length if the user may not read these limits.
+const WHOLE_BYTES_DEFAULT: usize = 4 << 20;
 
 /// The cluster that receives the items, in batches.
 pub struct Target {
@@ -25,6 +34,8 @@ pub struct Target {
     keeps: bool,
     /// The node's `--max-value-size`, or its highest setting if the user may not read it.
     pub value_bytes_max: usize,
+    /// A longer value goes in parts, because the node and this tool would hold it several times.
+    whole_bytes_max: usize,
     /// The value that comes in parts of its own.
     long: Option<LongValue>,
     /// The number of items that the cluster has written.
@@ -43,12 +54,18 @@ impl Target {
         let failed = Failure::connection(address);
         let mut client =
             Connection::connect(address, &destination.nodes.options).map_err(failed)?;
+        let mut setting =
+            |name: &str| match client.call(&["CONFIG", "GET", name]).map_err(failed)? {
+                Reply::Error(text) if Denial::of_reply(&text).is_some() => {
+                    Err(Failure::reply(address, &text))
+                }
+                reply => Ok(limit_of(&reply)),
+            };
         // `--max-value-size` limits the payload of RESTORE, but not the size of a collection.
-        let limit = match client.call(&["CONFIG", "GET", "proto-max-bulk-len"]).map_err(failed)? {
-            Reply::Error(text) if Denial::of_reply(&text).is_some() => {
-                return Err(Failure::reply(address, &text));
-            }
-            reply => value_bytes_max(&reply),
+        let limit = setting("proto-max-bulk-len")?;
+        let whole_bytes_max = match (setting("maxmemory")?, setting("maxmemory-clients")?) {
+            (Some(data), Some(clients)) => (data / MEMORY_SHARE).min(clients / CLIENT_MEMORY_SHARE),
+            _ => WHOLE_BYTES_DEFAULT,
         };
         Ok(Target {
             destination,
@@ -56,6 +73,7 @@ impl Target {
             database: 0,
             keeps,
             value_bytes_max: limit.unwrap_or(VALUE_LEN_MAX),
+            whole_bytes_max: whole_bytes_max.max(SHORT_BYTES_MAX),
             long: None,
             written: 0,
             refused: 0,
@@ -77,13 +95,16 @@ impl Target {
     pub fn add(&mut self, item: &Item) -> Result<(), Failure> {
         let is_whole = !item.has_more && self.long.is_none();
         if is_whole {
+            if self.needs_parts(&item.value) && self.try_parts(item)? {
+                return Ok(());
+            }
             // A key always takes the same lane, so a file may have it twice: the later value wins.
             let lane = crc32fast::hash(&item.key) as usize % LANES;
             let batch = &mut self.lanes[lane].next;
             let start = batch.bytes.len();
             item.write_request(self.keeps, &mut batch.bytes);
             let is_short = batch.bytes.len() - start <= self.value_bytes_max.min(SHORT_BYTES_MAX);
-            if is_short || matches!(item.value, Content::Text(_)) {
+            if is_short || item.value.is_string() {
                 batch.starts.push(start);
                 return if batch.is_full() { self.advance(lane) } else { Ok(()) };
             }
@@ -95,6 +116,37 @@ impl Target {
         }
         self.add_part(&item.key, &item.value)?;
         if item.has_more { Ok(()) } else { self.end_parts(item.deadline) }
+    }
+
+    fn needs_parts(&self, value: &Content) -> bool {
+        // Parts cannot bring a string above the limit either, and the reply to SET says why.
+        let len = value.encoded_len();
+        len > self.whole_bytes_max && (!value.is_string() || len <= self.value_bytes_max)
+    }
+
+    /// Sends a whole item in parts. False if the cluster refuses them, and may take one request.
+    fn try_parts(&mut self, item: &Item) -> Result<bool, Failure> {
+        // An earlier value of the same key must come first.
+        self.finish()?;
+        let ending = self.begin_parts(&item.key).and_then(|mut long| {
+            long.add(&item.value)?;
+            long.finish(item.deadline)
+        });
+        match ending {
+            Ok(Ending::Written) => self.written += 1,
+            Ok(Ending::Kept) => {}
+            Ok(Ending::Refused(_)) => return Ok(false),
+            Err(ClientError::Refused(text)) if text.starts_with("NOPERM ") => return Ok(false),
+            Err(error) => return Err(failure(&item.key, &error)),
+        }
+        self.report();
+        Ok(true)
+    }
+
+    fn begin_parts(&self, key: &[u8]) -> Result<LongValue, ClientError> {
+        let nodes = &self.destination.nodes;
+        let client = Client::builder().options(nodes.options.clone()).database(self.database);
+        LongValue::begin(client.connect(nodes.addresses.clone())?, key, self.keeps)
     }
 
     /// Sends a long RESTORE alone. False if its payload is above the node's limit.
@@ -132,16 +184,10 @@ impl Target {
             None => {
                 // An earlier value of the same key must come first.
                 self.finish()?;
-                let Destination { nodes, address } = &self.destination;
-                let client =
-                    Client::builder().options(nodes.options.clone()).database(self.database);
-                let client = client
-                    .connect(nodes.addresses.clone())
-                    .map_err(|error| Failure::refused(format!("{address}: {error}")))?;
-                LongValue::begin(client, key, self.keeps)?
+                self.begin_parts(key).map_err(|error| failure(key, &error))?
             }
         };
-        long.add(part)?;
+        long.add(part).map_err(|error| failure(key, &error))?;
         self.long = Some(long);
         self.report();
         Ok(())
@@ -149,10 +195,12 @@ impl Target {
 
     /// Ends a value in parts.
     pub fn end_parts(&mut self, deadline: Option<UnixTime>) -> Result<(), Failure> {
-        match self.long.take().map(|long| long.finish(deadline)).transpose()? {
-            Some(Ending::Written) => self.written += 1,
-            Some(Ending::Refused(text)) => self.count_refused(&text),
-            Some(Ending::Kept) | None => {}
+        let Some(long) = self.long.take() else { return Ok(()) };
+        let key = long.key.clone();
+        match long.finish(deadline).map_err(|error| failure(&key, &error))? {
+            Ending::Written => self.written += 1,
+            Ending::Refused(text) => self.count_refused(&text),
+            Ending::Kept => {}
         }
         Ok(())
     }
@@ -170,7 +218,8 @@ impl Target {
 
     /// Removes the parts of a value that will not be complete.
     pub fn abandon_parts(&mut self) -> Result<(), Failure> {
-        self.long.take().map_or(Ok(()), LongValue::abandon)
+        let Some(long) = self.long.take() else { return Ok(()) };
+        long.abandon().map_err(|error| failure(&long.key, &error))
     }
 
     /// Sends all items, and waits until they are counted.
@@ -202,9 +251,14 @@ impl Target {
     }
 }
 
-/// The node's `--max-value-size` in a reply to CONFIG GET; `None` if the user may not read it.
-fn value_bytes_max(reply: &Reply) -> Option<usize> {
+fn failure(key: &[u8], error: &ClientError) -> Failure {
+    Failure::refused(format!("{}: {error}", key.escape_ascii()))
+}
+
+/// The limit in a reply to CONFIG GET, where 0 is none. `None` if the user may not read it.
+fn limit_of(reply: &Reply) -> Option<usize> {
     let Reply::Array(pair) = reply else { return None };
     let Reply::Bulk(number) = pair.get(1)? else { return None };
-    str::from_utf8(number).ok()?.parse().ok()
+    let bytes: usize = str::from_utf8(number).ok()?.parse().ok()?;
+    Some(if bytes == 0 { usize::MAX } else { bytes })
 }

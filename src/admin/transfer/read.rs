@@ -4,12 +4,14 @@ use std::io::{self, BufRead, ErrorKind, Read};
 
 use serde_json::{Deserializer, Map, Value};
 
+use super::long_string::ValueExtractor;
 use super::streams::step_of;
-use super::{Content, Item, Steps, add, catalog, fields, json};
+use super::{Content, Item, PART_BYTES, Steps, add, catalog, fields, json};
+use crate::codec::StreamReader;
 use crate::search::Catalog;
 use crate::types::UnixTime;
-use crate::values::json::Json;
-use crate::values::{Collection, Kind, Object, ObjectType};
+use crate::values::json::parse;
+use crate::values::{CHUNK_LEN, Collection, Kind, ObjectType};
 
 /// The longest key or value of any node, in bytes: see
 /// [`VALUE_LEN_MAX`](crate::types::VALUE_LEN_MAX).
@@ -39,7 +41,9 @@ pub struct Items<R> {
     /// Database, key and type of a value of which the next item has more.
     open: Option<(u32, Vec<u8>, ObjectType)>,
     /// The pieces of that value so far, if it comes as its encoding.
-    pieces: Vec<u8>,
+    pieces: Vec<Vec<u8>>,
+    /// The value of the latest object, if it was read apart from the other fields.
+    extracted: Option<Vec<Vec<u8>>>,
     /// The database of commands, which SELECT changes.
     selected: u32,
     /// The database of the latest item.
@@ -62,6 +66,7 @@ impl<R: BufRead> Items<R> {
             begun: None,
             open: None,
             pieces: Vec::new(),
+            extracted: None,
             selected: 0,
             database: 0,
             libraries: Vec::new(),
@@ -119,15 +124,26 @@ impl<R: BufRead> Items<R> {
     /// The item, or for a piece of an encoding the whole value; `None` until its last piece.
     fn joined(&mut self, item: Item) -> io::Result<Option<Item>> {
         let Content::Piece(of, piece) = &item.value else { return Ok(Some(item)) };
-        self.pieces.extend_from_slice(piece);
+        self.pieces.extend(piece.chunks(CHUNK_LEN).map(<[u8]>::to_vec));
         if item.has_more {
             return Ok(None);
         }
-        let whole = std::mem::take(&mut self.pieces);
-        let object = match of {
-            ObjectType::Json => Object::Json(Json::parse(&whole).map_err(invalid)?),
-            _ => of.decode(&whole).map_err(invalid)?,
+        let pieces = std::mem::take(&mut self.pieces);
+        let object = if *of == ObjectType::Json {
+            let text = pieces.concat();
+            drop(pieces);
+            let encoded = parse(&text).map_err(invalid)?;
+            drop(text);
+            of.decode(&encoded)
+        } else {
+            // Each piece is freed once it is read, so the value is not held twice.
+            let mut pieces = pieces.into_iter();
+            let next_piece = |buffer: &mut Vec<u8>| {
+                io::Result::Ok(pieces.next().inspect(|it| buffer.extend_from_slice(it)).is_some())
+            };
+            StreamReader::over(next_piece, |input| of.read(input))?
         };
+        let object = object.map_err(invalid)?;
         Ok(Some(Item { value: Content::Object(object), ..item }))
     }
 
@@ -162,7 +178,7 @@ impl<R: BufRead> Items<R> {
     /// Checks that an item has more of the value before it, if that is not complete.
     fn continues(&mut self, item: &Item) -> io::Result<()> {
         let kind = match &item.value {
-            Content::Text(_) | Content::Object(_) => None,
+            Content::Text(_) | Content::LongText(_) | Content::Object(_) => None,
             Content::Elements(elements) => Some(elements.as_ref().kind().into()),
             Content::Stream(_) => Some(Kind::Stream.into()),
             Content::Piece(of, _) => Some(*of),
@@ -217,8 +233,11 @@ impl<R: BufRead> Items<R> {
         }
         let begin = self.input.line;
         // The deserializer stops right after the end of the object.
-        let json = Deserializer::from_reader(&mut self.input);
+        let mut extractor = ValueExtractor::new(&mut self.input);
+        let json = Deserializer::from_reader(&mut extractor);
         let object = json.into_iter::<Map<String, Value>>().next();
+        let ValueExtractor { pieces, skipped_len, .. } = extractor;
+        self.extracted = pieces;
         object.expect("its first byte is there").map_err(|error| {
             let (text, line) = (error.to_string(), begin + error.line() as u64 - 1);
             let place = format!(" at line {} column {}", error.line(), error.column());
@@ -228,7 +247,7 @@ impl<R: BufRead> Items<R> {
                 false if error.is_eof() => invalid("the object has no end: is the file cut off?"),
                 false => invalid(format!(
                     "invalid JSON: {text}, at line {line}, byte {}",
-                    error.column()
+                    error.column() + if line == begin { skipped_len } else { 0 }
                 )),
             }
         })
@@ -236,6 +255,7 @@ impl<R: BufRead> Items<R> {
 
     /// The item in an object; `None` if it is a library, an index or an alias.
     fn item_of(&mut self, object: &Map<String, Value>) -> io::Result<Option<Item>> {
+        let extracted = self.extracted.take();
         if let Some(code) = json::library_of(object) {
             self.libraries.push(code.map_err(invalid)?);
             return Ok(None);
@@ -245,7 +265,19 @@ impl<R: BufRead> Items<R> {
             return added.transpose().map(|_| None).map_err(invalid);
         }
         self.database = json::database_of(object).map_err(invalid)?;
-        json::item_of(object).map(Some).map_err(invalid)
+        let mut item = json::item_of(object).map_err(invalid)?;
+        // If the object repeats its `value`, the later one counts.
+        let extracted = extracted.filter(|_| item.value.encoded_len() == 0);
+        match (&mut item.value, extracted) {
+            (Content::Text(_), Some(pieces)) if pieces.len() > PART_BYTES / CHUNK_LEN => {
+                item.value = Content::LongText(pieces);
+            }
+            (Content::Text(bytes) | Content::Piece(_, bytes), Some(pieces)) => {
+                *bytes = pieces.concat()
+            }
+            _ => {}
+        }
+        Ok(Some(item))
     }
 
     /// An item from the next commands.
@@ -287,12 +319,14 @@ impl<R: BufRead> Items<R> {
 
     /// A whole value of such a type, from this command and those after it.
     fn replayed(&mut self, of: ObjectType, first: Vec<Vec<u8>>) -> io::Result<Item> {
-        let (mut commands, mut next) = (Vec::new(), Some(first));
-        while let Some(words) = next.take_if(|words| self.type_built_by(words) == Some(of)) {
-            commands.push(words);
-            next = if self.next_byte()? == Some(b'*') { Some(self.words()?) } else { None };
-        }
-        let value = Content::Object(of.replay(&commands).map_err(invalid)?);
+        let mut next: io::Result<Option<Vec<Vec<u8>>>> = Ok(Some(first));
+        let object = of.replay(&mut std::iter::from_fn(|| {
+            let words =
+                next.as_mut().ok()?.take_if(|words| self.type_built_by(words) == Some(of))?;
+            next = self.next_command();
+            Some(words)
+        }));
+        let (next, value) = (next?, Content::Object(object.map_err(invalid)?));
         let key = self.begun.clone().unwrap_or_default();
         let deadline = self.end_part(&key, next, false)?;
         Ok(Item { key, value, deadline, has_more: false })
@@ -308,7 +342,7 @@ impl<R: BufRead> Items<R> {
         let (mut steps, mut next) = (Steps::default(), Some(first));
         while let Some(words) = next.take_if(|words| self.is_step(words) && !steps.is_full()) {
             step_of(&words).iter().for_each(|(_, step)| steps.push(step));
-            next = if self.next_byte()? == Some(b'*') { Some(self.words()?) } else { None };
+            next = self.next_command()?;
         }
         let has_more = next.as_ref().is_some_and(|words| self.is_step(words));
         let key = self.begun.clone().unwrap_or_default();
@@ -382,6 +416,11 @@ impl<R: BufRead> Items<R> {
         Ok(None)
     }
 
+    /// The words of the next command, unless something else follows.
+    fn next_command(&mut self) -> io::Result<Option<Vec<Vec<u8>>>> {
+        if self.next_byte()? == Some(b'*') { self.words().map(Some) } else { Ok(None) }
+    }
+
     fn words(&mut self) -> io::Result<Vec<Vec<u8>>> {
         let count = self.length(b'*', WORDS_MAX)?;
         // Allocate for the words that come, not for the announced number.
@@ -401,9 +440,12 @@ impl<R: BufRead> Items<R> {
 
     fn word(&mut self) -> io::Result<Vec<u8>> {
         let length = self.length(b'$', WORD_BYTES_MAX)?;
-        // Allocate for the bytes that come, not for the announced length.
-        let mut word = Vec::new();
-        (&mut self.input).take(length as u64 + 2).read_to_end(&mut word)?;
+        let (mut word, mut input) = (Vec::new(), (&mut self.input).take(length as u64 + 2));
+        // Trust the announced length only after many bytes. Doubling would hold the word twice.
+        if (&mut input).take(PART_BYTES as u64).read_to_end(&mut word)? == PART_BYTES {
+            word.try_reserve_exact(length + 2 - PART_BYTES).map_err(io::Error::other)?;
+            input.read_to_end(&mut word)?;
+        }
         if word.len() != length + 2 || !word.ends_with(b"\r\n") {
             return Err(invalid("an argument without its end"));
         }

@@ -24,7 +24,7 @@ use crate::values::{Collection, Group, Kind, Pending, Step, StreamId, StreamRef}
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Steps {
     commands: Vec<Vec<Vec<u8>>>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Steps {

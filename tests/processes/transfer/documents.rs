@@ -142,11 +142,11 @@ fn documents_survive_each_form_of_an_export_and_a_copy() {
     assert!(lines.contains(&serde_json::json!(USER).to_string()) && !lines.contains("base64"));
     assert!(lines.lines().count() > 5, "the long document takes several lines");
 
-    // A document has no parts, so the target must take it as one value.
+    // A document may be longer than the longest argument.
     let strict = empty_cluster(1, &["--max-value-size", "1mb"]);
     let import = format!("import --node {} {}", strict.nodes[0].port, file.display());
-    assert_ends(&import, 1, &["not imported: long", "--max-value-size", "imported 1 of 2 keys"]);
-    assert_eq!(ask(&mut strict.nodes[0].resp(), "DBSIZE"), Reply::Integer(1));
+    assert_ends(&import, 0, &["imported 2 of 2 keys"]);
+    assert!(text_of(&mut strict.nodes[0].resp(), "long") == long);
 
     // A server without the module would refuse the whole file.
     for flags in ["", " --rdb-for valkey-9", " --rdb-for redis-8.8 --rdb-json no"] {
