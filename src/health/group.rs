@@ -2,7 +2,7 @@
 
 use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
 use super::group_report::GroupReport;
-use super::member::FREE_SPACE;
+use super::member::space_remedy;
 use super::report::Report;
 use crate::types::counted;
 use crate::types::groups::SlotSet;
@@ -38,9 +38,11 @@ pub fn of_data(report: &Report) -> impl Iterator<Item = Condition> {
 
 fn disks(report: &Report) -> Option<Condition> {
     let cause = "too few disks have space: writes that add data are refused";
-    report
-        .is("disks_refuse_data", "yes")
-        .then(|| Condition::new(Kind::NoDiskSpace, cause, FREE_SPACE))
+    let remedy = match report.number("disk_headroom_bytes") {
+        Some(0) => space_remedy(report),
+        _ => "follow the remedy of each member that is short of disk space",
+    };
+    report.is("disks_refuse_data", "yes").then(|| Condition::new(Kind::NoDiskSpace, cause, remedy))
 }
 
 fn source(report: &Report) -> Option<Condition> {

@@ -22,7 +22,7 @@ const MEMORY_PARTS: [(&str, &str); 5] = [
 ];
 
 const WAIT: &str = "wait before you stop another member";
-pub(super) const FREE_SPACE: &str = "delete keys, or add disk space";
+const ADD_SPACE: &str = "add disk space, but delete no file of a data directory";
 
 /// The conditions that a node reports of itself. `may_catch_up` is false if no leader can come.
 pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
@@ -112,8 +112,20 @@ fn level(id: u32, report: &Report) -> Option<Condition> {
 }
 
 fn full_disk(id: u32) -> Condition {
-    let remedy = "add disk space, but delete no file of its data directory";
-    Condition::at(id, Kind::DiskFull, "has a full disk", remedy)
+    Condition::at(id, Kind::DiskFull, "has a full disk", ADD_SPACE)
+}
+
+/// The remedy for a member that is short of disk space.
+pub(super) fn space_remedy(report: &Report) -> &'static str {
+    match report.number("disk_data_max_bytes") {
+        // The log takes no deletions either.
+        _ if report.is("aof_last_write_status", "err") => ADD_SPACE,
+        Some(0) => ADD_SPACE,
+        Some(max) if max < report.number("used_memory_dataset").unwrap_or(0) / 2 => {
+            "add disk space, or delete most keys: a snapshot of the rest must fit first"
+        }
+        _ => "delete keys, or add disk space",
+    }
 }
 
 fn disk(id: u32, report: &Report) -> Option<Condition> {
@@ -126,19 +138,25 @@ fn disk(id: u32, report: &Report) -> Option<Condition> {
     let headroom = report.number("disk_headroom_bytes")?;
     let free = size(report.number("disk_free_bytes")?);
     if headroom == 0 {
-        let text = format!("needs its last {free} of disk space for deletions and a snapshot");
-        return Some(Condition::at(id, Kind::DiskReserveReached, &text, FREE_SPACE));
+        let max = size(report.number("disk_data_max_bytes").unwrap_or(0));
+        let text = format!("has {free} free on its disk, which allows at most {max} of data");
+        return Some(Condition::at(id, Kind::DiskReserveReached, &text, space_remedy(report)));
     }
     // New data takes twice its size, so the data can grow by less than a quarter.
     (headroom < report.number("dir_bytes")? / 2).then(|| {
         let text = format!("is low on disk space: {free} free, {} for new data", size(headroom));
-        Condition::at(id, Kind::DiskLow, &text, FREE_SPACE)
+        Condition::at(id, Kind::DiskLow, &text, space_remedy(report))
     })
 }
 
 fn snapshot(id: u32, report: &Report) -> Option<Condition> {
     report.is("rdb_last_bgsave_status", "err").then(|| {
-        Condition::at(id, Kind::SnapshotFailed, "has no disk space for a snapshot", FREE_SPACE)
+        Condition::at(
+            id,
+            Kind::SnapshotFailed,
+            "has no disk space for a snapshot",
+            space_remedy(report),
+        )
     })
 }
 

@@ -67,3 +67,17 @@ fn the_manual_lists_each_kind_with_its_severity() {
         assert!(include_str!("../../docs/monitoring.md").contains(&row), "{row}");
     }
 }
+
+#[test]
+fn deleting_keys_is_advised_only_if_it_makes_disk_space() {
+    let full = "disks_refuse_data:yes disk_free_bytes:0 disk_headroom_bytes:0";
+    for (fields, remedy) in [
+        ("disk_data_max_bytes:90", "delete keys"),
+        ("disk_data_max_bytes:10", "add disk space, or delete most keys"),
+        ("disk_data_max_bytes:0", "add disk space, but"),
+        ("disk_data_max_bytes:90 aof_last_write_status:err", "add disk space, but"),
+    ] {
+        let found = found(&format!("{full} used_memory_dataset:100 {fields}"));
+        assert_eq!(found.iter().filter(|it| it.remedy.starts_with(remedy)).count(), 2, "{found:?}");
+    }
+}

@@ -191,8 +191,12 @@ pub enum Input {
 pub struct DiskSpace {
     /// The free space, as `df` shows it.
     pub free: u64,
+    /// The free space, and the space that the node holds for a small snapshot.
+    pub for_snapshot: u64,
     /// The free space once temporary and obsolete files are gone, and the log has all its spares.
     pub usable: u64,
+    /// The usable space after a snapshot of no data.
+    pub without_data: u64,
     /// The log segments that the next snapshot releases.
     pub sealed: u64,
     /// The latest snapshot.

@@ -7,6 +7,9 @@
 //!
 //! The figures are estimates, and may be a second old. If they were too hopeful, the space that was
 //! reserved for the snapshot takes the deletions, and the snapshot fits after them.
+//!
+//! Another program may take the whole reserve. Deletions then go into the log segments that exist
+//! (`wal/spare.rs`), and a small snapshot replaces a placeholder (`wal/snapshots.rs`).
 
 use super::{DiskSpace, Effects, Heartbeat, Replica};
 use crate::types::{Entry, Level, Rejected};
@@ -83,6 +86,18 @@ impl Replica {
         Some(space.usable.saturating_sub(self.sealed_since_measurement(space) + reserve))
     }
 
+    /// About the size to which deletions must shrink the data, for this disk to have headroom.
+    pub(super) fn disk_data_max(&self) -> Option<u64> {
+        let space = self.disk_meter.space?;
+        let data_in = |bytes: u64| {
+            bytes.saturating_sub(COPIES * overshoot(space)) / (GAIN_PART + 1) * GAIN_PART
+        };
+        // A snapshot frees the former one and the log, but must fit first. Then the data counts
+        // twice: in that snapshot, and in the reserve for the next one.
+        let after_snapshot = space.for_snapshot.min(data_in(space.without_data) / 2);
+        Some(data_in(space.usable).max(after_snapshot))
+    }
+
     /// The size of the next snapshot, on the safe side: data takes more memory than disk space.
     fn snapshot_estimate(&self) -> u64 {
         self.measured_state() + self.eventual.floor.tombstones.snapshot_bytes
@@ -129,7 +144,7 @@ impl Replica {
             return;
         };
         let data = self.snapshot_estimate();
-        self.snapshot_backoff.note_space(space.free > data);
+        self.snapshot_backoff.note_space(space.for_snapshot > data);
         self.disk_meter.data_peak = self.disk_meter.data_peak.max(data);
         let deleted = self.disk_meter.data_peak - data;
         let gain = space.sealed + self.sealed_since_measurement(space) + deleted;

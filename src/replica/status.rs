@@ -74,6 +74,8 @@ pub struct Status {
     pub disk_free: Option<u64>,
     /// The part of them beyond the reserve for deletions and a snapshot.
     pub disk_headroom: Option<u64>,
+    /// About the most data with which its disk has headroom.
+    pub disk_data_max: Option<u64>,
     /// True while writes that add data are refused, because too few disks have space.
     pub disks_refuse_data: bool,
     /// True if its latest snapshot has found no space.
@@ -201,6 +203,7 @@ impl Replica {
             checkpoint: self.checkpoint(),
             disk_full: self.disk_full,
             disk_free: self.disk_meter.free(),
+            disk_data_max: self.disk_data_max(),
             disk_headroom: self.disk_headroom(),
             disks_refuse_data: self.disks_refuse_data()
                 || self.disk_watch.majority_is_full && self.quorum_is_alive(),

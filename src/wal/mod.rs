@@ -303,7 +303,7 @@ impl<D: Disk> Wal<D> {
     /// A job for another thread, if the log has no spare segment. Run before the current segment is
     /// full, it saves the log from making its next segment itself. `None` while a job is under way.
     pub fn spare_wanted(&self) -> Option<SpareJob<D>> {
-        if self.current.is_some() { self.spares.wanted() } else { None }
+        self.spares.wanted(self.current.as_ref()?.end > self.segments.back()?.len / 2)
     }
 
     fn commit_batch(&mut self, room: usize) -> Result<(), WalError> {

@@ -15,12 +15,22 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::disk::Disk;
+use super::disk::{Disk, FileDisk};
 use crate::replica::Chunk;
 use crate::types::{Index, NodeId, SnapshotMeta, Term};
 
 const SUFFIX: &str = ".image";
 pub(super) const UNFINISHED: &str = ".part";
+
+/// Holds space for a small snapshot, in case another program fills the volume. As an unfinished
+/// file it is removed at each start, which needs a free block too.
+pub(super) const PLACEHOLDER: &str = "placeholder.part";
+
+/// The placeholder takes the volume divided by this, …
+const PLACEHOLDER_PART: u64 = 64;
+
+/// … but no more than this.
+const PLACEHOLDER_BYTES_MAX: u64 = 2 << 20;
 
 /// Bytes of a snapshot between two syncs while it is written: the most that a sync of the log may
 /// have to wait for at the disk, a millisecond or so.
@@ -32,6 +42,30 @@ pub struct Snapshots<D> {
     disk: Arc<D>,
     /// Numbers the files that come from peers, and those for backups.
     next_part: AtomicU64,
+}
+
+impl Snapshots<FileDisk> {
+    /// Makes the placeholder, if it is missing and fits. After an error the next call tries again.
+    pub fn hold_space(&self) {
+        let len = self.placeholder_bytes();
+        let fits = self.disk.free_bytes().is_some_and(|free| free >= len);
+        if fits && self.disk.open(PLACEHOLDER).is_err_and(|e| e.kind() == io::ErrorKind::NotFound) {
+            let _ = self.disk.reserve(PLACEHOLDER, len);
+        }
+    }
+
+    /// Removes the placeholder, if a snapshot of about `least` to `most` bytes may need its space.
+    pub fn release_space(&self, least: u64, most: u64) {
+        let len = self.placeholder_bytes();
+        // A hopeless attempt would only offer the space to the program that has filled the volume.
+        if self.disk.free_bytes().is_some_and(|free| free < most + len && least < free + len) {
+            let _ = self.disk.remove(PLACEHOLDER);
+        }
+    }
+
+    fn placeholder_bytes(&self) -> u64 {
+        (self.disk.volume_bytes().unwrap_or(0) / PLACEHOLDER_PART).min(PLACEHOLDER_BYTES_MAX)
+    }
 }
 
 impl<D: Disk> Snapshots<D> {

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::segment::FileKind;
-use super::snapshots::{Snapshots, UNFINISHED};
+use super::snapshots::{PLACEHOLDER, Snapshots, UNFINISHED};
 use super::spare::SPARES_MAX;
 use super::{Disk, FileDisk, Wal, WalOptions};
 use crate::replica::DiskSpace;
@@ -33,6 +33,7 @@ impl<D: Disk> Wal<D> {
         let Some(free) = self.disk.free_bytes() else { return Ok(None) };
         let relied_on = Snapshots::<D>::name(self.durable.snapshot);
         let (mut spares, mut reusable, mut snapshot, mut sealed) = (0, 0, 0, 0);
+        let placeholder = files.iter().find(|(name, _)| name == PLACEHOLDER).map_or(0, |it| it.1);
         for (name, len) in files {
             let is_spare =
                 matches!(FileKind::of(&name), FileKind::Spare(_) | FileKind::Unfinished(_));
@@ -57,7 +58,10 @@ impl<D: Disk> Wal<D> {
         // A job that ends after two segments were recycled leaves a third spare, which stays.
         let missing = (SPARES_MAX as u64 * segment).saturating_sub(spares);
         let usable = free.saturating_add(reusable).saturating_sub(missing);
-        Ok(Some(DiskSpace { free, usable, sealed, snapshot, segment }))
+        let without_data =
+            free.saturating_add(reusable + sealed + snapshot).saturating_sub(missing);
+        let for_snapshot = free.saturating_add(placeholder);
+        Ok(Some(DiskSpace { free, for_snapshot, usable, without_data, sealed, snapshot, segment }))
     }
 }
 

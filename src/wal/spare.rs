@@ -102,7 +102,7 @@ impl<D: Disk> Spares<D> {
     }
 
     /// A job if there is no spare and none is being made.
-    pub(super) fn wanted(&self) -> Option<SpareJob<D>> {
+    pub(super) fn wanted(&self, is_urgent: bool) -> Option<SpareJob<D>> {
         let mut inventory = self.inventory.lock();
         if inventory.has_job || !inventory.ready.is_empty() {
             return None;
@@ -110,7 +110,7 @@ impl<D: Disk> Spares<D> {
         inventory.has_job = true;
         let number = inventory.number();
         let (disk, inventory) = (Arc::clone(&self.disk), Arc::clone(&self.inventory));
-        Some(SpareJob { disk, inventory, number, len: self.len })
+        Some(SpareJob { disk, inventory, number, len: self.len, is_urgent })
     }
 }
 
@@ -130,9 +130,16 @@ pub struct SpareJob<D> {
     inventory: Arc<Mutex<Inventory>>,
     number: u64,
     len: u64,
+    is_urgent: bool,
 }
 
 impl<D: Disk> SpareJob<D> {
+    /// True if the log has used half of its current segment. Only then does a job that finds no
+    /// space stop all writes: the first half takes the deletions that free space.
+    pub fn is_urgent(&self) -> bool {
+        self.is_urgent
+    }
+
     /// Writes a segment of zeros, syncs it and adds it to the log's spares.
     ///
     /// # Errors

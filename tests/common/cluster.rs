@@ -158,9 +158,10 @@ impl Node {
         client.call(&["LEADER"]).ok()?.number().and_then(|port| port.try_into().ok())
     }
 
-    /// Total size of the files in the data directory, in bytes.
+    /// Total size of the files in the data directory, without the fixed placeholder, in bytes.
     pub fn disk_bytes(&self) -> u64 {
-        fs::read_dir(&self.dir).unwrap().map(|file| bytes_of(&file.unwrap().path())).sum()
+        let paths = fs::read_dir(&self.dir).unwrap().map(|file| file.unwrap().path());
+        paths.filter(|path| !path.ends_with("placeholder.part")).map(|path| bytes_of(&path)).sum()
     }
 
     fn show_log(&self) {

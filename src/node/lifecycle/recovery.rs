@@ -90,9 +90,10 @@ impl Recovery {
             data_dir.note_peers(config.peers.iter().map(PeerAddress::to_string).collect());
         }
         let crashes = Crashes::take_from(&config.dir);
+        // Before the claim: on a full disk, the new identity file needs their space.
+        snapshots.remove_unfinished().map_err(|e| Fatal::Io(e.to_string()))?;
         data_dir.claim().map_err(|e| data_dir_error(&e))?;
         log_upgrade(config, &data_dir);
-        snapshots.remove_unfinished().map_err(|e| Fatal::Io(e.to_string()))?;
         let incarnation = incarnation(&data_dir, &mut log).map_err(|e| wal_error(config, &e))?;
         if !data_dir.has_begun() {
             point_to_import(config);

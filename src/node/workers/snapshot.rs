@@ -96,6 +96,7 @@ fn read_if_it_fits(shared: &Shared, part: &SnapshotFile) -> Result<Snapshot, Sna
 
 /// Works until the node ends.
 pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
+    shared.snapshots.hold_space();
     let mut spare_failed = false;
     let mut watch = FileWatch::new(&shared.config.dir, shared.boot);
     let mut looked = Instant::now();
@@ -106,6 +107,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
         match work.recv_timeout(LOOK_INTERVAL) {
             Ok(SnapshotWork::Write(snapshot, under_way)) => {
                 write_own(shared, *snapshot);
+                shared.snapshots.hold_space();
                 shared.store.fold_deltas().free(&mut held);
                 drop(under_way);
                 // The log up to the snapshot is freed, and an idle node would keep its pages.
@@ -129,6 +131,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
         }
         if looked.elapsed() >= LOOK_INTERVAL {
             looked = Instant::now();
+            shared.snapshots.hold_space();
             shared.core.check_space();
             shared.store.working_memory().release_replies();
             mem::take(&mut held).free(&mut held);
@@ -145,6 +148,8 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
 
 fn write_own(shared: &Shared, snapshot: Snapshot) {
     let (meta, keys, started) = (snapshot.meta(), snapshot.stats().keys, shared.clock.now());
+    let bytes_max = shared.store.memory() + shared.store.tombstone_memory().snapshot_bytes;
+    shared.snapshots.release_space(snapshot.stats().bytes, bytes_max);
     match write(&shared.snapshots, snapshot, &shared.stop) {
         Ok(bytes) => {
             shared.core.step([Input::SnapshotTaken { meta, bytes }]);
@@ -205,8 +210,9 @@ fn remove_older(shared: &Shared) {
     shared.core.check_space();
 }
 
-/// Makes a spare segment. False if the disk has no room for it.
+/// Makes a spare segment. False if writes are refused, because the disk has no space for it.
 fn make_spare(shared: &Shared, job: SpareJob<FileDisk>, failed_before: bool) -> bool {
+    let is_urgent = job.is_urgent();
     match job.run() {
         Ok(()) => {
             if failed_before {
@@ -214,6 +220,7 @@ fn make_spare(shared: &Shared, job: SpareJob<FileDisk>, failed_before: bool) -> 
             }
             true
         }
+        Err(error) if is_full(&error) && !is_urgent => !failed_before,
         Err(error) if is_full(&error) => {
             // Refuse writes now: the rest of the current segment is for those that are already
             // accepted.

@@ -93,10 +93,13 @@ pub fn run(
         if last_job != 0 {
             shared.core.step([Input::Persisted(last_job)]);
         }
-        if checks_space {
+        // Without headroom an attempt is likely to fail, so one for each measurement is enough.
+        let spare = log.spare_wanted().filter(|job| job.is_urgent() || !was_low || checks_space);
+        // This segment may be the last one that fits. Then new data must leave it to deletions.
+        if checks_space || spare.is_some() && !was_low {
             was_low = check_space(shared, &log, was_low);
         }
-        let news = match log.spare_wanted() {
+        let news = match spare {
             Some(job) => Some(SnapshotWork::Spare(job)),
             None if checks_space && log.has_spare() => Some(SnapshotWork::SpareReady),
             None => None,

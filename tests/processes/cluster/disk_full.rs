@@ -360,6 +360,31 @@ fn deleting_keys_recovers_from_disks_that_are_all_full_of_data() {
 }
 
 #[test]
+fn deletions_give_space_back_after_another_program_has_filled_the_disks() {
+    let _shared = shared();
+    let keys: Vec<String> = (0..140).map(|key| format!("k{key}")).collect();
+    let most_keys = format!("DEL {}", keys[1..].join(" "));
+    for (size, deletion) in [(1, "FLUSHALL"), (3, "FLUSHALL"), (2, most_keys.as_str())] {
+        let Some(cluster) = on_small_disks(size) else { return };
+        let (node, value) = (&cluster.nodes[0], "x".repeat(4000));
+        let client = &mut node.resp();
+        keys.iter().for_each(|key| insist(client, key, &value));
+        cluster.nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
+        // These writes may take the log into its last spare segment.
+        eventually("data is refused", SOON, || {
+            is_refused(&client.call(&["SET", "k0", &value[..1000]]).unwrap()).then_some(())
+        });
+        eventually("the remedy is to delete most keys", SOON, || {
+            cluster.nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
+            get(node.port, "/api/status", "").1.contains("delete most keys").then_some(())
+        });
+        assert_eq!(ask(client, deletion).error(), None, "{}", node.log());
+        keys[..10].iter().for_each(|key| insist(client, key, &value));
+        wait_until_healthy(node);
+    }
+}
+
+#[test]
 fn without_space_for_a_snapshot_only_commands_that_add_data_are_refused() {
     let _shared = shared();
     let Some(cluster) = on_small_disks(2) else { return };
@@ -534,10 +559,10 @@ fn the_metrics_follow_the_free_space_and_warn_before_data_is_refused() {
             kilobytes.contains(&(bytes >> 10)).then_some(())
         });
     };
-    // A segment and a spare take 128 kB. The reserve is as large again.
-    shows("nodesync_disk_free_bytes", 1900..1920);
+    // A segment and a spare take 128 kB. The reserve is as large, with a placeholder of 32 kB.
+    shows("nodesync_disk_free_bytes", 1868..1888);
     fs::write(inside(node).join("ballast"), vec![1; 1750 << 10]).unwrap();
-    shows("nodesync_disk_free_bytes", 150..170);
+    shows("nodesync_disk_free_bytes", 118..138);
     shows("nodesync_disk_headroom_bytes", 20..40);
     condition(node, "disk_low", 0);
     node.resp().set("still", "accepted");

@@ -338,7 +338,15 @@ impl Cluster {
             "bound" => self.step(id, Input::MemoryBound(args.take()?)),
             "space" => {
                 let free = args.take()?;
-                let space = DiskSpace { free, usable: free, sealed: 0, snapshot: 0, segment: 1600 };
+                let space = DiskSpace {
+                    free,
+                    for_snapshot: free,
+                    usable: free,
+                    without_data: free,
+                    sealed: 0,
+                    snapshot: 0,
+                    segment: 1600,
+                };
                 self.step(id, Input::DiskMeasured(Some(space)));
             }
             "disk-full" => self.step(id, Input::DiskFull(args.take()?)),
