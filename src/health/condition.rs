@@ -106,6 +106,8 @@ kinds! {
     SourceCopying: "source_copying", Degraded;
     /// A restored backup lacked some slots.
     SlotsRestoredEmpty: "slots_restored_empty", Degraded;
+    /// A member has answered `OOM` within five minutes, but no memory is full now.
+    MemoryWasFull: "memory_was_full", Warning;
     /// A member's disk has no headroom for new data.
     DiskReserveReached: "disk_reserve_reached", Warning;
     /// A disk's headroom is less than half the size of the data directory.

@@ -7,6 +7,9 @@ use crate::types::{counted, date, size};
 /// A member further behind the leader than this needs care.
 const LAG_MS_MAX: u64 = 1000;
 
+/// The time for which a reply with `OOM` raises a warning.
+const OOM_WARNING_SECONDS: u64 = 300;
+
 const DAY_SECONDS: u64 = 86_400;
 
 /// The warning before a certificate expires. Automatic renewals usually come earlier.
@@ -22,6 +25,7 @@ const MEMORY_PARTS: [(&str, &str); 5] = [
 ];
 
 const WAIT: &str = "wait before you stop another member";
+const FREE_MEMORY: &str = "delete keys, raise maxmemory, or set an eviction policy";
 const ADD_SPACE: &str = "add disk space, but delete no file of a data directory";
 
 /// The conditions that a node reports of itself. `may_catch_up` is false if no leader can come.
@@ -161,13 +165,15 @@ fn snapshot(id: u32, report: &Report) -> Option<Condition> {
 }
 
 fn full_memory(id: u32, reason: &str) -> Condition {
-    let remedy = "delete keys, raise maxmemory, or set an eviction policy";
-    Condition::at(id, Kind::MemoryFull, &format!("refuses new data: {reason}"), remedy)
+    Condition::at(id, Kind::MemoryFull, &format!("refuses new data: {reason}"), FREE_MEMORY)
 }
 
 fn memory(id: u32, report: &Report) -> Option<Condition> {
     if !report.is("maxmemory_reached", "yes") {
-        return None;
+        // Near the limit each snapshot frees the log, so a single look may miss the refusals.
+        let ago = report.number("last_oom_seconds_ago").filter(|ago| *ago < OOM_WARNING_SECONDS)?;
+        let text = format!("answered OOM {ago} s ago ({})", memory_use(report));
+        return Some(Condition::at(id, Kind::MemoryWasFull, &text, FREE_MEMORY));
     }
     match report.text("maxmemory_reached_here") {
         "yes" => Some(full_memory(id, &format!("its memory is full ({})", memory_use(report)))),

@@ -67,6 +67,20 @@ fn every_view_names_the_member_whose_memory_is_full() {
 }
 
 #[test]
+fn an_oom_that_is_over_leaves_a_warning() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--maxmemory", "4mb"]);
+    let (node, dir) = (&cluster.nodes[0], cluster.scratch.path().display());
+    let reply = node.resp().call(&["SET", "k", &"x".repeat(3 << 20)]).unwrap();
+    assert!(reply.error().is_some_and(|error| error.starts_with("OOM ")), "{reply:?}");
+    condition(node, "memory_was_full", 0);
+    let page = run(&format!("doctor --dir {dir} --node 127.0.0.1:{}", node.port)).1;
+    assert!(page.lines().any(|it| it.starts_with("warn ") && it.contains("OOM")), "{page}");
+    assert!(ask(&mut node.resp(), "CONFIG RESETSTAT").is_ok());
+    assert!(!get(node.port, "/api/status", "").1.contains("memory_was_full"));
+}
+
+#[test]
 fn a_certificate_that_expires_soon_is_a_mere_warning_until_it_is_replaced() {
     let _shared = shared();
     let mut cluster = Cluster::new(1, &[]);

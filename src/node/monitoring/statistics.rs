@@ -44,6 +44,8 @@ const SAMPLES_MAX: usize = 160;
 pub struct Statistics {
     shards: [Mutex<Shard>; SHARDS],
     errors: Mutex<BTreeMap<String, u64>>,
+    /// The time of the latest reply with the code `OOM`.
+    last_oom: Mutex<Option<Instant>>,
     rate: Mutex<Rate>,
     slow: Mutex<SlowLog>,
     samples: Mutex<Samples>,
@@ -147,6 +149,9 @@ impl Statistics {
         if !answered.errors.is_empty() {
             let mut errors = self.errors.lock();
             for (code, count) in &answered.errors {
+                if &**code == "OOM" {
+                    *self.last_oom.lock() = Some(Instant::now());
+                }
                 if errors.len() < ERRORS_MAX || errors.contains_key(&**code) {
                     *errors.entry(code.to_string()).or_default() += count;
                 }
@@ -173,6 +178,7 @@ impl Statistics {
     pub fn reset(&self) {
         self.shards.iter().for_each(|shard| *shard.lock() = Shard::default());
         self.errors.lock().clear();
+        *self.last_oom.lock() = None;
         *self.rate.lock() = Rate::default();
         self.transactions.reset_sums();
     }
@@ -236,6 +242,11 @@ impl Statistics {
     /// The number of replies by the first word of their error.
     pub fn errors(&self) -> BTreeMap<String, u64> {
         self.errors.lock().clone()
+    }
+
+    /// The seconds since the latest reply with the code `OOM`.
+    pub fn seconds_since_oom(&self) -> Option<u64> {
+        self.last_oom.lock().map(|time| time.elapsed().as_secs())
     }
 
     /// SLOWLOG LEN
