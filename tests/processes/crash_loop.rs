@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use nodesync::wal::Crashes;
 use rustix::process::Signal;
 
 use crate::common::client::{Resp, ask};
@@ -148,4 +149,55 @@ fn a_node_that_its_indexes_crash_serves_without_them_until_its_next_start() {
     node.start();
     wait_until_started(node);
     wait_for_index(&mut node.resp(), "i0");
+}
+
+#[test]
+fn two_kills_during_the_rebuild_of_indexes_are_no_crash_loop() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, FLAGS);
+    let node = &mut cluster.nodes[0];
+    create_indexes(node);
+    node.stop();
+    let dir = node.dir.clone();
+    let is_in_index = |count: u32| {
+        let crashes = Crashes::read(&dir);
+        crashes.count() == count && crashes.to_string().contains("built the index")
+    };
+    // A kill may come too late, or between two turns.
+    eventually("two kills in a row meet an index", SOON, || {
+        let _ = fs::remove_file(dir.join("starting"));
+        let mut kills = (1..=2).map(|count| {
+            node.start();
+            eventually("the node indexes, or has started", SOON, || {
+                let has_started = !node.readiness().is_empty() && !dir.join("starting").exists();
+                (has_started || is_in_index(count)).then_some(())
+            });
+            node.kill();
+            is_in_index(count)
+        });
+        kills.all(|has_met| has_met).then_some(())
+    });
+    assert_says(&check(node), &["can start\n"]);
+    node.start();
+    wait_until_started(node);
+    wait_for_index(&mut node.resp(), "i0");
+}
+
+#[test]
+fn a_snapshot_that_does_not_fit_is_named() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &["--maxmemory=4gb", "--snapshot-log=64kb"]);
+    let node = &mut cluster.nodes[0];
+    write_fatal_entry(&mut node.resp());
+    eventually("a snapshot has the data", SOON, || {
+        node.log().contains("Snapshot at index").then_some(())
+    });
+    node.stop();
+    crash(node);
+    crash(node);
+    let place = "in 2 starts, last while it loaded its snapshot";
+    assert_says(&check(node), &[place]);
+    node.start();
+    wait_until_started(node);
+    assert_says(&node.log(), &[place]);
 }

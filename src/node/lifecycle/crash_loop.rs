@@ -4,21 +4,40 @@
 //! A node never skips an entry, because its state would then differ from that of its peers. Nor
 //! does it refuse to start: it cannot tell a crash from a `kill -9`, and may have more memory now.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::node::process::logging;
+use crate::node::process::memory::process_used_bytes;
 use crate::node::state::shared::Shared;
 use crate::types::Index;
+use crate::wal::Crashes;
 
 /// The interval between two checks whether the start is complete.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Runs `load`, which reads the snapshot and the log. Reports first if it has crashed before.
+pub fn trace_load<T>(dir: &Path, load: impl FnOnce() -> T) -> T {
+    let crashes = Crashes::read(dir);
+    if crashes.fails_to_load() {
+        log::error!(target: "FAILURE", "This node {crashes}. It may need more memory");
+        logging::flush();
+    }
+    crashes.trace_load(dir, load)
+}
 
 /// Acts on the earlier crashes. Call it before any entry is applied.
 pub fn prepare(shared: &Shared) {
     let Some(crashes) = shared.start_trace.crashes() else { return };
     let (indexes, trace) = (shared.store.indexes(), Arc::clone(&shared.start_trace));
-    indexes.observe(Box::new(move |name: &[u8], begins| trace.note_index(name, begins)));
+    let memory_max = shared.memory.process;
+    indexes.observe(Box::new(move |name: &[u8], begins: bool| {
+        if begins && trace.is_active() {
+            trace.note_memory(process_used_bytes(), memory_max);
+        }
+        trace.note_index(name, begins);
+    }));
     if !crashes.is_loop() {
         return;
     }
@@ -44,20 +63,11 @@ pub fn prepare(shared: &Shared) {
 /// that the node has started with.
 pub fn run(shared: &Shared, last: Index) {
     while !shared.stop.wait_for(CHECK_INTERVAL) {
-        if is_complete(shared, last) {
-            shared.store.indexes().enable();
+        let (status, store) = (shared.core.status(), &shared.store);
+        let indexes_behind = |goal| store.indexes_behind(goal);
+        if shared.start_trace.has_caught_up(&status, last, store.applied(), indexes_behind) {
+            store.indexes().enable();
             return shared.start_trace.complete();
         }
     }
-}
-
-fn is_complete(shared: &Shared, last: Index) -> bool {
-    let status = shared.core.status();
-    // A node without a leader awaits only the entries that it knows to be committed, and a fatal
-    // entry leaves no time to persist its commit. A leader may have truncated the log.
-    let goal = status.awaited.max(last.min(status.last));
-    shared.store.applied() >= goal
-        // An entry counts as applied before its changes are published, which takes memory too.
-        && shared.start_trace.entry().is_none_or(|entry| entry > goal)
-        && shared.store.indexes_behind(goal) == 0
 }

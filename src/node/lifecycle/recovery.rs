@@ -1,11 +1,11 @@
 //! Recovery: opens the data directory, the log and the snapshot, and decides the incarnation in
-//! which the node takes part. Nothing is written before everything has been found sound.
+//! which the node takes part. No write lasts unless everything has been found sound.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::join;
+use super::{crash_loop, join};
 use crate::clock::wall_micros;
 use crate::commands::Command;
 use crate::config::{Config, PeerAddress};
@@ -61,13 +61,14 @@ impl Recovery {
         let disk = Arc::new(FileDisk::new(&config.dir));
         let options =
             WalOptions::fitting(&disk, data_dir.incarnation(), config.segment_bytes as u64);
-        let opened = FileWal::open(Arc::clone(&disk), options);
-        let (mut log, mut recovered) = opened.map_err(|e| wal_error(config, &e))?;
-        let snapshots = FileSnapshots::new(disk);
-        let mut writer = Writer::new();
-        if recovered.snapshot.index > 0 {
-            writer.restore(load(&snapshots, config, recovered.snapshot)?);
-        }
+        let (snapshots, mut writer) = (FileSnapshots::new(Arc::clone(&disk)), Writer::new());
+        let (mut log, mut recovered) = crash_loop::trace_load(&config.dir, || {
+            let (log, found) = FileWal::open(disk, options).map_err(|e| wal_error(config, &e))?;
+            if found.snapshot.index > 0 {
+                writer.restore(load(&snapshots, config, found.snapshot)?);
+            }
+            Ok::<_, Fatal>((log, found))
+        })?;
         for founding in [recovered.hard.founding, writer.founding()] {
             data_dir.check_founding(founding).map_err(|e| data_dir_error(&e))?;
         }

@@ -4,6 +4,10 @@
 //! node notes each piece of work *before* it begins, and removes the file once it has caught up. A
 //! file that names some work was left by a crash, or by a `kill -9` during that work.
 //!
+//! Rebuilding indexes takes minutes, so a `kill -9` often meets it, and starting without them costs
+//! all queries. A panic there fails only its index. So an end in an index is taken for a crash only
+//! if memory was short, or if it keeps happening.
+//!
 //! The file is a hint. It is never synced, because the page cache outlives a process, and no error
 //! of it stops a node. It is overwritten in place, so a full disk takes its writes too.
 
@@ -18,15 +22,22 @@ use parking_lot::Mutex;
 
 use super::lock::create;
 use crate::codec::{ByteForm, Reader, byte_form};
+use crate::replica::Status;
 use crate::types::Index;
 
 pub(super) const STARTING: &str = "starting";
 
 /// The first byte of the file. A file of another format counts as missing.
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
 /// Longer names of indexes are cut, so that the file fits into one block.
 const NAME_BYTES_MAX: usize = 128;
+
+/// This many crashes are a loop. A single one is more likely a `kill -9`.
+const LOOP_CRASHES: u32 = 2;
+
+/// This many ends during entries or indexes are a loop, whatever has caused them.
+const LOOP_ENDS: u32 = 4;
 
 /// The work of a starting node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,19 +46,28 @@ struct Activity {
     entry: Option<Index>,
     /// The name of the search index that it builds.
     index: Option<Bytes>,
+    /// True if it was near its memory limit when it last turned to an index.
+    memory_is_short: bool,
+    /// True while it reads its snapshot and its log.
+    is_loading: bool,
 }
 
 /// The crashes of a node since its latest complete start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Crashes {
+    /// The number of ends during an entry or an index.
     count: u32,
-    /// The number of crashes while an index was built.
+    /// Those during an entry alone.
+    while_applying: u32,
+    /// Those during an index, while memory was short.
     while_indexing: u32,
+    /// The number of ends since the snapshot and the log were last read. No index has caused them.
+    while_loading: u32,
     latest: Activity,
 }
 
-byte_form!(struct Activity { entry, index });
-byte_form!(struct Crashes { count, while_indexing, latest });
+byte_form!(struct Activity { entry, index, memory_is_short, is_loading });
+byte_form!(struct Crashes { count, while_applying, while_indexing, while_loading, latest });
 
 impl Crashes {
     /// Reads them from a directory that no other process uses.
@@ -57,15 +77,47 @@ impl Crashes {
         // The end of an earlier, longer write may follow.
         let (earlier, latest) =
             <(Crashes, Activity) as ByteForm>::take(&mut Reader::new(rest)).unwrap_or_default();
-        // The node was stopped, or was killed while it waited.
-        if latest == Activity::default() {
-            return earlier;
+        earlier.with_end(latest)
+    }
+
+    /// Adds a process that has ended during this work.
+    fn with_end(mut self, latest: Activity) -> Crashes {
+        let add = |count: &mut u32| *count = count.saturating_add(1);
+        if latest.is_loading {
+            add(&mut self.while_loading);
         }
-        Crashes {
-            count: earlier.count.saturating_add(1),
-            while_indexing: earlier.while_indexing.saturating_add(latest.index.is_some().into()),
-            latest,
+        match (latest.entry, &latest.index) {
+            // Unless it was loading, the node was stopped, or was killed while it waited.
+            (None, None) => return self,
+            (_, None) => add(&mut self.while_applying),
+            _ if latest.memory_is_short => add(&mut self.while_indexing),
+            _ => {}
         }
+        add(&mut self.count);
+        Crashes { latest, ..self }
+    }
+
+    /// Runs `load` under a note. Then puts the former file back, because a node that refuses its
+    /// directory leaves it as it was.
+    pub fn trace_load<T>(&self, dir: &Path, load: impl FnOnce() -> T) -> T {
+        let path = dir.join(STARTING);
+        let former = fs::read(&path);
+        if let Ok(file) = create(&path) {
+            self.write(&file, &Activity { is_loading: true, ..Activity::default() });
+        }
+        let loaded = load();
+        let _ = match former {
+            Ok(bytes) => fs::write(&path, bytes),
+            Err(_) => fs::remove_file(&path),
+        };
+        loaded
+    }
+
+    fn write(&self, file: &File, activity: &Activity) {
+        let mut bytes = vec![FORMAT];
+        self.put(&mut bytes);
+        activity.put(&mut bytes);
+        let _ = file.write_all_at(&bytes, 0);
     }
 
     /// Reads them and removes the file. On a full disk, the new identity file needs its block.
@@ -77,33 +129,44 @@ impl Crashes {
 
     /// Their number.
     pub fn count(&self) -> u32 {
-        self.count
+        if self.fails_to_load() { self.while_loading } else { self.count }
     }
 
-    /// True from the second crash on. A single one is more likely a `kill -9`.
+    /// True if they are unlikely to be kills by an operator.
     pub fn is_loop(&self) -> bool {
-        self.count >= 2
+        self.while_applying.saturating_add(self.while_indexing) >= LOOP_CRASHES
+            || self.count >= LOOP_ENDS
+            || self.fails_to_load()
+    }
+
+    /// True if the latest starts have not got past their snapshot and their log.
+    pub fn fails_to_load(&self) -> bool {
+        self.while_loading >= LOOP_CRASHES
     }
 
     /// The entry of the latest crash of a loop, unless an index may have caused that crash.
     pub fn fatal_entry(&self) -> Option<Index> {
-        self.latest.entry.filter(|_| self.is_loop() && self.latest.index.is_none())
+        let is_to_blame = self.is_loop() && self.latest.index.is_none() && !self.fails_to_load();
+        self.latest.entry.filter(|_| is_to_blame)
     }
 
     /// True if the next start must build no index.
     pub fn disables_indexes(&self) -> bool {
         // An entry may also fail for the memory that idle indexes hold.
-        self.while_indexing >= 2 || self.count >= 4
+        self.while_indexing >= LOOP_CRASHES || self.count >= LOOP_ENDS
     }
 }
 
 impl fmt::Display for Crashes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Activity { entry, index } = &self.latest;
+        write!(f, "crashed or was killed in {} starts, last while it ", self.count())?;
+        if self.fails_to_load() {
+            return f.write_str("loaded its snapshot and its log");
+        }
+        let Activity { entry, index, .. } = &self.latest;
         let index = index.iter().map(|name| format!("built the index \"{}\"", name.escape_ascii()));
         let entry = entry.iter().map(|entry| format!("applied entry {entry}"));
-        let work = index.chain(entry).collect::<Vec<_>>().join(" and ");
-        write!(f, "crashed or was killed in {} starts, last while it {work}", self.count)
+        f.write_str(&index.chain(entry).collect::<Vec<_>>().join(" and "))
     }
 }
 
@@ -114,7 +177,7 @@ pub struct StartTrace {
     /// Spares a started node the lock.
     is_active: AtomicBool,
     state: Mutex<TraceState>,
-    path: PathBuf,
+    path: Option<PathBuf>,
 }
 
 #[derive(Debug, Default)]
@@ -123,6 +186,14 @@ struct TraceState {
     entry: Option<Index>,
     /// Queries build indexes too, so several may be in work. The one that began first is named.
     indexes: Vec<Bytes>,
+    memory_is_short: bool,
+}
+
+impl TraceState {
+    fn activity(&self) -> Activity {
+        let TraceState { entry, memory_is_short, .. } = *self;
+        Activity { entry, index: self.indexes.first().cloned(), memory_is_short, is_loading: false }
+    }
 }
 
 impl StartTrace {
@@ -130,9 +201,21 @@ impl StartTrace {
     pub fn begin(dir: &Path, crashes: Crashes) -> StartTrace {
         let path = dir.join(STARTING);
         let state = Mutex::new(TraceState { file: create(&path).ok(), ..TraceState::default() });
-        let trace = StartTrace { crashes, is_active: AtomicBool::new(true), state, path };
+        let trace = StartTrace { state, path: Some(path), ..StartTrace::without_file(crashes) };
         trace.write(&trace.state.lock());
         trace
+    }
+
+    /// Begins a trace in memory, for the simulator.
+    pub fn without_file(crashes: Crashes) -> StartTrace {
+        let crashes = Crashes { while_loading: 0, ..crashes };
+        StartTrace { crashes, is_active: AtomicBool::new(true), ..StartTrace::default() }
+    }
+
+    /// The crashes that the next start finds if the process ends now.
+    pub fn crashes_at_end(&self) -> Crashes {
+        let with_this = |crashes: &Crashes| crashes.clone().with_end(self.state.lock().activity());
+        self.crashes().map(with_this).unwrap_or_default()
     }
 
     /// The crashes before this start; `None` once it is complete.
@@ -160,6 +243,12 @@ impl StartTrace {
         }
     }
 
+    /// Notes the memory that the process uses, and its limit, for the next note of an index.
+    pub fn note_memory(&self, used: u64, max: u64) {
+        // One document may take a quarter of the limit, and the allocator needs gaps.
+        self.state.lock().memory_is_short = used > max / 2;
+    }
+
     /// Notes that work on an index begins, or has ended.
     pub fn note_index(&self, name: &[u8], begins: bool) {
         if !self.is_active() {
@@ -175,24 +264,36 @@ impl StartTrace {
         self.write(&state);
     }
 
-    /// The entry of the latest note.
-    pub fn entry(&self) -> Option<Index> {
-        self.state.lock().entry
+    /// True if the start is past all work at which it may crash. `last` is the end of the log that
+    /// it began with. `indexes_behind` counts the indexes that lack writes up to an entry.
+    pub fn has_caught_up(
+        &self,
+        status: &Status,
+        last: Index,
+        applied: Index,
+        indexes_behind: impl FnOnce(Index) -> usize,
+    ) -> bool {
+        // A node without a leader awaits only the entries that it knows to be committed, and a
+        // fatal entry leaves no time to persist its commit. A leader may have truncated the log.
+        let goal = status.awaited.max(last.min(status.last));
+        // An entry counts as applied before its changes are published, which takes memory too.
+        let is_published = self.state.lock().entry.is_none_or(|entry| entry > goal);
+        applied >= goal && is_published && indexes_behind(goal) == 0
     }
 
     /// Ends the trace, and forgets the crashes.
     pub fn complete(&self) {
         self.state.lock().file = None;
-        let _ = fs::remove_file(&self.path);
+        if let Some(path) = &self.path {
+            let _ = fs::remove_file(path);
+        }
         self.is_active.store(false, Ordering::Relaxed);
     }
 
     fn write(&self, state: &TraceState) {
-        let Some(file) = &state.file else { return };
-        let mut bytes = vec![FORMAT];
-        self.crashes.put(&mut bytes);
-        Activity { entry: state.entry, index: state.indexes.first().cloned() }.put(&mut bytes);
-        let _ = file.write_all_at(&bytes, 0);
+        if let Some(file) = &state.file {
+            self.crashes.write(file, &state.activity());
+        }
     }
 }
 
@@ -235,6 +336,7 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let both = |trace: &StartTrace| {
             trace.note_entry(Some(7));
+            trace.note_memory(90, 100);
             trace.note_index(b"short", true);
             trace.note_index(b"lo\nng", true);
             trace.note_index(b"short", false);
@@ -244,6 +346,19 @@ mod tests {
         assert_eq!((crashes.fatal_entry(), crashes.disables_indexes()), (None, true));
         let text = crashes.to_string();
         assert!(text.ends_with(r#"built the index "lo\nng" and applied entry 7"#), "{text}");
+    }
+
+    #[test]
+    fn a_load_counts_only_until_it_returns() {
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path();
+        let load = || Crashes::read(dir).trace_load(dir, || Crashes::read(dir));
+        assert!(!load().is_loop() && fs::read_dir(dir).unwrap().count() == 0);
+        let before = after(dir, |trace| trace.note_entry(Some(7)));
+        let twice = before.trace_load(dir, load);
+        assert!(twice.fails_to_load() && twice.fatal_entry().is_none());
+        assert_eq!(Crashes::read(dir), before);
+        assert_eq!(StartTrace::without_file(twice).crashes(), Some(&before));
     }
 
     #[test]
