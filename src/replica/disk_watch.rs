@@ -167,6 +167,11 @@ impl Replica {
         })
     }
 
+    /// True if full disks may keep this leader's entries uncommitted until an operator comes.
+    pub(super) fn disks_stop_commits(&self) -> bool {
+        self.disk_watch.majority_is_full || self.disk_full && !self.has_majority_with_space()
+    }
+
     pub(super) fn count_full_disks(&mut self) {
         let is_any_full = self
             .peers

@@ -130,6 +130,10 @@ impl Replica {
         if snapshot_is_suspect {
             self.renew_snapshot(effects);
         }
+        // Reads may be waiting for a commit that will not come.
+        if self.disks_stop_commits() {
+            self.start_read_round(now, effects);
+        }
         self.eventual.pass_time(now);
         self.drive_transfer(now, effects);
         self.append_checkpoint(now, effects);

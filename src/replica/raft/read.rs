@@ -172,12 +172,13 @@ impl Replica {
         // Thesis §6.4, step 1: a new leader holds all committed entries (Leader Completeness) but
         // knows its commit index only after committing an entry of its own term.
         if self.commit < leader.term_start {
-            return false;
+            // That entry may find no space. It is needless if all entries before it are committed.
+            return self.commit + 1 == leader.term_start && self.disks_stop_commits();
         }
         match leader.time_start {
-            Some(index) => self.commit >= index,
-            // Without a time in the log no key has a deadline. With a full disk, old time is better
-            // than no reads.
+            // With full disks, old time is better than no reads.
+            Some(index) => self.commit >= index || self.disks_stop_commits(),
+            // Without a time in the log no key has a deadline.
             None if !self.eventual.log_has_time() || !self.may_append() => true,
             None => {
                 let id = self.pending.next_id();
