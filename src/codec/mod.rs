@@ -9,6 +9,7 @@
 mod borrowed;
 mod form;
 pub mod pieces;
+pub mod sharing;
 mod stream_reader;
 
 use bytes::BufMut;

@@ -4,8 +4,9 @@ use bytes::{BufMut, Bytes};
 
 use super::{
     Founding, Index, MemoryLimit, NodeId, RequestId, Stamp, Term, UnixTime, Version, Write, Writes,
-    decode_writes, encode_writes,
+    decode_writes, share_writes,
 };
+use crate::codec::sharing::{self, SHARED_LEN_MIN, Share};
 use crate::codec::{Malformed, Reader, put_bytes};
 
 /// The commands of one client pipeline in one piece: they run in order, with no other command
@@ -86,12 +87,17 @@ impl Proposal {
     pub const OVERHEAD: usize = 4 + 8 + 8 + 8 + 4;
 
     /// Appends the byte form: node u32, boot u64, seq u64, floor u64, length u32, commands.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub fn encode(&self, out: &mut Vec<u8>, share: Share<'_>) {
         out.put_u32_le(self.id.node.0);
         out.put_u64_le(self.id.boot);
         out.put_u64_le(self.id.seq);
         out.put_u64_le(self.floor);
-        put_bytes(out, &self.commands);
+        let len = self.commands.len();
+        if len < SHARED_LEN_MIN {
+            return put_bytes(out, &self.commands);
+        }
+        out.put_u32_le(u32::try_from(len).expect("limits keep requests below 4 GiB"));
+        share(out, &self.commands);
     }
 
     /// Reads one proposal; its commands stay a slice of `frame`, which `reader` must be reading.
@@ -158,6 +164,11 @@ impl Entry {
     /// writes, for a checkpoint its floor u64 and the bound of its purge u32 (if it has one), for a
     /// founding its id u64 and time u64.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_sharing(out, &mut sharing::copy);
+    }
+
+    /// Appends the byte form, but passes long commands and values to `share`.
+    pub fn encode_sharing(&self, out: &mut Vec<u8>, share: Share<'_>) {
         out.put_u64_le(self.index);
         out.put_u64_le(self.term);
         match &self.payload {
@@ -176,11 +187,11 @@ impl Entry {
                 if kind == Entry::LIMITED_BATCH {
                     stamp.memory.encode(out);
                 }
-                proposal.encode(out);
+                proposal.encode(out, share);
             }
             Payload::Merge(writes) => {
                 out.put_u8(Entry::MERGE);
-                encode_writes(writes, out);
+                share_writes(writes, out, share);
             }
             Payload::Checkpoint { floor, purge: Purge::Bounded(count) } => {
                 out.put_u8(Entry::BOUNDED_CHECKPOINT);

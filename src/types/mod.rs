@@ -56,7 +56,9 @@ pub use memory_limit::MemoryLimit;
 pub use metadata::{Metadata, Replicated};
 pub use outcome::{Elements, Failure, Lifetime, Outcome, ReplyBudget, ReplyFormat};
 pub use program::{COMMIT, VERSION, full_version};
-pub use record::{Key, Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes};
+pub use record::{
+    Key, Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes, share_writes,
+};
 pub use source::{LinkStatus, Progress, Source};
 pub use topic::{Publication, Relayed, SentinelChannel, TopicKind};
 pub use users::{

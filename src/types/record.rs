@@ -14,7 +14,7 @@ mod access;
 mod codec;
 mod shared;
 
-pub use codec::{decode_writes, encode_writes};
+pub use codec::{decode_writes, encode_writes, share_writes};
 pub use shared::SharedBytes;
 
 use std::fmt;

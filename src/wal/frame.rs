@@ -24,7 +24,7 @@
 //! | 2 entry | as [`Entry::encode`] writes it |
 //! | 3 snapshot | index u64, term u64, u8: 1 if the entries behind it stay, 0 if it replaces all |
 //! | 4 close | empty |
-//! | 5 stamped, 6 held | as [`encode_writes`] writes them |
+//! | 5 stamped, 6 held | as [`share_writes`] writes them |
 //! | 7 clock | version u64 |
 //! | 8 commit | index u64 |
 //!
@@ -39,11 +39,12 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::sharing::{self, Share};
 use crate::codec::{Malformed, Reader};
 use crate::replica::{HardState, Met, Standing};
 use crate::types::{
     Entry, Founding, GroupId, Index, NodeId, SnapshotMeta, Version, Write, Writes, decode_writes,
-    encode_writes,
+    share_writes,
 };
 
 /// The previous format of segments, which this program still reads.
@@ -141,8 +142,8 @@ pub(super) fn put_hard(out: &mut Vec<u8>, group: GroupId, hard: &HardState) {
     });
 }
 
-pub(super) fn put_entry(out: &mut Vec<u8>, group: GroupId, entry: &Entry) {
-    put(out, group, RecordKind::Entry, |out| entry.encode(out));
+pub(super) fn put_entry(out: &mut Vec<u8>, group: GroupId, entry: &Entry) -> Option<LongRecord> {
+    put_sharing(out, group, RecordKind::Entry, |out, share| entry.encode_sharing(out, share))
 }
 
 pub(super) fn put_snapshot(out: &mut Vec<u8>, group: GroupId, meta: SnapshotMeta, keeps_log: bool) {
@@ -157,12 +158,16 @@ pub(super) fn put_close(out: &mut Vec<u8>, group: GroupId) {
     put(out, group, RecordKind::Close, |_| ());
 }
 
-pub(super) fn put_stamped(out: &mut Vec<u8>, group: GroupId, writes: &[Write]) {
-    put(out, group, RecordKind::Stamped, |out| encode_writes(writes, out));
+pub(super) fn put_stamped(
+    out: &mut Vec<u8>,
+    group: GroupId,
+    writes: &[Write],
+) -> Option<LongRecord> {
+    put_sharing(out, group, RecordKind::Stamped, |out, share| share_writes(writes, out, share))
 }
 
-pub(super) fn put_held(out: &mut Vec<u8>, group: GroupId, writes: &[Write]) {
-    put(out, group, RecordKind::Held, |out| encode_writes(writes, out));
+pub(super) fn put_held(out: &mut Vec<u8>, group: GroupId, writes: &[Write]) -> Option<LongRecord> {
+    put_sharing(out, group, RecordKind::Held, |out, share| share_writes(writes, out, share))
 }
 
 pub(super) fn put_clock(out: &mut Vec<u8>, group: GroupId, clock: Version) {
@@ -187,6 +192,60 @@ fn put(out: &mut Vec<u8>, group: GroupId, kind: RecordKind, payload: impl FnOnce
     header[20] = kind as u8;
 }
 
+/// Appends the frame of a short record. A long one is returned, and takes the buffer with it.
+#[inline]
+fn put_sharing(
+    out: &mut Vec<u8>,
+    group: GroupId,
+    kind: RecordKind,
+    payload: impl FnOnce(&mut Vec<u8>, Share<'_>),
+) -> Option<LongRecord> {
+    let mut parts = Vec::new();
+    put(out, group, kind, |out| sharing::encode(out, &mut parts, payload));
+    (!parts.is_empty()).then(|| LongRecord { front: std::mem::take(out), parts })
+}
+
+/// A frame that shares its payload with the log in memory, and the short frames before it.
+pub(super) struct LongRecord {
+    /// The short frames, and the header of the long one.
+    front: Vec<u8>,
+    parts: Vec<Bytes>,
+}
+
+impl LongRecord {
+    /// The length of all its frames.
+    pub(super) fn encoded_len(&self) -> usize {
+        self.pieces().map(<[u8]>::len).sum()
+    }
+
+    /// The bytes of all its frames.
+    pub(super) fn pieces(&self) -> impl Iterator<Item = &[u8]> {
+        const ZEROS: &[u8] = &[0; ALIGN];
+        let len = self.payload_len();
+        let padding = &ZEROS[..len.next_multiple_of(ALIGN) - len];
+        let payload = self.parts.iter().map(|part| &part[..]);
+        [&self.front[..]].into_iter().chain(payload).chain([padding])
+    }
+
+    /// Completes its frames, as [`seal`] does.
+    pub(super) fn seal(&mut self, place: Place, offset: usize, batch: u64, ends_batch: bool) {
+        let len = u32::try_from(self.payload_len()).expect("limits keep every record below 4 GiB");
+        let at = self.front.len() - HEADER_LEN;
+        let (short, header) = self.front.split_at_mut(at);
+        seal(short, place, offset, batch, false);
+        header[4..8].copy_from_slice(&len.to_le_bytes());
+        seal_header(header, place, offset + at, batch, ends_batch);
+        let mut hasher = hasher(place, offset + at);
+        hasher.update(&header[4..]);
+        self.pieces().skip(1).for_each(|piece| hasher.update(piece));
+        self.front[at..at + 4].copy_from_slice(&hasher.finalize().to_le_bytes());
+    }
+
+    fn payload_len(&self) -> usize {
+        self.parts.iter().map(Bytes::len).sum()
+    }
+}
+
 /// Completes the frames in `frames`, which will be written at `offset` of the segment. With
 /// `ends_batch` the last of them ends the batch.
 pub(super) fn seal(frames: &mut [u8], place: Place, offset: usize, batch: u64, ends_batch: bool) {
@@ -196,14 +255,19 @@ pub(super) fn seal(frames: &mut [u8], place: Place, offset: usize, batch: u64, e
         let end = at + padded(len);
         let is_last = ends_batch && end == frames.len();
         let frame = &mut frames[at..end];
-        frame[8..16].copy_from_slice(&batch.to_le_bytes());
-        frame[21] = if is_last { LAST } else { 0 };
-        let check = check(frame, place, offset + at);
-        frame[22..24].copy_from_slice(&check.to_le_bytes());
+        seal_header(frame, place, offset + at, batch, is_last);
         let crc = checksum(frame, place, offset + at);
         frame[..4].copy_from_slice(&crc.to_le_bytes());
         at = end;
     }
+}
+
+#[inline]
+fn seal_header(frame: &mut [u8], place: Place, offset: usize, batch: u64, is_last: bool) {
+    frame[8..16].copy_from_slice(&batch.to_le_bytes());
+    frame[21] = if is_last { LAST } else { 0 };
+    let check = check(frame, place, offset);
+    frame[22..24].copy_from_slice(&check.to_le_bytes());
 }
 
 /// The frame at `offset` of a segment's bytes, if there is a valid one.

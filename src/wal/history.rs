@@ -1,8 +1,9 @@
 //! The state that a log's records add up to. [`LogReplay`] keeps the entries while a log is read;
 //! [`LogOutline`] knows only where terms begin, which is all that a running log needs.
 
+use crate::codec::sharing::LONG_LEN;
 use crate::replica::{HardState, Recovered};
-use crate::types::{Entry, Index, SnapshotMeta, Stamp, Term, Version, Write};
+use crate::types::{Entry, Index, Payload, SnapshotMeta, Stamp, Term, Version, Write};
 
 use super::frame::LoggedRecord;
 
@@ -59,8 +60,19 @@ impl LogReplay {
             let kept = entry.index.saturating_sub(first.index);
             self.entries.truncate(kept as usize);
         }
+        if let Payload::Merge(writes) = &entry.payload {
+            self.share_held(writes);
+        }
         self.entries.push(entry);
         Ok(())
+    }
+
+    /// Keeps long eventual writes once, as the running node did. The disk has them twice.
+    fn share_held(&mut self, drained: &[Write]) {
+        for write in drained.iter().filter(|write| write.encoded_len() >= LONG_LEN) {
+            let is_same = |held: &&mut Write| held.version() == write.version() && **held == *write;
+            self.held.iter_mut().filter(is_same).for_each(|held| held.clone_from(write));
+        }
     }
 
     fn put_snapshot(&mut self, meta: SnapshotMeta, keeps_log: bool) -> Result<(), String> {

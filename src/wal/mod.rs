@@ -77,7 +77,7 @@ use std::sync::Arc;
 use crate::replica::{HardState, Recovered, WalRecord};
 use crate::types::{GroupId, Index, SnapshotMeta, Version};
 
-use frame::Place;
+use frame::{LongRecord, Place};
 use history::LogOutline;
 use retention::{Contents, Segment};
 use segment::{FORMAT, Header};
@@ -139,6 +139,8 @@ struct Durable {
 
 /// Records appended since the last commit.
 struct PendingBatch {
+    long: Vec<LongRecord>,
+    /// The frames after the last long record.
     frames: Vec<u8>,
     /// The latest hard state in the batch.
     hard: Option<HardState>,
@@ -174,6 +176,7 @@ impl<D: Disk> Wal<D> {
         let durable =
             Durable { hard: hard.clone(), snapshot: *snapshot, clock: *clock, commit: *commit };
         let batch = PendingBatch {
+            long: Vec::new(),
             frames: Vec::new(),
             hard: None,
             outline: LogOutline::of(&recovered),
@@ -213,7 +216,9 @@ impl<D: Disk> Wal<D> {
                 WalRecord::Entry(entry) => {
                     batch.outline.put_entry(entry.index, entry.term);
                     batch.contents.entry(entry.index);
-                    frame::put_entry(&mut batch.frames, group, entry);
+                    if let Some(long) = frame::put_entry(&mut batch.frames, group, entry) {
+                        batch.long.push(long);
+                    }
                 }
                 WalRecord::Snapshot(meta) if meta.index >= batch.outline.snapshot().index => {
                     let keeps_log = batch.outline.put_snapshot(*meta);
@@ -224,11 +229,15 @@ impl<D: Disk> Wal<D> {
                 WalRecord::Snapshot(_) => (),
                 WalRecord::Stamped(writes) => {
                     batch.contents.stamped(writes);
-                    frame::put_stamped(&mut batch.frames, group, writes);
+                    if let Some(long) = frame::put_stamped(&mut batch.frames, group, writes) {
+                        batch.long.push(long);
+                    }
                 }
                 WalRecord::Held(writes) => {
                     batch.contents.held(writes);
-                    frame::put_held(&mut batch.frames, group, writes);
+                    if let Some(long) = frame::put_held(&mut batch.frames, group, writes) {
+                        batch.long.push(long);
+                    }
                 }
                 WalRecord::Clock(clock) if *clock > batch.clock => {
                     batch.clock = *clock;
@@ -252,11 +261,11 @@ impl<D: Disk> Wal<D> {
 
     /// Bytes that wait for [`Wal::commit`].
     pub fn pending_bytes(&self) -> usize {
-        self.batch.frames.len()
+        self.batch.frames.len() + self.batch.long.iter().map(LongRecord::encoded_len).sum::<usize>()
     }
 
     /// Writes the batch and returns when it is durable: one write (two at the beginning of a
-    /// segment) and one sync.
+    /// segment, more with long records) and one sync.
     ///
     /// # Errors
     /// [`WalError::Full`]: nothing is lost, call again. [`WalError::Io`]: the log is unusable until
@@ -272,7 +281,7 @@ impl<D: Disk> Wal<D> {
         if self.failed {
             return Err(io::Error::other("it has failed before; restart the node").into());
         }
-        if self.batch.frames.is_empty() {
+        if self.pending_bytes() == 0 {
             return Ok(());
         }
         let committed = self.commit_batch(room);
@@ -320,7 +329,7 @@ impl<D: Disk> Wal<D> {
         let (Some(current), Some(segment)) = (&self.current, self.segments.back()) else {
             return false;
         };
-        let need = self.batch.frames.len() + room;
+        let need = self.pending_bytes() + room;
         !self.is_outdated && current.end + need as u64 <= segment.len
     }
 
@@ -329,7 +338,7 @@ impl<D: Disk> Wal<D> {
     fn roll(&mut self, room: usize) -> Result<(), WalError> {
         let number = self.segments.back().map_or(1, |segment| segment.number + 1);
         let mut preamble = self.restated(number);
-        let need = preamble.len() + self.batch.frames.len() + room;
+        let need = preamble.len() + self.pending_bytes() + room;
         // Making the file is the only step that needs new room. Until it has its name, nothing
         // refers to it, so a full disk leaves the log as it was.
         let (file, len) = self.spares.take_or_make(need as u64).map_err(|e| match is_full(&e) {
@@ -372,6 +381,15 @@ impl<D: Disk> Wal<D> {
         let segment = self.segments.back().expect("the current segment is the last");
         let place = Place { log_id: self.options.log_id, segment: segment.number };
         let frames = &mut self.batch.frames;
+        let count = self.batch.long.len();
+        for (at, mut long) in self.batch.long.drain(..).enumerate() {
+            let ends_batch = at + 1 == count && frames.is_empty();
+            long.seal(place, current.end as usize, self.next_batch, ends_batch);
+            for piece in long.pieces() {
+                self.disk.write_at(&current.file, current.end, piece)?;
+                current.end += piece.len() as u64;
+            }
+        }
         frame::seal(frames, place, current.end as usize, self.next_batch, true);
         self.disk.write_at(&current.file, current.end, frames)?;
         self.disk.sync(&current.file)?;

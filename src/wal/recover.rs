@@ -118,7 +118,7 @@ fn judge<D: Disk>(disk: &D, options: &WalOptions, numbers: &[u64]) -> Result<Log
         if at + 1 < numbers.len() {
             reading.read_sealed(*number, &bytes)?;
         } else {
-            repair = reading.read_last(*number, &bytes)?;
+            repair = reading.read_last(*number, bytes)?;
         }
     }
     let LogReading { replay, segments, end, next_batch, format, .. } = reading;
@@ -190,7 +190,8 @@ impl LogReading<'_> {
     }
 
     /// Reads the last segment, whose tail may be torn; `None` if the segment never began.
-    fn read_last(&mut self, number: u64, bytes: &[u8]) -> Result<Option<TailRepair>, WalError> {
+    fn read_last(&mut self, number: u64, file: Vec<u8>) -> Result<Option<TailRepair>, WalError> {
+        let bytes = &file[..];
         let place = Place { log_id: self.options.log_id, segment: number };
         // The log drops older segments only after a commit to this one, so if they are gone, its
         // first batch was synced.
@@ -226,7 +227,9 @@ impl LogReading<'_> {
         // may be in the page cache only, and zero everything behind it, because the torn batch's
         // number is used again.
         let used = len_without_zeros(bytes);
-        let mut again = bytes[walk.last_start..walk.end.max(used)].to_vec();
+        let mut again = file;
+        again.truncate(walk.end.max(used));
+        again.drain(..walk.last_start);
         again[walk.end - walk.last_start..].fill(0);
         Ok(Some(TailRepair { name: segment::name(number), offset: walk.last_start, bytes: again }))
     }

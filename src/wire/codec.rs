@@ -3,13 +3,14 @@
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::sharing::{self, Share};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes};
 use crate::replica::{
     Append, AppendAck, Chunk, Envelope, Heartbeat, Message, VoteReply, VoteRequest,
 };
 use crate::types::{
     Entry, MemoryLimit, NodeId, Proposal, Rejected, Relayed, RequestId, SnapshotMeta, Term,
-    Version, Writes, decode_writes, encode_writes,
+    Version, Writes, decode_writes, share_writes,
 };
 
 use super::HEAD_LEN;
@@ -57,11 +58,11 @@ byte_form!(struct Relayed { boot, number, publication });
 
 /// Appends the frame of a message.
 pub fn encode(envelope: &Envelope, out: &mut Vec<u8>) {
-    frame(out, |out| put_content(envelope, out));
+    frame(out, |out| put_content(envelope, out, &mut sharing::copy));
 }
 
 /// Appends the checked part of a message's frame.
-pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>) {
+pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>, share: Share<'_>) {
     let term = envelope.term;
     match &envelope.message {
         Message::Heartbeat(heartbeat) => {
@@ -70,7 +71,7 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>) {
         }
         Message::Append(append) => {
             head(out, kind::APPEND, term);
-            put_append(out, append);
+            put_append(out, append, share);
         }
         Message::AppendAck(AppendAck::Matched(index)) => {
             head(out, kind::APPEND_MATCHED, term);
@@ -95,7 +96,7 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>) {
         Message::Forward(proposals) => {
             head(out, kind::FORWARD, term);
             out.put_u32_le(proposals.len() as u32);
-            proposals.iter().for_each(|proposal| proposal.encode(out));
+            proposals.iter().for_each(|proposal| proposal.encode(out, share));
         }
         Message::Refuse { ids, reason } => {
             head(out, kind::REFUSE, term);
@@ -113,7 +114,7 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>) {
         Message::Stamp { sent, seen, floor, requests } => {
             head(out, kind::STAMP, term);
             put_u64s(out, &[*sent, seen.0, *floor]);
-            put_stamp_requests(out, requests);
+            put_stamp_requests(out, requests, share);
         }
         Message::Stamped(stamps) => {
             head(out, kind::STAMPED, term);
@@ -121,17 +122,17 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>) {
         }
         Message::Spread(writes) => {
             head(out, kind::SPREAD, term);
-            encode_writes(writes, out);
+            share_writes(writes, out, share);
         }
         Message::Campaign => head(out, kind::CAMPAIGN, term),
     }
 }
 
-fn put_stamp_requests(out: &mut Vec<u8>, requests: &[(RequestId, Writes)]) {
+fn put_stamp_requests(out: &mut Vec<u8>, requests: &[(RequestId, Writes)], share: Share<'_>) {
     out.put_u32_le(requests.len() as u32);
     for (id, writes) in requests {
         id.put(out);
-        encode_writes(writes, out);
+        share_writes(writes, out, share);
     }
 }
 
@@ -236,10 +237,10 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     put_u64s(out, heartbeat.disk_headroom.as_slice());
 }
 
-fn put_append(out: &mut Vec<u8>, append: &Append) {
+fn put_append(out: &mut Vec<u8>, append: &Append, share: Share<'_>) {
     put_u64s(out, &[append.prev_index, append.prev_term, append.commit]);
     out.put_u32_le(append.entries.len() as u32);
-    append.entries.iter().for_each(|entry| entry.encode(out));
+    append.entries.iter().for_each(|entry| entry.encode_sharing(out, share));
 }
 
 /// Reads the checked part of a frame.

@@ -5,18 +5,16 @@
 //! message (u64) and its next bytes. The pieces of one message come in order, with other frames in
 //! between; those of two messages never mix.
 
+use std::collections::VecDeque;
 use std::mem;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::codec::{encode, frame, head, kind, put_content};
+use super::codec::{frame, head, kind, put_content};
 use super::{FrameError, HEAD_LEN};
 use crate::codec::Malformed;
-use crate::replica::{Append, Envelope, Message};
-use crate::types::{Entry, Payload, Proposal};
-
-/// The length from which on a message travels in pieces, in bytes.
-const LONG_LEN: usize = 1 << 20;
+use crate::codec::sharing::{self, LONG_LEN};
+use crate::replica::Envelope;
 
 /// The bytes of the message in one piece. The whole frame fits into the reader's common buffer.
 const PIECE_LEN: usize = 60 << 10;
@@ -24,71 +22,46 @@ const PIECE_LEN: usize = 60 << 10;
 /// A long message on its way to a peer.
 #[derive(Debug)]
 pub struct LongMessage {
-    /// The bytes that are to be sent first.
-    first: Bytes,
-    /// The bytes behind them: commands that the log holds too.
-    shared: Bytes,
+    /// The bytes that are not sent yet. The log holds the long parts too.
+    parts: VecDeque<Bytes>,
     total: usize,
 }
 
 impl LongMessage {
     /// Appends the frame of a short message. A long one is returned and appends nothing yet.
-    pub fn encode(mut envelope: Envelope, out: &mut Vec<u8>) -> Option<LongMessage> {
-        let (first, shared) = if let Some(commands) = long_commands(&mut envelope.message) {
-            let (commands, mut first) = (mem::take(commands), Vec::new());
-            put_content(&envelope, &mut first);
-            // The commands are the last field: the message now ends with their length, which is 0.
-            first.truncate(first.len() - 4);
-            let len = u32::try_from(commands.len()).expect("limits keep requests below 4 GiB");
-            first.put_u32_le(len);
-            (first.into(), commands)
-        } else {
-            let start = out.len();
-            encode(&envelope, out);
+    pub fn encode(envelope: Envelope, out: &mut Vec<u8>) -> Option<LongMessage> {
+        let (start, mut parts) = (out.len(), Vec::new());
+        frame(out, |out| {
+            sharing::encode(out, &mut parts, move |out, share| put_content(&envelope, out, share));
+        });
+        if parts.is_empty() {
             if out.len() - start < LONG_LEN {
                 return None;
             }
-            (Bytes::from(out.split_off(start)).slice(HEAD_LEN..), Bytes::new())
-        };
-        let total = first.len() + shared.len();
-        Some(LongMessage { first, shared, total })
+            parts.push(out.split_off(start + HEAD_LEN).into());
+        }
+        out.truncate(start);
+        Some(LongMessage { total: parts.iter().map(Bytes::len).sum(), parts: parts.into() })
     }
 
     /// Appends the frames of the next pieces, about `bytes_max` together. False after the last one.
     pub fn put_pieces(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let end = out.len() + bytes_max;
-        while out.len() < end && !self.is_sent() {
-            let part = if self.first.is_empty() { &mut self.shared } else { &mut self.first };
+        while out.len() < end
+            && let Some(part) = self.parts.front_mut()
+        {
             let piece = part.split_to(part.len().min(PIECE_LEN));
+            if part.is_empty() {
+                self.parts.pop_front();
+            }
             frame(out, |out| {
                 head(out, kind::PIECE, 0);
                 out.put_u64_le(self.total as u64);
                 out.put_slice(&piece);
             });
         }
-        !self.is_sent()
+        !self.parts.is_empty()
     }
-
-    fn is_sent(&self) -> bool {
-        self.first.is_empty() && self.shared.is_empty()
-    }
-}
-
-/// The commands of a message that carries one long batch. A message of several entries or proposals
-/// is short: a pull's bound holds for all but the first.
-fn long_commands(message: &mut Message) -> Option<&mut Bytes> {
-    let proposal: &mut Proposal = match message {
-        Message::Append(Append { entries, .. }) => match &mut entries[..] {
-            [Entry { payload: Payload::Batch { proposal, .. }, .. }] => proposal,
-            _ => return None,
-        },
-        Message::Forward(proposals) => match &mut proposals[..] {
-            [proposal] => proposal,
-            _ => return None,
-        },
-        _ => return None,
-    };
-    Some(&mut proposal.commands).filter(|commands| commands.len() >= LONG_LEN)
 }
 
 /// The pieces of a message that have arrived.
@@ -143,7 +116,7 @@ mod tests {
     #[test]
     fn a_piece_moves_at_most_a_megabyte_of_earlier_pieces() {
         const LEN: usize = 8 * LONG_LEN;
-        let mut long = LongMessage { first: Bytes::new(), shared: vec![7; LEN].into(), total: LEN };
+        let mut long = LongMessage { parts: [Bytes::from(vec![7; LEN])].into(), total: LEN };
         let (mut gathered, mut piece) = (Gathered::default(), Vec::new());
         while long.put_pieces(1, &mut piece) {
             assert_eq!(gathered.take(&piece[HEAD_LEN..], LEN), Ok(Some(None)));

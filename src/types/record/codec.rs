@@ -1,8 +1,9 @@
 //! The byte form of records, which the log, snapshots and messages share.
 
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 
 use super::{DEADLINE_LEN, Head, Record, Write, Writes};
+use crate::codec::sharing::{self, SHARED_LEN_MIN, Share};
 use crate::codec::{Malformed, Reader, StreamReader, put_bytes};
 use crate::types::{UnixTime, Version};
 use crate::values::{Chunks, ObjectType};
@@ -170,8 +171,35 @@ fn has_deadline(code: u8) -> bool {
 
 /// Appends writes behind their number, u32.
 pub fn encode_writes(writes: &[Write], out: &mut Vec<u8>) {
+    share_writes(writes, out, &mut sharing::copy);
+}
+
+/// Appends writes behind their number, but passes long strings to `share`.
+pub fn share_writes(writes: &[Write], out: &mut Vec<u8>, share: Share<'_>) {
     out.put_u32_le(u32::try_from(writes.len()).expect("limits keep batches far below 2^32"));
-    writes.iter().for_each(|write| write.encode(out));
+    for write in writes {
+        // The bytes of a flat record are its key and its value.
+        let is_long = write.0.slice.len() >= SHARED_LEN_MIN && !write.is_chunked();
+        if is_long && let Some(value) = write.value() {
+            write.encode_head(out);
+            out.put_u32_le(value.len() as u32);
+            share(out, &Bytes::from_owner(FlatString(write.clone())));
+            if let Some(deadline) = write.deadline() {
+                out.put_u64_le(deadline.0);
+            }
+        } else {
+            write.encode(out);
+        }
+    }
+}
+
+/// A record as the owner of its value's bytes.
+struct FlatString(Record);
+
+impl AsRef<[u8]> for FlatString {
+    fn as_ref(&self) -> &[u8] {
+        self.0.value().unwrap_or_default()
+    }
 }
 
 /// Reads writes behind their number.

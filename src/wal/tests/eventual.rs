@@ -49,6 +49,21 @@ fn held_writes_are_those_of_the_latest_held_and_all_stamped_since() {
 }
 
 #[test]
+fn long_records_come_back_from_any_place_of_a_batch_without_being_copied() {
+    let disk = Arc::new(MemoryDisk::new());
+    let (mut wal, _) = open(&disk, SEGMENT_BYTES);
+    let entries = [entry(1, 1, 5), entry(2, 1, 1_100_003), entry(3, 1, 5)];
+    let stamped = writes(10, 4, 1_100_001);
+    wal.append(&entries);
+    assert!(wal.batch.frames.capacity() < 1_000);
+    commit(&mut wal, &[WalRecord::Stamped(stamped.clone())]);
+    commit(&mut wal, &[entry(4, 1, 1_100_000), WalRecord::Commit(4)]);
+    let found = now(&disk);
+    assert!(found.held == stamped.to_vec() && found.commit == 4);
+    assert!(found.entries.into_iter().take(3).map(WalRecord::Entry).eq(entries));
+}
+
+#[test]
 fn the_clock_never_goes_back_and_outlives_the_segment_it_was_written_in() {
     let disk = Arc::new(MemoryDisk::new());
     let (mut wal, _) = open(&disk, SEGMENT_BYTES);
