@@ -80,6 +80,8 @@ pub struct Status {
     pub disks_refuse_data: bool,
     /// True if its latest snapshot has found no space.
     pub snapshot_failed: bool,
+    /// True while it writes a snapshot.
+    pub is_taking_snapshot: bool,
     /// True if this node itself has no memory for more data.
     pub own_memory_full: bool,
     /// True while this node, or another live one, takes no more data into memory.
@@ -207,6 +209,7 @@ impl Replica {
             disk_headroom: self.disk_headroom(),
             disks_refuse_data: self.disks_refuse_data()
                 || self.disk_watch.majority_is_full && self.quorum_is_alive(),
+            is_taking_snapshot: self.is_taking_snapshot(),
             snapshot_failed: self.snapshot_backoff.has_failed(),
             own_memory_full: self.own_memory_is_full(),
             memory_full: self.memory_is_full(),

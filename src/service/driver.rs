@@ -22,6 +22,7 @@
 
 mod large_reads;
 mod listening;
+mod long_requests;
 mod popping;
 mod rdb;
 mod retrying;
@@ -472,6 +473,7 @@ impl SessionDriver {
             Work::Script { .. } => return self.begin_job(view),
             Work::Ask(question) => return self.answer(view, question),
             Work::AwaitLevel => return self.await_level(view),
+            Work::AwaitMemory { is_new } => return self.admit_request(view, is_new),
         }
         None
     }

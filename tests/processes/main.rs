@@ -35,6 +35,7 @@ mod last_words;
 mod libraries;
 mod line_protocol;
 mod load_balancer;
+mod long_requests;
 mod memory;
 mod memory_matrix;
 mod node_flag;

@@ -15,7 +15,7 @@ pub fn tight() -> Limits {
         request_bytes_max: 70,
         reply_bytes_max: 40,
         working_memory: Default::default(),
-        outcomes: ReplyBudget::UNLIMITED,
+        long_requests: Default::default(),
         output_bytes_max: 50,
         push_bytes_max: 1000,
         batch_bytes_max: 100,

@@ -63,6 +63,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         if looked_at.elapsed() >= IDLE_STEP {
             looked_at = Instant::now();
             close_idle(shared);
+            shared.server_info.limits.long_requests.drop_stalled();
         }
         users.look(shared);
         policies.look(shared);

@@ -2,7 +2,7 @@
 //!
 //! Its size follows the bytes that arrive, so an announced length alone costs no memory. The buffer
 //! at most doubles, and only for a request longer than the buffer or after a read that filled it.
-//! An idle buffer shrinks again.
+//! An idle buffer shrinks again. A request that has reserved its memory skips the last doublings.
 
 /// The least free space for a read. It is small because each of ten thousand idle clients keeps a
 /// buffer of this size. A client that fills it gets a larger one.
@@ -62,6 +62,32 @@ impl InputBuffer {
         if self.start == self.end && self.bytes.len() > RELEASE_BYTES {
             self.start = self.end;
             self.resize(READ_BYTES);
+        }
+    }
+
+    /// Frees the memory of a large request, even if the next request has begun to arrive.
+    pub fn release_consumed(&mut self) {
+        if self.start > RELEASE_BYTES {
+            self.trim();
+        }
+    }
+
+    /// Keeps only the memory for the unread bytes and one read.
+    pub fn trim(&mut self) {
+        self.resize(self.bytes.len().min(self.end - self.start + READ_BYTES));
+    }
+
+    /// True if the buffer has grown as far as a pipeline of short requests makes it grow.
+    pub fn is_large(&self) -> bool {
+        self.bytes.len() >= KEEP_BYTES
+    }
+
+    /// Grows to the `needed` length in one step, once a part of it has arrived. The blocks that
+    /// doubling leaves behind are too short for the next copies, and still count under `ulimit`.
+    pub fn grow_for(&mut self, needed: usize) {
+        const ARRIVED_PARTS: usize = 16;
+        if needed > 2 * self.bytes.len() && self.end - self.start >= needed / ARRIVED_PARTS {
+            self.resize(needed + READ_BYTES);
         }
     }
 

@@ -158,6 +158,11 @@ impl Parser {
         self.at + self.awaited_len
     }
 
+    /// The length of the whole words of an incomplete request, and the rest after them.
+    pub fn rest(&self) -> Option<(usize, Rest)> {
+        Some((self.at, Rest { missing: 0, behind: self.missing?, dropped: 0 }))
+    }
+
     /// Reads the `*` line and returns the number of words.
     fn begin(&mut self, unread: &[u8], bounds: &Bounds) -> Result<Option<usize>, String> {
         let count = match unread {

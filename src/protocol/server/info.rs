@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::server::access::Access;
+use crate::protocol::server::long_requests::LongRequests;
 use crate::protocol::server::parameters::Parameters;
 use crate::protocol::server::sentinel::SentinelSettings;
 use crate::types::{
@@ -100,6 +101,8 @@ pub struct Limits {
     pub reply_bytes_max: usize,
     /// The node's budget, for the payloads of DUMP and RESTORE. Default: no bound.
     pub working_memory: Arc<WorkingMemory>,
+    /// The order in which long requests get that memory.
+    pub long_requests: Arc<LongRequests>,
     /// The memory for the outcomes of one run with writes. Default: no bound.
     pub outcomes: ReplyBudget,
     /// From this many unwritten bytes on, including shared values,
@@ -149,6 +152,7 @@ impl Default for Limits {
             request_bytes_max: 513 * MIB,
             reply_bytes_max: 513 * MIB,
             working_memory: Arc::default(),
+            long_requests: Arc::default(),
             outcomes: ReplyBudget::UNLIMITED,
             output_bytes_max: MIB,
             push_bytes_max: 32 * MIB,

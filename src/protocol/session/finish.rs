@@ -39,6 +39,7 @@ impl Session {
     pub fn finish_read(&mut self, result: Result<&mut Execute<'_>, Unserved>) {
         debug_assert_eq!(self.in_progress, InProgress::Read);
         self.in_progress = InProgress::Nothing;
+        self.long.permit = None;
         let read = match result {
             Ok(read) => read,
             Err(unserved) => return self.refuse(unserved),
@@ -128,6 +129,7 @@ impl Session {
 
     /// Ends the work with the results of its writes.
     pub(super) fn take_results(&mut self, results: WriteResults) {
+        self.long.permit = None;
         self.in_progress = InProgress::Nothing;
         self.conn.caching.forget_keys();
         self.reply_to_writes(results);
@@ -210,6 +212,7 @@ impl Session {
 
     /// Ends the work, and answers each command of the run with this error.
     pub(super) fn refuse_with(&mut self, reply: &Reply) {
+        self.long.permit = None;
         self.in_progress = InProgress::Nothing;
         while let Some(shape) = self.run.next_shape() {
             let mut reply = reply.clone();

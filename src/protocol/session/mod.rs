@@ -9,6 +9,7 @@
 //!     match session.next() {
 //!         Wait              => write output(); read into space(), then filled(n)
 //!         WaitFor(time)     => the same, but go on if nothing comes in this time
+//!         AwaitMemory       => wait until reserve_request(), or give_up_request()
 //!         Flush             => write output()
 //!         Write { .. }      => propose the commands, then finish_write(outcomes, leader)
 //!         Read              => wait for a ReadIndex, then finish_read(access to the store)
@@ -35,6 +36,7 @@
 mod counting;
 mod finish;
 mod first_lines;
+mod long_request;
 mod redirect;
 mod requests;
 mod run;
@@ -67,6 +69,7 @@ use crate::protocol::framing::push::Push;
 use crate::protocol::framing::resp::{BadRequest, Parser, Rest, TooLong};
 use crate::protocol::server::info::{Limits, ServerInfo};
 use crate::protocol::session::first_lines::{FirstLines, Speaker};
+use crate::protocol::session::long_request::LongRequest;
 use crate::protocol::session::run::{Route, Run};
 use crate::protocol::session::transaction::Transaction;
 use crate::protocol::session::work::Work;
@@ -80,6 +83,7 @@ pub struct Session {
     /// The words of the first request in the input.
     words: Vec<Span>,
     parser: Parser,
+    long: LongRequest,
     /// The rest of a refused request, and the reply to it.
     refused: Option<(Rest, Reply)>,
     lines: Lines,
@@ -192,6 +196,7 @@ impl Session {
             input: InputBuffer::default(),
             words: Vec::new(),
             parser: Parser::default(),
+            long: LongRequest::default(),
             refused: None,
             lines: Lines::default(),
             first_lines: FirstLines::default(),
@@ -308,7 +313,10 @@ impl Session {
                 Taken::Done => {}
                 // No further request can join the run: launch it.
                 Taken::NotYet => return self.launch(),
-                Taken::Ask(question) => return Work::Ask(question),
+                Taken::Ask(question) => {
+                    self.long.permit = None;
+                    return Work::Ask(question);
+                }
                 Taken::AwaitLevel => {
                     self.in_progress = InProgress::AwaitLevel;
                     return Work::AwaitLevel;
@@ -500,11 +508,15 @@ impl Session {
 
     /// Gives the run to the driver. Without a run, the driver waits for more bytes.
     fn launch(&mut self) -> Work {
-        self.input.release();
-        if let Some(pause) = self.awaits_lines.take() {
-            return Work::WaitFor(pause);
+        if (self.long.is_possible || self.input.is_large())
+            && let Some(work) = self.admit_long_request()
+        {
+            return work;
         }
         if self.run.is_empty() {
+            if let Some(pause) = self.awaits_lines.take() {
+                return Work::WaitFor(pause);
+            }
             self.is_level_overdue = false;
             return if self.input_has_ended { Work::Close } else { Work::Wait };
         }
@@ -662,6 +674,7 @@ impl Session {
             }
         };
         if self.transaction.is_open() && !spec.runs_at_once() {
+            self.long.is_possible = true;
             let queued = queue(&mut self.transaction, &mut self.conn, Call { spec, args, mode });
             return self.reply_now(len, Some(spec), queued.map(Response::plain));
         }
@@ -759,6 +772,9 @@ impl Session {
 
     /// EXEC: the queued commands become one operation of the store.
     fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        if let Some(reason) = self.transaction.dropped_for() {
+            return self.refuse_exec(len, Reply::error(reason));
+        }
         let commands = match self.transaction.close(&self.conn) {
             Ok(commands) => commands,
             Err(reply) => return self.reply_now(len, Some(spec), Err(reply)),
@@ -776,7 +792,7 @@ impl Session {
         let route = Route::of(&command, self.conn.consistency_of(&command));
         let parsed = ParsedCommand { command, shape: ReplyShape::Exec };
         // The run is empty, so it takes any command.
-        self.run.push(&parsed, route, commands.len(), &self.conn);
+        self.run.push(&parsed, route, self.transaction.command_len(&commands), &self.conn);
         // The database of the next command depends on whether the transaction is executed.
         if self.transaction.selects() {
             self.run.close();

@@ -70,6 +70,8 @@ struct Queue {
     words_len: usize,
     /// True if a command could not be queued: then EXEC fails.
     is_spoiled: bool,
+    /// The error for which the commands were dropped.
+    dropped_for: Option<&'static str>,
     /// The rights with which the commands were checked.
     user: Arc<User>,
     /// The database of the next command, after a queued SELECT.
@@ -188,6 +190,23 @@ impl Transaction {
         }
     }
 
+    /// Frees the queued commands. EXEC fails with this reason.
+    pub fn drop_queued(&mut self, reason: &'static str) {
+        if let Some(queue) = &mut self.queue {
+            *queue = Queue { dropped_for: Some(reason), ..Queue::default() };
+        }
+    }
+
+    /// The reason for which the queued commands were dropped.
+    pub fn dropped_for(&self) -> Option<&'static str> {
+        self.queue.as_ref()?.dropped_for
+    }
+
+    /// The length of the queued commands.
+    pub fn queued_len(&self) -> usize {
+        self.queue.as_ref().map_or(0, Queue::len)
+    }
+
     /// The memory of the queue and of the watched keys.
     pub fn own_bytes(&self) -> usize {
         let queue = self
@@ -290,6 +309,12 @@ impl Transaction {
     /// The operation that EXEC proposes.
     pub fn command<'a>(&'a self, commands: &'a [u8]) -> Command<'a> {
         Command::Exec(Exec { watched: self.watched.iter().collect(), commands })
+    }
+
+    /// An upper bound of that operation's length. A buffer that is a byte short would double.
+    pub fn command_len(&self, commands: &[u8]) -> usize {
+        const HEAD_LEN_MAX: usize = 32;
+        HEAD_LEN_MAX + self.watched.bytes() + commands.len()
     }
 
     /// The steps of the job that EXEC makes instead, if the transaction has a script.

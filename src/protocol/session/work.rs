@@ -54,6 +54,12 @@ pub enum Work {
     /// The next command may need a higher feature level than the node knows of so far. Wait until
     /// it knows the level of its cluster, then call `finish_level_wait`.
     AwaitLevel,
+    /// A long request needs working memory before more of it is read. Wait until `reserve_request`
+    /// succeeds, or call `give_up_request`.
+    AwaitMemory {
+        /// False if the request holds memory already.
+        is_new: bool,
+    },
     /// The client has sent a wrong password: delay it before the next call.
     Delay {
         /// The number of wrong passwords in a row on this connection.

@@ -1,0 +1,126 @@
+//! The working memory of a long request or transaction. The session reserves it before it reads
+//! on, and holds it until the answer comes. Meanwhile the socket holds the client back.
+
+use super::Session;
+use super::run::Route;
+use super::work::Work;
+use crate::commands::table::{Args, Reply};
+use crate::protocol::server::long_requests::RequestPermit;
+
+/// A request takes this many times its length: as received, as a log entry, and in the store. The
+/// write-ahead log and the links share the entry.
+const COPIES: usize = 3;
+
+/// The memory for each word beside its bytes: its place, its parsed form, and a staged record.
+const WORD_BYTES: usize = 64;
+
+/// A request asks again after this many new bytes. So a mere announcement reserves nothing, and a
+/// client that only trickles loses its place.
+const STEP_BYTES: usize = 64 << 10;
+
+const TOO_LONG: &str = "OOM the request does not fit into working memory: send it in parts";
+const IN_USE: &str = "TRYAGAIN other requests hold the working memory: the command was not done";
+
+/// The state of a session's long request.
+#[derive(Debug, Default)]
+pub(super) struct LongRequest {
+    /// True if the session must look at it even while the input buffer is small.
+    pub is_possible: bool,
+    pub permit: Option<RequestPermit>,
+    /// The known length of the request when it last got memory, and the bytes that had arrived.
+    admitted_len: usize,
+    arrived_len: usize,
+}
+
+impl Session {
+    /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait.
+    pub fn reserve_request(&mut self) -> bool {
+        let (bytes, limits) = (self.request_memory(), &self.conn.server_info.limits);
+        let permit = self.long.permit.get_or_insert_with(|| limits.long_requests.permit());
+        if !permit.grow_to(bytes, &limits.working_memory) {
+            return false;
+        }
+        if !self.words.is_empty() && Args::new(self.input.unread(), &self.words).is(0, "restore") {
+            permit.release_memory();
+        }
+        (self.long.admitted_len, self.long.arrived_len) = (self.known_len(), self.arrived_len());
+        true
+    }
+
+    /// Refuses the request of a [`Work::AwaitMemory`], because it has waited too long.
+    pub fn give_up_request(&mut self) {
+        self.drop_request(IN_USE);
+    }
+
+    /// Runs before the session launches its run, or reads on. Returns work that must come first.
+    #[cold]
+    pub(super) fn admit_long_request(&mut self) -> Option<Work> {
+        self.input.release();
+        if !self.run.is_empty() {
+            let permit = self.long.permit.as_ref()?;
+            permit.launch();
+            if matches!(self.run.route(), Route::Script(_)) {
+                permit.release_memory();
+            }
+            self.input.release_consumed();
+            return None;
+        }
+        let memory = &self.conn.server_info.limits.working_memory;
+        // The received bytes and the entry exist at the same time.
+        let (small_bytes, len_max) = (memory.small_bytes(), memory.max() / 2 + memory.spare() / 2);
+        let is_long = self.arrived_len().min(self.known_len()) >= STEP_BYTES
+            && self.request_memory() > small_bytes;
+        if self.long.admitted_len > 0 && (self.long.permit.is_none() || !is_long) {
+            // The previous long request is over, and its client may now be silent or wait.
+            self.input.trim();
+            self.words.shrink_to_fit();
+            self.long = LongRequest::default();
+        }
+        self.long.is_possible = is_long || self.transaction.is_open();
+        if !is_long {
+            return None;
+        }
+        let too_long = (self.known_len() > len_max).then_some(TOO_LONG);
+        if let Some(reason) = too_long.or(self.transaction.dropped_for()) {
+            self.drop_request(reason);
+            return Some(Work::Flush);
+        }
+        if self.long.permit.is_none() {
+            return Some(Work::AwaitMemory { is_new: true });
+        }
+        let has_grown = self.known_len() >= self.long.admitted_len + STEP_BYTES
+            || self.arrived_len().abs_diff(self.long.arrived_len) >= STEP_BYTES;
+        if has_grown && !self.reserve_request() {
+            return Some(Work::AwaitMemory { is_new: false });
+        }
+        self.input.grow_for(self.parser.needed());
+        None
+    }
+
+    /// The length of the transaction and of the incomplete request, as far as it is announced.
+    fn known_len(&self) -> usize {
+        self.transaction.queued_len() + self.parser.needed()
+    }
+
+    fn arrived_len(&self) -> usize {
+        self.transaction.queued_len() + self.input.unread().len()
+    }
+
+    fn request_memory(&self) -> usize {
+        let words = self.words.len() + self.transaction.queued().unwrap_or(0);
+        COPIES * self.known_len() + WORD_BYTES * words
+    }
+
+    /// Frees the transaction and the incomplete request. The rest of them is read and dropped.
+    fn drop_request(&mut self, reason: &'static str) {
+        self.long.permit = None;
+        // A short request after MULTI may be EXEC itself, which must end the transaction.
+        let is_short = self.transaction.is_open() && self.parser.needed() < STEP_BYTES;
+        self.transaction.drop_queued(reason);
+        if !is_short && let Some((parsed_len, rest)) = self.parser.rest() {
+            self.note_call(None);
+            self.consume(parsed_len);
+            self.refused = Some((rest, Reply::error(reason)));
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The part of a driver that lets a long request wait before its bytes are read.
+
+use super::waiting::waiting_time;
+use super::{Activity, Next, SessionDriver};
+use crate::protocol::Work;
+use crate::service::node_view::NodeView;
+use crate::types::WorkingMemory;
+
+/// The log in memory is long above the working memory divided by this.
+const LOG_PARTS: usize = 4;
+
+impl SessionDriver {
+    /// Serves a [`Work::AwaitMemory`]. Returns the client's next need until the wait is over.
+    #[cold]
+    pub(super) fn admit_request(&mut self, view: &impl NodeView, is_new: bool) -> Option<Next> {
+        let is_reserved = self.session.reserve_request();
+        let must_wait = !is_reserved || is_new && self.is_log_long(view);
+        if must_wait && waiting_time(view) < self.launched + self.request_timeout {
+            let held = Activity::Held(Box::new(Work::AwaitMemory { is_new }));
+            return self.sleep(held, Next::Wait(view.now() + WorkingMemory::PAUSE));
+        }
+        view.end_wait();
+        if !is_reserved {
+            self.session.give_up_request();
+        }
+        None
+    }
+
+    /// True if a snapshot is about to free much log. An entry outlives its answer, so long writes
+    /// that outrun the snapshots would fill `--maxmemory`, and short writes would get OOM.
+    fn is_log_long(&self, view: &impl NodeView) -> bool {
+        let (status, budget) = (view.status(), self.session.limits().working_memory.max());
+        status.is_taking_snapshot && status.log_bytes > budget / LOG_PARTS
+    }
+}

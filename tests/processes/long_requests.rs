@@ -1,0 +1,146 @@
+//! Long requests at nodes under `ulimit -d`: they take turns or are refused, and no node ends.
+
+use std::thread;
+
+use crate::common::client::{Resp, ask, request};
+use crate::common::cluster::{Cluster, Node};
+use crate::common::tool::limited;
+use crate::common::{SOON, eventually, shared};
+
+const MB: usize = 1 << 20;
+
+/// Starts the nodes with 150 MB for data, and 75 MB of working memory.
+fn start(cluster: &mut Cluster) {
+    for node in &mut cluster.nodes {
+        node.start_by(limited(&node.command(), "-d", 300));
+    }
+    cluster.wait_until_ready();
+}
+
+fn cluster_with(size: usize, data_mb: usize, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::new(size, &[&["--request-timeout", "120000"], flags].concat());
+    start(&mut cluster);
+    let client = &mut cluster.nodes[0].resp();
+    for key in 0..data_mb {
+        assert_eq!(ask(client, &format!("SETRANGE {key} 1000000 x")).error(), None);
+    }
+    cluster
+}
+
+fn set(len: usize) -> Vec<u8> {
+    request(&["SET", "key", &"v".repeat(len)])
+}
+
+fn mset(len: usize) -> Vec<u8> {
+    let pairs = (0..len / 10_000).flat_map(|key| [format!("m{key}"), "v".repeat(10_000)]);
+    request(&Vec::from_iter(["MSET".to_owned()].into_iter().chain(pairs)))
+}
+
+fn transaction(len: usize) -> Vec<u8> {
+    [request(&["MULTI"]), set(20_000).repeat(len / 20_000), request(&["EXEC"])].concat()
+}
+
+/// Sends requests. Returns the errors among their replies.
+fn errors(client: &mut Resp, requests: &[u8]) -> Vec<String> {
+    // The node's own time-out bounds the wait for a turn.
+    client.stream().set_read_timeout(None).unwrap();
+    client.stream().set_write_timeout(None).unwrap();
+    client.send_bytes(requests).and_then(|()| client.send(&["PING"])).expect("the node reads");
+    let replies = std::iter::repeat_with(|| client.receive().expect("the node answers"));
+    let replies = replies.take_while(|reply| *reply != *"PONG");
+    replies.filter_map(|reply| reply.error().map(str::to_owned)).collect()
+}
+
+/// Clients of all nodes send these kinds of requests at once. Returns the errors.
+fn send_together(cluster: &Cluster, clients: usize, kinds: &[Vec<u8>]) -> Vec<String> {
+    thread::scope(|scope| {
+        let send = |number: usize| {
+            let mut client = cluster.nodes[number % cluster.nodes.len()].resp();
+            scope.spawn(move || errors(&mut client, &kinds[number % kinds.len()]))
+        };
+        let threads: Vec<_> = (0..clients).map(send).collect();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    })
+}
+
+fn expect_all_released(node: &Node) {
+    let is_free = || (node.resp().info("working_memory") == "0").then_some(());
+    eventually("the working memory is free", SOON, is_free);
+}
+
+fn expect_restart(cluster: &mut Cluster, len: usize) {
+    cluster.nodes.iter().for_each(expect_all_released);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    start(cluster);
+    for node in &cluster.nodes {
+        assert!(node.resp().get("key") == Some("v".repeat(len)));
+    }
+}
+
+#[test]
+fn long_values_pipelines_and_transactions_take_turns() {
+    let _shared = shared();
+    let kinds = [set(6 * MB), mset(6 * MB), set(3 * MB).repeat(2), transaction(6 * MB)];
+    for io in ["poll", "threads"] {
+        let mut cluster = cluster_with(1, 0, &["--io", io]);
+        assert_eq!(send_together(&cluster, 16, &kinds), [""; 0]);
+        assert_eq!(send_together(&cluster, 1, &kinds), [""; 0]);
+        expect_restart(&mut cluster, 6 * MB);
+    }
+}
+
+#[test]
+fn a_request_that_can_never_fit_is_refused_before_it_is_read() {
+    let _shared = shared();
+    let cluster = cluster_with(1, 0, &["--max-value-size", "512mb"]);
+    let client = &mut cluster.nodes[0].resp();
+    let restore = request(&["RESTORE", "key", "0", &"v".repeat(135 * MB)]);
+    let refusal = "OOM the request does not fit into working memory: send it in parts";
+    assert_eq!(errors(client, &restore), [refusal]);
+    client.send_bytes(&[request(&["MULTI"]), set(1)].concat()).unwrap();
+    client.send_bytes(&restore).unwrap();
+    let abort = format!("EXECABORT Transaction discarded because of: {refusal}");
+    assert_eq!(errors(client, &[set(1), request(&["EXEC"])].concat()), [refusal, &abort]);
+    assert_eq!(client.get("key"), None);
+    assert!(client.info("mem_clients_peak").parse::<usize>().unwrap() < 2 * MB);
+}
+
+#[test]
+fn a_client_that_stalls_in_a_long_request_blocks_nobody() {
+    let _shared = shared();
+    let cluster = cluster_with(1, 0, &[]);
+    let (node, long) = (&cluster.nodes[0], set(10 * MB));
+    let (stalled, other) = (&mut node.resp(), &mut node.resp());
+    stalled.send_bytes(&long[..MB]).unwrap();
+    eventually("it has reserved", SOON, || {
+        (other.info("working_memory_peak") != "0").then_some(())
+    });
+    other.set("short", "v");
+    assert_eq!(errors(other, &long), [""; 0]);
+    assert_eq!(errors(stalled, &long[MB..]), [""; 0]);
+    expect_all_released(node);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn many_writers_of_long_values_fit_beside_the_data() {
+    let _shared = shared();
+    let mut cluster = cluster_with(1, 70, &[]);
+    assert_eq!(send_together(&cluster, 32, &[set(8 * MB)]), [""; 0]);
+    expect_restart(&mut cluster, 8 * MB);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn long_writes_of_all_members_meet_at_the_leader() {
+    let _shared = shared();
+    for mode in ["STRONG", "EVENTUAL"] {
+        let mut cluster = cluster_with(3, 70, &[]);
+        assert_eq!(send_together(&cluster, 1, &[set(8 * MB)]), [""; 0]);
+        let write = [request(&["CONSISTENCY", mode]), set(8 * MB)].concat();
+        // The leader's log counts against `maxmemory` until its next snapshot.
+        let errors = send_together(&cluster, 18, &[write]);
+        assert!(errors.iter().all(|error| error.starts_with("OOM ")), "{errors:?}");
+        expect_restart(&mut cluster, 8 * MB);
+    }
+}
