@@ -201,6 +201,11 @@ fn deletions_recover_from_full_disks() {
 }
 
 #[test]
+fn stuck_logs_stop_no_reads_and_crash_loops_end() {
+    take_paths("stuck-logs,crash-loops", &[]);
+}
+
+#[test]
 fn indexes_equal_the_data_and_queries_wait_for_builds() {
     let paths: [Path; 2] = [
         ("an index was compared", |c| c.indexes_compared),

@@ -65,10 +65,16 @@ pub enum Feature {
     LongResponses,
     /// Memory is short, and pipelines and transactions add more data at once than is free.
     Bursts,
+    /// In the end no log has space for an entry, and clients read.
+    StuckLogs,
+    /// In the end a node crashes at each start, in an index or at an entry.
+    CrashLoops,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 3] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 5] = [
+    (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
+    (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
     (Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts"),
     (Feature::Replicaof, Feature::FullDisks, "no client can fill the disks of a follower"),
     (Feature::Replicaof, Feature::Bursts, "no client can fill the memory of a follower"),
@@ -83,6 +89,7 @@ impl Feature {
             Streams | FieldExpiry | Json | SuspendedScripts => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             LongResponses => 4,
+            StuckLogs | CrashLoops => 3,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }
@@ -102,7 +109,8 @@ impl Feature {
     fn misfit(self, groups: usize) -> Option<&'static str> {
         match self {
             Feature::Replicaof if groups > 1 => Some("only a single group can follow a source"),
-            Feature::FullDisks if groups > 1 => {
+            Feature::CrashLoops if groups > 1 => Some("a crash loop concerns a single node"),
+            Feature::FullDisks | Feature::StuckLogs if groups > 1 => {
                 Some("only the run of a single group fills its disks")
             }
             Feature::Removals

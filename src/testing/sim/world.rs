@@ -21,6 +21,7 @@ use crate::testing::sim::state::feed_readers::FeedReaders;
 use crate::testing::sim::state::oracle::Oracle;
 use crate::testing::sim::state::search::Searchers;
 use crate::testing::sim::state::source::SourceModel;
+use crate::testing::sim::state::traced_start::TracedStart;
 use crate::testing::sim::state::{
     DirectoryCopy, LogModel, LoopInbox, Membership, OwnDirectory, Process, Promises, Scheduled,
     SimConnection, SimDisk, SimEvent, SimLink, SlowRound, Workload,
@@ -48,6 +49,8 @@ pub struct SimNode {
     /// The log of this directory has its first record.
     pub has_log: bool,
     pub process: Option<Process>,
+    /// The start of that process, while the node is in a crash loop.
+    pub traced_start: Option<Arc<TracedStart>>,
     /// The process is stopped (SIGSTOP).
     pub paused: bool,
     /// Events that wait for the end of the pause.

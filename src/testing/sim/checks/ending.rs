@@ -48,6 +48,8 @@ impl World {
             world.all_serve_under_the_highest()
         });
         self.recover_from_full_disks();
+        self.read_while_logs_are_stuck();
+        self.leave_crash_loops();
         self.wait("expired keys are deleted", SERVICE_MAX, |world| {
             let stores = world.nodes.iter().filter_map(|node| node.process.as_ref());
             stores.map(|process| process.writer.store().stats()).all(|stats| stats.expires == 0)

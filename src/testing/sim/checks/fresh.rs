@@ -39,7 +39,7 @@ const RIVAL_PAUSE: Duration = Duration::from_millis(15);
 /// A client, its commands, and whether they are eventual.
 type Fresh = (usize, Vec<KeyAction>, bool);
 
-fn set(value: String) -> Action {
+pub(super) fn set(value: String) -> Action {
     Action::Set { value: value.into_bytes(), when: Condition::Always, get: false }
 }
 
@@ -202,7 +202,7 @@ impl World {
 
     /// Sends requests again and again until all are done, or end in a way that `counts`. Returns
     /// those that are left.
-    fn try_fresh(
+    pub(super) fn try_fresh(
         &mut self,
         mut fresh: Vec<Fresh>,
         counts: fn(&World, usize) -> bool,

@@ -97,7 +97,7 @@ impl World {
     }
 
     /// Repeats a command until it is done. Returns its last error otherwise.
-    fn insist(&mut self, client: usize, line: &str) -> Result<(), String> {
+    pub(super) fn insist(&mut self, client: usize, line: &str) -> Result<(), String> {
         for _ in 1..ATTEMPTS {
             if self.call(client, line).is_ok() {
                 return Ok(());

@@ -1,6 +1,7 @@
 //! `invariants` and `eventual` check each step. `ending` leads a run through calm and judgement,
 //! and uses `fresh` and `fairness` in calm.
 
+mod crash_loops;
 pub mod ending;
 mod eventual;
 mod eviction;
@@ -10,4 +11,5 @@ mod fresh;
 mod full_disks;
 mod invariants;
 pub mod search;
+mod stuck_logs;
 mod tombstones;

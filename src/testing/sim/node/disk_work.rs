@@ -151,10 +151,9 @@ impl World {
         let Some(life) = self.life(node) else { return };
         let Some(storage) = self.storage(node) else { return };
         let failed_before = storage.spare_failed;
-        let made = match storage.spare.take() {
-            Some(job) => job.run(),
-            None => return self.look_for_spare(node),
-        };
+        let Some(job) = storage.spare.take() else { return self.look_for_spare(node) };
+        let may_wait = !job.is_urgent() && self.plan.has(Feature::StuckLogs);
+        let made = job.run();
         let Some(storage) = self.storage(node) else { return };
         match made {
             Ok(()) => {
@@ -163,6 +162,8 @@ impl World {
                     self.step(node, vec![Input::DiskFull(false)]);
                 }
             }
+            // The next sync orders another one.
+            Err(error) if is_full(&error) && may_wait && !failed_before => {}
             Err(error) if is_full(&error) => {
                 storage.spare_failed = true;
                 self.schedule(self.now + SPARE_RETRY, SimEvent::MakeSpare { node, life });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::replica::{Input, Settings};
-use crate::store::Writer;
+use crate::store::{Snapshot, Writer};
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{Death, Process, SimConnection, SimEvent, Unfinished, Unreadable};
@@ -38,10 +38,7 @@ impl World {
         let Some(incarnation) = self.claim(node) else { return };
         self.spoil_recovered(node, &mut recovered);
         let digest = self.digest_at(recovered.snapshot.index);
-        let mut writer = Writer::new();
-        if let Some(snapshot) = snapshot {
-            writer.restore(self.spoil_snapshot(snapshot));
-        }
+        let writer = self.load_store(node, snapshot);
         writer.store().put_overlay(&recovered.held);
         recovered.logged = writer.latest();
         self.note_durable(node);
@@ -88,6 +85,18 @@ impl World {
         self.want_spare(node);
         self.schedule_sweep(node, Duration::from_millis(1));
         self.schedule_timers(node);
+    }
+
+    /// The store with which a process begins.
+    fn load_store(&mut self, node: usize, snapshot: Option<Snapshot>) -> Writer {
+        let mut writer = Writer::new();
+        if let Some(snapshot) = snapshot {
+            writer.restore(self.spoil_snapshot(snapshot));
+        }
+        if let Some(start) = self.nodes[node].traced_start.clone() {
+            start.prepare(&writer.store());
+        }
+        writer
     }
 
     /// Gives a node its process, which knows what it has to wait for: see [`World::check_start`].

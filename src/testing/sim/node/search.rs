@@ -65,7 +65,12 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         let (life, has_worked) = (process.life, process.writer.store().work_on_indexes());
         process.search.get_mut().is_indexing = has_worked;
-        if has_worked { self.schedule_indexer(node, life) } else { self.check_indexes(node) }
+        if has_worked {
+            self.schedule_indexer(node, life);
+        } else if self.nodes[node].traced_start.is_none() {
+            // A node in a crash loop may lack its indexes.
+            self.check_indexes(node);
+        }
     }
 
     fn schedule_indexer(&mut self, node: usize, life: u64) {

@@ -160,6 +160,9 @@ impl World {
         let mut answers = Answers::default();
         match work {
             Some(ApplyWork::Entries(entries)) => {
+                if let Some(start) = &self.nodes[node].traced_start {
+                    entries.iter().for_each(|entry| start.meet_entry(entry.index));
+                }
                 entries.iter().for_each(|entry| self.apply_entry(node, entry, &mut answers));
                 self.wake_for_progress(node);
             }

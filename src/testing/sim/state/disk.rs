@@ -87,6 +87,8 @@ pub struct SimDisk {
     /// The same with the jobs that were being written when the process died. A start finds one or
     /// the other.
     doubtful: Option<LogModel>,
+    /// True while no entry finds space, as if each were longer than the spare segments.
+    pub is_stuck: bool,
     /// Jobs being synced.
     writing: Vec<LogJob>,
     /// The jobs in `writing` are appended. (A full disk may make them wait for their sync.)
@@ -116,6 +118,7 @@ impl SimDisk {
             log: None,
             synced: LogModel::default(),
             doubtful: None,
+            is_stuck: false,
             writing: Vec::new(),
             appended: false,
             queue: VecDeque::new(),
@@ -192,6 +195,10 @@ impl SimDisk {
     /// After [`WalError::Full`] the jobs wait for the next attempt. Any other error is final.
     pub fn end_sync(&mut self) -> Result<Vec<LogJob>, WalError> {
         let Some(log) = &mut self.log else { return Ok(Vec::new()) };
+        let mut records = self.writing.iter().flat_map(|job| &job.records);
+        if self.is_stuck && records.any(|record| matches!(record, WalRecord::Entry(_))) {
+            return Err(WalError::Full);
+        }
         // After a full disk the log has the records already: only its commit is repeated.
         if !self.appended {
             self.writing.iter().for_each(|job| log.append(&job.records));

@@ -19,6 +19,7 @@ pub mod search;
 pub mod source;
 pub mod source_objects;
 mod storage;
+pub mod traced_start;
 mod workload;
 
 pub use client_loop::{ClientLoop, LoopInbox};
