@@ -164,7 +164,8 @@ impl Node {
         paths.filter(|path| !path.ends_with("placeholder.part")).map(|path| bytes_of(&path)).sum()
     }
 
-    fn show_log(&self) {
+    /// Prints the last lines of the log.
+    pub fn show_log(&self) {
         let log = self.log();
         let lines: Vec<&str> = log.lines().collect();
         let shown = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];

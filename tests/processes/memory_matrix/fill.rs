@@ -95,16 +95,16 @@ fn addition(key_type: KeyType, round: usize, kilobytes: usize) -> Words {
     command
 }
 
-/// A command that reads about a megabyte of a huge value, or what else the type can tell.
-pub fn long_read(key_type: KeyType) -> String {
-    let KeyType::Object(object_type) = key_type else { return format!("GETRANGE {KEY} 1 1000000") };
+/// A command that reads the whole value, or what else the type can tell.
+pub fn whole_read(key_type: KeyType) -> String {
+    let KeyType::Object(object_type) = key_type else { return format!("GET {KEY}") };
     let command = match object_type {
-        ObjectType::Collection(Kind::List) => "LRANGE KEY 0 999",
-        ObjectType::Collection(Kind::Hash) => "HSCAN KEY 0 COUNT 1000",
-        ObjectType::Collection(Kind::Set) => "SSCAN KEY 0 COUNT 1000",
-        ObjectType::Collection(Kind::SortedSet) => "ZRANGE KEY 0 4999",
-        ObjectType::Collection(Kind::Stream) => "XRANGE KEY - + COUNT 2",
-        ObjectType::Json => "JSON.GET KEY $[:1000]",
+        ObjectType::Collection(Kind::List) => "LRANGE KEY 0 -1",
+        ObjectType::Collection(Kind::Hash) => "HGETALL KEY",
+        ObjectType::Collection(Kind::Set) => "SMEMBERS KEY",
+        ObjectType::Collection(Kind::SortedSet) => "ZRANGE KEY 0 -1",
+        ObjectType::Collection(Kind::Stream) => "XRANGE KEY - +",
+        ObjectType::Json => "JSON.GET KEY",
         ObjectType::TDigest => "TDIGEST.QUANTILE KEY 0.5",
         ObjectType::Bloom => "BF.SCANDUMP KEY 1",
         ObjectType::Cuckoo => "CF.SCANDUMP KEY 1",
@@ -112,6 +112,17 @@ pub fn long_read(key_type: KeyType) -> String {
         ObjectType::TopK => "TOPK.LIST KEY",
     };
     command.replace("KEY", KEY)
+}
+
+/// The arguments of FT.CREATE for an index of all values, if their type can have one.
+pub fn index_definition(key_type: KeyType) -> Option<String> {
+    match key_type {
+        KeyType::Object(ObjectType::Json) => Some("ON JSON SCHEMA $[*] AS text TEXT".into()),
+        KeyType::Object(ObjectType::Collection(Kind::Hash)) => {
+            Some(format!("SCHEMA {:0500} AS text TEXT {:0500} AS tag TAG", 0, 1))
+        }
+        _ => None,
+    }
 }
 
 fn words(line: &str) -> Words {

@@ -2,62 +2,117 @@
 //!
 //! Each type of value fills 90 % of `maxmemory`, as one huge key and as many small ones. Nodes and
 //! tools run under `ulimit -d`, with too little memory to hold the data twice. The data takes one
-//! path after the other, and must be the same at the end.
+//! path after the other, and must be the same at the end. A case goes on after a path has failed,
+//! and names all such paths.
 //!
 //! A follower that has data loads a snapshot by a restart, and reads no value before that. So
 //! `working_memory.rs` tests that path with one type.
 
+mod crowd;
 mod fill;
 mod paths;
 
-use std::panic::catch_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
 use nodesync::types::KeyType;
 use nodesync::values::{Kind, ObjectType};
 
-use crate::common::client::ask;
-use crate::common::cluster::Cluster;
-use crate::common::{SOON, busy, eventually};
-use fill::{Shape, fill};
+use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::{Groups, extension_of};
+use crate::common::{SOON, busy};
+use fill::{KEY, Shape, fill, index_definition, whole_read};
 
-/// Each step is a path. It prints its name first, so that a failure names it.
-fn run(key_type: KeyType, shape: Shape) {
-    let begun = Instant::now();
-    let step =
-        |path: &str| println!("{} at {:.1?}: {path}", name(key_type, shape), begun.elapsed());
-    let mut cluster = Cluster::growing(2, &paths::FLAGS);
-    let (node, file) = (&mut cluster.nodes[0], cluster.scratch.path().join("backup"));
-    step("fill");
-    paths::start(node);
-    fill(&mut node.resp(), key_type, shape);
-    step("backup");
-    let contents = paths::back_up(node, &file);
-    step("check and restart");
-    paths::restart(node);
-    step("SYNC and BACKUP");
-    paths::download_together(node, key_type);
-    step("reads");
-    paths::read_together(node, node, key_type);
-    step("MIGRATE, DUMP and RESTORE");
-    paths::migrate_dump_and_restore(node);
-    step("export");
-    paths::export(&file, key_type);
-    step("restore");
-    paths::restore(node, &file);
-    step("new follower");
-    paths::add_follower(&mut cluster);
-    step("move");
-    let mut groups = paths::move_to_new_group(cluster);
-    step("reads through another group");
-    paths::read_together(groups.node(1), groups.node(2), key_type);
-    step("restart after the move");
-    paths::restart(&mut groups.second.nodes[0]);
-    step("backup of all groups");
-    // The replayed log of the move may fill the memory until the next snapshot.
-    let write = || ask(&mut groups.node(1).resp(), "SET ready yes").is_ok().then_some(());
-    eventually("the destination takes writes again", SOON, write);
-    assert!(paths::back_up(groups.node(1), &file) == contents, "the data has changed");
+/// True if a name has one of the texts in this variable, or if that is not set.
+fn is_wanted(variable: &str, name: &str) -> bool {
+    std::env::var(variable).unwrap_or_default().split(',').any(|text| name.contains(text))
+}
+
+/// One type in one shape, on its way along the paths. At first only one node runs.
+struct Case {
+    name: String,
+    groups: Groups,
+    failed_paths: Vec<String>,
+}
+
+impl Case {
+    /// Takes a path, and starts the nodes again that it has crashed.
+    fn take(&mut self, name: &str, path: impl FnOnce(&mut Groups)) {
+        if !is_wanted("NODESYNC_MATRIX_PATHS", name) {
+            return;
+        }
+        let (begun, ran) = (Instant::now(), Vec::from_iter(self.nodes().map(Node::runs)));
+        // It counts as failed until its nodes run again.
+        self.failed_paths.push(format!("{}: {name}", self.name));
+        let mut has_passed = catch_unwind(AssertUnwindSafe(|| path(&mut self.groups))).is_ok();
+        for (node, has_run) in self.nodes().zip(ran) {
+            if has_run && !node.runs() {
+                has_passed = false;
+                println!("a node has ended with {}", node.wait(SOON));
+                node.show_log();
+                paths::start(node);
+            }
+        }
+        let result = if has_passed { "ok" } else { "FAILED" };
+        println!("{}: {name}: {result} in {:.1?}", self.name, begun.elapsed());
+        self.failed_paths.pop_if(|_| has_passed);
+    }
+
+    fn nodes(&mut self) -> impl Iterator<Item = &mut Node> {
+        self.groups.first.nodes.iter_mut().chain(&mut self.groups.second.nodes)
+    }
+
+    /// Panics only in the steps without which no later path can run.
+    fn run(&mut self, key_type: KeyType, shape: Shape) {
+        let file = self.groups.first.scratch.path().join("backup");
+        paths::start(&mut self.groups.first.nodes[0]);
+        fill(&mut self.groups.node(1).resp(), key_type, shape);
+        let digests = paths::back_up(self.groups.node(1), &file);
+        let (read, dump) = (whole_read(key_type), format!("DUMP {KEY}"));
+        self.take("check and restart", |it| paths::restart(&mut it.first.nodes[0]));
+        self.take("SYNC and BACKUP", |it| paths::download_together(it.node(1), key_type));
+        self.take("local reads", |it| crowd::read(it.node(1), it.node(1), &read));
+        self.take("local DUMPs", |it| crowd::read(it.node(1), it.node(1), &dump));
+        self.take("MIGRATE and RESTORE", |it| paths::migrate_dump_and_restore(it.node(1)));
+        self.take("local writes", |it| crowd::write(it.node(1)));
+        if let Some(definition) = index_definition(key_type) {
+            self.take("index", |it| crowd::search(it.node(1), &definition));
+            self.take("restart with the index", |it| paths::restart(&mut it.first.nodes[0]));
+        }
+        for form in paths::forms(key_type) {
+            self.take(&format!("export and import {form}"), |_| {
+                assert!(paths::export_and_import(&file, form) == digests, "the data has changed");
+            });
+        }
+        self.take("restore", |it| paths::restore(&mut it.first.nodes[0], &file));
+        self.take("new follower", |it| paths::add_follower(&mut it.first));
+        self.groups.first.nodes.retain_mut(Node::runs);
+        paths::add_group(&mut self.groups);
+        self.take("forwarded reads", |it| crowd::read(it.node(2), it.node(1), &read));
+        self.take("forwarded DUMPs", |it| crowd::read(it.node(2), it.node(1), &dump));
+        self.take("forwarded writes", |it| crowd::write(it.node(2)));
+        self.take("COPY and RENAME", |it| paths::copy_and_rename(it));
+        self.take("move", |it| paths::move_all(it));
+        self.take("restart of the destination", |it| paths::restart(&mut it.second.nodes[0]));
+        self.take("backup of all groups", |it| {
+            paths::insist(it.node(1), "SET ready yes");
+            assert!(paths::back_up(it.node(1), &file) == digests, "the data has changed");
+        });
+    }
+}
+
+/// Runs a case, and returns the paths that have failed.
+fn failed_paths(key_type: KeyType, shape: Shape) -> Vec<String> {
+    let first = Cluster::growing(2, &paths::FLAGS);
+    let groups = Groups { second: extension_of(&first, 1, &paths::FLAGS), first };
+    let mut case = Case { name: name(key_type, shape), groups, failed_paths: Vec::new() };
+    if catch_unwind(AssertUnwindSafe(|| case.run(key_type, shape))).is_err() {
+        case.failed_paths.push(format!("{}: ended early", case.name));
+    }
+    if !case.failed_paths.is_empty() {
+        case.groups.nodes().for_each(Node::show_log);
+    }
+    case.failed_paths
 }
 
 fn name(key_type: KeyType, shape: Shape) -> String {
@@ -68,19 +123,21 @@ fn name(key_type: KeyType, shape: Shape) -> String {
 #[ignore = "moves gigabytes: .ci/run"]
 fn sample() {
     let _busy = busy();
-    run(KeyType::Object(Kind::List.into()), Shape::Huge);
+    let failed = failed_paths(KeyType::Object(Kind::List.into()), Shape::Huge);
+    assert!(failed.is_empty(), "failed: {failed:#?}");
 }
 
 /// `NODESYNC_MATRIX=zset/huge,/small` runs the cases with one of these texts in their names.
+/// `NODESYNC_MATRIX_PATHS=import,move` chooses paths in the same way.
 #[test]
 #[ignore = "takes minutes: .ci/nightly"]
 fn every_type() {
     let _busy = busy();
-    let wanted = std::env::var("NODESYNC_MATRIX").unwrap_or_default();
     let types = ObjectType::all().map(KeyType::Object).chain([KeyType::String]);
     let mut cases: Vec<_> = types.flat_map(|it| [(it, Shape::Huge), (it, Shape::Small)]).collect();
-    cases.retain(|&(it, shape)| wanted.split(',').any(|text| name(it, shape).contains(text)));
-    assert!(!cases.is_empty(), "no case is named {wanted}");
-    cases.retain(|&(key_type, shape)| catch_unwind(|| run(key_type, shape)).is_err());
-    assert!(cases.is_empty(), "failed: {cases:?}");
+    cases.retain(|&(it, shape)| is_wanted("NODESYNC_MATRIX", &name(it, shape)));
+    assert!(!cases.is_empty(), "NODESYNC_MATRIX names no case");
+    let failed: Vec<_> =
+        cases.into_iter().flat_map(|(it, shape)| failed_paths(it, shape)).collect();
+    assert!(failed.is_empty(), "failed: {failed:#?}");
 }

@@ -7,29 +7,51 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
+use std::time::Instant;
 
 use nodesync::rdb::payload::is_payload;
 use nodesync::store::BackupFile;
+use nodesync::store::slot::slot_number;
 use nodesync::types::KeyType;
 use nodesync::types::dump::unpack;
 use nodesync::values::ObjectType;
 
-use super::fill::{KEY, long_read};
+use super::fill::KEY;
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
-use crate::common::groups::{ALL, Groups, extension_of};
+use crate::common::groups::Groups;
 use crate::common::tool::{command, limited, output_of, result_of};
 use crate::common::{SOON, eventually};
 
 /// The memory of each process. A node chooses half of it as its `maxmemory`.
-fn cap_mb() -> u64 {
+pub fn cap_mb() -> u64 {
     std::env::var("NODESYNC_MATRIX_MB").map_or(300, |text| text.parse().unwrap())
 }
 
 /// The flags of all nodes: a string may fill the memory too.
 pub const FLAGS: [&str; 4] = ["--max-value-size", "512mb", "--io", "poll"];
 
-const CLIENTS: usize = 32;
+pub const CLIENTS: usize = 32;
+
+/// The digest of each value, by its key.
+pub type Digests = BTreeMap<Vec<u8>, String>;
+
+/// True for the error of a request that was not done for lack of memory.
+pub fn is_shortage(error: &str) -> bool {
+    error.starts_with("OOM ") || error.starts_with("TRYAGAIN ")
+}
+
+/// Repeats a command while memory is short. The log may fill it until the next snapshot.
+#[track_caller]
+pub fn insist(node: &Node, line: &str) -> Reply {
+    let deadline = Instant::now() + SOON;
+    let reply = eventually(line, 4 * SOON, || {
+        let reply = ask(&mut node.resp(), line);
+        (!reply.error().is_some_and(is_shortage) || Instant::now() > deadline).then_some(reply)
+    });
+    assert_eq!(reply.error(), None, "{line}");
+    reply
+}
 
 pub fn start(node: &mut Node) {
     node.start_by(limited(&node.command(), "-d", cap_mb()));
@@ -48,9 +70,9 @@ fn run_tool(plain: &Command) {
 }
 
 /// Makes a backup. Returns the digest of each value in it.
-pub fn back_up(node: &Node, file: &Path) -> BTreeMap<Vec<u8>, String> {
+pub fn back_up(node: &Node, file: &Path) -> Digests {
     run_tool(command(&format!("backup --node {}", node.port)).arg(file));
-    let (mut input, mut digests) = (File::open(file).unwrap(), BTreeMap::<Vec<u8>, String>::new());
+    let (mut input, mut digests) = (File::open(file).unwrap(), Digests::new());
     let read = BackupFile::open(&mut input).unwrap().visit(&mut |record| {
         let of_object = record.object().map(|object| object.digest().to_string());
         let digest = of_object.or(record.content().map(|string| string.digest()));
@@ -58,8 +80,8 @@ pub fn back_up(node: &Node, file: &Path) -> BTreeMap<Vec<u8>, String> {
         true
     });
     read.unwrap();
-    // The wait for a cluster writes this key.
-    digests.remove(&b"ready"[..]);
+    // The wait for a cluster writes one key, and writers that have failed leave another.
+    digests.retain(|key, _| key != b"ready" && key != b"long");
     assert!(digests.contains_key(KEY.as_bytes()));
     digests
 }
@@ -84,11 +106,21 @@ fn is_in_rdb(key_type: KeyType) -> bool {
     )
 }
 
-pub fn export(file: &Path, key_type: KeyType) {
-    let rdb = is_in_rdb(key_type).then_some("rdb --rdb-json yes");
-    for form in ["json", "resp"].into_iter().chain(rdb) {
-        run_tool(command(&format!("export - --form {form} --backup")).arg(file));
-    }
+/// The values of `export --form` that can hold a type.
+pub fn forms(key_type: KeyType) -> &'static [&'static str] {
+    if is_in_rdb(key_type) { &["json", "resp", "rdb"] } else { &["json", "resp"] }
+}
+
+/// Exports a backup, and imports that into a new node. Returns the digests of its values.
+pub fn export_and_import(backup: &Path, form: &str) -> Digests {
+    let mut cluster = Cluster::new(1, &FLAGS);
+    let (node, file) = (&mut cluster.nodes[0], cluster.scratch.path().join("export"));
+    let flags = if form == "rdb" { "--rdb-json yes" } else { "" };
+    run_tool(command(&format!("export --form {form} {flags} --backup")).arg(backup).arg(&file));
+    start(node);
+    run_tool(command(&format!("import --node {}", node.port)).arg(&file));
+    fs::remove_file(&file).unwrap();
+    back_up(node, &file)
 }
 
 /// Many clients ask for all data at once. The node serves some, and tells the others to try again.
@@ -116,27 +148,6 @@ pub fn download_together(node: &Node, key_type: KeyType) {
     });
 }
 
-/// Many clients of `node` read at once, and each gets the reply that `owner` gives to a single one.
-pub fn read_together(node: &Node, owner: &Node, key_type: KeyType) {
-    let read = |node: &Node| {
-        let mut client = node.resp();
-        // An unread part of a value counts as the whole value.
-        assert!(ask(&mut client, "CLIENT NO-EVICT on").is_ok());
-        let reply = eventually("the read has its turn", SOON, || {
-            let reply = ask(&mut client, &long_read(key_type));
-            Some(reply).filter(|it| !it.error().is_some_and(|it| it.starts_with("TRYAGAIN ")))
-        });
-        assert_eq!(reply.error(), None);
-        reply
-    };
-    let expected = read(owner);
-    thread::scope(|scope| {
-        for _ in 0..CLIENTS {
-            scope.spawn(|| assert!(read(node) == expected, "another reply"));
-        }
-    });
-}
-
 fn read_backup(client: &mut Resp) {
     let open = || Some(ask(client, "BACKUP")).filter(|reply| *reply != Reply::Nil);
     let (total, mut len) = (eventually("the backup is open", SOON, open).items()[2].number(), 0);
@@ -146,7 +157,7 @@ fn read_backup(client: &mut Resp) {
     assert_eq!(Some(len), total);
 }
 
-/// MIGRATE sends a sound payload. DUMP returns the same one, or refuses it if it is too long.
+/// MIGRATE sends a sound payload. DUMP returns the same one.
 /// RESTORE takes it, or refuses it if it does not fit beside the data.
 pub fn migrate_dump_and_restore(node: &Node) {
     let (target, mut client) = (TcpListener::bind("127.0.0.1:0").unwrap(), node.resp());
@@ -155,14 +166,8 @@ pub fn migrate_dump_and_restore(node: &Node) {
     assert_eq!(ask(&mut client, &format!("MIGRATE 127.0.0.1 {port} {KEY} 0 60000 COPY")), *"OK");
     let payload = target.join().unwrap();
     assert!(unpack(&payload).is_some() || is_payload(&payload));
-    // Otherwise a reply above `--max-client-memory` would close the connection.
-    assert!(ask(&mut client, "CLIENT NO-EVICT on").is_ok());
-    let dumped = ask(&mut client, &format!("DUMP {KEY}"));
-    let is_refused = dumped.error().is_some_and(|error| error.starts_with("OOM "));
-    assert_eq!(is_refused, payload.len() as u64 > (cap_mb() << 20) / 4);
-    if !is_refused {
-        assert!(matches!(&dumped, Reply::Bulk(it) if *it == payload), "{:?}", dumped.error());
-    }
+    let dumped = insist(node, &format!("DUMP {KEY}"));
+    assert!(matches!(&dumped, Reply::Bulk(it) if *it == payload), "another payload");
     let words: [&[u8]; 5] = [b"RESTORE", KEY.as_bytes(), b"0", &payload, b"REPLACE"];
     let is_long = payload.len() > 1 << 20;
     eventually("RESTORE has its result", SOON, || match node.resp().call(&words) {
@@ -201,13 +206,29 @@ pub fn add_follower(cluster: &mut Cluster) {
     assert!(cluster.nodes[1].log().contains(" received from "));
 }
 
-pub fn move_to_new_group(first: Cluster) -> Groups {
-    let mut groups = Groups { second: extension_of(&first, 1, &FLAGS), first };
+/// The key in the one slot that [`add_group`] gives to the second group.
+const FAR_KEY: &str = "far";
+
+/// Starts the second group with one slot.
+pub fn add_group(groups: &mut Groups) {
     start(&mut groups.second.nodes[0]);
     groups.wait_until_ready();
-    groups.order(ALL, 2, &[]);
-    eventually("the slots have moved", 4 * SOON, || groups.row(2).owns(&ALL).then_some(()));
-    groups.wait_until_owned(ALL, 2);
-    assert!(groups.first.nodes.iter_mut().all(Node::runs), "a source has ended");
-    groups
+    let slot = slot_number(FAR_KEY.as_bytes());
+    groups.move_slots(slot..=slot, 2);
+}
+
+/// The first value goes to the second group as a copy, and comes back in place of the original.
+pub fn copy_and_rename(groups: &Groups) {
+    assert_eq!(insist(groups.node(1), &format!("COPY {KEY} {FAR_KEY}")).number(), Some(1));
+    insist(groups.node(1), &format!("DEL {KEY}"));
+    insist(groups.node(1), &format!("RENAME {FAR_KEY} {KEY}"));
+}
+
+/// Moves the remaining slots to the second group.
+pub fn move_all(groups: &Groups) {
+    for slots in groups.row(1).slots {
+        groups.order(slots.clone(), 2, &[]);
+        eventually("the slots have moved", 4 * SOON, || groups.row(2).owns(&slots).then_some(()));
+        groups.wait_until_owned(slots, 2);
+    }
 }
