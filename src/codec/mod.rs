@@ -4,12 +4,13 @@
 //! panics and never allocates by a length that it has not checked against the bytes that it has.
 //!
 //! A value that may fill the memory is streamed instead: [`pieces`] writes it, and [`StreamReader`]
-//! reads it.
+//! reads it. [`resumable`] writes it for a reader that must not block the thread.
 
 mod borrowed;
 mod form;
 pub mod pieces;
 pub mod sharing;
+pub mod resumable;
 mod stream_reader;
 
 use bytes::BufMut;

@@ -4,8 +4,17 @@
 //! own memory. Each `encode` below is such an encoder. It cannot be stopped, so after an error the
 //! remaining pieces are skipped.
 
+use std::borrow::Cow;
 use std::io::{self, Write};
 use std::ops::Range;
+
+/// The pieces of an encoding, for a consumer that may stop between them.
+pub type Pieces<'a> = Box<dyn Iterator<Item = Cow<'a, [u8]>> + Send + 'a>;
+
+/// A header, and then pieces of a value's own memory.
+pub fn with_header<'a>(header: Vec<u8>, rest: impl Iterator<Item = &'a [u8]> + Send + 'a) -> Pieces<'a> {
+    Box::new(std::iter::once(Cow::Owned(header)).chain(rest.map(Cow::Borrowed)))
+}
 
 /// The length of an encoding.
 pub fn len(encode: impl FnOnce(&mut dyn FnMut(&[u8]))) -> usize {

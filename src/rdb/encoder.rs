@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use crate::codec::resumable::run_to_end;
 use super::format::{Format, opcodes};
 use super::item::{LeftOut, Reason};
 use super::output::Output;
@@ -71,7 +72,7 @@ impl<W: Write> Encoder<W> {
         }
         self.output.byte(value.type_number())?;
         self.output.string(key)?;
-        value.write(&mut self.output)?;
+        run_to_end(value.write(&mut self.output))?;
         self.keys += 1;
         Ok(value.loss().map(left_out))
     }

@@ -14,7 +14,7 @@ use super::item::Reason;
 use super::output::Output;
 use crate::codec::pieces;
 use crate::values::ValueType;
-use crate::values::json::Json;
+use crate::values::json::{Json, TextPieces};
 
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
@@ -67,13 +67,14 @@ fn read_document(input: &mut Input<impl Read>) -> Result<Result<Json, Reason>, E
 }
 
 /// Writes what follows the type and the key of a document.
-pub fn write_document(document: &Json, out: &mut Output<impl Write>) -> io::Result<()> {
+pub async fn write_document(document: &Json, out: &mut Output<impl Write>) -> io::Result<()> {
     debug_assert_eq!(type_name(JSON_ID), Json::NAME);
     out.length(JSON_ID | JSON_TEXT)?;
     out.length(opcodes::STRING)?;
     // The length stands first, and the text may be six times as long as the document.
     out.count(pieces::len(|put| document.root().print(put)))?;
-    pieces::try_each(|put| document.root().print(put), |piece| out.bytes(piece))?;
+let mut text = TextPieces::of(document.root());
+while let Some(piece) = text.next_piece() { out.long_bytes(piece).await?; }
     out.length(opcodes::EOF)
 }
 

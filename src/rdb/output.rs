@@ -1,9 +1,13 @@
 //! Writes the lengths, times and strings of RDB, and the checksum.
+//!
+//! The writers of values are coroutines ([`resumable`]), so that files and replies share them.
 
+use std::mem;
 use std::io::{self, Write};
 
 use crc::{Digest, Table};
 
+use crate::codec::resumable::{self, WINDOW_LEN};
 use super::format::CHECKSUM;
 
 /// Short pieces are gathered up to this length: a checksum of long ones is faster.
@@ -14,11 +18,13 @@ pub struct Output<W> {
     sink: W,
     buffer: Vec<u8>,
     digest: Digest<'static, u64, Table<16>>,
+    /// True if the sink has got bytes since the latest pause.
+    has_drained: bool,
 }
 
 impl<W: Write> Output<W> {
     pub fn new(sink: W) -> Output<W> {
-        Output { sink, buffer: Vec::new(), digest: CHECKSUM.digest() }
+        Output { sink, buffer: Vec::new(), digest: CHECKSUM.digest(), has_drained: false }
     }
 
     #[inline]
@@ -73,6 +79,28 @@ impl<W: Write> Output<W> {
         self.bytes(string)
     }
 
+    /// A string of any length, with pauses.
+    pub async fn long_string(&mut self, string: &[u8]) -> io::Result<()> {
+        self.count(string.len())?;
+        self.long_bytes(string).await
+    }
+
+    /// Bytes of any length, with a pause whenever the sink has got some. Each loop over the parts of
+    /// a value must come here.
+    pub async fn long_bytes(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        loop {
+            let (part, rest) = bytes.split_at(bytes.len().min(WINDOW_LEN));
+            self.bytes(part)?;
+            if mem::take(&mut self.has_drained) {
+                resumable::pause().await;
+            }
+            if rest.is_empty() {
+                return Ok(());
+            }
+            bytes = rest;
+        }
+    }
+
     /// Writes the checksum of all bytes so far, and returns the sink.
     pub fn finish(mut self) -> io::Result<W> {
         self.drain()?;
@@ -84,6 +112,7 @@ impl<W: Write> Output<W> {
         self.digest.update(&self.buffer);
         self.sink.write_all(&self.buffer)?;
         self.buffer.clear();
+        self.has_drained = true;
         Ok(())
     }
 }

@@ -9,10 +9,12 @@
 //! RDB 10 lacks the time at which the consumer of a stream was last active. Redis and Valkey ignore
 //! bytes after the value, so these times stand there, and NodeSync's own RESTORE keeps them.
 
-use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
+use std::io::{self, Write};
 
 use bytes::Bytes;
 
+use crate::codec::resumable::{Encoder, run_to_end};
 use super::error::Error;
 use super::format::{CHECKSUM, Family, Format, VALKEY_VERSION_MIN, opcodes};
 use super::input::Input;
@@ -20,10 +22,10 @@ use super::item::{Content, Reason};
 use super::output::Output;
 use super::read_value::{Begun, Encoding};
 use super::write_value::Writable;
-use crate::codec::pieces::{self, ByteCount};
+use crate::codec::pieces::ByteCount;
 use crate::types::libraries::{BYTES_MAX, LIBRARIES_MAX};
 use crate::types::{UnixTime, Value, dump as own};
-use crate::values::{Chunks, Consumer, Kind, ObjectRef, StreamRef};
+use crate::values::{Consumer, Kind, ObjectRef, StreamRef};
 
 /// A value may be this many times as long as its payload, so that the work for a request stays in
 /// proportion to it. LZF reaches 88, and integers are two or three times as long in digits.
@@ -35,43 +37,25 @@ const UNCHECKED_VERSIONS: std::ops::Range<u16> = 12..VALKEY_VERSION_MIN;
 /// Stands before the group, the name and the active time of a consumer.
 const ACTIVE_TIME: u8 = b'A';
 
-/// A longer payload is held in chunks. Under `ulimit` the free memory lies in the allocator's gaps,
-/// where one long block finds no place.
-const BUFFERED_LEN_MAX: usize = 1 << 20;
-
 /// The payload of a string or an object, in the oldest version that holds all of it.
 ///
 /// Redis 7.0 restores it, unless [`Format::Redis70`] cannot hold it: then it has a later version of
 /// `family`, or that of Redis 8.8. A document needs a JSON module there. A type that RDB lacks
 /// has NodeSync's own payload.
 pub fn dump(value: &Value, family: Family) -> Value {
-    let likely_len = own::packed_len(value);
-    if likely_len <= BUFFERED_LEN_MAX {
-        let mut payload = Vec::with_capacity(likely_len + 32);
-        write(value, family, &mut payload).expect("a vector takes all bytes");
-        return payload.into();
-    }
-    let mut sink = BufWriter::with_capacity(BUFFERED_LEN_MAX, ChunkSink::default());
-    write(value, family, &mut sink).and_then(|()| sink.flush()).expect("chunks take all bytes");
-    sink.into_parts().0.chunks.into()
+    let mut payload = Vec::with_capacity(own::packed_len(value) + 32);
+    write(value, family, &mut payload).expect("a vector takes all bytes");
+    payload.into()
 }
 
-#[derive(Default)]
-struct ChunkSink {
-    chunks: Chunks,
-}
-
-impl Write for ChunkSink {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let end = self.chunks.len();
-        self.chunks.grow(end + bytes.len());
-        self.chunks.write(end, bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+/// A resumable encoder of the payload of [`dump`].
+pub fn encoder(value: Arc<Value>, family: Family) -> Encoder {
+    Encoder::new(move |out| async move {
+        match writable(&value, family) {
+            Some(value) => write_value(value, out).await.expect("a window takes all bytes"),
+            None => out.put_all(own::pieces(&value)).await,
+        }
+    })
 }
 
 /// The length of the payload of [`dump`]. It takes as long as writing that.
@@ -83,16 +67,18 @@ pub fn len(value: &Value, family: Family) -> usize {
 
 /// Writes the payload of [`dump`] in pieces.
 pub fn write(value: &Value, family: Family, sink: &mut dyn Write) -> io::Result<()> {
-    let Some(object) = value.object() else {
-        let string = Writable::String(value.content());
-        return pack(Format::Redis70, sink, |out| write_value(string, out));
-    };
-    let collection = match object {
-        ObjectRef::Collection(collection) => collection,
-        ObjectRef::Json(document) => {
-            return pack(Format::Redis70, sink, |out| write_value(Writable::Json(document), out));
-        }
-        _ => return pieces::try_each(|put| own::encode(value, put), |it| sink.write_all(it)),
+    match writable(value, family) {
+        Some(value) => run_to_end(write_value(value, sink)),
+        None => own::pieces(value).try_for_each(|piece| sink.write_all(&piece)),
+    }
+}
+
+/// A value with the format of its payload; `None` if RDB lacks its type.
+fn writable(value: &Value, family: Family) -> Option<Writable<'_>> {
+    let collection = match value.object() {
+        None => return Some(Writable::String(value.content())),
+        Some(ObjectRef::Json(document)) => return Some(Writable::Json(document)),
+        Some(object) => object.collection()?,
     };
     let writable = |format| Writable::Collection { collection, format, now: UnixTime(0) };
     let format = match (writable(Format::Redis70).loss(), family) {
@@ -103,36 +89,39 @@ pub fn write(value: &Value, family: Family, sink: &mut dyn Write) -> io::Result<
         (Some(Reason::FieldExpiries | Reason::DisputedLength), Family::Valkey) => Format::Valkey9,
         (Some(_), _) => Format::Redis88,
     };
-    pack(format, sink, |out| {
-        write_value(writable(format), out)?;
-        let stream = collection.stream().filter(|_| format == Format::Redis70);
-        stream.map_or(Ok(()), |stream| write_active_times(stream, out))
-    })
+    Some(writable(format))
 }
 
 /// The payload with the code of these libraries.
 pub fn dump_libraries<'a>(mut codes: impl Iterator<Item = &'a [u8]>) -> Value {
     let mut payload = Vec::new();
-    let written = pack(Format::Redis70, &mut payload, |out| {
-        codes.try_for_each(|code| out.byte(opcodes::FUNCTION2).and_then(|()| out.string(code)))
-    });
-    written.expect("a vector takes all bytes");
+    let mut out = Output::new(&mut payload);
+    let written = codes.try_for_each(|code| out.byte(opcodes::FUNCTION2).and_then(|()| out.string(code)));
+    written.and_then(|()| finish(out, Format::Redis70)).expect("a vector takes all bytes");
     payload.into()
 }
 
-fn write_value(value: Writable<'_>, out: &mut Output<&mut dyn Write>) -> io::Result<()> {
+async fn write_value(value: Writable<'_>, sink: impl Write) -> io::Result<()> {
+    let mut out = Output::new(sink);
     out.byte(value.type_number())?;
-    value.write(out)
+    value.write(&mut out).await?;
+    let Writable::Collection { collection, format, .. } = value else {
+        return finish(out, Format::Redis70);
+    };
+    if let (Some(stream), Format::Redis70) = (collection.stream(), format) {
+        write_active_times(stream, &mut out).await?;
+    }
+    finish(out, format)
 }
 
 /// Writes each active time that differs from the one that a reader of RDB 10 assumes.
-fn write_active_times(stream: StreamRef<'_>, out: &mut Output<&mut dyn Write>) -> io::Result<()> {
+async fn write_active_times(stream: StreamRef<'_>, out: &mut Output<impl Write>) -> io::Result<()> {
     for (group, _) in stream.groups() {
         for (name, Consumer { seen, active }) in stream.consumers(group) {
             if active != Some(seen) {
                 out.byte(ACTIVE_TIME)?;
-                out.string(group)?;
-                out.string(name)?;
+                out.long_string(group).await?;
+                out.long_string(name).await?;
                 out.optional_time(active)?;
             }
         }
@@ -140,13 +129,8 @@ fn write_active_times(stream: StreamRef<'_>, out: &mut Output<&mut dyn Write>) -
     Ok(())
 }
 
-fn pack(
-    format: Format,
-    sink: &mut dyn Write,
-    write: impl FnOnce(&mut Output<&mut dyn Write>) -> io::Result<()>,
-) -> io::Result<()> {
-    let mut out = Output::new(sink);
-    write(&mut out)?;
+/// Writes the version and the checksum.
+fn finish(mut out: Output<impl Write>, format: Format) -> io::Result<()> {
     out.bytes(&format.version().to_le_bytes())?;
     out.finish().map(drop)
 }

@@ -33,13 +33,17 @@ pub fn has_disputed_string(stream: StreamRef<'_>) -> bool {
     rows.any(|row| shapes.read(row).1.flatten().any(is_disputed))
 }
 
-pub fn write_stream(
+pub async fn write_stream(
     stream: StreamRef<'_>,
     format: Format,
     out: &mut Output<impl Write>,
 ) -> io::Result<()> {
     out.count(nodes(stream).count())?;
-    nodes(stream).try_for_each(|rows| write_node(stream, rows, format, out))?;
+    for rows in nodes(stream) {
+let (base, node) = pack_node(stream, rows, format);
+out.string(&raw_id(base))?;
+out.long_string(&node.finish()).await?;
+}
     let head = stream.head();
     out.count(stream.entries().len())?;
     write_id(head.last, out)?;
@@ -48,17 +52,17 @@ pub fn write_stream(
     out.length(head.added)?;
     out.count(stream.group_count())?;
     for (name, Group { last, read }) in stream.groups() {
-        out.string(name)?;
+        out.long_string(name).await?;
         write_id(last, out)?;
         // An unknown count is written as -1.
         out.length(read.unwrap_or(u64::MAX))?;
-        write_members(stream, name, format, out)?;
+        write_members(stream, name, format, out).await?;
     }
-    if format == Format::Redis88 { write_producers(stream, out) } else { Ok(()) }
+    if format == Format::Redis88 { write_producers(stream, out).await } else { Ok(()) }
 }
 
 /// The numbers of the rows in each node.
-fn nodes(stream: StreamRef<'_>) -> impl Iterator<Item = Range<usize>> {
+fn nodes(stream: StreamRef<'_>) -> impl Iterator<Item = Range<usize>> + Send {
     let mut end = stream.entries().start;
     let mut rows = stream.rows(stream.entries());
     std::iter::from_fn(move || {
@@ -73,13 +77,8 @@ fn nodes(stream: StreamRef<'_>) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Writes entries as a listpack. The first one gives the node its id and its field names.
-fn write_node(
-    stream: StreamRef<'_>,
-    rows: Range<usize>,
-    format: Format,
-    out: &mut Output<impl Write>,
-) -> io::Result<()> {
+/// Entries as a listpack. The first one gives the node its id and its field names.
+fn pack_node(stream: StreamRef<'_>, rows: Range<usize>, format: Format) -> (StreamId, ListpackWriter) {
     let shapes = stream.shapes();
     let entries = stream.rows(rows.clone()).map(|row| shapes.read(row));
     let (base, first) = entries.clone().next().expect("a node has an entry");
@@ -107,19 +106,18 @@ fn write_node(
             node.integer(4 + 2 * count);
         }
     }
-    out.string(&raw_id(base))?;
-    out.string(&node.finish())
+(base, node)
 }
 
 fn pending<'a>(
     stream: StreamRef<'a>,
     group: &[u8],
-) -> impl Iterator<Item = (StreamId, Pending<'a>)> {
+) -> impl Iterator<Item = (StreamId, Pending<'a>)> + Send {
     stream.pending_within(group, None, StreamId::MIN..=StreamId::MAX)
 }
 
 /// Writes the pending entries and the consumers of a group.
-fn write_members(
+async fn write_members(
     stream: StreamRef<'_>,
     group: &[u8],
     format: Format,
@@ -130,7 +128,7 @@ fn write_members(
     let mut released = Vec::new();
     out.count(pending(stream, group).count())?;
     for (id, Pending { owner, time, count }) in pending(stream, group) {
-        out.bytes(&raw_id(id))?;
+        out.long_bytes(&raw_id(id)).await?;
         out.time(time)?;
         out.length(count)?;
         match owner {
@@ -144,18 +142,18 @@ fn write_members(
     for (name, ids) in owned {
         let Consumer { seen, active } =
             stream.consumer(group, name).unwrap_or(Consumer { seen: 0, active: None });
-        out.string(name)?;
+        out.long_string(name).await?;
         out.time(seen)?;
         if format != Format::Redis70 {
             out.optional_time(active)?;
         }
-        write_raw_ids(&ids, out)?;
+        write_raw_ids(&ids, out).await?;
     }
-    if format == Format::Redis88 { write_raw_ids(&released, out) } else { Ok(()) }
+    if format == Format::Redis88 { write_raw_ids(&released, out).await } else { Ok(()) }
 }
 
 /// Writes the state of IDMP.
-fn write_producers(stream: StreamRef<'_>, out: &mut Output<impl Write>) -> io::Result<()> {
+async fn write_producers(stream: StreamRef<'_>, out: &mut Output<impl Write>) -> io::Result<()> {
     let head = stream.head();
     let mut producers: BTreeMap<&[u8], Vec<(&[u8], StreamId)>> = BTreeMap::new();
     for (id, [producer, message]) in stream.remembered() {
@@ -165,10 +163,10 @@ fn write_producers(stream: StreamRef<'_>, out: &mut Output<impl Write>) -> io::R
     out.length(head.once_count)?;
     out.count(producers.len())?;
     for (producer, messages) in producers {
-        out.string(producer)?;
+        out.long_string(producer).await?;
         out.count(messages.len())?;
         for (message, id) in messages {
-            out.string(message)?;
+            out.long_string(message).await?;
             write_id(id, out)?;
         }
     }
@@ -181,9 +179,10 @@ fn write_id(id: StreamId, out: &mut Output<impl Write>) -> io::Result<()> {
     out.length(id.seq)
 }
 
-fn write_raw_ids(ids: &[StreamId], out: &mut Output<impl Write>) -> io::Result<()> {
+async fn write_raw_ids(ids: &[StreamId], out: &mut Output<impl Write>) -> io::Result<()> {
     out.count(ids.len())?;
-    ids.iter().try_for_each(|id| out.bytes(&raw_id(*id)))
+    for id in ids { out.long_bytes(&raw_id(*id)).await?; }
+Ok(())
 }
 
 /// The id in the form in which Redis's radix trees have it as a key.

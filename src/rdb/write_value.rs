@@ -62,35 +62,37 @@ impl Writable<'_> {
     }
 
     /// Writes what follows the type and the key.
-    pub fn write(self, out: &mut Output<impl Write>) -> io::Result<()> {
+    pub async fn write(self, out: &mut Output<impl Write>) -> io::Result<()> {
         let (collection, format, now) = match self {
             Writable::String(string) => {
                 out.count(string.len())?;
-                return string.pieces(0).try_for_each(|piece| out.bytes(piece));
+                for piece in string.pieces(0) { out.long_bytes(piece).await?; }
+return Ok(());
             }
-            Writable::Json(document) => return write_document(document, out),
+            Writable::Json(document) => return write_document(document, out).await,
             Writable::Collection { collection, format, now } => (collection, format, now),
         };
         if let Some(stream) = collection.stream() {
-            return write_stream(stream, format, out);
+            return write_stream(stream, format, out).await;
         }
         if collection.kind() == Kind::Hash {
-            return write_hash(collection, self.type_number(), now, out);
+            return write_hash(collection, self.type_number(), now, out).await;
         }
         out.count(collection.count())?;
         if collection.kind() != Kind::SortedSet {
-            return collection.from(0).try_for_each(|entry| out.string(entry.first));
+            for entry in collection.from(0) { out.long_string(entry.first).await?; }
+return Ok(());
         }
         // The highest score first: Redis then inserts each member at the head of its skip list.
         for entry in collection.back_from(collection.count()) {
-            out.string(entry.first)?;
+            out.long_string(entry.first).await?;
             out.bytes(&Score::unpack(entry.second).get().to_le_bytes())?;
         }
         Ok(())
     }
 }
 
-fn write_hash(
+async fn write_hash(
     hash: CollectionRef<'_>,
     type_number: u8,
     now: UnixTime,
@@ -110,8 +112,8 @@ fn write_hash(
             // 0 is no expiry, so a distance from the base is written one higher.
             out.length(expiry.map_or(0, |expiry| expiry - base + 1))?;
         }
-        out.string(entry.first)?;
-        out.string(entry.second)?;
+        out.long_string(entry.first).await?;
+        out.long_string(entry.second).await?;
         if type_number == types::HASH_2 {
             out.optional_time(expiry)?;
         }

@@ -7,8 +7,14 @@
 //! | format u8 | 1 for a text, 2 for an object, 50 for the libraries of FUNCTION DUMP |
 //! | checksum u32 | CRC32 (IEEE) of all before it, little-endian |
 
+use std::sync::Arc;
+use std::iter;
+use std::borrow::Cow;
+
 use bytes::BufMut;
 
+use crate::codec::resumable::Encoder;
+use crate::codec::pieces::Pieces;
 use super::Value;
 use crate::values::ObjectType;
 
@@ -30,7 +36,7 @@ pub enum Dumped<'a> {
 /// Serialises a value.
 pub fn pack(value: &Value) -> Value {
     // Large objects are serialised whole, so copy their bytes once.
-    Value::filled(packed_len(value), |mut rest| encode(value, &mut |piece| rest.put_slice(piece)))
+    Value::filled(packed_len(value), |mut rest| pieces(value).for_each(|piece| rest.put_slice(&piece)))
 }
 
 /// The length of a value's payload.
@@ -38,22 +44,28 @@ pub fn packed_len(value: &Value) -> usize {
     value.object().map_or(value.len(), |object| 1 + object.encoded_len()) + 1 + CHECKSUM_LEN
 }
 
-/// Calls `put` with a value's payload in pieces.
-pub fn encode(value: &Value, put: &mut dyn FnMut(&[u8])) {
-    let mut checksum = crc32fast::Hasher::new();
-    let mut put_checked = |bytes: &[u8]| {
-        checksum.update(bytes);
-        put(bytes);
+/// A resumable encoder of a value's payload.
+pub fn encoder(value: Arc<Value>) -> Encoder {
+    Encoder::new(|out| async move { out.put_all(pieces(&value)).await })
+}
+
+/// A value's payload in pieces.
+pub fn pieces(value: &Value) -> Pieces<'_> {
+    let byte = |byte: u8| iter::once(Cow::Owned(vec![byte]));
+    let mut content: Pieces<'_> = match value.object() {
+        Some(object) => {
+            Box::new(byte(object.object_type().tag()).chain(object.pieces()).chain(byte(FORMAT)))
+        }
+        None => Box::new(value.content().pieces(0).map(Cow::Borrowed).chain(byte(FORMAT_OF_TEXT))),
     };
-    if let Some(object) = value.object() {
-        put_checked(&[object.object_type().tag()]);
-        object.encode(&mut put_checked);
-        put_checked(&[FORMAT]);
-    } else {
-        value.content().pieces(0).for_each(&mut put_checked);
-        put_checked(&[FORMAT_OF_TEXT]);
-    }
-    put(&checksum.finalize().to_le_bytes());
+    let mut checksum = Some(crc32fast::Hasher::new());
+    Box::new(iter::from_fn(move || match content.next() {
+        Some(piece) => {
+            checksum.as_mut()?.update(&piece);
+            Some(piece)
+        }
+        None => Some(Cow::Owned(checksum.take()?.finalize().to_le_bytes().to_vec())),
+    }))
 }
 
 /// The value in a payload. `None` if the payload is damaged.

@@ -227,7 +227,7 @@ impl<'a> Content<'a> {
     }
 
     /// The bytes from `at` on, piece by piece; none if `at` lies behind them.
-    pub fn pieces(self, at: usize) -> impl Iterator<Item = &'a [u8]> {
+    pub fn pieces(self, at: usize) -> impl Iterator<Item = &'a [u8]> + Send {
         let (whole, chunked) = match self {
             _ if at >= self.len() => (None, None),
             Content::Whole(bytes) => (Some(&bytes[at..]), None),

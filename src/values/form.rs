@@ -11,8 +11,12 @@
 //! u32 in the flat form, where the highest bit of the number of entries says so, and u64 in the
 //! other one, which then begins with 2 or 3.
 
+use std::iter;
+use std::borrow::Cow;
+
 use bytes::BufMut;
 
+use crate::codec::pieces::{self, Pieces};
 use super::deadlines::Deadlines;
 use super::page::{Entries, Entry, Page, PageRef};
 use super::pages::Pages;
@@ -62,17 +66,33 @@ impl<'a> CollectionRef<'a> {
 
     /// Calls `put` with the byte form in pieces.
     pub fn encode(self, put: &mut dyn FnMut(&[u8])) {
-        put(&[u8::from(self.is_indexed()) | if self.has_deadlines() { DEADLINES } else { 0 }]);
-        if let Some(set) = self.deadlines.get() {
-            put(&(set.encoded_len() as u64).to_le_bytes());
-            set.encode(put);
+        if self.has_deadlines() {
+            return self.pieces().for_each(|piece| put(&piece));
         }
+        // A snapshot has millions of small collections, so these allocate nothing.
+        put(&[u8::from(self.is_indexed())]);
+        self.packed_pages().for_each(put);
+    }
+
+    /// The byte form in pieces.
+    pub fn pieces(self) -> Pieces<'a> {
+        let size_class = u8::from(self.is_indexed());
+        let Some(set) = self.deadlines.get() else {
+            return pieces::with_header(vec![size_class], self.packed_pages());
+        };
+        let mut header = vec![size_class | DEADLINES];
+        header.put_u64_le(set.encoded_len() as u64);
+        let entries = self.packed_pages().map(Cow::Borrowed);
+        Box::new(iter::once(Cow::Owned(header)).chain(set.pieces()).chain(entries))
+    }
+
+    fn packed_pages(self) -> impl Iterator<Item = &'a [u8]> {
         let mut number = 0;
-        while number < self.count() {
-            let page = self.entries.at(number).page;
-            put(page.bytes);
+        iter::from_fn(move || {
+            let page = (number < self.count()).then(|| self.entries.at(number).page)?;
             number += page.count;
-        }
+            Some(page.bytes)
+        })
     }
 }
 

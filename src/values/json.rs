@@ -34,10 +34,11 @@ pub use number::Number;
 pub use parse::{ParseError, parse, parse_each};
 pub use path::{Match, Path, PathError, Search, from_start};
 pub use plan::{Change, Changes, Encoded, Plan};
-pub use print::{Format, Printer, print_string};
+pub use print::{Format, Printer, TextPieces, print_string};
 
 use std::borrow::Cow;
 
+use crate::codec::pieces::Pieces;
 use super::{CommandWords, ValueType};
 use crate::codec::{Malformed, StreamReader};
 use node::Node;
@@ -102,6 +103,10 @@ impl ValueType for Json {
     fn encoded_len(&self) -> usize {
         self.root().encoded_len()
     }
+
+    fn pieces(&self) -> Pieces<'_> {
+self.root().pieces()
+}
 
     fn encode(&self, put: &mut dyn FnMut(&[u8])) {
         self.root().encode(put);

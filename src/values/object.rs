@@ -1,6 +1,7 @@
 //! Objects: all values but strings. The store, snapshots, DUMP, CHANGES and exports go through
 //! these methods, so they name no type. Each method asks the collection or the `ValueType`.
 
+use crate::codec::pieces::Pieces;
 use super::{
     Collection, CollectionRef, CommandWords, Kind, Object, ObjectRef, ObjectType, ValueType,
     each_object, each_type,
@@ -161,6 +162,11 @@ impl<'a> ObjectRef<'a> {
     /// Calls `put` with its encoding in pieces.
     pub fn encode(self, put: &mut dyn FnMut(&[u8])) {
         each_object!(self, held => held.encode(put), it => it.encode(put));
+    }
+
+    /// Its encoding in pieces.
+    pub fn pieces(self) -> Pieces<'a> {
+        each_object!(self, held => held.pieces(), it => it.pieces())
     }
 
     /// Appends its encoding.

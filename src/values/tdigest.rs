@@ -29,6 +29,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use distribution::Distribution;
 
+use crate::codec::pieces::{self, Pieces};
 use super::{Chunks, CommandWords, Score, ValueType, steps};
 use crate::codec::{ByteForm, Malformed, Reader, StreamReader, put_count};
 use cache::Cache;
@@ -265,11 +266,11 @@ impl ValueType for TDigest {
         HEADER_LEN + self.0.centroids.len() * CENTROID_LEN + self.0.buffer.len()
     }
 
-    fn encode(&self, put: &mut dyn FnMut(&[u8])) {
-        put(&self.header());
-        let centroids: Vec<_> = self.0.centroids.iter().map(centroid_bytes).collect();
-        put(centroids.as_flattened().as_flattened());
-        self.0.buffer.pieces(0).for_each(put);
+    fn pieces(&self) -> Pieces<'_> {
+let mut header = self.header();
+let centroids: Vec<_> = self.0.centroids.iter().map(centroid_bytes).collect();
+header.extend_from_slice(centroids.as_flattened().as_flattened());
+pieces::with_header(header, self.0.buffer.pieces(0))
     }
 
     fn read(input: &mut StreamReader<'_>) -> Result<TDigest, Malformed> {

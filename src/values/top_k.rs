@@ -20,6 +20,7 @@ mod keeper;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 
 use heap::{COPIED_PER_SLOT, Heap};
@@ -27,6 +28,7 @@ pub use heap::{ITEM_BYTES, ITEM_LEN_MAX, SLOT_BYTES};
 use keeper::Keeper;
 pub use keeper::{DRAWS_MAX, K_MAX, TopKLayout, TopKOptions};
 
+use crate::codec::pieces::Pieces;
 use super::sketch::{
     BadChunk, DUMP_CHUNK_LEN, HEADER_ITERATOR, ItemHash, Layout, Loadable, load_command,
     replay_chunk, table_memory,
@@ -134,11 +136,9 @@ impl ValueType for TopK {
         self.keeper.encoded_len() + self.heap.encoded_len()
     }
 
-    fn encode(&self, put: &mut dyn FnMut(&[u8])) {
-        self.keeper.encode(put);
-        (0..self.k())
-            .step_by(CHUNK_SLOTS)
-            .for_each(|first| put(&self.heap.encode(first, CHUNK_SLOTS)));
+    fn pieces(&self) -> Pieces<'_> {
+let slots = move |first| Cow::Owned(self.heap.encode(first, CHUNK_SLOTS));
+Box::new(self.keeper.pieces().chain((0..self.k()).step_by(CHUNK_SLOTS).map(slots)))
     }
 
     fn read(input: &mut StreamReader<'_>) -> Result<TopK, Malformed> {

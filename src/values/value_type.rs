@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Debug;
 
+use crate::codec::pieces::Pieces;
 use crate::codec::{Malformed, StreamReader};
 
 /// A command of Redis, word by word.
@@ -33,8 +34,13 @@ pub trait ValueType: Clone + Debug + Eq {
     /// The length of its encoding.
     fn encoded_len(&self) -> usize;
 
-    /// Calls `put` with its encoding, in pieces of any length. It must not copy a large value.
-    fn encode(&self, put: &mut dyn FnMut(&[u8]));
+    /// Its encoding, in pieces of any length. It must not copy a large value.
+    fn pieces(&self) -> Pieces<'_>;
+
+    /// Calls `put` with each of its [pieces](ValueType::pieces).
+    fn encode(&self, put: &mut dyn FnMut(&[u8])) {
+        self.pieces().for_each(|piece| put(&piece));
+    }
 
     /// Reads an encoding that fills `input`. With RESTORE it comes from a client. A large value
     /// must be built as its bytes arrive, because the memory may not hold it twice.

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use crate::values::Listed;
+use crate::types::Streamed;
+use crate::codec::resumable::Encoder;
 use super::target::*;
 use crate::commands::prelude::*;
-use crate::values::json::{Format, Json, Limit, Path, Printer, Search, StepBudget, TEXT_LEN_MAX};
+use crate::values::json::{Format, Json, Limit, Path, Printer, Search, StepBudget, TEXT_LEN_MAX, TextPieces};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -73,7 +76,24 @@ fn print_matches(
     Ok(true)
 }
 
-/// JSON.GET → `Value` with the text, or `Nil`. Several paths make an object with one member each.
+/// The text of a whole document. It has at most six times the length of the encoding, so it stays
+/// below [`TEXT_LEN_MAX`].
+fn streamed_root(value: Value, is_in_array: bool) -> Streamed {
+    let (before, after) = if is_in_array { ("[", "]") } else { ("", "") };
+    Streamed::new(value, None, move |value| {
+        Encoder::new(move |out| async move {
+            let document = value.object().and_then(<Json as Listed>::of).expect("it is a document");
+            let mut text = TextPieces::of(document.root());
+            out.put(before.as_bytes()).await;
+            while let Some(piece) = text.next_piece() {
+                out.put(piece).await;
+            }
+            out.put(after.as_bytes()).await;
+        })
+    })
+}
+
+/// JSON.GET → `Value`, `Streamed` or `Nil`. Several paths make an object with one member each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonGet<'a> {
     pub key: &'a [u8],
@@ -93,6 +113,13 @@ impl<'a> JsonGet<'a> {
     fn get(&self, keys: &impl Records) -> Result<Outcome, Refusal> {
         let held = keys.find(self.key);
         let Some(document) = typed::<Json>(held.as_ref())? else { return Ok(Outcome::Nil) };
+        if document.root().encoded_len() >= Streamed::LEN_MIN
+            && let (&[path], None) = (&self.paths[..], &self.format)
+            && (Target { key: self.key, path }).is_root()
+            && let Some(value) = held.as_ref().and_then(Record::share_object)
+        {
+            return Ok(Outcome::Streamed(streamed_root(value, !Path::is_legacy(path))));
+        }
         with_search(keys, document, &mut StepBudget::default(), |it| {
             self.print(it, keys.headroom())
         })

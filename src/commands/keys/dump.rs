@@ -1,14 +1,12 @@
 //! DUMP and RESTORE. `rdb/payload.rs` has the payloads of Redis, `types/dump.rs` NodeSync's own.
 
-use std::sync::Arc;
-
 use super::del::Exists;
 use crate::commands::collections::*;
 use crate::commands::prelude::*;
 use crate::commands::strings::{Set, When, any_value};
 use crate::rdb::{Family, payload};
-use crate::types::dump::{Dumped, pack, packed_len, unpack};
-use crate::types::{KeyType, WorkingMemory};
+use crate::types::dump::{Dumped, encoder, pack, packed_len, unpack};
+use crate::types::{KeyType, Streamed};
 use crate::values::ObjectType;
 
 #[rustfmt::skip]
@@ -29,38 +27,32 @@ pub(super) const ROWS: &[Row] = &[
 const RESTORE_SYNTAX: &str =
     "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]";
 
+/// A longer payload is streamed. EXEC makes all its replies at once, so the copies must be short.
+const COPIED_LEN_MAX: usize = 16 << 10;
+
 fn dump(args: Args<'_>) -> Parsed<'_> {
-    let shape = ReplyShape::Payload(|outcome, memory| {
-        payload_reply(outcome, memory, |value| payload::dump(value, Family::Redis))
-    });
-    parsed(Dump::of(args.at(1)), shape)
+    formatted(Dump::of(args.at(1)), redis_payload)
 }
 
-/// The reply with the payload that `encode` makes. Unlike a value, a payload shares no memory with
-/// the store.
-fn payload_reply(
-    outcome: Outcome,
-    memory: &Arc<WorkingMemory>,
-    encode: fn(&Value) -> Value,
-) -> Reply {
-    let (Outcome::Value(value) | Outcome::Object(value)) = &outcome else {
+fn redis_payload(outcome: Outcome) -> Reply {
+    let (Outcome::Value(value) | Outcome::Object(value)) = outcome else {
         return Reply::of(outcome);
     };
-    let len = packed_len(value);
-    if len <= memory.small_bytes() {
-        return Reply::Bulk(encode(value));
+    if packed_len(&value) <= COPIED_LEN_MAX {
+        return Reply::Bulk(payload::dump(&value, Family::Redis));
     }
-    let reserved = memory.count(len);
-    // Not TRYAGAIN, which promises that nothing is done: a script may have written already.
-    if memory.used() > memory.max().saturating_add(memory.spare()) {
-        return Reply::error(TOO_LONG);
-    }
-    let payload = encode(value);
-    reserved.keep_for(&payload);
-    Reply::Bulk(payload)
+    Reply::Streamed(Streamed::new(value, None, |value| payload::encoder(value, Family::Redis)))
 }
 
-const TOO_LONG: &str = "OOM the payload does not fit into memory: use MIGRATE or nodesync export";
+fn own_payload(outcome: Outcome) -> Reply {
+    let (Outcome::Value(value) | Outcome::Object(value)) = outcome else {
+        return Reply::of(outcome);
+    };
+    match packed_len(&value) {
+        ..=COPIED_LEN_MAX => Reply::Bulk(pack(&value)),
+        len => Reply::Streamed(Streamed::new(value, Some(len), encoder)),
+    }
+}
 
 /// DUMP → the outcome of GET for a key of any type, but a hash without its expired fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +69,7 @@ impl Dump {
 
     /// The reply in a cluster with a node that cannot restore the payloads of Redis.
     pub const OWN_PAYLOAD: ReplyShape =
-        ReplyShape::Payload(|outcome, memory| payload_reply(outcome, memory, pack));
+        ReplyShape::Format(own_payload);
 }
 
 impl<'a> CollectionQuery<'a> for Dump {

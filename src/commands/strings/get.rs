@@ -1,7 +1,8 @@
 //! GET, MGET, STRLEN, GETRANGE, SUBSTR, DIGEST and GETDEL.
 
+use crate::codec::resumable::Encoder;
 use crate::commands::prelude::*;
-use crate::types::Content;
+use crate::types::{Content, Streamed};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -154,7 +155,7 @@ fn getrange(args: Args<'_>) -> Parsed<'_> {
     plain(GetRange { key: args.at(1), start: integer(args.at(2))?, end: integer(args.at(3))? })
 }
 
-/// GETRANGE and SUBSTR → `Value`. Negative offsets count from the end.
+/// GETRANGE and SUBSTR → `Value` or `Streamed`. Negative offsets count from the end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GetRange<'a> {
     pub key: &'a [u8],
@@ -183,8 +184,29 @@ impl<'a> Operation<'a> for GetRange<'a> {
         let range = clip(bytes.len(), self.start, self.end);
         let range = range.filter(|_| !is_reversed(self.start, self.end));
         let (first, len) = range.map_or((0, 0), |(first, last)| (first, last - first + 1));
+        // After a write a slow reader keeps the whole old value, so a small part of it is copied.
+        if len >= Streamed::LEN_MIN.max(bytes.len() / 8)
+            && let Some(value) = held.as_ref().and_then(Record::share_value)
+        {
+            return Ok(Outcome::Streamed(streamed_range(value, first, len)));
+        }
         Ok(Outcome::Value(Value::filled(len, |to| _ = bytes.read(first, to))))
     }
+}
+
+fn streamed_range(value: Value, first: usize, len: usize) -> Streamed {
+    Streamed::new(value, Some(len), move |value| {
+        Encoder::new(move |out| async move {
+            let mut left = len;
+            for piece in value.content().pieces(first) {
+                if left <= piece.len() {
+                    return out.put(&piece[..left]).await;
+                }
+                out.put(piece).await;
+                left -= piece.len();
+            }
+        })
+    })
 }
 
 /// The first and the last offset of a range among `len`, from ends that count from the end if

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::types::{Elements, Failure, NodeId, Rejected, Unknown, Unserved, Value};
+use crate::types::{Elements, Failure, NodeId, Rejected, Streamed, Unknown, Unserved, Value};
 use crate::values::Score;
 
 /// A reply, which the session writes as RESP2, RESP3 or one line of the line protocol.
@@ -18,7 +18,7 @@ use crate::values::Score;
 /// | `Decimal` | `$3` `1.5` | `,1.5` | `VALUE: 1.5` |
 /// | `BigNumber` | `$1` `3` | `(3` | `VALUE: 3` |
 /// | `Boolean` | `:1` | `#t` | `VALUE: true` |
-/// | `Bulk`, `Text` | `$1` `v` | `$1` `v` | `VALUE: v` |
+/// | `Bulk`, `Streamed`, `Text` | `$1` `v` | `$1` `v` | `VALUE: v` |
 /// | `Null` | `$-1` | `_` | `VALUE: (nil)` |
 /// | `NullArray` | `*-1` | `_` | `VALUE: (nil)` |
 /// | `Array` | `*2` … | `*2` … | `VALUES: a b` |
@@ -54,6 +54,8 @@ pub enum Reply {
     Boolean(bool),
     /// A bulk string of any bytes.
     Bulk(Value),
+    /// A long bulk string, which is encoded as the client reads it.
+    Streamed(Streamed),
     /// A bulk string that is text.
     Text(Cow<'static, str>),
     /// The null reply: no such key, no leader, no name.
@@ -156,6 +158,7 @@ impl Reply {
     pub fn for_each_share(&self, visit: &mut impl FnMut(&Value)) {
         match self {
             Reply::Bulk(value) => visit(value),
+            Reply::Streamed(string) => visit(string.source()),
             Reply::Elements(elements) => elements.of.iter().for_each(visit),
             Reply::Array(items)
             | Reply::Set(items)

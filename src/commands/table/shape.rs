@@ -2,10 +2,8 @@
 
 #![expect(unpredictable_function_pointer_comparisons, reason = "no code looks for a `Format`")]
 
-use std::sync::Arc;
-
 use super::reply::Reply;
-use crate::types::{Consistency, Failure, Outcome, Rejected, UnixTime, Value, WorkingMemory};
+use crate::types::{Consistency, Failure, Outcome, Rejected, UnixTime, Value};
 
 /// How the outcome of a command becomes its reply. A family brings its own replies as a `Format`.
 /// The other shapes matter to the session or to the line protocol.
@@ -15,8 +13,6 @@ pub enum ReplyShape {
     Plain,
     /// The reply that this function makes.
     Format(fn(Outcome) -> Reply),
-    /// DUMP: the reply that this function makes, with a payload in this memory.
-    Payload(fn(Outcome, &Arc<WorkingMemory>) -> Reply),
     /// An invalid argument that Redis reads only after it has found the key, and its error. The
     /// command is a read whose outcome is `Integer(0)`, `Nil` or an error without the key.
     Late(&'static str, Keyless),
@@ -74,7 +70,7 @@ impl Keyless {
 
 impl ReplyShape {
     /// The reply for `outcome`, or an error if it would have more than `bytes_max`.
-    pub fn reply(self, outcome: Outcome, bytes_max: usize, memory: &Arc<WorkingMemory>) -> Reply {
+    pub fn reply(self, outcome: Outcome, bytes_max: usize) -> Reply {
         let bytes = weight(&outcome);
         if bytes > bytes_max {
             let text = format!("ERR the reply would take {bytes} bytes of at most {bytes_max}");
@@ -82,7 +78,6 @@ impl ReplyShape {
         }
         match (self, outcome) {
             (ReplyShape::Format(format), outcome) => format(outcome),
-            (ReplyShape::Payload(format), outcome) => format(outcome, memory),
             (ReplyShape::Kind, outcome) if let Some(reply) = kind(&outcome) => reply,
             (ReplyShape::Late(error, keyless), Outcome::Integer(0)) => keyless.reply(error, false),
             (
@@ -111,6 +106,7 @@ impl Reply {
             Outcome::Nil => Reply::Null,
             Outcome::Integer(number) => Reply::Integer(number),
             Outcome::Value(value) => Reply::Bulk(value),
+            Outcome::Streamed(string) => Reply::Streamed(string),
             Outcome::Object(_) => Reply::of_failure(Failure::WrongType),
             Outcome::Elements(elements) => Reply::Elements(elements),
             Outcome::Score(score) => Reply::Double(score),
@@ -172,7 +168,7 @@ fn weight(outcome: &Outcome) -> usize {
         }
         Outcome::Value(value) => value.len(),
         // They are written from the store's own memory.
-        Outcome::Object(_) | Outcome::Elements(_) | Outcome::Score(_) => 0,
+        Outcome::Object(_) | Outcome::Streamed(_) | Outcome::Elements(_) | Outcome::Score(_) => 0,
         Outcome::All(outcomes) => outcomes.iter().map(weight).sum(),
         Outcome::Done
         | Outcome::Nil

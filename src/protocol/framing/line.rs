@@ -249,6 +249,7 @@ pub fn write(out: &mut Vec<u8>, shape: ReplyShape, reply: &Reply) {
         (_, Reply::Map(pairs)) => {
             put_list(out, "VALUES:", pairs.iter().map(|(name, value)| ListItem::Pair(name, value)));
         }
+        (_, Reply::Streamed(string)) => return write(out, shape, &Reply::Bulk(string.to_value())),
         (_, Reply::Keyed(items)) => return write(out, shape, &Reply::pairs(items)),
         (_, Reply::ByProtocol(both)) => return write(out, shape, &both[0]),
         (_, Reply::Elements(_)) => {
@@ -344,6 +345,7 @@ pub fn put_value(out: &mut Vec<u8>, item: &Reply) {
         Reply::Keyed(items) => put_value(out, &Reply::pairs(items)),
         Reply::ByProtocol(both) => put_value(out, &both[0]),
         Reply::Bulk(bytes) => put_quoted(out, bytes),
+        Reply::Streamed(string) => put_quoted(out, &string.to_value()),
         Reply::Text(text) => put_quoted(out, text.as_bytes()),
         Reply::Verbatim(text)
         | Reply::Status(text)

@@ -8,6 +8,7 @@
 
 use std::{iter, vec};
 
+use crate::codec::resumable::Encoder;
 use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::framing::Protocol;
 use crate::protocol::framing::elements::ElementsWriter;
@@ -15,7 +16,7 @@ use crate::protocol::framing::line;
 use crate::protocol::framing::output::Output;
 use crate::protocol::framing::resp;
 use crate::protocol::framing::scalars;
-use crate::types::Value;
+use crate::types::{Reserved, Streamed, Value};
 
 /// The line protocol escapes a text in pieces of this many bytes. In a list it always quotes a
 /// longer text, because it would have to read all of it to find blanks.
@@ -47,6 +48,32 @@ enum Part {
     Elements(ElementsWriter, &'static [u8]),
     /// The several replies to one command.
     Several(vec::IntoIter<Reply>),
+    Streamed(StreamedWriter),
+    /// The working memory of the reply, which ends when the output has room again.
+    Reserved(Reserved),
+}
+
+/// The rest of a string that is encoded as the client reads it.
+#[derive(Debug)]
+struct StreamedWriter {
+    string: Streamed,
+    encoder: Encoder,
+    end: &'static [u8],
+}
+
+impl StreamedWriter {
+    /// Writes one more window. True if that was the last one.
+    fn write_on(&mut self, out: &mut Output, protocol: Protocol) -> bool {
+        let is_quoted = self.end == b"\"";
+        let len = self.encoder.advance(TEXT_BYTES, &mut |piece| match protocol {
+            Protocol::Line => scalars::put_text(out.own(), piece, is_quoted),
+            _ => out.extend_from_slice(piece),
+        });
+        if len < TEXT_BYTES {
+            out.extend_from_slice(self.end);
+        }
+        len < TEXT_BYTES
+    }
 }
 
 impl Parts {
@@ -94,6 +121,10 @@ impl Parts {
                 out.extend_from_slice(b"VALUE: ");
                 self.open.push(Part::Text { value, at: 0, is_quoted: false, end: b"\n" });
             }
+            (Protocol::Line, Reply::Streamed(string)) => {
+                out.extend_from_slice(b"VALUE: ");
+                self.open_streamed(string, b"\n");
+            }
             (Protocol::Line, Reply::Elements(elements)) => {
                 out.extend_from_slice(line::list_label(elements.count));
                 let writer = ElementsWriter::line(elements, true);
@@ -129,6 +160,12 @@ impl Parts {
                     self.open.pop();
                 }
                 _ if out.len() >= bytes_max => return,
+                Part::Reserved(_) => _ = self.open.pop(),
+                Part::Streamed(writer) => {
+                    if writer.write_on(out, self.protocol) {
+                        self.open.pop();
+                    }
+                }
                 Part::Several(replies) => match replies.next() {
                     Some(reply) if self.protocol == Protocol::Line => {
                         line::write(out.own(), ReplyShape::Plain, &reply);
@@ -165,6 +202,10 @@ impl Parts {
         self.open.push(Part::Items { items: items.into_iter(), is_separated, end });
     }
 
+    fn open_streamed(&mut self, string: Streamed, end: &'static [u8]) {
+        self.open.push(Part::Streamed(StreamedWriter { encoder: string.encoder(), string, end }));
+    }
+
     fn put_resp(&mut self, out: &mut Output, reply: Reply) {
         let resp3 = self.protocol == Protocol::Resp3;
         match reply {
@@ -180,6 +221,10 @@ impl Parts {
             Reply::Elements(elements) => {
                 let writer = ElementsWriter::resp(elements, out, resp3);
                 self.open.push(Part::Elements(writer, b""));
+            }
+            Reply::Streamed(string) => {
+                scalars::put_header(out, b'$', string.len());
+                self.open_streamed(string, b"\r\n");
             }
             other => resp::write(out, &other, resp3),
         }
@@ -199,8 +244,26 @@ impl Parts {
                 out.push(b'"');
                 self.open.push(Part::Text { value, at: 0, is_quoted: true, end: b"\"" });
             }
+            Reply::Streamed(string) if string.len() > TEXT_BYTES => {
+                out.push(b'"');
+                self.open_streamed(string, b"\"");
+            }
             other => line::put_value(out.own(), &other),
         }
+    }
+
+    /// Keeps working memory until the rest is written. The output must be full.
+    pub fn hold(&mut self, mut reserved: Reserved) {
+        reserved.merge(self.take_reserved());
+        self.open.insert(0, Part::Reserved(reserved));
+    }
+
+    /// Takes that memory out again.
+    pub fn take_reserved(&mut self) -> Reserved {
+        let Some(Part::Reserved(held)) = self.open.first_mut() else { return Reserved::default() };
+        let reserved = std::mem::take(held);
+        self.open.remove(0);
+        reserved
     }
 
     /// The memory of the rest, without shared values.
@@ -208,7 +271,9 @@ impl Parts {
         let items = |part: &Part| match part {
             // The allocation lives until the last item is written.
             Part::Items { items, .. } => size_of_val(items.as_slice()),
-            Part::Text { .. } | Part::Elements(..) => 0,
+            Part::Text { .. } | Part::Elements(..) | Part::Reserved(_) => 0,
+            // About the buffers of its encoder.
+            Part::Streamed(_) => TEXT_BYTES,
             Part::Several(replies) => size_of_val(replies.as_slice()),
         };
         self.open.iter().map(items).sum()
@@ -222,6 +287,8 @@ impl Parts {
                     items.as_slice().iter().for_each(|item| item.for_each_share(visit));
                 }
                 Part::Text { value, .. } => visit(value),
+                Part::Streamed(writer) => visit(writer.string.source()),
+                Part::Reserved(_) => {}
                 Part::Elements(writer, _) => writer.rest().of.iter().for_each(&mut *visit),
                 Part::Several(replies) => {
                     replies.as_slice().iter().for_each(|reply| reply.for_each_share(visit));

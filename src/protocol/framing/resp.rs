@@ -391,6 +391,7 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
             out.put_value(value);
             out.extend_from_slice(b"\r\n");
         }
+        Reply::Streamed(string) => put_bulk(out, &string.to_value()),
         Reply::Text(text) => put_bulk(out, text.as_bytes()),
         Reply::Double(number) => put_double(out, *number, resp3),
         Reply::Elements(elements) => {

@@ -134,7 +134,7 @@ impl Limits {
     /// The reply of this shape for an outcome, or an error if it would exceed the limits.
     #[inline]
     pub fn reply(&self, shape: ReplyShape, outcome: Outcome) -> Reply {
-        shape.reply(outcome, self.reply_bytes_max, &self.working_memory)
+        shape.reply(outcome, self.reply_bytes_max)
     }
 }
 

@@ -17,6 +17,7 @@ impl Outcome {
         let own = |value: &Value| if is_stored(value) { 0 } else { value.record_bytes() };
         match self {
             Outcome::Value(value) | Outcome::Object(value) => own(value),
+            Outcome::Streamed(string) => own(string.source()),
             Outcome::Elements(elements) => elements.of.as_ref().map_or(0, own),
             Outcome::Values(all) => {
                 size_of_val(&all[..]) + all.iter().flatten().map(own).sum::<usize>()

@@ -48,7 +48,7 @@ impl Elements {
     }
 
     /// The entries in order.
-    pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+    pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> + Send {
         let of = self.of.as_ref().and_then(|share| share.collection());
         let forward = of.filter(|_| !self.is_reversed).map(|of| of.from(self.start));
         let backward = of.filter(|_| self.is_reversed).map(|of| of.back_from(self.start));

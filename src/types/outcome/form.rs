@@ -116,6 +116,12 @@ impl ByteForm for Outcome {
             Outcome::Nil => out.push(1),
             Outcome::Integer(number) => tagged(out, 2, number),
             Outcome::Value(value) => tagged(out, 3, value),
+            Outcome::Streamed(string) => {
+                out.push(3);
+                put_count(out, string.len());
+                out.reserve(string.len());
+                string.encoder().fill(out, string.len());
+            }
             Outcome::Object(value) => {
                 let held = value.object().expect("the outcome shares an object");
                 tagged(out, 4, &(held.object_type(), held.encoded_len() as u64));
@@ -183,6 +189,7 @@ impl Outcome {
         let value = |value: &Value| 5 + value.len();
         let content = match self {
             Outcome::Value(text) | Outcome::Error(text) => value(text),
+            Outcome::Streamed(string) => 5 + string.len(),
             Outcome::Object(held) => held.object().map_or(0, |held| held.encoded_len()),
             Outcome::Elements(elements) => {
                 elements.entries().map(|entry| 8 + entry.first.len() + entry.second.len()).sum()

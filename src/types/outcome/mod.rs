@@ -4,9 +4,11 @@ mod copies;
 mod elements;
 mod form;
 mod reply_budget;
+mod streamed;
 
 pub use elements::{Elements, ReplyFormat};
 pub use reply_budget::ReplyBudget;
+pub use streamed::Streamed;
 
 use super::{KeyState, Rejected, RuleError, UnixTime, Unserved, Value};
 use crate::values::Score;
@@ -24,6 +26,8 @@ pub enum Outcome {
     Value(Value),
     /// The value of a key that holds no string: see [`Value::object`].
     Object(Value),
+    /// A long string that is not encoded yet. Another group gets it as a `Value`.
+    Streamed(Streamed),
     /// Entries of a collection.
     Elements(Elements),
     /// The score of a member.

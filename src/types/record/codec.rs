@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, Bytes};
 
+use crate::codec::resumable::Encoder;
 use super::{DEADLINE_LEN, Head, Record, Write, Writes};
 use crate::codec::sharing::{self, SHARED_LEN_MIN, Share};
 use crate::codec::{Malformed, Reader, StreamReader, put_bytes};
@@ -70,17 +71,38 @@ impl Record {
     /// Calls `put` with the bytes of [`Record::encode_value`] in pieces.
     #[inline]
     pub fn stream_value(&self, mut put: impl FnMut(&[u8])) {
-        let length = |len| u32::try_from(len).expect("longer ones are written in parts");
         if let Some(value) = self.content() {
-            put(&length(value.len()).to_le_bytes());
+            put(&length(value.len()));
             value.pieces(0).for_each(&mut put);
         } else if let Some(object) = self.object() {
-            put(&length(object.encoded_len()).to_le_bytes());
+            put(&length(object.encoded_len()));
             object.encode(&mut put);
         }
         if let Some(deadline) = self.deadline() {
             put(&deadline.0.to_le_bytes());
         }
+    }
+
+    /// A resumable encoder of the bytes of [`Record::encode`].
+    pub fn encoder(&self) -> Encoder {
+        let record = self.clone();
+        Encoder::new(|out| async move {
+            let mut head = Vec::new();
+            record.encode_head(&mut head);
+            out.put(&head).await;
+            if let Some(value) = record.content() {
+                out.put(&length(value.len())).await;
+                for piece in value.pieces(0) {
+                    out.put(piece).await;
+                }
+            } else if let Some(object) = record.object() {
+                out.put(&length(object.encoded_len())).await;
+                out.put_all(object.pieces()).await;
+            }
+            if let Some(deadline) = record.deadline() {
+                out.put(&deadline.0.to_le_bytes()).await;
+            }
+        })
     }
 
     /// Reads one record.
@@ -164,6 +186,12 @@ impl Record {
     }
 }
 
+/// The field before a value of this length.
+#[inline]
+fn length(len: usize) -> [u8; 4] {
+    u32::try_from(len).expect("longer ones are written in parts").to_le_bytes()
+}
+
 /// True if a deadline follows the value with this code.
 fn has_deadline(code: u8) -> bool {
     code.is_multiple_of(2)
@@ -221,6 +249,9 @@ mod tests {
             let mut bytes = Vec::new();
             record.encode(&mut bytes);
             assert_eq!(bytes.len(), record.encoded_len());
+            let mut resumed = Vec::new();
+            record.encoder().fill(&mut resumed, usize::MAX);
+            assert_eq!(resumed, bytes);
             let mut reader = Reader::new(&bytes);
             assert_eq!(Record::decode(&mut reader), Ok(record));
             assert!(reader.is_empty());

@@ -8,9 +8,13 @@ mod container;
 mod slots;
 mod string;
 
+use std::iter;
+use std::borrow::Cow;
+
 use triomphe::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::codec::pieces::{self, Pieces};
 use super::flat::{self, Flat, FlatChildren, JsonType, Scalar};
 use super::limits::{Limit, StepBudget};
 use crate::values::{Content, steps};
@@ -190,13 +194,20 @@ impl<'a> JsonRef<'a> {
     pub fn encode(self, put: &mut dyn FnMut(&[u8])) {
         match self.0 {
             Form::Flat(value) => put(value.bytes()),
+            _ => self.pieces().for_each(|piece| put(&piece)),
+        }
+    }
+
+    /// Its encoding in pieces.
+    pub fn pieces(self) -> Pieces<'a> {
+        match self.0 {
+            Form::Flat(value) => Box::new(iter::once(Cow::Borrowed(value.bytes()))),
             Form::String(string) => {
                 let mut header = Vec::new();
                 flat::put_string_header(&mut header, string.content().len());
-                put(&header);
-                string.content().pieces(0).for_each(put);
+                pieces::with_header(header, string.content().pieces(0))
             }
-            Form::Container(container) => container.encode(put),
+            Form::Container(container) => container.pieces(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::flat::{JsonType, Scalar};
 use super::limits::Limit;
-use super::node::{FLAT_LEN_MAX, JsonRef};
+use super::node::{Children, FLAT_LEN_MAX, JsonRef};
 use crate::values::{Content, steps};
 
 /// The options INDENT, NEWLINE and SPACE of JSON.GET.
@@ -148,56 +148,99 @@ impl<'f> Printer<'f> {
         }
         self.text.extend_from_slice(bytes);
     }
+}
 
-    /// Prints a value, and passes the text on to `put` whenever a few kilobytes have gathered.
-    fn stream(&mut self, value: JsonRef<'_>, put: &mut dyn FnMut(&[u8])) -> Result<(), Limit> {
-        if value.encoded_len() <= FLAT_LEN_MAX {
-            return self.value(value);
-        }
-        if let Some(string) = value.string() {
-            self.stream_string(string, put);
-            return Ok(());
-        }
-        let is_object = value.json_type() == JsonType::Object;
-        self.open(if is_object { b'{' } else { b'[' });
-        for (name, child) in value.children() {
-            self.pass_on(put);
-            self.next_child(is_object.then_some(name))?;
-            self.stream(child, put)?;
-        }
-        self.close(if is_object { b'}' } else { b']' })
+/// The text of a value without blanks, a few kilobytes at a time.
+pub struct TextPieces<'a> {
+    printer: Printer<'static>,
+    /// The values that are not printed to their ends, the innermost last.
+    open: Vec<Unprinted<'a>>,
+}
+
+enum Unprinted<'a> {
+    Value(JsonRef<'a>),
+    String { string: Content<'a>, at: usize },
+    Children { children: Children<'a>, is_object: bool },
+}
+
+impl<'a> TextPieces<'a> {
+    /// The pieces of [`JsonRef::to_text`].
+    pub fn of(value: JsonRef<'a>) -> TextPieces<'a> {
+        TextPieces::new(Unprinted::Value(value))
     }
 
-    fn stream_string(&mut self, string: Content<'_>, put: &mut dyn FnMut(&[u8])) {
-        self.text.push(b'"');
-        for piece in string.pieces(0).flat_map(|piece| piece.chunks(FLAT_LEN_MAX)) {
-            self.pass_on(put);
-            self.escape(piece);
-        }
-        self.text.push(b'"');
+    fn new(first: Unprinted<'a>) -> TextPieces<'a> {
+        TextPieces { printer: Printer::new(Format::default(), usize::MAX), open: vec![first] }
     }
 
-    fn pass_on(&mut self, put: &mut dyn FnMut(&[u8])) {
-        if self.text.len() >= FLAT_LEN_MAX {
-            put(&self.text);
-            self.text.clear();
+    /// The next piece, which may end inside a character.
+    pub fn next_piece(&mut self) -> Option<&[u8]> {
+        self.printer.text.clear();
+        while self.printer.text.len() < FLAT_LEN_MAX
+            && let Some(innermost) = self.open.pop()
+        {
+            self.print_on(innermost).expect("no text reaches `usize::MAX`");
         }
+        Some(&self.printer.text[..]).filter(|piece| !piece.is_empty())
+    }
+
+    fn put_all(mut self, put: &mut dyn FnMut(&[u8])) {
+        while let Some(piece) = self.next_piece() {
+            put(piece);
+        }
+    }
+
+    /// Prints a part of a value, and puts the rest back.
+    fn print_on(&mut self, innermost: Unprinted<'a>) -> Result<(), Limit> {
+        let TextPieces { printer, open } = self;
+        match innermost {
+            Unprinted::Value(value) if value.encoded_len() <= FLAT_LEN_MAX => printer.value(value)?,
+            Unprinted::Value(value) if let Some(string) = value.string() => {
+                open.push(Unprinted::String { string, at: 0 });
+            }
+            Unprinted::Value(value) => {
+                let is_object = value.json_type() == JsonType::Object;
+                printer.open(if is_object { b'{' } else { b'[' });
+                open.push(Unprinted::Children { children: value.children(), is_object });
+            }
+            Unprinted::String { string, at } => {
+                if at == 0 {
+                    printer.text.push(b'"');
+                }
+                if let Some(piece) = string.pieces(at).next() {
+                    let len = piece.len().min(FLAT_LEN_MAX);
+                    printer.escape(&piece[..len]);
+                    open.push(Unprinted::String { string, at: at + len });
+                } else {
+                    printer.text.push(b'"');
+                }
+            }
+            Unprinted::Children { mut children, is_object } => {
+                while let Some((name, child)) = children.next() {
+                    printer.next_child(is_object.then_some(name))?;
+                    if printer.text.len() + child.encoded_len() > FLAT_LEN_MAX {
+                        open.push(Unprinted::Children { children, is_object });
+                        open.push(Unprinted::Value(child));
+                        return Ok(());
+                    }
+                    printer.value(child)?;
+                }
+                printer.close(if is_object { b'}' } else { b']' })?;
+            }
+        }
+        Ok(())
     }
 }
 
 /// Calls `put` with the pieces of a JSON string that holds this UTF-8 text.
 pub fn print_string(text: Content<'_>, put: &mut dyn FnMut(&[u8])) {
-    let mut printer = Printer::new(Format::default(), usize::MAX);
-    printer.stream_string(text, put);
-    put(&printer.finish());
+    TextPieces::new(Unprinted::String { string: text, at: 0 }).put_all(put);
 }
 
 impl JsonRef<'_> {
     /// Calls `put` with the pieces of [`JsonRef::to_text`]. One may end inside a character.
     pub fn print(self, put: &mut dyn FnMut(&[u8])) {
-        let mut printer = Printer::new(Format::default(), usize::MAX);
-        printer.stream(self, put).expect("no text reaches `usize::MAX`");
-        put(&printer.finish());
+        TextPieces::of(self).put_all(put);
     }
 
     /// The value as text without blanks.

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::codec::pieces::{self, Pieces};
 use super::table::{COPIED_PER_WORD, Table, WORD_LEN};
 use crate::codec::{Malformed, StreamReader};
 use crate::values::{CommandWords, ValueType};
@@ -190,9 +191,8 @@ impl<L: Layout> ValueType for Sketch<L> {
         L::HEADER_LEN + self.table.len()
     }
 
-    fn encode(&self, put: &mut dyn FnMut(&[u8])) {
-        put(&self.layout.header());
-        self.table.pages().for_each(put);
+    fn pieces(&self) -> Pieces<'_> {
+pieces::with_header(self.layout.header(), self.table.pages())
     }
 
     fn read(input: &mut StreamReader<'_>) -> Result<Sketch<L>, Malformed> {

@@ -75,7 +75,7 @@ impl<'a> StreamRef<'a> {
     }
 
     /// All groups by their names.
-    pub fn groups(self) -> impl Iterator<Item = (&'a [u8], Group)> + use<'a> {
+    pub fn groups(self) -> impl Iterator<Item = (&'a [u8], Group)> + Send + use<'a> {
         let rows = self.rows(self.beginning(&[GROUP]));
         rows.map(|row| (RowReader::of_key(row, 1).0, Group::read(row.second)))
     }
@@ -91,7 +91,7 @@ impl<'a> StreamRef<'a> {
     }
 
     /// All consumers of a group by their names.
-    pub fn consumers(self, group: &[u8]) -> impl Iterator<Item = (&'a [u8], Consumer)> + use<'a> {
+    pub fn consumers(self, group: &[u8]) -> impl Iterator<Item = (&'a [u8], Consumer)> + Send + use<'a> {
         let prefix = consumers_of(group);
         let rows = self.rows(self.beginning(&prefix));
         rows.map(move |row| (RowReader::of_key(row, prefix.len()).0, Consumer::read(row.second)))
@@ -118,7 +118,7 @@ impl<'a> StreamRef<'a> {
         group: &'g [u8],
         owner: Option<&[u8]>,
         ids: RangeInclusive<StreamId>,
-    ) -> impl Iterator<Item = (StreamId, Pending<'a>)> + use<'a, 'g> {
+    ) -> impl Iterator<Item = (StreamId, Pending<'a>)> + Send + use<'a, 'g> {
         let (prefix, is_index) = (pending_of(group, owner), owner.is_some());
         self.rows(self.between(&prefix, *ids.start(), *ids.end())).filter_map(move |row| {
             let id = RowReader::of_key(row, prefix.len()).id();

@@ -22,7 +22,7 @@ fn named(producer: &[u8], message: &[u8]) -> Row {
 
 impl<'a> StreamRef<'a> {
     /// The id, the producer and the name of each message that is not forgotten yet, by their ids.
-    pub fn remembered(self) -> impl Iterator<Item = (StreamId, [&'a [u8]; 2])> + use<'a> {
+    pub fn remembered(self) -> impl Iterator<Item = (StreamId, [&'a [u8]; 2])> + Send + use<'a> {
         self.rows(self.beginning(&[ONCE])).map(|row| {
             let mut value = RowReader(row.second);
             (RowReader::of_key(row, 1).id(), [value.name(), value.0])

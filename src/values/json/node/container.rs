@@ -10,11 +10,14 @@
 //! `a c a b a` have one digest. A list's polynomial tells them apart, but an insertion or a removal
 //! would then read all children on its shorter side.
 
+use std::iter;
+use std::borrow::Cow;
 use std::ops::Range;
 
 use triomphe::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::codec::pieces::Pieces;
 use super::slots::Slots;
 use super::{FLAT_LEN_MAX, JsonRef, Node};
 use crate::values::json::flat::{self, Flat, JsonType, UNUSED_TAG};
@@ -237,20 +240,38 @@ impl Container {
         xxh3_64_with_seed(&self.header().0, self.totals.digest)
     }
 
-    pub fn encode(&self, put: &mut dyn FnMut(&[u8])) {
-        let (header, len) = self.header();
-        put(&header[..len]);
-        for entry in Pages::Tree(&self.entries).from(0) {
-            let (field, (_, value)) = (self.field(entry), self.split(entry));
-            match slot_of(value) {
-                // A name and a flat value are packed as in the encoding.
-                None => put(field),
-                Some(slot) => {
-                    put(&field[..field.len() - value.len()]);
-                    self.slots.get(slot).as_ref().encode(put);
+    pub fn pieces(&self) -> Pieces<'_> {
+        // A stack: with nested iterators each piece would pass through all containers above it.
+        let mut open = Vec::new();
+        let mut pending = Some(self.begin_pieces(&mut open));
+        Box::new(iter::from_fn(move || {
+            loop {
+                if let Some(piece) = pending.as_mut().and_then(|pieces| pieces.next()) {
+                    return Some(piece);
                 }
+                pending = None;
+                let (container, entries) = open.last_mut()?;
+                let (container, Some(entry)) = (*container, entries.next()) else {
+                    open.pop();
+                    continue;
+                };
+                let (field, (_, value)) = (container.field(entry), container.split(entry));
+                // A name and a flat value are packed as in the encoding.
+                let Some(slot) = slot_of(value) else { return Some(Cow::Borrowed(field)) };
+                pending = Some(match container.slots.get(slot) {
+                    Node::Container(child) => child.begin_pieces(&mut open),
+                    child => child.as_ref().pieces(),
+                });
+                return Some(Cow::Borrowed(&field[..field.len() - value.len()]));
             }
-        }
+        }))
+    }
+
+    /// Puts its entries on the stack, and returns its header.
+    fn begin_pieces<'c>(&'c self, open: &mut Vec<(&'c Container, Forward<'c>)>) -> Pieces<'c> {
+        open.push((self, Pages::Tree(&self.entries).from(0)));
+        let (header, len) = self.header();
+        Box::new(iter::once(Cow::Owned(header[..len].to_vec())))
     }
 
     /// The field of an entry that has the child.

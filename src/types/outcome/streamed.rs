@@ -1,0 +1,72 @@
+//! A long string that is encoded from a stored value while its reader takes it.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use bytes::BufMut;
+
+use crate::codec::resumable::Encoder;
+use crate::types::Value;
+
+/// The reply to DUMP, GETRANGE or JSON.GET of a large value. It shares the value with the store.
+#[derive(Clone)]
+pub struct Streamed(Arc<Recipe>);
+
+struct Recipe {
+    /// Encoders share this pointer, so [`Value::is_shared`] still tells whether others hold it.
+    source: Arc<Value>,
+    encode: Box<dyn Fn(Arc<Value>) -> Encoder + Send + Sync>,
+    len: OnceLock<usize>,
+}
+
+impl Streamed {
+    /// A read copies a shorter string: that is faster, and keeps no replaced value in memory.
+    pub const LEN_MIN: usize = 1 << 20;
+
+    /// The string that `encode` makes of `source`, with its length if that is known.
+    pub fn new(
+        source: Value,
+        len: Option<usize>,
+        encode: impl Fn(Arc<Value>) -> Encoder + Send + Sync + 'static,
+    ) -> Streamed {
+        let len = len.map_or_else(OnceLock::new, OnceLock::from);
+        Streamed(Arc::new(Recipe { source: Arc::new(source), encode: Box::new(encode), len }))
+    }
+
+    /// The value that it keeps in memory.
+    pub fn source(&self) -> &Value {
+        &self.0.source
+    }
+
+    /// The number of its bytes. The first call may have to encode them all.
+    #[expect(clippy::len_without_is_empty, reason = "only long strings are streamed")]
+    pub fn len(&self) -> usize {
+        *self.0.len.get_or_init(|| self.encoder().skip(usize::MAX))
+    }
+
+    /// An encoder at its first byte.
+    pub fn encoder(&self) -> Encoder {
+        (self.0.encode)(Arc::clone(&self.0.source))
+    }
+
+    /// A copy of all its bytes.
+    pub fn to_value(&self) -> Value {
+        Value::filled(self.len(), |mut rest| {
+            self.encoder().advance(usize::MAX, &mut |piece| rest.put_slice(piece));
+        })
+    }
+}
+
+impl PartialEq for Streamed {
+    fn eq(&self, other: &Streamed) -> bool {
+        self.to_value() == other.to_value()
+    }
+}
+
+impl Eq for Streamed {}
+
+impl fmt::Debug for Streamed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Streamed").finish_non_exhaustive()
+    }
+}
