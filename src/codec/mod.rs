@@ -9,8 +9,8 @@
 mod borrowed;
 mod form;
 pub mod pieces;
-pub mod sharing;
 pub mod resumable;
+pub mod sharing;
 mod stream_reader;
 
 use bytes::BufMut;

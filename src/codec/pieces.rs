@@ -12,7 +12,10 @@ use std::ops::Range;
 pub type Pieces<'a> = Box<dyn Iterator<Item = Cow<'a, [u8]>> + Send + 'a>;
 
 /// A header, and then pieces of a value's own memory.
-pub fn with_header<'a>(header: Vec<u8>, rest: impl Iterator<Item = &'a [u8]> + Send + 'a) -> Pieces<'a> {
+pub fn with_header<'a>(
+    header: Vec<u8>,
+    rest: impl Iterator<Item = &'a [u8]> + Send + 'a,
+) -> Pieces<'a> {
     Box::new(std::iter::once(Cow::Owned(header)).chain(rest.map(Cow::Borrowed)))
 }
 

@@ -119,14 +119,18 @@ impl Write for Window {
 /// Lets the reader take the window.
 pub fn pause() -> impl Future<Output = ()> + Send {
     let mut has_paused = false;
-    poll_fn(move |_| if mem::replace(&mut has_paused, true) { Poll::Ready(()) } else { Poll::Pending })
+    poll_fn(
+        move |_| if mem::replace(&mut has_paused, true) { Poll::Ready(()) } else { Poll::Pending },
+    )
 }
 
 /// Runs a coroutine to its end, for a sink that needs no pauses.
 pub fn run_to_end<T>(coroutine: impl Future<Output = T>) -> T {
     let mut coroutine = pin!(coroutine);
     loop {
-        if let Poll::Ready(result) = coroutine.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        if let Poll::Ready(result) =
+            coroutine.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        {
             return result;
         }
     }

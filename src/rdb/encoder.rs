@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 
-use crate::codec::resumable::run_to_end;
 use super::format::{Format, opcodes};
 use super::item::{LeftOut, Reason};
 use super::output::Output;
 use super::write_value::Writable;
+use crate::codec::resumable::run_to_end;
 use crate::types::{Database, Record, UnixTime};
 use crate::values::ObjectRef;
 

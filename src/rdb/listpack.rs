@@ -8,9 +8,11 @@
 //! Both changed in May 2026, without a new version of RDB.
 
 use std::borrow::Cow;
+use std::io::{self, Write};
 
 use super::error::Error;
 use super::format::Format;
+use super::output::Output;
 
 /// The last byte of a listpack, a ziplist and a zipmap.
 pub const END: u8 = 0xff;
@@ -100,16 +102,23 @@ pub fn is_disputed(string: &[u8]) -> bool {
 }
 
 /// A listpack that is being written.
-pub struct ListpackWriter {
+pub struct ListpackWriter<'a> {
     bytes: Vec<u8>,
+    /// Long strings are not copied. Each has the length of `bytes` before it.
+    borrowed: Vec<(usize, &'a [u8])>,
     count: usize,
     /// True for the form of Redis 7.0.
     pads: bool,
 }
 
-impl ListpackWriter {
-    pub fn new(format: Format) -> ListpackWriter {
-        ListpackWriter { bytes: vec![0; HEADER_LEN], count: 0, pads: format.pads_listpacks() }
+impl<'a> ListpackWriter<'a> {
+    pub fn new(format: Format) -> ListpackWriter<'a> {
+        ListpackWriter {
+            bytes: vec![0; HEADER_LEN],
+            borrowed: Vec::new(),
+            count: 0,
+            pads: format.pads_listpacks(),
+        }
     }
 
     pub fn integer(&mut self, number: i64) {
@@ -122,19 +131,26 @@ impl ListpackWriter {
         }
     }
 
-    pub fn string(&mut self, string: &[u8]) {
+    pub fn string(&mut self, string: &'a [u8]) {
         let [low, second, third, high] = (string.len() as u32).to_le_bytes();
         match string.len() {
             ..64 => self.push(&[0x80 | low], string),
             64..4096 => self.push(&[0xe0 | second, low], string),
-            _ => self.push(&[0xf0, low, second, third, high], string),
+            len => {
+                self.bytes.extend([0xf0, low, second, third, high]);
+                self.borrowed.push((self.bytes.len(), string));
+                self.end_element(5 + len);
+            }
         }
     }
 
     fn push(&mut self, encoding: &[u8], bytes: &[u8]) {
         self.bytes.extend_from_slice(encoding);
         self.bytes.extend_from_slice(bytes);
-        let len = encoding.len() + bytes.len();
+        self.end_element(encoding.len() + bytes.len());
+    }
+
+    fn end_element(&mut self, len: usize) {
         let back_len = back_len(len) + usize::from(self.pads && DISPUTED_LENS.contains(&len));
         for place in (0..back_len).rev() {
             // Read from the end, the highest bit says that another byte comes.
@@ -144,12 +160,21 @@ impl ListpackWriter {
         self.count += 1;
     }
 
-    pub fn finish(mut self) -> Vec<u8> {
+    /// Writes it as a string.
+    pub async fn write(mut self, out: &mut Output<impl Write>) -> io::Result<()> {
         self.bytes.push(END);
+        let len = self.bytes.len() + self.borrowed.iter().map(|it| it.1.len()).sum::<usize>();
         // The highest number means that a reader must count.
-        let (len, count) = (self.bytes.len() as u32, self.count.try_into().unwrap_or(u16::MAX));
-        self.bytes[..4].copy_from_slice(&len.to_le_bytes());
+        let count = self.count.try_into().unwrap_or(u16::MAX);
+        self.bytes[..4].copy_from_slice(&(len as u32).to_le_bytes());
         self.bytes[4..HEADER_LEN].copy_from_slice(&count.to_le_bytes());
-        self.bytes
+        out.count(len)?;
+        let mut written = 0;
+        for (at, string) in self.borrowed {
+            out.long_bytes(&self.bytes[written..at]).await?;
+            out.long_bytes(string).await?;
+            written = at;
+        }
+        out.long_bytes(&self.bytes[written..]).await
     }
 }

@@ -73,8 +73,10 @@ pub async fn write_document(document: &Json, out: &mut Output<impl Write>) -> io
     out.length(opcodes::STRING)?;
     // The length stands first, and the text may be six times as long as the document.
     out.count(pieces::len(|put| document.root().print(put)))?;
-let mut text = TextPieces::of(document.root());
-while let Some(piece) = text.next_piece() { out.long_bytes(piece).await?; }
+    let mut text = TextPieces::of(document.root());
+    while let Some(piece) = text.next_piece() {
+        out.long_bytes(piece).await?;
+    }
     out.length(opcodes::EOF)
 }
 

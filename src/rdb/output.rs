@@ -2,13 +2,13 @@
 //!
 //! The writers of values are coroutines ([`resumable`]), so that files and replies share them.
 
-use std::mem;
 use std::io::{self, Write};
+use std::mem;
 
 use crc::{Digest, Table};
 
-use crate::codec::resumable::{self, WINDOW_LEN};
 use super::format::CHECKSUM;
+use crate::codec::resumable::{self, WINDOW_LEN};
 
 /// Short pieces are gathered up to this length: a checksum of long ones is faster.
 const BUFFER_LEN: usize = 16 << 10;

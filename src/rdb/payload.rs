@@ -9,12 +9,11 @@
 //! RDB 10 lacks the time at which the consumer of a stream was last active. Redis and Valkey ignore
 //! bytes after the value, so these times stand there, and NodeSync's own RESTORE keeps them.
 
-use std::sync::Arc;
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::codec::resumable::{Encoder, run_to_end};
 use super::error::Error;
 use super::format::{CHECKSUM, Family, Format, VALKEY_VERSION_MIN, opcodes};
 use super::input::Input;
@@ -23,6 +22,7 @@ use super::output::Output;
 use super::read_value::{Begun, Encoding};
 use super::write_value::Writable;
 use crate::codec::pieces::ByteCount;
+use crate::codec::resumable::{Encoder, run_to_end};
 use crate::types::libraries::{BYTES_MAX, LIBRARIES_MAX};
 use crate::types::{UnixTime, Value, dump as own};
 use crate::values::{Consumer, Kind, ObjectRef, StreamRef};
@@ -96,7 +96,8 @@ fn writable(value: &Value, family: Family) -> Option<Writable<'_>> {
 pub fn dump_libraries<'a>(mut codes: impl Iterator<Item = &'a [u8]>) -> Value {
     let mut payload = Vec::new();
     let mut out = Output::new(&mut payload);
-    let written = codes.try_for_each(|code| out.byte(opcodes::FUNCTION2).and_then(|()| out.string(code)));
+    let written =
+        codes.try_for_each(|code| out.byte(opcodes::FUNCTION2).and_then(|()| out.string(code)));
     written.and_then(|()| finish(out, Format::Redis70)).expect("a vector takes all bytes");
     payload.into()
 }

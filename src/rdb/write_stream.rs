@@ -40,10 +40,10 @@ pub async fn write_stream(
 ) -> io::Result<()> {
     out.count(nodes(stream).count())?;
     for rows in nodes(stream) {
-let (base, node) = pack_node(stream, rows, format);
-out.string(&raw_id(base))?;
-out.long_string(&node.finish()).await?;
-}
+        let (base, node) = pack_node(stream, rows, format);
+        out.string(&raw_id(base))?;
+        node.write(out).await?;
+    }
     let head = stream.head();
     out.count(stream.entries().len())?;
     write_id(head.last, out)?;
@@ -78,7 +78,11 @@ fn nodes(stream: StreamRef<'_>) -> impl Iterator<Item = Range<usize>> + Send {
 }
 
 /// Entries as a listpack. The first one gives the node its id and its field names.
-fn pack_node(stream: StreamRef<'_>, rows: Range<usize>, format: Format) -> (StreamId, ListpackWriter) {
+fn pack_node(
+    stream: StreamRef<'_>,
+    rows: Range<usize>,
+    format: Format,
+) -> (StreamId, ListpackWriter<'_>) {
     let shapes = stream.shapes();
     let entries = stream.rows(rows.clone()).map(|row| shapes.read(row));
     let (base, first) = entries.clone().next().expect("a node has an entry");
@@ -106,7 +110,7 @@ fn pack_node(stream: StreamRef<'_>, rows: Range<usize>, format: Format) -> (Stre
             node.integer(4 + 2 * count);
         }
     }
-(base, node)
+    (base, node)
 }
 
 fn pending<'a>(
@@ -116,6 +120,48 @@ fn pending<'a>(
     stream.pending_within(group, None, StreamId::MIN..=StreamId::MAX)
 }
 
+/// The pending entries of a consumer.
+#[derive(Default)]
+struct Owned {
+    count: usize,
+    /// Their ids, unless the consumer's index has them all. Each reader would hold its own copy.
+    unindexed: Option<Vec<StreamId>>,
+}
+
+/// The ids in a consumer's index that its group confirms.
+fn indexed_ids(
+    stream: StreamRef<'_>,
+    group: &[u8],
+    name: &[u8],
+) -> impl Iterator<Item = StreamId> + Send {
+    let indexed = stream.pending_within(group, Some(name), StreamId::MIN..=StreamId::MAX);
+    indexed.filter(move |(_, it)| it.owner == Some(name)).map(|(id, _)| id)
+}
+
+/// The consumers of a group with their entries. Released entries belong to `nameless`.
+fn owners<'a>(
+    stream: StreamRef<'a>,
+    group: &[u8],
+    nameless: Option<&'a [u8]>,
+) -> BTreeMap<Option<&'a [u8]>, Owned> {
+    let mut owners: BTreeMap<_, Owned> =
+        stream.consumers(group).map(|(name, _)| (Some(name), Owned::default())).collect();
+    for (_, entry) in pending(stream, group) {
+        owners.entry(entry.owner.or(nameless)).or_default().count += 1;
+    }
+    for (name, owned) in &mut owners {
+        let indexed = name.map_or(0, |name| indexed_ids(stream, group, name).count());
+        owned.unindexed = (indexed != owned.count).then(Vec::new);
+    }
+    for (id, entry) in pending(stream, group) {
+        if let Some(Owned { unindexed: Some(ids), .. }) = owners.get_mut(&entry.owner.or(nameless))
+        {
+            ids.push(id);
+        }
+    }
+    owners
+}
+
 /// Writes the pending entries and the consumers of a group.
 async fn write_members(
     stream: StreamRef<'_>,
@@ -123,23 +169,20 @@ async fn write_members(
     format: Format,
     out: &mut Output<impl Write>,
 ) -> io::Result<()> {
-    let mut owned: BTreeMap<&[u8], Vec<StreamId>> =
-        stream.consumers(group).map(|(name, _)| (name, Vec::new())).collect();
-    let mut released = Vec::new();
+    // Older servers need a consumer for each entry. Without a name it keeps a released entry for
+    // XAUTOCLAIM.
+    let nameless = (format != Format::Redis88).then_some(&b""[..]);
     out.count(pending(stream, group).count())?;
-    for (id, Pending { owner, time, count }) in pending(stream, group) {
+    for (id, Pending { time, count, .. }) in pending(stream, group) {
         out.long_bytes(&raw_id(id)).await?;
         out.time(time)?;
         out.length(count)?;
-        match owner {
-            None if format == Format::Redis88 => released.push(id),
-            // Older servers need a consumer for each entry. Without a name it keeps the entry for
-            // XAUTOCLAIM.
-            owner => owned.entry(owner.unwrap_or_default()).or_default().push(id),
-        }
     }
-    out.count(owned.len())?;
-    for (name, ids) in owned {
+    let mut owners = owners(stream, group, nameless);
+    let released = owners.remove(&None).and_then(|it| it.unindexed).unwrap_or_default();
+    out.count(owners.len())?;
+    for (name, owned) in owners {
+        let name = name.unwrap_or_default();
         let Consumer { seen, active } =
             stream.consumer(group, name).unwrap_or(Consumer { seen: 0, active: None });
         out.long_string(name).await?;
@@ -147,7 +190,14 @@ async fn write_members(
         if format != Format::Redis70 {
             out.optional_time(active)?;
         }
-        write_raw_ids(&ids, out).await?;
+        if let Some(ids) = owned.unindexed {
+            write_raw_ids(&ids, out).await?;
+            continue;
+        }
+        out.count(owned.count)?;
+        for id in indexed_ids(stream, group, name) {
+            out.long_bytes(&raw_id(id)).await?;
+        }
     }
     if format == Format::Redis88 { write_raw_ids(&released, out).await } else { Ok(()) }
 }
@@ -181,8 +231,10 @@ fn write_id(id: StreamId, out: &mut Output<impl Write>) -> io::Result<()> {
 
 async fn write_raw_ids(ids: &[StreamId], out: &mut Output<impl Write>) -> io::Result<()> {
     out.count(ids.len())?;
-    for id in ids { out.long_bytes(&raw_id(*id)).await?; }
-Ok(())
+    for id in ids {
+        out.long_bytes(&raw_id(*id)).await?;
+    }
+    Ok(())
 }
 
 /// The id in the form in which Redis's radix trees have it as a key.

@@ -66,8 +66,10 @@ impl Writable<'_> {
         let (collection, format, now) = match self {
             Writable::String(string) => {
                 out.count(string.len())?;
-                for piece in string.pieces(0) { out.long_bytes(piece).await?; }
-return Ok(());
+                for piece in string.pieces(0) {
+                    out.long_bytes(piece).await?;
+                }
+                return Ok(());
             }
             Writable::Json(document) => return write_document(document, out).await,
             Writable::Collection { collection, format, now } => (collection, format, now),
@@ -80,8 +82,10 @@ return Ok(());
         }
         out.count(collection.count())?;
         if collection.kind() != Kind::SortedSet {
-            for entry in collection.from(0) { out.long_string(entry.first).await?; }
-return Ok(());
+            for entry in collection.from(0) {
+                out.long_string(entry.first).await?;
+            }
+            return Ok(());
         }
         // The highest score first: Redis then inserts each member at the head of its skip list.
         for entry in collection.back_from(collection.count()) {

@@ -496,8 +496,9 @@ impl SessionDriver {
         match commands {
             Ok(commands) if may_take_long => {
                 let has_undrained = view.store().is_some_and(|store| store.overlaid() > 0);
-                let (sizes, budget) = (AppliedSizes(view.store()), self.session.limits().outcomes);
-                let mut chunks = WriteChunks::by_work(&commands, sizes, has_undrained, budget);
+                let sizes = AppliedSizes(view.store());
+                let memory = &self.session.limits().working_memory;
+                let mut chunks = WriteChunks::by_work(&commands, sizes, has_undrained, memory);
                 match chunks.done(Vec::new()) {
                     Some(refused) => self.written(view, refused),
                     None => self.activity = Activity::WriteLong(chunks),
@@ -826,7 +827,7 @@ impl SessionDriver {
         if self.session.commands_under_way() > 1 || !self.has_short_reads() {
             view.prefetch(self.session.reads_under_way());
         }
-        let (clock, mut work, mut shortage) = (view.clock(), 0, None);
+        let (clock, mut work, mut large) = (view.clock(), 0, None);
         let touches = |store: &&Store| store.tracks_access() && !self.session.profile().no_touch;
         let touched = view.store().filter(touches);
         self.session.finish_read(Ok(&mut |command, needs_rest| {
@@ -840,14 +841,16 @@ impl SessionDriver {
             if let Some(store) = view.store().filter(|it| it.is_large_read(command, &outcome)) {
                 let records =
                     if is_local { store.newest_view(clock) } else { store.applied_view(clock) };
-                outcome = match records.read_for_client(command, outcome, may_wait) {
-                    Ok(outcome) => outcome,
-                    Err(_) if !may_wait => Rejected::Busy.into(),
-                    Err(found) => {
-                        shortage = Some(found);
+                // The run has gone on, so an earlier reply is copied into the output.
+                large = None;
+                match records.read_for_client(command, outcome, may_wait) {
+                    Ok((read, reserved)) => (outcome, large) = (read, Some(Ok(reserved))),
+                    Err(_) if !may_wait => outcome = Rejected::Busy.into(),
+                    Err(shortage) => {
+                        large = Some(Err(shortage));
                         return Outcome::Elsewhere(command.to_vec().into());
                     }
-                };
+                }
             }
             // This thread has stood still from before the second group until after a move.
             if layout.is_none()
@@ -864,9 +867,8 @@ impl SessionDriver {
             }
             outcome
         }));
-        if let Some(shortage) = shortage {
-            let until = view.now() + self.request_timeout;
-            self.activity = Activity::AwaitMemory(MemoryWait { shortage, is_local, until });
+        if let Some(admitted) = large {
+            self.end_large_read(view, admitted, is_local);
         }
         Some(work >= CHUNK_WORK_MAX)
     }
@@ -880,7 +882,7 @@ impl SessionDriver {
         copy_revision: u64,
     ) -> Option<Next> {
         let store = view.store()?;
-        let Some(outcome) = store.walk(&mut walk, Walk::TURN_WORK) else {
+        let Some((outcome, reserved)) = store.walk_for_client(&mut walk, Walk::TURN_WORK) else {
             self.activity = Activity::Walk(walk, revision, copy_revision);
             return Some(Next::Yield);
         };
@@ -892,6 +894,7 @@ impl SessionDriver {
         let mut outcome = Some(if is_whole { outcome } else { Rejected::Copying.into() });
         let mut take = || outcome.take().expect("a walk is alone in its run");
         self.session.finish_read(Ok(&mut |_, _| take()));
+        self.session.hold(reserved);
         self.note_time(view);
         None
     }

@@ -13,6 +13,7 @@
 //! it is refused ([`COMMAND_WORK_MAX`]).
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -22,7 +23,9 @@ use super::node_view::WorkPermit;
 use crate::clock::Now;
 use crate::codec::Reader;
 use crate::commands::{COMMAND_WORK_MAX, Command, Del, Estimate, Exec, Sizes};
-use crate::types::{Failure, KeyState, Outcome, Rejected, ReplyBudget, Unserved, Version};
+use crate::types::{
+    Failure, KeyState, Outcome, Rejected, ReplyBudget, Unserved, Version, WorkingMemory,
+};
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
@@ -143,6 +146,7 @@ pub(super) struct WriteChunks {
     is_del: bool,
     /// The memory that the outcomes of later chunks may take.
     reply_budget: ReplyBudget,
+    memory: Arc<WorkingMemory>,
     /// The permit for the chunk under way, if that is long.
     pub permit: Option<WorkPermit>,
     /// The time since which the next chunk has waited for a permit.
@@ -150,14 +154,15 @@ pub(super) struct WriteChunks {
 }
 
 impl WriteChunks {
-    fn new(chunks: Vec<Chunk>, is_del: bool, reply_budget: ReplyBudget) -> WriteChunks {
+    fn new(chunks: Vec<Chunk>, is_del: bool, memory: &Arc<WorkingMemory>) -> WriteChunks {
         let (chunks, sent) = (Chunked::new(chunks), Bytes::new());
         WriteChunks {
             chunks,
             sent,
             count: 0,
             is_del,
-            reply_budget,
+            reply_budget: ReplyBudget::new(memory),
+            memory: Arc::clone(memory),
             permit: None,
             waits_since: None,
         }
@@ -170,7 +175,7 @@ impl WriteChunks {
         commands: &Bytes,
         sizes: impl Sizes,
         has_undrained: bool,
-        reply_budget: ReplyBudget,
+        memory: &Arc<WorkingMemory>,
     ) -> WriteChunks {
         let (decoded, encoded): (Vec<_>, Vec<_>) = with_bytes(commands).unzip();
         let works = work_of_each(&decoded, sizes);
@@ -204,7 +209,7 @@ impl WriteChunks {
         if start < commands.len() {
             chunks.push(chunk(start, commands.len(), count, sum));
         }
-        WriteChunks::new(chunks, false, reply_budget)
+        WriteChunks::new(chunks, false, memory)
     }
 
     /// Cuts a batch by its keys, if it is one DEL of very many.
@@ -223,7 +228,7 @@ impl WriteChunks {
             Chunk::Propose { commands, count: 1, is_long: false }
         };
         let chunks = keys.chunks(DEL_KEYS_MAX).map(chunk).collect();
-        Some(WriteChunks::new(chunks, true, ReplyBudget::UNLIMITED))
+        Some(WriteChunks::new(chunks, true, &Arc::default()))
     }
 
     /// True if the next chunk may be proposed and is so long that it needs a permit.
@@ -252,7 +257,9 @@ impl WriteChunks {
         {
             return Some(vec![Outcome::Failed(Failure::Unserved(self.broken_off(*unserved)))]);
         }
-        let mut all = self.chunks.done(outcomes.into_iter().map(|it| self.reply_budget.take(it)));
+        let mut all = self
+            .chunks
+            .done(outcomes.into_iter().map(|it| self.reply_budget.take(it, &self.memory)));
         while let Some(&Chunk::Refuse(failure)) = self.chunks.peek() {
             self.chunks.send();
             all = self.chunks.done([Outcome::Failed(failure)]);
@@ -334,7 +341,7 @@ mod tests {
     }
 
     fn cut(commands: &Bytes, has_undrained: bool) -> WriteChunks {
-        WriteChunks::by_work(commands, OneLong, has_undrained, ReplyBudget::UNLIMITED)
+        WriteChunks::by_work(commands, OneLong, has_undrained, &Arc::default())
     }
 
     fn outcomes(count: usize) -> Vec<Outcome> {

@@ -164,7 +164,9 @@ impl<'a> Batch<'a> {
             }
             command => {
                 let outcome = self.write(command);
-                return Ok(self.want_outcomes.then(|| self.reply_budget.take(outcome)));
+                return Ok(self
+                    .want_outcomes
+                    .then(|| self.reply_budget.take(outcome, &self.store.working_memory)));
             }
         };
         Ok(self.want_outcomes.then_some(outcome))
@@ -176,14 +178,7 @@ impl<'a> Batch<'a> {
             return ReplyBudget::DROPPED;
         }
         let outcome = command.read(self);
-        let before = self.reply_budget;
-        let outcome = self.reply_budget.take(outcome);
-        // A short outcome leaves the reply budget as it is. Those for another group stay until its
-        // next request, and have their own bound.
-        if self.reply_budget != before && !self.is_foreign {
-            self.store.working_memory().count_reply(&outcome);
-        }
-        outcome
+        self.reply_budget.take(outcome, &self.store.working_memory)
     }
 
     /// Performs a write that holds no other commands.

@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use super::Store;
 use super::view::View;
-use crate::commands::{Command, Headroom, Query, QueryCollection};
-use crate::types::dump::packed_len;
-use crate::types::{Failure, Outcome, Shortage, WorkingMemory};
+use crate::commands::{Command, Headroom};
+use crate::types::{Failure, Outcome, Reserved, Shortage, WorkingMemory};
 
 impl Store {
     /// The budget of the node that has this store. No replicated state depends on it.
@@ -29,9 +28,7 @@ impl Store {
     pub fn is_large_read(&self, command: &Command<'_>, first: &Outcome) -> bool {
         // GET shares its value with the store.
         !matches!(command, Command::Get(_))
-            && (lacks_memory(first)
-                || first.own_bytes() + payload_len(command, first)
-                    > self.working_memory.small_bytes())
+            && (lacks_memory(first) || first.own_bytes() > self.working_memory.small_bytes())
     }
 }
 
@@ -48,33 +45,20 @@ impl View<'_> {
         Ok(outcome)
     }
 
-    /// The outcome of [`View::read_large`], if there is also room for its reply.
+    /// The outcome of [`View::read_large`], with the memory for its reply.
     #[cold]
     pub fn read_for_client(
         &self,
         command: &Command<'_>,
         first: Outcome,
         may_wait: bool,
-    ) -> Result<Outcome, Shortage> {
-        let (outcome, memory) = (self.read_large(command, first)?, &self.store.working_memory);
-        memory.admit_reply(payload_len(command, &outcome) + outcome.own_bytes(), may_wait)?;
-        memory.count_reply(&outcome);
-        Ok(outcome)
+    ) -> Result<(Outcome, Reserved), Shortage> {
+        let outcome = self.read_large(command, first)?;
+        let reserved = self.store.working_memory.admit_reply(outcome.own_bytes(), may_wait)?;
+        Ok((outcome, reserved))
     }
 }
 
 fn lacks_memory(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Failed(Failure::OUT_OF_MEMORY))
-}
-
-/// About the length of the payload that DUMP makes of this outcome; 0 for any other command.
-#[inline]
-fn payload_len(command: &Command<'_>, outcome: &Outcome) -> usize {
-    match (command, outcome) {
-        (
-            Command::QueryCollection(QueryCollection { query: Query::Dump(_), .. }),
-            Outcome::Value(value) | Outcome::Object(value),
-        ) => packed_len(value),
-        _ => 0,
-    }
 }

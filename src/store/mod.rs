@@ -143,6 +143,7 @@ mod metadata;
 mod optimistic;
 mod optimistic_fields;
 mod overlay;
+mod packed_names;
 mod pop_attempts;
 mod prefetch;
 mod purge;

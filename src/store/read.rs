@@ -113,6 +113,13 @@ impl Store {
         self.slots[slot_of(key)].read().newest(key, self.floor_of(Database::of(key))).cloned()
     }
 
+    /// True if the store holds the record of a key that has this [address](Record::address).
+    pub fn has_record_at(&self, key: &[u8], address: usize) -> bool {
+        let slot = self.slots[slot_of(key)].read();
+        let held = [slot.base.get(key), slot.newest(key, self.floor_of(Database::of(key)))];
+        held.iter().flatten().any(|record| record.address() == address)
+    }
+
     /// Every record that the log has applied, tombstones among them, slot by slot. For a view of
     /// small stores.
     pub fn base_records(&self) -> Vec<Record> {

@@ -3,16 +3,20 @@
 //! parts.
 
 use std::mem;
+use std::sync::Arc;
 
 use super::Store;
 use super::map::Map;
+use super::packed_names::PackedNames;
 use super::ranges::Page;
 use super::slot::{SLOTS, Slot, database_of, slots_of};
 use super::view::View;
 use crate::commands::{Command, Keys, Scan};
 use crate::types::glob::{Glob, Place};
 use crate::types::groups::SlotSet;
-use crate::types::{Database, KeyType, Outcome, Record, UnixTime, Value};
+use crate::types::{
+    Database, KeyType, Outcome, Record, Rejected, Reserved, UnixTime, Value, WorkingMemory,
+};
 
 /// The work of one step of a glob's match.
 const STEP_WORK: u64 = 4;
@@ -38,6 +42,8 @@ pub struct Walk {
     seen: u64,
     under_way: Option<SlotWalk>,
     names: Vec<Value>,
+    /// The names before `names`, if they are many and for a client of this node.
+    packed: Option<PackedNames>,
     /// For KEYRANGE, which walks by itself.
     page: Option<Box<Page>>,
     /// True if a page may build an order for later ones. No other client waits for a walk in parts.
@@ -89,6 +95,7 @@ impl Walk {
             seen: 0,
             under_way: None,
             names: Vec::new(),
+            packed: None,
             page,
             may_build: false,
         })
@@ -105,6 +112,17 @@ impl Walk {
     /// record: a client that scans a small store does not make thousands of calls.
     fn is_page_full(&self) -> bool {
         self.seen > 0 && self.count.is_some_and(|count| self.seen >= count)
+    }
+
+    /// Packs the names of the finished slots, unless all names so far are few.
+    fn pack(&mut self, memory: &Arc<WorkingMemory>) -> Result<(), Rejected> {
+        if self.packed.is_none() && !PackedNames::are_many(&self.names) {
+            return Ok(());
+        }
+        let packed = self.packed.get_or_insert_with(|| PackedNames::new(memory));
+        let sorted =
+            self.under_way.as_mut().map_or(self.names.len(), |it| mem::take(&mut it.found_before));
+        self.names.drain(..sorted).try_for_each(|name| packed.push(&name, memory))
     }
 
     fn outcome(&mut self) -> Outcome {
@@ -160,6 +178,24 @@ impl Store {
         walk.may_build = true;
         let (is_newest, clock) = (walk.is_newest, walk.clock);
         View { is_newest, ..self.applied_view(clock) }.walk(walk, work)
+    }
+
+    /// Goes on with a walk whose outcome becomes a reply at this node. Many names come as
+    /// `Elements`, with their working memory.
+    pub fn walk_for_client(&self, walk: &mut Walk, work: u64) -> Option<(Outcome, Reserved)> {
+        let refusal = |rejected: Rejected| (Outcome::from(rejected), Reserved::default());
+        let (cursor, names) = match self.walk(walk, work) {
+            None => return walk.pack(&self.working_memory).err().map(refusal),
+            Some(Outcome::Names(names)) => (None, names),
+            Some(Outcome::Page(cursor, names)) => (Some(cursor), names),
+            Some(range) => return Some((range, Reserved::default())),
+        };
+        walk.names = names;
+        Some(match walk.pack(&self.working_memory).map(|()| walk.packed.take()) {
+            Ok(Some(packed)) => packed.finish(cursor),
+            Ok(None) => (walk.outcome(), Reserved::default()),
+            Err(rejected) => refusal(rejected),
+        })
     }
 }
 

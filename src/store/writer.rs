@@ -36,7 +36,6 @@ pub struct Writer {
     members: Option<Members>,
     ledger: Ledger,
     changes: Changes,
-    reply_budget: ReplyBudget,
 }
 
 /// The result of an entry.
@@ -97,7 +96,6 @@ impl Writer {
             members: None,
             ledger: Ledger::default(),
             changes: Changes::default(),
-            reply_budget: ReplyBudget::UNLIMITED,
         }
     }
 
@@ -173,11 +171,6 @@ impl Writer {
     /// Changes of one entry may take this much memory, and 64 MB in any case.
     pub fn let_changes_take(&mut self, bytes: usize) {
         self.changes.bytes_max = bytes;
-    }
-
-    /// The outcomes of one entry may take this much memory.
-    pub fn let_outcomes_take(&mut self, reply_budget: ReplyBudget) {
-        self.reply_budget = reply_budget;
     }
 
     /// True if the changes of the latest entry lack their values: these would take too much memory,
@@ -311,7 +304,7 @@ impl Writer {
         let mut batch =
             Batch::new(&self.store, &mut self.ledger, Some(&mut self.changes), want_outcomes);
         (batch.reply_budget, batch.commands, batch.limit) =
-            (self.reply_budget, commands, stamp.memory);
+            (ReplyBudget::new(&self.store.working_memory), commands, stamp.memory);
         batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
         batch.throttle = throttle;
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache

@@ -7,15 +7,15 @@
 //! | format u8 | 1 for a text, 2 for an object, 50 for the libraries of FUNCTION DUMP |
 //! | checksum u32 | CRC32 (IEEE) of all before it, little-endian |
 
-use std::sync::Arc;
-use std::iter;
 use std::borrow::Cow;
+use std::iter;
+use std::sync::Arc;
 
 use bytes::BufMut;
 
-use crate::codec::resumable::Encoder;
-use crate::codec::pieces::Pieces;
 use super::Value;
+use crate::codec::pieces::Pieces;
+use crate::codec::resumable::Encoder;
 use crate::values::ObjectType;
 
 /// The format of an object.
@@ -36,7 +36,9 @@ pub enum Dumped<'a> {
 /// Serialises a value.
 pub fn pack(value: &Value) -> Value {
     // Large objects are serialised whole, so copy their bytes once.
-    Value::filled(packed_len(value), |mut rest| pieces(value).for_each(|piece| rest.put_slice(&piece)))
+    Value::filled(packed_len(value), |mut rest| {
+        pieces(value).for_each(|piece| rest.put_slice(&piece))
+    })
 }
 
 /// The length of a value's payload.

@@ -3,8 +3,10 @@
 //! | who | reserves | without room |
 //! |---|---|---|
 //! | a read that computes, such as SUNION | before it runs | waits |
-//! | a long reply that is a copy, such as DUMP's | until its client has it | waits |
-//! | such a reply beside writes | until its client has it | counts anyway; DUMP fails |
+//! | a long reply that is a copy, such as HGET's | until its client has it | waits |
+//! | such a reply beside writes | the same | [`ReplyBudget`](super::ReplyBudget) |
+//! | the names of KEYS | as they are found | fails |
+//! | a replaced value that an unread reply keeps | until its clients have it | counts anyway |
 //! | RESTORE | while it decodes | fails |
 //! | a long response between groups | at both nodes, before it travels | waits |
 //! | queries and indexes | as they grow | `search/budget.rs` |
@@ -19,10 +21,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 use std::{fmt, mem};
 
-use parking_lot::Mutex;
-
-use super::{Outcome, Value};
-
 /// A request is small up to the budget divided by this.
 const SMALL_PARTS: usize = 128;
 
@@ -32,6 +30,9 @@ const SHARE_PARTS: usize = 8;
 /// Reservations count in whole steps of this size, so most growth touches no shared counter.
 const STEP_BYTES: usize = 64 << 10;
 
+/// A client that reads quickly may get more replies at once than it could leave unread.
+const BATCH_REPLIES_BYTES_MIN: usize = 64 << 20;
+
 /// The budget of a node. The default has no bound.
 pub struct WorkingMemory {
     max: AtomicUsize,
@@ -39,9 +40,7 @@ pub struct WorkingMemory {
     used: AtomicUsize,
     peak: AtomicUsize,
     shortages: AtomicU64,
-    /// The values of long replies, each with the bytes that count until nobody else holds it.
-    /// A guard in the value itself would make every clone and drop of a short value dearer.
-    replies: Mutex<Vec<(Value, usize)>>,
+    batch_replies_max: AtomicUsize,
 }
 
 /// Other requests hold the memory. Another attempt makes sense once this many bytes are free.
@@ -68,6 +67,16 @@ impl WorkingMemory {
     #[inline]
     pub fn max(&self) -> usize {
         self.max.load(Relaxed)
+    }
+
+    /// Sets the bytes that the outcomes of one batch of commands may take.
+    pub fn set_batch_replies_max(&self, bytes: usize) {
+        self.batch_replies_max.store(bytes.max(BATCH_REPLIES_BYTES_MIN), Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn batch_replies_max(&self) -> usize {
+        self.batch_replies_max.load(Relaxed)
     }
 
     /// Sets the memory that is meant for data, and that the data leaves unused.
@@ -98,7 +107,6 @@ impl WorkingMemory {
 
     /// The bytes that are reserved.
     pub fn used(&self) -> usize {
-        self.release_replies();
         self.used.load(Relaxed)
     }
 
@@ -145,41 +153,20 @@ impl WorkingMemory {
         Err(self.shortage(most))
     }
 
-    /// Checks that there is room for a reply with this many copied bytes. A reply that `may_wait`
+    /// Reserves the memory for a reply with this many copied bytes. A reply that `may_wait`
     /// leaves over half of the budget free, unless it is alone. By default the unread replies then
     /// stay below `--max-client-memory`, so no client is closed for them.
-    pub fn admit_reply(&self, bytes: usize, may_wait: bool) -> Result<(), Shortage> {
+    pub fn admit_reply(
+        self: &Arc<Self>,
+        bytes: usize,
+        may_wait: bool,
+    ) -> Result<Reserved, Shortage> {
+        if bytes <= self.small_bytes() {
+            return Ok(Reserved::default());
+        }
         let left_free = if may_wait { self.max() / 16 * 9 } else { 0 };
-        let wanted = bytes.saturating_add(left_free).min(self.nearly_all());
-        if bytes <= self.small_bytes() || wanted <= self.free() {
-            return Ok(());
-        }
-        Err(self.shortage(wanted))
-    }
-
-    /// Counts the copies in a long outcome until they are dropped.
-    pub fn count_reply(self: &Arc<Self>, outcome: &Outcome) {
-        let bytes = outcome.own_bytes();
-        // A reply is written in order, so its last value lives longest.
-        if bytes > self.small_bytes()
-            && let Some(last) = outcome.last_own_value()
-        {
-            self.count(bytes).keep_for(last);
-        }
-    }
-
-    /// Frees the replies that their clients have taken. An idle node calls it from time to time.
-    pub fn release_replies(&self) {
-        if self.used.load(Relaxed) == 0 {
-            return;
-        }
-        let is_taken = |(value, _): &mut (Value, usize)| !value.is_shared();
-        let taken: Vec<_> = self.replies.lock().extract_if(.., is_taken).collect();
-        // Outside of the lock: a long list takes milliseconds to free.
-        for (value, bytes) in taken {
-            drop(value);
-            self.used.fetch_sub(bytes, Relaxed);
-        }
+        self.add_if_free(in_steps(bytes), bytes.saturating_add(left_free).min(self.nearly_all()))?;
+        Ok(Reserved { memory: Some(Arc::clone(self)), bytes })
     }
 
     fn add(&self, bytes: usize) {
@@ -188,16 +175,15 @@ impl WorkingMemory {
         }
     }
 
-    fn try_add(&self, bytes: usize) -> Result<(), Shortage> {
-        loop {
-            let used = self.used();
-            let sum = used.checked_add(bytes).filter(|sum| *sum <= self.max());
-            let sum = sum.ok_or_else(|| self.shortage(bytes))?;
-            if self.used.compare_exchange(used, sum, Relaxed, Relaxed).is_ok() {
-                self.peak.fetch_max(sum, Relaxed);
-                return Ok(());
-            }
-        }
+    /// Adds `bytes` if `wanted` bytes are free, in one step.
+    fn add_if_free(&self, bytes: usize, wanted: usize) -> Result<(), Shortage> {
+        let add = |used: usize| {
+            used.checked_add(bytes).filter(|_| wanted <= self.max().saturating_sub(used))
+        };
+        let before =
+            self.used.fetch_update(Relaxed, Relaxed, add).map_err(|_| self.shortage(wanted))?;
+        self.peak.fetch_max(before + bytes, Relaxed);
+        Ok(())
     }
 
     fn shortage(&self, wanted: usize) -> Shortage {
@@ -208,8 +194,9 @@ impl WorkingMemory {
 
 impl Default for WorkingMemory {
     fn default() -> WorkingMemory {
-        let (spare, used, peak, shortages, replies) = Default::default();
-        WorkingMemory { max: AtomicUsize::new(usize::MAX), spare, used, peak, shortages, replies }
+        let (spare, used, peak, shortages) = Default::default();
+        let [max, batch_replies_max] = [usize::MAX; 2].map(AtomicUsize::new);
+        WorkingMemory { max, spare, used, peak, shortages, batch_replies_max }
     }
 }
 
@@ -230,7 +217,8 @@ impl Reserved {
     pub fn grow(&mut self, bytes: usize) -> bool {
         let sum = self.bytes.saturating_add(bytes);
         let more = in_steps(sum) - in_steps(self.bytes);
-        let fits = more == 0 || self.memory.as_ref().is_none_or(|it| it.try_add(more).is_ok());
+        let fits =
+            more == 0 || self.memory.as_ref().is_none_or(|it| it.add_if_free(more, more).is_ok());
         if fits {
             self.bytes = sum;
         }
@@ -246,15 +234,26 @@ impl Reserved {
         }
     }
 
-    /// Keeps the bytes until the last clone of a new value is dropped. A value that has clones
-    /// already may be the store's, and live for ever: then the bytes are given back at once.
-    pub fn keep_for(mut self, value: &Value) {
-        if let Some(memory) = &self.memory
-            && self.bytes >= STEP_BYTES
-            && !value.is_shared()
-        {
-            memory.replies.lock().push((value.clone(), in_steps(mem::take(&mut self.bytes))));
+    /// Takes this size, whether it fits or not.
+    pub fn resize(&mut self, bytes: usize) {
+        self.shrink(self.bytes.saturating_sub(bytes));
+        if let Some(memory) = &self.memory {
+            memory.add(in_steps(bytes) - in_steps(self.bytes));
         }
+        self.bytes = bytes;
+    }
+
+    /// Takes over the bytes of another reservation. They count all the time.
+    pub fn merge(&mut self, mut other: Reserved) {
+        if self.memory.is_none() {
+            mem::swap(self, &mut other);
+        }
+        // The whole steps of the other one count already.
+        if other.memory.is_some() {
+            self.bytes += in_steps(other.bytes);
+            other.bytes %= STEP_BYTES;
+        }
+        self.resize(self.bytes + other.bytes);
     }
 }
 
@@ -294,17 +293,15 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_counts_until_it_is_dropped_and_a_stored_value_never() {
-        let (memory, stored) = (budget(), Value::from(vec![0; MB]));
-        let outcome = Outcome::Values(vec![Some(vec![0; 3 * MB].into()), Some(stored.clone())]);
-        memory.count_reply(&outcome);
-        memory.count_reply(&outcome);
-        assert_eq!(memory.used(), 3 * MB);
+    fn an_admitted_reply_counts_at_once_and_until_it_is_dropped() {
+        let (memory, mut replies) = (budget(), Reserved::default());
+        replies.merge(memory.admit_reply(3 * MB - 1, true).unwrap());
         assert!(memory.admit_reply(2 * MB, true).is_err());
-        assert!(memory.admit_reply(2 * MB, false).is_ok());
-        drop(outcome);
-        let _query = memory.reserve(STEP_BYTES).unwrap();
-        assert_eq!((memory.used(), memory.admit_reply(7 * MB, true)), (STEP_BYTES, Ok(())));
+        replies.merge(memory.admit_reply(2 * MB + 1, false).unwrap());
+        assert_eq!((memory.used(), memory.peak()), (5 * MB, 5 * MB));
+        replies.resize(STEP_BYTES);
+        assert!(memory.admit_reply(7 * MB, true).is_ok());
+        assert_eq!(memory.used(), STEP_BYTES);
     }
 
     #[test]

@@ -11,17 +11,17 @@
 //! u32 in the flat form, where the highest bit of the number of entries says so, and u64 in the
 //! other one, which then begins with 2 or 3.
 
-use std::iter;
 use std::borrow::Cow;
+use std::iter;
 
 use bytes::BufMut;
 
-use crate::codec::pieces::{self, Pieces};
 use super::deadlines::Deadlines;
 use super::page::{Entries, Entry, Page, PageRef};
 use super::pages::Pages;
 use super::tree::{Order, Tree, TreeBuilder};
 use super::{Collection, CollectionRef, Kind, Score, digest, list, names, stream};
+use crate::codec::pieces::{self, Pieces};
 use crate::codec::{Malformed, Reader, StreamReader};
 
 /// The length of what stands before the entries of a flat form.

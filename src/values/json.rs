@@ -38,8 +38,8 @@ pub use print::{Format, Printer, TextPieces, print_string};
 
 use std::borrow::Cow;
 
-use crate::codec::pieces::Pieces;
 use super::{CommandWords, ValueType};
+use crate::codec::pieces::Pieces;
 use crate::codec::{Malformed, StreamReader};
 use node::Node;
 
@@ -105,8 +105,8 @@ impl ValueType for Json {
     }
 
     fn pieces(&self) -> Pieces<'_> {
-self.root().pieces()
-}
+        self.root().pieces()
+    }
 
     fn encode(&self, put: &mut dyn FnMut(&[u8])) {
         self.root().encode(put);

@@ -1,11 +1,11 @@
 //! Objects: all values but strings. The store, snapshots, DUMP, CHANGES and exports go through
 //! these methods, so they name no type. Each method asks the collection or the `ValueType`.
 
-use crate::codec::pieces::Pieces;
 use super::{
     Collection, CollectionRef, CommandWords, Kind, Object, ObjectRef, ObjectType, ValueType,
     each_object, each_type,
 };
+use crate::codec::pieces::Pieces;
 use crate::codec::{ByteForm, Malformed, Reader, StreamReader};
 
 /// A [`ValueType`] that stands in the list of all types, which implements this trait.

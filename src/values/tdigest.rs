@@ -29,8 +29,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use distribution::Distribution;
 
-use crate::codec::pieces::{self, Pieces};
 use super::{Chunks, CommandWords, Score, ValueType, steps};
+use crate::codec::pieces::{self, Pieces};
 use crate::codec::{ByteForm, Malformed, Reader, StreamReader, put_count};
 use cache::Cache;
 use centroids::{Centroid, centroids_max, compress};
@@ -267,10 +267,10 @@ impl ValueType for TDigest {
     }
 
     fn pieces(&self) -> Pieces<'_> {
-let mut header = self.header();
-let centroids: Vec<_> = self.0.centroids.iter().map(centroid_bytes).collect();
-header.extend_from_slice(centroids.as_flattened().as_flattened());
-pieces::with_header(header, self.0.buffer.pieces(0))
+        let mut header = self.header();
+        let centroids: Vec<_> = self.0.centroids.iter().map(centroid_bytes).collect();
+        header.extend_from_slice(centroids.as_flattened().as_flattened());
+        pieces::with_header(header, self.0.buffer.pieces(0))
     }
 
     fn read(input: &mut StreamReader<'_>) -> Result<TDigest, Malformed> {

@@ -28,12 +28,12 @@ pub use heap::{ITEM_BYTES, ITEM_LEN_MAX, SLOT_BYTES};
 use keeper::Keeper;
 pub use keeper::{DRAWS_MAX, K_MAX, TopKLayout, TopKOptions};
 
-use crate::codec::pieces::Pieces;
 use super::sketch::{
     BadChunk, DUMP_CHUNK_LEN, HEADER_ITERATOR, ItemHash, Layout, Loadable, load_command,
     replay_chunk, table_memory,
 };
 use super::{CommandWords, ValueType};
+use crate::codec::pieces::Pieces;
 use crate::codec::{Malformed, StreamReader};
 
 /// The levels of the largest heap: the most slots that one item changes.
@@ -137,8 +137,8 @@ impl ValueType for TopK {
     }
 
     fn pieces(&self) -> Pieces<'_> {
-let slots = move |first| Cow::Owned(self.heap.encode(first, CHUNK_SLOTS));
-Box::new(self.keeper.pieces().chain((0..self.k()).step_by(CHUNK_SLOTS).map(slots)))
+        let slots = move |first| Cow::Owned(self.heap.encode(first, CHUNK_SLOTS));
+        Box::new(self.keeper.pieces().chain((0..self.k()).step_by(CHUNK_SLOTS).map(slots)))
     }
 
     fn read(input: &mut StreamReader<'_>) -> Result<TopK, Malformed> {

@@ -1,7 +1,6 @@
 //! Limits for sessions under test.
 
 use nodesync::protocol::Limits;
-use nodesync::types::ReplyBudget;
 
 /// Limits so small that short inputs reach them.
 pub fn tight() -> Limits {

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::values::Listed;
-use crate::types::Streamed;
-use crate::codec::resumable::Encoder;
 use super::target::*;
+use crate::codec::resumable::Encoder;
 use crate::commands::prelude::*;
-use crate::values::json::{Format, Json, Limit, Path, Printer, Search, StepBudget, TEXT_LEN_MAX, TextPieces};
+use crate::types::Streamed;
+use crate::values::Listed;
+use crate::values::json::{
+    Format, Json, Limit, Path, Printer, Search, StepBudget, TEXT_LEN_MAX, TextPieces,
+};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -68,8 +68,7 @@ impl Dump {
     }
 
     /// The reply in a cluster with a node that cannot restore the payloads of Redis.
-    pub const OWN_PAYLOAD: ReplyShape =
-        ReplyShape::Format(own_payload);
+    pub const OWN_PAYLOAD: ReplyShape = ReplyShape::Format(own_payload);
 }
 
 impl<'a> CollectionQuery<'a> for Dump {

@@ -2,18 +2,20 @@
 //!
 //! Above `--max-client-memory`, the client with the most memory is closed first, then the next
 //! (Redis: `maxmemory-clients`). Clients with CLIENT NO-EVICT stay. For this order, a client counts
-//! with all its values, shared or not.
+//! with all its values, shared or not, except large ones that the store holds too.
 //!
 //! A client is charged when it waits for its next bytes or for room in its socket. So a request
 //! that is answered at once costs only a comparison.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::large_values::LargeValue;
 use super::memory::ClientMemory;
 use super::registry::{Clients, ConnectedClient};
 use crate::service::SessionDriver;
-use crate::types::Value;
+use crate::types::{Reserved, Value};
 
 /// A smaller record is counted for each client that shares it, because looking it up would cost too
 /// much.
@@ -24,15 +26,24 @@ pub struct Charge {
     memory: Arc<ClientMemory>,
     client: Arc<ConnectedClient>,
     own: usize,
+    values: HeldValues,
+    /// The working memory of its replies. It ends together with the charge for them: otherwise the
+    /// next long reply would be admitted too early, and take the clients above their limit.
+    reserved: Reserved,
+    /// The revision of the session for which `values` were found; 0 if all replies are written.
+    revision: u64,
+}
+
+/// The values in the waiting replies of a client.
+#[derive(Default)]
+struct HeldValues {
     /// The bytes of small records.
     small: usize,
     /// The address and length of each larger record, ascending.
     pins: Vec<(usize, usize)>,
-    /// Its only value, if that is a copy. The working memory counts a copy while it has clones, and
-    /// must not admit the next long reply while this one is still charged.
-    copy: Option<Value>,
-    /// The revision of the session for which `small` and `pins` were computed.
-    revision: u64,
+    large: BTreeSet<LargeValue>,
+    /// The bytes among `small` and `pins` that only this client keeps.
+    unshared: usize,
 }
 
 impl Charge {
@@ -42,43 +53,57 @@ impl Charge {
             memory: Arc::clone(memory),
             client: Arc::clone(client),
             own: 0,
-            small: 0,
-            pins: Vec::new(),
-            copy: None,
+            values: HeldValues::default(),
+            reserved: memory.working.count(0),
             revision: 0,
         }
     }
 
     /// Updates the memory of a client that waits. `is_blocked` is false if all its replies are
     /// written. Returns true if all clients together now exceed the limit.
-    pub fn update(&mut self, driver: &SessionDriver, is_blocked: bool) -> bool {
+    pub fn update(&mut self, driver: &mut SessionDriver, is_blocked: bool) -> bool {
         let own_before = self.own;
         let revision = if is_blocked { driver.held_revision() } else { 0 };
         // Within one revision, values can only disappear, so the old charge is an upper bound.
-        let is_outdated = revision != self.revision || self.copy.is_some();
+        let is_outdated = revision != self.revision;
         if is_outdated {
             self.revision = revision;
-            let (small, pins) = if is_blocked { held(driver) } else { (0, Vec::new()) };
-            self.memory.exchange_pins(&self.pins, &pins);
-            (self.small, self.pins) = (small, pins);
-            self.copy = None;
-            if small == 0 && self.pins.len() == 1 {
-                driver.for_each_held(|it: &Value| self.copy = (!it.has_key()).then(|| it.clone()));
-            }
+            self.update_replies(driver, is_blocked);
         }
-        self.set_own(driver.own_bytes() + self.small);
+        self.set_own(driver.own_bytes() + self.values.small);
         if is_outdated || self.own != own_before {
-            let shared: usize = self.pins.iter().map(|(_, bytes)| bytes).sum();
-            self.client.set_memory(self.own + shared);
+            let HeldValues { pins, large, .. } = &self.values;
+            let shared =
+                pins.iter().map(|(_, bytes)| *bytes).chain(large.iter().map(|it| it.bytes));
+            self.client.set_memory(self.own + shared.sum::<usize>());
             self.memory.note_peak();
         }
         self.memory.is_over()
     }
 
-    /// Frees the charge for a copied reply if it is written. Call it when the output is empty.
-    pub fn note_written(&mut self, driver: &SessionDriver) {
-        if self.copy.is_some() {
-            self.update(driver, true);
+    fn update_replies(&mut self, driver: &mut SessionDriver, is_blocked: bool) {
+        self.set_values(if is_blocked { held(driver) } else { HeldValues::default() });
+        let admitted = driver.take_reply_memory();
+        // Replies from the log, from scripts and from other groups bring no reservation.
+        let bytes = admitted.bytes().max(self.values.unshared);
+        self.reserved.merge(admitted);
+        self.reserved.resize(bytes);
+    }
+
+    fn set_values(&mut self, values: HeldValues) {
+        if self.values.pins != values.pins {
+            self.memory.exchange_pins(&self.values.pins, &values.pins);
+        }
+        if self.values.large != values.large {
+            self.memory.exchange_large(self.client.id, &self.values.large, &values.large);
+        }
+        self.values = values;
+    }
+
+    /// Frees the charge for the replies if all are written. Call it when the output is empty.
+    pub fn note_written(&mut self, driver: &mut SessionDriver) {
+        if self.revision != 0 && !driver.has_waiting_replies() {
+            self.update(driver, false);
         }
     }
 
@@ -102,17 +127,13 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.set_own(0);
-        if !self.pins.is_empty() {
-            self.memory.exchange_pins(&self.pins, &[]);
-        }
+        self.set_values(HeldValues::default());
         self.client.set_memory(0);
     }
 }
 
-/// The values in a session's waiting replies: the bytes of the small ones, and the address and
-/// length of each larger record.
-fn held(driver: &SessionDriver) -> (usize, Vec<(usize, usize)>) {
-    let (mut small, mut pins, mut latest) = (0, Vec::new(), 0);
+fn held(driver: &SessionDriver) -> HeldValues {
+    let (mut held, mut latest) = (HeldValues::default(), 0);
     driver.for_each_held(|value: &Value| {
         let (address, bytes) = (value.record_address(), value.record_bytes());
         // MGET may name one key many times in a row.
@@ -120,15 +141,22 @@ fn held(driver: &SessionDriver) -> (usize, Vec<(usize, usize)>) {
             return;
         }
         latest = address;
+        if let Some(large) = LargeValue::of(value) {
+            held.large.insert(large);
+            return;
+        }
+        if !value.is_shared() {
+            held.unshared += bytes;
+        }
         if bytes < SMALL_BYTES {
-            small += bytes;
+            held.small += bytes;
         } else {
-            pins.push((address, bytes));
+            held.pins.push((address, bytes));
         }
     });
-    pins.sort_unstable();
-    pins.dedup_by_key(|(address, _)| *address);
-    (small, pins)
+    held.pins.sort_unstable();
+    held.pins.dedup_by_key(|(address, _)| *address);
+    held
 }
 
 impl Clients {
@@ -144,17 +172,21 @@ impl Clients {
         let (gone, mut clients): (Vec<_>, Vec<_>) =
             self.list().into_iter().partition(|client| client.is_evicted());
         clients.retain(|client| !client.latest().1.is_kept);
+        let stored = memory.large.lock().stored_bytes();
+        let bytes_of = |client: &ConnectedClient| {
+            client.memory().saturating_sub(stored.get(&client.id).copied().unwrap_or(0))
+        };
         let mut expected = memory.bytes();
         let mut forget = |client: &ConnectedClient| {
-            expected = expected.saturating_sub(client.memory());
+            expected = expected.saturating_sub(bytes_of(client));
             expected <= memory.max()
         };
         if gone.iter().map(|client| forget(client)).last().unwrap_or(false) {
             return;
         }
-        clients.sort_unstable_by_key(|client| std::cmp::Reverse(client.memory()));
+        clients.sort_by_cached_key(|client| std::cmp::Reverse(bytes_of(client)));
         for client in clients {
-            let bytes = client.memory();
+            let bytes = bytes_of(&client);
             if bytes == 0 {
                 break;
             }
@@ -175,6 +207,7 @@ mod tests {
 
     use super::*;
     use crate::protocol::{Limits, ServerInfo, Session};
+    use crate::store::Writer;
     use crate::types::{Consistency, KeyState, NodeId, Outcome, Version};
 
     const MIB: usize = 1 << 20;
@@ -220,11 +253,11 @@ mod tests {
 
     #[test]
     fn a_value_counts_once_for_the_node_and_in_full_for_each_client() {
-        let clients = Clients::new(100 * MIB);
+        let clients = Clients::new(100 * MIB, Writer::new().store());
         let big = value(MIB);
         let mut all: Vec<_> = (0..50).map(|_| client(&clients)).collect();
         for (client, charge) in &mut all {
-            assert!(!charge.update(&reader(&vec![big.clone(); 5]), true));
+            assert!(!charge.update(&mut reader(&vec![big.clone(); 5]), true));
             assert!((MIB..MIB + 20_000).contains(&client.memory()), "{}", client.memory());
         }
         let bytes = clients.memory.bytes();
@@ -232,7 +265,7 @@ mod tests {
         let (_, mut last) = all.pop().unwrap();
         drop(all);
         assert!(clients.memory.bytes() > MIB, "the last reader still refers to it");
-        last.update(&reader(&[]), false);
+        last.update(&mut reader(&[]), false);
         assert!(clients.memory.bytes() < 20_000);
         drop(last);
         assert_eq!((clients.memory.bytes(), clients.memory.peak()), (0, bytes));
@@ -240,23 +273,23 @@ mod tests {
 
     #[test]
     fn values_that_differ_count_each() {
-        let clients = Clients::new(100 * MIB);
+        let clients = Clients::new(100 * MIB, Writer::new().store());
         let (_, mut charge) = client(&clients);
         let values: Vec<Value> = (0..60).map(|_| value(MIB)).collect();
-        assert!(!charge.update(&reader(&values), true));
+        assert!(!charge.update(&mut reader(&values), true));
         assert!(clients.memory.bytes() >= 60 * MIB);
         let (_, mut other) = client(&clients);
         let values: Vec<Value> = (0..60).map(|_| value(MIB)).collect();
-        assert!(other.update(&reader(&values), true));
+        assert!(other.update(&mut reader(&values), true));
     }
 
     #[test]
     fn the_clients_with_the_most_memory_are_closed_first_and_no_more_than_needed() {
-        let clients = Clients::new(10 * MIB);
+        let clients = Clients::new(10 * MIB, Writer::new().store());
         // The readers keep their values alive, and two live values never share an address.
-        let readers: Vec<_> = (1..=6).map(|size| reader(&[value(size * MIB)])).collect();
+        let mut readers: Vec<_> = (1..=6).map(|size| reader(&[value(size * MIB)])).collect();
         let mut all: Vec<_> = readers
-            .iter()
+            .iter_mut()
             .map(|reader| {
                 let (client, mut charge) = client(&clients);
                 charge.update(reader, true);
@@ -280,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_longer_value_at_the_address_of_one_that_was_read_counts_in_full() {
-        let memory = ClientMemory::new(10 * MIB);
+        let memory = ClientMemory::new(10 * MIB, Writer::new().store());
         memory.exchange_pins(&[], &[(0x1000, MIB)]);
         // The first client has read its value, which is freed, but its charge is not updated yet.
         memory.exchange_pins(&[], &[(0x1000, 8 * MIB)]);
@@ -312,10 +345,10 @@ mod tests {
     /// Every command of a client updates its charge.
     #[test]
     fn a_client_is_charged_as_quickly_with_many_watched_keys_as_with_few() {
-        let clients = Clients::new(usize::MAX);
+        let clients = Clients::new(usize::MAX, Writer::new().store());
         let (_, mut charge) = client(&clients);
         // Take the best of several runs, because other processes may use the processor meanwhile.
-        let mut time = |driver: &SessionDriver| {
+        let mut time = |driver: &mut SessionDriver| {
             let once = |_| {
                 let begun = Instant::now();
                 (0..100).for_each(|_| _ = charge.update(driver, false));
@@ -323,21 +356,21 @@ mod tests {
             };
             (0..20).map(once).min().unwrap()
         };
-        let [few, many] = [1_000, 100_000].map(watcher);
+        let [mut few, mut many] = [1_000, 100_000].map(watcher);
         assert!(many.own_bytes() > 100 * few.own_bytes() / 2, "{}", many.own_bytes());
-        let [few, many] = [&few, &many].map(&mut time);
+        let [few, many] = [&mut few, &mut many].map(&mut time);
         assert!(many < 10 * few, "{few:?} with few keys, {many:?} with a hundred times as many");
     }
 
     #[test]
     fn received_bytes_count_as_they_arrive() {
-        let clients = Clients::new(10 * MIB);
+        let clients = Clients::new(10 * MIB, Writer::new().store());
         let (_, mut charge) = client(&clients);
         let begin = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", 100 * MIB);
         let session = received(begin.as_bytes());
         let mut driver = SessionDriver::new(session, Duration::from_secs(1));
         let mut received = 0;
-        while !charge.update(&driver, false) {
+        while !charge.update(&mut driver, false) {
             assert!(received < 11 * MIB);
             let len = driver.space().len().min(64 << 10);
             driver.filled(len);

@@ -6,15 +6,20 @@
 //! memory. So **each value counts once for the whole node**, however many replies share it. A
 //! thousand readers of one large value cost one value. A client that lets many large values be
 //! overwritten while it does not read is charged for each of them. The sum is an upper bound of the
-//! memory that closing all clients would free.
+//! memory that closing all clients would free. A large value counts only once it is replaced
+//! (`large_values.rs`).
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
+
+use super::large_values::{LargeValue, LargeValues};
+use crate::store::Store;
+use crate::types::WorkingMemory;
 
 /// A client may leave replies unread up to the memory of all clients divided by this.
 const UNREAD_SHARE: usize = 4;
@@ -30,13 +35,16 @@ pub struct ClientMemory {
     /// The limit in bytes.
     max: AtomicUsize,
     own: AtomicUsize,
-    /// The bytes of the records in `pins`, and of messages that wait for clients.
+    /// The bytes of the records in `pins`, of replaced large values, and of waiting messages.
     shared: AtomicUsize,
     /// The larger records in waiting replies, by address and length, each with the number of
     /// clients. The length is a part of the key. A client is charged for a value until its next
     /// update, even if the value is already written and freed, and meanwhile a longer record may
     /// get the same address.
     pins: Mutex<HashMap<(usize, usize), usize, RandomState>>,
+    pub(super) large: Mutex<LargeValues>,
+    /// The budget in which the copies in unread replies count.
+    pub(super) working: Arc<WorkingMemory>,
     peak: AtomicUsize,
     /// The number of clients closed since the start because of their memory.
     pub evicted: AtomicU64,
@@ -66,12 +74,14 @@ impl Drop for Held {
 
 impl ClientMemory {
     /// Without clients. All clients together may take `max` bytes.
-    pub fn new(max: usize) -> ClientMemory {
+    pub fn new(max: usize, store: Arc<Store>) -> ClientMemory {
         ClientMemory {
             max: AtomicUsize::new(max),
             own: AtomicUsize::new(0),
             shared: AtomicUsize::new(0),
             pins: Mutex::default(),
+            working: Arc::clone(store.working_memory()),
+            large: Mutex::new(LargeValues::new(store)),
             peak: AtomicUsize::new(0),
             evicted: AtomicU64::new(0),
             closing: Mutex::default(),
@@ -131,6 +141,24 @@ impl ClientMemory {
         } else if new < old {
             self.own.fetch_sub(old - new, Ordering::Relaxed);
         }
+    }
+
+    /// Counts the large values that the store has replaced since the latest call.
+    pub fn count_retained(&self) {
+        let mut large = self.large.lock();
+        self.shared.fetch_add(large.count_retained(), Ordering::Relaxed);
+    }
+
+    /// Replaces the large values of a client.
+    pub(super) fn exchange_large(
+        &self,
+        client: u64,
+        old: &BTreeSet<LargeValue>,
+        new: &BTreeSet<LargeValue>,
+    ) {
+        let mut large = self.large.lock();
+        self.shared.fetch_add(large.add(client, new), Ordering::Relaxed);
+        self.shared.fetch_sub(large.remove(client, old), Ordering::Relaxed);
     }
 
     /// Adds the records in `new` and removes those in `old`. Both are ascending and without

@@ -14,6 +14,7 @@
 //! | `pops` | the clients that wait for elements of keys |
 //! | `caches` | the keys that clients cache, and their invalidation |
 //! | `memory` | the memory of all clients, and its limit |
+//! | `large_values` | the large stored values that unread replies share |
 //! | `eviction` | the memory of each client, and which clients are closed above the limit |
 //! | `descriptors` | how many connections there is room for |
 //! | `counted` | a guard that counts connections |
@@ -28,6 +29,7 @@ mod commands;
 pub mod counted;
 pub mod descriptors;
 pub mod eviction;
+mod large_values;
 pub mod lingering;
 pub mod mailbox;
 pub mod memory;

@@ -105,6 +105,7 @@ impl Pushes {
 mod tests {
     use super::*;
     use crate::protocol::Reply;
+    use crate::store::Writer;
 
     fn said(memory: &Arc<ClientMemory>, text: &str) -> Arc<Said> {
         Said::new(Push::new(Reply::text(text.to_owned())), memory)
@@ -112,7 +113,7 @@ mod tests {
 
     #[test]
     fn messages_wait_in_order_up_to_the_bound_and_count_once() {
-        let memory = Arc::new(ClientMemory::new(1 << 20));
+        let memory = Arc::new(ClientMemory::new(1 << 20, Writer::new().store()));
         let (one, other) = (Pushes::default(), Pushes::default());
         let (first, second) = (said(&memory, &"1".repeat(92)), said(&memory, &"2".repeat(92)));
         assert_eq!((one.add(&first, 150), one.add(&second, 150)), (Added::First, Added::TooMuch));

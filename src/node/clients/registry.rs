@@ -22,6 +22,7 @@ use super::pushes::{Added, Pushes, Said};
 use super::traffic::{NetBytes, Traffic};
 use crate::protocol::{JobEnd, Profile, Reply, Unblocked};
 use crate::service::{Inbox, SearchEnd};
+use crate::store::Store;
 
 /// The clients of a node, and its counters for INFO.
 pub struct Clients {
@@ -316,9 +317,9 @@ impl ConnectedClient {
 
 impl Clients {
     /// Without clients. All clients together may take `memory_max` bytes.
-    pub fn new(memory_max: usize) -> Clients {
+    pub fn new(memory_max: usize, store: Arc<Store>) -> Clients {
         Clients {
-            memory: Arc::new(ClientMemory::new(memory_max)),
+            memory: Arc::new(ClientMemory::new(memory_max, store)),
             connections: Arc::default(),
             busy: Arc::default(),
             backups: Arc::default(),

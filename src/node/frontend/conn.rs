@@ -272,7 +272,7 @@ impl ConnClient {
                     self.client.traffic.add_output(len);
                     self.unread = Unread::Block;
                     if is_last {
-                        self.charge.note_written(&self.driver);
+                        self.charge.note_written(&mut self.driver);
                         return Ok(Flushed::All);
                     }
                 }

@@ -594,7 +594,7 @@ impl ServingLoop<'_> {
         client.busy = None;
         let until = until.map(|until| self.shared.clock.instant(until));
         client.awaits = Awaits::Element(until);
-        let is_over = client.charge.update(&client.driver, false);
+        let is_over = client.charge.update(&mut client.driver, false);
         until.iter().for_each(|until| self.watched.watch_until(key, *until));
         self.make_room(is_over);
     }
@@ -615,7 +615,7 @@ impl ServingLoop<'_> {
                 self.remove(key);
             }
             Ok(Flushed::Blocked) if !is_closing && client.buffers_unread(unread_max) => {
-                let is_over = client.charge.update(&client.driver, true);
+                let is_over = client.charge.update(&mut client.driver, true);
                 let ends = client.driver.buffer_unread(unread_max);
                 *flushes += 1;
                 if then == AfterWrite::Read && !ends {
@@ -637,7 +637,7 @@ impl ServingLoop<'_> {
                 if conn.is_readable && is_closing {
                     self.ready.push(key);
                 }
-                let is_over = client.charge.update(&client.driver, true);
+                let is_over = client.charge.update(&mut client.driver, true);
                 self.watched.watch(key);
                 self.make_room(is_over);
             }
@@ -648,7 +648,7 @@ impl ServingLoop<'_> {
                 client.rest();
                 // Bytes may have come while the client waited for its reply: the system has
                 // reported them then.
-                let is_over = client.charge.update(&client.driver, false);
+                let is_over = client.charge.update(&mut client.driver, false);
                 if conn.is_readable {
                     self.ready.push(key);
                 }

@@ -274,7 +274,7 @@ impl ClientThread<'_> {
 
     /// Updates the memory of the client before it waits.
     fn charge(&mut self, is_blocked: bool) {
-        if self.charge.update(&self.driver, is_blocked) {
+        if self.charge.update(&mut self.driver, is_blocked) {
             self.shared.clients.make_room();
         }
     }
@@ -291,7 +291,7 @@ impl ClientThread<'_> {
                 written => self.client.traffic.add_output(written?),
             }
         }
-        self.charge.note_written(&self.driver);
+        self.charge.note_written(&mut self.driver);
         wire.flush()
     }
 }

@@ -58,7 +58,7 @@ use crate::rng::Rng;
 use crate::service::{CommandClassifier, Feed, Shell};
 use crate::store::Writer;
 use crate::tls::Certificates;
-use crate::types::{Index, Members, ReplyBudget};
+use crate::types::{Index, Members};
 
 /// Starts a node on a socket that is bound and listening.
 ///
@@ -78,7 +78,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let ((signs, sign_queue), (snapshot_work, snapshot_queue)) = (unbounded(), unbounded());
     let ((sweep, sweep_sooner), (heartbeat, heartbeat_stop)) = (bounded(1), bounded(1));
     let server_info = server_info(&config, port, &memory, &writer);
-    let clients = Clients::new(memory.clients_max());
+    let clients = Clients::new(memory.clients_max(), writer.store());
     let (caches, cursor_seed) = (caches(&clients, &server_info), random()?.bits());
     let shared = Arc::new_cyclic(|itself| Shared {
         id: config.id,
@@ -411,12 +411,13 @@ fn io_loops(config: &Config) -> usize {
 fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Writer) -> ServerInfo {
     let working_memory = Arc::clone(writer.store().working_memory());
     working_memory.set_max(memory.working_bytes());
+    working_memory.set_batch_replies_max(memory.clients_max());
     let limits = Limits {
         databases: config.databases,
         key_bytes_max: config.key_bytes_max,
         value_bytes_max: config.value_bytes_max,
         working_memory,
-        outcomes: ReplyBudget::new(memory.clients_max()),
+        output_bytes_max: memory.output_bytes(),
         ..Limits::default()
     };
     // With port 0, the system has chosen the port. The limits may be shares of this process's

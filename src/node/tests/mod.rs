@@ -210,7 +210,7 @@ fn follower() -> Core {
         drain: bounded(1).0,
     };
     let store = Writer::new().store();
-    let caches = Caches::new(Clients::new(0).memory, 0);
+    let caches = Caches::new(Clients::new(0, crate::store::Writer::new().store()).memory, 0);
     let shell = Shell::new(replica, Arc::clone(&store));
     Core::new(shell, queues, clock, store, caches, Arc::default())
 }

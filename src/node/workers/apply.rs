@@ -41,7 +41,6 @@ pub fn run(
     jobs: &Receiver<ApplyJob>,
     snapshot_work: &Sender<SnapshotWork>,
 ) {
-    writer.let_outcomes_take(shared.server_info.limits.outcomes);
     shared.store.bound_memory(shared.memory.data);
     writer.derive_indexes();
     indexer::note_backlogs(shared);

@@ -133,7 +133,6 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             looked = Instant::now();
             shared.snapshots.hold_space();
             shared.core.check_space();
-            shared.store.working_memory().release_replies();
             mem::take(&mut held).free(&mut held);
             // The allocator looks for pages to give back only when it is called.
             mimalloc::collect(false);

@@ -39,6 +39,8 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
         shared.core.step_with_clock([shared.measure_store(), Input::Alarm(Alarm::Heartbeat)]);
         shared.store.working_memory().set_spare(shared.memory.spare_bytes(shared.store.memory()));
+        shared.clients.memory.count_retained();
+        shared.clients.make_room();
         shared.core.send_hints();
         let worked = shared.store.take_work();
         if worked > 0 {

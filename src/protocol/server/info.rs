@@ -11,9 +11,7 @@ use crate::protocol::server::access::Access;
 use crate::protocol::server::long_requests::LongRequests;
 use crate::protocol::server::parameters::Parameters;
 use crate::protocol::server::sentinel::SentinelSettings;
-use crate::types::{
-    Consistency, Endpoints, NodeId, Outcome, ReplyBudget, VALUE_LEN_MAX, WorkingMemory,
-};
+use crate::types::{Consistency, Endpoints, NodeId, Outcome, VALUE_LEN_MAX, WorkingMemory};
 
 /// The version of Redis that a node reports. Clients choose their commands by it. Errors and
 /// replies are those of Redis 7.0. But redis-py enables its cache only from 7.4 on, and the later
@@ -99,12 +97,10 @@ pub struct Limits {
     /// A command with a longer reply gets an error instead, because MGET can name one large value a
     /// million times. Default 513 MiB.
     pub reply_bytes_max: usize,
-    /// The node's budget, for the payloads of DUMP and RESTORE. Default: no bound.
+    /// The node's budget, for requests and replies. Default: no bound.
     pub working_memory: Arc<WorkingMemory>,
     /// The order in which long requests get that memory.
     pub long_requests: Arc<LongRequests>,
-    /// The memory for the outcomes of one run with writes. Default: no bound.
-    pub outcomes: ReplyBudget,
     /// From this many unwritten bytes on, including shared values,
     /// [`Work::Flush`](crate::protocol::Work::Flush) asks the driver to write the output before the
     /// session makes more. Default 1 MiB.
@@ -153,7 +149,6 @@ impl Default for Limits {
             reply_bytes_max: 513 * MIB,
             working_memory: Arc::default(),
             long_requests: Arc::default(),
-            outcomes: ReplyBudget::UNLIMITED,
             output_bytes_max: MIB,
             push_bytes_max: 32 * MIB,
             batch_bytes_max: MIB,

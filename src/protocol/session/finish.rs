@@ -8,7 +8,7 @@ use crate::protocol::admission::check_rights;
 use crate::protocol::command::{BlockingPop, Response};
 use crate::protocol::framing::{Protocol, line, resp};
 use crate::protocol::session::transaction::DISCARDED_FOR_MEMORY;
-use crate::types::{Database, NodeId, Outcome, Rejected, Unknown, Unserved};
+use crate::types::{Database, NodeId, Outcome, Rejected, Reserved, Unknown, Unserved};
 
 /// Executes a read. Sets the flag if other clients should have their turn before the next read.
 type Execute<'a> = dyn FnMut(&Command<'_>, &mut bool) -> Outcome + 'a;
@@ -84,6 +84,28 @@ impl Session {
             }
             _ => self.put(shape, answer),
         }
+    }
+
+    /// Keeps the working memory of the latest reply until that is written.
+    pub fn hold(&mut self, reserved: Reserved) {
+        if reserved.bytes() > 0 && self.is_output_full() {
+            self.parts.hold(reserved);
+            self.held_revision += 1;
+        }
+    }
+
+    /// Hands that memory to the front end, which frees it when it has written all replies. The
+    /// session asks for that write before its next command, which may need the same memory.
+    pub fn take_reply_memory(&mut self) -> Reserved {
+        let reserved = self.parts.take_reserved();
+        self.owes_flush = self.has_waiting_replies();
+        reserved
+    }
+
+    /// True if replies wait for room in the output.
+    #[inline]
+    pub fn has_waiting_replies(&self) -> bool {
+        !self.parts.is_empty() || self.unreplied.is_some()
     }
 
     /// Writes bytes that are no reply, during a [`Work::Ask`](crate::protocol::Work::Ask).

@@ -108,6 +108,8 @@ pub struct Session {
     unread: usize,
     /// See [`Session::held_revision`].
     held_revision: u64,
+    /// True while the front end holds the memory of replies that wait for room in the output.
+    owes_flush: bool,
     /// True once the client sends no more.
     input_has_ended: bool,
     /// True if a request in the input has waited for the feature level in vain. The others that
@@ -212,6 +214,7 @@ impl Session {
             output: Output::default(),
             unread: 0,
             held_revision: 0,
+            owes_flush: false,
             input_has_ended: false,
             is_level_overdue: false,
         }
@@ -270,12 +273,15 @@ impl Session {
             return Work::Wait;
         }
         self.unread = self.unread.min(self.output.len());
-        if !self.parts.is_empty() {
+        if self.has_waiting_replies() {
             let bytes_max = self.output_max();
             self.parts.write_on(&mut self.output, bytes_max);
-        }
-        if let Some(results) = self.unreplied.take() {
-            self.reply_to_writes(results);
+            if let Some(results) = self.unreplied.take() {
+                self.reply_to_writes(results);
+            }
+            if !self.has_waiting_replies() && std::mem::take(&mut self.owes_flush) {
+                return Work::Flush;
+            }
         }
         if let Some(question) = self.question.take() {
             self.in_progress = InProgress::Ask(ReplyShape::Exec);
@@ -357,7 +363,7 @@ impl Session {
     /// output is written.
     pub fn push(&mut self, push: &Push) -> bool {
         // A message about a changed key must come after the reply with its old value.
-        if !self.parts.is_empty() || self.unreplied.is_some() {
+        if self.has_waiting_replies() {
             return false;
         }
         if push.is_invalidation() && !self.conn.hears_of_changes() {
@@ -407,14 +413,7 @@ impl Session {
         self.output.shares().for_each(&mut visit);
         self.parts.for_each_share(&mut visit);
         let outcomes = self.unreplied.as_ref().map_or(&[][..], |held| held.outcomes.as_slice());
-        for outcome in outcomes {
-            match outcome {
-                Outcome::Value(value) | Outcome::Object(value) => visit(value),
-                Outcome::Elements(elements) => elements.of.iter().for_each(&mut visit),
-                Outcome::Values(values) => values.iter().flatten().for_each(&mut visit),
-                _ => {}
-            }
-        }
+        outcomes.iter().for_each(|outcome| outcome.for_each_value(&mut visit));
         let replies = self.unreplied.as_ref().map_or(&[][..], |held| held.replies.as_slice());
         replies.iter().for_each(|reply| reply.for_each_share(&mut visit));
     }

@@ -5,7 +5,7 @@ use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
 use crate::protocol::Work;
 use crate::service::node_view::NodeView;
-use crate::types::{Shortage, WorkingMemory};
+use crate::types::{Reserved, Shortage, WorkingMemory};
 
 /// The first read of a run waits until other requests have freed memory.
 pub(super) struct MemoryWait {
@@ -17,6 +17,33 @@ pub(super) struct MemoryWait {
 }
 
 impl SessionDriver {
+    /// Gives the memory of a large read to its reply, or begins to wait for memory.
+    #[cold]
+    pub(super) fn end_large_read(
+        &mut self,
+        view: &impl NodeView,
+        admitted: Result<Reserved, Shortage>,
+        is_local: bool,
+    ) {
+        match admitted {
+            Ok(reserved) => self.session.hold(reserved),
+            Err(shortage) => {
+                let until = view.now() + self.request_timeout;
+                self.activity = Activity::AwaitMemory(MemoryWait { shortage, is_local, until });
+            }
+        }
+    }
+
+    /// Hands the working memory of the unwritten replies to the front end.
+    pub fn take_reply_memory(&mut self) -> Reserved {
+        self.session.take_reply_memory()
+    }
+
+    /// True if replies wait for room in the output.
+    pub fn has_waiting_replies(&self) -> bool {
+        self.session.has_waiting_replies()
+    }
+
     /// Reads again once there is room. The ReadIndex of a strong read stays valid.
     #[cold]
     pub(super) fn await_memory(&mut self, view: &impl NodeView, wait: MemoryWait) -> Option<Next> {

@@ -19,7 +19,7 @@ use crate::service::forwarded::with_bytes;
 use crate::service::node_view::NodeView;
 use crate::service::shell::Request;
 use crate::service::tracking::ChangeSource;
-use crate::types::{Failure, Index, Outcome, Rejected, Unserved};
+use crate::types::{Failure, Index, Outcome, Rejected, ReplyBudget, Unserved};
 
 /// The pause after a proposal of which nothing was done: the leader has yet to measure its store.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -130,8 +130,10 @@ impl SessionDriver {
                 let pending = retry.outcomes.iter_mut().filter(|it| pending_command(it).is_some());
                 pending.zip(outcomes).for_each(|(pending, outcome)| *pending = outcome);
                 // Each entry has had a reply budget of its own.
-                let mut budget = self.session.limits().outcomes;
-                retry.outcomes = retry.outcomes.drain(..).map(|it| budget.take(it)).collect();
+                let memory = &self.session.limits().working_memory;
+                let mut budget = ReplyBudget::new(memory);
+                retry.outcomes =
+                    retry.outcomes.drain(..).map(|it| budget.take(it, memory)).collect();
             }
             ClientAnswer::Unserved(unserved) => retry.fail(unserved),
             _ => debug_assert!(false, "a write has outcomes, or is not served"),

@@ -111,8 +111,6 @@ impl Fetches {
         };
         call(cx, number, &fetch.offered, Call::Dismiss(number));
         self.running.remove(&number);
-        let memory = cx.node.store().working_memory();
-        response.iter().flat_map(|it| it.body.outcomes()).for_each(|it| memory.count_reply(it));
         cx.calls.responded(now, cx.hints, number, response);
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::key_filter::KeyFilter;
 use super::readiness::{Obstacle, Readiness, Share};
-use super::results::{MERGE_COPIES, count_reply};
+use super::results::MERGE_COPIES;
 use crate::clock::Now;
 use crate::commands::{
     IndexHandler, IndexShard, SearchCaller, SearchHandler, SearchRequest, SearchResponse,
@@ -143,10 +143,8 @@ impl SearchJob {
             Task::Share { query, definition, slots } => run.share(query, definition, slots),
             Task::Merge(call, parts) => run.merge(call, parts),
         });
-        match &result {
-            Ok(SearchEnd::Reply(reply)) => count_reply(reply, cx.store.working_memory()),
-            Err(Stop::Wait(Obstacle::Memory(bytes))) => self.start_bytes = *bytes,
-            _ => {}
+        if let Err(Stop::Wait(Obstacle::Memory(bytes))) = &result {
+            self.start_bytes = *bytes;
         }
         let reply = match result {
             Ok(end) => return SearchProgress::Done(end),

@@ -1,6 +1,5 @@
-//! A partial counts as working memory until its merge, and a reply until its client has it.
+//! A partial counts as working memory until its merge.
 
-use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -48,18 +47,6 @@ pub fn admit_partial(
     Ok(Bytes::from_owner(CountedPartial { _reserved: memory.count(bytes.len()), bytes }))
 }
 
-/// Counts a long reply until it is written.
-pub(super) fn count_reply(reply: &Reply, memory: &Arc<WorkingMemory>) {
-    let mut bytes = 0;
-    reply.for_each_share(&mut |value| {
-        bytes += size_of::<Reply>() + value.len();
-        // A reply is written in order, so each value can stand for the short ones before it.
-        if bytes > memory.small_bytes() {
-            memory.count(mem::take(&mut bytes)).keep_for(value);
-        }
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,8 +63,7 @@ mod tests {
         };
         let first = [admit(&[]).unwrap()];
         assert_eq!(admit(&first).err().as_deref(), Some("OOM"));
-        let reply = Reply::fields([("text", Reply::bulk(&vec![0; MB]))]);
-        count_reply(&reply, &memory);
+        let reply = memory.count(MB);
         assert_eq!(admit(&[]).err().as_deref(), Some("TRYAGAIN"));
         drop((first, reply));
         assert_eq!(memory.used(), 0);

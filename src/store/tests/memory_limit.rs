@@ -274,7 +274,7 @@ fn one_clients_long_replies_leave_another_client_its_own() {
     let fields = vec![(&b"long"[..], &long[..]), (b"medium", &medium)];
     apply(&mut writer, edit(b"hash", Edit::HSet(HSet { fields, only_new: false })));
     apply(&mut writer, set(b"short", b"v"));
-    writer.let_outcomes_take(ReplyBudget::new(64 << 20));
+    writer.store().working_memory().set_batch_replies_max(64 << 20);
     let hget = |name| {
         Command::QueryCollection(QueryCollection {
             key: b"hash",

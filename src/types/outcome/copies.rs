@@ -13,6 +13,18 @@ impl Outcome {
         self.bytes_beside(|value| value.is_shared() && value.has_key())
     }
 
+    /// Calls a function for each value that it keeps in memory, but not for names of keys.
+    pub fn for_each_value(&self, visit: &mut dyn FnMut(&Value)) {
+        match self {
+            Outcome::Value(value) | Outcome::Object(value) => visit(value),
+            Outcome::Streamed(string) => visit(string.source()),
+            Outcome::Elements(elements) => elements.of.iter().for_each(visit),
+            Outcome::Values(values) => values.iter().flatten().for_each(visit),
+            Outcome::All(all) => all.iter().for_each(|it| it.for_each_value(visit)),
+            _ => {}
+        }
+    }
+
     fn bytes_beside(&self, is_stored: impl Fn(&Value) -> bool + Copy) -> usize {
         let own = |value: &Value| if is_stored(value) { 0 } else { value.record_bytes() };
         match self {
@@ -30,19 +42,6 @@ impl Outcome {
                     + all.iter().map(|it| it.bytes_beside(is_stored)).sum::<usize>()
             }
             _ => 0,
-        }
-    }
-
-    /// The last value that only this outcome keeps.
-    pub fn last_own_value(&self) -> Option<&Value> {
-        let is_own = |value: &&Value| !value.is_shared();
-        match self {
-            Outcome::Value(value) | Outcome::Object(value) => Some(value).filter(is_own),
-            Outcome::Elements(elements) => elements.of.as_ref().filter(is_own),
-            Outcome::Values(all) => all.iter().flatten().rfind(is_own),
-            Outcome::Names(all) | Outcome::Page(_, all) => all.iter().rfind(is_own),
-            Outcome::All(all) => all.iter().rev().find_map(Outcome::last_own_value),
-            _ => None,
         }
     }
 }

@@ -1,6 +1,7 @@
-//! A bound on the memory of outcomes. `GET` shares its value with the store, but `HGET`, `SORT` and
-//! many others copy theirs. A batch makes all its outcomes before the first one leaves, so a few
-//! kilobytes of commands can ask for more memory than the machine has.
+//! The part of the [`WorkingMemory`] for the outcomes of one batch. `GET` shares its value with the
+//! store, but `HGET`, `SORT` and many others copy theirs. A batch cannot wait, and makes all its
+//! outcomes before the first one leaves, so a few kilobytes of commands can ask for more memory
+//! than the machine has.
 //!
 //! An entry may hold the commands of many clients. One of them may use up the whole reply budget,
 //! so each command or transaction is also sure of an equal share of a second one. An entry's
@@ -8,17 +9,16 @@
 //!
 //! Outcomes are no replicated state: each node has its own bound.
 
-use super::{Failure, Outcome};
-use crate::types::{Unknown, Unserved};
+use std::sync::Arc;
 
-/// The least reply budget. A client that reads quickly may get more than it could leave unread.
-const BYTES_MIN: usize = 64 << 20;
+use super::{Failure, Outcome};
+use crate::types::{Reserved, Unknown, Unserved, WorkingMemory};
 
 /// An outcome of up to this size always stays. Other clients may have commands in the same batch.
 const SMALL_BYTES: usize = 256;
 
-/// The memory that further outcomes may take.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The working memory that the outcomes of a batch have taken, and that further ones may take.
+#[derive(Debug)]
 pub struct ReplyBudget {
     /// The bytes at the beginning.
     whole: usize,
@@ -27,23 +27,26 @@ pub struct ReplyBudget {
     share: Option<usize>,
     /// True once the commands live on their shares.
     is_shared_out: bool,
+    /// `None` in nearly all batches, which then touch no shared counter.
+    reserved: Option<Reserved>,
 }
 
 impl ReplyBudget {
-    /// No bound.
+    /// No bound, and no reservation.
     pub const UNLIMITED: ReplyBudget = ReplyBudget::of(usize::MAX);
 
     /// The outcome in the place of one that has no room.
     pub const DROPPED: Outcome =
         Outcome::Failed(Failure::Unserved(Unserved::Unknown(Unknown::Dropped)));
 
-    /// This many bytes, and 64 MB in any case.
-    pub fn new(bytes: usize) -> ReplyBudget {
-        ReplyBudget::of(bytes.max(BYTES_MIN))
+    /// The part of this memory for a new batch.
+    #[inline]
+    pub fn new(memory: &WorkingMemory) -> ReplyBudget {
+        ReplyBudget::of(memory.batch_replies_max())
     }
 
     const fn of(bytes: usize) -> ReplyBudget {
-        ReplyBudget { whole: bytes, left: bytes, share: None, is_shared_out: false }
+        ReplyBudget { whole: bytes, left: bytes, share: None, is_shared_out: false, reserved: None }
     }
 
     /// Begins a command or a transaction. `count` returns their number in the entry.
@@ -60,21 +63,29 @@ impl ReplyBudget {
     }
 
     /// True if only small outcomes of the current command or transaction stay from now on.
-    pub fn is_spent(self) -> bool {
+    pub fn is_spent(&self) -> bool {
         self.left == 0
     }
 
     /// Counts an outcome, or drops it. The one that passes the whole reply budget still stays.
     #[inline]
-    pub fn take(&mut self, outcome: Outcome) -> Outcome {
-        match outcome.own_bytes() {
-            ..=SMALL_BYTES => outcome,
-            bytes => {
-                let stays = if self.is_shared_out { bytes <= self.left } else { !self.is_spent() };
-                self.left = self.left.saturating_sub(bytes);
-                if stays { outcome } else { ReplyBudget::DROPPED }
-            }
+    pub fn take(&mut self, outcome: Outcome, memory: &Arc<WorkingMemory>) -> Outcome {
+        let bytes = outcome.own_bytes();
+        if bytes <= SMALL_BYTES || self.reserve(bytes, memory) {
+            outcome
+        } else {
+            ReplyBudget::DROPPED
         }
+    }
+
+    fn reserve(&mut self, bytes: usize, memory: &Arc<WorkingMemory>) -> bool {
+        let fits = if self.is_shared_out { bytes <= self.left } else { !self.is_spent() };
+        self.left = self.left.saturating_sub(bytes);
+        if fits && self.whole < usize::MAX {
+            let reserved = self.reserved.get_or_insert_with(|| memory.count(0));
+            reserved.resize(reserved.bytes() + bytes);
+        }
+        fits
     }
 }
 
@@ -93,8 +104,18 @@ mod tests {
         let nested = Outcome::All(vec![copy(1_000)]);
         let all = outcomes.into_iter().chain([stored.clone(), nested]);
         let are_dropped: Vec<bool> =
-            all.map(|it| reply_budget.take(it) == ReplyBudget::DROPPED).collect();
+            all.map(|it| reply_budget.take(it, &Arc::default()) == ReplyBudget::DROPPED).collect();
         assert_eq!(are_dropped, [false, false, false, true, false, false, true]);
+    }
+
+    #[test]
+    fn outcomes_count_as_working_memory_until_the_batch_ends() {
+        let (memory, mut reply_budget) =
+            (Arc::<WorkingMemory>::default(), ReplyBudget::of(4 << 20));
+        reply_budget.take(copy(1 << 20), &memory);
+        assert_eq!(memory.used(), 1 << 20);
+        drop(reply_budget);
+        assert_eq!(memory.used(), 0);
     }
 
     #[test]
@@ -102,7 +123,7 @@ mod tests {
         let mut reply_budget = ReplyBudget::of(4_000);
         let stay = [3_000, 3_000, 1_500, 500].map(|len| {
             reply_budget.begin(|| 4);
-            reply_budget.take(copy(len)) != ReplyBudget::DROPPED
+            reply_budget.take(copy(len), &Arc::default()) != ReplyBudget::DROPPED
         });
         assert_eq!(stay, [true, false, false, true]);
     }

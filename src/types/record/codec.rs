@@ -2,8 +2,8 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::resumable::Encoder;
 use super::{DEADLINE_LEN, Head, Record, Write, Writes};
+use crate::codec::resumable::Encoder;
 use crate::codec::sharing::{self, SHARED_LEN_MIN, Share};
 use crate::codec::{Malformed, Reader, StreamReader, put_bytes};
 use crate::types::{UnixTime, Version};

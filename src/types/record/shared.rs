@@ -79,6 +79,11 @@ impl SharedBytes {
         self.record.is_shared()
     }
 
+    /// The key of its record.
+    pub fn record_key(&self) -> &[u8] {
+        self.record.key()
+    }
+
     /// The address of its record, which tells shares of one record.
     pub fn record_address(&self) -> usize {
         self.record.address()

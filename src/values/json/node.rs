@@ -8,15 +8,15 @@ mod container;
 mod slots;
 mod string;
 
-use std::iter;
 use std::borrow::Cow;
+use std::iter;
 
 use triomphe::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::codec::pieces::{self, Pieces};
 use super::flat::{self, Flat, FlatChildren, JsonType, Scalar};
 use super::limits::{Limit, StepBudget};
+use crate::codec::pieces::{self, Pieces};
 use crate::values::{Content, steps};
 use container::ContainerChildren;
 

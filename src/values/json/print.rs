@@ -194,7 +194,9 @@ impl<'a> TextPieces<'a> {
     fn print_on(&mut self, innermost: Unprinted<'a>) -> Result<(), Limit> {
         let TextPieces { printer, open } = self;
         match innermost {
-            Unprinted::Value(value) if value.encoded_len() <= FLAT_LEN_MAX => printer.value(value)?,
+            Unprinted::Value(value) if value.encoded_len() <= FLAT_LEN_MAX => {
+                printer.value(value)?
+            }
             Unprinted::Value(value) if let Some(string) = value.string() => {
                 open.push(Unprinted::String { string, at: 0 });
             }

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::codec::pieces::{self, Pieces};
 use super::table::{COPIED_PER_WORD, Table, WORD_LEN};
+use crate::codec::pieces::{self, Pieces};
 use crate::codec::{Malformed, StreamReader};
 use crate::values::{CommandWords, ValueType};
 
@@ -192,7 +192,7 @@ impl<L: Layout> ValueType for Sketch<L> {
     }
 
     fn pieces(&self) -> Pieces<'_> {
-pieces::with_header(self.layout.header(), self.table.pages())
+        pieces::with_header(self.layout.header(), self.table.pages())
     }
 
     fn read(input: &mut StreamReader<'_>) -> Result<Sketch<L>, Malformed> {

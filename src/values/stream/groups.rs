@@ -91,7 +91,10 @@ impl<'a> StreamRef<'a> {
     }
 
     /// All consumers of a group by their names.
-    pub fn consumers(self, group: &[u8]) -> impl Iterator<Item = (&'a [u8], Consumer)> + Send + use<'a> {
+    pub fn consumers(
+        self,
+        group: &[u8],
+    ) -> impl Iterator<Item = (&'a [u8], Consumer)> + Send + use<'a> {
         let prefix = consumers_of(group);
         let rows = self.rows(self.beginning(&prefix));
         rows.map(move |row| (RowReader::of_key(row, prefix.len()).0, Consumer::read(row.second)))

@@ -10,16 +10,16 @@
 //! `a c a b a` have one digest. A list's polynomial tells them apart, but an insertion or a removal
 //! would then read all children on its shorter side.
 
-use std::iter;
 use std::borrow::Cow;
+use std::iter;
 use std::ops::Range;
 
 use triomphe::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::codec::pieces::Pieces;
 use super::slots::Slots;
 use super::{FLAT_LEN_MAX, JsonRef, Node};
+use crate::codec::pieces::Pieces;
 use crate::values::json::flat::{self, Flat, JsonType, UNUSED_TAG};
 use crate::values::page::{Entry, Width, put_field, take_field};
 use crate::values::pages::{Forward, Pages};

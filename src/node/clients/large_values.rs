@@ -1,0 +1,110 @@
+//! The large stored values that unread replies share.
+//!
+//! Such a value costs nothing while the store holds it too, so any number of clients may read one
+//! that fills the memory. Once the store has replaced it, only the replies keep it. Then it counts
+//! in full, as working memory and against `--max-client-memory`.
+//!
+//! Writes do not look for readers, which would cost each of them time. The node looks for replaced
+//! values at each heartbeat instead.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use crate::store::Store;
+use crate::types::{Reserved, Value};
+
+/// A smaller value counts as if it were replaced. This bounds the number of values to look at.
+const LARGE_BYTES: usize = 1 << 20;
+
+/// The record of a large value. It does not keep the record in memory.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct LargeValue {
+    address: usize,
+    pub bytes: usize,
+    key: Box<[u8]>,
+}
+
+impl LargeValue {
+    /// `None` for a small value, and for a copy.
+    pub fn of(value: &Value) -> Option<LargeValue> {
+        let (address, bytes) = (value.record_address(), value.record_bytes());
+        (bytes >= LARGE_BYTES && value.has_key()).then(|| LargeValue {
+            address,
+            bytes,
+            key: value.record_key().into(),
+        })
+    }
+}
+
+#[derive(Default)]
+struct Readers {
+    clients: Vec<u64>,
+    /// The memory of the value, once the store has replaced it.
+    retained: Option<Reserved>,
+}
+
+impl Readers {
+    /// Returns the bytes that begin to count.
+    fn count_if_retained(&mut self, value: &LargeValue, store: &Store) -> usize {
+        if self.retained.is_some() || store.has_record_at(&value.key, value.address) {
+            return 0;
+        }
+        self.retained = Some(store.working_memory().count(value.bytes));
+        value.bytes
+    }
+}
+
+/// The large values of all clients.
+pub(super) struct LargeValues {
+    store: Arc<Store>,
+    values: HashMap<LargeValue, Readers>,
+}
+
+impl LargeValues {
+    pub fn new(store: Arc<Store>) -> LargeValues {
+        LargeValues { store, values: HashMap::new() }
+    }
+
+    /// Adds values of a client. Returns the bytes that begin to count.
+    pub fn add(&mut self, client: u64, values: &BTreeSet<LargeValue>) -> usize {
+        let mut bytes = 0;
+        for value in values {
+            let readers = self.values.entry(value.clone()).or_default();
+            readers.clients.push(client);
+            bytes += readers.count_if_retained(value, &self.store);
+        }
+        bytes
+    }
+
+    /// Removes values of a client. Returns the bytes that no longer count.
+    pub fn remove(&mut self, client: u64, values: &BTreeSet<LargeValue>) -> usize {
+        let mut bytes = 0;
+        for value in values {
+            let Some(Readers { clients, retained }) = self.values.get_mut(value) else { continue };
+            if let Some(at) = clients.iter().position(|it| *it == client) {
+                clients.swap_remove(at);
+            }
+            if clients.is_empty() {
+                bytes += retained.as_ref().map_or(0, Reserved::bytes);
+                self.values.remove(value);
+            }
+        }
+        bytes
+    }
+
+    /// Looks for values that the store has replaced. Returns the bytes that begin to count.
+    pub fn count_retained(&mut self) -> usize {
+        self.values.iter_mut().map(|(value, it)| it.count_if_retained(value, &self.store)).sum()
+    }
+
+    /// For each client the bytes that the store holds too: closing the client would not free them.
+    pub fn stored_bytes(&self) -> HashMap<u64, usize> {
+        let mut bytes = HashMap::new();
+        for (value, readers) in self.values.iter().filter(|(_, it)| it.retained.is_none()) {
+            for client in &readers.clients {
+                *bytes.entry(*client).or_insert(0) += value.bytes;
+            }
+        }
+        bytes
+    }
+}

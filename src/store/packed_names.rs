@@ -1,0 +1,66 @@
+//! The names that a long KEYS or SCAN has found. As items of a reply they would take more memory
+//! than short keys take in the store, so they are packed into a list in the working memory.
+
+use std::sync::Arc;
+
+use crate::types::{
+    Elements, Outcome, Record, Rejected, ReplyFormat, Reserved, Value, Version, WorkingMemory,
+};
+use crate::values::{Collection, Kind};
+
+/// About the memory of an item of a reply, beside its bytes.
+const ITEM_BYTES: usize = 64;
+
+/// Names that take less memory as items are not packed.
+const UNPACKED_BYTES_MAX: usize = 256 << 10;
+
+/// Names in the order of their reply.
+#[derive(Debug)]
+pub struct PackedNames {
+    list: Collection,
+    reserved: Reserved,
+}
+
+impl PackedNames {
+    /// True if these names should be packed.
+    pub fn are_many(names: &[Value]) -> bool {
+        names.iter().map(|name| ITEM_BYTES + name.len()).sum::<usize>() > UNPACKED_BYTES_MAX
+    }
+
+    /// No names yet.
+    pub fn new(memory: &Arc<WorkingMemory>) -> PackedNames {
+        PackedNames { list: Collection::new(Kind::List), reserved: memory.count(0) }
+    }
+
+    /// Appends a name.
+    ///
+    /// # Errors
+    /// The memory has no room for it: `Busy` if other requests hold some.
+    pub fn push(&mut self, name: &[u8], memory: &WorkingMemory) -> Result<(), Rejected> {
+        let (list, reserved_bytes) = (self.list.as_ref(), self.reserved.bytes());
+        let (count, bytes) = (list.count(), list.weight() + name.len());
+        if !self.reserved.grow(bytes.saturating_sub(reserved_bytes)) {
+            return Err(if bytes < memory.nearly_all() {
+                Rejected::Busy
+            } else {
+                Rejected::OutOfMemory
+            });
+        }
+        self.list.insert(count, name);
+        Ok(())
+    }
+
+    /// The outcome of KEYS, or with a cursor that of SCAN, and its memory.
+    pub fn finish(self, cursor: Option<u64>) -> (Outcome, Reserved) {
+        let count = self.list.as_ref().count();
+        let of = Record::of_collection(Version::default(), &[], self.list, None).share_object();
+        let names = Outcome::Elements(Elements { of, count, ..Elements::none(ReplyFormat::Names) });
+        let outcome = match cursor {
+            Some(cursor) => {
+                Outcome::All(vec![Outcome::string(cursor.to_string().as_bytes()), names])
+            }
+            None => names,
+        };
+        (outcome, self.reserved)
+    }
+}
