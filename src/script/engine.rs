@@ -229,9 +229,11 @@ impl Machine {
         let report = prelude.call((&globals, &natives))?;
         let (xpcall, proceed): (Function, Option<Function>) = if is_suspendable {
             let suspension = lua.load(include_str!("suspension.lua")).set_name("=prelude");
-            globals.set_readonly(false);
+            let strings: Table = lua.globals().get::<Function>("getmetatable")?.call("")?;
+            let changed = [&globals, &strings];
+            changed.iter().for_each(|table| table.set_readonly(false));
             let results = suspension.call((&globals, &natives))?;
-            globals.set_readonly(true);
+            changed.iter().for_each(|table| table.set_readonly(true));
             results
         } else {
             (lua.globals().get("xpcall")?, None)

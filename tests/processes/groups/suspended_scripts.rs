@@ -13,6 +13,13 @@ const SUM: &str = "redis.pcall('ECHO', 'run') local sum = 0 \
 const SKETCH_SUM: &str = "redis.pcall('ECHO', 'run') local sum = 0 for i = 1, 500 do \
     sum = sum + redis.call('CMS.INCRBY', 's' .. i, 'x', 1001)[1] end return sum";
 
+/// Computes that sum in a callback of `gsub`, within a coroutine that yields each number.
+const NESTED_SUM: &str = "redis.pcall('ECHO', 'run') local sum = 0 \
+    local function get(key) return 0 + redis.call('GET', key) end \
+    local next_number = coroutine.wrap(function() \
+    for i = 1, 1000 do coroutine.yield((('k' .. i):gsub('.+', get))) end end) \
+    for _ = 1, 1000 do sum = sum + next_number() end return sum";
+
 /// Writes, and then makes ever new calls that fail on a guess.
 const ENDLESS: &str = "redis.call('INCR', 'k1') \
     for i = 1, 1e9 do local _ = 0 + redis.call('GETRANGE', 'k' .. i % 1000 + 1, 0, i) end";
@@ -45,7 +52,12 @@ fn a_script_does_not_run_again_for_each_key_of_another_group() {
     expect(client, "AUTH counted secret", "+OK");
     let create = "for i = 1, 500 do redis.call('CMS.INITBYDIM', 's' .. i, 1, 1) end";
     assert_eq!(client.call(&["EVAL", create, "0"]).unwrap(), Reply::Nil);
-    for request in [["EVAL", SKETCH_SUM, "0"], ["EVAL_RO", SUM, "0"], ["FCALL", "sum", "0"]] {
+    for request in [
+        ["EVAL", SKETCH_SUM, "0"],
+        ["EVAL_RO", SUM, "0"],
+        ["EVAL", NESTED_SUM, "0"],
+        ["FCALL", "sum", "0"],
+    ] {
         expect(client, "ACL LOG RESET", "+OK");
         assert_eq!(client.call(&request).unwrap(), Reply::Integer(500_500));
         let runs = ask(client, "ACL LOG").items()[0].items()[1].number().unwrap();
