@@ -10,6 +10,9 @@ use super::{Resp, number};
 /// How deep a result may be. Whatever prints or drops it recurses, too.
 const DEPTH_MAX: usize = 128;
 
+/// Visiting up to this many keys costs less than looking up each tag.
+const SHORT_LIST_MAX: usize = 6;
+
 /// The most memory that a byte of a reply takes in Lua: `+\r\n` becomes a table with a field.
 const HEAP_BYTES_PER_BYTE: usize = 64;
 
@@ -114,6 +117,17 @@ pub fn to_resp(lua: &Lua, run: &Run, tags: &Tags, value: &Value) -> Result<Resp>
         .value(value, 0)
 }
 
+/// True for a table of a few elements that certainly has no tag.
+fn is_short_list(table: &Table) -> bool {
+    let mut entries = 0;
+    let visit = |key: Value, _: bool| {
+        entries += 1;
+        // Only an error ends the walk, and this one allocates nothing.
+        if key.is_string() || entries > SHORT_LIST_MAX { Err(Error::StackError) } else { Ok(()) }
+    };
+    (1..=SHORT_LIST_MAX).contains(&table.raw_len()) && table.for_each(visit).is_ok()
+}
+
 struct Reader<'a> {
     /// A small heap can hold a huge result: the same string or table in many places.
     meter: Meter<'a>,
@@ -132,6 +146,7 @@ impl Reader<'_> {
             Value::Table(_) if depth == DEPTH_MAX => {
                 Resp::Error(b"ERR reached lua stack limit".to_vec())
             }
+            Value::Table(table) if is_short_list(table) => self.array(table, depth + 1)?,
             Value::Table(table) => match self.tagged(table, depth + 1)? {
                 Some(resp) => resp,
                 None => self.array(table, depth + 1)?,
