@@ -18,6 +18,7 @@ const HEAP_BYTES_PER_BYTE: usize = 64;
 
 /// Converts the bytes of a command's reply for the script.
 pub fn reply_to_lua(lua: &Lua, run: &Run, mut reply: &[u8]) -> Result<Value> {
+    let _held = Meter::for_reply(lua, run, reply.len())?;
     let bytes_max = reply.len().saturating_mul(HEAP_BYTES_PER_BYTE);
     run.allocate(lua, bytes_max, || to_lua(lua, run, &mut reply))
 }
@@ -157,8 +158,9 @@ impl Reader<'_> {
 
     fn bytes(&mut self, string: &LuaString) -> Result<Vec<u8>> {
         let bytes = string.as_bytes();
-        self.meter.spend(bytes.len())?;
-        Ok(bytes.to_vec())
+        let mut copy = Vec::new();
+        self.meter.append(&mut copy, &bytes)?;
+        Ok(copy)
     }
 
     fn array(&mut self, table: &Table, depth: usize) -> Result<Resp> {

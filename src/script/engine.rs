@@ -63,8 +63,10 @@ impl Engine {
     pub fn resume(&mut self) -> Result<Resp, Aborted> {
         let Suspended { name, bytes_before } =
             self.suspended.take().expect("a script is suspended");
-        let proceed = self.machine().proceed.as_ref().expect("the engine is suspendable");
-        let returned = proceed.call(());
+        let Machine { lua, run, proceed, .. } = &*self.machine();
+        let proceed = proceed.as_ref().expect("the engine is suspendable");
+        // Other requests may have taken memory meanwhile.
+        let returned = run.reserve(lua, 0).and_then(|_| proceed.call(()));
         self.finish(returned, name.as_deref(), bytes_before)
     }
 

@@ -105,6 +105,12 @@ pub trait Host {
     /// Takes a message of `redis.log`. Levels go from 0 (debug) to 3 (warning).
     fn log(&mut self, level: u8, message: &[u8]);
 
+    /// Takes the memory that the run holds or is about to allocate. Returns the most that it may
+    /// hold now. It is called at the start, and then as that memory grows and as time passes.
+    fn reserve_memory(&mut self, _bytes: usize) -> usize {
+        usize::MAX
+    }
+
     /// Answers `os.clock`.
     fn seconds(&mut self) -> f64;
 
@@ -120,7 +126,7 @@ pub trait Host {
 pub enum Aborted {
     /// The host returned [`Stopped`].
     Stopped,
-    /// The script needed more memory than its bound.
+    /// The script needed more memory than its bound, or than the host has granted.
     OutOfMemory,
     /// The host has suspended the script. Resume it, or drop its engine.
     Suspended,

@@ -2,6 +2,10 @@
 //!
 //! Luau calls [`Run::safepoint`] at every call, return and turn of a loop. Once a run is aborted,
 //! each safepoint raises an error. A script may catch one of them, but it cannot get past the next.
+//!
+//! Luau's allocator has a limit, but cannot ask the host. So the limit follows the memory that the
+//! host could grant, and the next safepoint reserves the bytes that the heap has taken. Memory
+//! outside of the heap is reserved before it is allocated ([`Meter`]).
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -23,6 +27,9 @@ const BYTES_PER_STEP: usize = 8 << 10;
 /// Luau takes memory in pages, and its own tables grow in steps.
 const SLACK_BYTES: usize = 1 << 20;
 
+/// The host hears of the run's memory whenever that has grown by this much.
+const RESERVE_STEP_BYTES: usize = 256 << 10;
+
 /// The state of the current run. The engine and all functions of the library share it.
 #[derive(Default)]
 pub struct Run {
@@ -34,12 +41,16 @@ pub struct Run {
     steps: Cell<usize>,
     /// The smallest size of the heap during the run. What lies above it belongs to the script.
     floor_bytes: Cell<usize>,
+    /// The size of the heap at the start of the run.
+    start_bytes: Cell<usize>,
     /// The most that the run may add to the heap, and the most memory of its result.
     bytes_max: Cell<usize>,
     /// The size of the heap that the run may not exceed.
     limit_bytes: Cell<usize>,
     /// The size of the heap from which a safepoint collects the garbage.
     collect_at_bytes: Cell<usize>,
+    /// The size of the heap from which a safepoint reserves memory. At most `collect_at_bytes`.
+    reserve_at_bytes: Cell<usize>,
     /// The script has called `redis.setresp(3)`.
     pub is_resp3: Cell<bool>,
     /// The generator behind `math.random`.
@@ -65,9 +76,48 @@ impl Run {
         let used = lua.used_memory();
         self.floor_bytes.set(used);
         self.bytes_max.set(bytes_max);
-        self.limit_bytes.set(used.saturating_add(bytes_max));
-        self.collect_at_bytes.set(used.saturating_add(bytes_max / 2));
-        lua.set_memory_limit(self.limit_bytes.get()).map(drop)
+        self.start_bytes.set(used);
+        self.collect_at_bytes.set(usize::MAX);
+        let granted = host.borrow_mut().reserve_memory(0);
+        self.limit_heap(lua, used, granted)
+    }
+
+    /// Lets a heap that has `used` bytes grow to `granted` above its start, within the run's bound.
+    fn limit_heap(&self, lua: &Lua, used: usize, granted: usize) -> Result<()> {
+        let limit = self.start_bytes.get().saturating_add(granted.min(self.bytes_max.get()));
+        // Half of the room that is left, but close to the bound not at every safepoint.
+        let pause = (limit.saturating_sub(used) / 2).max(limit / 64);
+        let collect_at = self.collect_at_bytes.get().min(used + pause);
+        self.limit_bytes.set(limit);
+        self.collect_at_bytes.set(collect_at);
+        self.reserve_at_bytes.set(collect_at.min(used + RESERVE_STEP_BYTES));
+        lua.set_memory_limit(limit).map(drop)
+    }
+
+    /// Reserves the heap and `outside_bytes` at the host. False if they do not fit.
+    pub fn reserve(&self, lua: &Lua, outside_bytes: usize) -> Result<bool> {
+        let used = lua.used_memory();
+        // Bytes outside are copied once more: into a larger buffer, the heap, a command or a reply.
+        let bytes = used.saturating_sub(self.start_bytes.get()) + 2 * outside_bytes;
+        let granted = self.ask(|host| Ok(host.reserve_memory(bytes)))?;
+        self.limit_heap(lua, used, granted.saturating_sub(outside_bytes))?;
+        Ok(bytes <= granted)
+    }
+
+    /// Reserves the heap and `outside_bytes`, or aborts the run.
+    fn require(&self, lua: &Lua, outside_bytes: usize) -> Result<()> {
+        // Luau refuses an allocation without collecting first, and its collector falls behind a
+        // loop that makes long strings. Garbage must not count against the bound.
+        if lua.used_memory() <= self.collect_at_bytes.get() && self.reserve(lua, outside_bytes)? {
+            return Ok(());
+        }
+        lua.gc_collect()?;
+        self.collect_at_bytes.set(usize::MAX);
+        if self.reserve(lua, outside_bytes)? {
+            Ok(())
+        } else {
+            Err(self.abort(Aborted::OutOfMemory))
+        }
     }
 
     /// Ends the run, and returns why it was aborted, if it was. A panic of the host goes on here.
@@ -118,6 +168,8 @@ impl Run {
             return Ok(());
         }
         self.steps.set(0);
+        // Other requests may have taken memory, so the next safepoint renews the limit.
+        self.reserve_at_bytes.set(0);
         self.ask(|host| host.check_interrupt())
     }
 
@@ -125,10 +177,8 @@ impl Run {
     pub fn safepoint(&self, lua: &Lua) -> Result<()> {
         self.check()?;
         let used = lua.used_memory();
-        // Luau refuses an allocation without collecting first, and its collector falls behind a
-        // loop that makes long strings. Garbage must not count against the bound.
-        if used > self.collect_at_bytes.get() {
-            self.collect(lua)?;
+        if used > self.reserve_at_bytes.get() {
+            self.require(lua, 0)?;
         }
         // One comparison or search since the last safepoint may have read all the script's memory.
         self.floor_bytes.set(self.floor_bytes.get().min(used));
@@ -154,48 +204,83 @@ impl Run {
         made
     }
 
-    fn collect(&self, lua: &Lua) -> Result<()> {
-        lua.gc_collect()?;
-        // Half of the room that is left, but close to the bound not at every safepoint.
-        let pause = (self.room(lua) / 2).max(self.limit_bytes.get() / 64);
-        self.collect_at_bytes.set(lua.used_memory().saturating_add(pause));
-        Ok(())
-    }
-
     fn room(&self, lua: &Lua) -> usize {
         self.limit_bytes.get().saturating_sub(lua.used_memory())
     }
 }
 
-/// Counts memory outside of Lua's heap against the bound of the run, while one function holds it.
+/// Counts memory outside of Lua's heap against the bound of the run, and reserves it at the host,
+/// while one function holds it.
 pub struct Meter<'a> {
     lua: &'a Lua,
     run: &'a Run,
-    room_bytes: usize,
+    /// True if the heap counts against the same bound.
+    shares_bound: bool,
     spent_bytes: usize,
+    reserved_bytes: usize,
 }
 
 impl<'a> Meter<'a> {
     /// Starts with the room that the heap leaves.
     pub fn new(lua: &'a Lua, run: &'a Run) -> Self {
-        Meter { lua, run, room_bytes: run.room(lua), spent_bytes: 0 }
+        Meter { lua, run, shares_bound: true, spent_bytes: 0, reserved_bytes: 0 }
     }
 
     /// Starts with a bound of its own: a script must be able to return all that it can hold.
     pub fn for_result(lua: &'a Lua, run: &'a Run) -> Self {
-        Meter { lua, run, room_bytes: run.bytes_max.get(), spent_bytes: 0 }
+        Meter { lua, run, shares_bound: false, spent_bytes: 0, reserved_bytes: 0 }
+    }
+
+    /// Holds the `bytes` of a command's reply while it is converted.
+    pub fn for_reply(lua: &'a Lua, run: &'a Run, bytes: usize) -> Result<Self> {
+        let mut meter = Meter::for_result(lua, run);
+        if bytes > RESERVE_STEP_BYTES {
+            meter.spend(bytes)?;
+        }
+        Ok(meter)
     }
 
     /// Accounts for `bytes` before they are allocated. This is also a step of the run.
     pub fn spend(&mut self, bytes: usize) -> Result<()> {
         self.spent_bytes = self.spent_bytes.saturating_add(bytes);
-        if self.spent_bytes > self.room_bytes {
-            self.run.collect(self.lua)?;
-            self.room_bytes = self.run.room(self.lua);
-            if self.spent_bytes > self.room_bytes {
+        if self.spent_bytes > self.reserved_bytes + RESERVE_STEP_BYTES {
+            self.reserve()?;
+        }
+        self.run.step(bytes)
+    }
+
+    /// Accounts for `bytes`, and appends them to `buffer`.
+    pub fn append(&mut self, buffer: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
+        self.spend(bytes.len())?;
+        // Under `ulimit` the free memory may lie in pieces that are too short.
+        buffer.try_reserve(bytes.len()).map_err(|_| self.run.abort(Aborted::OutOfMemory))?;
+        buffer.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn reserve(&mut self) -> Result<()> {
+        if !self.is_within_bound() {
+            self.lua.gc_collect()?;
+            if !self.is_within_bound() {
                 return Err(self.run.abort(Aborted::OutOfMemory));
             }
         }
-        self.run.step(bytes)
+        self.reserved_bytes = self.spent_bytes;
+        self.run.require(self.lua, self.spent_bytes)
+    }
+
+    fn is_within_bound(&self) -> bool {
+        let heap = self.lua.used_memory().saturating_sub(self.run.start_bytes.get());
+        let shared = if self.shares_bound { heap } else { 0 };
+        self.spent_bytes.saturating_add(shared) <= self.run.bytes_max.get()
+    }
+}
+
+impl Drop for Meter<'_> {
+    fn drop(&mut self) {
+        if self.reserved_bytes > 0 {
+            // The heap gets its room back. This fails only if the run is aborted already.
+            let _ = self.run.reserve(self.lua, 0);
+        }
     }
 }

@@ -489,6 +489,11 @@ impl OptimisticTransaction {
         made as usize + logged + self.read_set_bytes + self.write_set.len() * KEY_BYTES
     }
 
+    /// The store that it reads.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
     /// The keys that it has touched, with their states.
     pub fn read_set(&self) -> &[(Key, KeyState)] {
         &self.read_set

@@ -51,6 +51,7 @@ mod redis_client;
 mod redis_twin;
 mod released;
 mod replicaof;
+mod script_memory;
 mod scripts;
 mod search;
 mod search_memory;

@@ -16,13 +16,15 @@ const REPLY_BYTES: usize = 128;
 
 impl Reply {
     /// The bytes that a client of RESP2 or RESP3 reads: a script sees every shape exactly as that
-    /// client does. `None` for a list of more than `bytes_max`.
-    pub fn for_script(self, is_resp3: bool, bytes_max: usize) -> Option<Vec<u8>> {
+    /// client does. `None` for a list of more than `list_max` bytes, and for any reply of more
+    /// than `bytes_max`.
+    pub fn for_script(self, is_resp3: bool, list_max: usize, bytes_max: usize) -> Option<Vec<u8>> {
         let (mut parts, mut out) = (Parts::default(), Output::default());
         out.own().reserve(REPLY_BYTES);
         let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-        parts.begin(&mut out, protocol, (ReplyShape::Plain, self), bytes_max);
-        parts.is_empty().then(|| out.take())
+        parts.begin(&mut out, protocol, (ReplyShape::Plain, self), list_max);
+        // Until here a long value is only shared.
+        (parts.is_empty() && out.len() <= bytes_max).then(|| out.take())
     }
 
     /// The reply with the result of a script.

@@ -70,7 +70,8 @@ fn load(args: &Args<'_>) -> Result<MultiValue> {
     };
     // Compiling is slow beside a step, so the host is asked each time.
     args.run.ask(|host| host.check_interrupt())?;
-    args.meter().spend(text.len().min(source::BYTES_MAX) * COMPILER_BYTES_PER_BYTE)?;
+    let mut meter = args.meter();
+    meter.spend(text.len().min(source::BYTES_MAX) * COMPILER_BYTES_PER_BYTE)?;
     let name = if args.has(1) { args.string(1)?.as_bytes() } else { args.string(0)?.as_bytes() };
     let name = chunk_name(&name);
     match source::compile(&text) {

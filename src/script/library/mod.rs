@@ -149,9 +149,7 @@ struct Output<'a> {
 
 impl Output<'_> {
     fn push(&mut self, bytes: &[u8]) -> Result<()> {
-        self.meter.spend(bytes.len())?;
-        self.bytes.extend_from_slice(bytes);
-        Ok(())
+        self.meter.append(&mut self.bytes, bytes)
     }
 
     fn finish(self) -> Result<Value> {

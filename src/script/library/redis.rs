@@ -123,7 +123,8 @@ fn with_words<T>(
     });
     let words: Vec<&[u8]> = words.collect();
     // The host copies each word, even if all are the same string.
-    args.meter().spend(words.iter().map(|word| word.len() + size_of::<Word>()).sum())?;
+    let mut meter = args.meter();
+    meter.spend(words.iter().map(|word| word.len() + size_of::<Word>()).sum())?;
     body(&words).map(Ok)
 }
 

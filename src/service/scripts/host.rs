@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::memory::{RoundMemory, SMALL_BYTES};
 use crate::clock::Now;
 use crate::commands::{Command, Scripted};
 use crate::protocol::{
@@ -37,6 +38,8 @@ const LOAD_TIME: Duration = Duration::from_millis(500);
 
 /// Clients know Redis's words.
 pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+pub(super) const MEMORY_IS_HELD: &str =
+    "TRYAGAIN other requests hold the working memory that the script needs: nothing of it was done";
 /// A script goes on for at least this long after a guess.
 const GUESSING_MIN: Duration = Duration::from_millis(20);
 /// A transaction across groups keeps this many messages of `redis.log`, and this much of each.
@@ -120,6 +123,8 @@ pub(super) enum Interrupted {
     Conflict,
     /// It is too slow to share a round, and must run alone.
     Slow,
+    /// It lacks working memory, and waits until other requests hold at most this many bytes.
+    Shortage(usize),
     /// One of its scripts has passed a bound, and gets this error.
     Failed(Reply),
     /// One of its scripts waits for another group. The steps before it have these replies.
@@ -157,6 +162,9 @@ pub(super) struct Workspace {
     /// The most memory of a script in the interpreter, and as much again for its keys, its writes
     /// and its result.
     pub memory_limit: usize,
+    pub memory: RoundMemory,
+    /// The memory of the running script in the interpreter.
+    lua_bytes: usize,
     busy: Vec<Busy>,
     time_limit: Duration,
     /// The work of the job. Every replica repeats its writes in one entry.
@@ -203,14 +211,14 @@ impl Workspace {
     ) -> Workspace {
         let (result_bytes, slice_end, read, time, interrupted) = Default::default();
         let (time_limit, is_fresh) = (node.time_limit(), false);
-        // By default `maxmemory` is half of the node's memory. A script takes at most three times
-        // its limit, so it fits into the other half.
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
         Workspace {
             node,
             transaction,
             result_bytes,
             memory_limit: quarter.clamp(MEMORY_LIMIT_MIN, MEMORY_LIMIT_MAX),
+            memory: RoundMemory::default(),
+            lua_bytes: 0,
             busy,
             time_limit,
             budget: WorkBudget::default(),
@@ -346,6 +354,7 @@ impl Workspace {
             if branches.is_too_large() {
                 return Err(Interrupted::too_large(OptimisticTransaction::BYTES_MAX));
             }
+            self.reserve()?;
             self.limit_guessing();
             return outcome.ok_or(Interrupted::Suspended(Vec::new()));
         }
@@ -383,13 +392,72 @@ impl Workspace {
         self.transaction.bytes() + self.result_bytes
     }
 
-    fn check_size(&self) -> Result<(), Interrupted> {
+    fn check_size(&mut self) -> Result<(), Interrupted> {
+        let bytes = self.bytes();
+        // No byte counts more than three times.
+        if bytes <= SMALL_BYTES / 3 {
+            return Ok(());
+        }
         // Keys and writes become one entry of the log, which every node has to take.
         if self.transaction.bytes() > OptimisticTransaction::BYTES_MAX {
             return Err(Interrupted::too_large(OptimisticTransaction::BYTES_MAX));
         }
-        let fits = self.bytes() <= self.memory_limit;
-        fits.then_some(()).ok_or_else(|| Interrupted::too_large(self.memory_limit))
+        if bytes > self.memory_limit {
+            return Err(Interrupted::too_large(self.memory_limit));
+        }
+        self.reserve()
+    }
+
+    /// The working memory that the round needs outside of the interpreter.
+    fn working_bytes(&self) -> usize {
+        // Writes are copied into their entry and into the log's buffer, and calls into a request.
+        let calls = self.speculating.as_ref().map_or(0, |it| it.branches.bytes());
+        self.bytes() + 2 * (self.transaction.written().len() + calls)
+    }
+
+    /// Reserves the working memory that the round needs now.
+    fn reserve(&mut self) -> Result<(), Interrupted> {
+        self.reserve_for_lua(self.lua_bytes);
+        if self.memory.is_refused() { Err(self.shortage()) } else { Ok(()) }
+    }
+
+    /// Takes the memory of the running script. Returns the most that the script may hold now.
+    fn reserve_for_lua(&mut self, lua_bytes: usize) -> usize {
+        let working_bytes = self.working_bytes();
+        self.lua_bytes = lua_bytes;
+        self.memory.resize(self.transaction.store().working_memory(), working_bytes + lua_bytes);
+        self.memory.granted.saturating_sub(working_bytes)
+    }
+
+    /// Gives back the memory of a script that has ended or is suspended.
+    pub fn release_lua(&mut self) {
+        if self.lua_bytes > 0 {
+            self.reserve_for_lua(0);
+        }
+    }
+
+    /// The end of a script for which the interpreter has found no memory.
+    pub fn out_of_memory(&self) -> Interrupted {
+        if self.memory.is_refused() || self.lua_bytes + self.memory.room() < self.memory_limit {
+            return self.shortage();
+        }
+        Interrupted::too_large(self.memory_limit)
+    }
+
+    /// The end of a run that lacks working memory.
+    fn shortage(&self) -> Interrupted {
+        match self.memory.retry_at(self.transaction.store().working_memory()) {
+            // A transaction across groups may hold locks, so it must not wait.
+            Some(_) if self.speculating.is_some() => {
+                Interrupted::Failed(Reply::error(MEMORY_IS_HELD))
+            }
+            Some(used_max) => Interrupted::Shortage(used_max),
+            None => Interrupted::Failed(Reply::error(format!(
+                "OOM the script needs more than the {} MB of working memory that this node has: \
+                 nothing of it was done",
+                self.memory.granted >> 20
+            ))),
+        }
     }
 
     /// True if anything was written since `savepoint`.
@@ -523,9 +591,17 @@ impl Host for ScriptHost {
         permits.may_grow |= workspace.has_called_write;
         let reply = conn.call(words, *permits, workspace)?;
         workspace.show(conn, words);
-        // Half of the limit, because the buffer doubles as it grows.
-        let bytes = reply.for_script(is_resp3, workspace.memory_limit / 2);
-        bytes.ok_or_else(|| workspace.stop(Interrupted::too_large(workspace.memory_limit)))
+        // The buffer of a list doubles as it grows, and the old one lives until it is copied.
+        let (limit, room) = (workspace.memory_limit, workspace.memory.room());
+        reply.for_script(is_resp3, (limit / 2).min(room / 3), room / 2).ok_or_else(|| {
+            let is_short = room / 3 < limit / 2;
+            let why = if is_short { workspace.shortage() } else { Interrupted::too_large(limit) };
+            workspace.stop(why)
+        })
+    }
+
+    fn reserve_memory(&mut self, bytes: usize) -> usize {
+        self.workspace.reserve_for_lua(bytes)
     }
 
     fn try_call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Option<Vec<u8>>, Stopped> {

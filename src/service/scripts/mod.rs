@@ -46,6 +46,7 @@
 
 mod contention;
 mod host;
+mod memory;
 mod round;
 mod speculator;
 
@@ -57,19 +58,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use self::contention::{ClaimKind, Contention, Losses, claim, long_claim};
-use self::host::{Blocker, Busy, Interrupted, MEMORY_LIMIT_MIN};
+use self::host::{Blocker, Busy, Interrupted, MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
 use self::round::Round;
 use self::speculator::Speculator;
 use super::completion::{Answer, Ticket};
 use super::shell::{Request, RequestHandle};
 use super::speculation::Speculation;
 use crate::clock::Now;
-use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency};
+use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, Step};
 use crate::script::Engine;
 use crate::store::{ReadWriteSet, Store};
 use crate::types::groups::{GroupStep, Receipt};
 use crate::types::{
-    Key, KeyState, Level, Metadata, Outcome, Rejected, Unknown, Unserved, Version, control,
+    Key, KeyState, Level, Metadata, Outcome, Rejected, Reserved, Unknown, Unserved, Version,
+    WorkingMemory, control,
 };
 
 /// With this many requests under way no round begins. So rounds grow with the load.
@@ -104,6 +106,10 @@ pub struct Scripts<L> {
     engine: Engine,
     timeout: Duration,
     queue: VecDeque<Pending<L>>,
+    /// The jobs that wait until at most this much working memory is in use, …
+    short_of_memory: Vec<(Pending<L>, usize)>,
+    /// … and the time of the next look at that memory, while there are any.
+    memory_look: Option<Now>,
     under_way: Vec<UnderWay<L>>,
     next_ticket: Ticket,
     contention: Contention,
@@ -158,6 +164,8 @@ struct UnderWay<L> {
     behind: Vec<Pending<L>>,
     /// True if the results of its jobs take much memory.
     is_large: bool,
+    /// The working memory of its entry and of those results.
+    _reserved: Option<Reserved>,
     /// True if it begins a long claim, or ends one with the effects of its job.
     has_long_claim: bool,
 }
@@ -188,6 +196,8 @@ impl<L> Scripts<L> {
             engine: Engine::new(MEMORY_LIMIT_MIN),
             timeout,
             queue: VecDeque::new(),
+            short_of_memory: Vec::new(),
+            memory_look: None,
             under_way: Vec::new(),
             next_ticket: 0,
             contention: Contention::default(),
@@ -280,9 +290,9 @@ impl<L> Scripts<L> {
         if self.queue.is_empty() { self.claim.is_some() } else { self.has_room() }
     }
 
-    /// The time at which the oldest request is overdue.
+    /// The time at which the oldest request is overdue, or a job looks for memory again.
     pub fn deadline(&self) -> Option<Now> {
-        self.under_way.iter().map(|request| request.deadline).min()
+        self.under_way.iter().map(|request| request.deadline).chain(self.memory_look).min()
     }
 
     /// Cancels overdue requests, and runs one round if there is one.
@@ -293,6 +303,9 @@ impl<L> Scripts<L> {
             request.deadline = now + self.timeout;
             let (ticket, answer) = (request.ticket, shell.cancel(request.handle));
             answer.into_iter().for_each(|it| self.answered(now, &node.store(), ticket, it));
+        }
+        if self.memory_look.is_some_and(|at| at <= now) {
+            self.look_for_memory(now, node.store().working_memory());
         }
         // They may hold locks, so they come first. All that one turn takes return together.
         while let Some((ticket, speculation)) =
@@ -316,8 +329,11 @@ impl<L> Scripts<L> {
         let mut round = Round::new(node, consistency, self.busy(consistency, &contended));
         let Triage { ran, stale, claiming } = self.run(node, &mut round);
         let (is_large, first) = (round.is_large(), self.under_way.len());
+        let mut reserved = round.take_reserved();
         self.settle(node, shell, round, ran);
-        self.under_way.iter_mut().skip(first).for_each(|request| request.is_large = is_large);
+        for request in &mut self.under_way[first..] {
+            (request.is_large, request._reserved) = (is_large, reserved.take());
+        }
         let now = node.now();
         if !stale.is_empty() {
             self.ask(now, shell, (Request::Read, Purpose::Wait), stale, Rc::default());
@@ -326,6 +342,28 @@ impl<L> Scripts<L> {
             let request = Request::Write(claim(&contended).into());
             self.ask(now, shell, (request, Purpose::Claim), claiming, contended);
         }
+    }
+
+    /// Lets a job wait until at most `used_max` bytes of the working memory are in use.
+    fn await_memory(&mut self, now: Now, pending: Pending<L>, used_max: usize) {
+        self.short_of_memory.push((pending, used_max));
+        self.memory_look.get_or_insert(now + WorkingMemory::PAUSE);
+    }
+
+    /// Fails the overdue jobs that wait for memory, and lets one run again if it may fit now.
+    fn look_for_memory(&mut self, now: Now, memory: &WorkingMemory) {
+        let overdue = self.short_of_memory.extract_if(.., |(pending, _)| now > pending.deadline);
+        for (mut pending, _) in overdue {
+            // The errors pass a round, because the end of a forwarded job needs an entry.
+            pending.job.steps.fill_with(|| Step::Failed(Reply::error(MEMORY_IS_HELD)));
+            self.queue.push_front(Pending { deadline: now + self.timeout, ..pending });
+        }
+        // One at a time: its result may take the memory that the next one waits for.
+        let used = memory.used();
+        if let Some(at) = self.short_of_memory.iter().position(|(_, used_max)| used <= *used_max) {
+            self.queue.push_front(self.short_of_memory.remove(at).0);
+        }
+        self.memory_look = (!self.short_of_memory.is_empty()).then_some(now + WorkingMemory::PAUSE);
     }
 
     /// Asks for the long claim that a job needs. No other request is under way.
@@ -424,17 +462,10 @@ impl<L> Scripts<L> {
                 Err(Interrupted::Stale) => triage.stale.push(pending),
                 Err(Interrupted::Elsewhere(slot)) => self.send_away(pending, slot),
                 Err(Interrupted::Conflict) => {
-                    let mut jobs = mem::take(&mut triage.ran);
-                    jobs.push(pending);
-                    self.note_conflict(now, &node.store(), &round.touched(), &mut jobs);
-                    match jobs[0].job.consistency {
-                        ReadConsistency::Local => self.run_again(jobs),
-                        // The store is within an entry. A ReadIndex ends after that.
-                        ReadConsistency::Strong | ReadConsistency::Update => {
-                            triage.stale.append(&mut jobs)
-                        }
-                    }
+                    triage.ran.push(pending);
+                    self.lose_round(now, &node.store(), round, &mut triage);
                 }
+                Err(Interrupted::Shortage(used_max)) => self.await_memory(now, pending, used_max),
                 Err(Interrupted::Suspended(_)) => unreachable!("this engine suspends no script"),
                 Err(Interrupted::Slow) => {
                     self.queue.push_front(Pending { is_slow: true, ..pending });
@@ -450,6 +481,17 @@ impl<L> Scripts<L> {
             }
         }
         triage
+    }
+
+    /// Lets the jobs of a round run again, because one of its keys has changed.
+    fn lose_round(&mut self, now: Now, store: &Store, round: &Round, triage: &mut Triage<L>) {
+        let mut jobs = mem::take(&mut triage.ran);
+        self.note_conflict(now, store, &round.touched(), &mut jobs);
+        match jobs[0].job.consistency {
+            ReadConsistency::Local => self.run_again(jobs),
+            // The store is within an entry. A ReadIndex ends after that.
+            ReadConsistency::Strong | ReadConsistency::Update => triage.stale.append(&mut jobs),
+        }
     }
 
     /// Ends a job that needs a slot of another group. Its own node takes it there.
@@ -523,6 +565,7 @@ impl<L> Scripts<L> {
             keys,
             behind,
             is_large: false,
+            _reserved: None,
             has_long_claim,
         });
     }
@@ -693,6 +736,7 @@ impl<L> Scripts<L> {
     /// Ends all jobs, because the node ends.
     pub fn refuse_all(&mut self) {
         let mut unsent: Vec<Pending<L>> = mem::take(&mut self.queue).into();
+        unsent.extend(self.short_of_memory.drain(..).map(|(pending, _)| pending));
         for UnderWay { purpose, mut jobs, mut behind, .. } in mem::take(&mut self.under_way) {
             unsent.append(&mut behind);
             match purpose {

@@ -23,7 +23,7 @@ use crate::protocol::{
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint};
 use crate::types::groups::METADATA_SLOT;
-use crate::types::{Key, KeyState, Level, Rejected};
+use crate::types::{Key, KeyState, Level, Rejected, Reserved};
 
 /// A round takes no further script after this time, …
 const TIME: Duration = Duration::from_millis(2);
@@ -370,14 +370,23 @@ impl Round {
     fn end_task<T>(&self, result: Result<T, Aborted>) -> Result<T, Interrupted> {
         if matches!(result, Err(Aborted::Suspended)) {
             self.node.suspend_task();
+            // The speculator reserves the whole interpreter while it waits.
+            self.with(Workspace::release_lua);
             return Err(Interrupted::Suspended(Vec::new()));
         }
         let interrupted = self.host.borrow_mut().end();
-        match (result, interrupted) {
+        let result = match (result, interrupted) {
             (Ok(result), None) => Ok(result),
             (_, Some(interrupted)) => Err(interrupted),
-            (Err(_), None) => Err(Interrupted::too_large(self.with(|it| it.memory_limit))),
-        }
+            (Err(_), None) => Err(self.with(|it| it.out_of_memory())),
+        };
+        self.with(Workspace::release_lua);
+        result
+    }
+
+    /// Takes the working memory of its writes and results, which outlive it.
+    pub fn take_reserved(&self) -> Option<Reserved> {
+        self.with(|it| it.memory.reserved.take())
     }
 
     /// True if its results are so large that no other round may begin while they wait.

@@ -307,6 +307,11 @@ impl Branches {
         self.bytes > BYTES_MAX
     }
 
+    /// About the memory of its calls and their outcomes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// The keys of the latest run.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.run.keys.keys()
