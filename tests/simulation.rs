@@ -196,6 +196,11 @@ fn a_cluster_that_follows_a_source_keeps_the_promises_and_takes_every_path() {
 }
 
 #[test]
+fn transactions_keep_their_work_budget_while_caches_evict() {
+    take_paths("heavy-transactions,eviction", &[]);
+}
+
+#[test]
 fn deletions_recover_from_full_disks() {
     take_paths("full-disks", &[]);
 }

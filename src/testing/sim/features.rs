@@ -65,6 +65,8 @@ pub enum Feature {
     LongResponses,
     /// Memory is short, and pipelines and transactions add more data at once than is free.
     Bursts,
+    /// A client's transactions spend their budget of work.
+    HeavyTransactions,
     /// In the end no log has space for an entry, and clients read.
     StuckLogs,
     /// In the end a node crashes at each start, in an index or at an entry.
@@ -72,12 +74,13 @@ pub enum Feature {
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 5] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 6] = [
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
     (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
     (Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts"),
     (Feature::Replicaof, Feature::FullDisks, "no client can fill the disks of a follower"),
     (Feature::Replicaof, Feature::Bursts, "no client can fill the memory of a follower"),
+    (Feature::Replicaof, Feature::HeavyTransactions, "a follower takes no client's transaction"),
 ];
 
 impl Feature {
@@ -89,7 +92,7 @@ impl Feature {
             Streams | FieldExpiry | Json | SuspendedScripts => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             LongResponses => 4,
-            StuckLogs | CrashLoops => 3,
+            StuckLogs | CrashLoops | HeavyTransactions => 3,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }

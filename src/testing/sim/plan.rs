@@ -235,8 +235,13 @@ impl Plan {
         if self.has(Feature::UpgradeFrom6) {
             let mut release = draw_early_release(seed, place);
             // These features rest below level 8, so the upgrade leaves them most of the trouble.
-            let waiting =
-                [Feature::Json, Feature::Maxmemory, Feature::Eviction, Feature::UpgradeFrom8];
+            let waiting = [
+                Feature::Json,
+                Feature::Maxmemory,
+                Feature::Eviction,
+                Feature::UpgradeFrom8,
+                Feature::HeavyTransactions,
+            ];
             if waiting.into_iter().any(|feature| self.has(feature)) {
                 release.until /= 3;
             }

@@ -373,6 +373,7 @@ impl World {
         }
         self.check_digest(node, entry.index, digest);
         self.check_memory(node, entry, size_before, arrived_before);
+        self.check_work(node, entry, &applied);
         self.check_evictions(node, entry, &victims);
         self.check_source(node);
         self.count_expiring_fields(node);

@@ -5,6 +5,7 @@ pub mod cache;
 mod changes;
 mod documents;
 mod hash_fields;
+mod heavy_transactions;
 pub mod memory;
 mod pubsub;
 mod queues;
