@@ -68,6 +68,7 @@ mod stress;
 mod terminal;
 mod tls;
 mod tombstones;
+mod tool_memory;
 mod tools;
 mod transfer;
 mod verify;

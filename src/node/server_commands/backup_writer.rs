@@ -22,7 +22,8 @@ use crate::platform::own_process::resident_bytes;
 use crate::replica::Input;
 use crate::service::SnapshotTarget;
 use crate::service::groups::{GroupInput, SnapshotBytes};
-use crate::store::Snapshot;
+use crate::store::{Snapshot, Stats};
+use crate::types::Reserved;
 
 /// The interval at which a waiting thread looks at the node and its memory.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,6 +39,12 @@ const GROWTH_PART: u64 = 4;
 
 /// … but not for less than this, which buffers and the log may take at any time.
 const GROWTH_BYTES_MIN: u64 = 32 << 20;
+
+/// The memory of a record in the maps of a detached snapshot, which may be under half full.
+const MAP_BYTES_PER_RECORD: u64 = 20;
+
+/// A backup may use the memory that the data leaves unused, divided by this. Several run at a time.
+const SPARE_PART: usize = 8;
 
 /// The format of a backup's file.
 pub trait BackupFormat: Send + 'static {
@@ -59,6 +66,12 @@ impl BackupFormat for NativeFormat {
     fn write(&self, snapshot: Snapshot, out: &mut dyn Write) -> io::Result<()> {
         snapshot.write(out).map(drop)
     }
+}
+
+/// Lives as long as a backup keeps its snapshot in memory.
+struct BackupHold {
+    snapshot: SnapshotHold,
+    _maps: Reserved,
 }
 
 /// Starts a backup with all that this node has applied by now. Its thread calls `ready`.
@@ -85,6 +98,9 @@ pub fn start_for_groups(shared: &Shared, part: Box<BackupSnapshot>, hold: Snapsh
         shared.groups.give(GroupInput::SnapshotWritten(id, bytes));
     };
     let started = spawn(shared, move |shared| {
+        // It cannot wait for memory: until the snapshot is detached, writes may have to wait too.
+        let bytes = working_bytes(shared, part.snapshot.stats());
+        let hold = BackupHold { snapshot: hold, _maps: shared.store.working_memory().count(bytes) };
         let snapshot = detach(shared, part.snapshot.resolved(&part.resolution));
         encode(shared, snapshot, hold, NativeFormat, |stream| ready(shared, stream));
     });
@@ -108,7 +124,8 @@ fn spawn(shared: &Shared, work: impl FnOnce(&Shared) + Send + 'static) -> io::Re
 }
 
 /// Has the apply thread take a snapshot between two entries, and detaches it.
-fn take_snapshot(shared: &Shared) -> io::Result<(Snapshot, SnapshotHold)> {
+fn take_snapshot(shared: &Shared) -> io::Result<(Snapshot, BackupHold)> {
+    let maps = reserve_maps(shared)?;
     let target = SnapshotTarget::new(&shared.store, shared.clock.now());
     wait_while(shared, || !target.is_reached(&shared.store, shared.clock.now()))?;
     // While another snapshot shares the maps, the apply thread would have to copy each changed one.
@@ -121,11 +138,30 @@ fn take_snapshot(shared: &Shared) -> io::Result<(Snapshot, SnapshotHold)> {
     // depend on that snapshot, which may find no room.
     shared.core.step([Input::TakeSnapshot]);
     wait_while(shared, || shared.core.is_taking_snapshot() && !hold.is_awaited())?;
-    Ok((snapshot, hold))
+    Ok((snapshot, BackupHold { snapshot: hold, _maps: maps }))
+}
+
+/// Waits for the working memory of a backup.
+fn reserve_maps(shared: &Shared) -> io::Result<Reserved> {
+    let mut reserved = None;
+    wait_while(shared, || {
+        let bytes = working_bytes(shared, shared.store.stats());
+        reserved = shared.store.working_memory().reserve(bytes);
+        reserved.is_none()
+    })?;
+    reserved.ok_or_else(|| io::Error::other("other requests hold the working memory: try again"))
+}
+
+/// The working memory for the maps of a backup. Its buffers are few, and do not grow with the data.
+fn working_bytes(shared: &Shared, stats: Stats) -> usize {
+    let memory = shared.store.working_memory();
+    let maps = ((stats.keys + stats.tombstones) * MAP_BYTES_PER_RECORD) as usize;
+    // A reader may take hours, and a request that needs the whole budget would fail meanwhile.
+    maps.saturating_sub(memory.spare() / SPARE_PART).min(memory.max() / 2)
 }
 
 /// Waits while a condition holds, but no longer than a snapshot should take.
-fn wait_while(shared: &Shared, must_wait: impl Fn() -> bool) -> io::Result<()> {
+fn wait_while(shared: &Shared, mut must_wait: impl FnMut() -> bool) -> io::Result<()> {
     let writing = Duration::from_secs(shared.store.stats().bytes / SLOW_DISK_BYTES_PER_SECOND);
     let deadline = shared.clock.now() + (PATIENCE + writing);
     while must_wait() && shared.clock.now() < deadline {
@@ -146,7 +182,7 @@ fn detach(shared: &Shared, snapshot: Snapshot) -> Snapshot {
 fn encode(
     shared: &Shared,
     snapshot: Snapshot,
-    hold: SnapshotHold,
+    hold: BackupHold,
     mut format: impl BackupFormat,
     ready: impl FnOnce(io::Result<BackupStream>),
 ) {
@@ -214,7 +250,7 @@ impl Write for Meter<'_> {
 struct Outlet<'a> {
     shared: &'a Shared,
     parts: &'a Sender<BackupPart>,
-    hold: SnapshotHold,
+    hold: BackupHold,
     /// The resident memory above which the backup spills.
     used_max: u64,
     spilled: Option<SnapshotFile>,
@@ -222,7 +258,9 @@ struct Outlet<'a> {
 
 impl Outlet<'_> {
     fn must_free_snapshot(&self) -> bool {
-        self.shared.stop.is_set() || self.hold.is_awaited() || resident_bytes() > self.used_max
+        self.shared.stop.is_set()
+            || self.hold.snapshot.is_awaited()
+            || resident_bytes() > self.used_max
     }
 
     fn spill(&mut self, piece: &[u8]) -> io::Result<usize> {

@@ -15,7 +15,7 @@ use crate::psync::{self, Link, Login, Position, SILENCE_MAX};
 use crate::rdb::{self, Decoder, Item};
 use crate::service::{Follower, Need, Request};
 use crate::tls::{Tls, Wire};
-use crate::types::{Index, LinkStatus, Progress, Source};
+use crate::types::{Index, LinkStatus, Progress, Reserved, Source};
 
 /// The longest wait for a connection, and for each step of its TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,7 +61,8 @@ fn leads(shared: &Shared) -> bool {
 /// Follows until this node no longer leads, or the link ends.
 fn run(shared: &Shared) {
     let translator = Translator::new(Arc::clone(&shared.server_info), shared.core.level());
-    let mut thread = Thread { shared, follower: Follower::new(translator), waiter: Arc::default() };
+    let (follower, reserved) = (Follower::new(translator), shared.store.working_memory().count(0));
+    let mut thread = Thread { shared, follower, waiter: Arc::default(), reserved };
     while let Need::Connect { from } = thread.next() {
         let Some(source) = shared.store.source() else { return };
         match thread.connect(&source, from.as_ref()) {
@@ -82,6 +83,8 @@ struct Thread<'a> {
     shared: &'a Shared,
     follower: Follower,
     waiter: Arc<Waiter>,
+    /// The working memory of `follower`.
+    reserved: Reserved,
 }
 
 impl Thread<'_> {
@@ -89,6 +92,9 @@ impl Thread<'_> {
     fn next(&mut self) -> Need {
         let Shared { core, store, clock, config, stop, .. } = self.shared;
         while leads(self.shared) {
+            // Readers wait for the link, and never the link for readers: the source drops a replica
+            // that stops reading or acknowledging, and that may cost a full copy.
+            self.reserved.resize(self.follower.working_bytes());
             match self.follower.next(store, core.time()) {
                 Need::Propose(commands) => {
                     let (before, deadline) = (store.source(), clock.now() + config.request_timeout);

@@ -38,6 +38,11 @@ impl Draft {
         self.commands.len() >= limits.batch_bytes_max || self.weight >= limits.batch_commands_max
     }
 
+    /// The length of the encoded commands.
+    pub fn bytes(&self) -> usize {
+        self.commands.len()
+    }
+
     /// Takes the encoded commands and the changes of libraries.
     pub fn take(&mut self) -> (Vec<u8>, Vec<LibraryChange>) {
         self.weight = 0;

@@ -46,6 +46,9 @@ const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 /// another connection.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// A write is held this many times: as received, as words, and encoded.
+const COPIES: usize = 3;
+
 /// The most characters of a reason in the log.
 const REASON_CHARS_MAX: usize = 500;
 
@@ -162,6 +165,16 @@ impl Follower {
                 Need::Connect { from }
             }
         }
+    }
+
+    /// The memory that the source's writes need on their way into the log, in bytes.
+    pub fn working_bytes(&self) -> usize {
+        let arriving = match &self.stage {
+            Stage::Streaming { stream, .. } => (stream.received() - stream.offset()) as usize,
+            Stage::Copying { .. } | Stage::Disconnected { .. } => 0,
+        };
+        let proposed: usize = self.proposals.iter().map(Bytes::len).sum();
+        COPIES * (arriving + self.draft.bytes() + proposed)
     }
 
     /// Takes the answer to [`Need::Propose`].
