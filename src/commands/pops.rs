@@ -82,7 +82,7 @@ fn pop_many(args: Args<'_>, at: usize, kind: Kind) -> Parsed<'_> {
         count = Some(at_least(1, value, "ERR count should be greater than 0")?);
     }
     let keys = args.rest(at + 1).take(after - at - 1).collect();
-    formatted(PopFirst { kind, keys, end, count: count.unwrap_or(1) }, nil_as_array)
+    parsed(PopFirst { kind, keys, end, count: count.unwrap_or(1) }, ReplyShape::NilAsArray)
 }
 
 fn blpop(args: Args<'_>) -> Parsed<'_> {

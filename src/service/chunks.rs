@@ -46,9 +46,9 @@ impl<Chunk, Item> Chunked<Chunk, Item> {
         self.first.is_none().then(|| mem::take(&mut self.results))
     }
 
-    /// True once a chunk has had results.
-    pub fn has_results(&self) -> bool {
-        !self.results.is_empty()
+    /// The number of results so far.
+    pub fn result_count(&self) -> usize {
+        self.results.len()
     }
 
     /// The reason for the client if a chunk was not served. Earlier chunks are done and stay done,

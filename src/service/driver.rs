@@ -139,6 +139,8 @@ enum Activity {
     Script,
     /// The client's scripts are on their way to another group.
     ForwardedJob,
+    /// The next window of a long reply is on its way from another group.
+    Window,
     /// FT.SEARCH and its relatives.
     Search(Box<Searching>),
     /// A command waits for the feature level, and a ReadIndex is under way for it.
@@ -388,6 +390,7 @@ impl SessionDriver {
             under_way @ (Activity::Write(_)
             | Activity::Read
             | Activity::ForwardedJob
+            | Activity::Window
             | Activity::FollowCluster
             | Activity::AskGroups
             | Activity::AwaitLevel
@@ -437,7 +440,7 @@ impl SessionDriver {
             Work::Wait => return Some(Next::Read),
             Work::WaitFor(time) => return Some(Next::ReadFor(time)),
             Work::Close => return Some(Next::Close),
-            Work::Flush => return Some(Next::Flush),
+            Work::Flush => return self.flush_or_relay(),
             Work::Pause(pause) => {
                 self.session.note_time(pause);
                 return Some(Next::Delay(pause));
@@ -708,6 +711,7 @@ impl SessionDriver {
                 let retry = Retry::new(activity, outcomes, entry, view.now());
                 return self.activity = Activity::Retry(retry);
             }
+            (Activity::Window, answer) => return self.take_window(&answer),
             (Activity::Pop(popping), answer) => self.take_pop(view, popping, answer),
             (Activity::Search(searching), answer) => {
                 if !self.take_search_answer(view, *searching, answer) {

@@ -11,11 +11,11 @@ use super::completion::ReplyTo;
 use crate::clock::Now;
 use crate::codec::{Reader, byte_form};
 use crate::commands::{AllKeysKind, Command, Scan, Scope};
-use crate::protocol::{ClusterPosition, Job, Question, Reply, SearchCall};
+use crate::protocol::{ClusterPosition, Job, Protocol, Question, Rendering, Reply, SearchCall};
 use crate::store::slot::slot_number;
 use crate::store::{Verdict, slots_of_range, verdict};
 use crate::types::groups::{GroupStep, Layout, SlotRange, SlotSet};
-use crate::types::{Database, GroupId, Index, Outcome, TopicKind, Value, Write};
+use crate::types::{Database, GroupId, Index, Outcome, ReplyId, TopicKind, Value, Write};
 
 /// A client's request that its own group may not serve. It always gets an
 /// [`Answer`](super::Answer), so it cannot be cancelled.
@@ -40,6 +40,8 @@ pub enum ForwardedRequest {
     Listen(Box<ListenRequest>),
     /// A command of search → `Shares`, or `Reply`.
     Search(Arc<SearchCall>),
+    /// The next window of a remote reply → `Reply`: a bulk string, or `OK` after the last one.
+    Window(ReplyId, Protocol),
 }
 
 /// A request of a client that listens to the whole cluster.
@@ -136,6 +138,7 @@ pub struct RoutedCommand {
     pub(super) bytes: Bytes,
     pub(super) is_write: bool,
     pub(super) target: Target,
+    pub(super) rendering: Rendering,
 }
 
 /// The groups that a command must reach.
@@ -161,7 +164,19 @@ pub(super) enum Target {
 
 impl RoutedCommand {
     pub(super) fn new(command: &Command<'_>, bytes: Bytes) -> RoutedCommand {
-        RoutedCommand { bytes, is_write: command.is_write(), target: Target::of(command) }
+        let (is_write, target) = (command.is_write(), Target::of(command));
+        RoutedCommand { bytes, is_write, target, rendering: Rendering::AtCaller }
+    }
+
+    /// Gives each command that has an outcome its rendering. Its outcome may then be `Remote`.
+    pub fn set_renderings(commands: &mut [RoutedCommand], all: impl Iterator<Item = Rendering>) {
+        let answered = commands.iter_mut().filter(|it| !matches!(it.target, Target::Merge));
+        for (command, rendering) in answered.zip(all) {
+            // This node joins the outcomes of the other commands from several groups.
+            if matches!(command.target, Target::Keys { .. }) {
+                command.rendering = rendering;
+            }
+        }
     }
 
     /// Decodes a batch of commands.

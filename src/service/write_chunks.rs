@@ -271,6 +271,11 @@ impl WriteChunks {
         all
     }
 
+    /// The number of outcomes before the chunk under way.
+    pub fn commands_done(&self) -> usize {
+        self.chunks.result_count()
+    }
+
     /// The encoded commands of the chunk under way.
     pub fn sent(&self) -> &[u8] {
         &self.sent
@@ -279,7 +284,7 @@ impl WriteChunks {
     /// Ends a run of which a chunk was not served. Earlier commands keep their outcomes. `None` if
     /// there are none, or if the run is one DEL.
     pub fn fail_rest(&mut self, mut unserved: Unserved) -> Option<Vec<Outcome>> {
-        if self.is_del || !self.chunks.has_results() {
+        if self.is_del || self.commands_done() == 0 {
             return None;
         }
         loop {

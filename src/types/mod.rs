@@ -54,7 +54,9 @@ pub use level::Level;
 pub use members::{Member, MemberChange, Members, Unchangeable};
 pub use memory_limit::MemoryLimit;
 pub use metadata::{Metadata, Replicated};
-pub use outcome::{Elements, Failure, Lifetime, Outcome, ReplyBudget, ReplyFormat, Streamed};
+pub use outcome::{
+    Elements, Failure, Lifetime, Outcome, RemoteReply, ReplyBudget, ReplyFormat, ReplyId, Streamed,
+};
 pub use program::{COMMIT, VERSION, full_version};
 pub use record::{
     Key, Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes, share_writes,

@@ -13,8 +13,32 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::{FrameError, HEAD_LEN, check};
 use crate::codec::Malformed;
 
+/// The beginning of a frame. No checksum has confirmed it yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FrameHead {
+    /// The caller's number for the call.
+    pub number: u64,
+    /// The length of the whole frame.
+    pub frame_len: usize,
+}
+
+impl FrameHead {
+    /// The head of the first frame in these bytes, if it has come.
+    pub fn of(input: &[u8]) -> Option<FrameHead> {
+        let mut head = input.get(..HEAD_LEN + size_of::<u64>())?;
+        let (len, _checksum) = (head.get_u32_le() as usize, head.get_u32_le());
+        Some(FrameHead { number: head.get_u64_le(), frame_len: HEAD_LEN + len })
+    }
+}
+
 /// Appends a frame.
 pub fn put_frame(number: u64, content: &[u8], out: &mut BytesMut) {
+    put_head(number, content, out);
+    out.put_slice(content);
+}
+
+/// Appends the bytes of a frame that precede its content.
+pub fn put_head(number: u64, content: &[u8], out: &mut BytesMut) {
     let mut checksum = crc32fast::Hasher::new();
     checksum.update(&number.to_le_bytes());
     checksum.update(content);
@@ -22,7 +46,6 @@ pub fn put_frame(number: u64, content: &[u8], out: &mut BytesMut) {
     out.put_u32_le(len.expect("limits keep calls below 4 GiB"));
     out.put_u32_le(checksum.finalize());
     out.put_u64_le(number);
-    out.put_slice(content);
 }
 
 /// Takes the first frame out of the bytes that have come, if all of it has.

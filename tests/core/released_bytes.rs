@@ -37,6 +37,11 @@ const UNRELEASED: &[&str] = &[
     "Fetch",              // src/service/groups/gateway.rs
     "Fetched",            // src/service/groups/gateway.rs
     "Dismiss",            // src/service/groups/gateway.rs
+    "RenderedWrite",      // src/service/groups/router.rs
+    "RenderedRead",       // src/service/groups/router.rs
+    "Remote",             // src/service/groups/router.rs
+    "Window",             // src/service/groups/router.rs
+    "RenewReplies",       // src/service/groups/router.rs
     "Checkpoint Bounded", // src/replica/eventual/checkpoints.rs
     "disk_headroom Some", // src/replica/disk_space.rs
 ];

@@ -140,7 +140,8 @@ fn long_replies_of_another_group_come_one_after_the_other() {
     let len = fill(&mut owner.resp(), "RPUSH");
     // The owner offers responses once gossip has brought it the other group's feature level.
     eventually("a reply is fetched", SOON, || {
-        assert_eq!(ask(&mut node.resp(), "LRANGE key 0 19").items().len(), 20);
+        let script = "EVAL_RO return(redis.call('LRANGE',KEYS[1],0,19)) 1 key";
+        assert_eq!(ask(&mut node.resp(), script).items().len(), 20);
         let info = ask(&mut node.resp(), "INFO memory").text();
         (!info.contains("working_memory_peak:0")).then_some(())
     });

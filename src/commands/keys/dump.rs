@@ -31,7 +31,7 @@ const RESTORE_SYNTAX: &str =
 const COPIED_LEN_MAX: usize = 16 << 10;
 
 fn dump(args: Args<'_>) -> Parsed<'_> {
-    formatted(Dump::of(args.at(1)), redis_payload)
+    parsed(Dump::of(args.at(1)), Dump::PAYLOAD)
 }
 
 fn redis_payload(outcome: Outcome) -> Reply {
@@ -66,6 +66,9 @@ impl Dump {
     pub fn of(key: &[u8]) -> Command<'_> {
         Query::from(Dump).at(key, Kind::Hash)
     }
+
+    /// The reply with a payload of Redis.
+    pub const PAYLOAD: ReplyShape = ReplyShape::Payload(redis_payload);
 
     /// The reply in a cluster with a node that cannot restore the payloads of Redis.
     pub const OWN_PAYLOAD: ReplyShape = ReplyShape::Format(own_payload);

@@ -108,7 +108,7 @@ fn rpop(args: Args<'_>) -> Parsed<'_> {
 
 fn pop<'a>(args: Args<'a>, end: End, name: &str) -> Parsed<'a> {
     let count = optional_count(args, || wrong_count(name))?;
-    let shape = if count.is_some() { ReplyShape::Format(nil_as_array) } else { ReplyShape::Plain };
+    let shape = if count.is_some() { ReplyShape::NilAsArray } else { ReplyShape::Plain };
     parsed(Edit::from(Pop { end, count }).at(args.at(1)), shape)
 }
 

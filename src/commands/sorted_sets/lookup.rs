@@ -92,7 +92,7 @@ fn zrevrank(args: Args<'_>) -> Parsed<'_> {
 fn rank<'a>(args: Args<'a>, is_reversed: bool, name: &str) -> Parsed<'a> {
     let (with_score, shape) = match args.count() {
         3 => (false, ReplyShape::Plain),
-        4 if args.is(3, "withscore") => (true, ReplyShape::Format(nil_as_array)),
+        4 if args.is(3, "withscore") => (true, ReplyShape::NilAsArray),
         4 => return Err(syntax_error()),
         _ => return Err(wrong_count(name)),
     };

@@ -33,7 +33,10 @@ fn parse(args: Args<'_>, is_reversed: bool) -> Parsed<'_> {
         count = integer(word)?.max(0).cast_unsigned();
     }
     words.finish()?;
-    formatted(StreamQuery::at(args.at(1), XRange { start, end, is_reversed, count }), nil_as_array)
+    parsed(
+        StreamQuery::at(args.at(1), XRange { start, end, is_reversed, count }),
+        ReplyShape::NilAsArray,
+    )
 }
 
 /// The entries from one id to another → `Elements`. `Nil` if the key exists and `count` is 0.

@@ -93,7 +93,7 @@ fn parse(args: Args<'_>, has_group: bool) -> Parsed<'_> {
         sources.retain(|source| seen.insert((source.key, source.from == ReadFrom::New)));
     }
     let count = if count == 0 { u64::MAX } else { count };
-    formatted(XRead { at: None, sources, count, reader, needs_ack }, keyed_reply)
+    parsed(XRead { at: None, sources, count, reader, needs_ack }, ReplyShape::Keyed)
 }
 
 fn from(word: &[u8], has_group: bool) -> Result<ReadFrom, Reply> {
@@ -111,18 +111,6 @@ fn from(word: &[u8], has_group: bool) -> Result<ReadFrom, Reply> {
             char::from(sign)
         )),
         _ => id(word).map(ReadFrom::After),
-    }
-}
-
-/// A map from keys to entries. The fields of a deleted entry are a null array.
-fn keyed_reply(outcome: Outcome) -> Reply {
-    match outcome {
-        Outcome::Nil | Outcome::Names(_) => Reply::NullArray,
-        Outcome::All(streams) => {
-            let parts = |stream| if let Outcome::All(parts) = stream { parts } else { vec![] };
-            Reply::Keyed(streams.into_iter().flat_map(parts).map(nil_as_array).collect())
-        }
-        outcome => Reply::of(outcome),
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
-use crate::types::{Elements, Failure, NodeId, Rejected, Streamed, Unknown, Unserved, Value};
+use crate::types::{
+    Elements, Failure, NodeId, Rejected, RemoteReply, Streamed, Unknown, Unserved, Value,
+};
 use crate::values::Score;
 
 /// A reply, which the session writes as RESP2, RESP3 or one line of the line protocol.
@@ -80,6 +82,8 @@ pub enum Reply {
     Push(Vec<Reply>),
     /// The replies to a command that has more than one, such as SUBSCRIBE.
     Several(Vec<Reply>),
+    /// A reply whose bytes another node writes. It stands alone, or in the array of EXEC.
+    Remote(RemoteReply),
 }
 
 impl Reply {

@@ -11,8 +11,14 @@ use crate::types::{Consistency, Failure, Outcome, Rejected, UnixTime, Value};
 pub enum ReplyShape {
     /// The reply that follows from the type of the outcome: [`Reply::of`].
     Plain,
+    /// The reply of [`nil_as_array`].
+    NilAsArray,
+    /// XREAD: the entries of each stream under its key.
+    Keyed,
     /// The reply that this function makes.
     Format(fn(Outcome) -> Reply),
+    /// DUMP with a payload of Redis: a `Format` that another group can recognize.
+    Payload(fn(Outcome) -> Reply),
     /// An invalid argument that Redis reads only after it has found the key, and its error. The
     /// command is a read whose outcome is `Integer(0)`, `Nil` or an error without the key.
     Late(&'static str, Keyless),
@@ -77,7 +83,9 @@ impl ReplyShape {
             return Reply::error(text);
         }
         match (self, outcome) {
-            (ReplyShape::Format(format), outcome) => format(outcome),
+            (ReplyShape::Format(format) | ReplyShape::Payload(format), outcome) => format(outcome),
+            (ReplyShape::NilAsArray, outcome) => nil_as_array(outcome),
+            (ReplyShape::Keyed, outcome) => keyed_reply(outcome),
             (ReplyShape::Kind, outcome) if let Some(reply) = kind(&outcome) => reply,
             (ReplyShape::Late(error, keyless), Outcome::Integer(0)) => keyless.reply(error, false),
             (
@@ -121,6 +129,7 @@ impl Reply {
             Outcome::All(outcomes) => Reply::Array(outcomes.into_iter().map(item).collect()),
             Outcome::Failed(failure) => Reply::of_failure(failure),
             Outcome::Error(text) => Reply::error(String::from_utf8_lossy(&text).into_owned()),
+            Outcome::Remote(handle) => Reply::Remote(handle),
             Outcome::Elsewhere(_) => Reply::Unserved(Rejected::NoOwner.into()),
         }
     }
@@ -131,6 +140,18 @@ pub fn nil_as_array(outcome: Outcome) -> Reply {
     match outcome {
         Outcome::Nil => Reply::NullArray,
         outcome => Reply::of_nested(outcome, nil_as_array),
+    }
+}
+
+/// A map from keys to entries. The fields of a deleted entry are a null array.
+fn keyed_reply(outcome: Outcome) -> Reply {
+    match outcome {
+        Outcome::Nil | Outcome::Names(_) => Reply::NullArray,
+        Outcome::All(streams) => {
+            let parts = |stream| if let Outcome::All(parts) = stream { parts } else { vec![] };
+            Reply::Keyed(streams.into_iter().flat_map(parts).map(nil_as_array).collect())
+        }
+        outcome => Reply::of(outcome),
     }
 }
 
@@ -177,6 +198,7 @@ fn weight(outcome: &Outcome) -> usize {
         | Outcome::States(_)
         | Outcome::Failed(_)
         | Outcome::Error(_)
+        | Outcome::Remote(_)
         | Outcome::Elsewhere(_) => 0,
     }
 }

@@ -11,12 +11,13 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
+use super::long_calls::LongCalls;
 use crate::node::peers::group_handshake;
 use crate::node::state::groups_thread::{LinkNews, Linked};
 use crate::node::state::shared::Shared;
 use crate::service::groups::{GroupInput, Way};
 use crate::tls::{Tls, Wire};
-use crate::wire::calls::{put_frame, take_frame};
+use crate::wire::calls::{FrameHead, put_frame, put_head, take_frame};
 
 /// With this many bytes waiting, a link takes no further call, and reads none either.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
@@ -28,7 +29,7 @@ const COPIED_BYTES: usize = 1 << 20;
 /// A link is closed if its other end owes a response, or takes no byte, for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The most bytes that are read from one link in a turn.
+/// The most bytes that are read from one link in a turn. A longer call needs working memory.
 const TURN_BYTES: usize = 1 << 20;
 
 /// Buffers of this length are kept while they are empty.
@@ -48,6 +49,7 @@ pub struct Links {
     /// The links with new output, or with new room for it.
     writable: BTreeSet<Way>,
     buffer: Box<[u8]>,
+    long_calls: LongCalls,
     /// What has happened to the links.
     pub inputs: Vec<GroupInput>,
 }
@@ -59,11 +61,15 @@ struct Link {
     address: Option<String>,
     input: BytesMut,
     output: BytesMut,
-    /// The frames that follow `output`, with their numbers. There are none while that is empty.
+    /// The rest of the last frame in `output`, …
+    uncopied: Bytes,
+    /// … and the frames that follow, with their numbers. There are none while `output` is empty.
     queued: VecDeque<(u64, Bytes)>,
     queued_bytes: usize,
     /// The number of calls without a response.
     open_calls: usize,
+    /// True while the rest of an admitted long call has not come.
+    awaits_long_call: bool,
     /// The latest moment at which the other end owed nothing, or has sent or taken a byte.
     heard_at: Instant,
     has_hung_up: bool,
@@ -72,9 +78,20 @@ struct Link {
 impl Links {
     /// No links yet. Their events will come to this registry, under their [`Way`].
     pub fn new(registry: Registry) -> Links {
-        let (open, dialled, dialling, readable, writable, inputs) = Default::default();
+        let (open, dialled, dialling, readable, writable, long_calls, inputs) = Default::default();
         let buffer = vec![0; BUFFER_BYTES].into();
-        Links { registry, open, last_way: 0, dialled, dialling, readable, writable, buffer, inputs }
+        Links {
+            registry,
+            open,
+            last_way: 0,
+            dialled,
+            dialling,
+            readable,
+            writable,
+            buffer,
+            long_calls,
+            inputs,
+        }
     }
 
     /// Takes the end of a handshake.
@@ -119,9 +136,11 @@ impl Links {
             address,
             input,
             output,
+            uncopied: Bytes::new(),
             queued,
             queued_bytes,
             open_calls,
+            awaits_long_call: false,
             heard_at,
             has_hung_up,
         };
@@ -155,6 +174,7 @@ impl Links {
 
     /// See [`GroupNode::respond`](crate::service::groups::GroupNode::respond).
     pub fn respond(&mut self, way: Way, number: u64, bytes: &Bytes) {
+        self.long_calls.end(way, number);
         if let Some(link) = self.open.get_mut(&way) {
             link.put(number, bytes);
             self.writable.insert(way);
@@ -181,17 +201,28 @@ impl Links {
 
     /// True if a turn has work without a further event.
     pub fn have_work(&self) -> bool {
-        !self.inputs.is_empty() || self.readable.iter().any(|way| self.open[way].may_read())
+        !self.inputs.is_empty() || self.readable.iter().any(|way| self.may_read(*way))
+    }
+
+    fn may_read(&self, way: Way) -> bool {
+        self.open.get(&way).is_some_and(Link::may_read) && !self.long_calls.holds_up(way)
     }
 
     /// Reads from the links that have bytes.
     pub fn read(&mut self, shared: &Shared) {
         for way in self.readable.clone() {
-            let Some(link) = self.open.get_mut(&way).filter(|link| link.may_read()) else {
+            let may_read = self.may_read(way);
+            let Some(link) = self.open.get_mut(&way).filter(|_| may_read) else {
                 continue;
             };
             let has_more = link.read(&mut self.buffer);
             let taken = link.take_frames(way, shared.frame_bytes_max(), &mut self.inputs);
+            if link.address.is_none()
+                && let Some(head) =
+                    FrameHead::of(&link.input).filter(|it| it.frame_len > TURN_BYTES)
+            {
+                self.long_calls.announce(way, head);
+            }
             match taken.and(has_more) {
                 Ok(true) => {}
                 Ok(false) => _ = self.readable.remove(&way),
@@ -214,7 +245,19 @@ impl Links {
         }
     }
 
+    /// Lets the links go on whose long calls have memory now.
+    pub fn admit_long_calls(&mut self, shared: &Shared) {
+        while let Some((way, head)) = self.long_calls.admit(shared.store.working_memory()) {
+            let Some(link) = self.open.get_mut(&way) else { continue };
+            // A buffer that grows by itself would double. The last turn reads beyond the frame.
+            let mut input = BytesMut::with_capacity(head.frame_len + TURN_BYTES);
+            input.extend_from_slice(&link.input);
+            (link.input, link.awaits_long_call, link.heard_at) = (input, true, Instant::now());
+        }
+    }
+
     fn close(&mut self, shared: &Shared, way: Way, error: &io::Error) {
+        self.long_calls.close(way);
         let Some(mut link) = self.open.remove(&way) else { return };
         let _ = self.registry.deregister(&mut link.stream);
         self.readable.remove(&way);
@@ -235,7 +278,7 @@ impl Link {
     }
 
     fn is_owed(&self) -> bool {
-        self.open_calls > 0 || !self.output.is_empty()
+        self.open_calls > 0 || self.awaits_long_call || !self.output.is_empty()
     }
 
     /// Back pressure: a caller that takes no responses gets no further call served.
@@ -247,11 +290,26 @@ impl Link {
         if !self.is_owed() {
             self.heard_at = Instant::now();
         }
-        if self.output.len() < COPIED_BYTES && self.queued.is_empty() {
+        if self.output.len() + bytes.len() < COPIED_BYTES && self.queued_bytes == 0 {
             put_frame(number, bytes, &mut self.output);
         } else {
             self.queued_bytes += bytes.len();
             self.queued.push_back((number, bytes.clone()));
+            self.refill();
+        }
+    }
+
+    /// Copies queued bytes into the output, as far as it has room.
+    fn refill(&mut self) {
+        while self.output.len() < COPIED_BYTES {
+            if self.uncopied.is_empty() {
+                let Some((number, bytes)) = self.queued.pop_front() else { return };
+                put_head(number, &bytes, &mut self.output);
+                self.uncopied = bytes;
+            }
+            let len = self.uncopied.len().min(COPIED_BYTES / 2);
+            self.output.extend_from_slice(&self.uncopied.split_to(len));
+            self.queued_bytes -= len;
         }
     }
 
@@ -292,6 +350,7 @@ impl Link {
             if bytes.len() > BUFFER_BYTES {
                 self.input = BytesMut::from(&self.input[..]);
             }
+            self.awaits_long_call = false;
             self.open_calls = self.open_calls.saturating_sub(1);
             inputs.push(match self.address {
                 Some(_) => GroupInput::Response(number, bytes),
@@ -302,15 +361,10 @@ impl Link {
     }
 
     fn write(&mut self) -> io::Result<()> {
-        let (mut wire, is_long) =
-            (Wire::new(&self.stream, &mut self.tls), self.output.len() > BUFFER_BYTES);
+        let is_long = self.output.len() > BUFFER_BYTES;
         let written = loop {
-            while self.output.len() < COPIED_BYTES
-                && let Some((number, bytes)) = self.queued.pop_front()
-            {
-                self.queued_bytes -= bytes.len();
-                put_frame(number, &bytes, &mut self.output);
-            }
+            self.refill();
+            let mut wire = Wire::new(&self.stream, &mut self.tls);
             if self.output.is_empty() {
                 break wire.flush();
             }
@@ -346,7 +400,7 @@ mod tests {
         let mut links = Links::new(poll.registry().try_clone().unwrap());
         let caller = links.add((stream, None), Some("callee".into())).unwrap();
         let callee = links.add((listener.accept().unwrap().0, None), None).unwrap();
-        let call = Bytes::from(vec![7; COPIED_BYTES / 2]);
+        let call = Bytes::from(vec![7; 2 * COPIED_BYTES + 1]);
         (0..20).for_each(|number| links.put_call(caller, number, &call));
         let [mut caller, mut callee] = [caller, callee].map(|way| links.open.remove(&way).unwrap());
         let mut inputs = Vec::new();

@@ -14,6 +14,7 @@
 //!    elsewhere.
 
 mod links;
+mod long_calls;
 pub mod news;
 
 use std::io::{self, ErrorKind};
@@ -35,7 +36,7 @@ use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::protocol::{EventClasses, Job, ServerInfo};
 use crate::service::groups::{
-    BackupId, Facts, GroupNode, GroupSettings, Groups, TransactionReport, Way,
+    BackupId, Facts, GroupNode, GroupSettings, Groups, Streaming, TransactionReport, Way,
 };
 use crate::service::{
     Answer, Contender, Counts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob,
@@ -51,6 +52,9 @@ const WAKER: Token = Token(0);
 /// The most events that one call takes from the system.
 const EVENTS: usize = 64;
 
+/// A longer reply is streamed on any node, because it would hold up its link.
+const UNSTREAMED_BYTES_MAX: usize = 4 << 20;
+
 /// What the thread waits on, and the way to it.
 ///
 /// # Errors
@@ -63,11 +67,14 @@ pub fn prepare() -> io::Result<(Poll, Arc<GroupsThread>)> {
 
 /// Serves until the node ends.
 pub fn run(shared: &Arc<Shared>, poll: Poll) {
+    let piece_bytes = shared.store.working_memory().small_bytes();
+    let bytes_min = piece_bytes.min(UNSTREAMED_BYTES_MAX);
     let mut groups = Groups::new(GroupSettings {
         request_timeout: shared.config.request_timeout,
         clock_offset_max: shared.config.clock_offset_max,
         response_bytes_max: shared.server_info.limits.request_bytes_max,
-        piece_bytes: shared.store.working_memory().small_bytes(),
+        piece_bytes,
+        streaming: Some(Streaming { bytes_min, window_bytes_max: bytes_min / 2 }),
         extends: shared.config.extend.as_ref().map(|at| at.address()),
         // Distant nodes have longer heartbeats, and need longer for a hold and its release.
         hold_lease: shared.config.heartbeat_interval.max(Duration::from_millis(50)) * 8 / 5,
@@ -91,6 +98,7 @@ fn serve(shared: &Arc<Shared>, mut poll: Poll, groups: &mut Groups) -> io::Resul
         let inputs = std::mem::take(&mut node.links.inputs);
         let next_at = groups.work(&mut node, inputs.into_iter().chain(mail.inputs));
         node.links.write(shared);
+        node.links.admit_long_calls(shared);
         thread.links.store(node.links.count(), Ordering::Relaxed);
         shared.scripts.call();
         thread.wants_filled.store(groups.has_watchers(), Ordering::SeqCst);

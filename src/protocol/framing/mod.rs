@@ -8,6 +8,7 @@
 //! | `quotes` | quoted arguments of both kinds of lines |
 //! | `number`, `scalars` | the pieces of replies |
 //! | `elements`, `parts` | long replies, written as the client reads them |
+//! | `windows` | a long reply for the client of another node |
 //! | `push` | messages that no request has asked for |
 
 mod elements;
@@ -21,6 +22,7 @@ pub mod push;
 mod quotes;
 pub mod resp;
 mod scalars;
+pub mod windows;
 
 /// The protocol of a connection, chosen by its first byte and by HELLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

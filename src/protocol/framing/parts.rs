@@ -16,7 +16,7 @@ use crate::protocol::framing::line;
 use crate::protocol::framing::output::Output;
 use crate::protocol::framing::resp;
 use crate::protocol::framing::scalars;
-use crate::types::{Reserved, Streamed, Value};
+use crate::types::{RemoteReply, Reserved, Streamed, Value};
 
 /// The line protocol escapes a text in pieces of this many bytes. In a list it always quotes a
 /// longer text, because it would have to read all of it to find blanks.
@@ -49,6 +49,8 @@ enum Part {
     /// The several replies to one command.
     Several(vec::IntoIter<Reply>),
     Streamed(StreamedWriter),
+    /// A reply whose bytes the session gets from another node.
+    Remote(RemoteReply),
     /// The working memory of the reply, which ends when the output has room again.
     Reserved(Reserved),
 }
@@ -80,6 +82,16 @@ impl Parts {
     /// True if no reply is partly written.
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
+    }
+
+    /// The remote reply whose bytes come next.
+    pub fn remote(&self) -> Option<&RemoteReply> {
+        if let Some(Part::Remote(handle)) = self.open.last() { Some(handle) } else { None }
+    }
+
+    /// Goes on after a remote reply.
+    pub fn end_remote(&mut self) {
+        self.open.pop_if(|part| matches!(part, Part::Remote(_)));
     }
 
     /// Writes `reply`. If it is long, writes as much as `out` has room for below `bytes_max`.
@@ -131,6 +143,7 @@ impl Parts {
                 self.open.push(Part::Elements(writer, b"\n"));
             }
             (_, Reply::Several(replies)) => self.open.push(Part::Several(replies.into_iter())),
+            (_, Reply::Remote(handle)) => self.open.push(Part::Remote(handle)),
             (Protocol::Line, reply) => line::write(out.own(), shape, &reply),
             (_, reply) => self.put_resp(out, reply),
         }
@@ -159,6 +172,7 @@ impl Parts {
                     out.extend_from_slice(end);
                     self.open.pop();
                 }
+                Part::Remote(_) => return,
                 _ if out.len() >= bytes_max => return,
                 Part::Reserved(_) => _ = self.open.pop(),
                 Part::Streamed(writer) => {
@@ -226,6 +240,7 @@ impl Parts {
                 scalars::put_header(out, b'$', string.len());
                 self.open_streamed(string, b"\r\n");
             }
+            Reply::Remote(handle) => self.open.push(Part::Remote(handle)),
             other => resp::write(out, &other, resp3),
         }
     }
@@ -271,7 +286,7 @@ impl Parts {
         let items = |part: &Part| match part {
             // The allocation lives until the last item is written.
             Part::Items { items, .. } => size_of_val(items.as_slice()),
-            Part::Text { .. } | Part::Elements(..) | Part::Reserved(_) => 0,
+            Part::Text { .. } | Part::Elements(..) | Part::Remote(_) | Part::Reserved(_) => 0,
             // About the buffers of its encoder.
             Part::Streamed(_) => TEXT_BYTES,
             Part::Several(replies) => size_of_val(replies.as_slice()),
@@ -288,7 +303,7 @@ impl Parts {
                 }
                 Part::Text { value, .. } => visit(value),
                 Part::Streamed(writer) => visit(writer.string.source()),
-                Part::Reserved(_) => {}
+                Part::Remote(_) | Part::Reserved(_) => {}
                 Part::Elements(writer, _) => writer.rest().of.iter().for_each(&mut *visit),
                 Part::Several(replies) => {
                     replies.as_slice().iter().for_each(|reply| reply.for_each_share(visit));
@@ -309,6 +324,7 @@ fn in_pairs(reply: Reply) -> Reply {
 /// values that they would keep in memory.
 fn are_names(items: &[Reply]) -> bool {
     matches!(items.first(), Some(Reply::Bulk(value)) if value.is_key())
+        && !items.iter().any(|item| matches!(item, Reply::Remote(_)))
 }
 
 #[cfg(test)]

@@ -38,6 +38,7 @@ mod finish;
 mod first_lines;
 mod long_request;
 mod redirect;
+pub(super) mod remote;
 mod requests;
 mod run;
 mod scripts;
@@ -106,6 +107,8 @@ pub struct Session {
     output: Output,
     /// The number of output bytes that the client does not read, see [`Session::buffer_unread`].
     unread: usize,
+    /// From this many other bytes on, the output is full.
+    output_room: usize,
     /// See [`Session::held_revision`].
     held_revision: u64,
     /// True while the front end holds the memory of replies that wait for room in the output.
@@ -194,6 +197,7 @@ impl Session {
     /// A new connection. `id` is its number on this node, which CLIENT ID returns.
     pub fn new(id: u64, server_info: Arc<ServerInfo>) -> Session {
         Session {
+            output_room: server_info.limits.output_bytes_max,
             conn: ConnState::new(id, server_info),
             input: InputBuffer::default(),
             words: Vec::new(),
@@ -276,6 +280,7 @@ impl Session {
         if self.has_waiting_replies() {
             let bytes_max = self.output_max();
             self.parts.write_on(&mut self.output, bytes_max);
+            self.update_output_room();
             if let Some(results) = self.unreplied.take() {
                 self.reply_to_writes(results);
             }
@@ -497,7 +502,7 @@ impl Session {
     }
 
     fn is_output_full(&self) -> bool {
-        self.output.len() >= self.output_max()
+        self.new_output() >= self.output_room
     }
 
     /// From this length on, the output must be written first.
@@ -876,6 +881,7 @@ impl Session {
         self.parts.begin(&mut self.output, protocol, (shape, reply), bytes_max);
         self.conn.calls.note_reply(self.output.len() - len);
         if !self.parts.is_empty() || self.output.shares_added() != shares {
+            self.update_output_room();
             self.held_revision += 1;
         }
     }

@@ -252,6 +252,11 @@ impl Run {
         self.shapes.first() == Some(&ReplyShape::Exec)
     }
 
+    /// The shapes of the replies that are still to come.
+    pub(super) fn unanswered_shapes(&self) -> &[ReplyShape] {
+        &self.shapes[self.answered..]
+    }
+
     /// The encoded commands without a reply.
     pub(super) fn unanswered(&self) -> &[u8] {
         &self.encoded[self.at..]

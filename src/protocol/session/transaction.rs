@@ -378,6 +378,11 @@ impl Transaction {
         self.resume(conn)
     }
 
+    /// The items of the transaction that EXEC has proposed.
+    pub fn executing(&self) -> &[Item] {
+        &self.executing
+    }
+
     /// Adds the answer to a question.
     pub fn answer(&mut self, reply: Reply) {
         self.answer.replies.push(reply);

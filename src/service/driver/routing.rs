@@ -4,6 +4,8 @@
 use std::borrow::Cow;
 
 use super::{Activity, Next, SessionDriver};
+use crate::protocol::Reply;
+use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::service::node_view::NodeView;
 use crate::service::shell::Request;
@@ -22,7 +24,7 @@ impl SessionDriver {
             Request::Write(batch) => {
                 let layout = store.hold_layout();
                 match layout.and_then(|layout| RoutedCommand::unless_served(&layout, &batch)) {
-                    Some(commands) => ForwardedRequest::Write(commands),
+                    Some(commands) => self.forwarded_write(commands),
                     None => return Request::Write(batch),
                 }
             }
@@ -75,7 +77,41 @@ impl SessionDriver {
         if let Some(own) = store.and_then(Store::layout).map(|layout| layout.held()) {
             commands.iter_mut().for_each(|command| command.limit_to(&own));
         }
+        RoutedCommand::set_renderings(&mut commands, self.session.renderings());
         ForwardedRequest::Read { commands, is_eventual }
+    }
+
+    /// The forwarded request for commands that go through the log.
+    fn forwarded_write(&self, mut commands: Vec<RoutedCommand>) -> ForwardedRequest {
+        let done = match &self.activity {
+            Activity::Write(_) => 0,
+            Activity::WriteLong(chunks) => chunks.commands_done(),
+            // The driver itself reads these outcomes.
+            _ => return ForwardedRequest::Write(commands),
+        };
+        RoutedCommand::set_renderings(&mut commands, self.session.renderings().skip(done));
+        ForwardedRequest::Write(commands)
+    }
+
+    /// Writes the output, or asks for the next window of a remote reply if the output is written.
+    #[cold]
+    pub(super) fn flush_or_relay(&mut self) -> Option<Next> {
+        let Some(id) = self.session.await_window() else { return Some(Next::Flush) };
+        let request = ForwardedRequest::Window(id, self.profile().protocol);
+        self.ask(Activity::Window, Request::Forwarded(request))
+    }
+
+    /// Takes the next window of a remote reply.
+    #[cold]
+    pub(super) fn take_window(&mut self, answer: &ClientAnswer<'_>) {
+        match answer {
+            ClientAnswer::Reply(reply) => match &**reply {
+                Reply::Bulk(window) => self.session.finish_window(Some(&window[..])),
+                _ => self.session.finish_window(None),
+            },
+            // The client would take an error for a part of the reply.
+            _ => self.activity = Activity::Disconnect,
+        }
     }
 
     /// Sends the reads under way to their groups.

@@ -18,13 +18,18 @@ use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::service::Answers;
 use crate::types::groups::ForeignId;
-use crate::types::{GroupId, Index, Rejected, RequestId, Unknown, Unserved};
+use crate::types::{
+    GroupId, Index, Outcome, Rejected, RemoteReply, ReplyId, RequestId, Unknown, Unserved,
+};
 
 /// The address of this node itself.
 pub(super) const OWN: &str = "";
 
 /// After this silence the next member gets a copy. It is enough for an election in that group.
 const PATIENCE: Duration = Duration::from_millis(500);
+
+/// A window has no other member to come from, so its call waits this much longer.
+const WINDOW_WAIT_MS: u64 = 1_500;
 
 /// Long calls get the time that they take at this many bytes a microsecond.
 pub(super) const BYTES_PER_MICRO: u64 = 20;
@@ -55,6 +60,8 @@ pub(super) fn retry_pause(setbacks: u32) -> Duration {
 pub(super) enum Purpose {
     Route(u64),
     Fetch(u64),
+    Window(ReplyId),
+    Renewal,
     Move(u64),
     MoveProgress(GroupId),
     Gossip(Talk),
@@ -185,6 +192,8 @@ pub(super) struct Calls {
     pub ended: Vec<(Purpose, Ended)>,
     /// The long responses to fetch, by the number of their copy.
     pub offered: Vec<(u64, Offered)>,
+    /// The handles in responses, with the addresses of the nodes that keep their replies.
+    pub remote_replies: Vec<(String, RemoteReply)>,
     /// The addresses of copies whose responses are no longer awaited.
     superseded: BTreeMap<u64, String>,
 }
@@ -220,6 +229,8 @@ struct OpenCall {
     refused: Option<(Now, Rejected)>,
     /// The places of the members that have refused it for lack of disk space.
     without_space: Vec<usize>,
+    /// Its outcomes if an offered response never arrives.
+    fallback: Option<Vec<Outcome>>,
 }
 
 impl OpenCall {
@@ -252,7 +263,10 @@ impl Calls {
         }
         let bytes = addressed.to_bytes();
         let (seq, wait_ms) = match addressed.call {
-            Call::Write { id, .. } | Call::Job { id: Some(id), .. } => (Some(id.request.seq), 0),
+            Call::Write { id, .. }
+            | Call::RenderedWrite { id, .. }
+            | Call::Job { id: Some(id), .. } => (Some(id.request.seq), 0),
+            Call::Window { .. } => (None, WINDOW_WAIT_MS),
             Call::Watch { millis, .. } => (None, millis),
             // Each copy runs to its end, so a slow query must not go to one member after the other.
             Call::Search { millis, .. } => (None, millis / 2),
@@ -263,7 +277,10 @@ impl Calls {
         let micros = wait_ms * 1_000 + bytes.len() as u64 / BYTES_PER_MICRO;
         let is_pinned = matches!(
             addressed.call,
-            Call::AwaitElements { .. } | Call::Fetch { .. } | Call::Dismiss(_)
+            Call::AwaitElements { .. }
+                | Call::Fetch { .. }
+                | Call::Dismiss(_)
+                | Call::RenewReplies(_)
         );
         let is_publication = matches!(addressed.call, Call::Publish(_) | Call::Deliver(_));
         let call = OpenCall {
@@ -281,6 +298,7 @@ impl Calls {
             doubt: None,
             refused: None,
             without_space: Vec::new(),
+            fallback: None,
         };
         let name = self.last_number + 1;
         self.open.insert(name, call);
@@ -312,7 +330,8 @@ impl Calls {
     }
 
     fn end(&mut self, name: u64, body: Option<Body>) {
-        let Some(call) = self.open.remove(&name) else { return };
+        let Some(mut call) = self.open.remove(&name) else { return };
+        let body = body.or_else(|| call.fallback.take().map(Body::Outcomes));
         self.agenda.remove(&(call.next_at, name));
         self.supersede(&call.unanswered, &call.addresses);
         call.seq.iter().for_each(|seq| _ = self.open_seqs.remove(seq));
@@ -332,12 +351,13 @@ impl Calls {
     }
 
     /// Takes the offer of a long response. The call then waits for this copy alone.
-    fn take_offer(&mut self, number: u64, len: usize) {
+    fn take_offer(&mut self, number: u64, len: usize, fallback: Option<Vec<Outcome>>) {
         let Some(&(name, place)) = self.copies.get(&number) else {
             let address = self.superseded.remove(&number);
             return self.offered.extend(address.map(|address| (number, Offered { address, len })));
         };
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
+        call.fallback = fallback;
         let others: Vec<u64> = call.unanswered.extract_if(.., |it| *it != number).collect();
         let (addresses, deadline) = (call.addresses.clone(), call.deadline);
         self.supersede(&others, &addresses);
@@ -360,7 +380,8 @@ impl Calls {
         }
     }
 
-    /// Ends the call of an offered response for which waiting brings no memory.
+    /// Ends the call of an offered response for which waiting brings no memory. Its short outcomes
+    /// have come with the offer.
     pub fn decline(&mut self, number: u64) {
         if let Some((name, _)) = self.copies.remove(&number)
             && let Some(call) = self.open.get_mut(&name)
@@ -388,8 +409,13 @@ impl Calls {
 
     /// Takes the response to a copy; `None` if it cannot be read.
     pub fn responded(&mut self, now: Now, hints: &mut Hints, number: u64, got: Option<Response>) {
-        if let Some(Response { body: Body::Offered(len), .. }) = got {
-            return self.take_offer(number, len as usize);
+        if let Some(Body::Outcomes(all) | Body::Offered { fallback: Some(all), .. }) =
+            got.as_ref().map(|response| &response.body)
+        {
+            self.note_handles(number, all);
+        }
+        if let Some(Response { body: Body::Offered { len, fallback }, .. }) = got {
+            return self.take_offer(number, len as usize, fallback);
         }
         let Some(&(name, _)) = self.copies.get(&number) else { return };
         got.iter().flat_map(|response| &response.owners).for_each(|told| hints.correct(told));
@@ -399,6 +425,24 @@ impl Calls {
             Some(body) => {
                 self.copies.remove(&number);
                 self.end(name, Some(body));
+            }
+        }
+    }
+
+    /// Notes the remote replies in the response to a copy. Those of a superseded copy reach no
+    /// session, so the next renewal ends them.
+    fn note_handles(&mut self, number: u64, outcomes: &[Outcome]) {
+        for outcome in outcomes {
+            match outcome {
+                Outcome::All(queued) => self.note_handles(number, queued),
+                Outcome::Remote(handle) => {
+                    let address = match self.copies.get(&number) {
+                        Some((name, place)) => self.open[name].addresses.get(*place),
+                        None => self.superseded.get(&number),
+                    };
+                    self.remote_replies.extend(address.map(|it| (it.clone(), handle.clone())));
+                }
+                _ => {}
             }
         }
     }
@@ -456,5 +500,25 @@ impl Calls {
             (false, true) => self.schedule(name, now + PAUSE),
             (false, false) => self.send(now, name),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Failure;
+
+    #[test]
+    fn a_declined_response_loses_only_its_long_outcomes() {
+        let (mut calls, call) = (Calls::default(), Addressed { to: 1, call: Call::Metadata });
+        calls.begin(Now(0), (vec!["owner".into()], &call), Purpose::Route(1), Now(1_000));
+        let [long, short] = [900, 100].map(|len| Outcome::string(&vec![b'v'; len]));
+        let whole = Body::Outcomes(vec![long, short.clone(), Outcome::Integer(7)]);
+        let body = Body::Offered { len: 1_100, fallback: whole.short_outcomes(1_000) };
+        calls.responded(Now(1), &mut Hints::default(), 1, Some(Response { body, owners: None }));
+        calls.decline(1);
+        let Some((_, Ok(Body::Outcomes(outcomes)))) = calls.ended.pop() else { panic!("unserved") };
+        let dropped = Outcome::Failed(Failure::Unserved(Unknown::Dropped.into()));
+        assert_eq!(outcomes, [dropped, short, Outcome::Integer(7)]);
     }
 }

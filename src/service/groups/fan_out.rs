@@ -11,6 +11,7 @@
 //! keys has a round of its own.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -21,7 +22,10 @@ use crate::commands::{Command, Del, Exists, MGet, Watch};
 use crate::service::forwarded::{RoutedCommand, Target};
 use crate::store::slot::slot_number;
 use crate::types::groups::{GroupStep, SlotRange, SlotSet};
-use crate::types::{Failure, GroupId, KeyState, Level, Outcome, Rejected, Unknown, Unserved};
+use crate::types::{
+    Failure, GroupId, KeyState, Level, Outcome, Rejected, Reserved, Unknown, Unserved,
+    WorkingMemory,
+};
 
 /// The most commands of a pipeline in one transaction, …
 const BUNDLE_COMMANDS_MAX: usize = 1_000;
@@ -69,6 +73,10 @@ pub(super) struct FanOut {
     pub merges: Vec<u8>,
     /// About the bytes of the outcomes that have come.
     pub weight: usize,
+    /// True if one of them is long, and has stayed at its owner.
+    pub has_remote_reply: bool,
+    /// For the key names that wait for those of further groups.
+    reserved: Vec<Reserved>,
     order: Order,
     /// True once a transaction of several commands has failed. Then each goes by itself.
     is_cautious: bool,
@@ -422,11 +430,27 @@ impl FanOut {
                 };
                 self.cover(part, &covered, outcome)
             }
+            Some(Outcome::Failed(Failure::Unserved(why @ Unserved::Unknown(Unknown::Dropped)))) => {
+                self.add_unserved(&part, why);
+                true
+            }
             Some(outcome) => {
                 self.add(&part, outcome);
                 true
             }
         }
+    }
+
+    /// Reserves memory for one group's share of a listing. Returns that share, or the error that
+    /// ends the listing: two listings that hold half of their names must not wait for each other.
+    pub fn reserve_for(&mut self, share: Outcome, memory: &Arc<WorkingMemory>) -> Outcome {
+        let (bytes, limit) = (share.copied_bytes(), memory.max().saturating_add(memory.spare()));
+        let own = bytes + self.reserved.iter().map(Reserved::bytes).sum::<usize>();
+        if own <= memory.small_bytes() || memory.used() + bytes <= limit {
+            self.reserved.push(memory.count(bytes));
+            return share;
+        }
+        if own > limit { Outcome::OUT_OF_MEMORY } else { Rejected::Busy.into() }
     }
 
     /// Takes the outcome of a command on all keys for some slots. True if it has got any further.
@@ -483,6 +507,7 @@ impl FanOut {
     /// Adds the outcome of a sub-request to that of its command.
     fn add(&mut self, part: &SubRequest, outcome: Outcome) {
         self.weight += outcome.weight();
+        self.has_remote_reply |= matches!(outcome, Outcome::Remote(_));
         let positions = &part.key_positions;
         let whole = &mut self.outcomes[part.position];
         *whole = Some(match (whole.take(), outcome) {
@@ -537,4 +562,23 @@ fn scatter<T: Clone>(mut all: Vec<T>, positions: &[usize], items: Vec<T>, gap: T
     all.resize(all.len().max(positions.last().map_or(0, |last| last + 1)), gap);
     positions.iter().zip(items).for_each(|(position, item)| all[*position] = item);
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Value;
+
+    #[test]
+    fn the_names_of_several_groups_count_until_their_listing_ends() {
+        let memory = Arc::<WorkingMemory>::default();
+        memory.set_max(3 << 20);
+        let share = || Outcome::Names(vec![Value::from(vec![b'k'; 2 << 20])]);
+        let (mut first, mut second) = (FanOut::default(), FanOut::default());
+        assert!(first.reserve_for(share(), &memory) == share());
+        assert!(second.reserve_for(share(), &memory) == Outcome::from(Rejected::Busy));
+        assert!(first.reserve_for(share(), &memory) == Outcome::OUT_OF_MEMORY);
+        drop(first);
+        assert_eq!(memory.used(), 0);
+    }
 }

@@ -12,6 +12,7 @@ use super::backup::Member;
 use super::calls::Context;
 use super::discovery::locate;
 use super::gossip::{Gossip, Recipient, describe};
+use super::kept_replies::KeptReplies;
 use super::levels::is_allowed;
 use super::library_repeats::LibraryRepeats;
 use super::listen_calls::ListenCall;
@@ -27,7 +28,7 @@ use super::watchers::Watchers;
 use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
 use crate::commands::{Command, Foreign};
-use crate::protocol::{Job, JobEnd, Reply, SearchQuery};
+use crate::protocol::{Job, JobEnd, Rendering, Reply, SearchQuery};
 use crate::service::write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};
 use crate::service::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
 use crate::store::{AppliedSizes, ServedSizes, Verdict, verdict};
@@ -51,6 +52,7 @@ pub(super) struct Gateway {
     jobs: BTreeMap<Ticket, Origin>,
     scatter_reads: VecDeque<(Origin, ScatterRead)>,
     pub watchers: Watchers,
+    pub replies: KeptReplies,
     parked: ParkedCalls<(Origin, Then)>,
     pub backups: Member,
     pub listeners: ListenSource,
@@ -72,8 +74,8 @@ struct Asked {
 /// What follows the shell's answer.
 #[derive(Debug)]
 enum Then {
-    Outcomes(Withheld),
-    Read(Bytes, Reading),
+    Outcomes(Withheld, Vec<Rendering>),
+    Read(Bytes, Reading, Vec<Rendering>),
     Execute(Execute),
     Validate(TransactionId, Vec<(Key, KeyState)>),
     ScatterRead(SlotSet, Bytes, Reading),
@@ -126,6 +128,14 @@ impl Gateway {
                 cx.offers.remove((way, number));
                 Some(Body::Done(true))
             }
+            Call::Window { id, offset, protocol } => {
+                let window = self.replies.window(cx, id, offset, protocol);
+                window.or_else(|| Some(Body::Refused("the reply is gone".into())))
+            }
+            Call::RenewReplies(received) => {
+                self.replies.renew(cx.node.now(), &received);
+                Some(Body::Done(true))
+            }
             Call::Admit(newcomer) => self.admit(cx, origin, newcomer),
             Call::Enter { id, report } if is_own => {
                 let request = Request::Write(GroupStep::Enter { id, report }.command());
@@ -156,17 +166,25 @@ impl Gateway {
     }
 
     /// Begins to serve a call for this group. Returns its response if there is one already.
+    #[expect(clippy::too_many_lines, reason = "one flat match")]
     fn serve(&mut self, cx: &mut Context<'_>, origin: Origin, call: Call) -> Option<Body> {
         match call {
-            Call::Write { id, commands } => self.propose(cx, origin, id, &commands),
+            Call::Write { id, commands } => self.propose(cx, origin, id, &commands, Vec::new()),
+            Call::RenderedWrite { id, commands, renderings } => {
+                self.propose(cx, origin, id, &commands, renderings)
+            }
+            Call::RenderedRead { commands, is_past_locks, renderings } => {
+                let reading = if is_past_locks { Reading::PastLocks } else { Reading::Strong };
+                self.read(cx, origin, Then::Read(commands, reading, renderings), true)
+            }
             Call::Read { commands, is_eventual: true } => {
                 Some(read(cx, &commands, Reading::Eventual))
             }
             Call::Read { commands, .. } => {
-                self.ask(cx, origin, Request::Read, Then::Read(commands, Reading::Strong))
+                self.read(cx, origin, Then::Read(commands, Reading::Strong, Vec::new()), true)
             }
             Call::ReadPastLocks(commands) => {
-                self.ask(cx, origin, Request::Read, Then::Read(commands, Reading::PastLocks))
+                self.read(cx, origin, Then::Read(commands, Reading::PastLocks, Vec::new()), true)
             }
             Call::Execute { execute, is_fresh } => {
                 self.read(cx, origin, Then::Execute(execute), is_fresh)
@@ -235,6 +253,7 @@ impl Gateway {
         origin: Origin,
         id: ForeignId,
         commands: &[u8],
+        renderings: Vec<Rendering>,
     ) -> Option<Body> {
         if self.level < Level::NEWEST {
             // A restored group begins at the first level, but only programs that know groups can
@@ -258,7 +277,7 @@ impl Gateway {
         // The log keeps this buffer. Without room for the id after the commands, it would double.
         let mut request = Vec::with_capacity(commands.len() + size_of::<Foreign<'_>>());
         Command::Foreign(Foreign { id, commands: &commands }).encode(&mut request);
-        self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld))
+        self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld, renderings))
     }
 
     fn next_ticket(&mut self) -> Ticket {
@@ -378,19 +397,22 @@ impl Gateway {
         cx.hints.follow(cx.node.store());
         let body = match (then, answer) {
             (_, Answer::Unserved(unserved)) => Body::Unserved(unserved),
-            (Then::Outcomes(withheld), Answer::Outcomes(mut outcomes, _)) => match outcomes.pop() {
-                Some(Outcome::All(mut outcomes)) => {
-                    withheld.explain(&mut outcomes);
-                    let mut body = Body::Outcomes(outcomes);
-                    // The writes are done, so no error may invite their client to ask elsewhere.
-                    if let Origin::Link(..) = origin {
-                        let room = cx.node.store().working_memory().response_bytes_max();
-                        body.shorten_to(room, Failure::Unserved(Unknown::Dropped.into()));
+            (Then::Outcomes(withheld, renderings), Answer::Outcomes(mut outcomes, _)) => {
+                match outcomes.pop() {
+                    Some(Outcome::All(mut outcomes)) => {
+                        withheld.explain(&mut outcomes);
+                        let mut body = self.replies.keep_long(cx, outcomes, &renderings, false);
+                        // The writes are done, so no error may invite their client to ask elsewhere.
+                        if let Origin::Link(..) = origin {
+                            let room = cx.node.store().working_memory().response_bytes_max();
+                            body.shorten_to(room, Failure::Unserved(Unknown::Dropped.into()));
+                        }
+                        // The store keeps these outcomes anyway, so waiting would free no memory.
+                        return send_response(cx, origin, body, false);
                     }
-                    body
+                    _ => Body::Unserved(Unknown::Forgotten.into()),
                 }
-                _ => Body::Unserved(Unknown::Forgotten.into()),
-            },
+            }
             (Then::Listen(call), _) => return self.listeners.add(cx, origin, call),
             (then, _) => {
                 let Some(body) = self.proceed(cx, origin, then, false) else { return };
@@ -438,7 +460,12 @@ impl Gateway {
                 let validated = participant::validate(store, *holder, read_set);
                 return Some(validated.map_or_else(Body::Setback, |()| Body::Done(true)));
             }
-            Then::Read(commands, reading) => return Some(read(cx, commands, *reading)),
+            Then::Read(commands, reading, renderings) => {
+                return Some(match read(cx, commands, *reading) {
+                    Body::Outcomes(all) => self.replies.keep_long(cx, all, renderings, true),
+                    refusal => refusal,
+                });
+            }
             Then::Scripts(names) => return Some(script_cache::texts(cx, names)),
             Then::Definitions(index) => return Some(definitions(store, index.as_ref())),
             Then::Search(query, definition, slots) => {
@@ -449,7 +476,7 @@ impl Gateway {
                 return None;
             }
             Then::Describe(recipient) => return Some(description(cx, *recipient)),
-            Then::Done | Then::Outcomes(_) | Then::Listen(_) => return Some(Body::Done(true)),
+            Then::Done | Then::Outcomes(..) | Then::Listen(_) => return Some(Body::Done(true)),
         };
         self.parked.add(cx.node.now(), (origin, then), ahead, patience);
         None
@@ -475,6 +502,7 @@ impl Gateway {
             body.into_iter().for_each(|body| respond(cx, origin, body));
         }
         cx.offers.tick(now);
+        self.replies.tick(cx, now);
         self.backups.tick(cx);
         self.watchers.tick(cx.node).into_iter().for_each(|(it, body)| respond(cx, it, body));
         self.listeners.tick(cx).into_iter().for_each(|(it, body)| respond(cx, it, body));
@@ -500,6 +528,7 @@ impl Gateway {
             asked,
             self.watchers.next_at(),
             self.parked.next_at(),
+            self.replies.next_at(),
             self.backups.next_at(),
             self.listeners.next_at(),
         ]
@@ -556,7 +585,7 @@ fn read(cx: &Context<'_>, commands: &[u8], reading: Reading) -> Body {
             Verdict::Elsewhere => Outcome::Elsewhere([].into()),
             Verdict::Refused(failure) => Outcome::Failed(failure),
         };
-        weight += outcome.weight();
+        weight += outcome.quick_weight();
         if command.may_take_long() {
             work += work_done(&command, &outcome, ServedSizes(Some(store)));
         }
@@ -582,7 +611,12 @@ fn refusal_for_lock(cx: &Context<'_>) -> Rejected {
     if is_known_to_all { Rejected::Locked } else { Rejected::Busy }
 }
 
-fn respond(cx: &mut Context<'_>, origin: Origin, mut body: Body) {
+fn respond(cx: &mut Context<'_>, origin: Origin, body: Body) {
+    send_response(cx, origin, body, true);
+}
+
+/// `may_wait`: the caller asks again if a long response finds no memory.
+fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait: bool) {
     let weight = body.weight();
     if weight > cx.settings.response_bytes_max {
         body.shorten_to(cx.settings.response_bytes_max, Failure::TooLongToForward);
@@ -603,7 +637,7 @@ fn respond(cx: &mut Context<'_>, origin: Origin, mut body: Body) {
     match origin {
         Origin::Own(number) => cx.calls.responded(cx.node.now(), cx.hints, number, Some(response)),
         Origin::Link(way, number) if weight > cx.settings.piece_bytes && may_offer(cx) => {
-            let offer = cx.offers.add(cx.node, cx.settings, (way, number), response);
+            let offer = cx.offers.add(cx.node, cx.settings, (way, number), response, may_wait);
             cx.node.respond(way, number, offer.to_bytes());
         }
         Origin::Link(way, number) => cx.node.respond(way, number, response.to_bytes()),

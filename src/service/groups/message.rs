@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::listen_calls::{ListenCall, ListenReply};
 use crate::codec::byte_form;
-use crate::protocol::SearchQuery;
+use crate::protocol::{Protocol, Rendering, SearchQuery};
 use crate::service::pops::Counts;
 use crate::service::search::Share;
 use crate::service::speculation::Executed;
@@ -14,7 +14,7 @@ use crate::types::groups::{
 };
 use crate::types::{
     Awaited, Failure, GroupId, Index, Key, KeyState, Level, NodeId, Outcome, Publication, Rejected,
-    RequestId, UnixTime, Unserved,
+    ReplyId, RequestId, UnixTime, Unserved,
 };
 
 /// From this many bytes of keys on, a call for elements or its response takes no further one.
@@ -97,6 +97,15 @@ pub enum Call {
     Fetch { number: u64, offset: u64 },
     /// → `Done`. The member drops that response. From level 9 on
     Dismiss(u64),
+    /// `Write` with a rendering for each outcome. A long one may be `Remote`. From level 9 on
+    RenderedWrite { id: ForeignId, commands: Bytes, renderings: Vec<Rendering> },
+    /// `Read` or `ReadPastLocks` with such renderings. From level 9 on
+    RenderedRead { commands: Bytes, is_past_locks: bool, renderings: Vec<Rendering> },
+    /// → `Window`, or `Refused`. A part of a reply that this very member keeps. From level 9 on
+    Window { id: ReplyId, offset: u64, protocol: Protocol },
+    /// → `Done`. Such replies with their numbers of received bytes. The member drops those that
+    /// have no number. From level 9 on
+    RenewReplies(Vec<(ReplyId, Option<u64>)>),
 }
 
 /// What the clients of a node wait for at a key from now on.
@@ -185,7 +194,16 @@ pub enum Body {
     Definitions(Vec<Bytes>),
     Searched(Share),
     /// The response has about this many bytes, and the caller must fetch it.
-    Offered(u64),
+    /// If that fails, it takes the `fallback`: the outcomes, with an error for each long one.
+    Offered {
+        len: u64,
+        fallback: Option<Vec<Outcome>>,
+    },
+    /// Bytes of a remote reply, as its client reads them.
+    Window {
+        bytes: Bytes,
+        is_last: bool,
+    },
     /// A piece of an encoded response, and the length of all.
     Fetched {
         total: u64,
@@ -317,6 +335,10 @@ byte_form!(enum Call {
     121 Search { query, definition, slots, millis },
     130 Fetch { number, offset },
     131 Dismiss(number),
+    132 RenderedWrite { id, commands, renderings },
+    133 RenderedRead { commands, is_past_locks, renderings },
+    134 Window { id, offset, protocol },
+    135 RenewReplies(received),
 });
 byte_form!(struct WantsChange { key, wants });
 byte_form!(struct Execute { holder, commands, time, copies });
@@ -340,8 +362,9 @@ byte_form!(enum Body {
     110 MoveProgress(progress),
     120 Definitions(found),
     121 Searched(share),
-    130 Offered(len),
+    130 Offered { len, fallback },
     131 Fetched { total, bytes },
+    132 Window { bytes, is_last },
 });
 byte_form!(struct MoveProgress { bytes_per_second, seconds_left });
 byte_form!(struct BackupId { log, request });

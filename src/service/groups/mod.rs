@@ -16,7 +16,8 @@
 //! | `node` | the node as this room uses it |
 //! | `message` | calls and responses |
 //! | `calls` | repeats a call at one member after the other; not done, or unknown |
-//! | `offers`, `fetches` | a long response, at the called node and at its caller |
+//! | `kept_replies`, `remote_replies` | a long reply, streamed from its owner to a client |
+//! | `offers`, `fetches` | any other long response, at the called node and at its caller |
 //! | `hints` | what this node has heard of owners and members |
 //! | `router` | the forwarded requests of this node's clients, joined into calls |
 //! | `fan_out` | the commands of one request, until each has its outcome |
@@ -49,6 +50,7 @@ mod gateway;
 mod gossip;
 mod hints;
 mod job_forwarding;
+mod kept_replies;
 mod levels;
 mod library_repeats;
 mod listen_calls;
@@ -62,6 +64,7 @@ mod node;
 mod offers;
 mod parked_calls;
 mod relay;
+mod remote_replies;
 mod remote_waits;
 mod router;
 mod scatter_read;
@@ -90,9 +93,12 @@ pub use self::message::{
 use self::move_poll::MovePoll;
 use self::mover::Mover;
 use self::node::Origin;
-pub use self::node::{Facts, GroupNode, GroupSettings, TransactionEnd, TransactionReport, Way};
+pub use self::node::{
+    Facts, GroupNode, GroupSettings, Streaming, TransactionEnd, TransactionReport, Way,
+};
 use self::offers::Offers;
 use self::relay::Relay;
+use self::remote_replies::RemoteReplies;
 use self::remote_waits::RemoteWaits;
 use self::router::Router;
 use self::scatter_search::ScatterSearches;
@@ -155,6 +161,7 @@ pub struct Groups {
     calls: Calls,
     offers: Offers,
     fetches: Fetches,
+    replies: RemoteReplies,
     hints: Hints,
     router: Router,
     waits: RemoteWaits,
@@ -180,6 +187,7 @@ impl Groups {
             calls,
             offers: Offers::default(),
             fetches: Fetches::default(),
+            replies: RemoteReplies::default(),
             hints,
             router,
             waits: RemoteWaits::default(),
@@ -206,7 +214,7 @@ impl Groups {
     ) -> Option<Now> {
         let Groups { settings, calls, hints, router, waits, coordinator, gateway, .. } = self;
         let Groups { gossip, mover, relay, backups, discovery, .. } = self;
-        let Groups { listeners, searches, offers, fetches, .. } = self;
+        let Groups { listeners, searches, offers, fetches, replies, .. } = self;
         let mut answers = Answers::default();
         let cx = &mut Context { node, settings, calls, offers, hints, answers: &mut answers };
         cx.hints.follow(cx.node.store());
@@ -221,6 +229,9 @@ impl Groups {
                 }
                 GroupInput::Forwarded(ForwardedRequest::Search(call), reply_to) => {
                     searches.take(cx, call, reply_to);
+                }
+                GroupInput::Forwarded(ForwardedRequest::Window(id, protocol), reply_to) => {
+                    replies.take(cx, id, protocol, reply_to);
                 }
                 GroupInput::Forwarded(request, reply_to) => router.take(cx, request, reply_to),
                 GroupInput::Call { way, number, bytes } => {
@@ -254,6 +265,8 @@ impl Groups {
                 match purpose {
                     Purpose::Route(number) => router.ended(cx, number, result),
                     Purpose::Fetch(number) => fetches.ended(cx, number, result),
+                    Purpose::Window(id) => replies.ended(cx, id, result),
+                    Purpose::Renewal => {}
                     Purpose::Wait(group, number) => waits.ended(cx, group, number, result),
                     Purpose::Scripts(number) => router.scripts.ended(cx, number, result),
                     Purpose::Search(number) => searches.ended(cx, number, result),
@@ -268,6 +281,7 @@ impl Groups {
                 }
             }
             fetches.tick(cx);
+            replies.tick(cx);
             router.tick(cx, coordinator);
             waits.tick(cx);
             coordinator.tick(cx);
@@ -298,6 +312,7 @@ impl Groups {
             self.calls.next_at(),
             self.offers.next_at(),
             self.fetches.next_at(),
+            self.replies.next_at(),
             self.router.next_at(),
             self.waits.next_at(),
             self.coordinator.next_at(),
@@ -338,6 +353,11 @@ impl Groups {
         self.gateway.listeners.wants_changes()
     }
 
+    /// True while this node keeps a reply for another one, or the reverse.
+    pub fn has_streamed_replies(&self) -> bool {
+        self.replies.next_at().or(self.gateway.replies.next_at()).is_some()
+    }
+
     /// True if no forwarded request of this node's clients is under way.
     pub fn is_idle(&self) -> bool {
         self.router.is_idle() && self.searches.is_idle()
@@ -347,6 +367,7 @@ impl Groups {
     pub fn refuse_all(&mut self) {
         let mut answers = Answers::default();
         self.router.refuse_all(&mut answers);
+        self.replies.refuse_all(&mut answers);
         self.searches.refuse_all(&mut answers);
         self.listeners.refuse_all(&mut answers);
         answers.deliver();

@@ -44,6 +44,8 @@ pub struct GroupSettings {
     pub response_bytes_max: usize,
     /// A longer response travels in pieces of at least this many bytes.
     pub piece_bytes: usize,
+    /// How long replies are streamed. With `None` all outcomes travel in their responses.
+    pub streaming: Option<Streaming>,
     /// The address of a node of the cluster that this group extends, unless it has entered it.
     pub extends: Option<String>,
     /// The most records of a portion, unless one slot has more. It bounds the time in which no
@@ -57,6 +59,15 @@ pub struct GroupSettings {
     pub hold_lease: Duration,
 }
 
+/// The sizes of streamed replies.
+#[derive(Clone, Copy, Debug)]
+pub struct Streaming {
+    /// An outcome of more weight stays at its owner. It is at least the size of an `Outcome`.
+    pub bytes_min: usize,
+    /// The longest window.
+    pub window_bytes_max: usize,
+}
+
 impl GroupSettings {
     /// The settings of a node in its start `boot`, with defaults for the rest.
     pub fn new(id: NodeId, boot: u64) -> GroupSettings {
@@ -67,6 +78,7 @@ impl GroupSettings {
             clock_offset_max: Duration::from_millis(500),
             response_bytes_max: 1 << 30,
             piece_bytes: 16 << 20,
+            streaming: None,
             extends: None,
             portion_records: 10_000,
             portion_bytes: 4 << 20,

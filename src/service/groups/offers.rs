@@ -38,13 +38,15 @@ enum Content {
 }
 
 impl Offers {
-    /// Keeps a long response. Returns the short one that the caller gets instead.
+    /// Keeps a long response. Returns the short one that the caller gets instead. If the call
+    /// `may_wait`, a copy that finds no memory is dropped, and the caller asks again.
     pub fn add(
         &mut self,
         node: &dyn GroupNode,
         settings: &GroupSettings,
         call: (Way, u64),
         mut response: Response,
+        may_wait: bool,
     ) -> Response {
         let memory = node.store().working_memory();
         response.body.shorten_to(memory.response_bytes_max(), Failure::TooLongToForward);
@@ -53,13 +55,16 @@ impl Offers {
             return response;
         }
         let copied = response.body.uncounted_bytes().min(len);
-        if memory.admit_reply(copied, true).is_err() {
+        let admitted =
+            if may_wait { memory.admit_reply(copied, true) } else { Ok(memory.count(copied)) };
+        let Ok(reserved) = admitted else {
             return Response { body: Body::Unserved(Unknown::Dropped.into()), owners: None };
-        }
+        };
+        let fallback = response.body.short_outcomes(settings.piece_bytes);
         let content = Content::Waiting(Box::new(response), len);
         let until = node.now() + settings.request_timeout;
-        self.0.insert(call, Offer { content, reserved: memory.count(copied), until });
-        Response { body: Body::Offered(len as u64), owners: None }
+        self.0.insert(call, Offer { content, reserved, until });
+        Response { body: Body::Offered { len: len as u64, fallback }, owners: None }
     }
 
     /// The piece of a response from this offset on.
@@ -155,8 +160,16 @@ impl Body {
         }
     }
 
+    /// The outcomes that have room in this many bytes, and an error for each of the others.
+    pub(super) fn short_outcomes(&self, room: usize) -> Option<Vec<Outcome>> {
+        let Body::Outcomes(outcomes) = self else { return None };
+        let dropped = Outcome::Failed(Failure::Unserved(Unknown::Dropped.into()));
+        let all = outcomes.iter().zip(fitting(outcomes, room));
+        Some(all.map(|(outcome, fits)| if fits { outcome } else { &dropped }).cloned().collect())
+    }
+
     /// Puts this failure in the place of each outcome that has no room in this many bytes.
-    pub(super) fn shorten_to(&mut self, mut room: usize, failure: Failure) {
+    pub(super) fn shorten_to(&mut self, room: usize, failure: Failure) {
         let outcomes = match self {
             Body::Outcomes(outcomes) => &mut outcomes[..],
             Body::Surveyed { outcome, .. } => std::slice::from_mut(outcome),
@@ -169,12 +182,23 @@ impl Body {
             }
             _ => return,
         };
-        for outcome in outcomes {
-            match room.checked_sub(outcome.weight()) {
-                Some(left) => room = left,
-                None if outcome.weight() <= size_of::<Outcome>() => {}
-                None => *outcome = Outcome::Failed(failure),
+        for (fits, outcome) in fitting(outcomes, room).into_iter().zip(outcomes) {
+            if !fits {
+                *outcome = Outcome::Failed(failure);
             }
         }
     }
+}
+
+/// For each outcome, true if it has room in this many bytes. The shortest ones come first, so that
+/// one client's long reply takes no room from the others that share its call.
+fn fitting(outcomes: &[Outcome], room: usize) -> Vec<bool> {
+    let mut weights: Vec<(usize, usize)> = outcomes.iter().map(Outcome::weight).zip(0..).collect();
+    weights.sort_unstable();
+    let (mut fits, mut sum) = (vec![false; outcomes.len()], 0);
+    for (weight, position) in weights {
+        sum += weight;
+        fits[position] = sum <= room || weight <= size_of::<Outcome>();
+    }
+    fits
 }

@@ -14,12 +14,14 @@ use super::script_cache::{CacheChanges, ScriptCache};
 use super::transactions::Coordinator;
 use crate::clock::Now;
 use crate::commands::{Boundary, Command, Del, Set, When};
-use crate::protocol::JobEnd;
+use crate::protocol::{JobEnd, Rendering};
 use crate::rng::Rng;
 use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::service::speculation::{Work, WorkEnd};
 use crate::service::{Answer, Answers, ReplyTo};
-use crate::types::{Expiry, Failure, GroupId, Index, Outcome, Rejected, Unknown, Unserved, Write};
+use crate::types::{
+    Expiry, Failure, GroupId, Index, Level, Outcome, Rejected, Unknown, Unserved, Write,
+};
 
 /// From this many bytes on, a call takes the commands of no further request.
 const CALL_BYTES: usize = 1 << 20;
@@ -109,7 +111,9 @@ impl Router {
                 Ok(fan_out) => Task::Commands(fan_out, Form::Stamp),
                 Err(reason) => return cx.answers.push(reply_to, Answer::Unserved(reason.into())),
             },
-            ForwardedRequest::Listen(_) | ForwardedRequest::Search(_) => {
+            ForwardedRequest::Listen(_)
+            | ForwardedRequest::Search(_)
+            | ForwardedRequest::Window(..) => {
                 unreachable!("`Groups` gives these to other parts")
             }
             ForwardedRequest::Job(job) => {
@@ -247,7 +251,21 @@ impl Router {
         let Gathered { commands, parts, deadline } = call;
         let Some((_, first)) = parts.first() else { return };
         let (number, commands) = (self.next_number(), Bytes::from(commands));
+        let may_stream = cx.settings.streaming.is_some()
+            && group != cx.hints.own()
+            && cx.hints.level(group) >= Some(Level::LONG_RESPONSES);
+        let renderings = || -> Vec<Rendering> {
+            let all = parts.iter().flat_map(|(_, parts)| parts);
+            all.map(|part| part.command.rendering.clone()).collect()
+        };
         let call = match (mode, first[0].slots()) {
+            (Mode::Write, _) if may_stream => {
+                Call::RenderedWrite { id: cx.next_id(), commands, renderings: renderings() }
+            }
+            (_, None) if may_stream => {
+                let is_past_locks = mode == Mode::ReadPastLocks;
+                Call::RenderedRead { commands, is_past_locks, renderings: renderings() }
+            }
             (Mode::Write, _) => Call::Write { id: cx.next_id(), commands },
             (Mode::Read, Some(slots)) => Call::Survey { slots: slots.clone(), command: commands },
             (_, Some(slots)) => {
@@ -292,7 +310,9 @@ impl Router {
                     }
                     (Some(unserved), ..) => has_progress |= fan_out.fail(&part, unserved),
                     (_, Some(slots), Some(outcome)) => {
-                        has_progress |= fan_out.cover(part, slots, outcome)
+                        let outcome =
+                            fan_out.reserve_for(outcome, cx.node.store().working_memory());
+                        has_progress |= fan_out.cover(part, slots, outcome);
                     }
                     (.., outcome) => {
                         let is_done = fan_out.take(part, outcome);
@@ -351,7 +371,8 @@ impl Router {
         let is_overdue = next_at >= request.deadline;
         match &mut request.task {
             Task::Commands(fan_out, form) => {
-                let has_enough = matches!(form, Form::Read { .. }) && fan_out.weight >= READ_BYTES;
+                let has_enough = matches!(form, Form::Read { .. })
+                    && (fan_out.weight >= READ_BYTES || fan_out.has_remote_reply);
                 if is_overdue {
                     fan_out.fail_pending(Rejected::NoOwner);
                 }

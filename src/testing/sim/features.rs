@@ -71,6 +71,8 @@ pub enum Feature {
     StuckLogs,
     /// In the end a node crashes at each start, in an index or at an entry.
     CrashLoops,
+    /// The working memory is small, and replies between groups are streamed in short windows.
+    WorkingMemory,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
@@ -91,7 +93,7 @@ impl Feature {
             Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
             Streams | FieldExpiry | Json | SuspendedScripts => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
-            LongResponses => 4,
+            LongResponses | WorkingMemory => 4,
             StuckLogs | CrashLoops | HeavyTransactions => 3,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
@@ -118,6 +120,7 @@ impl Feature {
             }
             Feature::Removals
             | Feature::LongResponses
+            | Feature::WorkingMemory
             | Feature::ClusterFeed
             | Feature::SuspendedScripts
                 if groups == 1 =>

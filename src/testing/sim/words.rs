@@ -296,7 +296,12 @@ pub fn sent(sent: &Sent) -> String {
     let mut words = match sent {
         Sent::Call(address, number, bytes) => {
             match Addressed::from_bytes(bytes).map(|it| it.call) {
-                Ok(Call::Write { commands, .. } | Call::Read { commands, .. }) => {
+                Ok(
+                    Call::Write { commands, .. }
+                    | Call::Read { commands, .. }
+                    | Call::RenderedWrite { commands, .. }
+                    | Call::RenderedRead { commands, .. },
+                ) => {
                     let commands: Vec<_> = Command::decode_all(&commands).flatten().collect();
                     format!("calls {address} as {number}: {commands:?}")
                 }

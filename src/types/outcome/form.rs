@@ -142,6 +142,7 @@ impl ByteForm for Outcome {
             // The caller still has the command.
             Outcome::Elsewhere(_) => out.push(14),
             Outcome::Error(text) => tagged(out, 15, text),
+            Outcome::Remote(handle) => tagged(out, 16, handle),
         }
     }
 
@@ -179,11 +180,20 @@ fn take_nested(reader: &mut Reader<'_>, depth: usize) -> Result<Outcome, Malform
         13 => Outcome::Failed(ByteForm::take(reader)?),
         14 => Outcome::Elsewhere(Value::from([])),
         15 => Outcome::Error(ByteForm::take(reader)?),
+        16 => Outcome::Remote(ByteForm::take(reader)?),
         _ => return Err(Malformed("outcome")),
     })
 }
 
 impl Outcome {
+    /// The [weight](Outcome::weight), or a guess if a long string would have to be encoded for it.
+    pub fn quick_weight(&self) -> usize {
+        match self {
+            Outcome::Streamed(string) if !string.is_measured() => string.source().record_bytes(),
+            outcome => outcome.weight(),
+        }
+    }
+
     /// About the length of the byte form, in bytes.
     pub fn weight(&self) -> usize {
         let value = |value: &Value| 5 + value.len();

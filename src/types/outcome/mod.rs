@@ -3,10 +3,12 @@
 mod copies;
 mod elements;
 mod form;
+mod remote;
 mod reply_budget;
 mod streamed;
 
 pub use elements::{Elements, ReplyFormat};
+pub use remote::{RemoteReply, ReplyId};
 pub use reply_budget::ReplyBudget;
 pub use streamed::Streamed;
 
@@ -51,6 +53,8 @@ pub enum Outcome {
     /// Not done, because this group does not serve its keys now, or must evict first. It has the
     /// encoded command, which the node sends again. No client sees it.
     Elsewhere(Value),
+    /// A long outcome that stays in another group, which writes its reply.
+    Remote(RemoteReply),
 }
 
 impl Failure {

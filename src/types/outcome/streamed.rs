@@ -44,6 +44,16 @@ impl Streamed {
         *self.0.len.get_or_init(|| self.encoder().skip(usize::MAX))
     }
 
+    /// True if [`Streamed::len`] returns at once.
+    pub fn is_measured(&self) -> bool {
+        self.0.len.get().is_some()
+    }
+
+    /// Takes the length from a caller that has counted the bytes of an encoder.
+    pub fn set_len(&self, len: usize) {
+        self.0.len.get_or_init(|| len);
+    }
+
     /// An encoder at its first byte.
     pub fn encoder(&self) -> Encoder {
         (self.0.encode)(Arc::clone(&self.0.source))

@@ -11,6 +11,7 @@ mod keyspace;
 mod levels;
 mod listeners;
 mod load;
+mod long_replies;
 mod moves;
 mod operators;
 mod outage;

@@ -40,6 +40,7 @@ impl Federation {
             Self::calm_down,
             Self::search_in_calm,
             Self::burst_in_calm,
+            Self::read_long_value_in_calm,
             Self::remove_in_calm,
             Self::hold_contest,
             Self::move_in_calm,
@@ -82,6 +83,11 @@ impl Federation {
         self.wait("all groups have the same metadata", SERVICE_MAX, Federation::have_same_metadata);
         self.wait("all locks end", SERVICE_MAX, Federation::are_unlocked);
         self.wait("all decisions are forgotten", SERVICE_MAX, Federation::have_forgotten_decisions);
+        self.wait(
+            "all reservations are returned",
+            RECOVERY_MAX,
+            Federation::is_working_memory_free,
+        );
         self.wait("clients learn of all changes", SERVICE_MAX, |cluster| {
             cluster.worlds.iter().all(World::all_changes_are_told)
         });

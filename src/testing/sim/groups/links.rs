@@ -146,8 +146,8 @@ impl Federation {
 
     fn count_call(&mut self, bytes: &[u8]) {
         self.coverage.count(match Addressed::from_bytes(bytes).map(|it| it.call) {
-            Ok(Call::Write { .. }) => "calls that write",
-            Ok(Call::Read { .. }) => "calls that read",
+            Ok(Call::Write { .. } | Call::RenderedWrite { .. }) => "calls that write",
+            Ok(Call::Read { .. } | Call::RenderedRead { .. }) => "calls that read",
             Ok(Call::Survey { .. }) => "calls that read all keys",
             Ok(Call::Job { .. }) => "calls with scripts",
             Ok(Call::Validate { .. }) => "calls that validate reads",
@@ -162,6 +162,7 @@ impl Federation {
                 self.coverage.count("calls that found their slot elsewhere");
             }
             Ok(Body::Fetched { .. }) => self.worlds[0].coverage.exercise(Feature::LongResponses),
+            Ok(Body::Window { .. }) => self.worlds[0].coverage.exercise(Feature::WorkingMemory),
             Ok(Body::Unserved(why)) => {
                 self.check_level_of_refusal(self.links.all[way].ends[0].0.group, why);
             }

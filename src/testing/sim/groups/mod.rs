@@ -23,6 +23,7 @@
 //! | `tellers` | the clients of the [bank](crate::testing::bank) |
 //! | `search` | the answers of queries across groups |
 //! | `bursts` | pipelines and transactions that meet the memory limits |
+//! | `working_memory` | readers of a value that is long for the budget |
 //! | `scenarios/` | scripted runs for the rare cases |
 //! | `ending` | calm and judgement |
 //!
@@ -55,7 +56,8 @@
 //!
 //! **In calm.** Every order completes, and every slot is served. A dead destination locks no slot
 //! before `give`. All groups have the same metadata. No transfer starves at a hot key. All locks
-//! end, and all decisions are forgotten.
+//! end, and all decisions are forgotten. A long reply survives its link. All working memory is
+//! returned.
 //!
 //! **At the end.** The history of each key over all groups is linearizable. The exception is a key
 //! that clients had used before a restore took its slot back in time. The history of the
@@ -85,6 +87,7 @@ mod state;
 mod strikes;
 mod tellers;
 mod transactions;
+mod working_memory;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

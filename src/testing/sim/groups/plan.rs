@@ -5,14 +5,14 @@ use std::time::Duration;
 use crate::protocol::Limits;
 use crate::replica::Settings;
 use crate::rng::Rng;
-use crate::service::groups::GroupSettings;
+use crate::service::groups::{GroupSettings, Streaming};
 use crate::testing::sim::faults::Fault;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::options::Options;
 use crate::testing::sim::plan::{OldRelease, Plan, Travel};
 use crate::testing::sim::scenario::Scenario;
 use crate::testing::sim::state::Address;
-use crate::types::{Level, NodeId};
+use crate::types::{Level, NodeId, Outcome};
 
 /// The choices of a seed that concern the whole cluster. The operators have a turn every 20 ms, and
 /// `x_every: n` means "in one of `n` turns"; 0 means never.
@@ -97,9 +97,12 @@ impl ClusterPlan {
     /// The settings of the group at this place.
     pub fn settings(&self, place: usize, plan: &Plan) -> GroupSettings {
         let usual = GroupSettings::new(NodeId(0), 0);
+        // Each outcome with a value is long, and its first window has a few bytes.
+        let streaming = Streaming { bytes_min: size_of::<Outcome>(), window_bytes_max: 64 << 10 };
         GroupSettings {
             request_timeout: plan.request_timeout,
             piece_bytes: if plan.has(Feature::LongResponses) { 100 } else { usual.piece_bytes },
+            streaming: plan.has(Feature::WorkingMemory).then_some(streaming),
             // The third group asks the second one, which must show it the way to the first.
             extends: place.checked_sub(1).map(|group| Address { group, node: 0 }.text()),
             portion_records: self.portion_records,

@@ -12,6 +12,9 @@ use crate::testing::sim::world::{SKEW_MICROS, SimNode, World};
 use crate::types::{Index, Members, NodeId, Term};
 use crate::wal::WalError;
 
+/// The budget of a node with [`Feature::WorkingMemory`].
+const WORKING_BYTES: usize = 256 << 10;
+
 impl World {
     /// A process begins, with the content of its node's disk.
     pub fn start(&mut self, node: usize) {
@@ -101,6 +104,9 @@ impl World {
 
     /// Gives a node its process, which knows what it has to wait for: see [`World::check_start`].
     fn install(&mut self, node: usize, process: Process) {
+        if self.plan.has(Feature::WorkingMemory) {
+            process.writer.store().working_memory().set_max(WORKING_BYTES);
+        }
         let is_hasty = self.mutant == Some(Mutant::ReadyAtOnce);
         let committed_before = self.oracle.commits();
         self.nodes[node].process = Some(Process { committed_before, is_hasty, ..process });

@@ -120,6 +120,13 @@ impl Federation {
         Pending { group, client, commands: commands + lines.split("; ").count() }
     }
 
+    /// A client closes its connection.
+    pub fn hang_up(&mut self, pending: &Pending) {
+        if let Some(number) = self.worlds[pending.group].load.clients[pending.client].connection {
+            self.act(pending.group, |world| world.close_connection(number));
+        }
+    }
+
     /// All replies of a client, if they have come.
     pub fn replies_so_far(&self, pending: &Pending) -> Option<Vec<Reply>> {
         let mut bytes = self.worlds[pending.group].load.clients[pending.client].replies.clone();

@@ -1,0 +1,76 @@
+//! Back pressure for long calls: a link reads one only once it has working memory. Until then the
+//! bytes wait at the caller, which has reserved memory for its client's request.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use crate::service::groups::Way;
+use crate::types::{Reserved, WorkingMemory};
+use crate::wire::calls::FrameHead;
+
+/// A call is in memory as a frame, decoded, and as the entry that it becomes.
+const COPIES: usize = 3;
+
+/// The long calls to this node, from their first bytes to their responses.
+#[derive(Default)]
+pub struct LongCalls {
+    /// At most one of each link, in the order of their arrival.
+    waiting: VecDeque<(Way, FrameHead)>,
+    admitted: BTreeMap<(Way, u64), Reserved>,
+}
+
+impl LongCalls {
+    /// Notes the long call that a link has begun to read.
+    pub fn announce(&mut self, way: Way, head: FrameHead) {
+        if !self.admitted.contains_key(&(way, head.number)) {
+            self.waiting.push_back((way, head));
+        }
+    }
+
+    /// True while this link must not be read.
+    pub fn holds_up(&self, way: Way) -> bool {
+        self.waiting.iter().any(|(waiting, _)| *waiting == way)
+    }
+
+    /// Admits the first waiting call, if it has memory.
+    pub fn admit(&mut self, memory: &Arc<WorkingMemory>) -> Option<(Way, FrameHead)> {
+        let &(way, head) = self.waiting.front()?;
+        let bytes = head.frame_len * COPIES;
+        // One call always passes: those that would free the memory may follow it on its link.
+        let reserved =
+            if self.admitted.is_empty() { memory.count(bytes) } else { memory.reserve(bytes)? };
+        self.admitted.insert((way, head.number), reserved);
+        self.waiting.pop_front()
+    }
+
+    /// Frees the memory of a call that has its response.
+    pub fn end(&mut self, way: Way, number: u64) {
+        self.admitted.remove(&(way, number));
+    }
+
+    /// Forgets the calls of a closed link.
+    pub fn close(&mut self, way: Way) {
+        self.waiting.retain(|(other, _)| *other != way);
+        self.admitted.retain(|(other, _), _| *other != way);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_beyond_the_budget_pass_one_after_the_other() {
+        let (mut calls, memory) = (LongCalls::default(), Arc::<WorkingMemory>::default());
+        memory.set_max(8 << 20);
+        let head = FrameHead { number: 7, frame_len: 4 << 20 };
+        (1..=3).for_each(|way| calls.announce(way, head));
+        assert_eq!((calls.admit(&memory), calls.admit(&memory)), (Some((1, head)), None));
+        calls.announce(1, head);
+        assert!(!calls.holds_up(1) && calls.holds_up(2));
+        calls.end(1, 7);
+        assert_eq!((calls.admit(&memory), calls.admit(&memory)), (Some((2, head)), None));
+        calls.close(2);
+        assert_eq!((memory.used(), calls.admit(&memory)), (0, Some((3, head))));
+    }
+}

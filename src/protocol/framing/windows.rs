@@ -1,0 +1,73 @@
+//! A long reply for the client of another node, written in windows.
+//!
+//! The node that has the value writes the client's bytes, with the writer of its own clients. The
+//! client's node only relays them, and so never holds the value.
+
+use crate::codec::byte_form;
+use crate::codec::resumable::Encoder;
+use crate::commands::table::{Reply, ReplyShape};
+use crate::protocol::framing::Protocol;
+use crate::protocol::framing::output::Output;
+use crate::protocol::framing::parts::Parts;
+
+/// About the length of a writer's own buffer.
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// The most bytes of a string that are measured at once. Other calls wait meanwhile.
+const MEASURED_BYTES: usize = 2 << 20;
+
+byte_form!(enum Protocol { 0 Undecided, 1 Line, 2 Resp2, 3 Resp3 });
+
+/// The rest of such a reply.
+#[derive(Debug)]
+pub struct WindowWriter {
+    /// The reply, until its first byte is written.
+    unwritten: Option<Reply>,
+    /// The encoder that measures a string for its head, and the bytes so far.
+    measuring: Option<(Encoder, usize)>,
+    parts: Parts,
+    output: Output,
+}
+
+impl WindowWriter {
+    /// A writer at the first byte of a reply.
+    pub fn new(reply: Reply) -> WindowWriter {
+        let (parts, output) = Default::default();
+        WindowWriter { unwritten: Some(reply), measuring: None, parts, output }
+    }
+
+    /// The next `len` bytes for a client of this protocol, or all that are left. The windows are
+    /// empty while the length of the reply is measured.
+    pub fn next_window(&mut self, len: usize, protocol: Protocol) -> Vec<u8> {
+        if let Some(Reply::Streamed(string)) = &self.unwritten
+            && !string.is_measured()
+        {
+            let (mut encoder, before) =
+                self.measuring.take().unwrap_or_else(|| (string.encoder(), 0));
+            match encoder.skip(MEASURED_BYTES) {
+                MEASURED_BYTES => self.measuring = Some((encoder, before + MEASURED_BYTES)),
+                rest => string.set_len(before + rest),
+            }
+            return Vec::new();
+        }
+        if let Some(reply) = self.unwritten.take() {
+            self.parts.begin(&mut self.output, protocol, (ReplyShape::Plain, reply), BUFFER_BYTES);
+        }
+        let mut window = vec![0_u8; len];
+        let mut free = &mut window[..];
+        while !free.is_empty() && !self.is_complete() {
+            if self.output.is_empty() {
+                self.parts.write_on(&mut self.output, BUFFER_BYTES);
+            }
+            self.output.write_to(&mut free).expect("the window has room");
+        }
+        let written = len - free.len();
+        window.truncate(written);
+        window
+    }
+
+    /// True once the windows have had all bytes.
+    pub fn is_complete(&self) -> bool {
+        self.unwritten.is_none() && self.parts.is_empty() && self.output.is_empty()
+    }
+}

@@ -1,0 +1,103 @@
+//! Replies that the owner of a key writes for this session, because they are long.
+
+use super::transaction::Item;
+use super::{InProgress, Session};
+use crate::codec::byte_form;
+use crate::commands::Dump;
+use crate::commands::table::ReplyShape;
+use crate::protocol::framing::Protocol;
+use crate::types::{RemoteReply, ReplyId};
+
+/// The [`ReplyShape`]s that have a name between nodes. The others hold a function's address.
+#[expect(missing_docs, reason = "`ReplyShape` describes them")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortableShape {
+    Plain,
+    Dump,
+    NilAsArray,
+    Keyed,
+}
+
+/// How the owner may turn the long outcome of a forwarded command into its reply.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Rendering {
+    /// It may not: the caller needs the outcome itself.
+    #[default]
+    AtCaller,
+    /// As one reply of this shape.
+    Whole(PortableShape),
+    /// EXEC: each queued command that has a shape here, as a reply of its own.
+    Queued(Vec<Option<PortableShape>>),
+}
+
+byte_form!(enum PortableShape { 0 Plain, 1 Dump, 2 NilAsArray, 3 Keyed });
+byte_form!(enum Rendering { 0 AtCaller, 1 Whole(shape), 2 Queued(shapes) });
+
+impl PortableShape {
+    fn of(shape: ReplyShape) -> Option<PortableShape> {
+        match shape {
+            // These differ only in short replies.
+            ReplyShape::Plain | ReplyShape::Lookup => Some(PortableShape::Plain),
+            ReplyShape::Payload(_) => Some(PortableShape::Dump),
+            ReplyShape::NilAsArray => Some(PortableShape::NilAsArray),
+            ReplyShape::Keyed => Some(PortableShape::Keyed),
+            _ => None,
+        }
+    }
+
+    /// The shape with this name.
+    pub fn shape(self) -> ReplyShape {
+        match self {
+            PortableShape::Plain => ReplyShape::Plain,
+            PortableShape::Dump => Dump::PAYLOAD,
+            PortableShape::NilAsArray => ReplyShape::NilAsArray,
+            PortableShape::Keyed => ReplyShape::Keyed,
+        }
+    }
+}
+
+impl Session {
+    /// The renderings of the commands under way that have no reply yet.
+    pub fn renderings(&self) -> impl Iterator<Item = Rendering> {
+        self.run.unanswered_shapes().iter().map(move |shape| self.rendering(*shape))
+    }
+
+    fn rendering(&self, shape: ReplyShape) -> Rendering {
+        let queued = |item: &Item| match item {
+            Item::Store(_, shape) => Some(PortableShape::of(*shape)),
+            _ => None,
+        };
+        match shape {
+            // On a line, the item of a list has other bytes than a whole reply.
+            ReplyShape::Exec if self.conn.profile.protocol != Protocol::Line => {
+                Rendering::Queued(self.transaction.executing().iter().filter_map(queued).collect())
+            }
+            shape => PortableShape::of(shape).map_or(Rendering::AtCaller, Rendering::Whole),
+        }
+    }
+
+    /// The remote reply whose next window the session needs after a
+    /// [`Work::Flush`](crate::protocol::Work::Flush). It then waits for [`Session::finish_window`].
+    pub fn await_window(&mut self) -> Option<ReplyId> {
+        // Flow control: the client must take one window before the next one travels.
+        let id = self.parts.remote().filter(|_| self.new_output() == 0).map(RemoteReply::id)?;
+        self.in_progress = InProgress::Ask(ReplyShape::Plain);
+        Some(id)
+    }
+
+    /// Takes the next window of the remote reply, or `None` after the last one.
+    pub fn finish_window(&mut self, window: Option<&[u8]>) {
+        self.in_progress = InProgress::Nothing;
+        match window {
+            Some(window) => self.output.extend_from_slice(window),
+            None => self.parts.end_remote(),
+        }
+        self.update_output_room();
+    }
+
+    /// Lets the output count as full during a remote reply, so that no later reply overtakes it.
+    pub(super) fn update_output_room(&mut self) {
+        let is_remote = self.parts.remote().is_some();
+        self.output_room = if is_remote { 0 } else { self.limits().output_bytes_max };
+    }
+}

@@ -1,0 +1,204 @@
+//! Long replies that this node keeps for the clients of other groups (`remote_replies.rs`).
+//!
+//! The response to a call has a handle in the place of a long outcome. The outcome stays here, and
+//! mostly shares its value with the store. The caller asks for one window of the reply at a time,
+//! and renews a lease while its client is slow.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::calls::Context;
+use super::message::Body;
+use crate::clock::Now;
+use crate::protocol::{PortableShape, Protocol, Rendering, WindowWriter};
+use crate::types::{Outcome, RemoteReply, ReplyId, RequestId, Reserved, Unknown, Value};
+
+/// The interval between two looks for replies whose readers are gone or stalled.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A reader is stalled after this time without a window. A lease outlasts a request by as much.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The length of a window without working memory. So the replies that hold that memory can end.
+const WINDOW_BYTES_MIN: usize = 32 << 10;
+
+/// Beyond this many bytes of outcomes in one response, also those of one such window stay here.
+const RESPONSE_BYTES: usize = 8 << 20;
+
+/// The replies by their names.
+#[derive(Debug, Default)]
+pub(super) struct KeptReplies {
+    replies: BTreeMap<ReplyId, KeptReply>,
+    last_seq: u64,
+    sweep_at: Now,
+}
+
+#[derive(Debug)]
+struct KeptReply {
+    writer: WindowWriter,
+    /// The number of bytes in all windows so far.
+    written: u64,
+    /// The latest window, until the caller confirms it. A broken link may have lost it.
+    unconfirmed: Option<(Bytes, Reserved)>,
+    /// For the part of the reply that is a copy.
+    reserved: Reserved,
+    /// The long values that it shares with the store, until the store replaces them.
+    stored: Vec<Value>,
+    read_at: Now,
+    renewed_at: Now,
+}
+
+impl KeptReplies {
+    /// Keeps the long outcomes that have a rendering, and returns the response with their handles.
+    /// If the commands `may_wait` for memory, it ends before the first copy that finds none.
+    pub fn keep_long(
+        &mut self,
+        cx: &Context<'_>,
+        mut outcomes: Vec<Outcome>,
+        renderings: &[Rendering],
+        may_wait: bool,
+    ) -> Body {
+        let Some(streaming) = cx.settings.streaming else { return Body::Outcomes(outcomes) };
+        let mut sent = 0;
+        let mut is_served = |outcome: &mut Outcome, shape: PortableShape| {
+            let weight = outcome.quick_weight();
+            let is_long =
+                weight > streaming.bytes_min || sent > RESPONSE_BYTES && weight > WINDOW_BYTES_MIN;
+            // The caller routes by other outcomes, or counts them as errors.
+            if is_long && !matches!(outcome, Outcome::States(_) | Outcome::Error(_)) {
+                return self.keep(cx, outcome, shape, may_wait);
+            }
+            sent += weight;
+            true
+        };
+        let waiting = outcomes.iter_mut().zip(renderings).position(|pair| match pair {
+            (outcome, Rendering::Whole(shape)) => !is_served(outcome, *shape),
+            (Outcome::All(queued), Rendering::Queued(shapes)) => {
+                let mut queued = queued.iter_mut().zip(shapes);
+                !queued.all(|(outcome, shape)| shape.is_none_or(|it| is_served(outcome, it)))
+            }
+            _ => false,
+        });
+        if waiting == Some(0) {
+            // The caller asks again, after a pause.
+            return Body::Unserved(Unknown::Dropped.into());
+        }
+        outcomes.truncate(waiting.unwrap_or(usize::MAX));
+        Body::Outcomes(outcomes)
+    }
+
+    /// Puts a handle in the place of an outcome. False if it must wait for memory.
+    fn keep(
+        &mut self,
+        cx: &Context<'_>,
+        outcome: &mut Outcome,
+        shape: PortableShape,
+        may_wait: bool,
+    ) -> bool {
+        let (memory, copied) = (cx.node.store().working_memory(), outcome.copied_bytes());
+        let admitted =
+            if may_wait { memory.admit_reply(copied, true) } else { Ok(memory.count(copied)) };
+        let Ok(reserved) = admitted else { return false };
+        self.last_seq += 1;
+        let request =
+            RequestId { node: cx.settings.id, boot: cx.settings.boot, seq: self.last_seq };
+        let (id, now) = (ReplyId { log: cx.own_log(), request }, cx.node.now());
+        let outcome = mem::replace(outcome, Outcome::Remote(RemoteReply::new(id)));
+        let reply = cx.node.server_info().limits.reply(shape.shape(), outcome);
+        let mut stored = Vec::new();
+        reply.for_each_share(&mut |value: &Value| {
+            if value.has_key() && value.record_bytes() > WINDOW_BYTES_MIN {
+                stored.push(value.clone());
+            }
+        });
+        let kept = KeptReply {
+            writer: WindowWriter::new(reply),
+            written: 0,
+            unconfirmed: None,
+            reserved,
+            stored,
+            read_at: now,
+            renewed_at: now,
+        };
+        self.replies.insert(id, kept);
+        true
+    }
+
+    /// The window of a reply from this offset on. `None` if the reply is gone, or is further on.
+    pub fn window(
+        &mut self,
+        cx: &Context<'_>,
+        id: ReplyId,
+        offset: u64,
+        protocol: Protocol,
+    ) -> Option<Body> {
+        let (kept, streaming) = (self.replies.get_mut(&id)?, cx.settings.streaming?);
+        (kept.read_at, kept.renewed_at) = (cx.node.now(), cx.node.now());
+        if offset == kept.written {
+            kept.unconfirmed = None;
+            // Windows double, so a client that does not read gets only short ones.
+            let len = (offset as usize).max(streaming.bytes_min / 8);
+            let len = len.min(streaming.window_bytes_max);
+            let reserved = cx.node.store().working_memory().reserve(len);
+            let len = if reserved.is_some() { len } else { len.min(WINDOW_BYTES_MIN) };
+            let window = Bytes::from(kept.writer.next_window(len, protocol));
+            kept.written += window.len() as u64;
+            kept.unconfirmed = Some((window, reserved.unwrap_or_default()));
+        }
+        let bytes = kept.unconfirmed.as_ref()?.0.clone();
+        let is_wanted = offset == kept.written - bytes.len() as u64;
+        is_wanted.then_some(Body::Window { bytes, is_last: kept.writer.is_complete() })
+    }
+
+    /// Renews the lease of each reply that has its number of received bytes, and drops the others.
+    pub fn renew(&mut self, now: Now, received: &[(ReplyId, Option<u64>)]) {
+        for (id, received) in received {
+            match (self.replies.get_mut(id), received) {
+                (Some(kept), Some(received)) => {
+                    kept.renewed_at = now;
+                    if *received == kept.written {
+                        kept.unconfirmed = None;
+                    }
+                }
+                _ => _ = self.replies.remove(id),
+            }
+        }
+    }
+
+    /// Drops the replies whose callers are gone. Stalled readers may keep half of the working
+    /// memory beside the store, as this node's own clients may by default.
+    pub fn tick(&mut self, cx: &Context<'_>, now: Now) {
+        if self.next_at().is_none_or(|at| at > now) {
+            return;
+        }
+        self.sweep_at = now + SWEEP_INTERVAL;
+        let (store, lease) = (cx.node.store(), cx.settings.request_timeout + PATIENCE);
+        self.replies.retain(|_, kept| now.since(kept.renewed_at) < lease);
+        let (mut room, mut counted) = (store.working_memory().max() / 2, BTreeSet::<usize>::new());
+        self.replies.retain(|_, kept| {
+            if now.since(kept.read_at) < PATIENCE {
+                return true;
+            }
+            let replaced: BTreeMap<usize, usize> = (kept.stored.iter())
+                .filter(|value| !counted.contains(&value.record_address()))
+                .filter(|value| !store.has_record_at(value.record_key(), value.record_address()))
+                .map(|value| (value.record_address(), value.record_bytes()))
+                .collect();
+            let bytes = kept.reserved.bytes() + replaced.values().sum::<usize>();
+            let fits = bytes <= room;
+            if fits {
+                room -= bytes;
+                counted.extend(replaced.into_keys());
+            }
+            fits
+        });
+    }
+
+    /// The time at which [`KeptReplies::tick`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        (!self.replies.is_empty()).then_some(self.sweep_at)
+    }
+}
