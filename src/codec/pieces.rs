@@ -6,7 +6,6 @@
 
 use std::borrow::Cow;
 use std::io::{self, Write};
-use std::ops::Range;
 
 /// The pieces of an encoding, for a consumer that may stop between them.
 pub type Pieces<'a> = Box<dyn Iterator<Item = Cow<'a, [u8]>> + Send + 'a>;
@@ -59,21 +58,6 @@ pub fn in_parts<E>(
         Ok::<(), E>(())
     })?;
     Ok(part)
-}
-
-/// Appends a range of an encoding. It visits all pieces, but copies only those in the range.
-pub fn put_range(
-    encode: impl FnOnce(&mut dyn FnMut(&[u8])),
-    range: Range<usize>,
-    out: &mut Vec<u8>,
-) {
-    out.reserve(range.len());
-    let mut offset = 0;
-    encode(&mut |piece| {
-        let inside = |at: usize| at.saturating_sub(offset).min(piece.len());
-        out.extend_from_slice(&piece[inside(range.start)..inside(range.end)]);
-        offset += piece.len();
-    });
 }
 
 /// A writer that only counts its bytes.

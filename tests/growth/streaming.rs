@@ -108,18 +108,16 @@ fn a_document_is_printed_in_short_pieces() {
 }
 
 #[test]
-fn parts_and_ranges_do_not_depend_on_the_pieces() {
+fn parts_do_not_depend_on_the_pieces() {
     let bytes = b"0123456789ab";
     for (piece_len, len) in (1..=12).flat_map(|piece_len| (1..=12).map(move |it| (piece_len, it))) {
         let encode = |put: &mut dyn FnMut(&[u8])| bytes.chunks(piece_len).for_each(put);
-        let (mut parts, mut range) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
         let last = pieces::in_parts(encode, len, |part| {
             parts.push(part.to_vec());
             Ok::<_, ()>(())
         });
         parts.extend(last);
         assert_eq!(parts, bytes.chunks(len).collect::<Vec<_>>());
-        pieces::put_range(encode, len / 2..len, &mut range);
-        assert_eq!(range, bytes[len / 2..len]);
     }
 }

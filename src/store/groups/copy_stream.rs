@@ -2,24 +2,19 @@
 //!
 //! A collection that is longer than a chunk travels as its first entry and patches. So neither side
 //! works on all of it at once, and a later pass brings only the entries that have changed. Any
-//! other long value travels whole, and is encoded one window at a time.
+//! other long value travels whole, and is encoded one chunk at a time.
 
 use bytes::{BufMut, Bytes};
 
 use super::copy::{SlotCopy, encode_record};
-use super::copy_reader::{LENGTH_LEN, PATCH};
-use crate::codec::{ByteForm, pieces, put_bytes};
+use super::copy_reader::PATCH;
+use crate::codec::resumable::Encoder;
+use crate::codec::{ByteForm, put_bytes};
 use crate::types::{Level, Record, UnixTime, Version};
 use crate::values::{Diff, Kind};
 
-/// The least length of a window.
-const WINDOW_LEN_MIN: usize = 4 << 20;
-
-/// The most windows of a record. Each costs a walk over the pieces of its value.
-const WINDOWS_MAX: usize = 16;
-
-/// From this length on, a value is removed at the destination before its next version travels.
-const REMOVED_FIRST_LEN_MIN: usize = 256 << 10;
+/// From this length on, a record that travels whole is encoded one chunk at a time.
+const LONG_RECORD_LEN_MIN: usize = 256 << 10;
 
 /// Records on their way into chunks.
 #[derive(Debug, Default)]
@@ -31,8 +26,8 @@ pub struct CopyStream {
     records: std::vec::IntoIter<(Record, Option<Record>)>,
     /// The record whose patches are under way.
     patched: Option<(Record, Diff)>,
-    /// The record whose windows are under way, and the offset of the next one.
-    windowed: Option<(Record, usize)>,
+    /// The long record that is under way, and the number of its remaining bytes.
+    streamed: Option<(Encoder, usize)>,
     /// The feature level of the destination.
     level: Level,
     patch_bytes: usize,
@@ -72,7 +67,7 @@ impl CopyStream {
 
     /// True once all bytes of the pass were taken.
     pub fn has_ended(&self) -> bool {
-        let is_between_records = self.patched.is_none() && self.windowed.is_none();
+        let is_between_records = self.patched.is_none() && self.streamed.is_none();
         self.encoded.is_empty() && is_between_records && self.records.len() == 0
     }
 
@@ -84,12 +79,12 @@ impl CopyStream {
     /// The next bytes, none at the end; `None` for a record that has no byte form.
     pub fn take(&mut self, len_max: usize) -> Option<Bytes> {
         if self.encoded.is_empty() {
-            // Free the last window before the next one is encoded.
-            self.with_latest = Bytes::new();
             let mut encoded = Vec::new();
             while encoded.len() < len_max {
-                if let Some((record, offset)) = self.windowed.take() {
-                    self.put_window(record, offset, &mut encoded);
+                if let Some((mut encoder, len)) = self.streamed.take() {
+                    let taken = len.min(len_max - encoded.len());
+                    encoder.fill(&mut encoded, taken);
+                    self.streamed = (taken < len).then_some((encoder, len - taken));
                 } else if let Some(patched) = self.patched.take() {
                     self.put_patch(patched, &mut encoded, len_max);
                 } else if let Some((record, base)) = self.records.next() {
@@ -115,7 +110,7 @@ impl CopyStream {
         self.encoded = self.with_latest.clone();
     }
 
-    /// Appends the first window of a record, or begins its patches.
+    /// Begins a record, or its patches.
     fn begin(&mut self, record: Record, base: Option<&Record>, out: &mut Vec<u8>, len_max: usize) {
         let is_long = record.encoded_len() >= len_max;
         let may_patch = |kind: Kind| {
@@ -123,29 +118,30 @@ impl CopyStream {
         };
         let Some(new) = record.collection().filter(|it| is_long && may_patch(it.kind())) else {
             // The destination may have no memory for both versions of a long value.
-            if base.is_some_and(|base| base.encoded_len() >= REMOVED_FIRST_LEN_MIN) {
-                let removal = Record::new(Version::default(), record.key(), None);
-                encode_record(&removal, &mut |piece| out.put_slice(piece));
+            if base.is_some_and(|base| base.encoded_len() >= LONG_RECORD_LEN_MIN) {
+                self.begin_whole(&Record::new(Version::default(), record.key(), None), out);
             }
-            return self.put_window(record, 0, out);
+            return self.begin_whole(&record, out);
         };
         if let Some(diff) = base.and_then(|base| Diff::between(base.collection()?, new)) {
             self.patched = Some((record, diff));
             return;
         }
         let Some((seed, diff)) = Diff::from_first_entry(new) else {
-            return self.put_window(record, 0, out);
+            return self.begin_whole(&record, out);
         };
         let seed = Record::of_collection(Version::default(), record.key(), seed, None);
         self.patched = Some((record, diff));
-        self.put_window(seed, 0, out);
+        self.begin_whole(&seed, out);
     }
 
-    fn put_window(&mut self, record: Record, offset: usize, out: &mut Vec<u8>) {
-        let len = LENGTH_LEN + record.encoded_len();
-        let end = len.min(offset + len.div_ceil(WINDOWS_MAX).max(WINDOW_LEN_MIN));
-        pieces::put_range(|put| encode_record(&record, put), offset..end, out);
-        self.windowed = (end < len).then_some((record, end));
+    fn begin_whole(&mut self, record: &Record, out: &mut Vec<u8>) {
+        let len = record.encoded_len();
+        if len < LONG_RECORD_LEN_MIN {
+            return encode_record(record, &mut |piece| out.put_slice(piece));
+        }
+        out.put_u64_le(len as u64);
+        self.streamed = Some((record.encoder(), len));
     }
 
     fn put_patch(&mut self, patched: (Record, Diff), out: &mut Vec<u8>, len_max: usize) {
