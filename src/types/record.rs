@@ -362,6 +362,9 @@ impl Record {
         });
         if is_unshared {
             self
+        } else if let Some(Content::Whole(value)) = self.content() {
+            // Not in chunks: the write-ahead log and the links would copy those again.
+            Record::expiring(version, self.key(), Some(value), self.deadline())
         } else {
             match self.has_value() {
                 true => Record::with_value_of(&self, version, self.key(), self.deadline()),

@@ -86,6 +86,8 @@ impl Replica {
     ) {
         let bytes = outbox::size_of(&writes);
         let requests = &self.eventual.requests;
+        let is_busy =
+            !requests.is_empty() && requests.bytes() + bytes > self.settings.pending_bytes_max;
         // A blank node would ignore the stamper's answer, so the stamper would stamp the request
         // again and again.
         let refused = if self.stopping {
@@ -99,10 +101,9 @@ impl Replica {
             Some(reason)
         } else if self.eventual.skew.is_certain() {
             Some(Rejected::ClockSkew)
-        } else if let Some(reason) = self.stamp_growth_refusal(&writes) {
+        } else if let Some(reason) = self.stamp_growth_refusal(&writes, effects) {
             Some(reason)
-        } else if !requests.is_empty() && requests.bytes() + bytes > self.settings.pending_bytes_max
-        {
+        } else if is_busy {
             Some(Rejected::Busy)
         } else {
             None
@@ -127,7 +128,7 @@ impl Replica {
             && let Some(request) = self.eventual.requests.remove(seq)
         {
             let id = self.own_id(seq);
-            let first = match self.stamp_growth_refusal(&request.writes) {
+            let first = match self.stamp_growth_refusal(&request.writes, effects) {
                 Some(reason) => Err(reason),
                 None => self.next_versions(now, request.writes.len(), effects),
             };
@@ -162,7 +163,7 @@ impl Replica {
             && self.can_answer(outbox::size_of(&writes))
         {
             last = id.node;
-            let first = match self.stamp_growth_refusal(&writes) {
+            let first = match self.stamp_growth_refusal(&writes, effects) {
                 Some(reason) => Err(reason),
                 None => self.next_versions(now, writes.len(), effects),
             };
@@ -199,8 +200,16 @@ impl Replica {
     }
 
     /// The refusal of eventual writes that there is no memory or disk space for.
-    fn stamp_growth_refusal(&self, writes: &[Write]) -> Option<Rejected> {
+    fn stamp_growth_refusal(
+        &mut self,
+        writes: &[Write],
+        effects: &mut Effects,
+    ) -> Option<Rejected> {
         let len = outbox::size_of(writes);
+        // Short writes fit until the node is full, and a full node frees its log anyway.
+        if len >= REQUEST_BYTES_MAX {
+            self.shrink_log_for(len, effects);
+        }
         let for_disks = self.lacks_space_for(len).then_some(Rejected::DiskFull);
         let for_memory = || self.lacks_memory_for(len).then_some(Rejected::OutOfMemory);
         for_disks.or_else(for_memory).filter(|_| writes.iter().any(|write| write.value().is_some()))
