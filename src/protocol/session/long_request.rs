@@ -66,8 +66,8 @@ impl Session {
             return None;
         }
         let memory = &self.conn.server_info.limits.working_memory;
-        // The received bytes and the entry exist at the same time.
-        let (small_bytes, len_max) = (memory.small_bytes(), memory.max() / 2 + memory.spare() / 2);
+        let small_bytes = memory.small_bytes();
+        let bytes_max = memory.max().saturating_add(memory.spare());
         let is_long = self.arrived_len().min(self.known_len()) >= STEP_BYTES
             && self.request_memory() > small_bytes;
         if self.long.admitted_len > 0 && (self.long.permit.is_none() || !is_long) {
@@ -80,7 +80,8 @@ impl Session {
         if !is_long {
             return None;
         }
-        let too_long = (self.known_len() > len_max).then_some(TOO_LONG);
+        // The received bytes are freed before the store makes its copy.
+        let too_long = (self.request_memory() - self.known_len() > bytes_max).then_some(TOO_LONG);
         if let Some(reason) = too_long.or(self.transaction.dropped_for()) {
             self.drop_request(reason);
             return Some(Work::Flush);
@@ -121,6 +122,54 @@ impl Session {
             self.note_call(None);
             self.consume(parsed_len);
             self.refused = Some((rest, Reply::error(reason)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::protocol::server::info::ServerInfo;
+    use crate::types::NodeId;
+
+    /// The replies to these bytes, in reads of at most `read_len`, if no wait for memory succeeds.
+    fn replies(input: &str, read_len: usize) -> String {
+        let server_info = ServerInfo::new(NodeId(1), "1");
+        server_info.limits.working_memory.set_max(8 << 20);
+        let (mut session, mut input) = (Session::new(1, Arc::new(server_info)), input.as_bytes());
+        loop {
+            match session.next() {
+                Work::AwaitMemory { .. } => session.give_up_request(),
+                Work::Flush => {}
+                Work::Wait if input.is_empty() => {
+                    return String::from_utf8(session.output().take()).unwrap();
+                }
+                Work::Wait => {
+                    let space = session.space();
+                    let len = space.len().min(read_len).min(input.len());
+                    space[..len].copy_from_slice(&input[..len]);
+                    input = &input[len..];
+                    session.filled(len);
+                }
+                _ => panic!("a refused request was launched"),
+            }
+            assert!(session.own_bytes() < 1 << 20);
+        }
+    }
+
+    #[test]
+    fn a_refused_request_is_dropped_wherever_its_reads_end() {
+        let pair = format!("$1\r\nk\r\n$1000\r\n{}\r\n", "v".repeat(1_000));
+        let mset = format!("*3001\r\n$4\r\nMSET\r\n{}PING\r\n", pair.repeat(1_500));
+        let sets = format!("*3\r\n$3\r\nSET\r\n{pair}").repeat(1_500);
+        let transaction = format!("*1\r\n$5\r\nMULTI\r\n{sets}EXEC\r\nPING\r\n");
+        let abort = format!("-EXECABORT Transaction discarded because of: {IN_USE}");
+        let aborted = format!("+OK\r\n{}{abort}\r\n+PONG\r\n", "+QUEUED\r\n".repeat(1_500));
+        for read_len in [61, pair.len(), 5_000, usize::MAX] {
+            assert_eq!(replies(&mset, read_len), format!("-{IN_USE}\r\n+PONG\r\n"));
+            assert_eq!(replies(&transaction, read_len), aborted);
         }
     }
 }
